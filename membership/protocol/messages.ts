@@ -19,7 +19,7 @@ import type { FoundingEnvelope } from './founding-messages.ts'
 import type { Position, Sender } from '../model/position.ts'
 
 /** Raised when processes of two versions could not understand each other. A joiner with another version is refused. */
-export const PROTOCOL_VERSION = 7
+export const PROTOCOL_VERSION = 8
 
 /** The cluster that a process belongs to or wants to join. A process that has never been a member does not know the id, and leaves it empty. */
 export interface ClusterName {

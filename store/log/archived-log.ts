@@ -9,14 +9,13 @@
  * Pure.
  */
 import type { OperationId } from '../protocol/client-messages.ts'
-import { type Ballot, compareBallots, type Entry, entryBytes, timeOf } from './entries.ts'
+import { type Ballot, compareBallots, type Entry, entryBytes, fingerprintOf, isBare, timeOf } from './entries.ts'
+import { operationFingerprint } from './fingerprint.ts'
 
 /** How many 32-bit numbers are kept for each entry: its size and its fingerprint. */
 const NUMBERS = 2
 /** The size of an entry here, in bytes. */
 export const ARCHIVED_BYTES = 4 * NUMBERS
-/** The FNV-1a hash of an empty name. */
-const NO_HASH = 0x811c9dc5
 /** The number of entries for which there is room at first. */
 const ENTRIES_MIN = 32
 
@@ -36,9 +35,6 @@ export class ArchivedLog {
   /** The last entry here that had lost its values when it came. */
   #bareUpTo: number
   #swept = 0
-  /** The client whose name was hashed last: entries that follow one another are often of the same client. */
-  #client = ''
-  #clientHash = NO_HASH
 
   /** An archive without entries, which begins after the entry `floor`. */
   constructor (floor: number, time: number) {
@@ -62,10 +58,10 @@ export class ArchivedLog {
     if (seq !== this.#last + 1) throw new Error(`invariant: entry ${seq} archived after ${this.#last}`)
     const at = this.#place()
     this.#numbers[at] = entryBytes(entry)
-    this.#numbers[at + 1] = body.kind === 'write' ? this.#fingerprint(body.id) : 0
+    this.#numbers[at + 1] = fingerprintOf(entry)
     this.#last = seq
     this.#time = timeOf(entry) ?? this.#time
-    if (body.kind === 'write' && body.operations === null) this.#bareUpTo = seq
+    if (isBare(entry)) this.#bareUpTo = seq
     if (body.kind === 'write' && body.swept !== undefined) this.#swept = Math.max(this.#swept, body.swept)
     const run = this.#runs.at(-1)
     if (run !== undefined && (run.ballot === ballot || compareBallots(run.ballot, ballot) === 0)) run.last = seq
@@ -134,23 +130,9 @@ export class ArchivedLog {
    * The first entry after `after` that may carry an operation; only the entry itself tells whether it does. Undefined when none here does.
    */
   candidate (id: OperationId, after: number): number | undefined {
-    const fingerprint = this.#fingerprint(id)
+    const fingerprint = operationFingerprint(id)
     for (let seq = Math.max(after, this.#floor) + 1; seq <= this.#last; seq++) if (this.#numbers[this.#at(seq) + 1] === fingerprint) return seq
     return undefined
-  }
-
-  /** FNV-1a over the client's name, then over the number. */
-  #fingerprint ({ client, number }: OperationId): number {
-    if (client !== this.#client) {
-      let hash = NO_HASH
-      for (let index = 0; index < client.length; index++) hash = Math.imul(hash ^ client.charCodeAt(index), 0x01000193)
-      this.#client = client
-      this.#clientHash = hash
-    }
-    let hash = Math.imul(this.#clientHash ^ (number >>> 0), 0x01000193)
-    hash = Math.imul(hash ^ Math.floor(number / 2 ** 32), 0x01000193)
-    // A multiplication carries differences only to higher bits; this brings them to the lower ones.
-    return (hash ^ hash >>> 15) >>> 0
   }
 
   /** Cheap checks, called after each step in tests and simulations. */

@@ -4,7 +4,7 @@
  *
  * `floor <= archived <= applied <= commit <= last`. The entries after `floor` are on the disk. Those after `archived` are in memory, too;
  * the older ones have left it, to make room for entries of any partition (log-memory.ts), and are read back when they are needed
- * (`EffectQueue.recall`). Committed changes that are not in the data yet are in `overlay`. So reads need not wait for the disk, the data is
+ * (`EffectQueue.recall`). Committed changes that are not in the data yet are found by `overlay`. So reads need not wait for the disk, the data is
  * written with a later synced batch, and of several writes of one key only the last is written. The operation ids in the log make retried
  * writes happen once (rule S9).
  *
@@ -15,13 +15,23 @@ import type { StoreWrite } from './effects.ts'
 import { isWithin, type KeyRange } from '../protocol/key-range.ts'
 import { ARCHIVED_BYTES, ArchivedLog } from './archived-log.ts'
 import {
-  type Ballot, BARE_BYTES_MAX, compacted, type Entry, entryBytes, heldBytes, timeOf, withoutIndex, withoutOutcome, withoutValues
+  type Ballot, BARE_BYTES_MAX, compacted, type Entry, type EntryBody, entryBytes, heldBytes, isBare, timeOf, withoutIndex, withoutOutcome,
+  withoutValues
 } from './entries.ts'
+import { keptBody } from './entry-codec.ts'
+import { keyFingerprint } from './fingerprint.ts'
 import { LogMemory, type LogShare } from './log-memory.ts'
+import { sameKey } from './messages.ts'
 import { OperationMemory } from './operation-memory.ts'
 
+/** V8 keeps up to this many bytes inside of their object. To ask for their `buffer` moves them out, which is slow. */
+const SHORT_KEY_BYTES = 64
+
 /** A key as a string for maps: one character per byte. */
-export const keyText = (key: Uint8Array): string => Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1')
+export const keyText = (key: Uint8Array): string =>
+  key.length <= SHORT_KEY_BYTES
+    ? String.fromCharCode.apply(undefined, key as unknown as number[])
+    : Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1')
 
 export interface CopyOptions {
   /**
@@ -36,7 +46,7 @@ export interface CopyOptions {
 }
 
 /** The committed change of a key that is not in the data yet. */
-interface Pending { readonly key: Uint8Array, readonly seq: number, readonly value: Uint8Array | null, readonly expires?: number | undefined }
+interface Pending { readonly key: Uint8Array, readonly seq: number, readonly value: Uint8Array | null }
 
 /** The end of a log that goes with a snapshot, so that the receiver recognizes retried writes. */
 export interface Memory {
@@ -57,13 +67,15 @@ const INDEX_BYTES_MAX = BARE_BYTES_MAX / 4
 const OUTCOMES_BYTES_MAX = 1024 * 1024
 
 /** Approximate size of a key in the overlay, in bytes, without its value, which the log has in memory anyway. */
-const PENDING_BYTES = 200
+const PENDING_BYTES = 400
 
 /** Maximum number of bytes read at a time to remove the values of entries that are not in memory. */
 const STRIP_BYTES_MAX = 1024 * 1024
 
 /** While followers or transfers need old entries, the log may grow to this many times its limits. */
 const HELD_FACTOR = 16
+
+const NO_HOLDS: readonly { readonly applied: number }[] = []
 
 export class Copy {
   readonly number: number
@@ -88,10 +100,16 @@ export class Copy {
   #applying: number
   /** The size of the log on the disk. */
   #bytes = 0
-  readonly #operations = new OperationMemory()
-  readonly #overlay = new Map<string, Pending>()
+  /** Made when it is first asked. */
+  #operations: OperationMemory | undefined
+  /**
+   * By key, the last committed change up to `#overlaid` that the data may lack. It is brought up to date when it is read, so that followers, and
+   * partitions that are only written, need none.
+   */
+  #overlay: Map<string, Pending> | undefined
+  #overlaid = 0
   /** For each hold, `applied` when it began (see `hold`). */
-  readonly #holds = new Set<{ readonly applied: number }>()
+  #holds = NO_HOLDS
   /** Number of batches under way to the disk with values that are not in memory (see `incoming`). */
   #incoming = 0
   /** The last time of the partition in the history up to the floor; 0 when there is none. */
@@ -119,7 +137,7 @@ export class Copy {
     this.#share.add(ARCHIVED_BYTES * (this.archived - floor))
     this.#commit = this.#applied = this.#applying = applied
     for (const entry of entries) this.append(entry)
-    for (const entry of entries) if (entry.body.kind === 'write' && entry.body.operations === null) this.#valueFloor = entry.seq
+    for (const entry of entries) if (isBare(entry)) this.#valueFloor = entry.seq
     for (const entry of entries) if (entry.seq <= applied) this.#sweep(entry)
     if (this.last < applied) throw new Error(`invariant: the log of copy ${number} ends at ${this.last}, before its data at ${applied}`)
   }
@@ -202,6 +220,13 @@ export class Copy {
     return Math.max(first, Math.min(bytesMax, this.bytesBetween(from - 1, Math.min(from - 1 + entriesMax, this.last))))
   }
 
+  /** Appends a new entry of this store, which leads. */
+  propose (ballot: Ballot, body: EntryBody): Entry {
+    const entry: Entry = { seq: this.last + 1, ballot, body: keptBody(body, this.#share.pool) }
+    this.append(entry)
+    return entry
+  }
+
   append (entry: Entry): void {
     if (entry.seq !== this.last + 1) throw new Error(`invariant: entry ${entry.seq} appended after ${this.last}`)
     const bytes = entryBytes(entry)
@@ -209,7 +234,7 @@ export class Copy {
     this.#entries.push(entry)
     this.#bytes += bytes
     this.#share.grow(entry.seq, heldBytes(entry))
-    this.#operations.add(entry)
+    this.#operations?.add(entry)
   }
 
   /** Appends committed entries without values. The caller writes their changes to the data, in the same batch. */
@@ -223,22 +248,21 @@ export class Copy {
   /** Undoes the entries from `seq` on; none of them may be committed. */
   truncate (seq: number): void {
     if (seq <= this.#commit) throw new Error(`invariant: entry ${seq} truncated below the commit index ${this.#commit}`)
-    this.#ends.length = seq - this.archived - 1
-    for (const entry of this.#entries.splice(seq - this.archived - 1)) {
-      this.#bytes -= entryBytes(entry)
-      this.#forget(entry)
-    }
+    for (const entry of this.#forget(seq - this.archived - 1, Infinity)) this.#bytes -= entryBytes(entry)
   }
 
-  /** An entry is not in memory any more. */
-  #forget (entry: Entry): void {
-    this.#share.add(-heldBytes(entry))
-    this.#operations.remove(entry)
+  /** Removes `count` entries from memory, from the index `start` on, and returns them. */
+  #forget (start: number, count: number): Entry[] {
+    const entries = this.#entries.splice(start, count)
+    this.#ends.splice(start, count)
+    this.#operations?.remove(start, count)
+    for (const entry of entries) this.#share.add(-heldBytes(entry))
+    return entries
   }
 
   /** The number of the entry in memory that carries an operation. */
   operation (id: OperationId): number | undefined {
-    return this.#operations.find(id, this.#entries)
+    return (this.#operations ??= new OperationMemory(this.#entries)).find(id, this.#entries)
   }
 
   /**
@@ -255,11 +279,8 @@ export class Copy {
     for (const { applied } of this.#holds) to = Math.min(to, applied)
     const count = to - this.archived
     if (count <= 0) return this.archived
-    this.#archivedEnd = this.#ends.splice(0, count).at(-1)!
-    for (const entry of this.#entries.splice(0, count)) {
-      this.#archive.add(entry)
-      this.#forget(entry)
-    }
+    this.#archivedEnd = this.#ends[count - 1]!
+    for (const entry of this.#forget(0, count)) this.#archive.add(entry)
     this.#share.add(ARCHIVED_BYTES * count)
     return this.archived
   }
@@ -272,23 +293,30 @@ export class Copy {
   advanceCommit (seq: number): void {
     if (seq > this.last) throw new Error(`invariant: commit ${seq} beyond the end ${this.last}`)
     for (let next = this.#commit + 1; next <= seq; next++) {
-      const { body } = this.entry(next)!
-      if (body.kind !== 'write') continue
-      if (body.operations === null) throw new Error(`invariant: entry ${next} was committed without its values`)
-      const before = this.#overlay.size
-      for (const operation of body.operations) {
-        this.#overlay.set(keyText(operation.key), operation.kind === 'put'
-          ? { key: operation.key, seq: next, value: operation.value, expires: operation.expires }
-          : { key: operation.key, seq: next, value: null, expires: undefined })
-      }
-      this.#share.add(PENDING_BYTES * (this.#overlay.size - before))
+      if (isBare(this.entry(next)!)) throw new Error(`invariant: entry ${next} was committed without its values`)
     }
     if (seq > this.#commit) this.#commit = seq
+    // A hold needs these changes even after the data has them, when the log may have dropped their values.
+    if (this.#holds.length > 0) this.#updateOverlay()
+  }
+
+  /** Adds the committed changes to the overlay that neither it nor the data has. */
+  #updateOverlay (): void {
+    for (let seq = Math.max(this.#overlaid, this.#applied) + 1; seq <= this.#commit; seq++) {
+      const { body } = this.entry(seq)!
+      if (body.kind !== 'write') continue
+      const overlay = this.#overlay ??= new Map<string, Pending>()
+      const before = overlay.size
+      for (const change of body.operations!) overlay.set(keyText(change.key), { key: change.key, seq, value: change.kind === 'put' ? change.value : null })
+      this.#share.add(PENDING_BYTES * (overlay.size - before))
+    }
+    this.#overlaid = this.#commit
   }
 
   /** A committed value that is not in the data yet; undefined when the data decides. */
   pending (key: Uint8Array): Pending | undefined {
-    return this.#overlay.get(keyText(key))
+    this.#updateOverlay()
+    return this.#overlay?.get(keyText(key))
   }
 
   /** True when committed entries are still to be written to the data. */
@@ -298,10 +326,22 @@ export class Copy {
 
   /** The writes that bring all committed entries to the data. Call `applyDone` with `applying` once they are durable. */
   takeApplied (): StoreWrite[] {
-    const writes: StoreWrite[] = []
-    const from = this.#applying
-    for (const { key, seq, value, expires } of this.#overlay.values()) {
-      if (seq > from) writes.push({ kind: 'item', copy: this.number, key, value, seq, ...expires === undefined ? {} : { expires } })
+    const writes: (StoreWrite & { kind: 'item' })[] = []
+    /** The index of the last write with each fingerprint. If two keys have the same, one of them may be written twice, in the right order. */
+    const indexes = new Map<number, number>()
+    const copy = this.number
+    for (let seq = this.#applying + 1; seq <= this.#commit; seq++) {
+      const { body } = this.entry(seq)!
+      if (body.kind !== 'write') continue
+      for (const change of body.operations!) {
+        const { key } = change
+        const fingerprint = keyFingerprint(key)
+        let index = indexes.get(fingerprint)
+        if (index === undefined || !sameKey(writes[index]!.key, key)) indexes.set(fingerprint, index = writes.length)
+        if (change.kind === 'del') writes[index] = { kind: 'item', copy, key, value: null, seq }
+        else if (change.expires === undefined) writes[index] = { kind: 'item', copy, key, value: change.value, seq }
+        else writes[index] = { kind: 'item', copy, key, value: change.value, seq, expires: change.expires }
+      }
     }
     this.#applying = this.#commit
     return writes
@@ -317,11 +357,13 @@ export class Copy {
   }
 
   #dropOverlay (): void {
+    if (this.#overlay === undefined) return
     let to = this.#applied
     for (const { applied } of this.#holds) to = Math.min(to, applied)
     const before = this.#overlay.size
     for (const [key, pending] of this.#overlay) if (pending.seq <= to) this.#overlay.delete(key)
     this.#share.add(PENDING_BYTES * (this.#overlay.size - before))
+    if (this.#overlay.size === 0) this.#overlay = undefined
   }
 
   /**
@@ -331,14 +373,19 @@ export class Copy {
    */
   hold (): () => void {
     const held = { applied: this.#applied }
-    this.#holds.add(held)
-    return () => { if (this.#holds.delete(held)) this.#dropOverlay() }
+    this.#updateOverlay()
+    this.#holds = [...this.#holds, held]
+    return () => {
+      this.#holds = this.#holds.filter(other => other !== held)
+      this.#dropOverlay()
+    }
   }
 
   /** The committed changes of a range that are in memory, in the order of the keys. A value of null removes the key. */
   changesWithin (range: KeyRange): { readonly key: Uint8Array, readonly value: Uint8Array | null, readonly seq: number }[] {
     const changes = []
-    for (const { key, value, seq } of this.#overlay.values()) {
+    this.#updateOverlay()
+    for (const { key, value, seq } of this.#overlay?.values() ?? []) {
       if (isWithin(key, range)) changes.push({ key, value, seq })
     }
     return changes.sort((a, b) => Buffer.compare(a.key, b.key))
@@ -368,8 +415,8 @@ export class Copy {
     if (this.unapplied) throw new Error(`invariant: entries ${this.#applying + 1} to ${this.#commit} of copy ${this.number} would never reach the data`)
     for (let next = this.#applied + 1; next <= seq; next++) this.#sweep(this.entry(next)!)
     this.#commit = this.#applied = this.#applying = seq
-    this.#share.add(-PENDING_BYTES * this.#overlay.size)
-    this.#overlay.clear()
+    this.#share.add(-PENDING_BYTES * (this.#overlay?.size ?? 0))
+    this.#overlay = undefined
   }
 
   /**
@@ -427,11 +474,10 @@ export class Copy {
       this.#floorTime = this.#archive.time
     }
     if (to > archived) {
-      this.#archivedEnd = this.#ends.splice(0, to - archived).at(-1)!
-      for (const entry of this.#entries.splice(0, to - archived)) {
+      this.#archivedEnd = this.#ends[to - archived - 1]!
+      for (const entry of this.#forget(0, to - archived)) {
         this.#bytes -= entryBytes(entry)
         this.#floorTime = timeOf(entry) ?? this.#floorTime
-        this.#forget(entry)
       }
       this.#archive.skip(to, this.#floorTime)
     }

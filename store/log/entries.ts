@@ -10,6 +10,8 @@
 import type { StoreId } from '../../membership/model/configuration.ts'
 import type { OperationId } from '../protocol/client-messages.ts'
 import type { FailedCondition } from '../errors.ts'
+import { EncodedWrite } from './encoded-write.ts'
+import { operationFingerprint } from './fingerprint.ts'
 
 /**
  * Names one term of a leader within a generation. The higher ballot wins: by epoch, then attempt, then store id. No ballot is used for two
@@ -78,6 +80,8 @@ export type Change =
 /**
  * `time`: the partition's time when the leader logged this, in milliseconds. It never falls along a history, and the next leader counts on
  * from the last one (see ../replication/leader/expiry.ts).
+ *
+ * A write may be an `EncodedWrite`, whose fields cannot be copied or sent as they are: see `plainEntry`.
  */
 export type EntryBody =
   | { readonly kind: 'noop', readonly time?: number }
@@ -122,8 +126,24 @@ export function inheritedBallot ({ epoch, members }: Group): Ballot {
 export const sameMembers = (a: readonly StoreId[], b: readonly StoreId[]): boolean =>
   a.length === b.length && a.every((member, index) => member === b[index])
 
+/** The same entry as a tree of plain objects, which can be copied field by field, and be part of a message. */
+export function plainEntry (entry: Entry): Entry {
+  const { seq, ballot, body } = entry
+  return body instanceof EncodedWrite ? { seq, ballot, body: body.decoded() } : entry
+}
+
+/** True for a write whose values were dropped. */
+export const isBare = ({ body }: Entry): boolean => body.kind === 'write' && !(body instanceof EncodedWrite) && body.operations === null
+
+/** The fingerprint of the operation that an entry carries; 0 if it carries none. */
+export function fingerprintOf ({ body }: Entry): number {
+  if (body instanceof EncodedWrite) return body.fingerprint
+  return body.kind === 'write' ? operationFingerprint(body.id) : 0
+}
+
 /** The approximate size of an entry on the disk and on the wire, in bytes. */
 export function entryBytes (entry: Entry): number {
+  if (entry.body instanceof EncodedWrite) return 96 + 16 * entry.body.count + entry.body.payloadBytes
   if (entry.body.kind !== 'write') return 64
   let bytes = 96 + (entry.body.outcome?.length ?? 0)
   for (const operation of entry.body.operations ?? []) bytes += 16 + operation.key.length + (operation.kind === 'put' ? operation.value.length : 0)
@@ -138,9 +158,12 @@ export function entryBytes (entry: Entry): number {
 const HELD_ENTRY_BYTES = 450
 const HELD_OPERATION_BYTES = 450
 const HELD_KEY_BYTES = 200
+/** The same for an entry with an `EncodedWrite`, without its bytes. */
+const HELD_ENCODED_BYTES = 200
 
-/** The approximate size in memory, in bytes, of an entry that came from a client. One that came from a leader takes less. */
+/** The approximate size in memory, in bytes, of an entry. */
 export function heldBytes ({ body }: Entry): number {
+  if (body instanceof EncodedWrite) return HELD_ENCODED_BYTES + body.length
   let bytes = HELD_ENTRY_BYTES
   if (body.kind !== 'write') return bytes
   bytes += body.outcome?.length ?? 0
@@ -157,7 +180,7 @@ export const BARE_BYTES_MAX = 1024 * 1024
 
 /** The approximate size of an entry once it has lost its values, in bytes. */
 export function bareEntryBytes (entry: Entry): number {
-  const { body } = entry
+  const { body } = plainEntry(entry)
   if (body.kind !== 'write' || body.operations === null) return entryBytes(entry)
   const keysBytes = body.operations.reduce((sum, { key }) => sum + key.length, 0)
   return 96 + (body.outcome?.length ?? 0) + (keysBytes <= CHANGED_KEYS_BYTES_MAX ? 16 * body.operations.length + keysBytes : 0)
@@ -166,7 +189,8 @@ export function bareEntryBytes (entry: Entry): number {
 const NOTHING: Changed = Object.freeze({ keys: Object.freeze([]), bytes: 0 })
 
 /** The keys that an entry changes; undefined when the log does not remember them. */
-export function changedBy ({ body }: Entry): Changed | undefined {
+export function changedBy (entry: Entry): Changed | undefined {
+  const { body } = plainEntry(entry)
   if (body.kind !== 'write') return NOTHING
   if (body.operations === null) return body.changed
   let bytes = 0
@@ -181,7 +205,8 @@ export const CHANGED_KEYS_BYTES_MAX = 512
  * An entry without its values, as other stores get it once compaction may have dropped them. Its keys are copied, since the original ones may
  * be views of a message that has the values, too.
  */
-export function withoutValues (entry: Entry): Entry {
+export function withoutValues (whole: Entry): Entry {
+  const entry = plainEntry(whole)
   const { body } = entry
   if (body.kind !== 'write' || body.operations === null) return entry
   const { keys, bytes } = changedBy(entry)!

@@ -3,7 +3,7 @@
  *
  * An entry is soon on the disk, and seldom needed in memory after that. So it stays in memory only as long as there is room for it in one
  * budget for the whole node. The oldest entries leave first, whichever partition they are in. So idle partitions end with nothing in
- * memory. That also frees the messages in which the entries came, whose bytes they share.
+ * memory. That also frees the blocks whose bytes the entries share (byte-pool.ts).
  *
  * Entries that the disk does not have yet cannot leave memory. They count, so that there is less room for others. Their size is limited by
  * what a node admits (`bytesInFlightMax`).
@@ -12,6 +12,7 @@
  *
  * Pure.
  */
+import { BytePool } from './byte-pool.ts'
 
 /** A log that takes part in the budget. */
 export interface LogHolder {
@@ -42,6 +43,7 @@ export class LogShare {
   }
 
   get bytes (): number { return this.#bytes }
+  get pool (): BytePool { return this.#memory.pool }
   get closed (): boolean { return this.#closed }
 
   /** An entry came into memory. */
@@ -71,6 +73,8 @@ interface Stay { readonly age: number, readonly share: LogShare, seq: number }
 
 export class LogMemory {
   readonly bytesMax: number
+  /** Has the bytes of the entries. */
+  readonly pool = new BytePool()
   #bytes = 0
   /** The logs that grew in each age, the oldest age first. Invariant: never empty. */
   readonly #ages: Stay[][] = [[]]

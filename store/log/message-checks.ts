@@ -12,7 +12,7 @@ import { checks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { LEASE_MS_MAX } from './lease-messages.ts'
 import type { GroupMessage, Item, LeaseLeft } from './messages.ts'
-import { type Ballot, type Change, type Changed, compareBallots, type Entry, type EntryBody, type Group, type Position } from './entries.ts'
+import { type Ballot, type Change, type Changed, compareBallots, type Entry, type EntryBody, type Group, isBare, type Position } from './entries.ts'
 
 /**
  * `numberMax`: numbers of entries, epochs, attempts and times are written in 6 bytes, one bit of which has another use
@@ -139,7 +139,7 @@ function validateLeases (value: unknown): LeaseLeft[] {
   })
 }
 
-const haveValues = (entries: readonly Entry[]): boolean => !entries.some(({ body }) => body.kind === 'write' && body.operations === null)
+const haveValues = (entries: readonly Entry[]): boolean => !entries.some(isBare)
 
 /**
  * An append whose parts are valid: its entries have their values, their ballots do not fall along the history, and none is above the ballot

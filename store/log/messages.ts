@@ -44,14 +44,14 @@ export type GroupMessage =
    * the incarnation that says so: it is not known whether a later one found all that again. `unsynced`: the end of it may get lost when the
    * follower's machine loses its power.
    */
-  | { readonly kind: 'appended', readonly generation: number, readonly ballot: Ballot, readonly run: number, readonly seq: number, readonly commit: number, readonly settled: number, readonly lease?: number, readonly unsynced?: true }
+  | { readonly kind: 'appended', readonly generation: number, readonly ballot: Ballot, readonly run: number, readonly seq: number, readonly commit: number, readonly settled: number, readonly lease?: number | undefined, readonly unsynced?: true | undefined }
   /** The follower's history does not have the position `prev` before an append; up to `commit` it equals the leader's. */
   | { readonly kind: 'mismatch', readonly generation: number, readonly ballot: Ballot, readonly run: number, readonly prev: number, readonly commit: number }
   /** The follower does not have the base of the generation: it needs a delta or a snapshot. */
   | { readonly kind: 'lagging', readonly generation: number, readonly ballot: Ballot }
   /** Leader to follower: asks whether the follower still obeys this ballot. The answer confirms all rounds up to `round`. */
   | { readonly kind: 'confirm', readonly generation: number, readonly ballot: Ballot, readonly round: number }
-  | { readonly kind: 'confirmed', readonly generation: number, readonly ballot: Ballot, readonly round: number, readonly lease?: number }
+  | { readonly kind: 'confirmed', readonly generation: number, readonly ballot: Ballot, readonly round: number, readonly lease?: number | undefined }
   /**
    * Asks the receiver to lead, or to say that it does: the sender has heard of no ballot above `seen`. A `held` other than 0 asks besides
    * whether the sender may delete a copy that it does not seem to need; it is a fresh number, which the answer repeats.

@@ -1,49 +1,44 @@
 /**
  * Finds the entry of a log that carries a client's operation, so that a retried write is recognized and not carried out twice (rule S9).
  *
- * Only a leader asks. So the index is built from the log with the first question, and kept up to date from then on. It has one map for each
- * client, by number: two look-ups cost less than joining client and number to one string.
+ * Only a leader asks. So the index is built from the log with the first question, and kept up to date from then on. It is a list of
+ * fingerprints. To search a thousand numbers that lie side by side costs less than to add to a map, and remove from it later.
  *
  * Pure.
  */
 import type { OperationId } from '../protocol/client-messages.ts'
-import type { Entry } from './entries.ts'
+import { type Entry, fingerprintOf, operationName } from './entries.ts'
+import { operationFingerprint } from './fingerprint.ts'
 
 export class OperationMemory {
-  /**
-   * The entry's number, by client and the client's number of the operation. Undefined until the first question. Invariant: no inner map is
-   * empty.
-   */
-  #seqs: Map<string, Map<number, number>> | undefined
+  /** Invariant: one for each entry in memory, in the same order. */
+  readonly #fingerprints: number[]
+
+  /** @param entries the entries in memory */
+  constructor (entries: readonly Entry[]) {
+    this.#fingerprints = entries.map(fingerprintOf)
+  }
 
   /**
    * The number of the entry that carries an operation, if there is one.
-   * @param entries the log, from which the index is built when it is first needed
+   * @param entries the entries in memory
    */
-  find ({ client, number }: OperationId, entries: readonly Entry[]): number | undefined {
-    if (this.#seqs === undefined) {
-      this.#seqs = new Map()
-      for (const entry of entries) this.add(entry)
+  find (id: OperationId, entries: readonly Entry[]): number | undefined {
+    const fingerprint = operationFingerprint(id)
+    for (let index = this.#fingerprints.indexOf(fingerprint); index >= 0; index = this.#fingerprints.indexOf(fingerprint, index + 1)) {
+      const { seq, body } = entries[index]!
+      if (body.kind === 'write' && operationName(body.id) === operationName(id)) return seq
     }
-    return this.#seqs.get(client)?.get(number)
+    return undefined
   }
 
   /** An entry was appended to the log. */
-  add ({ seq, body }: Entry): void {
-    if (this.#seqs === undefined || body.kind !== 'write') return
-    const { client, number } = body.id
-    const known = this.#seqs.get(client)
-    if (known === undefined) this.#seqs.set(client, new Map([[number, seq]]))
-    else known.set(number, seq)
+  add (entry: Entry): void {
+    this.#fingerprints.push(fingerprintOf(entry))
   }
 
-  /** An entry has left memory, or was undone. */
-  remove ({ seq, body }: Entry): void {
-    if (this.#seqs === undefined || body.kind !== 'write') return
-    const { client, number } = body.id
-    const known = this.#seqs.get(client)
-    if (known?.get(number) !== seq) return
-    known.delete(number)
-    if (known.size === 0) this.#seqs.delete(client)
+  /** `count` entries from the index `start` on have left memory, or were undone. */
+  remove (start: number, count: number): void {
+    this.#fingerprints.splice(start, count)
   }
 }

@@ -123,7 +123,7 @@ export class PartitionHost {
   #incarnation = 0
   /** Set while this store hands its leads over: called at the end of each turn. */
   #handingOver: (() => void) | undefined
-  readonly #bodies = new BodyBytes()
+  readonly #bodies: BodyBytes
   #scheduled = false
   #passing = false
   /**
@@ -135,6 +135,7 @@ export class PartitionHost {
   constructor (components: PartitionHostComponents, options: PartitionHostOptions) {
     this.#components = components
     this.#logMemory = new LogMemory(options.logMemoryBytesMax)
+    this.#bodies = new BodyBytes(this.#logMemory.pool)
     this.#options = { ...options, logMemory: this.#logMemory }
     this.schedule = new TransferSchedule(options)
     const { clock, random } = components.environment

@@ -1,48 +1,62 @@
 /**
  * The format in which one store sends its messages to another: all messages of one turn of the event loop become one message of the transport.
  *
- * Hundreds of partitions send nearly the same in a turn. So the cluster, the sender and the ballots are sent once, and the two kinds that every
- * write needs (`append`, `appended`) are lists of numbers instead of objects with names. All others are sent as they are.
+ * Hundreds of partitions send nearly the same in a turn. So the four kinds of messages that writes and reads need are numbers in one column
+ * (number-column.ts), and the short ordinary writes in them are bytes in another one (log/encoded-write.ts). A packet is the list
  *
- * A packed message is `[partition, 0, message]`, or one of
+ *     [<length of the writes:4> <writes> <numbers>, ...attachments]
  *
- *     [partition, 1, generation, ballot, previous ballot, previous seq, commit, settled, entries, run]    append
- *     [partition, 2, generation, ballot, run, seq, commit, settled, lease or null, true if unsynced]      appended
+ * Each message begins with its partition and its kind. The other numbers are
  *
- * where ballots are indexes into the table of the packet. The entries are `[ballot, body, ballot, body, ...]`. The first one has the number after
- * the previous seq. Each body has the format of the log (see log/entry-codec.ts).
+ *     0 any other   none: the message is the next attachment
+ *     1 append      generation, ballot, run, commit, settled, previous ballot, previous seq, entries, { ballot, length of the write }
+ *     2 appended    generation, ballot, run, commit, settled, seq, lease, 1 if unsynced or else 0
+ *     3 confirm     generation, ballot, round
+ *     4 confirmed   generation, ballot, round, lease
+ *
+ * - A ballot is an index into the ballots of the packet so far. The index after the last one adds a ballot: its epoch and attempt follow, and its
+ *   store is the next attachment.
+ * - A lease is 0 for none, or 1 and its number.
+ * - The first entry has the number after the previous seq. With the length 0, its body is the next attachment (log/entry-codec.ts).
  *
  * Pure.
  */
 import { PARTITIONS_MAX } from '../../ring/index.ts'
+import { read32, write32 } from '../log/big-endian.ts'
 import type { BodyBytes } from '../log/body-bytes.ts'
-import { checks } from '../checks.ts'
-import { StoreError } from '../errors.ts'
+import { Block, POOLED_BYTES_MAX } from '../log/byte-pool.ts'
+import { EncodedWrite, ORDINARY } from '../log/encoded-write.ts'
 import { decodeBody } from '../log/entry-codec.ts'
-import { type Ballot, compareBallots, type Entry, type EntryBody } from '../log/entries.ts'
-import { integer, MESSAGE_LIMITS, name, validateAppend, validateBallot, validateGroupMessage, validateTrue } from '../log/message-checks.ts'
+import { type Ballot, compareBallots, type Entry, type EntryBody, plainEntry } from '../log/entries.ts'
+import { MESSAGE_LIMITS, validateAppend, validateGroupMessage, validateStoreId } from '../log/message-checks.ts'
 import type { GroupMessage } from '../log/messages.ts'
+import { columnBytes, ColumnReader, packetChecks, writeColumn } from './number-column.ts'
 
 /** The messages of one turn to one store, or as many of them as fit. */
-export interface Packet {
-  readonly ballots: readonly Ballot[]
-  readonly messages: readonly unknown[]
-}
+export type Packet = readonly [columns: Uint8Array, ...attachments: unknown[]]
 
 export interface Addressed { readonly partition: number, readonly message: GroupMessage }
 
-const PLAIN = 0
+const OTHER = 0
 const APPEND = 1
 const APPENDED = 2
+const CONFIRM = 3
+const CONFIRMED = 4
+
+/** Bytes before the writes. */
+const HEAD_BYTES = 4
 
 /** Maximum number of messages in one packet: a few for each partition. */
 export const PACKET_MESSAGES_MAX = 4 * PARTITIONS_MAX
 
-const { fail } = checks(problem => new StoreError('STORE_INVALID_MESSAGE', `not a valid packet: ${problem}`))
+const { fail } = packetChecks
 
 export class PacketBuilder {
   readonly #ballots: Ballot[] = []
-  readonly #messages: unknown[] = []
+  readonly #numbers: number[] = []
+  readonly #writes: Uint8Array[] = []
+  #writesBytes = 0
+  readonly #attachments: unknown[] = []
   readonly #bodies: BodyBytes
 
   constructor (bodies: BodyBytes) {
@@ -50,39 +64,83 @@ export class PacketBuilder {
   }
 
   add (partition: number, message: GroupMessage): void {
-    this.#messages.push(this.#pack(partition, message))
+    const numbers = this.#numbers
+    switch (message.kind) {
+      case 'append':
+        this.#head(partition, APPEND, message.generation, message.ballot)
+        numbers.push(message.run, message.commit, message.settled)
+        this.#ballot(message.prev.ballot)
+        numbers.push(message.prev.seq, message.entries.length)
+        for (const entry of message.entries) this.#entry(entry)
+        return
+      case 'appended':
+        this.#head(partition, APPENDED, message.generation, message.ballot)
+        numbers.push(message.run, message.commit, message.settled, message.seq)
+        this.#lease(message.lease)
+        numbers.push(message.unsynced === true ? 1 : 0)
+        return
+      case 'confirm':
+        this.#head(partition, CONFIRM, message.generation, message.ballot)
+        numbers.push(message.round)
+        return
+      case 'confirmed':
+        this.#head(partition, CONFIRMED, message.generation, message.ballot)
+        numbers.push(message.round)
+        this.#lease(message.lease)
+        return
+      default:
+        numbers.push(partition, OTHER)
+        // Entries in the other kinds have no values, and so are plain objects.
+        this.#attachments.push(message.kind === 'tail' ? { ...message, entries: message.entries.map(plainEntry) } : message)
+    }
   }
 
   build (): Packet {
-    return { ballots: this.#ballots, messages: this.#messages }
-  }
-
-  #pack (partition: number, message: GroupMessage): unknown[] {
-    switch (message.kind) {
-      case 'append': {
-        const { generation, ballot, run, prev, commit, settled, entries } = message
-        const packed: unknown[] = []
-        for (const entry of entries) packed.push(this.#ballot(entry.ballot), this.#bodies.of(entry.body))
-        return [partition, APPEND, generation, this.#ballot(ballot), this.#ballot(prev.ballot), prev.seq, commit, settled, packed, run]
-      }
-      case 'appended': {
-        const { generation, ballot, run, seq, commit, settled, lease, unsynced } = message
-        const packed: unknown[] = [partition, APPENDED, generation, this.#ballot(ballot), run, seq, commit, settled, lease ?? null]
-        if (unsynced !== undefined) packed.push(unsynced)
-        return packed
-      }
-      default: return [partition, PLAIN, message]
+    const columns = Buffer.allocUnsafe(HEAD_BYTES + this.#writesBytes + columnBytes(this.#numbers))
+    let position = write32(columns, 0, this.#writesBytes)
+    for (const write of this.#writes) {
+      columns.set(write, position)
+      position += write.length
     }
+    writeColumn(columns, position, this.#numbers)
+    return [columns, ...this.#attachments]
   }
 
-  /** Returns the index of a ballot in the packet's table. A turn has few ballots, and the last one is the most likely. */
-  #ballot (ballot: Ballot): number {
+  #head (partition: number, kind: number, generation: number, ballot: Ballot): void {
+    this.#numbers.push(partition, kind, generation)
+    this.#ballot(ballot)
+  }
+
+  /** A turn has few ballots, and the last one is the most likely. */
+  #ballot (ballot: Ballot): void {
     const ballots = this.#ballots
-    for (let index = ballots.length - 1; index >= 0; index--) {
-      const known = ballots[index]!
-      if (known === ballot || compareBallots(known, ballot) === 0) return index
+    let index = ballots.length - 1
+    while (index >= 0 && ballots[index] !== ballot && compareBallots(ballots[index]!, ballot) !== 0) index--
+    if (index >= 0) {
+      this.#numbers.push(index)
+      return
     }
-    return ballots.push(ballot) - 1
+    this.#numbers.push(ballots.length, ballot.epoch, ballot.attempt)
+    this.#attachments.push(ballot.store)
+    ballots.push(ballot)
+  }
+
+  #lease (lease: number | undefined): void {
+    if (lease === undefined) this.#numbers.push(0)
+    else this.#numbers.push(1, lease)
+  }
+
+  #entry ({ ballot, body }: Entry): void {
+    this.#ballot(ballot)
+    const bytes = this.#bodies.of(body)
+    if (bytes[0] === ORDINARY && bytes.length <= POOLED_BYTES_MAX) {
+      this.#numbers.push(bytes.length)
+      this.#writes.push(bytes)
+      this.#writesBytes += bytes.length
+    } else {
+      this.#numbers.push(0)
+      this.#attachments.push(bytes)
+    }
   }
 }
 
@@ -94,73 +152,104 @@ export class PacketBuilder {
  * @throws {StoreError} STORE_INVALID_MESSAGE
  */
 export function unpack (value: unknown, bodies: BodyBytes, partitions = PARTITIONS_MAX): Addressed[] {
-  const { ballots, messages } = (value ?? {}) as { readonly ballots?: unknown, readonly messages?: unknown }
-  if (!Array.isArray(ballots) || !Array.isArray(messages)) return fail('no lists')
-  if (messages.length > PACKET_MESSAGES_MAX) return fail('too many messages')
-  const table = ballots.map(validateBallot)
+  if (!Array.isArray(value) || !(value[0] instanceof Uint8Array) || value[0].length < HEAD_BYTES) return fail('no columns')
   try {
-    return messages.map(message => unpackMessage(table, message, bodies, partitions))
+    return new PacketReader(value as unknown as Packet, bodies).messages(partitions)
   } catch (error) {
     bodies.clear()
     throw error
   }
 }
 
-function unpackMessage (table: readonly Ballot[], value: unknown, bodies: BodyBytes, partitions: number): Addressed {
-  if (!Array.isArray(value)) return fail('a message')
-  const partition = integer(value[0], 'a partition')
-  if (partition >= partitions) return fail('a partition')
-  switch (value[1]) {
-    case PLAIN: return { partition, message: validateGroupMessage(value[2]) }
-    case APPEND: {
-      const packed: unknown = value[8]
-      if (!Array.isArray(packed) || packed.length % 2 !== 0 || packed.length > 2 * MESSAGE_LIMITS.entriesMax) return fail('entries')
-      const seq = integer(value[5], 'a sequence number')
-      const entries: Entry[] = []
-      for (let index = 0; index < packed.length; index += 2) {
-        entries.push({ seq: seq + 1 + entries.length, ballot: ballotAt(table, packed[index]), body: unpackBody(packed[index + 1], bodies) })
-      }
-      return {
-        partition,
-        message: validateAppend({
-          kind: 'append',
-          generation: integer(value[2], 'a generation'),
-          ballot: ballotAt(table, value[3]),
-          run: integer(value[9], 'an incarnation'),
-          prev: { ballot: ballotAt(table, value[4]), seq },
-          entries,
-          commit: integer(value[6], 'a commit'),
-          settled: integer(value[7], 'an epoch')
-        })
-      }
+class PacketReader {
+  readonly #packet: Packet
+  readonly #bodies: BodyBytes
+  readonly #numbers: ColumnReader
+  readonly #ballots: Ballot[] = []
+  /** The writes that were not read yet are between these offsets of this block. */
+  readonly #writes: Block
+  #writesStart: number
+  readonly #writesEnd: number
+  #nextAttachment = 1
+
+  constructor (packet: Packet, bodies: BodyBytes) {
+    const columns = packet[0]
+    const writesBytes = read32(columns, 0)
+    if (HEAD_BYTES + writesBytes > columns.length) fail('its writes are cut off')
+    // The writes are copied, so that they do not keep the rest of the packet in memory.
+    const { block, start } = bodies.pool.take(writesBytes)
+    if (writesBytes > 0) block.bytes.set(columns.subarray(HEAD_BYTES, HEAD_BYTES + writesBytes), start)
+    this.#packet = packet
+    this.#bodies = bodies
+    this.#numbers = new ColumnReader(columns, HEAD_BYTES + writesBytes)
+    this.#writes = block
+    this.#writesStart = start
+    this.#writesEnd = start + writesBytes
+  }
+
+  messages (partitions: number): Addressed[] {
+    const messages: Addressed[] = []
+    while (!this.#numbers.ended) {
+      if (messages.length === PACKET_MESSAGES_MAX) return fail('too many messages')
+      messages.push({ partition: this.#numbers.next('a partition', partitions - 1), message: this.#message() })
     }
-    case APPENDED: {
-      const lease = value[8] === null ? {} : { lease: name(value[8], 'the number of a lease') }
-      const unsynced = value[9] === undefined ? {} : { unsynced: validateTrue(value[9], 'unsynced') }
-      return {
-        partition,
-        message: {
-          kind: 'appended',
-          generation: integer(value[2], 'a generation'),
-          ballot: ballotAt(table, value[3]),
-          run: integer(value[4], 'an incarnation'),
-          seq: integer(value[5], 'a sequence number'),
-          commit: integer(value[6], 'a commit'),
-          settled: integer(value[7], 'an epoch'),
-          ...lease,
-          ...unsynced
-        }
-      }
+    return this.#writesStart === this.#writesEnd && this.#nextAttachment === this.#packet.length ? messages : fail('more than its messages')
+  }
+
+  #message (): GroupMessage {
+    const kind = this.#numbers.next('the kind of a message', CONFIRMED)
+    if (kind === OTHER) return validateGroupMessage(this.#attachment())
+    const generation = this.#number('a generation')
+    const ballot = this.#ballot()
+    if (kind === CONFIRM) return { kind: 'confirm', generation, ballot, round: this.#number('a round') }
+    if (kind === CONFIRMED) return { kind: 'confirmed', generation, ballot, round: this.#number('a round'), lease: this.#lease() }
+    const run = this.#number('an incarnation')
+    const commit = this.#number('a commit')
+    const settled = this.#number('an epoch')
+    if (kind === APPENDED) {
+      const seq = this.#number('a sequence number')
+      return { kind: 'appended', generation, ballot, run, seq, commit, settled, lease: this.#lease(), unsynced: this.#flag('unsynced') || undefined }
     }
-    default: return fail('the kind of a message')
+    const prev = { ballot: this.#ballot(), seq: this.#number('a sequence number') }
+    const count = this.#numbers.next('the number of entries', MESSAGE_LIMITS.entriesMax)
+    const entries = new Array<Entry>(count)
+    for (let index = 0; index < count; index++) entries[index] = { seq: prev.seq + 1 + index, ballot: this.#ballot(), body: this.#body() }
+    return validateAppend({ kind: 'append', generation, ballot, run, prev, entries, commit, settled })
+  }
+
+  #number (what: string): number {
+    return this.#numbers.next(what, MESSAGE_LIMITS.numberMax)
+  }
+
+  #flag (what: string): boolean {
+    return this.#numbers.next(what, 1) === 1
+  }
+
+  #lease (): number | undefined {
+    return this.#flag('a lease') ? this.#numbers.next('the number of a lease', Number.MAX_SAFE_INTEGER) : undefined
+  }
+
+  #ballot (): Ballot {
+    const ballots = this.#ballots
+    const index = this.#numbers.next('a ballot', ballots.length)
+    if (index === ballots.length) ballots.push({ epoch: this.#number('an epoch'), attempt: this.#number('an attempt'), store: validateStoreId(this.#attachment()) })
+    return ballots[index]!
+  }
+
+  #body (): EntryBody {
+    const start = this.#writesStart
+    const length = this.#numbers.next('the length of a write', this.#writesEnd - start)
+    this.#writesStart += length
+    if (length > 0) return new EncodedWrite(this.#writes, start, start + length)
+    const bytes = this.#attachment()
+    if (!(bytes instanceof Uint8Array)) return fail('an entry')
+    if (bytes[0] === ORDINARY) return new EncodedWrite(new Block(bytes), 0, bytes.length)
+    const body = decodeBody(bytes)
+    this.#bodies.received(body, bytes)
+    return body
+  }
+
+  #attachment (): unknown {
+    return this.#nextAttachment < this.#packet.length ? this.#packet[this.#nextAttachment++] : fail('an attachment is missing')
   }
 }
-
-function unpackBody (value: unknown, bodies: BodyBytes): EntryBody {
-  if (!(value instanceof Uint8Array)) return fail('an entry')
-  const body = decodeBody(value)
-  bodies.received(body, value)
-  return body
-}
-
-const ballotAt = (table: readonly Ballot[], index: unknown): Ballot => (typeof index === 'number' ? table[index] : undefined) ?? fail('a ballot')

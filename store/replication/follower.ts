@@ -123,9 +123,9 @@ export class Follower {
     if (complete) state.hasAllEntries()
     const acknowledge = (): void => {
       if (!this.#obeys(generation, ballot)) return
-      const unsynced = disk.syncedUpTo >= seq ? {} : { unsynced: true } as const
+      const unsynced = disk.syncedUpTo >= seq ? undefined : true
       const lease = state.leases.numberFor(from)
-      out.send(from, { kind: 'appended', generation, ballot, run: state.incarnation, seq, commit, settled: message.settled, lease, ...unsynced })
+      out.send(from, { kind: 'appended', generation, ballot, run: state.incarnation, seq, commit, settled: message.settled, lease, unsynced })
     }
     if (raised || settled || complete || writes.length > 0) disk.log(writes, acknowledge)
     // Earlier entries may still be on their way to the disk: an empty batch waits for them.

@@ -18,7 +18,8 @@ import { Packr } from 'msgpackr'
 import { checks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import type { DurableState, Expiring } from '../log/effects.ts'
-import { decodeBody, readNumber, writeNumber } from '../log/entry-codec.ts'
+import { read16, read32, read48, read64, write16, write32, write48, write64 } from '../log/big-endian.ts'
+import { decodeBody } from '../log/entry-codec.ts'
 import type { Ballot, Entry } from '../log/entries.ts'
 import { validateBallot, validateGroup } from '../log/message-checks.ts'
 import type { Item } from '../log/messages.ts'
@@ -62,14 +63,14 @@ export function ledgerKey (epoch: number): Uint8Array {
 }
 
 export function batchKey (number: number): Uint8Array {
-  const key = Buffer.alloc(7)
+  const key = Buffer.allocUnsafe(7)
   key[0] = TAG.batch
   key.writeUIntBE(number, 1, 6)
   return key
 }
 
 export function stateKey (partition: number): Uint8Array {
-  const key = Buffer.alloc(3)
+  const key = Buffer.allocUnsafe(3)
   key[0] = TAG.state
   key.writeUInt16BE(partition, 1)
   return key
@@ -78,14 +79,14 @@ export function stateKey (partition: number): Uint8Array {
 function copyPrefix (tag: number, partition: number, copy: number, extra: number): Buffer {
   const key = Buffer.allocUnsafe(7 + extra)
   key[0] = tag
-  key.writeUInt16BE(partition, 1)
-  key.writeUInt32BE(copy, 3)
+  write16(key, 1, partition)
+  write32(key, 3, copy)
   return key
 }
 
 export function logKey (partition: number, copy: number, seq: number): Uint8Array {
   const key = copyPrefix(TAG.log, partition, copy, 6)
-  key.writeUIntBE(seq, 7, 6)
+  write48(key, 7, seq)
   return key
 }
 
@@ -123,8 +124,7 @@ export function copyRange (kind: 'log' | 'data' | 'expiry', partition: number, c
 
 /** The partition and copy that the key of a log entry, a value or an index record belongs to. */
 export function copyOf (key: Uint8Array): { partition: number, copy: number } {
-  const bytes = Buffer.from(key.buffer, key.byteOffset, key.byteLength)
-  return { partition: bytes.readUInt16BE(1), copy: bytes.readUInt32BE(3) }
+  return { partition: read16(key, 1), copy: read32(key, 3) }
 }
 
 const seqOfLog = (key: Uint8Array): number => Buffer.from(key.buffer, key.byteOffset, key.byteLength).readUIntBE(7, 6)
@@ -142,7 +142,7 @@ const EXPIRES_BIT = 0x80
 export function encodeValue (key: Uint8Array, seq: number, value: Uint8Array, expires?: number): Uint8Array {
   const from = SEQ_BYTES + (expires === undefined ? 0 : EXPIRES_BYTES)
   const record = Buffer.allocUnsafe(from + value.length + CHECKSUM_BYTES)
-  record.writeUIntBE(seq, 0, SEQ_BYTES)
+  write48(record, 0, seq)
   if (expires !== undefined) {
     record[0]! |= EXPIRES_BIT
     record.writeUIntBE(expires, SEQ_BYTES, EXPIRES_BYTES)
@@ -157,16 +157,9 @@ export function decodeValue (key: Uint8Array, record: Uint8Array): Omit<Item, 'k
   const expires = (sealed[0]! & EXPIRES_BIT) !== 0
   const from = SEQ_BYTES + (expires ? EXPIRES_BYTES : 0)
   if (sealed.length < from) throw damaged('a value is too short')
-  const seq = readSixBytes(sealed, 0)
+  const seq = read48(sealed, 0)
   if (!expires) return { value: sealed.subarray(from), seq }
-  return { value: sealed.subarray(from), seq: seq - EXPIRES_BIT * 2 ** 40, expires: readSixBytes(sealed, SEQ_BYTES) }
-}
-
-/** Reads a big-endian number. Every value that is read needs one, and creating a Buffer would cost more than everything else here. */
-function readSixBytes (bytes: Uint8Array, from: number): number {
-  const high = bytes[from]! << 8 | bytes[from + 1]!
-  const low = bytes[from + 2]! << 24 | bytes[from + 3]! << 16 | bytes[from + 4]! << 8 | bytes[from + 5]!
-  return high * 2 ** 32 + (low >>> 0)
+  return { value: sealed.subarray(from), seq: seq - EXPIRES_BIT * 2 ** 40, expires: read48(sealed, SEQ_BYTES) }
 }
 
 export function encodeExpiring (key: Uint8Array, seq: number): Uint8Array {
@@ -244,14 +237,14 @@ export function decodeState (key: Uint8Array, record: Uint8Array): DurableState 
 const BALLOT_BYTES = 18
 
 /** @param body encoded, see log/entry-codec.ts */
-export function encodeEntry (key: Uint8Array, { epoch, attempt, store }: Ballot, body: Uint8Array): Uint8Array {
-  const storeBytes = Buffer.byteLength(store)
+export function encodeEntry (key: Uint8Array, ballot: Ballot, body: Uint8Array): Uint8Array {
+  const storeBytes = Buffer.byteLength(ballot.store)
   const record = Buffer.allocUnsafe(BALLOT_BYTES + storeBytes + body.length + CHECKSUM_BYTES)
-  let position = writeNumber(record, epoch, 0)
-  position = writeNumber(record, attempt, position)
-  position = record.writeUInt16BE(storeBytes, position)
-  position += record.write(store, position)
-  record.set(body, position)
+  write64(record, 0, ballot.epoch)
+  write64(record, 8, ballot.attempt)
+  write16(record, 16, storeBytes)
+  record.write(ballot.store, BALLOT_BYTES)
+  record.set(body, BALLOT_BYTES + storeBytes)
   return seal(key, record)
 }
 
@@ -263,7 +256,7 @@ export function decodeEntry (key: Uint8Array, record: Uint8Array): Entry {
   try {
     if (bytes.length < BALLOT_BYTES) throw new TypeError('cut off')
     const end = BALLOT_BYTES + bytes.readUInt16BE(BALLOT_BYTES - 2)
-    const ballot = validateBallot({ epoch: readNumber(bytes, 0), attempt: readNumber(bytes, 8), store: bytes.toString('utf8', BALLOT_BYTES, end) })
+    const ballot = validateBallot({ epoch: read64(bytes, 0), attempt: read64(bytes, 8), store: bytes.toString('utf8', BALLOT_BYTES, end) })
     return { seq: seqOfLog(key), ballot, body: decodeBody(bytes.subarray(end)) }
   } catch (cause) {
     throw damaged(what, cause)

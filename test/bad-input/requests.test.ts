@@ -177,10 +177,11 @@ const message = fc.constantFrom(MEMBERSHIP, CLIENT, STORE, BULK).chain(channel =
   const body = fc.record({ kind: fc.constantFrom(...kinds), fields: fc.dictionary(fc.constantFrom(...NAMES), value) })
     .map(({ kind, fields }) => ({ ...fields, kind }))
   // For a partition of the store that gets it, so that it passes everything that comes before the look at a message.
-  const packet = fc.record({
-    ballots: fc.constant([]),
-    messages: fc.tuple(fc.oneof(fc.integer({ min: 0, max: PARTITIONS - 1 }), value), fc.constant(0), body).map(packed => [packed])
-  })
+  const numbers = fc.oneof(
+    { weight: 3, arbitrary: fc.tuple(fc.integer({ min: 0, max: PARTITIONS - 1 }), fc.constant(0)) },
+    fc.array(fc.oneof(fc.nat(4), fc.nat(255)), { maxLength: 20 })
+  )
+  const packet = fc.tuple(numbers.map(column => Uint8Array.of(0, 0, 0, 0, ...column)), body)
   const wrapped = channel === STORE || channel === BULK
     ? fc.record({ f: fc.oneof(fc.constant('0'.repeat(32)), value), m: packet })
     : body

@@ -36,8 +36,9 @@ interface Reading {
 export class Conditions {
   readonly #term: Term
   readonly #out: EffectQueue
-  /** By key, its last change, where entries of this leader that are not committed yet change it. */
+  /** By key, its last change in the entries up to `#indexed` that are not committed yet. It is brought up to date when it is read. */
   readonly #uncommitted = new Map<string, { readonly seq: number, readonly change: Change }>()
+  #indexed = 0
   readonly #reading = new Map<string, Reading>()
   readonly #fetches = new Map<number, { readonly keys: readonly Uint8Array[], readonly then: (found: Found) => void }>()
   /**
@@ -45,6 +46,8 @@ export class Conditions {
    * this one has logged.
    */
   readonly #known = new Map<string, number>()
+  /** False only while `#reading` and `#known` are empty. Then writes need not look at them. */
+  #hasVersions = false
 
   constructor (term: Term, out: EffectQueue) {
     this.#term = term
@@ -53,6 +56,7 @@ export class Conditions {
 
   /** The value and version of a key at the end of the log, null where it has none; undefined where the disk must be asked. */
   latest (key: Uint8Array): Found[number] | undefined {
+    this.#index()
     const uncommitted = this.#uncommitted.get(keyText(key))
     if (uncommitted !== undefined) {
       const { seq, change } = uncommitted
@@ -61,6 +65,15 @@ export class Conditions {
     const pending = this.#term.copy.pending(key)
     if (pending === undefined) return undefined
     return pending.value === null ? null : { value: pending.value, seq: pending.seq }
+  }
+
+  #index (): void {
+    const { copy } = this.#term
+    for (let seq = Math.max(this.#indexed, copy.commit) + 1; seq <= copy.last; seq++) {
+      const { body } = copy.entry(seq)!
+      if (body.kind === 'write') for (const change of body.operations!) this.#uncommitted.set(keyText(change.key), { seq, change })
+    }
+    this.#indexed = copy.last
   }
 
   /** The version of a key at the end of the log, 0 where it has no value; undefined where the disk must be asked. */
@@ -73,7 +86,7 @@ export class Conditions {
 
   /** The keys whose versions must be read before `failed` can decide. */
   unknown (operations: readonly Conditional[]): Uint8Array[] {
-    return operations.flatMap(({ key, ifVersion }) => ifVersion !== undefined && this.#version(key) === undefined ? [key] : [])
+    return operations.filter(({ key, ifVersion }) => ifVersion !== undefined && this.#version(key) === undefined).map(({ key }) => key)
   }
 
   /** The first condition that does not hold at the end of the log, as it is at this moment. */
@@ -91,6 +104,7 @@ export class Conditions {
    * `clear`.
    */
   read (keys: readonly Uint8Array[], then: (found: Found) => void): void {
+    this.#hasVersions = true
     for (const key of keys) {
       const text = keyText(key)
       const reading = this.#reading.get(text)
@@ -130,9 +144,9 @@ export class Conditions {
   /** Logs a write, whose changes count for all later conditions. */
   append (body: EntryBody & { kind: 'write' }): Entry {
     const entry = this.#term.append(body)
+    if (!this.#hasVersions) return entry
     for (const change of body.operations!) {
       const text = keyText(change.key)
-      this.#uncommitted.set(text, { seq: entry.seq, change })
       const version = change.kind === 'put' ? entry.seq : 0
       const reading = this.#reading.get(text)
       if (reading !== undefined) reading.version = version
@@ -143,7 +157,7 @@ export class Conditions {
 
   /** An entry is committed: from now on the copy knows the versions. */
   committed ({ seq, body }: Entry): void {
-    if (body.kind !== 'write') return
+    if (seq > this.#indexed || body.kind !== 'write') return
     for (const { key } of body.operations!) {
       const text = keyText(key)
       if (this.#uncommitted.get(text)?.seq === seq) this.#uncommitted.delete(text)
@@ -152,7 +166,9 @@ export class Conditions {
 
   /** Forgets the versions that were read some time ago. */
   tick (): void {
+    if (!this.#hasVersions) return
     this.#known.clear()
+    this.#hasVersions = this.#reading.size > 0
   }
 
   /** Forgets what is being read. */

@@ -80,16 +80,13 @@ export class Expiry {
     return this.#base + Math.floor(now - this.#since)
   }
 
-  /**
-   * The changes of operations that are logged now, with the times at which values expire. Keys and values are copied, so that the log does
-   * not keep the whole frame in memory in which they arrived.
-   */
+  /** The changes of operations that are logged now, with the times at which values expire. */
   changes (operations: readonly Operation[]): { readonly operations: readonly Change[], readonly time?: number } {
     let time: number | undefined
     const changes = operations.map((operation): Change => {
-      const key = new Uint8Array(operation.key)
+      const { key } = operation
       if (operation.kind === 'del') return { kind: 'del', key }
-      const value = new Uint8Array(operation.value)
+      const { value } = operation
       if (operation.ttlMs === undefined) return { kind: 'put', key, value }
       time ??= this.#takeTime(this.#state.now)
       const expires = expiryOf(time, operation.ttlMs)

@@ -217,10 +217,8 @@ export class Leader implements Term {
   }
 
   append (body: EntryBody): Entry {
-    const entry: Entry = { seq: this.copy.last + 1, ballot: this.ballot, body }
-    this.copy.append(entry)
     this.#changed = true
-    return entry
+    return this.copy.propose(this.ballot, body)
   }
 
   sync (then: () => void): void {

@@ -11,13 +11,14 @@ import { CHANNELS } from '../../../membership/environment/environment.ts'
 import { decodeMessage, encodeMessage } from '../../../membership/transport/message-codec.ts'
 import type { StoreId } from '../../../membership/model/configuration.ts'
 import { BodyBytes } from '../../../store/log/body-bytes.ts'
-import { encodeBody } from '../../../store/log/entry-codec.ts'
-import { type Ballot, compareBallots, type Entry, type EntryBody } from '../../../store/log/entries.ts'
+import { decodeBody, encodeBody } from '../../../store/log/entry-codec.ts'
+import { type Ballot, compareBallots, type Entry, type EntryBody, plainEntry } from '../../../store/log/entries.ts'
 import type { GroupMessage } from '../../../store/log/messages.ts'
-import { type Addressed, PacketBuilder, unpack } from '../../../store/peers/packets.ts'
+import { type Addressed, type Packet, PacketBuilder, unpack } from '../../../store/peers/packets.ts'
 import { PeerOutbox } from '../../../store/peers/outbox.ts'
 
-const number = fc.integer({ min: 0, max: 1_000_000 })
+/** Among them those at which a number takes one more byte, or no longer fits into 32 bits. */
+const number = fc.oneof(fc.nat(1_000_000), fc.tuple(fc.integer({ min: 0, max: 46 }), fc.nat(1)).map(([bits, less]) => 2 ** bits - less))
 const bytes = (minLength: number): fc.Arbitrary<Uint8Array> => fc.uint8Array({ minLength, maxLength: 20 })
 const ballot: fc.Arbitrary<Ballot> = fc.record({ epoch: fc.integer({ min: 1, max: 3 }), attempt: number, store: fc.constantFrom('a', 'b').map(id => id as StoreId) })
 const body: fc.Arbitrary<EntryBody> = fc.oneof(
@@ -26,7 +27,7 @@ const body: fc.Arbitrary<EntryBody> = fc.oneof(
     kind: fc.constant('write' as const),
     id: fc.record({ client: fc.string({ maxLength: 8 }), number, base: fc.integer({ min: -1, max: 5 }) }),
     operations: fc.array(fc.oneof(
-      fc.record({ kind: fc.constant('put' as const), key: bytes(1), value: bytes(0) }),
+      fc.record({ kind: fc.constant('put' as const), key: bytes(1), value: fc.oneof(bytes(0), fc.integer({ min: 4000, max: 4100 }).map(length => new Uint8Array(length).fill(length))) }),
       fc.record({ kind: fc.constant('del' as const), key: bytes(1) })
     ), { maxLength: 4 })
   }),
@@ -54,6 +55,8 @@ const appended: fc.Arbitrary<GroupMessage> = fc.oneof(
   fc.record({ kind: fc.constant('appended' as const), generation: number, ballot, run: number, seq: number, commit: number, settled: number, unsynced: fc.constant(true as const) })
 )
 const other: fc.Arbitrary<GroupMessage> = fc.oneof(
+  fc.record({ kind: fc.constant('confirm' as const), generation: number, ballot, round: number }),
+  fc.record({ kind: fc.constant('confirmed' as const), generation: number, ballot, round: number, lease: fc.option(fc.maxSafeNat(), { nil: undefined }) }),
   fc.record({ kind: fc.constant('seal' as const), generation: number, ballot }),
   fc.record({ kind: fc.constant('release' as const), generation: number, held: fc.integer({ min: 1, max: 9 }) })
 )
@@ -68,18 +71,28 @@ function packed (messages: readonly Addressed[]): unknown {
   return carried(builder.build())
 }
 
+const unpacked = (packet: unknown): Addressed[] => unpack(packet, new BodyBytes()).map(({ partition, message }) =>
+  ({ partition, message: message.kind === 'append' ? { ...message, entries: message.entries.map(plainEntry) } : message }))
+
+/** The columns of a packet whose numbers take one byte each. */
+const columns = (numbers: number[], writes: Uint8Array = new Uint8Array(0)): Uint8Array => Uint8Array.of(0, 0, 0, writes.length, ...writes, ...numbers)
+/** The numbers of an append with one entry, up to the length of its write. */
+const APPEND = [1, 1, 0, 0, 1, 1, 1, 4, 0, 0, 4, 1, 0]
+const WRITE = encodeBody({ kind: 'write', id: { client: 'c', number: 1, base: 0 }, operations: [{ kind: 'del', key: Uint8Array.of(7) }] })
+const RELEASE = { kind: 'release', generation: 0, held: 1 }
+
 describe('packets', () => {
   test('unpacking returns the packed messages', () => {
     fc.assert(fc.property(fc.array(addressed, { maxLength: 8 }), messages => {
-      expect(unpack(packed(messages), new BodyBytes())).toEqual(messages)
+      expect(unpacked(packed(messages))).toEqual(messages)
     }), { numRuns: 500 })
   })
 
   test('a packet that was changed anywhere is refused, or is a packet of valid messages', () => {
-    fc.assert(fc.property(fc.array(addressed, { minLength: 1, maxLength: 4 }), fc.nat(), fc.anything(), (messages, where, junk) => {
-      const packet = packed(messages) as { messages: unknown[][] }
-      const message = packet.messages[where % packet.messages.length]!
-      message[where % message.length] = junk
+    fc.assert(fc.property(fc.array(addressed, { minLength: 1, maxLength: 4 }), fc.nat(), fc.oneof(fc.nat(255), fc.anything()), (messages, where, junk) => {
+      const packet = packed(messages) as [Uint8Array, ...unknown[]]
+      if (typeof junk === 'number') packet[0][where % packet[0].length] = junk
+      else packet[where % packet.length] = junk
       let out: Addressed[]
       try {
         out = unpack(packet, new BodyBytes())
@@ -92,34 +105,54 @@ describe('packets', () => {
     }), { numRuns: 500 })
   })
 
-  test.each([
-    ['nothing', null], ['no lists', {}], ['a message that is none', { ballots: [], messages: [7] }],
-    ['a partition beyond the last', { ballots: [], messages: [[65_536, 0, { kind: 'release', generation: 0, held: 1 }]] }],
-    ['a ballot that is not in the table', { ballots: [], messages: [[1, 2, 0, 0, 1, 1, 1, 1, null]] }],
-    ['an entry without its bytes', {
-      ballots: [{ epoch: 1, attempt: 1, store: 'a' }],
-      messages: [[1, 1, 0, 0, 0, 4, 4, 0, [0, { kind: 'noop' }]]]
-    }],
-    ['a ballot without its entry', {
-      ballots: [{ epoch: 1, attempt: 1, store: 'a' }],
-      messages: [[1, 1, 0, 0, 0, 4, 4, 0, [0]]]
-    }],
-    ['a write without its values', {
-      ballots: [{ epoch: 1, attempt: 1, store: 'a' }],
-      messages: [[1, 1, 0, 0, 0, 4, 4, 0, [0, encodeBody({ kind: 'write', id: { client: 'c', number: 1, base: 0 }, operations: null })]]]
-    }]
-  ])('%s is refused', (_, packet) => {
+  test('a packet has the documented format', () => {
+    const own = { epoch: 1, attempt: 1, store: 'a' }
+    const entry = { seq: 5, ballot: own, body: decodeBody(WRITE) }
+    expect(unpacked([columns([...APPEND, WRITE.length, 0x81, 1, 0], WRITE), 'a', RELEASE])).toEqual([
+      { partition: 1, message: { kind: 'append', generation: 0, ballot: own, run: 1, commit: 4, settled: 0, prev: { ballot: own, seq: 4 }, entries: [entry] } },
+      { partition: 129, message: RELEASE }
+    ])
+  })
+
+  test('a received write does not depend on its packet any more', () => {
+    const packet: Packet = [columns([...APPEND, WRITE.length], WRITE), 'a']
+    const [received] = unpack(packet, new BodyBytes())
+    packet[0].fill(0)
+    expect(received!.message.kind === 'append' && plainEntry(received!.message.entries[0]!).body).toEqual(decodeBody(WRITE))
+  })
+
+  test.each<[string, unknown, string]>([
+    ['nothing', null, 'no columns'],
+    ['no lists', {}, 'no columns'],
+    ['a message that is none', [columns([1, 0]), 7], 'a message must be an object'],
+    ['an unknown kind', [columns([1, 5])], 'the kind of a message'],
+    ['a partition beyond the last', [columns([0x80, 0x80, 4, 0]), RELEASE], 'a partition'],
+    ['a ballot that is not in the table', [columns([1, 3, 0, 1, 1])], 'a ballot'],
+    ['a ballot without its store', [columns([1, 3, 0, 0, 1, 1, 1])], 'an attachment is missing'],
+    ['a number that no disk can hold', [columns([1, 3, 0, 0, 1, 1, ...Buffer.alloc(6, 0x80), 32]), 'a'], 'a round'],
+    ['a number without an end', [columns([...Buffer.alloc(200, 0x80), 0, 0]), RELEASE], 'too long'],
+    ['an entry without its bytes', [columns([...APPEND, 0]), 'a', { kind: 'noop' }], 'an entry'],
+    ['a ballot without its entry', [columns(APPEND), 'a'], 'cut off'],
+    ['a column of writes that is one short', [columns([...APPEND, WRITE.length], WRITE.subarray(0, -1)), 'a'], 'the length of a write'],
+    ['a write that reaches into the next one', [columns([...APPEND, WRITE.length - 1], WRITE), 'a'], 'cut off'],
+    ['writes beyond the end', [Uint8Array.of(0xff, 0, 0, 0)], 'its writes are cut off'],
+    ['a write of no message', [columns([1, 0], WRITE), RELEASE], 'more than its messages'],
+    ['an attachment of no message', [columns([1, 0]), RELEASE, RELEASE], 'more than its messages'],
+    ['a write without its values', [
+      columns([...APPEND, 0]), 'a', encodeBody({ kind: 'write', id: { client: 'c', number: 1, base: 0 }, operations: null })
+    ], 'without its values']
+  ])('%s is refused', (_, packet, reason) => {
+    expect(() => unpack(packet, new BodyBytes())).toThrow(reason)
     expect(() => unpack(packet, new BodyBytes())).toThrow(expect.objectContaining({ code: 'STORE_INVALID_MESSAGE' }) as Error)
   })
 
   test('nothing is kept of a packet that is refused', () => {
     const bodies = new BodyBytes()
     const body = encodeBody({ kind: 'noop' })
-    const message = [1, 1, 0, 0, 0, 4, 4, 0, [0, body], 1]
-    const table = [{ epoch: 1, attempt: 1, store: 'a' }]
-    unpack({ ballots: table, messages: [message] }, bodies)
+    const packet = [columns([...APPEND, 0]), 'a', body]
+    unpack(packet, bodies)
     expect(bodies.size).toBe(1)
-    expect(() => unpack({ ballots: table, messages: [message, 7] }, bodies)).toThrow(expect.objectContaining({ code: 'STORE_INVALID_MESSAGE' }) as Error)
+    expect(() => unpack([...packet, 7], bodies)).toThrow(expect.objectContaining({ code: 'STORE_INVALID_MESSAGE' }) as Error)
     expect(bodies.size).toBe(0)
   })
 })
@@ -144,7 +177,7 @@ describe('the outbox', () => {
   test('sends one packet per peer and turn, more if they are long, and each message with copied data alone', () => {
     const sent: [string, number, number][] = []
     const outbox = new PeerOutbox(new BodyBytes(), {
-      send: (to, channel, { messages }) => { sent.push([to, channel, messages.length]) },
+      send: (to, channel, packet) => { sent.push([to, channel, unpacked(packet).length]) },
       isBusy: () => false
     })
     outbox.add('x', 1, seal)
@@ -165,9 +198,9 @@ describe('the outbox', () => {
     let sent: string[] = []
     const busy = new Set<string>()
     const outbox = new PeerOutbox(new BodyBytes(), {
-      send: (to, channel, { messages }, stream) => {
+      send: (to, channel, packet, stream) => {
         if (stream !== 0 && channel === CHANNELS.store) busy.add(`${to} ${stream}`)
-        sent.push(`${to} ${stream}: ${messages.map(message => (message as number[])[0]).join(' ')}`)
+        sent.push(`${to} ${stream}: ${unpacked(packet).map(({ partition }) => partition).join(' ')}`)
       },
       isBusy: (to, channel, stream) => channel === CHANNELS.store && busy.has(`${to} ${stream}`)
     })

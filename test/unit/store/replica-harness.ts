@@ -8,9 +8,10 @@ import type { StoreId } from '../../../membership/model/configuration.ts'
 import type { Operation, OperationId } from '../../../store/protocol/client-messages.ts'
 import { keyText } from '../../../store/log/copy.ts'
 import type { Answer, Durability, DurableState, Effect, Expiring, Looked, StoreWrite } from '../../../store/log/effects.ts'
-import { type Ballot, type Entry, type EntryBody, entryBytes, type Group, NO_BALLOT, withoutValues } from '../../../store/log/entries.ts'
+import { type Ballot, type Entry, type EntryBody, entryBytes, type Group, NO_BALLOT, withoutValues, plainEntry } from '../../../store/log/entries.ts'
 import { LogMemory } from '../../../store/log/log-memory.ts'
-import { validateGroupMessage } from '../../../store/log/message-checks.ts'
+import { BodyBytes } from '../../../store/log/body-bytes.ts'
+import { PacketBuilder, unpack } from '../../../store/peers/packets.ts'
 import type { GroupMessage } from '../../../store/log/messages.ts'
 import { type LeaseOptions, Leases } from '../../../store/replication/state/leases.ts'
 import { EVERYTHING, type ScanSpec } from '../../../store/protocol/key-range.ts'
@@ -213,7 +214,7 @@ export class ReplicaNet {
     switch (effect.kind) {
       case 'persist': store.persists.push(effect); return
       case 'send': {
-        const envelope = { from: store.name, to: effect.to as string, message: validateGroupMessage(structuredClone(effect.message)) }
+        const envelope = { from: store.name, to: effect.to as string, message: carried(effect.message) }
         this.sent.push(envelope)
         if (!this.lost(envelope)) this.wire.push(envelope)
         return
@@ -265,7 +266,7 @@ export class ReplicaNet {
   #write (disk: Disk, write: StoreWrite): void {
     switch (write.kind) {
       case 'state': disk.state = write.state; return
-      case 'entry': filed(disk.logs, write.copy).set(write.entry.seq, write.entry); return
+      case 'entry': filed(disk.logs, write.copy).set(write.entry.seq, plainEntry(write.entry)); return
       case 'dropEntries': for (let seq = write.from; seq <= write.to; seq++) disk.logs.get(write.copy)?.delete(seq); return
       case 'item':
         if (write.value === null) disk.data.get(write.copy)?.delete(keyText(write.key))
@@ -494,3 +495,14 @@ export function bodyText (body: EntryBody): string {
 }
 
 export const brief = ({ from, to, message }: Envelope): string => `${from}>${to} ${message.kind}`
+
+const bodies = new BodyBytes()
+
+/** A message as another store gets it. */
+function carried (message: GroupMessage): GroupMessage {
+  const builder = new PacketBuilder(bodies)
+  builder.add(0, message)
+  const [received] = unpack(structuredClone(builder.build()), bodies)
+  bodies.clear()
+  return received!.message
+}

@@ -1,0 +1,52 @@
+/**
+ * A sequence of natural numbers as bytes. Each byte has seven bits of a number, the lowest first, and its highest bit says that another one follows.
+ *
+ * Pure.
+ */
+import { checks } from '../checks.ts'
+import { StoreError } from '../errors.ts'
+
+const MORE = 0x80
+/** The weight of the eighth byte, which is the last one that a safe integer needs. */
+const WEIGHT_MAX = MORE ** 7
+
+export const packetChecks = checks(problem => new StoreError('STORE_INVALID_MESSAGE', `not a valid packet: ${problem}`))
+
+export function columnBytes (numbers: readonly number[]): number {
+  let bytes = numbers.length
+  for (const number of numbers) for (let limit = MORE; number >= limit; limit *= MORE) bytes++
+  return bytes
+}
+
+/** Writes `columnBytes` bytes from an offset on. */
+export function writeColumn (bytes: Uint8Array, start: number, numbers: readonly number[]): void {
+  let position = start
+  for (let rest of numbers) {
+    for (; rest >= MORE; rest = Math.floor(rest / MORE)) bytes[position++] = rest | MORE
+    bytes[position++] = rest
+  }
+}
+
+export class ColumnReader {
+  readonly #bytes: Uint8Array
+  #position: number
+
+  /** The column reaches from `start` to the end of the bytes. */
+  constructor (bytes: Uint8Array, start: number) {
+    this.#bytes = bytes
+    this.#position = start
+  }
+
+  get ended (): boolean { return this.#position === this.#bytes.length }
+
+  /** @throws {StoreError} STORE_INVALID_MESSAGE if there is no further number, or it is above the maximum */
+  next (what: string, maximum: number): number {
+    let number = 0
+    for (let weight = 1; !this.ended && weight <= WEIGHT_MAX; weight *= MORE) {
+      const byte = this.#bytes[this.#position++]!
+      number += (byte & ~MORE) * weight
+      if (byte < MORE) return number <= maximum ? number : packetChecks.fail(what)
+    }
+    return packetChecks.fail(`${what} is cut off, or too long`)
+  }
+}
