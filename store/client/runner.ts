@@ -10,6 +10,7 @@ import { SeedList } from '../../membership/environment/seeds.ts'
 import { whenAborted } from '../../membership/environment/when-aborted.ts'
 import type { ClientRequest, ClusterView, NodeResponse } from '../protocol/client-messages.ts'
 import { validateNodeResponse } from '../protocol/client-message-checks.ts'
+import { longForm, shortRequest } from '../protocol/short-forms.ts'
 import { StoreError } from '../errors.ts'
 import { Call, type CallPayload, type SuccessResponse } from './call.ts'
 import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from './options.ts'
@@ -150,7 +151,7 @@ export class Runner {
   #receive (message: unknown): void {
     let response: NodeResponse
     try {
-      response = validateNodeResponse(message)
+      response = validateNodeResponse(longForm(message))
     } catch (error) {
       if (++this.#garbage <= GARBAGE_LOGGED_MAX) this.#log.warn({ error, count: this.#garbage }, 'a node sent an invalid answer')
       const request = typeof message === 'object' && message !== null ? (message as { request?: unknown }).request : undefined
@@ -179,7 +180,7 @@ export class Runner {
     // vain.
     if (this.#session.needsConnecting(to)) this.#transport.connect(to)
     // Each request has its own stream, so a short one need not wait for a long one.
-    this.#transport.send(to, CHANNELS.client, message, message.request)
+    this.#transport.send(to, CHANNELS.client, shortRequest(message), message.request)
   }
 
   #onRefreshed (view: ClusterView): void {

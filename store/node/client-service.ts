@@ -10,12 +10,13 @@ import { partitionOf, type PartitionIndex } from '../../ring/index.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { answerBytes, AnswerBudget } from './answer-budget.ts'
 import {
-  CLIENT_PROTOCOL_VERSION, CLIENT_PROTOCOL_VERSION_BEFORE, type ClientRequest, type NodeChange, type NodeResponse, operationBytes, WIRE_LIMITS
+  CLIENT_PROTOCOL_VERSION, CLIENT_PROTOCOL_VERSION_FIRST, type ClientRequest, type NodeChange, type NodeResponse, operationBytes, WIRE_LIMITS
 } from '../protocol/client-messages.ts'
 import { validateClientRequest } from '../protocol/client-message-checks.ts'
 import { isAnswer, Relay, type Relayable } from './client-relay.ts'
 import { clusterNumber, describeCluster, NO_CLUSTER } from '../protocol/cluster-number.ts'
 import { shortRange } from '../protocol/key-limit.ts'
+import { longForm, shortResponse } from '../protocol/short-forms.ts'
 import { StoreError } from '../errors.ts'
 import type { Commands } from '../commands/command.ts'
 import { CommandRunner } from '../commands/runner.ts'
@@ -51,6 +52,8 @@ interface Pending {
   readonly bytes: number
   /** A read that needs no values, only whether they exist. */
   readonly bare: boolean
+  /** It came in a short form, and may be answered in one. */
+  readonly isShort: boolean
   /** The request itself, if it may have to be forwarded to a leader that the client cannot reach. */
   readonly relayable: Serving | undefined
   asked: number
@@ -156,7 +159,7 @@ export class ClientService {
     this.#host = host
     if (cluster !== undefined) this.#belong(cluster)
     const { transport } = this.#components.environment
-    transport.receive(CHANNELS.client, (message, remote) => { this.#receive(message, remote) })
+    transport.receive(CHANNELS.client, (message, remote) => { this.#receive(longForm(message), remote, Array.isArray(message)) })
     this.#unlisten = transport.onLink(({ kind, connectionId }) => { if (kind === 'closed' && connectionId !== undefined) this.#views.gone(connectionId) })
   }
 
@@ -211,7 +214,7 @@ export class ClientService {
     if (pending.kind === 'watch') this.#polls--
     this.#bytes[pending.kind] -= pending.bytes
     if (pending.kind !== 'watch') this.#measure(pending, pending.kind === 'run' ? 'write' : pending.kind, answer)
-    this.#reply(pending.remote, pending.request, pending.bare ? withoutValues(answer) : answer)
+    this.#reply(pending.remote, pending.request, pending.bare ? withoutValues(answer) : answer, pending.isShort)
   }
 
   #measure (pending: Pending, kind: OperationKind, answer: Answer): void {
@@ -228,7 +231,7 @@ export class ClientService {
     return { kind: 'error', code, message, definite, epoch: this.#configuration?.epoch ?? 0 }
   }
 
-  #receive (raw: unknown, remote: Remote): void {
+  #receive (raw: unknown, remote: Remote, isShort: boolean): void {
     if (serviceOf(raw) !== undefined) {
       this.#components.services.receive(raw, remote)
       return
@@ -248,14 +251,14 @@ export class ClientService {
       if (Number.isSafeInteger(number) && (number as number) >= 0) this.#reply(remote, number as number, this.#error(error.code, error.message))
       return
     }
-    this.#handle(request, remote)
+    this.#handle(request, remote, isShort)
   }
 
   /**
    * Sends an answer in a stream of its own, so that short answers need not wait for long ones. If an answer does not fit into the budget, the
    * client gets an error and may ask again; only answers to reads are that long.
    */
-  #reply (remote: Remote, request: number, answer: Answer): void {
+  #reply (remote: Remote, request: number, answer: Answer, isShort = false): void {
     const bytes = answerBytes(answer)
     if (bytes > 0) {
       if (!this.#budget.fits(remote, bytes)) {
@@ -265,7 +268,8 @@ export class ClientService {
       this.#budget.took(remote, bytes)
     }
     try {
-      remote.reply(responseTo(request, this.#cluster, answer), request)
+      const response = responseTo(request, this.#cluster, answer)
+      remote.reply(isShort ? shortResponse(response) : response, request)
     } catch (error) {
       // The message is too long, or has too many values. No other node could send it either.
       if (!(error instanceof RangeError || error instanceof TypeError)) throw error
@@ -280,7 +284,7 @@ export class ClientService {
     return { ...this.#error('STORE_OVERLOADED', message) as Answer & { kind: 'error' }, bytes: Math.min(bytes, WIRE_LIMITS.answerBytesMax) }
   }
 
-  #handle (request: ClientRequest, remote: Remote): void {
+  #handle (request: ClientRequest, remote: Remote, isShort: boolean): void {
     // This comes first: a request for another cluster is refused whatever state this node is in.
     if (request.cluster !== this.#cluster && request.cluster !== NO_CLUSTER && this.#cluster !== NO_CLUSTER) {
       const message = `the node at ${String(this.#components.environment.transport.address)} belongs to cluster ${this.#clusterText}, and the request is for another one`
@@ -302,7 +306,7 @@ export class ClientService {
     }
     if (request.kind === 'status') void this.#change(request, remote)
     else if (request.kind === 'view') this.#sendView(request, remote)
-    else this.#serve(request, remote, this.#state)
+    else this.#serve(request, remote, isShort, this.#state)
   }
 
   /** Answers what only a member can do: a change, or a survey of its partitions. */
@@ -321,7 +325,7 @@ export class ClientService {
 
   #sendView (asked: ClientRequest & { kind: 'view' }, remote: Remote): void {
     const { request, protocol } = asked
-    if (protocol !== CLIENT_PROTOCOL_VERSION && protocol !== CLIENT_PROTOCOL_VERSION_BEFORE) {
+    if (protocol > CLIENT_PROTOCOL_VERSION || protocol < CLIENT_PROTOCOL_VERSION_FIRST) {
       const message = `this node speaks version ${CLIENT_PROTOCOL_VERSION} of the client protocol, the client version ${protocol}`
       this.#reply(remote, request, this.#error('STORE_NOT_SUPPORTED', message))
       return
@@ -329,7 +333,7 @@ export class ClientService {
     this.#views.ask(asked, remote)
   }
 
-  #serve (request: Serving, remote: Remote, { placement, partitions, keyBytesMax }: AgreedState): void {
+  #serve (request: Serving, remote: Remote, isShort: boolean, { placement, partitions, keyBytesMax }: AgreedState): void {
     const { partition } = request
     const refuse = (answer: Answer): void => { this.#reply(remote, request.request, answer) }
     if (placement === undefined) { refuse(this.#error('NOT_READY', 'the cluster has not reached its expected size yet')); return }
@@ -372,7 +376,7 @@ export class ClientService {
     const relayable = request.relay === undefined ? undefined : request
     const since = this.#components.environment.clock.now()
     const bare = request.kind === 'read' && request.bare === true
-    this.#pending.set(ticket, { remote, request: request.request, since, kind: request.kind, partition, bytes, bare, relayable, asked: 0 })
+    this.#pending.set(ticket, { remote, request: request.request, since, kind: request.kind, partition, bytes, bare, isShort, relayable, asked: 0 })
     this.#bytes[request.kind] += bytes
     if (request.kind === 'watch') this.#polls++
     if (this.#host!.replica(partition) === undefined) {

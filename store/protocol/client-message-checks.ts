@@ -8,7 +8,7 @@ import type { Address } from '../../membership/environment/environment.ts'
 import { MembershipError } from '../../membership/environment/errors.ts'
 import { checkMetadata } from '../../membership/model/options.ts'
 import {
-  type ChangedEntry, CLIENT_PROTOCOL_VERSION, CLIENT_PROTOCOL_VERSION_BEFORE, type ClientRequest, type ClusterView, type NodeChange,
+  type ChangedEntry, CLIENT_PROTOCOL_VERSION, CLIENT_PROTOCOL_VERSION_FIRST, type ClientRequest, type ClusterView, type NodeChange,
   type NodeResponse, type Operation, type OperationId, type RelayWish,
   type WatchSpec, WIRE_LIMITS
 } from './client-messages.ts'
@@ -144,7 +144,7 @@ const anyCluster = ({ cluster }: Record<string, unknown>): number => cluster ===
 function oneCluster ({ cluster }: Record<string, unknown>): number {
   if (cluster !== undefined) return natural(cluster, 'the number of a cluster') || fail('the number of no cluster')
   const message = `this node speaks version ${CLIENT_PROTOCOL_VERSION} of the client protocol, in which a request names its cluster; this one names none, as in version ` +
-    `${CLIENT_PROTOCOL_VERSION_BEFORE}: use the same release of coterie for clients and nodes`
+    `${CLIENT_PROTOCOL_VERSION_FIRST}: use the same release of coterie for clients and nodes`
   throw new StoreError('STORE_NOT_SUPPORTED', message)
 }
 

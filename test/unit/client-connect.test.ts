@@ -10,6 +10,7 @@ import { createMemoryHub } from '../../membership/transport/memory.ts'
 import { createWebSocketTransport } from '../../membership/transport/websocket.ts'
 import { validateClientRequest } from '../../store/protocol/client-message-checks.ts'
 import { connect } from '../../store/client/client.ts'
+import { longForm } from '../../store/protocol/short-forms.ts'
 import { FakeCluster } from './client-fixture.ts'
 
 test('a value written through one connection is read back, and close() lets go of everything', async () => {
@@ -19,7 +20,7 @@ test('a value written through one connection is read back, and close() lets go o
   const cluster = new FakeCluster(['a'])
   const data = new Map<string, Uint8Array>()
   node.receive(CHANNELS.client, (message, from) => {
-    const request = validateClientRequest(message)
+    const request = validateClientRequest(longForm(message))
     const answer = (response: Record<string, unknown>): void => from.reply({ request: request.request, cluster: cluster.number, ...response })
     if (request.kind === 'view') return answer({ kind: 'view', view: cluster.view({ addresses: { 'store-a': address } }) })
     if (request.kind === 'status') return answer({ kind: 'status', status: 'fine' })

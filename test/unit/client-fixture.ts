@@ -10,6 +10,7 @@ import { createAgreedStateFold, type AgreedState } from '../../store/protocol/ag
 import type { ClientRequest, ClusterView } from '../../store/protocol/client-messages.ts'
 import { clusterNumber } from '../../store/protocol/cluster-number.ts'
 import { Client, type ClientOptions } from '../../store/client/client.ts'
+import { longForm } from '../../store/protocol/short-forms.ts'
 
 export const PARTITIONS = 8
 
@@ -64,7 +65,7 @@ export class NotingTransport implements Transport {
 
   async start (): Promise<void> { this.started++ }
   send (to: Address, _channel: number, message: unknown): void {
-    const sent = { to, message: message as ClientRequest }
+    const sent = { to, message: longForm(message) as ClientRequest }
     if (sent.message.kind === 'view' && sent.message.after !== undefined) this.held.push(sent)
     else if (this.onSend === undefined) this.sent.push(sent)
     else this.onSend(sent)

@@ -18,6 +18,7 @@ import type { Environment, LinkEvent, Remote } from '../../../membership/environ
 import type { AgreedState } from '../../../store/protocol/agreed-state.ts'
 import { ClientService } from '../../../store/node/client-service.ts'
 import { clusterNumber } from '../../../store/protocol/cluster-number.ts'
+import { longForm } from '../../../store/protocol/short-forms.ts'
 import type { Answer } from '../../../store/log/effects.ts'
 import type { PartitionHost } from '../../../store/partitions/host.ts'
 
@@ -60,7 +61,7 @@ function service (bytesInFlightMax: number, answerBytesMax = 1000): Service {
   const [taken, answers]: [number[], Answered[]] = [[], []]
   const reply = (message: unknown, stream?: number): void => {
     if (encodeMessage(message).length > ANSWER_BYTES_MAX) throw new RangeError('too long')
-    expect(stream, 'each answer has a stream of its own').toBe((message as Answered).request)
+    expect(stream, 'each answer has a stream of its own').toBe((longForm(message) as Answered).request)
     answers.push(message as Answered)
   }
   const remote: Remote = { address: undefined, connectionId: 1, reply, queuedBytes: () => queued }
@@ -223,7 +224,15 @@ test.each(['read', 'write', 'scan', 'watch', 'drain', 'update', 'leave'] as cons
   ask({ ...requests[name], request: 1 })
   expect(taken).toEqual([])
   expect(answers).toMatchObject([{ request: 1, kind: 'error', code: 'STORE_NOT_SUPPORTED', definite: true }])
-  expect((answers[0] as unknown as { message: string }).message).toMatch(/version 2 of the client protocol.*same release/)
+  expect((answers[0] as unknown as { message: string }).message).toMatch(/version 3 of the client protocol.*same release/)
+})
+
+test('only a request in a short form is answered in one, so that clients of version 2 are served', () => {
+  const { ask, put, answer, answers } = service(1000)
+  put(1, 10)
+  ask([2, 2, cluster, 0, Uint8Array.of(1), Uint8Array.of(2), 'c', 2, 0])
+  for (const index of [0, 1]) answer(index, { kind: 'written', seq: 7 })
+  expect(answers).toEqual([{ kind: 'written', request: 1, cluster, seq: 7 }, [4, 2, cluster, 7]])
 })
 
 test('a client that knows no cluster may ask for the view and the status', () => {

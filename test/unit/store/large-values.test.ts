@@ -16,6 +16,7 @@ import { Client } from '../../../store/client/client.ts'
 import { StoreNode } from '../../../store/node/node.ts'
 import { type Packet, unpack } from '../../../store/peers/packets.ts'
 import { eventually, PATIENCE_MS } from '../../../store/verify/eventually.ts'
+import { longForm } from '../../../store/protocol/short-forms.ts'
 
 const PARTITIONS = 16
 const LONG = 8 * 1024 * 1024
@@ -38,7 +39,7 @@ const nameOf = (operations: readonly Pick<Operation, 'kind'>[]): string => {
 function listen (transport: Transport, who: () => string): Transport {
   const heard = (channel: Channel, message: unknown): void => {
     if (channel === CHANNELS.client) {
-      const request = message as ClientRequest
+      const request = longForm(message) as ClientRequest
       if (request.kind === 'read') tell(`${who()}: read ${request.keys.length}`)
       else if (request.kind === 'write') tell(`${who()}: write ${nameOf(request.operations)}`)
     } else if (channel === CHANNELS.store && (message as { m?: Packet }).m !== undefined) {
