@@ -26,6 +26,11 @@ export interface Clock {
    *   less often. A clock may ignore this. @default 0
    */
   setTimer (delayMs: number, callback: () => void, slackMs?: number): CancelTimer
+  /**
+   * Calls back as soon as the messages are handled that have arrived by now. A store writes what they all brought in one batch.
+   * @default a store begins to write after the first of them
+   */
+  afterTurn? (callback: () => void): void
 }
 
 export interface Random {

@@ -48,6 +48,7 @@ export function createSystemClock (options: SystemClockOptions = {}): Clock {
   return {
     now: () => performance.now(),
     wallNow: () => Date.now(),
+    afterTurn: onNextTurn,
     setTimer (delayMs, callback, slackMs = 0) {
       if (typeof delayMs !== 'number' || Number.isNaN(delayMs)) optionChecks.fail(`delayMs must be a number, not ${shown(delayMs)}`)
       if (typeof callback !== 'function') optionChecks.callable(callback, 'callback', 'is called when the time has come')

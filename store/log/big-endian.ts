@@ -19,6 +19,9 @@ export function write16 (bytes: Uint8Array, at: number, number: number): number 
   return at + 2
 }
 
-export const write32 = (bytes: Uint8Array, at: number, number: number): number => write16(bytes, write16(bytes, at, number >>> 16), number & 0xffff)
-export const write48 = (bytes: Uint8Array, at: number, number: number): number => write32(bytes, write16(bytes, at, Math.floor(number / HIGH)), number)
-export const write64 = (bytes: Uint8Array, at: number, number: number): number => write32(bytes, write32(bytes, at, Math.floor(number / HIGH)), number)
+export const write32 = (bytes: Uint8Array, at: number, number: number): number =>
+  write16(bytes, write16(bytes, at, number >>> 16), number & 0xffff)
+export const write48 = (bytes: Uint8Array, at: number, number: number): number =>
+  write32(bytes, write16(bytes, at, Math.floor(number / HIGH)), number)
+export const write64 = (bytes: Uint8Array, at: number, number: number): number =>
+  write32(bytes, write32(bytes, at, Math.floor(number / HIGH)), number)

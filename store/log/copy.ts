@@ -419,6 +419,11 @@ export class Copy {
     this.#overlay = undefined
   }
 
+  /** True if the log exceeds one of its limits. Otherwise `compact` removes nothing. */
+  get isLong (): boolean {
+    return this.#applied - this.floor > this.#options.logEntriesMax || this.#bytes > this.#options.logBytesMax
+  }
+
   /**
    * Shortens the log to its limits: removes the oldest entries beyond `logEntriesMax`, and values beyond `logBytesMax`. Only entries that
    * are durably in the data are touched. The caller writes the new floor in the same batch.

@@ -150,40 +150,46 @@ export interface Recall {
   readonly bare?: boolean
 }
 
+interface Unsettled { readonly token: number, readonly then: () => void, next: Unsettled | undefined }
+
 /** Collects the effects of one input, and calls back the parts that wait for the disk. */
 export class EffectQueue {
-  #effects: Effect[] = []
+  /** Undefined while there are none: an empty list that waits for the next input would be work for the garbage collector. */
+  #effects: Effect[] | undefined
   #nextToken = 1
-  /**
-   * Batches that are not known to be durable yet, in the order in which they were persisted, which is that in which they become durable.
-   */
-  readonly #unsettled: { readonly token: number, readonly then: () => void }[] = []
+  /** The first and the last batch that is not known to be durable yet. They become durable in the order in which they were persisted. */
+  #first: Unsettled | undefined
+  #last: Unsettled | undefined
   /** Who waits for entries that are being read back. */
   readonly #recalls = new Map<number, (entries: readonly Entry[]) => void>()
 
   /** Takes what was collected since the last call. */
   take (): readonly Effect[] {
-    if (this.#effects.length === 0) return NO_EFFECTS
-    const effects = this.#effects
-    this.#effects = []
+    const effects = this.#effects ?? NO_EFFECTS
+    this.#effects = undefined
     return effects
   }
 
   /** Makes writes durable, as one batch, then calls `then` (in the turn of the `persisted` input). */
   persist (writes: readonly StoreWrite[], then: () => void, synced: boolean): void {
     const token = this.#nextToken++
-    this.#unsettled.push({ token, then })
-    this.#effects.push({ kind: 'persist', token, writes, synced })
+    const batch: Unsettled = { token, then, next: undefined }
+    if (this.#last === undefined) this.#first = batch
+    else this.#last.next = batch
+    this.#last = batch
+    this.push({ kind: 'persist', token, writes, synced })
   }
 
   persisted (token: number): void {
-    const first = this.#unsettled.shift()
+    const first = this.#first
     if (first?.token !== token) throw new Error(`invariant: ${token} is durable before ${first?.token}`)
+    this.#first = first.next
+    if (first.next === undefined) this.#last = undefined
     first.then()
   }
 
   /** True while something that was persisted is not known to be durable yet. */
-  get unsettled (): boolean { return this.#unsettled.length > 0 }
+  get unsettled (): boolean { return this.#first !== undefined }
 
   /**
    * Reads entries back that are not in memory any more (see log-memory.ts), and passes them to `then` in a later step, without a gap
@@ -195,7 +201,7 @@ export class EffectQueue {
   recall ({ copy, from, to, entriesMax = Infinity, bytesMax = Infinity, bare = false }: Recall, then: (entries: readonly Entry[]) => void): void {
     const token = this.#nextToken++
     this.#recalls.set(token, then)
-    this.#effects.push({ kind: 'recall', token, copy, from, to: Math.min(to, from + entriesMax - 1), bytesMax, bare })
+    this.push({ kind: 'recall', token, copy, from, to: Math.min(to, from + entriesMax - 1), bytesMax, bare })
   }
 
   recalled (token: number, entries: readonly Entry[]): void {
@@ -213,25 +219,26 @@ export class EffectQueue {
   }
 
   send (to: StoreId, message: GroupMessage): void {
-    this.#effects.push({ kind: 'send', to, message })
+    this.push({ kind: 'send', to, message })
   }
 
   respond (ticket: Ticket, answer: Answer): void {
-    this.#effects.push({ kind: 'respond', ticket, answer })
+    this.push({ kind: 'respond', ticket, answer })
   }
 
   /** Asks for a tick in this many milliseconds; does nothing if that is not in the future. */
   wake (inMs: number): void {
-    if (inMs > 0) this.#effects.push({ kind: 'wake', inMs })
+    if (inMs > 0) this.push({ kind: 'wake', inMs })
   }
 
   /** Adds to a number in the ledger of transfers. */
   ledger (epoch: number, field: LedgerField, amount = 1): void {
-    this.#effects.push({ kind: 'ledger', epoch, field, amount })
+    this.push({ kind: 'ledger', epoch, field, amount })
   }
 
   push (effect: Effect): void {
-    this.#effects.push(effect)
+    if (this.#effects === undefined) this.#effects = [effect]
+    else this.#effects.push(effect)
   }
 }
 

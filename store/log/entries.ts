@@ -27,6 +27,7 @@ export interface Ballot {
 export const NO_BALLOT: Ballot = Object.freeze({ epoch: 0, attempt: 0, store: '' as StoreId })
 
 export function compareBallots (a: Ballot, b: Ballot): number {
+  if (a === b) return 0
   if (a.epoch !== b.epoch) return a.epoch - b.epoch
   if (a.attempt !== b.attempt) return a.attempt - b.attempt
   if (a.store === b.store) return 0

@@ -12,7 +12,7 @@ import { BodyBytes } from '../log/body-bytes.ts'
 import { CrashWatch } from './crash-watch.ts'
 import { DiskWork } from './disk-work.ts'
 import { StoreError } from '../errors.ts'
-import type { Answer, Durability, Effect, Looked, Ticket } from '../log/effects.ts'
+import type { Answer, Durability, Effect, Looked, StoreWrite, Ticket } from '../log/effects.ts'
 import { LogMemory } from '../log/log-memory.ts'
 import type { GroupMessage } from '../log/messages.ts'
 import type { ReplicaInput } from '../replication/state/host.ts'
@@ -30,6 +30,8 @@ import { StoreReader } from '../storage/reader.ts'
 import { ledgerKey } from '../storage/layout.ts'
 import type { StoredPartition } from '../storage/stored-copies.ts'
 import { type DiskTimes, StoreWriter } from '../storage/writer.ts'
+import { PartitionSet } from './partition-set.ts'
+import { TickSchedule } from './tick-schedule.ts'
 import { Ticker } from './ticker.ts'
 import { TransferSchedule, type TransferScheduleOptions } from './transfer-schedule.ts'
 
@@ -83,17 +85,7 @@ function isOnlyRead ({ kind }: ReplicaInput, effects: readonly Effect[]): boolea
   return effects.every(effect => effect.kind === 'respond' || effect.kind === 'fetch')
 }
 
-/**
- * How often a replica gets a tick:
- * - every time while it waits for something that may have to be repeated, unless it had nothing to do for `BUSY_TICKS` ticks
- * - every `REST_TICKS`th time while it has something to do that can wait, like writing committed entries to the data
- * - every `SLEEP_TICKS`th time otherwise: no tick should have anything to do then
- *
- * Replicas take turns, so that each tick has a part of them.
- */
-const BUSY_TICKS = 10
-const REST_TICKS = 10
-const SLEEP_TICKS = 600
+const isEntry = ({ kind }: StoreWrite): boolean => kind === 'entry'
 
 export class PartitionHost {
   /** Decides which copies this store sends, and how fast. */
@@ -102,6 +94,8 @@ export class PartitionHost {
   readonly #options: PartitionHostOptions & ReplicaOptions
   readonly #logMemory: LogMemory
   readonly #replicas = new Map<number, Replica>()
+  /** The same by partition, where each message finds its replica faster. */
+  readonly #byPartition: (Replica | undefined)[] = []
   readonly #writer: StoreWriter
   readonly #leases: Leases
   readonly #pace: Pace
@@ -109,13 +103,16 @@ export class PartitionHost {
   #viewOf: ((partition: number) => PartitionView) | undefined
   /** Number of partitions of the cluster; 0 until the first configuration. */
   #partitions = 0
-  #touched = new Set<number>()
+  /** The partitions in which something has happened since the last flush. */
+  readonly #touched = new PartitionSet()
   readonly #ticker: Ticker
-  #ticks = 0
-  /** The partitions whose replicas may need every tick, and how many more each of them gets if nothing happens. */
-  readonly #hurried = new Map<number, number>()
-  /** The partitions whose replicas may have something to do that can wait. */
-  readonly #awake = new Set<number>()
+  readonly #ticks = new TickSchedule({
+    isUnhurried: partition => this.replica(partition)!.unhurried,
+    isIdle: partition => this.replica(partition)!.idle,
+    hasRoom: () => this.#logMemory.bytes <= this.#logMemory.bytesMax,
+    tick: partition => { this.apply(partition, { kind: 'tick' }) }
+  })
+
   readonly #peers: PeerChannel
   readonly #crashes: CrashWatch
   readonly #closing = new Closing()
@@ -169,6 +166,7 @@ export class PartitionHost {
       now: () => clock.now(),
       lastBatch: components.lastBatch,
       syncEarlier: components.syncEarlier,
+      afterTurn: clock.afterTurn?.bind(clock),
       retry: write => retryTransient(clock, write),
       deleted: key => { this.#diskWork.deleted(key) },
       // A changed page of the ledger is written in one batch with the state record that it belongs to (rule S11).
@@ -206,7 +204,7 @@ export class PartitionHost {
 
   get replicas (): ReadonlyMap<number, Replica> { return this.#replicas }
 
-  replica (partition: number): Replica | undefined { return this.#replicas.get(partition) }
+  replica (partition: number): Replica | undefined { return this.#byPartition[partition] }
 
   /**
    * Takes a new configuration. `live` has the incarnation of each store. `partitions` is their number, and `concerned` are those that give this store
@@ -229,7 +227,7 @@ export class PartitionHost {
 
   /** Gives an input to the replica of a partition. Does nothing if there is no replica. */
   apply (partition: number, input: ReplicaInput): void {
-    const replica = this.#replicas.get(partition)
+    const replica = this.replica(partition)
     if (replica === undefined || this.#stopped) return
     let effects: readonly Effect[]
     try {
@@ -270,6 +268,7 @@ export class PartitionHost {
     const components = { self, transfers, nonce, leases: this.#leases, slowness: this.#pace, closing: this.#closing, durability }
     const replica = new Replica(durable === undefined ? components : { ...components, durable }, this.#options)
     this.#replicas.set(partition, replica)
+    this.#byPartition[partition] = replica
     return replica
   }
 
@@ -288,7 +287,7 @@ export class PartitionHost {
     if (this.#stopped || this.#viewOf === undefined) return
     // The other stores of the groups may be faster than this disk. Each partition limits what it is sent, but their sum may be too much.
     if (this.unwrittenBytes > this.#components.unwrittenBytesMax && bringsData(message)) return
-    if (!this.#replicas.has(partition)) {
+    if (this.replica(partition) === undefined) {
       this.#create(partition)
       this.apply(partition, { kind: 'view', view: this.#viewOf(partition) })
     }
@@ -311,6 +310,7 @@ export class PartitionHost {
     switch (effect.kind) {
       case 'send': this.#peers.send(effect.to, partition, effect.message); return
       case 'persist':
+        if (effect.writes.some(isEntry)) this.#ticks.written(partition)
         this.#writer.persist(partition, effect.writes, () => { this.apply(partition, { kind: 'persisted', token: effect.token }) }, effect.synced)
         return
       case 'respond': this.#components.answer(effect.ticket, partition, this.#withAddresses(effect.answer)); return
@@ -345,14 +345,14 @@ export class PartitionHost {
     if (this.#stopped) return
     // What is read on the event loop is still answered in this turn.
     this.#diskWork.flush()
-    const touched = this.#touched
-    this.#touched = new Set()
-    for (const partition of touched) {
-      if (this.#replicas.get(partition)!.hasUnsent) this.apply(partition, { kind: 'flush' })
-      this.#awake.add(partition)
-      this.#hurried.set(partition, BUSY_TICKS)
+    // A tick that comes with `touch` may touch its partition again.
+    while (this.#touched.size > 0) {
+      for (const partition of this.#touched.take()) {
+        this.#ticks.touch(partition)
+        if (this.replica(partition)!.hasUnsent) this.apply(partition, { kind: 'flush' })
+      }
+      this.#ticker.hasten()
     }
-    if (touched.size > 0) this.#ticker.hasten()
     this.#scheduled = false
     this.#renewLeases()
     this.#peers.flush()
@@ -370,28 +370,7 @@ export class PartitionHost {
     this.#pace.tick(now, ticks)
     this.#diskWork.tick(now)
     this.#renewLeases()
-    for (const [partition, left] of this.#hurried) {
-      if (left === 0 || this.#replicas.get(partition)!.unhurried) {
-        this.#hurried.delete(partition)
-      } else {
-        this.#hurried.set(partition, left - 1)
-        this.apply(partition, { kind: 'tick' })
-      }
-    }
-    for (let count = 0; count < ticks; count++) this.#takeTurns(++this.#ticks)
-    return this.#hurried.size > 0
-  }
-
-  /** Gives a tick to those replicas whose turn it is. */
-  #takeTurns (tick: number): void {
-    for (const partition of this.#awake) {
-      if ((tick + partition) % REST_TICKS !== 0 || this.#hurried.has(partition)) continue
-      if (this.#replicas.get(partition)!.idle) this.#awake.delete(partition)
-      this.apply(partition, { kind: 'tick' })
-    }
-    for (let partition = tick % SLEEP_TICKS; partition < this.#partitions; partition += SLEEP_TICKS) {
-      if (!this.#awake.has(partition)) this.apply(partition, { kind: 'tick' })
-    }
+    return this.#ticks.run(ticks, this.#partitions)
   }
 
   /** Schedules an additional tick for one partition. */

@@ -14,14 +14,16 @@ export const packetChecks = checks(problem => new StoreError('STORE_INVALID_MESS
 
 export function columnBytes (numbers: readonly number[]): number {
   let bytes = numbers.length
-  for (const number of numbers) for (let limit = MORE; number >= limit; limit *= MORE) bytes++
+  // By index: V8 iterates slowly where some lists have only small numbers, and others do not.
+  for (let index = 0; index < numbers.length; index++) for (let limit = MORE; numbers[index]! >= limit; limit *= MORE) bytes++
   return bytes
 }
 
 /** Writes `columnBytes` bytes from an offset on. */
 export function writeColumn (bytes: Uint8Array, start: number, numbers: readonly number[]): void {
   let position = start
-  for (let rest of numbers) {
+  for (let index = 0; index < numbers.length; index++) {
+    let rest = numbers[index]!
     for (; rest >= MORE; rest = Math.floor(rest / MORE)) bytes[position++] = rest | MORE
     bytes[position++] = rest
   }

@@ -106,6 +106,6 @@ export class PeerOutbox {
   /** Sends everything that was queued in this turn. */
   flush (): void {
     if (this.#long.size > 0) this.#forget()
-    if (this.#open.size > 0) for (const [to, open] of [...this.#open]) this.#close(to, open)
+    for (const [to, open] of this.#open) this.#close(to, open)
   }
 }

@@ -115,7 +115,7 @@ export class PacketBuilder {
   #ballot (ballot: Ballot): void {
     const ballots = this.#ballots
     let index = ballots.length - 1
-    while (index >= 0 && ballots[index] !== ballot && compareBallots(ballots[index]!, ballot) !== 0) index--
+    while (index >= 0 && compareBallots(ballots[index]!, ballot) !== 0) index--
     if (index >= 0) {
       this.#numbers.push(index)
       return

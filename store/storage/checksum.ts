@@ -28,7 +28,7 @@ export function isCorruption (error: unknown): boolean {
 
 function sumOf (key: Uint8Array, body: Uint8Array): number {
   let seed = 0x811c_9dc5
-  for (const byte of key) seed = Math.imul(seed ^ byte, 0x0100_0193)
+  for (let index = 0; index < key.length; index++) seed = Math.imul(seed ^ key[index]!, 0x0100_0193)
   return h32Raw(body, seed >>> 0)
 }
 

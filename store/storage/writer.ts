@@ -29,6 +29,8 @@ export interface StoreWriterComponents {
   readonly lastBatch: number
   /** Makes earlier batches durable if a sync of the database does not cover all of them (see power-loss.ts). @default a sync covers all */
   readonly syncEarlier?: (() => Promise<void>) | undefined
+  /** Delays a batch until the other writes of this turn of the event loop have come. @default a batch begins at once */
+  readonly afterTurn?: ((begin: () => void) => void) | undefined
   /** Repeats a write that had no effect because something else used the database. @default such an error ends all writing */
   readonly retry?: (write: () => Promise<void>) => Promise<void>
   /** Called for each value that is deleted from the data, with its key. @default nobody is told */
@@ -61,6 +63,8 @@ export class StoreWriter {
   /** True if batches were written since the last sync. */
   #unsynced = false
   #writing: Promise<void> | undefined
+  /** True from `flush` until its batch is written. */
+  #busy = false
   #stopped = false
   readonly #times = { synced: new Durations(), unsynced: new Durations() }
 
@@ -144,8 +148,14 @@ export class StoreWriter {
 
   /** Writes what has been collected. If a batch is being written, the next one follows it. */
   flush (): void {
-    if (this.#writing !== undefined || this.#stopped || this.#callbacks.length === 0) return
-    this.#writing = this.#run().finally(() => { this.#writing = undefined; this.flush() })
+    if (this.#busy || this.#stopped || this.#callbacks.length === 0) return
+    this.#busy = true
+    if (this.#components.afterTurn === undefined) this.#begin()
+    else this.#components.afterTurn(this.#begin)
+  }
+
+  readonly #begin = (): void => {
+    if (!this.#stopped) this.#writing = this.#run().finally(() => { this.#busy = false; this.flush() })
   }
 
   async #run (): Promise<void> {

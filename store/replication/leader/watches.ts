@@ -145,7 +145,7 @@ export class Watches {
 
   /** The commit index has advanced. Called before anything newly committed can lose its values. */
   committed (): void {
-    for (const waiter of [...this.#waiters]) this.#check(waiter)
+    if (this.#waiters.size > 0) for (const waiter of [...this.#waiters]) this.#check(waiter)
   }
 
   /**

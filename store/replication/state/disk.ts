@@ -14,6 +14,7 @@ import type { ReplicaHost } from './host.ts'
 import type { ReplicaState } from './replica-state.ts'
 
 const NOTHING = (): void => {}
+const NO_COPIES: readonly number[] = []
 
 /** Entries of a partition that are committed and not in the data yet may have this many bytes. Then they go there with the next batch. */
 const UNAPPLIED_BYTES_MAX = 16 * 1024
@@ -87,7 +88,7 @@ export class ReplicaDisk {
   /** The state record as the disk has it for certain. */
   #durable: DurableState | undefined
   /** Copies to delete once the state record that no longer names them is durable. */
-  #unused: number[] = []
+  #unused = NO_COPIES
   /** Copies whose old entries are being read, in order to remove their values. */
   readonly #stripping = new Set<Copy>()
 
@@ -147,7 +148,7 @@ export class ReplicaDisk {
     const { copy } = state
     const out = this.#out
     const applied = copy?.applying ?? 0
-    const compacted = copy?.compact(this.#host.neededAfter) ?? []
+    const compacted = copy?.compact(copy.isLong ? this.#host.neededAfter : undefined) ?? []
     if (copy !== undefined) this.strip(copy, () => state.copy === copy)
     const says = this.#news(applied)
     const record = says === 'nothing' ? this.#recorded! : state.record(applied)
@@ -155,10 +156,9 @@ export class ReplicaDisk {
     const nowSynced = this.#syncedLog.issue(copy, writes)
     this.#recorded = record
     const unused = this.#unused
-    this.#unused = []
-    const all: StoreWrite[] = says === 'nothing' ? [] : [{ kind: 'state', state: record }]
-    for (const write of writes) all.push(write)
-    for (const write of compacted) all.push(write)
+    this.#unused = NO_COPIES
+    const logged = compacted.length === 0 ? writes : writes.concat(compacted)
+    const all: readonly StoreWrite[] = says === 'nothing' ? logged : [{ kind: 'state', state: record }, ...logged]
     out.persist(all, () => {
       if (sync) nowSynced()
       copy?.applyDone(applied)
@@ -216,7 +216,7 @@ export class ReplicaDisk {
   /** Has a copy deleted after the next persist, whose state record must not name it any more. */
   deleteCopy (copy: Copy): void {
     copy.close()
-    this.#unused.push(copy.number)
+    this.#unused = [...this.#unused, copy.number]
   }
 
   /** True while a copy waits for the persist after which it is deleted. */

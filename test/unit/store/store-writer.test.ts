@@ -18,7 +18,9 @@ let now = 0
 interface Batch { readonly keys: readonly string[], readonly sync: boolean, readonly end: (error?: Error) => void }
 
 /** A writer on a database whose batches end when the test says so. `pages` ride with the next batch. */
-function writing (syncEarlier?: () => Promise<void>): { writer: StoreWriter, batches: Batch[], pages: string[], failures: unknown[] } {
+function writing (
+  syncEarlier?: () => Promise<void>, afterTurn?: (begin: () => void) => void
+): { writer: StoreWriter, batches: Batch[], pages: string[], failures: unknown[] } {
   const batches: Batch[] = []
   const pages: string[] = []
   const failures: unknown[] = []
@@ -38,7 +40,7 @@ function writing (syncEarlier?: () => Promise<void>): { writer: StoreWriter, bat
   } as unknown as Database
   const collect = (): void => { for (const page of pages.splice(0)) writer.put(Buffer.from(page), 1) }
   const failed = (error: unknown): void => { failures.push(error) }
-  const components = { database, bodies: new BodyBytes(), now: () => now, lastBatch: 0, syncEarlier, collect, failed }
+  const components = { database, bodies: new BodyBytes(), now: () => now, lastBatch: 0, syncEarlier, afterTurn, collect, failed }
   const writer: StoreWriter = new StoreWriter(components)
   return { writer, batches, pages, failures }
 }
@@ -63,6 +65,24 @@ describe('StoreWriter', () => {
     batches[1]!.end()
     await turn()
     expect(done).toEqual(['a', 'b', 'c', 'd'])
+  })
+
+  test('the writes of one turn share a batch, which does not begin after a stop', async () => {
+    const waiting: (() => void)[] = []
+    const { writer, batches } = writing(undefined, begin => { waiting.push(begin) })
+    const write = (name: string): void => {
+      writer.persist(0, item(name), () => {})
+      writer.flush()
+    }
+    for (const name of 'ab') write(name)
+    expect([batches.length, waiting.length]).toEqual([0, 1])
+    waiting[0]!()
+    write('c')
+    batches[0]!.end()
+    await turn()
+    await writer.stop()
+    waiting[1]!()
+    expect(batches.map(({ keys }) => keys.length)).toEqual([2])
   })
 
   test('a page of the ledger is in the batch of what was persisted with it, whoever starts that batch (S11)', async () => {
