@@ -29,8 +29,11 @@ const CONCURRENCIES = [1, 64, 256]
 const WARM_UP_MS = 10_000
 const WINDOWS = 7
 const WINDOW_MS = 2000
-/** Each window begins after so long, when the processes are awake again. */
-const LEAD_IN_MS = 300
+/**
+ * Each window begins after this many times its length under the same load. Our nodes put some work off for up to three seconds. Without the
+ * lead-in, that work would be missing in their window, and slow the next system down.
+ */
+const LEAD_IN_WINDOWS = 1.5
 
 interface Window extends LoopResult { readonly cpuUs: number | undefined }
 
@@ -42,7 +45,7 @@ export interface PeersBenchOptions {
   readonly progress?: (text: string) => void
 }
 
-/** Takes about six minutes. */
+/** Takes about twelve minutes. */
 export async function peersBench (options: PeersBenchOptions = {}): Promise<PeerRow[]> {
   const { concurrencies = CONCURRENCIES, warmUpMs = WARM_UP_MS, windows = WINDOWS, windowMs = WINDOW_MS, progress = () => {} } = options
   const systems = await startSystems(PARTITIONS)
@@ -71,7 +74,7 @@ export async function peersBench (options: PeersBenchOptions = {}): Promise<Peer
       for (const concurrency of concurrencies) {
         const measured = new Map<System, Window[]>(systems.map(system => [system, []]))
         for (let window = 0; window < windows; window++) {
-          for (const [system, results] of measured) results.push(await run(system, operation, concurrency, LEAD_IN_MS, windowMs))
+          for (const [system, results] of measured) results.push(await run(system, operation, concurrency, LEAD_IN_WINDOWS * windowMs, windowMs))
         }
         const over = (system: System, value: (window: Window) => number): number => median(measured.get(system)!.map(value))
         const etcd = systems.find(({ name }) => name === 'etcd')

@@ -45,8 +45,9 @@ const LIMIT_RUNS = 3
 const PARTITIONS = 1024
 /** Node.js compiles the code of all processes meanwhile. */
 const COMPILE_MS = 10_000
-const WARM_UP_MS = 250
-const WINDOW_MS = 300
+/** Nodes put the second write of a value off for up to three seconds. Only after that time does a row have its own work, and none of the last row. */
+const WARM_UP_MS = 3000
+const WINDOW_MS = 1000
 const WINDOWS = 3
 
 interface Target { readonly cluster: ProcessCluster, readonly client: Client<string, Uint8Array>, readonly limits: ReadonlyMap<number, number> }
@@ -119,7 +120,7 @@ async function rawLimits (): Promise<Map<number, number>> {
   return new Map(CONCURRENCIES.map(outstanding => [outstanding, rows.find(({ limit }) => limit === `ws: ${outstanding} outstanding, all in one frame`)!.value]))
 }
 
-/** Takes about two minutes. */
+/** Takes about five minutes. */
 export async function kvBench (options: KvBenchOptions = {}): Promise<KvRow[]> {
   const {
     durabilities = ['sync', 'os'], concurrencies = CONCURRENCIES, valueBytes: lengths = VALUE_BYTES, compileMs = COMPILE_MS, progress = () => {}
