@@ -22,6 +22,7 @@ export interface Mutant {
 const OUTAGES = 'test/sim/membership-outage.test.ts'
 const MOVES = 'test/unit/transport-move.test.ts'
 const COMMAND_ENTRIES = 'test/unit/store/command-entries.test.ts'
+const ENCODED_LOG = 'test/unit/store/encoded-log.test.ts'
 const COORDINATION = 'test/unit/store/coordination.test.ts'
 const FOUNDING = 'test/sim/membership-founding.test.ts'
 const LEASES = 'test/unit/store/service-leases.test.ts'
@@ -136,8 +137,63 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: 'operations are forgotten with their values, at restarts and handovers', rule: 'S9', file: 'store/log/operation-memory.ts',
-    find: 'const known = this.#seqs.get(client)\n    if (known === undefined)',
-    replace: 'if (body.operations === null) return\n    const known = this.#seqs.get(client)\n    if (known === undefined)'
+    find: 'if (body.kind === \'write\' && ', replace: 'if (body.kind === \'write\' && body.operations !== null && '
+  },
+  {
+    name: 'a packed acknowledgement names another partition', rule: 'S2', file: 'store/peers/packets.ts',
+    find: 'this.#head(partition, APPENDED,', replace: 'this.#head(partition ^ 1, APPENDED,'
+  },
+  {
+    name: 'a packed commit index runs ahead', rule: 'S2', file: 'store/peers/packets.ts',
+    find: 'message.commit, message.settled)', replace: 'message.commit + 1, message.settled)'
+  },
+  {
+    name: 'the column of numbers is one short', rule: 'wire', file: 'store/peers/number-column.ts', test: 'test/unit/store/peer-messages.test.ts',
+    find: 'numbers[index]! >= limit', replace: 'numbers[index]! > limit'
+  },
+  {
+    name: 'a write reaches beyond its column', rule: 'wire', file: 'store/peers/packets.ts', test: 'test/unit/store/peer-messages.test.ts',
+    find: 'this.#writesEnd - start)', replace: 'Infinity)'
+  },
+  {
+    name: 'a packed acknowledgement counts as synced', rule: 'S8', file: 'store/peers/packets.ts', test: 'test/unit/store/peer-messages.test.ts',
+    find: 'message.unsynced === true ? 1 : 0', replace: '0'
+  },
+  {
+    name: 'two writes get the same bytes of the pool', rule: 'S2', file: 'store/log/byte-pool.ts', test: ENCODED_LOG,
+    find: 'this.#used += bytes', replace: 'this.#used += Math.max(0, bytes - 1)'
+  },
+  {
+    name: 'a read does not bring the overlay up to date', rule: 'S10', file: 'store/log/copy.ts',
+    find: 'this.#updateOverlay()\n    return this.#overlay?.get', replace: 'return this.#overlay?.get'
+  },
+  {
+    name: 'a hold misses what was committed before it', rule: 'S10', file: 'store/log/copy.ts', test: ENCODED_LOG,
+    find: 'this.#updateOverlay()\n    this.#holds =', replace: 'this.#holds ='
+  },
+  {
+    name: 'a hold misses what is committed after it', rule: 'S10', file: 'store/log/copy.ts', test: ENCODED_LOG,
+    find: 'if (this.#holds.length > 0) this.#updateOverlay()', replace: ''
+  },
+  {
+    name: 'a key is taken for another one with its fingerprint', rule: 'S2', file: 'store/log/copy.ts', test: ENCODED_LOG,
+    find: ' || !sameKey(writes[index]!.key, key)', replace: ''
+  },
+  {
+    name: 'a write is taken for one in memory with its fingerprint', rule: 'S9', file: 'store/log/operation-memory.ts', test: ENCODED_LOG,
+    find: ' && operationName(body.id) === operationName(id)', replace: ''
+  },
+  {
+    name: 'a tick makes writes forget the versions that are being read', rule: 'S10', file: 'store/replication/leader/conditions.ts', test: 'test/unit/store/conditions.test.ts',
+    find: 'this.#hasVersions = this.#reading.size > 0', replace: 'this.#hasVersions = false'
+  },
+  {
+    name: 'the short form of a put loses its condition', rule: 'S10', file: 'store/protocol/short-forms.ts',
+    find: 'put.ifVersion ?? ', replace: ''
+  },
+  {
+    name: 'a replica that is written to gets no tick', rule: 'S2', file: 'store/partitions/tick-schedule.ts', test: 'test/unit/store/tick-schedule.test.ts',
+    find: 'if (!activity.isDue) return', replace: 'if (activity.left > 0) return'
   },
   {
     name: 'a condition is compared with what is committed alone', rule: 'S10', file: 'store/replication/leader/conditions.ts',

@@ -92,7 +92,7 @@ describe('what a condition is compared with', () => {
     expect(told(net, third)).toBe('written 3')
   })
 
-  test('writes of the key go on while the disk is asked for its version, and count', () => {
+  test.each([0, 200])('writes of the key go on while the disk is asked for its version, and count: after %i ms', laterMs => {
     const net = formed()
     write(net, 'A', [put('x', '1')])
     net.pass(500)
@@ -100,6 +100,7 @@ describe('what a condition is compared with', () => {
     const conditional = write(net, 'A', [onlyIf(2, 'x', '2')])
     const [fetch] = net.store('A').reads.splice(0)
     expect(fetch).toMatchObject({ kind: 'fetch', keys: [bytes('x')] })
+    if (laterMs > 0) net.pass(laterMs)
     const other = write(net, 'A', [put('x', '3')])
     // It is even in the data, and nowhere else, when the answer comes.
     net.pass(500)

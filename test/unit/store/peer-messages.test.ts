@@ -75,7 +75,8 @@ const unpacked = (packet: unknown): Addressed[] => unpack(packet, new BodyBytes(
   ({ partition, message: message.kind === 'append' ? { ...message, entries: message.entries.map(plainEntry) } : message }))
 
 /** The columns of a packet whose numbers take one byte each. */
-const columns = (numbers: number[], writes: Uint8Array = new Uint8Array(0)): Uint8Array => Uint8Array.of(0, 0, 0, writes.length, ...writes, ...numbers)
+const columns = (numbers: number[], writes: Uint8Array = new Uint8Array(0)): Uint8Array =>
+  Uint8Array.of(0, 0, 0, writes.length, ...writes, ...numbers)
 /** The numbers of an append with one entry, up to the length of its write. */
 const APPEND = [1, 1, 0, 0, 1, 1, 1, 4, 0, 0, 4, 1, 0]
 const WRITE = encodeBody({ kind: 'write', id: { client: 'c', number: 1, base: 0 }, operations: [{ kind: 'del', key: Uint8Array.of(7) }] })
@@ -89,7 +90,8 @@ describe('packets', () => {
   })
 
   test('a packet that was changed anywhere is refused, or is a packet of valid messages', () => {
-    fc.assert(fc.property(fc.array(addressed, { minLength: 1, maxLength: 4 }), fc.nat(), fc.oneof(fc.nat(255), fc.anything()), (messages, where, junk) => {
+    const anything = fc.oneof(fc.nat(255), fc.anything())
+    fc.assert(fc.property(fc.array(addressed, { minLength: 1, maxLength: 4 }), fc.nat(), anything, (messages, where, junk) => {
       const packet = packed(messages) as [Uint8Array, ...unknown[]]
       if (typeof junk === 'number') packet[0][where % packet[0].length] = junk
       else packet[where % packet.length] = junk
