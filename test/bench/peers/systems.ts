@@ -93,20 +93,23 @@ async function redis (): Promise<System> {
   }
   try {
     const share = Math.ceil(REDIS_SLOTS / NODES)
+    const admins: Redis[] = []
     for (const [index, node] of nodes.entries()) {
       const admin = new Redis(node)
+      admins.push(admin)
       closing.push(() => { admin.disconnect() })
       // It connects again until the server listens.
       admin.on('error', () => {})
       await admin.call('CLUSTER', 'ADDSLOTSRANGE', index * share, Math.min(REDIS_SLOTS, (index + 1) * share) - 1)
       if (index > 0) await admin.call('CLUSTER', 'MEET', HOST, ports[0]!, ports[NODES]!)
     }
+    await eventually(PATIENCE_MS, async () => {
+      const states = await Promise.all(admins.map(admin => admin.call('CLUSTER', 'INFO')))
+      return states.every(state => String(state).includes('cluster_state:ok')) ? undefined : 'Redis Cluster is still forming'
+    })
+    // Not earlier: this client closes its connections to a cluster that is still forming.
     const client = new RedisClient(nodes, { enableAutoPipelining: true })
     closing.push(() => { client.disconnect() })
-    await eventually(PATIENCE_MS, async () => {
-      const states = await Promise.all(client.nodes('master').map(node => node.call('CLUSTER', 'INFO')))
-      return states.length === NODES && states.every(state => String(state).includes('cluster_state:ok')) ? undefined : 'Redis Cluster is still forming'
-    })
     return {
       name: 'redis cluster',
       promise: 'on one disk: a key is lost with its server, and without that server nobody can use it',
