@@ -12,17 +12,22 @@
 import { damaged } from './checksum.ts'
 
 /**
- * LevelDB has up to two logs: the one it writes, and one that is being made a table. With its `writeBufferSize` of 4 MiB, both hold less than this
- * together. If that size is raised, this must be raised as much. Otherwise a batch can get lost whose number has already been deleted.
+ * LevelDB starts a new log after this many bytes (its `writeBufferSize`), and makes a table of the former one. Each such table has keys of all
+ * partitions, and is merged with all others. So fewer and larger ones save work. LevelDB keeps up to twice this in memory.
  */
-const LOGS_BYTES = 16 * 1024 * 1024
-/** A batch counts with at most this many bytes: it fills a log, and the next batch starts another one. */
-const BATCH_BYTES_MAX = LOGS_BYTES / 4
+export const LOG_BYTES = 16 * 1024 * 1024
+/** A batch counts with at most this many bytes, so that a long one does not push out the numbers of the batches before it. */
+const BATCH_BYTES_MAX = 4 * 1024 * 1024
+/**
+ * LevelDB has up to two logs: the one it writes, and one that is being made a table. Each may end with a batch that goes beyond its size. With fewer
+ * numbers than those of both, a batch could get lost whose number has already been deleted.
+ */
+const LOGS_BYTES = 2 * (LOG_BYTES + BATCH_BYTES_MAX)
 
 export class BatchChain {
   #last: number
-  /** The batches whose numbers are on the disk, from index `#from` on, oldest first. Those before `#from` have been dropped. */
-  #kept: { readonly number: number, readonly bytes: number }[] = []
+  /** The bytes of the batches whose numbers are on the disk, from index `#from` on, up to the last one. Those before `#from` have been dropped. */
+  #kept: number[] = []
   #from = 0
   /** The sum of the bytes of the kept batches. */
   #bytes = 0
@@ -30,7 +35,7 @@ export class BatchChain {
   /** @param last the number of the last batch of an earlier run; 0 for none */
   constructor (last: number) {
     this.#last = last
-    if (last > 0) this.#kept.push({ number: last, bytes: 0 })
+    if (last > 0) this.#kept.push(0)
   }
 
   /** Adds a batch. Returns its number, and the numbers that can now be deleted. */
@@ -39,18 +44,18 @@ export class BatchChain {
     const counted = Math.min(bytes, BATCH_BYTES_MAX)
     const expired: number[] = []
     while (this.#bytes >= LOGS_BYTES) {
-      const { number: old, bytes: oldBytes } = this.#kept[this.#from]!
+      const oldBytes = this.#kept[this.#from]!
       if (this.#bytes - oldBytes < LOGS_BYTES) break
       this.#bytes -= oldBytes
+      expired.push(number - (this.#kept.length - this.#from))
       this.#from++
-      expired.push(old)
     }
     // The array serves as a queue: its dropped part is removed when it is more than half.
     if (this.#from > this.#kept.length / 2) {
       this.#kept = this.#kept.slice(this.#from)
       this.#from = 0
     }
-    this.#kept.push({ number, bytes: counted })
+    this.#kept.push(counted)
     this.#bytes += counted
     return { number, expired }
   }

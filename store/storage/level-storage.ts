@@ -2,7 +2,7 @@
  * LevelDB as a node uses it. A directory is checked before LevelDB opens it (level-directory.ts), and writes that fail for lack of a file
  * descriptor are retried.
  *
- * LevelDB starts a new log every 4 MiB. If it cannot open that log, it has written nothing of the batch and can take it again. But if it cannot
+ * LevelDB starts a new log every 16 MiB. If it cannot open that log, it has written nothing of the batch and can take it again. But if it cannot
  * open a table in the background, it fails all later writes with that error until it is opened again; then the retries end, and the store stops.
  *
  * An iterator of LevelDB skips a table, or a part of one, that it cannot read, and reports that only at its end. An iterator that is closed earlier
@@ -16,6 +16,7 @@ import { Level } from 'level'
 import type { Database, StorageFactory } from '../../membership/environment/environment.ts'
 import { createSystemClock } from '../../membership/environment/system.ts'
 import { StoreError } from '../errors.ts'
+import { LOG_BYTES } from './batch-chain.ts'
 import { diskMessage, retryTransient } from './disk-errors.ts'
 import { checkLevelDirectory } from './level-directory.ts'
 
@@ -173,7 +174,7 @@ function realPathOf (directory: string): string {
 export const levelStorage: StorageFactory = directory => {
   try {
     mkdirSync(dirname(resolve(directory)), { recursive: true })
-    return new StoreLevel(realPathOf(directory), { keyEncoding: 'view', valueEncoding: 'view' }) as unknown as Database
+    return new StoreLevel(realPathOf(directory), { keyEncoding: 'view', valueEncoding: 'view', writeBufferSize: LOG_BYTES }) as unknown as Database
   } catch (cause) {
     throw new StoreError('STORE_DIRECTORY_INVALID', `cannot create the directory of ${directory}: ${diskMessage(cause as Error)}`, { cause })
   }

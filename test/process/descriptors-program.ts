@@ -9,7 +9,7 @@ import { connect, startNode } from 'coterie'
 
 const [directory = ''] = process.argv.slice(2)
 /** More than LevelDB writes into one log. */
-const KEYS = 24
+const KEYS = 48
 const VALUE_BYTES = 400 * 1024
 const WITHOUT_MS = 700
 

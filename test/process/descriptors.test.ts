@@ -22,5 +22,5 @@ afterEach(async () => { await rm(root, { recursive: true, force: true }) })
 test('a store outlives that no file descriptor is left for a moment', async () => {
   const { stdout } = await run('sh', ['-c', 'ulimit -n 120; exec "$0" "$@"', process.execPath, PROGRAM, join(root, 'data')])
   // Without any it does not start, and is not called damaged.
-  expect(JSON.parse(stdout)).toEqual({ refused: 'STORE_DIRECTORY_INVALID', codes: ['EMFILE', 'EMFILE', 'EMFILE'], failures: [], scanned: 24, got: 24, written: 24 })
+  expect(JSON.parse(stdout)).toEqual({ refused: 'STORE_DIRECTORY_INVALID', codes: ['EMFILE', 'EMFILE', 'EMFILE'], failures: [], scanned: 48, got: 48, written: 48 })
 })

@@ -24,8 +24,8 @@ import { isLong } from '../effort.ts'
 const run = promisify(execFile)
 
 const VICTIM = 2
-/** LevelDB's log takes 4 MiB before it becomes a table; this has room for some tables, so that there are files of each kind. */
-const DISK_MIB = 16
+/** LevelDB's log takes 16 MiB before it becomes a table; this has room for some tables, so that there are files of each kind. */
+const DISK_MIB = 64
 /** Large enough that the disk is full in the middle of a record of LevelDB's log. */
 const VALUE_BYTES = 40_000
 /** More than the disk can hold: it must be full before. */

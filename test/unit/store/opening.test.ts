@@ -198,7 +198,7 @@ describe('a data directory', () => {
 })
 
 describe('BatchChain', () => {
-  test('keeps the numbers of the batches that may still be in a log: those of the last 16 MiB, each counted with a quarter of that at most', () => {
+  test('keeps the numbers of the batches that may still be in a log: those of the last 40 MiB, each counted with 4 MiB at most', () => {
     const chain = new BatchChain(0)
     const kept = new Map<number, number>()
     const random = new SeededRandom(3)
@@ -212,8 +212,8 @@ describe('BatchChain', () => {
         kept.delete(old)
       }
       const after = [...kept.values()].reduce((sum, bytes) => sum + bytes, 0)
-      if (expired.length > 0) expect(after).toBeGreaterThanOrEqual(16 * 1024 * 1024)
-      else expect(before).toBeLessThan(20 * 1024 * 1024)
+      if (expired.length > 0) expect(after).toBeGreaterThanOrEqual(40 * 1024 * 1024)
+      else expect(before).toBeLessThan(44 * 1024 * 1024)
       kept.set(number, Math.min(size, 4 * 1024 * 1024))
       expect(lastBatch([...kept.keys()])).toBe(number)
     }
