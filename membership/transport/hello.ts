@@ -10,8 +10,11 @@ import type { Address } from '../environment/environment.ts'
 import { isAddress } from '../environment/address.ts'
 import { decodeMessage, encodeMessage } from './message-codec.ts'
 
-/** Raised when processes of two versions could misunderstand each other. */
-export const PROTOCOL_VERSION = 4
+/**
+ * Raised when processes of two versions could misunderstand each other, on any channel. The version of membership is not enough: only joiners and
+ * founders state it, and members that restart together from their disks do not.
+ */
+export const PROTOCOL_VERSION = 5
 
 /** The other side speaks another version of this protocol. */
 export class OtherVersionError extends TypeError {}
