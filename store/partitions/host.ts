@@ -348,8 +348,9 @@ export class PartitionHost {
     // A tick that comes with `touch` may touch its partition again.
     while (this.#touched.size > 0) {
       for (const partition of this.#touched.take()) {
-        this.#ticks.touch(partition)
         if (this.replica(partition)!.hasUnsent) this.apply(partition, { kind: 'flush' })
+        // Only now: a tick would take entries that were not sent yet for lost.
+        this.#ticks.touch(partition)
       }
       this.#ticker.hasten()
     }

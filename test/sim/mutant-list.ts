@@ -192,6 +192,10 @@ export const MUTANTS: readonly Mutant[] = [
     find: 'put.ifVersion ?? ', replace: ''
   },
   {
+    name: 'a tick comes before new entries are sent', rule: 'S2', file: 'store/partitions/host.ts', test: 'test/sim/store-retries.test.ts',
+    find: 'of this.#touched.take()) {', replace: 'of this.#touched.take()) { this.#ticks.touch(partition)'
+  },
+  {
     name: 'a replica that is written to gets no tick', rule: 'S2', file: 'store/partitions/tick-schedule.ts', test: 'test/unit/store/tick-schedule.test.ts',
     find: 'if (!activity.isDue) return', replace: 'if (activity.left > 0) return'
   },
