@@ -11,7 +11,7 @@
  */
 import { keyText } from '../../log/copy.ts'
 import type { Answer, EffectQueue } from '../../log/effects.ts'
-import { changedBy, type Entry } from '../../log/entries.ts'
+import { changedBy, type Entry, plainEntry } from '../../log/entries.ts'
 import type { ChangedEntry } from '../../protocol/client-messages.ts'
 import type { WatchRequest } from '../state/host.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
@@ -81,12 +81,12 @@ export class Watches {
   }
 
   /** Answers a waiter if a committed change concerns it. */
-  #check (waiter: Waiter): void {
+  #check (waiter: Waiter, entryAt = (seq: number): Entry => this.#term.copy.entry(seq)!): void {
     const { copy } = this.#term
     if (waiter.recalling) return
     if (waiter.checkedUpTo < copy.floor) this.#tooOld(waiter)
     else if (waiter.checkedUpTo < copy.archived) this.#recall(waiter)
-    else this.#read(waiter, seq => copy.entry(seq)!, copy.commit)
+    else this.#read(waiter, entryAt, copy.commit)
   }
 
   /** Reads entries that are not in memory any more, and goes on with those that follow. */
@@ -145,7 +145,14 @@ export class Watches {
 
   /** The commit index has advanced. Called before anything newly committed can lose its values. */
   committed (): void {
-    if (this.#waiters.size > 0) for (const waiter of [...this.#waiters]) this.#check(waiter)
+    if (this.#waiters.size === 0) return
+    // Each entry is decoded once for all waiters.
+    const decoded = new Map<number, Entry>()
+    const entryAt = (seq: number): Entry => {
+      if (!decoded.has(seq)) decoded.set(seq, plainEntry(this.#term.copy.entry(seq)!))
+      return decoded.get(seq)!
+    }
+    for (const waiter of [...this.#waiters]) this.#check(waiter, entryAt)
   }
 
   /**
@@ -180,7 +187,7 @@ const startsWith = (key: Uint8Array, prefix: Uint8Array): boolean =>
  * when the entry changes such keys, or may do so, and the log has dropped their values.
  */
 export function changesOf (entry: Entry, prefix: Uint8Array): ChangedEntry | undefined {
-  const { seq, body } = entry
+  const { seq, body } = plainEntry(entry)
   if (body.kind !== 'write') return { seq, changes: [] }
   const expired = body.swept === undefined ? {} : { expired: true } as const
   if (body.operations === null) {
