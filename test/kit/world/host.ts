@@ -69,6 +69,7 @@ class SimulatedProcess implements EventOwner {
     return {
       now,
       wallNow: () => WALL_EPOCH_MS + scheduler.nowMs + host.wallOffsetMs,
+      afterTurn: callback => { if (this.alive) scheduler.schedule(0, this, callback) },
       // A timer that may be late is as late as it may be.
       setTimer: (delayMs, callback, slackMs = 0): CancelTimer => {
         if (!this.alive) return () => {}
