@@ -3,9 +3,11 @@
  * end what it saw, as JSON.
  */
 import { randomBytes } from 'node:crypto'
-import { closeSync, openSync } from 'node:fs'
+import { closeSync, openSync, readdirSync, statSync } from 'node:fs'
+import { join } from 'node:path'
 import { silentLog } from 'coterie/membership'
 import { connect, startNode } from 'coterie'
+import { LOG_BYTES } from '../../store/storage/batch-chain.ts'
 
 const [directory = ''] = process.argv.slice(2)
 /** More than LevelDB writes into one log. */
@@ -16,8 +18,15 @@ const WITHOUT_MS = 700
 const open = async (found: boolean): Promise<Awaited<ReturnType<typeof startNode>>> =>
   await startNode({ directory, ...found ? { found, partitions: 4, replicas: 1 } : {}, membership: { preset: 'test' } }, { log: silentLog })
 
+const logBytes = (): number => statSync(join(directory, readdirSync(directory).find(name => name.endsWith('.log'))!)).size
+
 const taken: number[] = []
-const giveBack = (): void => { for (const descriptor of taken.splice(0)) closeSync(descriptor) }
+let timer: NodeJS.Timeout | undefined
+
+function giveBack (): void {
+  clearTimeout(timer)
+  for (const descriptor of taken.splice(0)) closeSync(descriptor)
+}
 
 /** Takes every descriptor that is free. */
 function take (): string {
@@ -30,7 +39,7 @@ function take (): string {
 
 /** Takes them, and gives all back after a while. */
 function exhaust (): string {
-  setTimeout(giveBack, WITHOUT_MS)
+  timer = setTimeout(giveBack, WITHOUT_MS)
   return take()
 }
 
@@ -38,8 +47,8 @@ const keys = Array.from({ length: KEYS }, (_, index) => `key ${index}`)
 const values = new Map<string, string>()
 const first = await open(true)
 const writer = await connect([first.address])
-const write = async (client: typeof writer): Promise<void> => {
-  for (const key of keys) {
+const write = async (client: typeof writer, some = keys): Promise<void> => {
+  for (const key of some) {
     const value = randomBytes(VALUE_BYTES / 2).toString('hex')
     await client.put(key, value)
     values.set(key, value)
@@ -63,6 +72,9 @@ let scanned = 0
 for await (const [key, value] of client.iterator({ limit: KEYS })) if (values.get(key) === value) scanned++
 codes.push(exhaust())
 const got = (await client.getMany(keys)).filter((value, index) => value === values.get(keys[index]!)).length
+// The log is nearly filled first, so that even a slow machine needs a new one while there is no descriptor.
+giveBack()
+for (const key of keys) if (logBytes() < LOG_BYTES - 8 * VALUE_BYTES) await write(client, [key])
 codes.push(exhaust())
 await write(client)
 const written = (await client.getMany(keys)).filter((value, index) => value === values.get(keys[index]!)).length

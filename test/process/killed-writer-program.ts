@@ -9,13 +9,14 @@ import { writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { levelStorage } from '../../store/start.ts'
 import { BINARY } from '../../store/storage/layout.ts'
-import { openDatabase } from '../../store/storage/open.ts'
 
 const [root = '', first = '0'] = process.argv.slice(2)
 const DIRECTORIES = 4
 const WRITES = 12
 /** Logs are full after a few of them. */
 const VALUE_BYTES_MAX = 900 * 1024
+/** Less than a node has, so that kills often meet LevelDB while it has two logs. */
+const LOG_BYTES = 4 * 1024 * 1024
 
 const keyOf = (index: number): Buffer => Buffer.from(String(index).padStart(8, '0'))
 const say = (line: string): void => { writeSync(1, `${line}\n`) }
@@ -25,7 +26,7 @@ for (let turn = Number(first); ; turn++) {
   const name = turn % 3 === 0 ? `new-${turn}` : `old-${turn % DIRECTORIES}`
   const directory = join(root, name)
   const database = levelStorage(directory)
-  await openDatabase(database, directory)
+  await database.open({ writeBufferSize: LOG_BYTES } as object)
   const keys = await database.keys<Uint8Array>({ keyEncoding: 'view' }).all()
   let count = keys.length
   keys.forEach((key, index) => { if (Buffer.compare(key, keyOf(index)) !== 0) throw new Error(`${name} lacks value ${index}`) })

@@ -11,12 +11,13 @@ import { tmpdir } from 'node:os'
 import { join, relative } from 'node:path'
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import { levelStorage } from '../../../store/start.ts'
+import { LOG_BYTES } from '../../../store/storage/batch-chain.ts'
 import { BINARY } from '../../../store/storage/layout.ts'
 import { openDatabase } from '../../../store/storage/open.ts'
 
 const KEYS = 12
 /** A few of them fill a log of LevelDB. */
-const VALUE_BYTES = 1024 * 1024
+const VALUE_BYTES = LOG_BYTES / 4
 
 let root: string
 /** A directory with tables and a log, as a process left it that was killed. */
