@@ -1,8 +1,9 @@
 /**
  * Memory for the bytes of log entries. Short entries share blocks, since a buffer of its own costs more time and memory than a small write.
  *
- * A block is never used again: the garbage collector frees it with its last entry. Its entries came at about the same time, and so leave memory
- * together (log-memory.ts). The pool of Node.js would put them between short-lived frames, and each entry could keep a whole block in memory.
+ * A block is never used again: the garbage collector frees it with its last entry. Its entries came at about the same time, and the oldest
+ * entries leave memory first (log-memory.ts). Those that a busy log drops earlier are no longer counted, though their block remains. The pool of
+ * Node.js would put entries between short-lived frames, and each one could keep a whole block in memory.
  *
  * Pure.
  */
