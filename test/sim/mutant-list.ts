@@ -293,7 +293,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: 'a watch is told of what is not committed', rule: 'S10', file: 'store/replication/leader/watches.ts',
-    find: 'copy.entry(seq)!, copy.commit)', replace: 'copy.entry(seq)!, copy.last)'
+    find: 'entryAt, copy.commit)', replace: 'entryAt, copy.last)'
   },
   {
     name: 'a watch passes over what has lost its values', rule: 'S10', file: 'store/replication/leader/watches.ts',
