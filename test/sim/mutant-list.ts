@@ -91,7 +91,7 @@ export const MUTANTS: readonly Mutant[] = [
     find: 'const stops = final?.kind === \'stop\' && final.next.generation > group!.generation', replace: 'const stops = false'
   },
   {
-    name: 'a stop sign does not wait for the next group', rule: 'S5', file: 'store/replication/transfer/handover.ts',
+    name: 'a stop sign does not wait for the next group', rule: 'S5', file: 'store/replication/transfer/handover.ts', test: 'test/unit/store/handover.test.ts',
     find: 'const holders = present.filter(store => this.#hasSynced(store, copy.last))', replace: 'const holders = present'
   },
   {

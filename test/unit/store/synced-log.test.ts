@@ -120,6 +120,27 @@ describe('a stop sign', () => {
     expect(['A', 'D', 'B'].filter(name => net.replica(name).copy!.last >= before && net.replica(name).disk.syncedUpTo >= before).length).toBeGreaterThan(1)
   })
 
+  test('waits for that entry even if a majority had everything before it, and the pause has lasted long enough', () => {
+    const net = formed('os')
+    const { leader } = net.replica('A')
+    const late = of('appended', 'B', 'A')
+    net.write('A', 'x', '1')
+    net.settle(late)
+    net.view(2, 'ABCDE', 'DEB')
+    for (let step = 0; step < 1000 && leader!.phase !== 'pausing'; step++) {
+      net.tick(1)
+      net.settle(late)
+    }
+    expect([leader!.phase, net.log('A')]).toEqual(['pausing', ['1 noop', '2 x=1']])
+    // D and E have synced the write. Now B says that it has it, but has not synced it.
+    net.now += 30
+    net.deliver(net.take(late))
+    net.input('A', { kind: 'flush' })
+    expect(net.log('A')).toEqual(['1 noop', '2 x=1', '3 noop'])
+    net.pass(1000)
+    expect(net.replica('D').group!.generation).toBe(1)
+  })
+
   test('the index of what expires forgets nothing before the removal of the values is synced', () => {
     const net = new ReplicaNet('A', {}, undefined, 'os')
     net.view(1, 'A', 'A')
