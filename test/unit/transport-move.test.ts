@@ -278,3 +278,17 @@ test('the next WebSocket of a member counts as a member\'s, where there is littl
     expect([(await peer.wire(0)).role, (await peer.wire(1)).role]).toEqual(roles)
   }
 })
+
+test('a listener that connects when a restarted peer replaces its connection does not break the new one', async () => {
+  const { self, peer, address, first } = await dialled()
+  self.transport.onLink(({ kind }) => { if (kind === 'closed') self.transport.connect(address) })
+  const restarted = { address, run: 'the next run of the peer' }
+  const second = await peer.dial(self.port, { ...restarted, connection: KEY })
+  await until(() => first.closed)
+  const superfluous = await peer.wire(2)
+  superfluous.greet(restarted)
+  await until(() => superfluous.closed)
+  self.transport.send(address, CHANNELS.store, 1)
+  await hears(second, 1)
+  expect(self.links).toEqual(['opened', 'closed', 'opened'])
+})

@@ -196,12 +196,13 @@ export class SimulatedNetwork {
   #accept (dialled: LinkEnd, target: SimulatedTransport): void {
     if (!target.listening || (dialled.state !== 'dialling')) return
     const dialler = dialled.transport
-    const existing = dialler.address === undefined ? undefined : target.endTowards(dialler.address)
-    if (existing?.state === 'open') {
-      // The dialler knows nothing of the older connection any more.
-      this.#shut(existing)
-    }
-    const end = existing?.state === 'dialling' ? existing : this.#newEnd(target, dialler.name, dialler.address, 'dialling')
+    const towardsDialler = (): LinkEnd | undefined => dialler.address === undefined ? undefined : target.endTowards(dialler.address)
+    const older = towardsDialler()
+    // The dialler knows nothing of the older connection any more.
+    if (older?.state === 'open') this.#shut(older)
+    // An attempt of the target becomes this connection. A listener may have begun one just now, when it heard of the close.
+    const attempt = towardsDialler()
+    const end = attempt?.state === 'dialling' ? attempt : this.#newEnd(target, dialler.name, dialler.address, 'dialling')
     end.peer = dialled
     dialled.peer = end
     this.#open(end)

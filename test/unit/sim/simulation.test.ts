@@ -258,6 +258,26 @@ describe('hosts', () => {
     expect(a.links).toEqual(['opened b:1', 'closed b:1'])
   })
 
+  test('hosts that connect again whenever a connection closes end up with one, also if a restarted host has replaced it', async () => {
+    for (let seed = 1; seed <= 50; seed++) {
+      const { simulation, a } = await pair({ seed })
+      const reconnect = (transport: typeof a.transport): void => {
+        transport.onLink(({ kind, address }) => { if (kind === 'closed') transport.connect(address) })
+      }
+      a.transport.connect('b:1')
+      await simulation.run()
+      simulation.host('b:1').crash({ silent: true })
+      const { transport } = simulation.host('b:1').restart()
+      await transport.start()
+      reconnect(a.transport)
+      reconnect(transport)
+      transport.send('a:1', membership, 'back')
+      await simulation.runFor(50)
+      expect(a.links, `seed ${seed}`).toEqual(['opened b:1', 'closed b:1', 'opened b:1'])
+      expect(a.received).toEqual(['back'])
+    }
+  })
+
   test('a pause holds timers and messages, in order, and loses none', async () => {
     const { simulation, a, b } = await pair()
     a.transport.connect('b:1')
