@@ -15,6 +15,8 @@ const IDLE = SIZE - 1
 /** Nodes of the second cluster have these numbers on. */
 const SECOND = 20
 const SPARE = addressOf(40)
+/** Virtual time for which the clients work after each change, however quickly the clusters have come to rest. */
+const WORK_MS = 300
 
 /** Two stopped nodes change places: each disk goes to the machine where the other one was. */
 function swap (ours: StoreCluster, theirs: StoreCluster, index: number): void {
@@ -52,6 +54,7 @@ test.each(rowsToRun(1, [['of one name', 'same', 'same'], ['of different names', 
       for (const cluster of [ours, theirs]) cluster.start(index)
       await ours.rest()
       await theirs.rest()
+      await simulation.runFor(WORK_MS)
       if (round >= IDLE) continue
       const late = clients.map(([awake], cluster) => runWorkload(
         { clock: simulation.clock, random: simulation.random.fork(`late ${cluster} ${round}`) },
