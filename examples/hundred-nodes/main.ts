@@ -10,7 +10,6 @@
  * it ends, it leaves no processes and no files behind.
  */
 import { once, setMaxListeners } from 'node:events'
-import { constants } from 'node:os'
 import { inspect } from 'node:util'
 import { Cluster } from './cluster.ts'
 import { Journal } from './journal.ts'
@@ -24,13 +23,16 @@ import { formatSummary, sameConfigurations, type Summary, summarize, WHERE_NEXT 
 import { threadNodes } from './thread-node.ts'
 import { Traffic } from './traffic.ts'
 
+/** Their usual numbers. Windows has no SIGPIPE, but pipes close there, too. */
+const SIGNAL_NUMBERS = Object.freeze({ SIGINT: 2, SIGPIPE: 13, SIGTERM: 15 })
+
 /** A signal ended the job. */
 class Interrupted extends Error {
   readonly exitCode: number
 
-  constructor (signal: 'SIGINT' | 'SIGTERM') {
+  constructor (signal: keyof typeof SIGNAL_NUMBERS) {
     super(`ended by ${signal}`)
-    this.exitCode = 128 + constants.signals[signal]
+    this.exitCode = 128 + SIGNAL_NUMBERS[signal]
   }
 }
 
@@ -94,6 +96,16 @@ async function main (options: Options): Promise<void> {
   }
   process.on('SIGINT', interrupt)
   process.on('SIGTERM', interrupt)
+  for (const stream of [process.stdout, process.stderr]) {
+    // A reader may close its pipe, as in `npm start | head`. Node.js reports that as an error in place of the signal.
+    stream.on('error', (error: NodeJS.ErrnoException) => {
+      if (error.code !== 'EPIPE') throw error
+      if (abort.signal.aborted) return
+      const interrupted = new Interrupted('SIGPIPE')
+      process.exitCode = interrupted.exitCode
+      abort.abort(interrupted)
+    })
+  }
 
   const hosts = (options.processes ? processNodes : threadNodes)(options.verbose, text => { progress.say(text) })
   const cluster = await Cluster.prepare({ hosts, signal: abort.signal }, options)

@@ -83,6 +83,11 @@ describe('the main job', () => {
     expect(run).toMatchObject({ code: 130, leftBehind: [], alive: [] })
   })
 
+  test('ends without a stack trace when the reader of its output has had enough', async () => {
+    const run = await runProgram(PROGRAM, SMALL, child => { child.stdout!.destroy() })
+    expect(run).toMatchObject({ code: 141, stderr: '', leftBehind: [], alive: [] })
+  })
+
   const wrong: readonly (readonly [string[], string])[] = [
     [['--nodes', 'many'], '--nodes must be an integer'],
     [['--colour', 'red'], '--colour'],
