@@ -17,6 +17,7 @@ import { enginesBench } from './store/engines.ts'
 import { failoverBench } from './store/failover.ts'
 import { handoverBench } from './store/handover.ts'
 import { httpCostBench } from './store/http-cost.ts'
+import { idleBench } from './store/idle.ts'
 import { kvBench } from './store/kv.ts'
 import { largeValuesBench } from './store/large-values.ts'
 import { memoryBench } from './store/memory.ts'
@@ -55,6 +56,10 @@ const numberOf = <Default extends number | undefined>(values: Values, name: 'n' 
 const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   kv: { summary: 'puts and gets of a cluster of processes: rates, latencies, processor time', run: () => kvBench({ progress }) },
   peers: { summary: 'puts and gets beside etcd and Redis Cluster, as far as they are installed', run: () => peersBench({ progress }) },
+  idle: {
+    summary: 'processor time and memory of a node that has nothing to do (--seconds S since its start)',
+    run: values => idleBench(numberOf(values, 'seconds', undefined))
+  },
   http: { summary: 'puts and gets with and without the HTTP side of nodes, in turns (--runs TURNS)', run: values => httpCostBench(numberOf(values, 'runs', undefined)) },
   engines: {
     summary: 'puts, gets and scans on LevelDB, SQLite, LMDB and RocksDB in turn (--runs N)',

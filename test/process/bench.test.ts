@@ -2,8 +2,10 @@
  * The benchmarks of a cluster of processes, at a small size: they measure what they say, and nothing of it is asserted of the time it takes.
  */
 import { describe, expect, test } from 'vitest'
+import { peersBench } from '../bench/peers/peers.ts'
 import { enginesBench } from '../bench/store/engines.ts'
 import { failoverBench } from '../bench/store/failover.ts'
+import { idleBench } from '../bench/store/idle.ts'
 import { kvBench } from '../bench/store/kv.ts'
 import { rebalanceBench } from '../bench/store/rebalance.ts'
 import { isLong } from '../effort.ts'
@@ -13,6 +15,22 @@ const KEYS = 2000
 const ENTRY_BYTES = 112
 
 describe.runIf(isLong)('benchmarks', () => {
+  test('peers: puts and gets of each system that is installed, with ratios where etcd is among them', async () => {
+    const rows = await peersBench({ concurrencies: [16], warmUpMs: 0, windows: 1, windowMs: 1000 })
+    expect(rows.filter(({ system }) => system === 'coterie').map(({ operation }) => operation)).toEqual(['put', 'get'])
+    for (const { operation, opsPerSecond, ratioToEtcd } of rows) {
+      const etcd = rows.find(row => row.system === 'etcd' && row.operation === operation)
+      if (etcd === undefined) expect(ratioToEtcd).toBeUndefined()
+      else expect(ratioToEtcd).toBeCloseTo(opsPerSecond / etcd.opsPerSecond, 2)
+    }
+  })
+
+  test.runIf(process.platform === 'linux')('idle: a node has more memory of its own than an empty process', async () => {
+    const [node, empty] = await idleBench(2)
+    expect(node!.allocatedMiB).toBeGreaterThan(empty!.allocatedMiB)
+    expect(node!.residentMiB).toBeGreaterThan(node!.allocatedMiB)
+  })
+
   test('kv: one row for each case, of which leader and followers are told apart where one node leads', async () => {
     const rows = await kvBench({ durabilities: ['sync'], concurrencies: [16], valueBytes: [100], compileMs: 0 })
     expect(rows.map(({ operation, concurrency, keys }) => [operation, concurrency, keys])).toEqual([

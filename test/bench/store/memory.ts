@@ -6,10 +6,10 @@
  * anonymous part, which the system cannot take back, and `peakMiB` the most that this was at any look. Where the process has ended, or has
  * stopped answering, before it took everything, `survived` is false, and `writes` is what it had taken.
  */
-import { readFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
 import { connect, StoreError } from '../../../store/index.ts'
 import { ProcessCluster } from '../../../store/verify/process-cluster.ts'
+import { memoryOf } from './process-memory.ts'
 
 export interface MemoryRow {
   readonly scenario: string
@@ -50,18 +50,6 @@ const SCENARIOS: readonly Scenario[] = Object.freeze([
   { scenario: 'a small heap', keys: 10_000, writes: 1_000_000, heapMiB: 160 },
   { scenario: 'overwrites', keys: 10_000, writes: 10_000_000, batch: 10_000 }
 ])
-
-/** The resident set of a process, and its anonymous part, in MiB. Zeros for one that has ended. */
-function memoryOf (pid: number): { readonly resident: number, readonly allocated: number } {
-  let status = ''
-  try {
-    status = readFileSync(`/proc/${pid}/status`, 'utf8')
-  } catch (error) {
-    if ((error as { code?: unknown }).code !== 'ENOENT') throw error
-  }
-  const mebibytes = (name: string): number => Math.round(Number(new RegExp(`${name}:\\s+(\\d+) kB`).exec(status)?.[1] ?? 0) / 1024)
-  return { resident: mebibytes('VmRSS'), allocated: mebibytes('RssAnon') }
-}
 
 async function measure ({ scenario, keys, writes, heapMiB, batch = BATCH }: Scenario): Promise<MemoryRow> {
   const cluster = await ProcessCluster.form({

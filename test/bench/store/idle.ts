@@ -1,0 +1,56 @@
+/**
+ * Benchmark: processor time and memory of three nodes that have nothing to do, beside a Node.js process without a program.
+ *
+ * Only the second half of the time counts: during the first minute V8 still compiles, and gives memory back. `residentMiB` includes the pages of the
+ * Node.js executable, which all its processes share. `allocatedMiB` is the part that belongs to this process alone.
+ */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { setTimeout as delay } from 'node:timers/promises'
+import { ProcessCluster } from '../../../store/verify/process-cluster.ts'
+import { UsageError } from '../../program.ts'
+import { median, rounded } from '../samples.ts'
+import { cpuTimeMs } from './cpu-time.ts'
+import { memoryOf } from './process-memory.ts'
+
+/** The figures of the nodes are medians. */
+export interface IdleRow {
+  readonly process: 'node of a cluster' | 'empty Node.js'
+  readonly cpuMsPerSecond: number
+  readonly residentMiB: number
+  readonly allocatedMiB: number
+}
+
+const NODES = 3
+/** What `coterie start` founds. */
+const PARTITIONS = 1024
+
+async function measure (name: IdleRow['process'], pids: readonly number[], seconds: number): Promise<IdleRow> {
+  const halfSeconds = seconds / 2
+  await delay(halfSeconds * 1000)
+  const beforeMs = pids.map(pid => cpuTimeMs(pid)!)
+  await delay(halfSeconds * 1000)
+  const memories = pids.map(memoryOf)
+  return {
+    process: name,
+    cpuMsPerSecond: rounded(median(pids.map((pid, index) => (cpuTimeMs(pid)! - beforeMs[index]!) / halfSeconds))),
+    residentMiB: median(memories.map(({ resident }) => resident)),
+    allocatedMiB: median(memories.map(({ allocated }) => allocated))
+  }
+}
+
+/** @throws {UsageError} on other systems than Linux */
+export async function idleBench (seconds = 120): Promise<IdleRow[]> {
+  if (process.platform !== 'linux') throw new UsageError('idle needs Linux: it reads its figures from /proc')
+  const cluster = await ProcessCluster.form({ nodes: NODES, partitions: PARTITIONS })
+  // It ends when its input does, and so with this process at the latest.
+  const empty = spawn(process.execPath, ['--eval', 'process.stdin.resume()'], { stdio: ['pipe', 'ignore', 'inherit'] })
+  const ended = once(empty, 'exit')
+  try {
+    const pids = Array.from({ length: NODES }, (_, index) => cluster.node(index).pid)
+    return await Promise.all([measure('node of a cluster', pids, seconds), measure('empty Node.js', [empty.pid!], seconds)])
+  } finally {
+    empty.stdin.end()
+    await Promise.all([ended, cluster.close()])
+  }
+}
