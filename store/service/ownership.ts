@@ -383,7 +383,7 @@ export class Ownership implements OwnershipCore<OwnershipInput, OwnershipEffect>
 
   #registered (now: number, { session, version }: OwnershipInput & { kind: 'registered' }): void {
     const { self, leaseMs } = this.#options
-    this.#witnesses = new Witnesses(session, version, leaseMs * WITNESS_FRACTION)
+    this.#witnesses = new Witnesses(session, version, Math.floor(leaseMs * WITNESS_FRACTION))
     this.#registeredAt = this.#outdatedSince = now
     this.#registerAt = Infinity
     this.#sessions = new Map([...this.#sessions, [self, { version, record: { id: session, witnesses: null } }]])
