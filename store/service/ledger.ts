@@ -10,11 +10,13 @@ import type { StoreId } from '../../membership/model/configuration.ts'
 import { optionChecks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import type { AnyClient } from './options.ts'
-import { checkRecord, checkSession, type FreeRecord, type OwnedRecord, type Seen, type SessionRecord, type SessionSeen, type WriteResult } from './record.ts'
+import {
+  checkRecord, checkSession, type FreeRecord, type OwnedRecord, parseValue, type Seen, type SessionRecord, type SessionSeen, type WriteResult
+} from './record.ts'
 
 const JSON_VALUES = Object.freeze({ keyEncoding: 'utf8', valueEncoding: 'json' })
 
-interface Entry { readonly value: unknown, readonly version: number }
+interface Entry<Value> { readonly value: Value, readonly version: number }
 
 export interface LedgerPart {
   readonly records: readonly (readonly [partition: number, seen: Seen])[]
@@ -42,15 +44,17 @@ export class ServiceLedger {
   /** @throws {StoreError} as `getEntries` of a client; STORE_INVALID_VALUE for a record that a service did not write */
   async read (partitions: readonly number[], stores: readonly StoreId[]): Promise<LedgerPart> {
     const keys = [...partitions.map(partition => this.#recordKey(partition)), ...stores.map(storeId => this.#sessionKey(storeId))]
-    const entries = await this.#client.getEntries(keys, { ...JSON_VALUES, deadlineMs: this.#deadlineMs }) as (Entry | undefined)[]
+    const options = { keyEncoding: 'utf8', valueEncoding: 'utf8', deadlineMs: this.#deadlineMs }
+    const entries = await this.#client.getEntries(keys, options) as (Entry<string> | undefined)[]
     const records = partitions.map((partition, index): [number, Seen] => {
       const entry = entries[index]
-      return [partition, entry === undefined ? { version: 0, record: undefined } : { version: entry.version, record: checkRecord(entry.value) }]
+      if (entry === undefined) return [partition, { version: 0, record: undefined }]
+      return [partition, { version: entry.version, record: checkRecord(parseValue(entry.value)) }]
     })
     const sessions = new Map<StoreId, SessionSeen>()
     for (const [index, storeId] of stores.entries()) {
       const entry = entries[partitions.length + index]
-      if (entry !== undefined) sessions.set(storeId, { version: entry.version, record: checkSession(entry.value) })
+      if (entry !== undefined) sessions.set(storeId, { version: entry.version, record: checkSession(parseValue(entry.value)) })
     }
     return { records, sessions }
   }
@@ -119,10 +123,10 @@ export class ServiceLedger {
       if (hasState) {
         const key = this.#stateKey(partition)
         const options = { keyEncoding: 'utf8', valueEncoding: 'buffer', deadlineMs: this.#deadlineMs }
-        const entry = await this.#client.getEntry(key, options) as Entry | undefined
+        const entry = await this.#client.getEntry(key, options) as Entry<Uint8Array> | undefined
         // Both were written at once. A state of another version means that the record has changed, too.
         if (entry?.version !== record.over) return 'conflict'
-        state = entry.value as Uint8Array
+        state = entry.value
       }
       const condition = record.over === 0 ? { ifAbsent: true } : { ifVersion: record.over }
       return await this.#write([

@@ -20,7 +20,7 @@ export interface OwnedRecord {
   readonly owner: StoreId
   /** Names the run of the service in that process. */
   readonly session: string
-  /** The longest lease under which anybody may act, in milliseconds. */
+  /** The longest lease under which anybody may act, in milliseconds. It has a fraction where it is what was left of an earlier one. */
   readonly leaseMs: number
   /** The version of the record that this one replaced; 0 if there was none. */
   readonly over: number
@@ -70,11 +70,20 @@ export interface Seen {
   readonly record: OwnerRecord | undefined
 }
 
-const { fail, record, text, list, natural, boolean } = checks(problem => new StoreError('STORE_INVALID_VALUE',
+const { fail, record, text, list, natural, number, boolean } = checks(problem => new StoreError('STORE_INVALID_VALUE',
   `a key that begins with '{coterie.service.' has a value that is none of this service: ${problem}. Delete it, and write no such keys`))
 
 /** The longest list of witnesses that is read. */
 const WITNESSES_MAX = 16
+
+/** Decodes a value that was read. @throws {StoreError} STORE_INVALID_VALUE */
+export function parseValue (json: string): unknown {
+  try {
+    return JSON.parse(json)
+  } catch {
+    return fail('it is not JSON')
+  }
+}
 
 /** Checks the record of a session that was read. @throws {StoreError} STORE_INVALID_VALUE */
 export function checkSession (value: unknown): SessionRecord {
@@ -88,7 +97,7 @@ export function checkRecord (value: unknown): OwnerRecord {
   const { kind, ...fields } = record(value, 'a record')
   const name = (field: string): string => text(fields[field], field, SERVICE_LIMITS.idLengthMax)
   if (kind === 'owned') {
-    const [leaseMs, over] = [natural(fields['leaseMs'], 'leaseMs'), natural(fields['over'], 'over')]
+    const [leaseMs, over] = [number(fields['leaseMs'], 'leaseMs', 0, Number.MAX_SAFE_INTEGER), natural(fields['over'], 'over')]
     return { kind, owner: name('owner') as StoreId, session: name('session'), leaseMs, over }
   }
   if (kind !== 'free') return fail('the kind of a record')

@@ -46,6 +46,8 @@ export class StoreBasis implements Basis {
   /** Defined while the record of the last session is still to be deleted, although the service has ended. */
   #forgetting: Promise<void> | undefined
   #hasEnded = false
+  /** True from a warning about a record that cannot be read until all records have been read. */
+  #hasWarned = false
   readonly #onView = (): void => { this.#changeView() }
   readonly #onFailed = (): void => { this.#host.failed() }
   readonly port: ServicePort
@@ -182,10 +184,13 @@ export class StoreBasis implements Basis {
     const asked = this.moment
     try {
       const { records, sessions } = await this.#ledger.read(partitions, stores ?? [])
+      if (stores !== undefined) this.#hasWarned = false
       this.#runner.apply({ kind: 'read', asked, records, sessions: stores === undefined ? undefined : sessions })
     } catch (error) {
-      // The core asks again in time, or stops what it may not go on with.
-      this.port.log.debug({ error }, `the service '${this.#options.name}' could not read who owns its partitions`)
+      // The core asks again in time, or stops what it may not go on with. But an invalid record stays until somebody deletes it.
+      const warns = (error as Partial<StoreError>).code === 'STORE_INVALID_VALUE' && !this.#hasWarned
+      this.#hasWarned ||= warns
+      this.port.log[warns ? 'warn' : 'debug']({ error }, `the service '${this.#options.name}' could not read who owns its partitions`)
     }
   }
 

@@ -781,6 +781,11 @@ export const MUTANTS: readonly Mutant[] = [
     replace: 'leaseMs, over }'
   },
   {
+    name: 'a record with a fraction of a millisecond cannot be read', rule: 'O2', file: 'store/service/record.ts', test: OWNERSHIP,
+    find: 'number(fields[\'leaseMs\'], \'leaseMs\', 0, Number.MAX_SAFE_INTEGER)',
+    replace: 'natural(fields[\'leaseMs\'], \'leaseMs\')'
+  },
+  {
     name: 'nobody waits where the records were deleted', rule: 'O2', file: 'store/service/ownership.ts', test: OWNERSHIP,
     find: 'let waitMs = isFree ? 0 : Math.max(leaseMs, record?.leaseMs ?? 0)',
     replace: 'let waitMs = isFree || record === undefined ? 0 : Math.max(leaseMs, record.leaseMs)'

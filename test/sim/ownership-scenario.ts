@@ -8,9 +8,10 @@
  */
 import type { StoreId } from '../../membership/model/configuration.ts'
 import type { Clock } from '../../membership/environment/environment.ts'
+import { validateServiceMessage } from '../../store/protocol/service-messages.ts'
 import type { Moment } from '../../store/service/lease.ts'
 import { Ownership, type OwnershipEffect, type OwnershipInput } from '../../store/service/ownership.ts'
-import type { OwnerRecord, Seen, SessionRecord, SessionSeen, WriteResult } from '../../store/service/record.ts'
+import { checkRecord, checkSession, type OwnerRecord, type Seen, type SessionRecord, type SessionSeen, type WriteResult } from '../../store/service/record.ts'
 import type { SimulatedHost } from '../kit/world/host.ts'
 import { Simulation } from '../kit/world/simulation.ts'
 import { Acts, OwnerCode } from './simulated-owners.ts'
@@ -24,7 +25,7 @@ const TICK_MS = LEASE_MS / 32
 
 interface Entry { readonly version: number, readonly record: OwnerRecord, readonly state: Uint8Array | undefined }
 
-/** The store: what happens to it happens at one moment. */
+/** The store: what happens to it happens at one moment. Records are checked as their readers would check them. */
 class Register {
   readonly entries = new Map<number, Entry>()
   readonly sessions = new Map<StoreId, SessionSeen>()
@@ -37,13 +38,13 @@ class Register {
 
   writeSession (storeId: StoreId, record: SessionRecord, ifVersion?: number): WriteResult {
     if (ifVersion !== undefined && (this.sessions.get(storeId)?.version ?? 0) !== ifVersion) return 'conflict'
-    this.sessions.set(storeId, { version: ++this.#version, record })
+    this.sessions.set(storeId, { version: ++this.#version, record: checkSession(record) })
     return this.#version
   }
 
   write (partition: number, ifVersion: number, record: OwnerRecord, state: Uint8Array | undefined): WriteResult {
     if ((this.entries.get(partition)?.version ?? 0) !== ifVersion) return 'conflict'
-    this.entries.set(partition, { version: ++this.#version, record, state })
+    this.entries.set(partition, { version: ++this.#version, record: checkRecord(record), state })
     return this.#version
   }
 }
@@ -137,7 +138,12 @@ class Process {
         })
         return
       }
-      case 'ask-witness': this.#world.send(effect.to, { kind: 'lease-asked', from: this.#self, request: effect.request }); return
+      case 'ask-witness': {
+        const { to, request } = effect
+        validateServiceMessage({ ...request, service: 'any', kind: 'ask-lease', storeId: this.#self, now: 0, wall: 0 })
+        this.#world.send(to, { kind: 'lease-asked', from: this.#self, request })
+        return
+      }
       case 'grant': {
         const { to, session, witness, asked } = effect
         this.#world.send(to, { kind: 'lease-granted', session, witness, asked })
@@ -213,7 +219,7 @@ export class OwnershipWorld {
     const name = `p${index}`
     // Rates differ by at most 4.9 %, half of what a lease allows.
     const host = simulation.host(name, { clockRate: 0.976 + 0.048 * (index / (PROCESSES - 1)) })
-    const leaseMs = simulation.seed % 5 === 0 ? LEASE_MS + index * 500 : LEASE_MS
+    const leaseMs = simulation.seed % 5 === 0 ? LEASE_MS + index * 501 : LEASE_MS
     this.processes.set(name, new Process(this, host, leaseMs))
   }
 

@@ -2,7 +2,7 @@
  * Services in simulated clusters: one live owner for each partition whatever happens, states that are handed over, and calls that say what became of
  * them.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import type { Client } from '../../store/client/client.ts'
 import { StoreError } from '../../store/errors.ts'
 import type { ServiceOptions } from '../../store/service/options.ts'
@@ -218,6 +218,25 @@ describe('without faults', () => {
       const [partition] = [...second.owned] as [number]
       expect(await simulation.settle(first.call(keyIn(partition), 'count')), message).toBe(count)
       await simulation.settle(second.close())
+    }
+  })
+
+  test('a record that no service wrote is warned of once, and the service goes on when it is deleted', async () => {
+    const world = new ServiceCluster(5, 3)
+    const { simulation } = world.cluster
+    await world.form()
+    const { client, service } = world.runs.get(0)!
+    const { log } = simulation.host(world.cluster.addressOf(0)).environment
+    const warn = vi.spyOn(log, 'warn')
+    const key = '{coterie.service.counters}owner/0'
+    for (const value of ['{"kind":"other"}', 'no JSON']) {
+      warn.mockClear()
+      await simulation.settle(client.put(key, value))
+      await simulation.runFor(15_000)
+      expect(warn.mock.calls.filter(([, message]) => message.includes('could not read')), value).toHaveLength(1)
+      await simulation.settle(client.del(key))
+      await simulation.runFor(15_000)
+      for (const own of keysOf(service!)) expect(await simulation.settle(service!.call(own, 'read'))).toBe(0)
     }
   })
 

@@ -6,6 +6,7 @@
 import { expect, test } from 'vitest'
 import { startCounters } from '../../../examples/own-data-store/counters.ts'
 import { choosingPlacement } from '../../../ring/index.ts'
+import { seedsToRun } from '../../effort.ts'
 import { createTestWorld, startTestCluster, type TestWorld } from '../../kit/index.ts'
 
 test('one line starts a node in memory with a client', async () => {
@@ -52,7 +53,8 @@ async function life (world: TestWorld): Promise<number[]> {
       }
     }
   }
-  await counters[0]!.call('visits', { add: 5 })
+  // A call is never sent twice. If it or its answer was lost, the count tells which.
+  while (await counters[0]!.call('visits', { add: 5 }).catch(read) === 0);
   world.crash('b')
   const seen = [await read()]
   await startCounters(await world.startNode('b'), db)
@@ -73,6 +75,11 @@ test('a service of the user runs in a world, and the same seed gives the same ru
   }
   expect(digests[0]).toBe(digests[1])
   expect(digests[0]).not.toBe(digests[2])
+})
+
+test.each(seedsToRun(1, 50, 3))('that service outlives the faults of any seed: %i', async seed => {
+  const world = createTestWorld(seed, { network: { lossProbability: 0.01 } })
+  expect(await world.run(() => life(world))).toEqual([5, 5])
 })
 
 test('faults are what the test orders, and errors end the run', async () => {
