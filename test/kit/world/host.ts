@@ -65,7 +65,9 @@ class SimulatedProcess implements EventOwner {
   #clock (host: SimulatedHost, scheduler: Scheduler, originMs: number): Clock {
     const startedAtMs = scheduler.nowMs
     const rate = host.clockRate
-    const now = (): number => originMs + ((this.suspendedAtMs ?? scheduler.nowMs) - startedAtMs - this.suspendedMs) * rate
+    /** The latest time for which a timer has fired. Code that saw an earlier one would set its timer again, and true time would stand still. */
+    let firedMs = -Infinity
+    const now = (): number => Math.max(firedMs, originMs + ((this.suspendedAtMs ?? scheduler.nowMs) - startedAtMs - this.suspendedMs) * rate)
     return {
       now,
       wallNow: () => WALL_EPOCH_MS + scheduler.nowMs + host.wallOffsetMs,
@@ -78,8 +80,9 @@ class SimulatedProcess implements EventOwner {
         const arm = (): void => { event = scheduler.schedule((dueMs - now()) / rate, this, fire) }
         // A suspension in between was no time for this clock. A rounding error is no reason to wait.
         const fire = (): void => {
-          if (now() < dueMs - 1e-3) arm()
-          else callback()
+          if (now() < dueMs - 1e-3) { arm(); return }
+          firedMs = Math.max(firedMs, dueMs)
+          callback()
         }
         arm()
         return () => { event.run = undefined }

@@ -306,6 +306,23 @@ describe('hosts', () => {
     expect(fast.clock.now() - began).toBe(100)
   })
 
+  test('a timer never fires before its clock shows its time, not even by a rounding error', async () => {
+    const simulation = new Simulation({ seed: 1 })
+    await simulation.runFor(1234.567)
+    const { clock } = simulation.environment('a:1', { clockRate: 1.013 })
+    const lateMs: number[] = []
+    for (let index = 0; index < 1000; index++) {
+      const delayMs = simulation.random.between(0, 5000)
+      const dueMs = clock.now() + delayMs
+      clock.setTimer(delayMs, () => { lateMs.push(clock.now() - dueMs) })
+      await simulation.runFor(simulation.random.between(0, 50))
+    }
+    await simulation.run()
+    expect(lateMs).toHaveLength(1000)
+    expect(Math.min(...lateMs)).toBe(0)
+    expect(Math.max(...lateMs)).toBeLessThan(1e-6)
+  })
+
   test('a cancelled timer never fires', async () => {
     const { simulation, a } = await pair()
     let fired = false
