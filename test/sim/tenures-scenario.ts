@@ -78,15 +78,16 @@ class Process {
   #confirm (asked: Moment): void {
     const { simulation } = this.#world
     const { random } = simulation
+    const delay = (): number => random.between(0.2, random.chance(this.#world.slowVoters) ? 1500 : 3)
     const ask = (): void => {
-      simulation.schedule(random.between(0.2, random.chance(0.05) ? 1500 : 3), undefined, () => {
+      simulation.schedule(delay(), undefined, () => {
         const isLatest = this.epoch === this.#world.latest.epoch && !this.#world.isCut(this.host.name)
         if (!isLatest) {
           this.#clock.setTimer(20, ask)
           return
         }
         const { epoch } = this
-        simulation.schedule(random.between(0.2, random.chance(0.05) ? 1500 : 3), undefined, () => {
+        simulation.schedule(delay(), undefined, () => {
           this.#clock.setTimer(0, () => { this.apply({ kind: 'confirmed', asked, epoch }) })
         })
       })
@@ -113,6 +114,8 @@ export class TenuresWorld {
   readonly #chain: View[] = []
   /** Probability that a message is late or lost. */
   slowness = 0
+  /** Probability that a question to the voters, or their answer, is late. If all keepers of an owner wait for one, the owner has to stop. */
+  slowVoters = 0.05
   /** Processes that others do not hear, and those that hear nobody. */
   readonly mute = new Set<string>()
   readonly deaf = new Set<string>()
@@ -186,7 +189,7 @@ export class TenuresWorld {
 
 export interface TenuresResult { readonly seed: number, readonly acts: number, readonly handedOver: number, readonly lost: number }
 
-/** Runs one seed. @throws when two own one partition, a state is not the last one, or nobody owns a partition in the end */
+/** Runs one seed. @throws when two own one partition, a state is not the last one, or a partition has no steady owner once the faults end */
 export async function runTenuresScenario (seed: number, durationMs = 60_000): Promise<TenuresResult> {
   const world = new TenuresWorld(seed)
   const { simulation, processes } = world
@@ -253,6 +256,7 @@ export async function runTenuresScenario (seed: number, durationMs = 60_000): Pr
     }
   }
   world.slowness = 0
+  world.slowVoters = 0
   for (const set of [world.mute, world.deaf]) set.clear()
   await simulation.runFor(15_000)
   for (const name of names) servers.add(name)
@@ -266,8 +270,13 @@ export async function runTenuresScenario (seed: number, durationMs = 60_000): Pr
   for (const name of names) present.add(name)
   decide()
   await simulation.runFor(15_000)
-  if (world.acts.owned().reduce((sum, count) => sum + count, 0) !== PARTITIONS || Math.min(...world.acts.owned()) === 0) {
-    throw new Error(`seed ${seed}: in the end the processes own ${world.acts.owned().join()}\n${simulation.failureReport()}`)
+  // Without faults, every partition has an owner, and no owner is interrupted.
+  const begun = world.acts.handedOver + world.acts.lost
+  await simulation.runFor(2 * TERMS.leaseMs)
+  const owned = world.acts.owned()
+  const restarts = world.acts.handedOver + world.acts.lost - begun
+  if (owned.reduce((sum, count) => sum + count, 0) !== PARTITIONS || Math.min(...owned) === 0 || restarts > 0) {
+    throw new Error(`seed ${seed}: in the end the processes own ${owned.join()}, and ${restarts} owners began again\n${simulation.failureReport()}`)
   }
   return { seed, acts: world.acts.count, handedOver: world.acts.handedOver, lost: world.acts.lost }
 }
