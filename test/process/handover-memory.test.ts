@@ -2,12 +2,18 @@
  * A partition that is larger than the memory its processes may take moves from one to the other, while a client writes.
  */
 import { expect, test } from 'vitest'
+import { LOG_BYTES } from '../../store/storage/batch-chain.ts'
 import { handoverBench } from '../bench/store/handover.ts'
 import { isLong } from '../effort.ts'
 
-const MEBIBYTES = 96
-/** What a process may allocate for a handover: the garbage of a few pieces, LevelDB's buffers, and code that runs for the first time. */
-const GREW_MIB_MAX = 64
+/** LevelDB fills one write buffer while it makes a table of the other. */
+const WRITE_BUFFERS_MIB = 2 * LOG_BYTES / 2 ** 20
+/** The garbage of a few pieces, LevelDB's cache, and code that runs for the first time. */
+const OTHER_MIB_MAX = 56
+/** What a process may allocate for a handover. */
+const GREW_MIB_MAX = WRITE_BUFFERS_MIB + OTHER_MIB_MAX
+/** A process that keeps half of the partition in memory fails the test. */
+const MEBIBYTES = 2 * GREW_MIB_MAX
 
 test.runIf(isLong && process.platform === 'linux')('a handover takes memory that does not depend on the size of the partition', async () => {
   const [row] = await handoverBench(MEBIBYTES)
