@@ -821,7 +821,7 @@ export const MUTANTS: readonly Mutant[] = [
     replace: ''
   },
   {
-    name: 'a witness grants a lease to those who do not know that it was struck off', rule: 'O6', file: 'store/service/witnesses.ts', test: OWNERSHIP,
+    name: 'a witness grants a lease to those who do not know that it was struck off', rule: 'O6', file: 'store/service/witnesses.ts', test: LEASES,
     find: ' || version < known.struckVersion',
     replace: ''
   },

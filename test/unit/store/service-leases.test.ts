@@ -119,3 +119,17 @@ test('while the witnesses of a process change, it needs leases that do for the o
   witnesses.listed(3, 960)
   expect(witnesses.covers(at(960))).toBe(true)
 })
+
+test('a witness that has struck itself off grants a lease only to a process that knows of it', () => {
+  const at = (now: number): Moment => ({ now, wall: now })
+  const witness = new Witnesses('mine', 1, 1000)
+  const grants = (now: number, version: number): boolean => witness.grants(now, OTHER, { session: 'theirs', version, asked: at(now), forMs: 1000 })
+  const advanceWithoutOther = (now: number): WitnessEffect[] => witness.advance(at(now), SELF, new Set(), new Map())
+  expect(grants(0, 5)).toBe(true)
+  expect(advanceWithoutOther(1049)).toEqual([])
+  expect(advanceWithoutOther(1050)).toEqual([{ kind: 'strike', storeId: OTHER, session: 'theirs', witness: 'mine' }])
+  expect(grants(1060, 5)).toBe(false)
+  witness.struck(1070, OTHER, 'theirs', 7)
+  // The other process is a member again. With an earlier version it would count on a list that the store no longer has.
+  expect([5, 6, 7].map(version => grants(1080, version))).toEqual([false, false, true])
+})
