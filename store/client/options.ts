@@ -202,6 +202,8 @@ const WRITE_NAMES = new Set(['ifVersion', 'ifAbsent', 'ttlMs'])
  */
 export function refuseMisspelt (options: object | undefined): void {
   for (const name in options) {
+    // Tested first because this runs for every property of every operation in a batch.
+    if (name === 'type' || name === 'key' || name === 'value' || name === 'keyEncoding' || name === 'valueEncoding') continue
     if (!WRITE_NAMES.has(name) && /^(?:if|ttl)/i.test(name)) fail(`unknown option '${name}': a write has ifVersion, ifAbsent, and ttlMs, which is in milliseconds`)
   }
 }

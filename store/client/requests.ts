@@ -50,9 +50,12 @@ function checkOperation (operation: Operation): void {
   throw new StoreError('STORE_INVALID_VALUE', `a value has at most ${WIRE_LIMITS.valueBytesMax} bytes, this one ${operation.value.length}`)
 }
 
+const isPlain = (options: PutOptions | undefined): boolean => options?.ifVersion === undefined && options?.ifAbsent === undefined && options?.ttlMs === undefined
+
 /** @throws {StoreError} STORE_INVALID_OPTIONS for a wrong condition or time to live */
 export function putOf (key: Bytes, value: Bytes, options?: PutOptions): Operation {
   refuseMisspelt(options)
+  if (isPlain(options)) return { kind: 'put', key, value }
   return { kind: 'put', key, value, ...conditionOf('put', options), ...ttlOf('put', options) }
 }
 
@@ -185,15 +188,16 @@ export async function writeBatch (runner: Runner, entries: readonly BatchEntry[]
   if (groups.length === 0) return
   // All partitions are waited for, so that nothing is under way any more when the caller is told.
   const versions = options?.[VERSIONS]
-  const results = await Promise.allSettled(groups.map(async ({ partition, items, places, bytes }) => {
-    const { seq } = await ask(runner, 'written', { kind: 'write', operations: items }, partition, bytes, options)
-    if (versions !== undefined) for (const place of places) versions[place] = seq
-  }))
-  const failures = results.filter(result => result.status === 'rejected').map(result => result.reason as unknown)
+  const outcomes = await runner.performAll(groups.map(({ partition, items, bytes }) => ({ payload: { kind: 'write', operations: items }, partition, bytes })), options)
+  const failures: StoreError[] = []
+  outcomes.forEach((outcome, index) => {
+    if (outcome instanceof StoreError) failures.push(outcome)
+    else if (versions !== undefined && outcome.kind === 'written') for (const place of groups[index]!.places) versions[place] = outcome.seq
+  })
   if (failures.length === 0) return
-  const first = failures[0]
-  if (groups.length === 1 || !(first instanceof StoreError)) throw first
-  const definite = failures.length === groups.length && failures.every(failure => failure instanceof StoreError && failure.definite)
+  const first = failures[0]!
+  if (groups.length === 1) throw first
+  const definite = failures.length === groups.length && failures.every(failure => failure.definite)
   throw new StoreError(first.code, `${failures.length} of the batch's ${groups.length} partitions failed; the first: ${first.message}`,
     { definite, waitingFor: first.waitingFor, cause: failures.length === 1 ? first : new AggregateError(failures) })
 }

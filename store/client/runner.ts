@@ -10,7 +10,8 @@ import { SeedList } from '../../membership/environment/seeds.ts'
 import { whenAborted } from '../../membership/environment/when-aborted.ts'
 import type { ClientRequest, ClusterView, NodeResponse } from '../protocol/client-messages.ts'
 import { validateNodeResponse } from '../protocol/client-message-checks.ts'
-import { longForm, shortRequest } from '../protocol/short-forms.ts'
+import { answersIn, bundleRequests } from '../protocol/bundles.ts'
+import { longForm } from '../protocol/short-forms.ts'
 import { StoreError } from '../errors.ts'
 import { Call, type CallPayload, type SuccessResponse } from './call.ts'
 import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from './options.ts'
@@ -86,19 +87,46 @@ export class Runner {
       // A poll of a watch waits for changes, however long that takes, and ends with its watch. Only the first one, for the position, has a deadline.
       const deadline = payload.kind === 'watch' && payload.watch.after >= 0 ? Infinity : this.#clock.now() + deadlineMs
       if (signal === undefined) {
-        this.#apply({ kind: 'submit', call: new Call(payload, partition, bytes, deadline, resolve, reject) })
+        this.#apply({ kind: 'submit', calls: [new Call(payload, partition, bytes, deadline, resolve, reject)] })
         return
       }
-      if (signal.aborted) {
-        reject(new StoreError('STORE_ABORTED', 'the operation was aborted before it began', { cause: signal.reason }))
-        return
-      }
-      const call = new Call(payload, partition, bytes, deadline,
+      const calls = [new Call(payload, partition, bytes, deadline,
         response => { unlisten(); resolve(response) },
-        error => { unlisten(); reject(error) })
-      const unlisten = whenAborted(signal, () => { this.#apply({ kind: 'abort', call, reason: signal.reason }) })
-      this.#apply({ kind: 'submit', call })
+        error => { unlisten(); reject(error) })]
+      const unlisten = this.#abortOn(signal, calls)
+      this.#apply({ kind: 'submit', calls })
     })
+  }
+
+  /**
+   * Starts at least one call, all at once, so that writes to the same node share a message. Resolves when every call is settled.
+   * @returns the response or the error of each call
+   * @throws {StoreError} by rejection, before any call has started: STORE_INVALID_OPTIONS; STORE_ABORTED
+   */
+  performAll (parts: readonly Pick<Call, 'payload' | 'partition' | 'bytes'>[], options: CallOptions | undefined): Promise<(SuccessResponse | StoreError)[]> {
+    return new Promise(resolve => {
+      const deadline = this.#clock.now() + callDeadlineMs(options, this.#options.deadlineMs)
+      const signal = callSignal(options)
+      const outcomes = new Array<SuccessResponse | StoreError>(parts.length)
+      let left = parts.length
+      const calls = parts.map(({ payload, partition, bytes }, index) => {
+        const settle = (outcome: SuccessResponse | StoreError): void => {
+          outcomes[index] = outcome
+          if (--left > 0) return
+          unlisten?.()
+          resolve(outcomes)
+        }
+        return new Call(payload, partition, bytes, deadline, settle, settle)
+      })
+      const unlisten = signal === undefined ? undefined : this.#abortOn(signal, calls)
+      this.#apply({ kind: 'submit', calls })
+    })
+  }
+
+  /** @returns a function that stops listening to the signal @throws {StoreError} STORE_ABORTED if it is aborted already */
+  #abortOn (signal: AbortSignal, calls: readonly Call[]): () => void {
+    if (signal.aborted) throw new StoreError('STORE_ABORTED', 'the operation was aborted before it began', { cause: signal.reason })
+    return whenAborted(signal, () => { this.#apply({ kind: 'abort', calls, reason: signal.reason }) })
   }
 
   /** For an operation of several requests in a row. @returns a function that tells how many milliseconds are left until its deadline */
@@ -149,22 +177,29 @@ export class Runner {
   }
 
   #receive (message: unknown): void {
-    let response: NodeResponse
-    try {
-      response = validateNodeResponse(longForm(message))
-    } catch (error) {
-      if (++this.#garbage <= GARBAGE_LOGGED_MAX) this.#log.warn({ error, count: this.#garbage }, 'a node sent an invalid answer')
-      const request = typeof message === 'object' && message !== null ? (message as { request?: unknown }).request : undefined
-      this.#apply({ kind: 'garbage', request: typeof request === 'number' ? request : undefined })
-      return
+    const responses: NodeResponse[] = []
+    for (const answer of answersIn(message)) {
+      try {
+        responses.push(validateNodeResponse(longForm(answer)))
+      } catch (error) {
+        if (++this.#garbage <= GARBAGE_LOGGED_MAX) this.#log.warn({ error, count: this.#garbage }, 'a node sent an invalid answer')
+        const request = typeof answer === 'object' && answer !== null ? (answer as { request?: unknown }).request : undefined
+        this.#apply({ kind: 'garbage', request: typeof request === 'number' ? request : undefined })
+      }
     }
-    this.#apply({ kind: 'response', response })
+    if (responses.length > 0) this.#apply({ kind: 'responses', responses })
   }
 
   #apply (input: SessionInput): void {
-    for (const effect of this.#session.apply(this.#clock.now(), input)) {
+    let requests: Map<Address, ClientRequest[]> | undefined
+    const effects = this.#session.apply(this.#clock.now(), input)
+    for (const effect of effects) {
       switch (effect.kind) {
-        case 'send': this.#send(effect.to, effect.message); break
+        case 'send':
+          if (effects.length === 1) this.#send(effect.to, [effect.message])
+          else if ((requests ??= new Map()).has(effect.to)) requests.get(effect.to)!.push(effect.message)
+          else requests.set(effect.to, [effect.message])
+          break
         case 'settled': effect.call.resolve(effect.response); break
         case 'failed': effect.call.reject(effect.error); break
         case 'refreshed': this.#onRefreshed(effect.view); break
@@ -172,15 +207,16 @@ export class Runner {
         case 'refused-view': this.#log.warn({ error: effect.error }, 'a node answered with a view of the cluster that this client cannot use'); break
       }
     }
+    if (requests !== undefined) for (const [to, list] of requests) this.#send(to, list)
     this.#arm()
   }
 
-  #send (to: Address, message: ClientRequest): void {
+  #send (to: Address, requests: readonly ClientRequest[]): void {
     // After a failure a transport waits before it connects again, longer each time, and drops the messages of that time. The caller would wait in
     // vain.
     if (this.#session.needsConnecting(to)) this.#transport.connect(to)
-    // Each request has its own stream, so a short one need not wait for a long one.
-    this.#transport.send(to, CHANNELS.client, shortRequest(message), message.request)
+    // Each message has its own stream, so a short one need not wait for a long one.
+    bundleRequests(requests, (message, stream) => { this.#transport.send(to, CHANNELS.client, message, stream) })
   }
 
   #onRefreshed (view: ClusterView): void {

@@ -4,7 +4,7 @@
  * Its parts: `CallLimiter` decides which calls may run, `Attempts` takes a call from node to node, `Router` knows which node to ask, and
  * `ViewUpdates` keeps the client's view of the cluster up to date.
  *
- * Pure: time is an argument, randomness is injected. Effects must be carried out in the order given.
+ * Pure: time is an argument, randomness is injected. Requests to one node must be sent in the order given.
  */
 import type { Address, LinkEvent, Random } from '../../membership/environment/environment.ts'
 import { areFixed } from '../../membership/environment/seeds.ts'
@@ -21,12 +21,12 @@ import { Router } from './router.ts'
 import { ViewUpdates } from './view-updates.ts'
 
 export type SessionInput =
-  | { readonly kind: 'submit', readonly call: Call }
-  | { readonly kind: 'response', readonly response: NodeResponse }
+  | { readonly kind: 'submit', readonly calls: readonly Call[] }
+  | { readonly kind: 'responses', readonly responses: readonly NodeResponse[] }
   /** An invalid message arrived. `request` is the number of the request that it claims to answer, if it has one. */
   | { readonly kind: 'garbage', readonly request: number | undefined }
   | { readonly kind: 'link', readonly event: LinkEvent }
-  | { readonly kind: 'abort', readonly call: Call, readonly reason: unknown }
+  | { readonly kind: 'abort', readonly calls: readonly Call[], readonly reason: unknown }
   /** `insistent`: a caller waits for a view, so nodes are asked until one answers. Otherwise the last such caller has given up. */
   | { readonly kind: 'refresh', readonly insistent: boolean }
   /** The present addresses of the seeds, if these are not addresses themselves. */
@@ -123,11 +123,11 @@ export class Session {
 
   apply (now: number, input: SessionInput): SessionEffect[] {
     switch (input.kind) {
-      case 'submit': this.#submit(now, input.call); break
-      case 'response': this.#onResponse(now, input.response); break
+      case 'submit': for (const call of input.calls) this.#submit(now, call); break
+      case 'responses': for (const response of input.responses) this.#onResponse(now, response); break
       case 'garbage': this.#onGarbage(now, input.request); break
       case 'link': this.#onLink(now, input.event); break
-      case 'abort': this.#onAbort(now, input.call, input.reason); break
+      case 'abort': this.#onAbort(now, input.calls, input.reason); break
       case 'refresh':
         if (input.insistent) this.#views.insist(now)
         else this.#views.stopInsisting(now)
@@ -239,9 +239,10 @@ export class Session {
     }
   }
 
-  #onAbort (now: number, call: Call, reason: unknown): void {
-    if (call.state === 'settled') return
-    this.#fail(call, call.error('STORE_ABORTED', 'the operation was aborted by its signal', { cause: reason }))
+  #onAbort (now: number, calls: readonly Call[], reason: unknown): void {
+    for (const call of calls) {
+      if (call.state !== 'settled') this.#fail(call, call.error('STORE_ABORTED', 'the operation was aborted by its signal', { cause: reason }))
+    }
     this.#startWaiting(now)
   }
 

@@ -13,6 +13,8 @@ import {
   CLIENT_PROTOCOL_VERSION, CLIENT_PROTOCOL_VERSION_FIRST, type ClientRequest, type NodeChange, type NodeResponse, operationBytes, WIRE_LIMITS
 } from '../protocol/client-messages.ts'
 import { validateClientRequest } from '../protocol/client-message-checks.ts'
+import { bundledRemote } from './bundled-remote.ts'
+import { isWriteBundle, unpackWrites } from '../protocol/bundles.ts'
 import { isAnswer, Relay, type Relayable } from './client-relay.ts'
 import { clusterNumber, describeCluster, NO_CLUSTER } from '../protocol/cluster-number.ts'
 import { shortRange } from '../protocol/key-limit.ts'
@@ -159,7 +161,10 @@ export class ClientService {
     this.#host = host
     if (cluster !== undefined) this.#belong(cluster)
     const { transport } = this.#components.environment
-    transport.receive(CHANNELS.client, (message, remote) => { this.#receive(longForm(message), remote, Array.isArray(message)) })
+    transport.receive(CHANNELS.client, (message, remote) => {
+      if (isWriteBundle(message)) this.#receiveBundle(message, remote)
+      else this.#receive(longForm(message), remote, Array.isArray(message))
+    })
     this.#unlisten = transport.onLink(({ kind, connectionId }) => { if (kind === 'closed' && connectionId !== undefined) this.#views.gone(connectionId) })
   }
 
@@ -229,6 +234,19 @@ export class ClientService {
 
   #error (code: StoreError['code'], message: string, definite = true): Answer {
     return { kind: 'error', code, message, definite, epoch: this.#configuration?.epoch ?? 0 }
+  }
+
+  #receiveBundle (bundle: readonly unknown[], remote: Remote): void {
+    let writes: readonly unknown[]
+    try {
+      writes = unpackWrites(bundle)
+    } catch (error) {
+      if (!(error instanceof StoreError)) throw error
+      this.#components.environment.log.warn({ from: remote.connectionId, reason: error.message }, 'refused an invalid request of a client')
+      return
+    }
+    const bundled = bundledRemote(remote)
+    for (const write of writes) this.#receive(write, bundled, true)
   }
 
   #receive (raw: unknown, remote: Remote, isShort: boolean): void {

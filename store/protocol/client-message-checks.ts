@@ -29,6 +29,9 @@ const key = (value: unknown): Uint8Array => bytes(value, 'a key', WIRE_LIMITS.ke
 /** @throws {StoreError} STORE_INVALID_MESSAGE */
 export function validateOperation (value: unknown): Operation {
   if (!isRecord(value)) return fail('an operation')
+  if (value.kind === 'put' && value.ifVersion === undefined && value.ttlMs === undefined) {
+    return { kind: 'put', key: key(value.key), value: bytes(value.value, 'a value', WIRE_LIMITS.valueBytesMax) }
+  }
   const condition = value.ifVersion === undefined ? {} : { ifVersion: natural(value.ifVersion, 'a version') }
   if (value.kind === 'put') {
     const ttl = value.ttlMs === undefined ? {} : { ttlMs: natural(value.ttlMs, 'a time to live', WIRE_LIMITS.ttlMsMax) }
@@ -186,7 +189,10 @@ export function validateClientRequest (value: unknown): ClientRequest {
       const operations = list(value.operations, 'operations', WIRE_LIMITS.operationsPerWriteMax, validateOperation)
       if (operations.length === 0) return fail('an empty write')
       const id = clientOperation(value.id)
-      return { kind: 'write', request, partition: natural(value.partition, 'a partition', 65535), id, operations, ...relaying(value), cluster: oneCluster(value) }
+      const partition = natural(value.partition, 'a partition', 65535)
+      // V8 builds an object without a spread several times faster.
+      if (value.relay === undefined) return { kind: 'write', request, partition, id, operations, cluster: oneCluster(value) }
+      return { kind: 'write', request, partition, id, operations, ...relaying(value), cluster: oneCluster(value) }
     }
     case 'run': {
       const command = check.text(value.command, 'the name of a command', WIRE_LIMITS.commandNameMax)

@@ -9,8 +9,8 @@
  * view or a status.
  *
  * Version 1 of the protocol did not name clusters. A client of that version still gets a view, because it could not tell its user why it gets none.
- * All its other requests are refused with STORE_NOT_SUPPORTED, which it reports. Version 2 lacks only the short forms (short-forms.ts),
- * and is served.
+ * All its other requests are refused with STORE_NOT_SUPPORTED, which it reports. Versions 2 and 3 are served: they lack only the short
+ * forms (short-forms.ts) and the bundles (bundles.ts).
  *
  * Pure: types and limits. Incoming messages are checked in client-message-checks.ts.
  */
@@ -20,7 +20,7 @@ import type { FailedCondition, StoreErrorCode } from '../errors.ts'
 import type { ForceOrder } from './force-order.ts'
 import type { Page, ScanSpec } from './key-range.ts'
 
-export const CLIENT_PROTOCOL_VERSION = 3
+export const CLIENT_PROTOCOL_VERSION = 4
 /** Requests for a view are answered from this version on. */
 export const CLIENT_PROTOCOL_VERSION_FIRST = 1
 

@@ -546,6 +546,10 @@ export const MUTANTS: readonly Mutant[] = [
     find: 'if (request.cluster !== this.#cluster && ', replace: 'if (request.cluster < 0 && '
   },
   {
+    name: 'a write in a bundle gets a new operation id each time it is sent', rule: 'S9', file: 'store/protocol/bundles.ts', test: 'test/sim/store-batches.test.ts',
+    find: 'numbers.push(request, partition, id.number,', replace: 'numbers.push(request, partition, 2 ** 40 + request,'
+  },
+  {
     name: 'a client takes the answers of another cluster', rule: 'S13', file: 'store/client/router.ts', test: 'test/unit/client-cluster.test.ts',
     find: 'return cluster !== this.#cluster && ', replace: 'return cluster < 0 && '
   },

@@ -15,8 +15,7 @@ import { Client } from '../../store/client/client.ts'
 import { checkHistory } from '../../store/verify/checker.ts'
 import { Simulation } from '../kit/world/simulation.ts'
 import { runWorkload } from '../../store/verify/workload.ts'
-import { longForm } from '../../store/protocol/short-forms.ts'
-import { FakeCluster, PARTITIONS } from './client-fixture.ts'
+import { FakeCluster, PARTITIONS, requestsIn } from './client-fixture.ts'
 
 /** Operations that a partition remembers: few, so that ids are forgotten while they matter. */
 const REMEMBERED = 4
@@ -75,7 +74,9 @@ class ModelNode {
     this.#environment = environment
     this.#truth = truth
     this.#random = random
-    environment.transport.receive(CHANNELS.client, (message, from) => this.#receive(validateClientRequest(longForm(message)), from))
+    environment.transport.receive(CHANNELS.client, (message, from) => {
+      for (const request of requestsIn(message)) this.#receive(validateClientRequest(request), from)
+    })
   }
 
   #receive (request: ClientRequest, remote: Remote): void {

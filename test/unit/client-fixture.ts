@@ -10,6 +10,7 @@ import { createAgreedStateFold, type AgreedState } from '../../store/protocol/ag
 import type { ClientRequest, ClusterView } from '../../store/protocol/client-messages.ts'
 import { clusterNumber } from '../../store/protocol/cluster-number.ts'
 import { Client, type ClientOptions } from '../../store/client/client.ts'
+import { isWriteBundle, unpackWrites } from '../../store/protocol/bundles.ts'
 import { longForm } from '../../store/protocol/short-forms.ts'
 
 export const PARTITIONS = 8
@@ -48,6 +49,9 @@ export class ManualClock implements Clock {
 
 export interface Sent { readonly to: Address, readonly message: ClientRequest }
 
+/** The requests in a message of a client. */
+export const requestsIn = (message: unknown): unknown[] => isWriteBundle(message) ? unpackWrites(message) : [longForm(message)]
+
 /** Notes what is sent; answers come from the test. */
 export class NotingTransport implements Transport {
   readonly address = undefined
@@ -57,6 +61,8 @@ export class NotingTransport implements Transport {
   held: Sent[] = []
   /** Where a connection was asked for, beyond what sending does. */
   dialled: Address[] = []
+  /** Number of messages sent. A bundle counts once. */
+  messages = 0
   started = 0
   closed = 0
   onSend: ((sent: Sent) => void) | undefined
@@ -65,7 +71,11 @@ export class NotingTransport implements Transport {
 
   async start (): Promise<void> { this.started++ }
   send (to: Address, _channel: number, message: unknown): void {
-    const sent = { to, message: longForm(message) as ClientRequest }
+    this.messages++
+    for (const request of requestsIn(message)) this.#note({ to, message: request as ClientRequest })
+  }
+
+  #note (sent: Sent): void {
     if (sent.message.kind === 'view' && sent.message.after !== undefined) this.held.push(sent)
     else if (this.onSend === undefined) this.sent.push(sent)
     else this.onSend(sent)

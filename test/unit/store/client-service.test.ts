@@ -224,7 +224,7 @@ test.each(['read', 'write', 'scan', 'watch', 'drain', 'update', 'leave'] as cons
   ask({ ...requests[name], request: 1 })
   expect(taken).toEqual([])
   expect(answers).toMatchObject([{ request: 1, kind: 'error', code: 'STORE_NOT_SUPPORTED', definite: true }])
-  expect((answers[0] as unknown as { message: string }).message).toMatch(/version 3 of the client protocol.*same release/)
+  expect((answers[0] as unknown as { message: string }).message).toMatch(/version 4 of the client protocol.*same release/)
 })
 
 test('only a request in a short form is answered in one, so that clients of version 2 are served', () => {

@@ -1,0 +1,117 @@
+/**
+ * Bundles: one message with a client's writes to many partitions of a node, and one message with many of their answers.
+ *
+ *     [5, cluster, client, numbers, bytes]   writes
+ *     [6, answers]                           answers, each in its usual form
+ *
+ * For each write, `numbers` has the request number, the partition, the number and base of the operation id, and the count of its operations. For each
+ * operation follow the length of the key, the length of the value (-1 for a deletion), and the TTL (0 for none). `bytes` has the keys and values.
+ *
+ * A bundle is only an encoding. Each write in it is a request with its own number and operation id, which is admitted, committed, answered and
+ * retried independently of the others.
+ *
+ * Pure.
+ */
+import { checks } from '../checks.ts'
+import { StoreError } from '../errors.ts'
+import { type ClientRequest, operationBytes } from './client-messages.ts'
+import { shortRequest } from './short-forms.ts'
+
+const WRITES = 5
+const ANSWERS = 6
+const DELETION = -1
+
+/** Maximum number of writes in a bundle, and of answers. */
+export const BUNDLE_WRITES_MAX = 1024
+/**
+ * Maximum size of a bundle of writes. Transports split messages above 128 KiB into pieces and let short messages overtake them, which would reorder
+ * the writes of a client.
+ */
+export const BUNDLE_BYTES_MAX = 120 * 1024
+/** Upper bounds for the encoded numbers of a write and of an operation, in bytes. */
+const WRITE_NUMBERS_BYTES = 36
+const OPERATION_NUMBERS_BYTES = 17
+
+type WriteRequest = ClientRequest & { readonly kind: 'write' }
+
+const { fail, integer, natural } = checks(problem => new StoreError('STORE_INVALID_MESSAGE', `not a valid bundle: ${problem}`))
+
+/** The bytes that a request takes in a bundle; Infinity if a bundle cannot carry it. */
+function bundledBytes (request: ClientRequest): number {
+  if (request.kind !== 'write' || request.relay !== undefined) return Infinity
+  let bytes = WRITE_NUMBERS_BYTES
+  for (const operation of request.operations) {
+    if (operation.ifVersion !== undefined) return Infinity
+    bytes += OPERATION_NUMBERS_BYTES + operationBytes(operation)
+  }
+  return bytes
+}
+
+/** Encodes the requests of one client to one node as few messages, in the same order. Each message uses the stream of its first request. */
+export function bundleRequests (requests: readonly ClientRequest[], send: (message: unknown, stream: number) => void): void {
+  for (let start = 0, end = 0; start < requests.length; start = end) {
+    let bytes = bundledBytes(requests[end++]!)
+    while (end < requests.length && end - start < BUNDLE_WRITES_MAX && (bytes += bundledBytes(requests[end]!)) <= BUNDLE_BYTES_MAX) end++
+    const first = requests[start]!
+    send(end - start === 1 ? shortRequest(first) : packWrites(requests.slice(start, end) as WriteRequest[]), first.request)
+  }
+}
+
+function packWrites (writes: readonly WriteRequest[]): unknown {
+  let length = 0
+  for (const { operations } of writes) for (const operation of operations) length += operationBytes(operation)
+  const bytes = Buffer.allocUnsafe(length)
+  const numbers: number[] = []
+  let position = 0
+  for (const { request, partition, id, operations } of writes) {
+    numbers.push(request, partition, id.number, id.base, operations.length)
+    for (const operation of operations) {
+      bytes.set(operation.key, position)
+      if (operation.kind === 'put') {
+        bytes.set(operation.value, position + operation.key.length)
+        numbers.push(operation.key.length, operation.value.length, operation.ttlMs ?? 0)
+      } else numbers.push(operation.key.length, DELETION, 0)
+      position += operationBytes(operation)
+    }
+  }
+  return [WRITES, writes[0]!.cluster, writes[0]!.id.client, numbers, bytes]
+}
+
+export const isWriteBundle = (message: unknown): message is readonly unknown[] => Array.isArray(message) && message[0] === WRITES
+
+/**
+ * Splits a bundle into write requests, which the caller still has to validate. Their keys and values are views of the bundle's bytes.
+ * @throws {StoreError} STORE_INVALID_MESSAGE if the numbers do not describe the bytes
+ */
+export function unpackWrites ([, cluster, client, list, bytes]: readonly unknown[]): unknown[] {
+  if (!Array.isArray(list) || !(bytes instanceof Uint8Array)) return fail('no numbers, or no bytes')
+  const numbers: readonly unknown[] = list
+  const { buffer, byteOffset, length } = bytes
+  let index = 0
+  let position = 0
+  const take = (count: number): Uint8Array => new Uint8Array(buffer, byteOffset + (position += count) - count, count)
+  const writes: unknown[] = []
+  while (index < numbers.length) {
+    if (writes.length === BUNDLE_WRITES_MAX) return fail(`more than ${BUNDLE_WRITES_MAX} writes`)
+    const request = numbers[index++]
+    const partition = numbers[index++]
+    const id = { client, number: numbers[index++], base: numbers[index++] }
+    const operations: unknown[] = []
+    for (let left = natural(numbers[index++], 'the count of operations'); left > 0; left--) {
+      const key = take(natural(numbers[index++], 'the length of a key', length - position))
+      const valueBytes = integer(numbers[index++], 'the length of a value', DELETION, length - position)
+      const ttlMs = natural(numbers[index++], 'a time to live')
+      operations.push(valueBytes === DELETION ? { kind: 'del', key } : { kind: 'put', key, value: take(valueBytes), ttlMs: ttlMs === 0 ? undefined : ttlMs })
+    }
+    writes.push({ kind: 'write', request, cluster, partition, id, operations })
+  }
+  return position === length ? writes : fail('more bytes than its writes have')
+}
+
+export const packAnswers = (answers: readonly unknown[]): unknown => [ANSWERS, answers]
+
+/** The unchecked answers in a message from a node: those of a bundle, or else the message itself. */
+export function answersIn (message: unknown): readonly unknown[] {
+  const answers: unknown = Array.isArray(message) && message[0] === ANSWERS ? message[1] : undefined
+  return Array.isArray(answers) && answers.length <= BUNDLE_WRITES_MAX ? answers : [message]
+}
