@@ -85,7 +85,8 @@ const OBJECT_TEXT = Buffer.from('[object Object]')
 
 /** True for what ends with that text: a sublevel or the caller may have put something before it. */
 const isObjectText = (bytes: Bytes): boolean =>
-  bytes.length >= OBJECT_TEXT.length && bytes[bytes.length - 1] === OBJECT_TEXT[OBJECT_TEXT.length - 1] && OBJECT_TEXT.equals(bytes.subarray(-OBJECT_TEXT.length))
+  bytes.length >= OBJECT_TEXT.length && bytes[bytes.length - 1] === OBJECT_TEXT[OBJECT_TEXT.length - 1] &&
+  OBJECT_TEXT.equals(bytes.subarray(-OBJECT_TEXT.length))
 
 /**
  * A frozen copy of the options of a batch, if they are a plain object. abstract-level spreads them into every operation, which takes Node.js 20 about

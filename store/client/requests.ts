@@ -50,7 +50,8 @@ function checkOperation (operation: Operation): void {
   throw new StoreError('STORE_INVALID_VALUE', `a value has at most ${WIRE_LIMITS.valueBytesMax} bytes, this one ${operation.value.length}`)
 }
 
-const isPlain = (options: PutOptions | undefined): boolean => options?.ifVersion === undefined && options?.ifAbsent === undefined && options?.ttlMs === undefined
+const isPlain = (options: PutOptions | undefined): boolean =>
+  options?.ifVersion === undefined && options?.ifAbsent === undefined && options?.ttlMs === undefined
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS for a wrong condition or time to live */
 export function putOf (key: Bytes, value: Bytes, options?: PutOptions): Operation {

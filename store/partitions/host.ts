@@ -16,7 +16,7 @@ import type { Answer, Durability, Effect, Looked, StoreWrite, Ticket } from '../
 import { LogMemory } from '../log/log-memory.ts'
 import type { GroupMessage } from '../log/messages.ts'
 import type { ReplicaInput } from '../replication/state/host.ts'
-import type { PartitionView, ReplicaOptions, Transfers } from '../replication/state/replica-state.ts'
+import type { PartitionView, ReplicaOptions } from '../replication/state/replica-state.ts'
 import { Replica } from '../replication/replica.ts'
 import { Closing } from '../replication/state/closing.ts'
 import { type LeaseOptions, Leases } from '../replication/state/leases.ts'
@@ -34,6 +34,7 @@ import { PartitionSet } from './partition-set.ts'
 import { TickSchedule } from './tick-schedule.ts'
 import { Ticker } from './ticker.ts'
 import { TransferSchedule, type TransferScheduleOptions } from './transfer-schedule.ts'
+import { TransferWaker } from './transfer-waker.ts'
 
 export interface PartitionHostComponents {
   readonly environment: Pick<Environment, 'clock' | 'transport' | 'log' | 'random'>
@@ -122,10 +123,8 @@ export class PartitionHost {
   #handingOver: (() => void) | undefined
   readonly #bodies: BodyBytes
   #scheduled = false
-  #passing = false
-  /**
-   * Additional ticks that replicas asked for. Each comes within the time of a lease or a pause at the latest, and a partition asks for few of them.
-   */
+  readonly #waker: TransferWaker
+  /** Additional ticks that replicas asked for: at the end of a lease, a pause or a grace period. A partition asks for few of them. */
   readonly #wakes = new Set<CancelTimer>()
   #stopped = false
 
@@ -136,6 +135,7 @@ export class PartitionHost {
     this.#options = { ...options, logMemory: this.#logMemory }
     this.schedule = new TransferSchedule(options)
     const { clock, random } = components.environment
+    this.#waker = new TransferWaker({ schedule: this.schedule, clock, wake: partition => { this.#resume(partition) } })
     this.#pace = new Pace(clock.now(), options.tickMs)
     this.#ticker = new Ticker(clock, options.tickMs, ticks => this.#tick(ticks))
     this.#leases = new Leases(components.aloneSince, Math.floor(random.next() * 2 ** 48), options)
@@ -253,16 +253,7 @@ export class PartitionHost {
   }
 
   #create (partition: number, durable?: StoredPartition): Replica {
-    const { schedule } = this
-    const transfers: Transfers = {
-      acquire: (sender, liveReplicas) => schedule.acquire(sender, partition, liveReplicas),
-      release: sender => {
-        schedule.release(sender)
-        this.#passPlaceOn()
-      },
-      ready: now => schedule.ready(now),
-      spend: (now, bytes) => { schedule.spend(now, bytes) }
-    }
+    const transfers = this.#waker.transfersOf(partition)
     const nonce = Math.floor(this.#components.environment.random.next() * 2 ** 48)
     const { self, durability } = this.#components
     const components = { self, transfers, nonce, leases: this.#leases, slowness: this.#pace, closing: this.#closing, durability }
@@ -272,15 +263,11 @@ export class PartitionHost {
     return replica
   }
 
-  /** A place for a transfer became free: gives it to the most urgent partition at once, instead of at the next tick. */
-  #passPlaceOn (): void {
-    if (this.#passing) return
-    this.#passing = true
-    queueMicrotask(() => {
-      this.#passing = false
-      const next = this.schedule.next()
-      if (next !== undefined) this.apply(next, { kind: 'tick' })
-    })
+  /** Gives a replica the tick that it has waited for. It may need regular ticks again afterwards, even if this one has no effects. */
+  #resume (partition: number): void {
+    this.apply(partition, { kind: 'tick' })
+    this.#touched.add(partition)
+    this.#schedule()
   }
 
   #receive (partition: number, from: StoreId, message: GroupMessage): void {
@@ -378,7 +365,7 @@ export class PartitionHost {
   #wake (partition: number, inMs: number): void {
     const cancel = this.#components.environment.clock.setTimer(inMs, () => {
       this.#wakes.delete(cancel)
-      this.apply(partition, { kind: 'tick' })
+      this.#resume(partition)
     })
     this.#wakes.add(cancel)
   }
@@ -434,6 +421,7 @@ export class PartitionHost {
   async stop (): Promise<void> {
     this.#stopped = true
     this.#ticker.stop()
+    this.#waker.stop()
     this.#crashes.stop()
     this.#handingOver?.()
     for (const cancel of this.#wakes) cancel()

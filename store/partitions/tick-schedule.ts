@@ -5,6 +5,8 @@
  * - every `REST_TICKS`th time while it has something to do that can wait, like writing committed entries to the data;
  * - every `SLEEP_TICKS`th time otherwise: no tick should have anything to do then.
  *
+ * A handover that waits for a place, the rate limit or a grace period counts as having nothing to do. It is woken (transfer-waker.ts).
+ *
  * Replicas take turns, so that each tick has a part of them. Under load that is still a hundred replicas, for which all writes would wait. So a
  * replica that is being written to takes only every `WRITTEN_TURNS`th of its turns, and takes that together with its next message.
  *

@@ -47,13 +47,11 @@ export interface TransferStatus {
   readonly bytesSent: number
 }
 
-interface Wish { readonly partition: number, readonly liveReplicas: number }
-
 export class TransferSchedule {
   readonly #options: TransferScheduleOptions
   readonly #running = new Set<object>()
-  /** Requests for a place, in the order in which they came. */
-  readonly #waiting = new Map<object, Wish>()
+  /** For each number of live replicas, the holders that wait for a place and their partitions, in the order in which they asked. */
+  readonly #queues: Map<object, number>[] = []
   #rate: number
   /** Invariant: between the bytes of one second, and minus as many. */
   #tokens: number
@@ -71,38 +69,48 @@ export class TransferSchedule {
     this.#rate = this.#tokens = options.transferBytesPerSecondMax
   }
 
-  /** Asks for a place. A holder that gets none is remembered. It can ask again at any time, and should when `next` names its partition. */
+  /** Number of holders that wait for a place. */
+  get waiting (): number { return this.#queues.reduce((sum, { size }) => sum + size, 0) }
+
+  /** Asks for a place. A holder that gets none is remembered. It can ask again at any time, and must when `next` names its partition. */
   acquire (holder: object, partition: number, liveReplicas: number): boolean {
     if (this.#running.has(holder)) return true
+    const queues = this.#queues
+    while (queues.length <= liveReplicas) queues.push(new Map())
     let ahead = 0
-    for (const [other, wish] of this.#waiting) if (other !== holder && wish.liveReplicas < liveReplicas) ahead++
+    queues.forEach((queue, replicas) => {
+      if (replicas !== liveReplicas) queue.delete(holder)
+      if (replicas < liveReplicas) ahead += queue.size
+    })
     if (this.#running.size + ahead >= this.#options.transfersMax) {
-      this.#waiting.set(holder, { partition, liveReplicas })
+      queues[liveReplicas]!.set(holder, partition)
       return false
     }
-    this.#waiting.delete(holder)
+    queues[liveReplicas]!.delete(holder)
     this.#running.add(holder)
     return true
   }
 
-  /** Gives back a place, or withdraws the request for one. */
-  release (holder: object): void {
-    this.#running.delete(holder)
-    this.#waiting.delete(holder)
+  /** Gives back a place, or withdraws the request for one. Returns false if the holder had neither. */
+  release (holder: object): boolean {
+    return this.#running.delete(holder) || this.#queues.some(queue => queue.delete(holder))
   }
 
   /** The partition that a free place should go to; undefined if no place is free or nobody waits. */
   next (): number | undefined {
     if (this.#running.size >= this.#options.transfersMax) return undefined
-    let best: Wish | undefined
-    for (const wish of this.#waiting.values()) if (best === undefined || wish.liveReplicas < best.liveReplicas) best = wish
-    return best?.partition
+    return this.#queues.find(({ size }) => size > 0)?.values().next().value
   }
 
   /** True if the next chunk may be sent. */
   ready (now: number): boolean {
     this.#fill(now)
     return this.#tokens > 0
+  }
+
+  /** Milliseconds until the next chunk may be sent, if nothing else is sent meanwhile. */
+  readyInMs (now: number): number {
+    return this.ready(now) ? 0 : Math.floor(-this.#tokens * 1000 / this.#rate) + 1
   }
 
   /** Counts bytes that were sent. */
@@ -124,7 +132,7 @@ export class TransferSchedule {
     this.#turn(now)
     return {
       running: this.#running.size,
-      waiting: this.#waiting.size,
+      waiting: this.waiting,
       bytesPerSecond: this.#lastBytes,
       bytesPerSecondMax: Math.round(this.#rate),
       bytesSent: this.#sent

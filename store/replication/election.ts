@@ -177,6 +177,13 @@ export class Election {
     return view !== undefined && !this.#hasQuestion && !(isMember && this.expected() === self)
   }
 
+  /** True when a tick would at most poll a live leader for news that may have been lost, which can wait. */
+  get unhurried (): boolean {
+    const { view, ended, highestBallot, self } = this.#state
+    const isFollowing = view !== undefined && this.#hasLeader && highestBallot.store !== self && !ended
+    return (isFollowing && this.#unansweredSince === undefined) || this.idle
+  }
+
   /** A client found the leader silent: asks it, so that another store takes the lead if it does not answer. */
   askForLeader (now: number): void {
     if (this.#unansweredSince === undefined) this.#nominate(now, 0)

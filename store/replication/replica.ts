@@ -263,7 +263,7 @@ export class Replica implements ReplicaHost {
 
   /** True when ticks would only write committed entries to the data, and tell followers of them, which can wait. */
   get unhurried (): boolean {
-    return this.#leader?.unhurried ?? this.#election.idle
+    return this.#leader?.unhurried ?? this.#election.unhurried
   }
 
   #tick (now: number): void {

@@ -373,7 +373,11 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: 'transfers get their places in the order of their coming', rule: 'S11', file: 'store/partitions/transfer-schedule.ts', test: 'test/unit/store/transfer-schedule.test.ts',
-    find: 'if (other !== holder && wish.liveReplicas < liveReplicas) ahead++', replace: ''
+    find: 'if (replicas < liveReplicas) ahead += queue.size', replace: ''
+  },
+  {
+    name: 'a transfer that waits for the rate limit is not woken', rule: 'S11', file: 'store/partitions/transfer-waker.ts', test: 'test/sim/store-parked.test.ts',
+    find: 'this.#throttled.add(partition)', replace: ''
   },
   {
     name: 'transfers are four times as fast as they may be', rule: 'S11', file: 'store/partitions/transfer-schedule.ts', test: 'test/unit/store/transfer-schedule.test.ts',
@@ -471,7 +475,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: 'a transfer keeps its place while the receiver is silent', rule: 'S11', file: 'store/replication/transfer/sender.ts', test: 'test/sim/store-slow-disk.test.ts',
-    find: 'if (this.#placed) this.#releasePlace()', replace: ''
+    find: 'if (!this.#complete) this.#releasePlace()', replace: ''
   },
   {
     name: 'a piece that a question has overtaken counts as lost', rule: 'S11', file: 'store/replication/transfer/sender.ts', test: 'test/sim/store-slow-link.test.ts',

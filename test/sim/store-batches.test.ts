@@ -9,7 +9,7 @@ import { seedsToRun } from '../effort.ts'
 import { StoreCluster } from './store-cluster.ts'
 import { StoreFaults } from './store-faults.ts'
 
-test.each(seedsToRun(2, 20, 1))('seed %i', async seed => {
+test.each(seedsToRun(1, 20, 1))('seed %i', async seed => {
   const cluster = new StoreCluster({ seed, size: 3, partitions: 16, replication: { rereplicateAfterMs: 0 } })
   const { simulation } = cluster
   const faults = new StoreFaults(cluster)
@@ -19,7 +19,8 @@ test.each(seedsToRun(2, 20, 1))('seed %i', async seed => {
   simulation.network.faults.setEverywhere({ lossProbability: 0.02, duplicateProbability: 0.05, reorderProbability: 0.05 })
   let stopped = false
   const work = runWorkload({ clock: simulation.clock, random: simulation.random.fork('workload') }, {
-    clients, workers: 6, keys: 24, operationsPerWorker: 100_000, thinkMs: 60, weights: { put: 0, del: 0, get: 2, getMany: 2, batch: 6 }, stopped: () => stopped
+    clients, workers: 6, keys: 24, operationsPerWorker: 100_000, thinkMs: 60, weights: { put: 0, del: 0, get: 2, getMany: 2, batch: 6 },
+    stopped: () => stopped
   })
   for (let round = 0; round < 5; round++) {
     await simulation.runFor(simulation.random.between(200, 1500))

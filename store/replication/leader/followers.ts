@@ -189,6 +189,11 @@ export class Followers implements MemberProgress {
     return this.#followers.get(member)?.lagging === true
   }
 
+  get someLagging (): boolean {
+    for (const { lagging } of this.#followers.values()) if (lagging) return true
+    return false
+  }
+
   /** Made once, since `committed` runs with every acknowledgement. */
   readonly #holds = (member: StoreId): number => this.holds(member)
 
@@ -378,9 +383,12 @@ export class Followers implements MemberProgress {
     return this.#everyLive(({ lagging, match, settled }, member) => !lagging && match >= copy.last && settled >= this.#seatEpoch(member))
   }
 
+  /** Leaves out lagging members for which a transfer is responsible. */
   #everyLive (holds: (follower: FollowerProgress, member: StoreId) => boolean): boolean {
     const { live } = this.#state.view!
-    for (const [member, follower] of this.#followers) if (live.has(member) && !holds(follower, member)) return false
+    for (const [member, follower] of this.#followers) {
+      if (live.has(member) && !holds(follower, member) && !(follower.lagging && this.#term.sendsTo(member))) return false
+    }
     return true
   }
 

@@ -251,6 +251,10 @@ export class Leader implements Term {
     return this.#state.missingMajority() ?? (this.#phase === 'sealing' ? this.#promises.awaited() ?? this.#state.crashedMajority() : undefined)
   }
 
+  sendsTo (store: StoreId): boolean {
+    return this.handover.sendsTo(store)
+  }
+
   /** Members of the group have crashed. If too few are left to lead with, clients are told at once. */
   membersCrashed (): void {
     if (this.#phase === 'sealing') this.#refuse(this.missing())
@@ -413,7 +417,7 @@ export class Leader implements Term {
 
   /** True when nothing is being written, copied or released, nothing will expire, and every live member has everything and knows it. */
   get quiet (): boolean {
-    return this.#settled && this.#writes.pending === 0 && this.members.idle
+    return this.#settled && this.handover.idle && this.#writes.pending === 0 && this.members.idle
   }
 
   /** True when no tick has anything to do here before something else happens. */
@@ -424,12 +428,12 @@ export class Leader implements Term {
   /** True when ticks would only tell followers the commit index, and write committed entries to the data. */
   get unhurried (): boolean {
     if (!this.#settled || this.#writes.pending + this.reads.pending + this.scans.pending > 0) return false
-    return this.#check.idle && this.#watches.idle && this.members.upToDate
+    return this.#check.idle && this.#watches.idle && (this.handover.idle || this.handover.isParked) && this.members.upToDate
   }
 
-  /** True when this leader serves, and nothing is being copied or released, nor will expire. */
+  /** True when this leader serves, and no copy is being released, and nothing will expire. */
   get #settled (): boolean {
-    return this.#phase === 'serving' && this.#releases.idle && this.expiry.idle && this.handover.idle
+    return this.#phase === 'serving' && this.#releases.idle && this.expiry.idle
   }
 
   tick (now: number): void {

@@ -83,11 +83,11 @@ export interface PartitionView {
 
 /** The limits that all transfers of a node share: see ../../partitions/transfer-schedule.ts. */
 export interface Transfers {
-  /** Asks for one of the few places for transfers. The sender repeats this until it gets one. */
+  /** Asks for one of the few places for transfers. If there is none, the replica gets a tick when it is the sender's turn. */
   acquire (sender: object, liveReplicas: number): boolean
   /** Gives back the place, or withdraws the request for one. */
   release (sender: object): void
-  /** True when the next piece may be sent. */
+  /** True when the next piece may be sent. Otherwise the replica gets a tick when it may. */
   ready (now: number): boolean
   /** Counts bytes that were sent against the limit of bytes per second. */
   spend (now: number, bytes: number): void

@@ -28,6 +28,7 @@ export interface MemberProgress {
   hasSynced (member: StoreId, seq: number): boolean
   /** True when a member lacks entries that appends cannot bring any more, and needs a delta or a snapshot. */
   isLagging (member: StoreId): boolean
+  readonly someLagging: boolean
   /** A transfer has brought a lagging member up to `position`. */
   caughtUp (now: number, member: StoreId, position: number): void
 }
@@ -47,6 +48,8 @@ export interface Term {
   /** The leader's copy. There is one from the phase `recovering` on. */
   readonly copy: Copy
   readonly members: MemberProgress
+  /** True while a transfer brings this store up to date. */
+  sendsTo (store: StoreId): boolean
   /** The stores without which this partition cannot go on, if too few of its group are there. */
   missing (): readonly StoreId[] | undefined
   /** Numbers and logs an entry. The flush sends it. */

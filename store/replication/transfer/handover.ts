@@ -71,6 +71,8 @@ export class Handover {
   /** Numbers the questions and pieces that this leader sends to stores that get a copy. */
   #round = 0
   readonly #nextRound = (): number => ++this.#round
+  /** The configuration for whose placement the receivers were last chosen. */
+  #chosenFor: PartitionView | undefined
   /** The last result of `#aim`, which is asked for with every message. */
   #lastAim: Aim | undefined
 
@@ -166,6 +168,25 @@ export class Handover {
     return this.#senders.size === 0 && this.settledEpoch > 0 && this.#preferred === this.#state.self
   }
 
+  /**
+   * True while this handover needs no ticks: it cannot finish before a grace period ends, or before a transfer gets a place or the rate limit lets
+   * it continue. Each of these wakes the replica.
+   */
+  get isParked (): boolean {
+    const { view, now, self } = this.#state
+    if (this.#chosenFor !== view || this.#closes) return false
+    let isIncomplete = false
+    for (const sender of this.#senders.values()) {
+      if (!sender.isParked) return false
+      if (sender.holds < 0 && view!.seats.includes(sender.target)) isIncomplete = true
+    }
+    if (!this.#inPlace) return isIncomplete || now < this.#wantedSince
+    return isIncomplete && this.settledEpoch > 0 && (this.#preferred === self || this.#senders.has(this.#preferred!))
+  }
+
+  /** True while data is copied to this store. */
+  sendsTo (store: StoreId): boolean { return this.#senders.has(store) }
+
   /** True while another store should lead this group, and can take it over as it is. */
   get movesLead (): boolean {
     return this.#term.serving && this.#movesLeadFirst && this.#preferred !== undefined && this.#preferred !== this.#state.self
@@ -181,6 +202,8 @@ export class Handover {
 
   tick (now: number): void {
     if (this.settledEpoch > 0) this.#seat.leadsPlacement(this.settledEpoch)
+    // The usual case: the group is in place, and every member follows the log.
+    if (this.#senders.size === 0 && this.#inPlace && !this.#term.members.someLagging) return
     this.#chooseReceivers(now)
     for (const sender of this.#senders.values()) sender.tick(now)
   }
@@ -209,6 +232,7 @@ export class Handover {
     for (const member of group.members) if (member !== self && members.isLagging(member)) needed.set(member, group.epoch)
     // A leader that has not heard of the configuration that made its group follows no older placement.
     if (view.epoch >= group.epoch && this.#term.serving) {
+      this.#chosenFor = view
       const heldBack = this.#heldBack(now)
       view.seats.forEach((store, index) => {
         if ((!group.members.includes(store) && !heldBack.has(store)) || needed.has(store)) needed.set(store, view.seatEpochs[index]!)
@@ -324,9 +348,11 @@ export class Handover {
    */
   #moveGroup (now: number): ((expired: boolean) => boolean) | undefined {
     const { copy } = this.#term
-    const { options, slowness, view } = this.#state
+    const { options, slowness, view, group } = this.#state
     if (this.#heldBack(now).size > 0) {
-      this.#wantedSince = now
+      const { until } = graceOf(now, group!, view!, options.rereplicateAfterMs)!
+      if (this.#wantedSince !== until) this.#out.wake(Math.ceil(until - now) + 1)
+      this.#wantedSince = until
       return undefined
     }
     const { live, seats } = view!

@@ -90,6 +90,8 @@ export class Sender {
   #stopped = false
   /** True while this transfer holds one of the node's places: until the receiver's copy is complete, or the receiver is silent. */
   #placed = false
+  /** The rate limit refused the piece that is wanted. A tick comes when it may be sent. */
+  #awaitsRate = false
   /** The receiver has a complete copy up to `#position`, and can go on from there with the log. */
   #complete = false
   /** How far the receiver durably is; -1 when it has nothing. */
@@ -148,6 +150,12 @@ export class Sender {
     return this.#throttled(now) ? 'rate' : 'copying'
   }
 
+  /** True while this transfer needs no ticks: it waits for a place or for the rate limit, or the receiver has everything. */
+  get isParked (): boolean {
+    if (this.#silentSince !== undefined) return false
+    return this.#complete ? this.#position >= this.#term.copy.commit : !this.#placed || this.#awaitsRate
+  }
+
   #isSilent (now: number): boolean {
     return this.#silentSince !== undefined && now - this.#silentSince >= SILENT_MS * this.#state.slowness.factor
   }
@@ -171,10 +179,10 @@ export class Sender {
   tick (now: number): void {
     if (!this.#state.view!.live.has(this.target)) return
     if (this.#isSilent(now)) {
-      if (this.#placed) this.#releasePlace()
+      if (!this.#complete) this.#releasePlace()
     } else if (!this.#complete && !this.#acquirePlace()) return
     // A piece that waits for the limit of bytes per second is not lost, so there is nothing to ask.
-    if (this.#throttled(now)) this.#progressAt = now
+    if (this.#awaitsRate) this.#progressAt = now
     // An answer counts only for the last question, so the next one must not come before the answer can.
     const { delayMs } = this.#retryTimer
     const waits = !this.#complete || this.#position < this.#term.copy.commit
@@ -184,7 +192,7 @@ export class Sender {
     else this.#continue(now)
   }
 
-  /** Returns false while all places are taken. The next tick asks again. */
+  /** Returns false while all places are taken. A tick comes when one is free. */
   #acquirePlace (): boolean {
     this.#placed ||= this.#state.transfers.acquire(this, this.#liveReplicas)
     return this.#placed
@@ -247,7 +255,8 @@ export class Sender {
       // Once there is a place, the receiver is asked again, since the log may have dropped what it needs.
       this.#resync = true
       this.#wanted = undefined
-      this.#progressAt = -Infinity
+      this.#progressAt = this.#askedAt = -Infinity
+      this.#awaitsRate = false
       return
     } else if (whole && this.#readDelta()) return
     else if (!reaches || !scanned) this.#wanted = { after: reaches ? cursor : null }
@@ -334,7 +343,8 @@ export class Sender {
     const wanted = this.#wanted
     // A snapshot may go on at a key only if the data here has everything that the tail has already brought to the receiver.
     const resumable = wanted !== undefined && (wanted.after === null || copy.applied >= this.#position)
-    if (resumable && this.#scan === undefined && transfers.ready(now)) {
+    this.#awaitsRate = resumable && this.#scan === undefined && !transfers.ready(now)
+    if (resumable && this.#scan === undefined && !this.#awaitsRate) {
       this.#wanted = undefined
       const token = this.#out.token()
       this.#scan = { token, after: wanted.after, start: copy.applied }

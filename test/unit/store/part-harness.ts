@@ -85,7 +85,10 @@ export class PartTerm implements Term {
   readonly over = false
   readonly confirmedEpoch = 1
   readonly settledEpoch = 1
-  readonly members: MemberProgress = { keptUpTo: Infinity, holds: () => 0, hasSynced: () => true, isLagging: () => false, caughtUp: () => {} }
+  readonly members: MemberProgress = {
+    keptUpTo: Infinity, holds: () => 0, hasSynced: () => true, isLagging: () => false, someLagging: false, caughtUp: () => {}
+  }
+
   readonly waiting: Request[] = []
   readonly #state: ReplicaState
 
@@ -95,6 +98,7 @@ export class PartTerm implements Term {
 
   get serving (): boolean { return this.phase === 'serving' || this.phase === 'pausing' }
   get copy (): Copy { return this.#state.copy! }
+  sendsTo (): boolean { return false }
   missing (): undefined { return undefined }
   append (body: EntryBody): Entry {
     const entry = { seq: this.copy.last + 1, ballot: this.ballot, body }

@@ -1,0 +1,75 @@
+/**
+ * Connects replicas to the store's transfer schedule, and wakes a waiting transfer as soon as it can continue: when a place becomes free, or when the
+ * rate limit allows the next chunk. A transfer therefore needs no ticks while it waits.
+ *
+ * Owns: one timer for all transfers that wait for the rate limit.
+ */
+import type { CancelTimer, Clock } from '../../membership/environment/environment.ts'
+import type { Transfers } from '../replication/state/replica-state.ts'
+import { PartitionSet } from './partition-set.ts'
+import type { TransferSchedule } from './transfer-schedule.ts'
+
+export interface TransferWakerComponents {
+  readonly schedule: TransferSchedule
+  readonly clock: Clock
+  /** Gives the replica of a partition a tick. */
+  readonly wake: (partition: number) => void
+}
+
+export class TransferWaker {
+  readonly #components: TransferWakerComponents
+  /** Partitions with a chunk that waits for the rate limit. Invariant: the timer is set unless this is empty. */
+  readonly #throttled = new PartitionSet()
+  #cancelTimer: CancelTimer | undefined
+  #isPassing = false
+  #stopped = false
+
+  constructor (components: TransferWakerComponents) {
+    this.#components = components
+  }
+
+  /** The schedule as the replica of one partition sees it. */
+  transfersOf (partition: number): Transfers {
+    const { schedule } = this.#components
+    return {
+      acquire: (sender, liveReplicas) => schedule.acquire(sender, partition, liveReplicas),
+      release: sender => { if (schedule.release(sender)) this.#passPlacesOn() },
+      ready: now => {
+        if (schedule.ready(now)) return true
+        this.#awaitRate(now, partition)
+        return false
+      },
+      spend: (now, bytes) => { schedule.spend(now, bytes) }
+    }
+  }
+
+  stop (): void {
+    this.#stopped = true
+    this.#cancelTimer?.()
+  }
+
+  /** Offers the free places to the most urgent transfers, after the replica that released one has finished its input. */
+  #passPlacesOn (): void {
+    if (this.#isPassing) return
+    this.#isPassing = true
+    queueMicrotask(() => {
+      this.#isPassing = false
+      const { schedule, wake } = this.#components
+      for (let left = schedule.waiting; left > 0 && !this.#stopped; left--) {
+        const partition = schedule.next()
+        if (partition === undefined) return
+        wake(partition)
+      }
+    })
+  }
+
+  #awaitRate (now: number, partition: number): void {
+    if (this.#stopped) return
+    const { schedule, clock, wake } = this.#components
+    this.#throttled.add(partition)
+    this.#cancelTimer ??= clock.setTimer(schedule.readyInMs(now), () => {
+      this.#cancelTimer = undefined
+      for (const throttled of this.#throttled.take()) wake(throttled)
+    })
+  }
+}
