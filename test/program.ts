@@ -16,6 +16,13 @@ export function positiveInteger (name: string, text: string): number {
   return value
 }
 
+/** @throws {UsageError} USAGE */
+export function positiveNumber (name: string, text: string): number {
+  const value = Number(text)
+  if (!Number.isFinite(value) || value <= 0) throw new UsageError(`--${name} must be a positive number, not '${text}'`)
+  return value
+}
+
 /** Runs a program, which returns its exit code. What is wrong with the command line is said in one line, with code 2; any other error is thrown. */
 export async function runProgram (main: () => Promise<number>): Promise<void> {
   try {

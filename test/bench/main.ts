@@ -5,14 +5,17 @@ import { spawnSync } from 'node:child_process'
 import { cpus, totalmem } from 'node:os'
 import { parseArgs } from 'node:util'
 import { getHeapStatistics } from 'node:v8'
-import { positiveInteger, runProgram, UsageError } from '../program.ts'
+import { positiveInteger, positiveNumber, runProgram, UsageError } from '../program.ts'
+import { growthBench } from './large/growth.ts'
+import { PARTS, ycsbBench } from './large/ycsb.ts'
 import { limitsBench } from './limits/limits.ts'
 import { membershipBench } from './membership/bench.ts'
 import { outageBench } from './namespaces/outage.ts'
 import { namespaceBench } from './namespaces/scenarios.ts'
-import { peersBench } from './peers/peers.ts'
+import { OPERATIONS, peersBench } from './peers/peers.ts'
 import { placementBench } from './placement.ts'
 import { formationBench } from './processes/formation.ts'
+import { inScratchDirectory } from './scratch.ts'
 import { enginesBench } from './store/engines.ts'
 import { failoverBench } from './store/failover.ts'
 import { handoverBench } from './store/handover.ts'
@@ -31,6 +34,8 @@ const OPTIONS = {
   seeds: { type: 'string' },
   runs: { type: 'string' },
   seconds: { type: 'string' },
+  'put-seconds': { type: 'string' },
+  gigabytes: { type: 'string' },
   full: { type: 'boolean', default: false },
   only: { type: 'string' },
   detector: { type: 'string' },
@@ -53,9 +58,50 @@ const numberOf = <Default extends number | undefined>(values: Values, name: 'n' 
   return text === undefined ? otherwise : positiveInteger(name, text)
 }
 
+/** The milliseconds that an option gives as seconds, which may be a fraction. */
+function durationMsOf (values: Values, name: 'seconds' | 'put-seconds'): number | undefined {
+  const text = values[name]
+  return text === undefined ? undefined : positiveNumber(name, text) * 1000
+}
+
+/** The comma-separated numbers of `--n`. */
+const listOf = ({ n }: Values): number[] | undefined => n?.split(',').map(text => positiveInteger('n', text))
+
+/** The comma-separated names of `--only`. @throws {UsageError} for a name that is not among the choices */
+function chosenOf<Name extends string> ({ only }: Values, choices: readonly Name[]): Name[] | undefined {
+  return only?.split(',').map(text => {
+    const name = choices.find(choice => choice === text)
+    if (name === undefined) throw new UsageError(`--only must be a list of ${choices.join(', ')}, not '${text}'`)
+    return name
+  })
+}
+
+async function rebalance (values: Values): Promise<readonly object[]> {
+  if (values.gigabytes === undefined) return await rebalanceBench({ keys: numberOf(values, 'n', undefined) })
+  if (values.n !== undefined) throw new UsageError('--n and --gigabytes both set the size: give one of them')
+  const bytes = positiveNumber('gigabytes', values.gigabytes) * 1e9
+  return await inScratchDirectory(() => growthBench({ bytes, runs: numberOf(values, 'runs', undefined), waitMs: durationMsOf(values, 'seconds'), progress }))
+}
+
 const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   kv: { summary: 'puts and gets of a cluster of processes: rates, latencies, processor time', run: () => kvBench({ progress }) },
-  peers: { summary: 'puts and gets beside etcd and Redis Cluster, as far as they are installed', run: () => peersBench({ progress }) },
+  peers: {
+    summary: 'small puts and gets beside etcd and Redis Cluster, if installed (--n CONCURRENCY,..., --only put|get, --runs WINDOWS, --seconds S)',
+    run: values => inScratchDirectory(() => peersBench({
+      concurrencies: listOf(values), operations: chosenOf(values, OPERATIONS), windows: numberOf(values, 'runs', undefined), windowMs: durationMsOf(values, 'seconds'), progress
+    }))
+  },
+  ycsb: {
+    summary: 'YCSB A to F, bulk load, large puts, disk use and restarts beside etcd (--n RECORDS,..., --only PART,..., --seconds S, --put-seconds S, --runs N)',
+    run: values => inScratchDirectory(() => ycsbBench({
+      sizes: listOf(values),
+      parts: chosenOf(values, PARTS),
+      windowMs: durationMsOf(values, 'seconds'),
+      putMs: durationMsOf(values, 'put-seconds'),
+      runs: numberOf(values, 'runs', undefined),
+      progress
+    }))
+  },
   idle: {
     summary: 'processor time and memory of a node that has nothing to do (--seconds S since its start)',
     run: values => idleBench(numberOf(values, 'seconds', undefined))
@@ -69,7 +115,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     summary: 'how long clients wait while nodes are killed, drained, joined or restarted (--only SCENARIO, --runs N)',
     run: values => failoverBench({ only: values.only, runs: numberOf(values, 'runs', undefined) })
   },
-  rebalance: { summary: 'how long data takes to move when nodes join (--n KEYS)', run: values => rebalanceBench({ keys: numberOf(values, 'n', undefined) }) },
+  rebalance: { summary: 'how long data takes to move when nodes join (--n KEYS; or --gigabytes PER_NODE, --seconds S, --runs N)', run: rebalance },
   handover: { summary: 'memory that the move of one large partition takes (--n MEBIBYTES)', run: values => handoverBench(numberOf(values, 'n', undefined)) },
   'large-values': { summary: 'what values of 8 MiB do to small operations (--n ROUNDS)', run: values => largeValuesBench(numberOf(values, 'n', undefined)) },
   memory: { summary: 'memory of a node with many keys, and after millions of writes (--only TEXT)', run: values => memoryBench(values.only) },
@@ -118,6 +164,11 @@ const USAGE = [
 /** Thousands of members in one process need more memory than Node.js allows itself. */
 const FULL_HEAP_MIB = 8192
 
+/** Prints one table, or one for each `table` that the rows name, because those have different columns. */
+function printTables (rows: readonly { readonly table?: string }[]): void {
+  for (const name of new Set(rows.map(({ table }) => table))) console.table(rows.filter(({ table }) => table === name))
+}
+
 async function main (): Promise<number> {
   const { values, positionals } = parseArgs({ options: OPTIONS, allowPositionals: true })
   if (values.help) {
@@ -139,7 +190,7 @@ async function main (): Promise<number> {
   if (rows.length === 0) throw new UsageError(`--only: no scenario of ${name} has '${values.only ?? ''}' in its name`)
   const machine = { cpus: cpus().length, memoryBytes: totalmem(), node: process.version }
   if (values.json) process.stdout.write(`${JSON.stringify({ name, machine, rows })}\n`)
-  else console.table(rows)
+  else printTables(rows)
   return 0
 }
 

@@ -21,3 +21,23 @@ export function quantile (ascending: ArrayLike<number>, share: number): number {
 export function mean (values: Float64Array): number {
   return values.length === 0 ? 0 : values.reduce((sum, value) => sum + value, 0) / values.length
 }
+
+/** The ratio to three decimals; undefined if either value is unknown or the divisor is 0. */
+export function ratio (value: number | undefined, divisor: number | undefined): number | undefined {
+  return value === undefined || divisor === undefined || divisor === 0 ? undefined : rounded(value / divisor)
+}
+
+/**
+ * Merges runs that produced the same rows in the same order. Each number becomes its median, except for counts of errors, which are added up so that
+ * no failure is hidden. Texts that differ between runs are joined. Fields without a value are left out.
+ */
+export function medianRows<Row extends object> (runs: readonly (readonly Row[])[]): Row[] {
+  return runs[0]!.map((_, index) => {
+    const entries = runs.flatMap(rows => Object.entries(rows[index]!)).filter(([, value]) => value !== undefined)
+    return Object.fromEntries([...new Set(entries.map(([name]) => name))].map(name => {
+      const values = entries.filter(([other]) => other === name).map(([, value]) => value as unknown)
+      if (!values.every(value => typeof value === 'number')) return [name, [...new Set(values)].join('; ')]
+      return [name, /errors$/i.test(name) ? values.reduce((sum, value) => sum + value) : rounded(median(values))]
+    })) as Row
+  })
+}

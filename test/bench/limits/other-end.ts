@@ -8,9 +8,9 @@ export interface OtherEnd<Where> {
 }
 
 /** @throws {Error} when it ends before it is ready. Tests run the sources, and Node.js 20 cannot, so that it takes what was built. */
-export async function startOtherEnd<Where> (program: 'echo-process' | 'ws-echo-process'): Promise<OtherEnd<Where>> {
+export async function startOtherEnd<Where> (program: 'echo-process' | 'ws-echo-process' | 'level-sender-process', args: readonly string[] = []): Promise<OtherEnd<Where>> {
   const folder = import.meta.url.endsWith('.ts') ? '../../../dist/test/bench/limits' : '.'
-  const child: ChildProcess = fork(new URL(`${folder}/${program}.js`, import.meta.url))
+  const child: ChildProcess = fork(new URL(`${folder}/${program}.js`, import.meta.url), args)
   const where = await new Promise<Where>((resolve, reject) => {
     child.once('message', message => { resolve(message as Where) })
     child.once('error', reject)

@@ -3,13 +3,15 @@
  * window by window, so that what else happens on this machine meets all of them. The idle ones take next to no processor time.
  */
 import { median, rounded } from '../samples.ts'
-import { closedLoop, type LoopResult } from '../store/closed-loop.ts'
+import type { LoopResult } from '../store/closed-loop.ts'
 import { cpuTimeMs } from '../store/cpu-time.ts'
-import { startSystems, type System } from './systems.ts'
+import { EtcdDriver } from './etcd-driver.ts'
+import { type Operation, startSystems, type System } from './systems.ts'
 
 export interface PeerRow {
   readonly system: string
-  readonly operation: 'put' | 'get'
+  readonly client: string
+  readonly operation: Operation
   readonly concurrency: number
   /** Medians over the windows. */
   readonly opsPerSecond: number
@@ -17,14 +19,15 @@ export interface PeerRow {
   readonly p99Ms: number
   /** Processor time of all servers, for each operation. */
   readonly serversCpuUs?: number
-  /** `opsPerSecond` over that of etcd; left out without etcd. */
+  /** `opsPerSecond` over that of etcd with its Go client. */
   readonly ratioToEtcd?: number
+  /** Why `ratioToEtcd` is missing. */
+  readonly note?: string
   readonly promise: string
 }
 
 const PARTITIONS = 1024
-const KEYS = 10_000
-const VALUE = Buffer.alloc(100, 7)
+export const OPERATIONS: readonly Operation[] = ['put', 'get']
 const CONCURRENCIES = [1, 64, 256]
 const WARM_UP_MS = 10_000
 const WINDOWS = 7
@@ -38,24 +41,23 @@ const LEAD_IN_WINDOWS = 1.5
 interface Window extends LoopResult { readonly cpuUs: number | undefined }
 
 export interface PeersBenchOptions {
-  readonly concurrencies?: readonly number[]
+  readonly operations?: readonly Operation[] | undefined
+  readonly concurrencies?: readonly number[] | undefined
   readonly warmUpMs?: number
-  readonly windows?: number
-  readonly windowMs?: number
+  readonly windows?: number | undefined
+  readonly windowMs?: number | undefined
   readonly progress?: (text: string) => void
 }
 
-/** Takes about twelve minutes. */
+/** Takes about a quarter of an hour with all systems. */
 export async function peersBench (options: PeersBenchOptions = {}): Promise<PeerRow[]> {
   const { concurrencies = CONCURRENCIES, warmUpMs = WARM_UP_MS, windows = WINDOWS, windowMs = WINDOW_MS, progress = () => {} } = options
-  const systems = await startSystems(PARTITIONS)
+  const { driver, note } = await EtcdDriver.build(progress)
+  const systems = await startSystems(PARTITIONS, driver)
   const rows: PeerRow[] = []
-  let turn = 0
-  // Keys in an order without a pattern, each as often as the others.
-  const key = (): string => `key-${(turn = (turn + 7919) % KEYS)}`
-  const run = async (system: System, operation: PeerRow['operation'], concurrency: number, leadInMs: number, ms: number): Promise<Window> => {
+  const run = async (system: System, operation: Operation, concurrency: number, leadInMs: number, ms: number): Promise<Window> => {
     const usedMs: number[] = []
-    const result = await closedLoop(operation === 'put' ? () => system.put(key(), VALUE) : () => system.get(key()), {
+    const result = await system.run(operation, {
       concurrency,
       warmUpMs: leadInMs,
       windowMs: ms,
@@ -66,7 +68,7 @@ export async function peersBench (options: PeersBenchOptions = {}): Promise<Peer
     return { ...result, cpuUs: Number.isNaN(cpuUs) ? undefined : cpuUs }
   }
   try {
-    for (const operation of ['put', 'get'] as const) {
+    for (const operation of options.operations ?? OPERATIONS) {
       for (const system of systems) {
         progress(`${system.name}: warming up with ${operation}s`)
         await run(system, operation, 64, warmUpMs, windowMs)
@@ -83,6 +85,7 @@ export async function peersBench (options: PeersBenchOptions = {}): Promise<Peer
           const cpuUs = over(system, window => window.cpuUs ?? NaN)
           const row: PeerRow = {
             system: system.name,
+            client: system.client,
             operation,
             concurrency,
             opsPerSecond: Math.round(opsPerSecond),
@@ -90,6 +93,7 @@ export async function peersBench (options: PeersBenchOptions = {}): Promise<Peer
             p99Ms: rounded(over(system, ({ p99Ms }) => p99Ms)),
             ...Number.isNaN(cpuUs) ? {} : { serversCpuUs: Math.round(cpuUs) },
             ...etcd === undefined ? {} : { ratioToEtcd: rounded(opsPerSecond / over(etcd, window => window.opsPerSecond)) },
+            ...note === undefined ? {} : { note },
             promise: system.promise
           }
           progress(`${row.system}, ${operation}, ${concurrency} at once: ${row.opsPerSecond}/s`)

@@ -24,6 +24,13 @@ export async function freePorts (count: number): Promise<number[]> {
   return ports
 }
 
+/** Kills a child process that still runs when this process exits, before other exit handlers remove its files. */
+export function endWithThisProcess (child: ChildProcess): void {
+  const kill = (): void => { child.kill('SIGKILL') }
+  process.prependListener('exit', kill)
+  child.once('close', () => { process.off('exit', kill) })
+}
+
 /** Owns: the process, and the directory in which it runs. */
 export class Server {
   readonly directory = mkdtempSync(join(tmpdir(), 'coterie-bench-'))
@@ -33,6 +40,7 @@ export class Server {
 
   constructor (program: string, args: readonly string[]) {
     this.#child = spawn(program, args, { cwd: this.directory, stdio: ['ignore', 'pipe', 'pipe'] })
+    endWithThisProcess(this.#child)
     this.#ended = new Promise(resolve => { this.#child.once('close', resolve) })
     this.#child.once('error', error => { this.#output += String(error) })
     for (const stream of [this.#child.stdout!, this.#child.stderr!]) {

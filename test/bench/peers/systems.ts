@@ -1,82 +1,83 @@
 /**
  * Clusters of three servers that the `peers` benchmark compares: ours, etcd, and Redis Cluster. Each has its data on the disk of this machine, syncs
- * every write before it answers, and is used through a client library for Node.js.
+ * every write before it answers, and is used through its fastest client. etcd is also measured through its Node.js client.
  */
-import { Etcd3 } from 'etcd3'
 import { Cluster as RedisClient, Redis } from 'ioredis'
 import { connect } from '../../../store/index.ts'
 import { eventually, PATIENCE_MS } from '../../../store/verify/eventually.ts'
 import { ProcessCluster } from '../../../store/verify/process-cluster.ts'
+import { closedLoop, type LoopOptions, type LoopResult } from '../store/closed-loop.ts'
+import { EtcdCluster } from './etcd-cluster.ts'
+import { EtcdDriver } from './etcd-driver.ts'
 import { freePorts, isInstalled, Server } from './server.ts'
+
+export type Operation = 'put' | 'get'
 
 export interface System {
   readonly name: string
+  readonly client: string
   /** What it promises of a write that it has answered. */
   readonly promise: string
   /** The processes of its servers. */
   readonly pids: readonly number[]
-  put (key: string, value: Buffer): Promise<unknown>
-  get (key: string): Promise<unknown>
+  /** @throws if an operation fails */
+  run (operation: Operation, options: LoopOptions): Promise<LoopResult>
   close (): Promise<void>
 }
 
 const NODES = 3
 const HOST = '127.0.0.1'
 const REDIS_SLOTS = 16_384
+const KEYS = 10_000
+const VALUE = Buffer.alloc(100, 7)
+
+/** Makes `run` from the methods of a client for Node.js. */
+function loopOver (put: (key: string, value: Buffer) => Promise<unknown>, get: (key: string) => Promise<unknown>): System['run'] {
+  let turn = 0
+  // A prime step visits all keys equally often, in an order without locality.
+  const key = (): string => `key-${(turn = (turn + 7919) % KEYS)}`
+  return (operation, options) => closedLoop(operation === 'put' ? () => put(key(), VALUE) : () => get(key()), options)
+}
 
 async function coterie (partitions: number): Promise<System> {
   const cluster = await ProcessCluster.form({ nodes: NODES, partitions })
   const client = await connect<string, Uint8Array>(cluster.addresses, { valueEncoding: 'view' })
   return {
     name: 'coterie',
+    client: 'coterie (Node.js)',
     promise: 'linearizable, on the disks of a majority',
     pids: Array.from({ length: NODES }, (_, index) => cluster.node(index).pid),
-    put: (key, value) => client.put(key, value),
-    get: key => client.get(key),
+    run: loopOver((key, value) => client.put(key, value), key => client.get(key)),
     close: async () => { await client.close(); await cluster.close() }
   }
 }
 
-/** The client talks to the leader: a follower would pass every request on to it. */
-async function etcd (): Promise<System> {
-  const ports = await freePorts(2 * NODES)
-  const url = (index: number): string => `http://${HOST}:${ports[index]}`
-  const cluster = Array.from({ length: NODES }, (_, index) => `node${index}=${url(NODES + index)}`).join(',')
-  const servers = Array.from({ length: NODES }, (_, index) => new Server('etcd', [
-    '--name', `node${index}`, '--data-dir', 'data', '--logger', 'zap', '--log-level', 'error',
-    '--listen-client-urls', url(index), '--advertise-client-urls', url(index),
-    '--listen-peer-urls', url(NODES + index), '--initial-advertise-peer-urls', url(NODES + index), '--initial-cluster', cluster
-  ]))
-  const clients = Array.from({ length: NODES }, (_, index) => new Etcd3({ hosts: url(index) }))
-  const close = async (): Promise<void> => {
-    for (const client of clients) client.close()
-    await Promise.all(servers.map(server => server.close()))
+/** One cluster, measured through the Go client if there is a driver, and through the Node.js client. Only the first is named `etcd`. */
+async function etcd (driver: EtcdDriver | undefined): Promise<System[]> {
+  const cluster = await EtcdCluster.start()
+  const { leader } = cluster
+  const common = { promise: 'linearizable, on the disks of a majority', pids: cluster.pids }
+  const throughNode: System = {
+    ...common,
+    name: 'etcd, Node.js client',
+    client: 'etcd3 (Node.js)',
+    run: loopOver((key, value) => leader.put(key).value(value).exec(), key => leader.get(key).buffer()),
+    close: () => cluster.close()
   }
-  try {
-    let leader = clients[0]!
-    await eventually(PATIENCE_MS, async () => {
-      try {
-        const statuses = await Promise.all(clients.map(client => client.maintenance.status()))
-        const index = statuses.findIndex(({ leader: id, header }) => id !== '0' && id === header.member_id)
-        if (index < 0) return 'etcd has no leader'
-        leader = clients[index]!
-        return undefined
-      } catch (error) {
-        return `etcd does not answer: ${String(error)}`
-      }
-    })
-    return {
-      name: 'etcd',
-      promise: 'linearizable, on the disks of a majority',
-      pids: servers.map(({ pid }) => pid),
-      put: (key, value) => leader.put(key).value(value).exec(),
-      get: key => leader.get(key).buffer(),
-      close
-    }
-  } catch (error) {
-    await close()
-    throw new Error(`etcd did not start: ${servers[0]!.output}`, { cause: error })
+  if (driver === undefined) return [throughNode]
+  const throughGo: System = {
+    ...common,
+    name: 'etcd',
+    client: EtcdDriver.CLIENT,
+    run: async (operation, options) => {
+      const { errors, ...result } = await driver.run({ endpoint: cluster.leaderUrl, workload: `small-${operation}`, records: KEYS }, options)
+      if (Object.keys(errors).length > 0) throw new Error(`operations on etcd failed: ${JSON.stringify(errors)}`)
+      return result
+    },
+    // The other system closes the cluster that they share.
+    close: () => Promise.resolve()
   }
+  return [throughGo, throughNode]
 }
 
 async function redis (): Promise<System> {
@@ -112,10 +113,10 @@ async function redis (): Promise<System> {
     closing.push(() => { client.disconnect() })
     return {
       name: 'redis cluster',
+      client: 'ioredis (Node.js)',
       promise: 'on one disk: a key is lost with its server, and without that server nobody can use it',
       pids: servers.map(({ pid }) => pid),
-      put: (key, value) => client.set(key, value),
-      get: key => client.getBuffer(key),
+      run: loopOver((key, value) => client.set(key, value), key => client.getBuffer(key)),
       close
     }
   } catch (error) {
@@ -125,10 +126,10 @@ async function redis (): Promise<System> {
 }
 
 /** Starts ours, and the others as far as their programs are installed. @param partitions of our store */
-export async function startSystems (partitions: number): Promise<System[]> {
+export async function startSystems (partitions: number, driver: EtcdDriver | undefined): Promise<System[]> {
   const systems = [await coterie(partitions)]
   try {
-    if (isInstalled('etcd')) systems.push(await etcd())
+    if (isInstalled('etcd')) systems.push(...await etcd(driver))
     if (isInstalled('redis-server')) systems.push(await redis())
     return systems
   } catch (error) {

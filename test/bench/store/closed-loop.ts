@@ -2,11 +2,14 @@
  * A closed loop: so many workers, each of which starts its next operation when the one before is done. What is measured falls into
  * windows, so that a value is the median of windows of one run and its noise can be seen.
  */
+import { setTimeout as delay } from 'node:timers/promises'
 import { median, quantile } from '../samples.ts'
 
 export interface LoopResult {
   /** The median over the windows. */
   readonly opsPerSecond: number
+  /** The throughput of the slowest window. */
+  readonly slowestOpsPerSecond: number
   readonly p50Ms: number
   readonly p99Ms: number
   readonly p999Ms: number
@@ -19,13 +22,20 @@ export interface LoopOptions {
   readonly warmUpMs: number
   readonly windowMs: number
   readonly windows: number
+  /** For one window: extends it until the operations in flight at its end are done, so that slow operations count. */
+  readonly drain?: boolean
   /** Called when the first window begins, and when the last one has ended. */
   readonly edge?: () => void
+  /** If given, a failed operation is reported here and left out of the result, and the loop continues. */
+  readonly onError?: (error: unknown) => void
 }
 
-/** @throws whatever an operation throws, once the other workers have ended */
+/** A worker pauses after a failure, so that a server that refuses requests does not cause a busy loop. */
+const PAUSE_AFTER_FAILURE_MS = 10
+
+/** @throws whatever an operation throws, once the other workers have ended, unless `onError` is given */
 export async function closedLoop (operation: () => Promise<unknown>, options: LoopOptions): Promise<LoopResult> {
-  const { concurrency, warmUpMs, windowMs, windows, edge } = options
+  const { concurrency, warmUpMs, windowMs, windows, drain = false, edge, onError } = options
   const tookMs: number[][] = Array.from({ length: windows }, () => [])
   const beganMs = performance.now() + warmUpMs
   const endsMs = beganMs + windowMs * windows
@@ -37,23 +47,34 @@ export async function closedLoop (operation: () => Promise<unknown>, options: Lo
       try {
         await operation()
       } catch (error) {
-        failed = error
-        return
+        if (onError === undefined) {
+          failed = error
+          return
+        }
+        onError(error)
+        await delay(PAUSE_AFTER_FAILURE_MS)
+        continue
       }
       const after = performance.now()
-      if (after >= beganMs && after < endsMs) tookMs[Math.floor((after - beganMs) / windowMs)]!.push(after - before)
+      if (after >= beganMs) tookMs[drain ? 0 : Math.floor((after - beganMs) / windowMs)]?.push(after - before)
     }
   }
   const workers = Promise.all(Array.from({ length: concurrency }, worker))
-  await new Promise<void>(resolve => { setTimeout(resolve, warmUpMs) })
+  await delay(warmUpMs)
   edge?.()
   await workers
+  const elapsedMs = performance.now() - beganMs
   edge?.()
   if (failed !== undefined) throw failed
-  const sorted = tookMs.map(times => times.sort((a, b) => a - b))
-  const over = (value: (times: number[]) => number): number => median(sorted.map(value))
+  return summarize(tookMs.map(times => times.sort((a, b) => a - b)), drain ? elapsedMs : windowMs)
+}
+
+/** @param sorted the latencies of each window in milliseconds, in ascending order */
+export function summarize (sorted: readonly (readonly number[])[], windowMs: number): LoopResult {
+  const over = (value: (times: readonly number[]) => number): number => median(sorted.map(value))
   return {
     opsPerSecond: over(times => times.length / windowMs * 1000),
+    slowestOpsPerSecond: Math.min(...sorted.map(({ length }) => length)) / windowMs * 1000,
     p50Ms: over(times => quantile(times, 0.5)),
     p99Ms: over(times => quantile(times, 0.99)),
     p999Ms: over(times => quantile(times, 0.999)),

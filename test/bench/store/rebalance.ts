@@ -3,10 +3,10 @@
  * 20 more, while a client goes on reading and writing.
  */
 import { connect } from '../../../store/index.ts'
-import type { Client } from '../../../store/client/client.ts'
 import type { NodeStatus } from '../../../store/node/status.ts'
 import { ProcessCluster } from '../../../store/verify/process-cluster.ts'
-import { quantile, rounded } from '../samples.ts'
+import { rounded } from '../samples.ts'
+import { Traffic } from './traffic.ts'
 
 export interface RebalanceRow {
   readonly joined: number
@@ -39,45 +39,8 @@ const SETTLE_TIMEOUT_MS = 120_000
 const value = new Uint8Array(VALUE_BYTES).fill(7)
 const keyOf = (index: number): string => `key-${String(index).padStart(8, '0')}`
 
-/** Reads and writes as long as it is not stopped, half and half. */
-class Load {
-  readonly #workers: Promise<void[]>
-  #stopped = false
-  #tookMs: number[] = []
-  failed = 0
-
-  constructor (client: Client<string, Uint8Array>, keys: number) {
-    let turn = 0
-    this.#workers = Promise.all(Array.from({ length: WORKERS }, async () => {
-      while (!this.#stopped) {
-        const key = keyOf((turn += 7919) % keys)
-        const began = performance.now()
-        try {
-          await (turn % 2 === 0 ? client.get(key) : client.put(key, value))
-          this.#tookMs.push(performance.now() - began)
-        } catch (error) {
-          if (!('code' in (error as object))) throw error
-          this.failed++
-        }
-      }
-    }))
-  }
-
-  /** The 99th percentile since the last call. */
-  takeP99 (): number {
-    const sorted = this.#tookMs.sort((a, b) => a - b)
-    this.#tookMs = []
-    return quantile(sorted, 0.99)
-  }
-
-  async stop (): Promise<void> {
-    this.#stopped = true
-    await this.#workers
-  }
-}
-
 /** What all stores together say of the epochs after one. */
-function totals (statuses: readonly NodeStatus[], after: number): Pick<RebalanceRow, 'viewChanges' | 'moves' | 'lowerBound' | 'done' | 'duplicates' | 'bytes'> {
+export function totals (statuses: readonly NodeStatus[], after: number): Pick<RebalanceRow, 'viewChanges' | 'moves' | 'lowerBound' | 'done' | 'duplicates' | 'bytes'> {
   const epochs = new Set<number>()
   const sums = { moves: 0, lowerBound: 0, done: 0, duplicates: 0, bytes: 0 }
   for (const { rebalances } of statuses) {
@@ -112,30 +75,34 @@ export async function rebalanceBench ({ keys = KEYS, joins = JOINS }: RebalanceB
     for (let from = 0; from < keys; from += BATCH_KEYS) {
       await client.batch(Array.from({ length: Math.min(BATCH_KEYS, keys - from) }, (_, index) => ({ type: 'put' as const, key: keyOf(from + index), value })))
     }
-    const load = new Load(client, keys)
+    let turn = 0
+    const traffic = new Traffic(() => {
+      const key = keyOf((turn += 7919) % keys)
+      return turn % 2 === 0 ? client.get(key) : client.put(key, value)
+    }, WORKERS)
     try {
       for (const joined of joins) {
         const [{ epoch }] = await cluster.settled(client, undefined, SETTLE_TIMEOUT_MS) as [NodeStatus]
-        load.takeP99()
+        traffic.take()
         await new Promise<void>(resolve => { setTimeout(resolve, UNDISTURBED_MS) })
-        const p99BeforeMs = load.takeP99()
-        const failedBefore = load.failed
+        const before = traffic.take()
         const beganMs = performance.now()
         await cluster.grow(joined)
         const statuses = await cluster.settled(client, undefined, SETTLE_TIMEOUT_MS)
+        const during = traffic.take()
         const sums = totals(statuses, epoch)
         rows.push({
           joined,
           ...sums,
           bytesLowerBound: Math.round(sums.moves * keys / PARTITIONS * (keyOf(0).length + VALUE_BYTES)),
           ms: Math.round(performance.now() - beganMs),
-          p99BeforeMs: rounded(p99BeforeMs),
-          p99DuringMs: rounded(load.takeP99()),
-          failed: load.failed - failedBefore
+          p99BeforeMs: rounded(before.p99Ms),
+          p99DuringMs: rounded(during.p99Ms),
+          failed: during.failed
         })
       }
     } finally {
-      await load.stop()
+      await traffic.stop()
     }
   } finally {
     await client.close()

@@ -1,0 +1,43 @@
+/** What servers use, as the operating system reports it: disk space, bytes written and CPU. Nothing here depends on how a server lays out its files. */
+import { lstatSync, readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import { cpuTimeMs } from '../store/cpu-time.ts'
+
+const BLOCK_BYTES = 512
+const IDLE_POLL_MS = 400
+/** Servers count as idle when together they use no more than this share of one core. */
+const IDLE_CORES = 0.15
+
+export const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0)
+
+/** The bytes that are allocated to a file or a directory tree, as `du` counts them. Files may be deleted meanwhile. */
+export function diskBytes (path: string): number {
+  try {
+    const stats = lstatSync(path)
+    return stats.isDirectory() ? sum(readdirSync(path).map(name => diskBytes(join(path, name)))) : stats.blocks * BLOCK_BYTES
+  } catch (error) {
+    if ((error as { code?: unknown }).code === 'ENOENT') return 0
+    throw error
+  }
+}
+
+/** The bytes that processes have sent to the disk so far; undefined outside Linux. */
+export function writtenBytes (pids: readonly number[]): number | undefined {
+  if (process.platform !== 'linux') return undefined
+  return sum(pids.map(pid => Number(/^write_bytes: (\d+)$/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))![1])))
+}
+
+/** Waits until processes have finished their background work, such as compaction. Returns false at the timeout, and outside Linux. */
+export async function untilIdle (pids: readonly number[], timeoutMs: number): Promise<boolean> {
+  if (process.platform !== 'linux') return false
+  const usedMs = (): number => sum(pids.map(pid => cpuTimeMs(pid)!))
+  const deadlineMs = performance.now() + timeoutMs
+  do {
+    const [cpuBeforeMs, writtenBefore] = [usedMs(), writtenBytes(pids)!]
+    await delay(IDLE_POLL_MS)
+    // A compaction that waits for a slow disk uses little CPU.
+    if (usedMs() - cpuBeforeMs <= IDLE_CORES * IDLE_POLL_MS && writtenBytes(pids)! - writtenBefore < 2 ** 20) return true
+  } while (performance.now() < deadlineMs)
+  return false
+}
