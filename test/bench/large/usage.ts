@@ -1,4 +1,4 @@
-/** What servers use, as the operating system reports it: disk space, bytes written and CPU. Nothing here depends on how a server lays out its files. */
+/** What servers use, as the operating system reports it: disk space, bytes written and CPU. It does not depend on their file layout. */
 import { lstatSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'

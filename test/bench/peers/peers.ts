@@ -17,7 +17,7 @@ export interface PeerRow {
   readonly opsPerSecond: number
   readonly p50Ms: number
   readonly p99Ms: number
-  /** Processor time of all servers, for each operation. */
+  /** CPU time of all servers per operation. */
   readonly serversCpuUs?: number
   /** `opsPerSecond` over that of etcd with its Go client. */
   readonly ratioToEtcd?: number
@@ -52,6 +52,7 @@ export interface PeersBenchOptions {
 /** Takes about a quarter of an hour with all systems. */
 export async function peersBench (options: PeersBenchOptions = {}): Promise<PeerRow[]> {
   const { concurrencies = CONCURRENCIES, warmUpMs = WARM_UP_MS, windows = WINDOWS, windowMs = WINDOW_MS, progress = () => {} } = options
+  const { operations = OPERATIONS } = options
   const { driver, note } = await EtcdDriver.build(progress)
   const systems = await startSystems(PARTITIONS, driver)
   const rows: PeerRow[] = []
@@ -68,7 +69,9 @@ export async function peersBench (options: PeersBenchOptions = {}): Promise<Peer
     return { ...result, cpuUs: Number.isNaN(cpuUs) ? undefined : cpuUs }
   }
   try {
-    for (const operation of options.operations ?? OPERATIONS) {
+    // Gets need keys to read.
+    if (operations[0] !== 'put') for (const system of systems) await run(system, 'put', 64, warmUpMs, windowMs)
+    for (const operation of operations) {
       for (const system of systems) {
         progress(`${system.name}: warming up with ${operation}s`)
         await run(system, operation, 64, warmUpMs, windowMs)
