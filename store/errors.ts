@@ -8,6 +8,8 @@ export const STORE_ERROR_CODES = Object.freeze([
   'STORE_INVALID_KEY',
   /** A value is null, undefined, not a string or bytes, or larger than `valueBytesMax`. */
   'STORE_INVALID_VALUE',
+  /** A file to import is malformed or ambiguous. The message names the line and the cause. */
+  'STORE_INVALID_INPUT',
   /** A message on the wire is not valid in this protocol. */
   'STORE_INVALID_MESSAGE',
   /** This client does not offer that part of the abstract-level interface. */

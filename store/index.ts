@@ -24,6 +24,9 @@ export {
   type PutOptions, type ReadOptions
 } from './client/options.ts'
 export { type WatchEvent, type Watcher, type WatchOptions } from './client/watch.ts'
+export { type ImportProgress, Importer } from './bulk/importer.ts'
+export { type InputOptions, readRecords } from './bulk/reader.ts'
+export type { InputRecord } from './bulk/records.ts'
 export { type ClusterView, type Operation, type OperationId, WIRE_LIMITS } from './protocol/client-messages.ts'
 export { createService, Service, type ServiceNode } from './service/service.ts'
 export type { ServiceMembership } from './service/member-basis.ts'

@@ -10,6 +10,12 @@ export const number = (value: number): string => value.toLocaleString('en-US')
 /** `1 node`, `3 nodes` */
 export const count = (value: number, noun: string, plural = `${noun}s`): string => `${number(value)} ${value === 1 ? noun : plural}`
 
+/** `512 B`, `17.1 MB`, `2.4 GB` */
+export function size (bytes: number): string {
+  const unit = Math.min(4, Math.floor(Math.log10(Math.max(1, bytes)) / 3))
+  return unit === 0 ? `${Math.round(bytes)} B` : `${(bytes / 1000 ** unit).toFixed(1)} ${'kMGT'[unit - 1]!}B`
+}
+
 /** A time in the unit that people would use: `0.4 s`, `12 s`, `3 min`, `5 h`, `9 days`. */
 export function duration (ms: number): string {
   if (ms < 950) return `${(ms / 1000).toFixed(1)} s`

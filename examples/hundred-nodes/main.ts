@@ -6,16 +6,18 @@
  *
  * To copy from it, begin with node-host.ts (how a node is started and observed) and load.ts (how a client writes and reads many keys).
  *
- * Exit codes: 0 if everything was right, 1 if something was not, 2 for a wrong command line, 128 + n if signal n ended it before it was done. However
- * it ends, it leaves no processes and no files behind.
+ * Exit codes: 0 if everything was right, 1 if something was not, 2 for a wrong command line or input file, 128 + n if signal n ended it before it
+ * was done. However it ends, it leaves no processes and no files behind.
  */
 import { once, setMaxListeners } from 'node:events'
+import { resolve } from 'node:path'
 import { inspect } from 'node:util'
 import { Cluster } from './cluster.ts'
+import { Dataset } from './dataset.ts'
 import { Journal } from './journal.ts'
 import { PagePort } from './page-port.ts'
 import { Play } from './play.ts'
-import { HELP, type Options, parseOptions, UsageError } from './options.ts'
+import { HELP, type InputFile, type Options, parseOptions, UsageError } from './options.ts'
 import { change, form, type JobContext, load, openClient } from './phases.ts'
 import { processNodes } from './process-node.ts'
 import { Progress } from './progress.ts'
@@ -44,6 +46,23 @@ function readOptions (): Options | undefined {
   } catch (error) {
     if (!(error instanceof UsageError)) throw error
     process.stderr.write(`${error.message}\n\n${HELP}`)
+    process.exitCode = 2
+    return undefined
+  }
+}
+
+/** Reads the user's file before any node starts. @returns undefined if it cannot be read, after saying why */
+async function readDataset (input: InputFile, { json }: Options): Promise<Dataset | undefined> {
+  // npm runs scripts in the package's directory, and names the user's in INIT_CWD.
+  const path = resolve(process.env.npm_lifecycle_event === 'start' ? process.env.INIT_CWD ?? '' : '', input.path)
+  try {
+    return await Dataset.read({ ...input, path }, note => { process.stderr.write(`note: ${note}\n`) })
+  } catch (error) {
+    const { code, message } = error as NodeJS.ErrnoException
+    if (code === undefined) throw error
+    const problem = `${code}: ${input.path}: ${message.replace(`${code}: `, '')}`
+    process.stderr.write(`${problem}\nNo node was started, and 0 records were imported.\n`)
+    if (json) process.stdout.write(`${JSON.stringify({ ok: false, problems: [problem] })}\n`)
     process.exitCode = 2
     return undefined
   }
@@ -84,6 +103,8 @@ async function keep (context: JobContext, play: Play, { url }: PagePort): Promis
 }
 
 async function main (options: Options): Promise<void> {
+  const dataset = options.input === undefined ? undefined : await readDataset(options.input, options)
+  if (options.input !== undefined && dataset === undefined) return
   const progress = new Progress(options.json ? process.stderr : process.stdout)
   const abort = new AbortController()
   // Every node listens to this signal, and Node.js warns of more than ten listeners.
@@ -119,7 +140,7 @@ async function main (options: Options): Promise<void> {
     const interrupted = new Promise<never>((_resolve, reject) => {
       abort.signal.addEventListener('abort', () => { reject(abort.signal.reason as Error) }, { once: true })
     })
-    const context = { options, cluster, journal: new Journal(), progress, signal: abort.signal }
+    const context = { options, cluster, journal: new Journal(), dataset, progress, signal: abort.signal }
     const summary = await Promise.race([run(context), interrupted])
     progress.print(formatSummary(summary, cluster.live.length))
     progress.print(WHERE_NEXT)

@@ -5,6 +5,14 @@
  */
 import { parseArgs } from 'node:util'
 
+/** The file of `--input`, and how to read it. */
+export interface InputFile {
+  readonly path: string
+  readonly key: string | undefined
+  readonly delimiter: string | undefined
+  readonly encoding: string | undefined
+}
+
 export interface Options {
   /** Number of nodes that form the cluster. */
   readonly nodes: number
@@ -14,6 +22,8 @@ export interface Options {
   readonly crash: number
   /** Number of keys that are written, and read back after every change. */
   readonly keys: number
+  /** The user's own records, in place of generated keys. */
+  readonly input: InputFile | undefined
   /** Number of partitions, a power of two. */
   readonly partitions: number
   /** Number of replicas of each partition. */
@@ -36,6 +46,8 @@ export class UsageError extends Error {
 
 /** Default number of nodes in a rack. */
 const RACK_NODES = 10
+/** Maximum number of keys, generated or from a file. The program keeps them all in memory. */
+export const KEYS_MAX = 10_000_000
 
 export const HELP = `Usage: npm start -- [options]
 
@@ -46,6 +58,10 @@ Forms a cluster and writes data to it. Then some nodes join, and a rack of nodes
   --join J         number of nodes that join, all at once (two racks)
   --crash C        number of nodes that crash, all at once and in one rack (a whole rack)
   --keys M         number of keys to write (20000)
+  --input FILE     write the records of a JSON Lines, JSON, CSV or TSV file instead, and verify each after every rebalance
+  --key TEMPLATE   the key of each record, such as '\${country}/\${name}' (its own "key" if it has a "value", or else its number)
+  --delimiter C    the character between the fields of a CSV file, or "tab" (detected)
+  --encoding NAME  the text encoding of the file, such as windows-1251 (detected)
   --partitions Q   number of partitions, a power of two (1024)
   --replicas R     number of copies of all data (3)
   --processes      run every node in a process of its own, and crash it by SIGKILL
@@ -70,12 +86,24 @@ function parse (argv: readonly string[]): Record<string, string | boolean | unde
       args: [...argv],
       options: {
         nodes: text, zones: text, join: text, crash: text, keys: text, partitions: text, replicas: text,
+        input: text, key: text, delimiter: text, encoding: text,
         processes: flag, keep: flag, json: flag, verbose: flag, help: flag
       }
     }).values
   } catch (cause) {
     throw new UsageError(cause instanceof Error ? cause.message : String(cause), { cause })
   }
+}
+
+function inputOf (values: ReturnType<typeof parse>): InputFile | undefined {
+  const { input: path, key, delimiter, encoding, keys } = values as Record<string, string | undefined>
+  if (path === undefined) {
+    const stray = ['key', 'delimiter', 'encoding'].find(name => values[name] !== undefined)
+    if (stray !== undefined) throw new UsageError(`--${stray} needs --input${stray === 'key' ? '; the number of generated keys is --keys' : ''}`)
+    return undefined
+  }
+  if (keys !== undefined) throw new UsageError('give either --input or --keys; the key template for a file is --key')
+  return { path, key, delimiter: delimiter === 'tab' || delimiter === '\\t' ? '\t' : delimiter, encoding }
 }
 
 /**
@@ -107,7 +135,8 @@ export function parseOptions (argv: readonly string[]): Options | undefined {
     nodes,
     join,
     crash,
-    keys: number('keys', 20_000, 1, 10_000_000),
+    keys: number('keys', 20_000, 1, KEYS_MAX),
+    input: inputOf(values),
     partitions,
     replicas,
     zones,

@@ -5,10 +5,11 @@
  * After a change, the cluster has *converged* when all live nodes have the same list of members. It is *balanced* when all copies of the data are
  * complete and where they belong, and no old copy is left. Both times begin just before the first node starts or crashes.
  */
-import { type Client, connect, decodeAgreedState } from 'coterie'
+import { type Client, connect, decodeAgreedState, Importer } from 'coterie'
 import { partitionOf, type Placement } from 'coterie/ring'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Cluster } from './cluster.ts'
+import type { Dataset } from './dataset.ts'
 import type { Journal } from './journal.ts'
 import { type Verification, verifyAll, writeAll } from './load.ts'
 import type { NodeHandle } from './node-handle.ts'
@@ -20,6 +21,8 @@ import { Traffic, type TrafficReport } from './traffic.ts'
 /** After this time the program gives up waiting, in milliseconds. That should not happen even on a slow machine. */
 const CONVERGE_DEADLINE_MS = 120_000
 const BALANCE_DEADLINE_MS = 120_000
+/** The deadline for balancing grows by a second for each megabyte of `--input`. */
+const BALANCE_BYTES_PER_MS = 1000
 /** The client's `deadlineMs`. It is longer than by default, because a machine that runs a hundred nodes may be slow at times. */
 const OPERATION_DEADLINE_MS = 30_000
 /**
@@ -33,6 +36,8 @@ export interface JobContext {
   readonly options: Options
   readonly cluster: Cluster
   readonly journal: Journal
+  /** The records of `--input`. They never change; the journal has the keys that the traffic writes. */
+  readonly dataset?: Dataset | undefined
   readonly progress: Progress
   readonly signal: AbortSignal
 }
@@ -50,6 +55,8 @@ export interface Loaded {
   readonly failed: number
   readonly writeMs: number
   readonly readMs: number
+  /** With `--input`: the records in the file, how many of them repeat a key, and the bytes of keys and values that are stored. */
+  readonly input?: { readonly records: number, readonly duplicates: number, readonly bytes: number }
 }
 
 export interface Change extends Omit<TrafficReport, 'gapsMs'> {
@@ -110,7 +117,8 @@ export async function form ({ options, cluster, progress }: JobContext): Promise
 
 /** Writes every key, and reads every key back. */
 export async function load (context: JobContext, client: Client): Promise<Loaded> {
-  const { options, progress } = context
+  const { options, dataset, progress } = context
+  if (dataset !== undefined) return await loadDataset(context, client, dataset)
   const keys = Array.from({ length: options.keys }, (_, index) => `key:${index}`)
   let count = 0
   const components = { ...context, client }
@@ -123,13 +131,32 @@ export async function load (context: JobContext, client: Client): Promise<Loaded
   return { keys: keys.length, verified, failed, writeMs, readMs }
 }
 
+async function loadDataset (context: JobContext, client: Client, dataset: Dataset): Promise<Loaded> {
+  const { options, progress, signal } = context
+  const { records, keys, bytes } = dataset
+  const importer = new Importer(client)
+  progress.step(() => `a client writes the ${records} records of ${options.input!.path}: ${importer.progress.records}`)
+  const startMs = performance.now()
+  await dataset.write(importer, signal)
+  const writeMs = Math.round(performance.now() - startMs)
+  const duplicates = records - keys
+  const repeated = duplicates === 0 ? '' : `; ${duplicates} duplicate keys, of which the last record counts`
+  progress.done(`${records} records (${(bytes / 1e6).toFixed(1)} MB) written in ${seconds(writeMs)}, each on the disks of a majority of ${options.replicas} nodes${repeated}`)
+  const { verified, readMs } = await verify(context, client)
+  return { keys, verified, failed: 0, writeMs, readMs, input: { records, duplicates, bytes } }
+}
+
 async function verify (context: JobContext, client: Client): Promise<Verification & { readMs: number }> {
-  const { journal, progress } = context
-  const total = journal.keys.length
+  const { journal, dataset, progress, signal } = context
+  const total = journal.keys.length + (dataset?.keys ?? 0)
   let count = 0
   progress.step(() => `all ${total} keys are read back: ${count}`)
   const startMs = performance.now()
   const verification = await verifyAll({ ...context, client }, read => { count = read })
+  if (dataset !== undefined) {
+    const records = await dataset.verify(client, signal, read => { count = verification.verified + read })
+    for (const field of ['verified', 'lost', 'failed'] as const) verification[field] += records[field]
+  }
   const readMs = Math.round(performance.now() - startMs)
   const { verified, lost, failed } = verification
   progress.done(`${verified} of ${total} keys read back and right, in ${seconds(readMs)}${lost + failed === 0 ? '' : `; ${lost} LOST, ${failed} UNREADABLE`}`)
@@ -195,12 +222,13 @@ function explain ({ cluster, progress }: JobContext, epoch: number): void {
 }
 
 /** Waits until all data is where it belongs. */
-async function balanced ({ cluster, options, progress }: JobContext): Promise<{ unavailablePartitions: number }> {
+async function balanced ({ cluster, options, dataset, progress }: JobContext): Promise<{ unavailablePartitions: number }> {
   let unavailablePartitions = 0
   const now = { settled: 0, leftovers: 0, unavailable: 0 }
   const state = (): string => `data is moving: ${now.settled} of ${options.partitions} partitions are where they belong, ${now.leftovers} old copies are left`
   progress.step(state)
-  await cluster.until(() => `${state()}, ${now.unavailable} partitions lack a majority; ${cluster.configurations}`, BALANCE_DEADLINE_MS, async () => {
+  const deadlineMs = BALANCE_DEADLINE_MS + Math.round((dataset?.bytes ?? 0) / BALANCE_BYTES_PER_MS)
+  await cluster.until(() => `${state()}, ${now.unavailable} partitions lack a majority; ${cluster.configurations}`, deadlineMs, async () => {
     const statuses = await cluster.statuses()
     for (const field of ['settled', 'leftovers', 'unavailable'] as const) {
       now[field] = statuses.reduce((total, { partitions }) => total + partitions[field], 0)

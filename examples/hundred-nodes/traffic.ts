@@ -3,10 +3,11 @@
  *
  * Each prober writes a single key again and again. The *gap* of that key is the longest time between two acknowledged writes, which tells how long
  * the change interrupted writing. Without any interruption it is the pause between two writes and the time of one write. Writers write all other
- * keys, and readers read any key.
+ * keys, and readers read any key. The records of `--input` are only read, so the writers then get keys of their own.
  */
 import { type Client, StoreError } from 'coterie'
 import { setTimeout as delay } from 'node:timers/promises'
+import type { Dataset } from './dataset.ts'
 import type { Journal } from './journal.ts'
 
 export interface TrafficOptions {
@@ -36,15 +37,20 @@ export interface TrafficReport {
 export interface TrafficComponents {
   readonly client: Client
   readonly journal: Journal
+  readonly dataset?: Dataset | undefined
   /** Ends the traffic. Later failures are not counted. */
   readonly signal: AbortSignal
 }
+
+/** Number of keys that the writers share if the data comes from a file. */
+const SCRATCH_KEYS = 1000
 
 interface Probe { readonly key: string, acknowledgedMs: number, gapMs: number }
 
 export class Traffic {
   readonly #client: Client
   readonly #journal: Journal
+  readonly #dataset: Dataset | undefined
   readonly #options: TrafficOptions
   readonly #probes: Probe[]
   readonly #others: readonly string[]
@@ -54,13 +60,15 @@ export class Traffic {
   #running: Promise<unknown> = Promise.resolve()
 
   /** @param name part of the probers' keys, so that they are different for each object */
-  constructor ({ client, journal, signal }: TrafficComponents, name: string, options: TrafficOptions = TRAFFIC_DEFAULTS) {
+  constructor ({ client, journal, dataset, signal }: TrafficComponents, name: string, options: TrafficOptions = TRAFFIC_DEFAULTS) {
     this.#client = client
     this.#journal = journal
     this.#signal = signal
     this.#options = options
-    this.#others = journal.keys
-    this.#probes = Array.from({ length: options.probers }, (_, index) => ({ key: `probe:${name}:${index}`, acknowledgedMs: 0, gapMs: 0 }))
+    this.#dataset = dataset
+    const prefix = dataset?.scratchPrefix ?? ''
+    this.#others = dataset === undefined ? journal.keys : Array.from({ length: SCRATCH_KEYS }, (_, index) => `${prefix}${index}`)
+    this.#probes = Array.from({ length: options.probers }, (_, index) => ({ key: `${prefix}probe:${name}:${index}`, acknowledgedMs: 0, gapMs: 0 }))
   }
 
   get #goesOn (): boolean { return !this.#stopping && !this.#signal.aborted }
@@ -116,7 +124,9 @@ export class Traffic {
       const key = ofProbes
         ? this.#probes[Math.floor(Math.random() * this.#probes.length)]!.key
         : this.#others[Math.floor(Math.random() * this.#others.length)]
-      if (key !== undefined) await this.#read(key)
+      const dataset = this.#dataset
+      if (!ofProbes && dataset !== undefined) await this.#check(() => dataset.checkAny(this.#client))
+      else if (key !== undefined) await this.#read(key)
       await delay(this.#options.pauseMs)
     }
   }
@@ -136,8 +146,13 @@ export class Traffic {
 
   async #read (key: string): Promise<void> {
     const judge = this.#journal.read(key)
+    await this.#check(async () => judge(await this.#client.get(key)) === 'right')
+  }
+
+  /** Counts a read. @param isRight reads a value, and says whether it is right */
+  async #check (isRight: () => Promise<boolean>): Promise<void> {
     try {
-      if (judge(await this.#client.get(key)) !== 'right') this.#counts.violations++
+      if (!await isRight()) this.#counts.violations++
       this.#counts.reads++
     } catch (error) {
       this.#countFailure(error)

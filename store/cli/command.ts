@@ -3,6 +3,7 @@
  *
  * Pure.
  */
+import type { Readable } from 'node:stream'
 import { parseArgs } from 'node:util'
 import { millisecondsOf, type PLAIN_MS } from '../text-forms.ts'
 import { nearest } from './text.ts'
@@ -45,6 +46,10 @@ export interface Terminal {
   outliveReaders? (): void
   /** Resolves when the reader of standard output has taken most of it. For commands that write much. */
   taken? (): Promise<void>
+  /** Standard input as a stream, with its size in bytes if it is a file. Undefined if it is a terminal. */
+  inputStream? (): { readonly stream: Readable, readonly size: number | undefined } | undefined
+  /** Present if standard error is a terminal. Replaces its last line with the text for the given width; an empty text erases the line. */
+  readonly statusLine?: ((text: (columns: number) => string) => void) | undefined
 }
 
 export interface OptionSpec {

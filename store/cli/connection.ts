@@ -89,7 +89,7 @@ export async function askExplanation (node: string, target: Reach, epoch: number
 }
 
 /** Runs `work` with a runner that has no view of the cluster yet, and closes it. */
-async function withRunner<T> (nodes: readonly string[], { deadlineMs, tls }: Reach, work: (runner: Runner) => Promise<T>): Promise<T> {
+export async function withRunner<T> (nodes: readonly string[], { deadlineMs, tls }: Reach, work: (runner: Runner) => Promise<T>): Promise<T> {
   const clock = createSystemClock()
   const transport = createWebSocketTransport({ clock, log: silentLog, ...tls === undefined ? {} : { tls } })
   await transport.start()

@@ -34,6 +34,7 @@ const STEPS: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCode | Tran
   STORE_INVALID_OPTIONS: options,
   STORE_INVALID_KEY: 'a key has at most 4,096 bytes',
   STORE_INVALID_VALUE: 'a value has at most 8 MiB: store it in parts, under several keys',
+  STORE_INVALID_INPUT: 'correct the file or the options, and run the import again; records that were already imported are overwritten',
   STORE_INVALID_MESSAGE: 'use the same version of Coterie here and on the nodes; coterie --version prints that of this command',
   STORE_NOT_SUPPORTED: 'use the same version of Coterie here and on the nodes; coterie --version prints that of this command',
   STORE_CLOSED: ({ node }) => `the node at ${node} is starting or ending: try again in a few seconds, or ask another node with --node`,

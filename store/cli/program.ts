@@ -3,6 +3,7 @@
  *
  * Owns: the process's streams and its exit code.
  */
+import { fstatSync } from 'node:fs'
 import { StoreError } from '../errors.ts'
 import { EXIT, type Terminal } from './command.ts'
 import { Output, readerIsGone } from './output.ts'
@@ -43,7 +44,14 @@ const terminal: Terminal = {
   interactive: process.stdout.isTTY,
   interactiveErrors: process.stderr.isTTY,
   outliveReaders: () => { stdout.outliveReader(); stderr.outliveReader() },
-  taken: () => stdout.taken()
+  taken: () => stdout.taken(),
+  inputStream: () => {
+    const stats = fstatSync(0)
+    return process.stdin.isTTY ? undefined : { stream: process.stdin, size: stats.isFile() ? stats.size : undefined }
+  },
+  statusLine: process.stderr.isTTY && process.env.TERM !== 'dumb'
+    ? text => { stderr.write(`\r${text(process.stderr.columns || 80)}\u001b[K`) }
+    : undefined
 }
 
 process.exitCode = await run(process.argv.slice(2), terminal)

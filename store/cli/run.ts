@@ -12,6 +12,8 @@ import { configCommand } from './config-command.ts'
 import { configuredArguments } from './configuration.ts'
 import { drainCommand } from './drain-command.ts'
 import { explainCommand } from './explain-command.ts'
+import { exportCommand } from './export-command.ts'
+import { importCommand } from './import-command.ts'
 import { leaveCommand } from './leave-command.ts'
 import { nextStep } from './next-steps.ts'
 import { planCommand } from './plan-command.ts'
@@ -40,6 +42,8 @@ export const COMMANDS: readonly Command[] = [
   delCommand,
   scanCommand,
   watchCommand,
+  importCommand,
+  exportCommand,
   runCommand,
   planCommand,
   verifyCommand,
@@ -50,7 +54,8 @@ export const COMMANDS: readonly Command[] = [
 const OTHER_NAMES: Readonly<Record<string, string>> = Object.freeze({
   set: 'put', write: 'put', read: 'get', delete: 'del', remove: 'del', rm: 'del', list: 'scan', ls: 'scan', keys: 'scan', range: 'scan',
   subscribe: 'watch', follow: 'watch', call: 'run', exec: 'run', invoke: 'run', serve: 'start', server: 'start', join: 'start', decommission: 'leave',
-  health: 'status', info: 'status', nodes: 'members', peers: 'members', locate: 'ring', why: 'explain', test: 'verify'
+  health: 'status', info: 'status', nodes: 'members', peers: 'members', locate: 'ring', why: 'explain', test: 'verify',
+  load: 'import', restore: 'import', dump: 'export', backup: 'export'
 })
 
 /** Names under which people look for a way to stop a node. */
@@ -157,6 +162,8 @@ function report (error: unknown, command: Command | undefined, args: readonly st
   const end = args.indexOf('--')
   if (!(end < 0 ? args : args.slice(0, end)).includes('--json')) return
   const { definite, waitingFor, version: found } = error as { definite?: unknown, waitingFor?: readonly unknown[], version?: unknown }
+  // Fields that a command adds to its errors, such as how much it has imported.
+  const { details } = error as { details?: object }
   // What a command of the user threw: scripts tell its errors apart by their own codes.
   const { name: kind, message: reason, code: reasonCode } = (codeOf(error) === 'COMMAND_FAILED' ? (error as Error).cause : {}) as Partial<CommandError>
   terminal.out(jsonLine({
@@ -165,6 +172,7 @@ function report (error: unknown, command: Command | undefined, args: readonly st
     code: codeOf(error),
     message: messageOf(error),
     next,
+    ...details,
     ...definite === undefined ? {} : { definite },
     ...waitingFor === undefined || waitingFor.length === 0 ? {} : { waitingFor },
     ...found === undefined ? {} : { version: found },

@@ -9,14 +9,19 @@ import type { Page } from '../protocol/key-range.ts'
 /** A key or value that is at least this part of its page is given away without a copy: keeping it keeps little else in memory. */
 const LARGE_SHARE = 0.5
 
+/** An item of a scan. `ttlMs` is present if TTLs were requested and the key expires. It is the remaining TTL when the page was read. */
+export type ScanItem = [key: Buffer, value: Buffer | undefined, ttlMs?: number]
+
 export class PackedPage {
   readonly #bytes: Buffer
   /** The offset at which each key ends, followed by that of its value if there are values. */
   readonly #ends: Uint32Array
   readonly #values: boolean
+  readonly #ttlsMs: Float64Array | undefined
   readonly length: number
 
-  constructor ({ keys, values }: Pick<Page, 'keys' | 'values'>) {
+  constructor ({ keys, values, ttlsMs }: Pick<Page, 'keys' | 'values' | 'ttlsMs'>) {
+    this.#ttlsMs = ttlsMs?.some(ttlMs => ttlMs > 0) === true ? Float64Array.from(ttlsMs) : undefined
     this.length = keys.length
     this.#values = values.length > 0
     const parts = this.#values ? keys.flatMap((key, index) => [key, values[index]!]) : keys
@@ -32,7 +37,7 @@ export class PackedPage {
 
   /** Bytes of memory that the page takes. */
   get byteLength (): number {
-    return this.#bytes.length + this.#ends.byteLength
+    return this.#bytes.length + this.#ends.byteLength + (this.#ttlsMs?.byteLength ?? 0)
   }
 
   #part (index: number): Buffer {
@@ -45,8 +50,11 @@ export class PackedPage {
   }
 
   /** A key and its value, to give them away. They do not keep the page in memory. */
-  item (index: number): [key: Buffer, value: Buffer | undefined] {
+  item (index: number): ScanItem {
     const detached = (part: Buffer): Buffer => part.length >= LARGE_SHARE * this.#bytes.length ? part : Buffer.from(part)
-    return [detached(this.key(index)), this.#values ? detached(this.#part(2 * index + 1)) : undefined]
+    const item: ScanItem = [detached(this.key(index)), this.#values ? detached(this.#part(2 * index + 1)) : undefined]
+    const ttlMs = this.#ttlsMs?.[index] ?? 0
+    if (ttlMs > 0) item.push(ttlMs)
+    return item
   }
 }

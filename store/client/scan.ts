@@ -17,7 +17,7 @@ import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { isEmpty, isWithin, type KeyRange, type Page, rest, type ScanSpec, successor } from '../protocol/key-range.ts'
 import type { CallPayload, SuccessResponse } from './call.ts'
 import { callDeadlineMs, type CallOptions, refuseSnapshot } from './options.ts'
-import { PackedPage } from './packed-page.ts'
+import { PackedPage, type ScanItem } from './packed-page.ts'
 import { asBuffer } from './requests.ts'
 import type { Runner } from './runner.ts'
 
@@ -118,6 +118,8 @@ export function pagesOf (components: ScanComponents, options: RangeBounds & Call
 export interface MergedScanOptions extends KeyRange {
   readonly reverse: boolean
   readonly values: boolean
+  /** True to read the remaining TTLs as well. */
+  readonly ttls?: true
   /** Number of items that the caller will take at most; Infinity for all. It only decides how much is read ahead. */
   readonly limit: number
 }
@@ -202,8 +204,8 @@ export class MergedScan {
   }
 
   /** Takes the next items: at least one and at most `size`, or none at the end. */
-  async take (size: number): Promise<[key: Uint8Array, value: Uint8Array | undefined][]> {
-    const taken: [Uint8Array, Uint8Array | undefined][] = []
+  async take (size: number): Promise<ScanItem[]> {
+    const taken: ScanItem[] = []
     while (taken.length < size) {
       const source = this.#heap[0]
       if (!this.#dry && source === undefined) break
@@ -251,11 +253,12 @@ export class MergedScan {
 
   /** Reads the next page of a partition. @param count if given, exactly this many items, of any length */
   async #read (source: Source, count?: number): Promise<void> {
-    const { reverse, values } = this.#options
+    const { reverse, values, ttls } = this.#options
     const { from, to } = source.rest!
     const bounded = values && count === undefined ? { valueBytesMax: this.#valueBytesMax } : {}
     const limit = count ?? source.items
-    const page = await this.#components.fetch(source.partition, { from, to, reverse, values, limit, bytesMax: this.#bytesMax, ...bounded })
+    const scan = { from, to, reverse, values, limit, bytesMax: this.#bytesMax, ...bounded, ...ttls === undefined ? {} : { ttls } }
+    const page = await this.#components.fetch(source.partition, scan)
     if (count === undefined) source.items = Math.min(ITEMS_MAX, source.items * GROWTH)
     if (page.keys.length > 0) source.pages.push(new PackedPage(page))
     source.rest = page.next === null ? undefined : rest({ from, to }, reverse, page.next)

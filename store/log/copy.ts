@@ -46,7 +46,7 @@ export interface CopyOptions {
 }
 
 /** The committed change of a key that is not in the data yet. */
-interface Pending { readonly key: Uint8Array, readonly seq: number, readonly value: Uint8Array | null }
+interface Pending { readonly key: Uint8Array, readonly seq: number, readonly value: Uint8Array | null, readonly expires?: number | undefined }
 
 /** The end of a log that goes with a snapshot, so that the receiver recognizes retried writes. */
 export interface Memory {
@@ -307,7 +307,10 @@ export class Copy {
       if (body.kind !== 'write') continue
       const overlay = this.#overlay ??= new Map<string, Pending>()
       const before = overlay.size
-      for (const change of body.operations!) overlay.set(keyText(change.key), { key: change.key, seq, value: change.kind === 'put' ? change.value : null })
+      for (const change of body.operations!) {
+        const { key } = change
+        overlay.set(keyText(key), change.kind === 'put' ? { key, seq, value: change.value, expires: change.expires } : { key, seq, value: null })
+      }
       this.#share.add(PENDING_BYTES * (overlay.size - before))
     }
     this.#overlaid = this.#commit
@@ -382,11 +385,11 @@ export class Copy {
   }
 
   /** The committed changes of a range that are in memory, in the order of the keys. A value of null removes the key. */
-  changesWithin (range: KeyRange): { readonly key: Uint8Array, readonly value: Uint8Array | null, readonly seq: number }[] {
+  changesWithin (range: KeyRange): Pending[] {
     const changes = []
     this.#updateOverlay()
-    for (const { key, value, seq } of this.#overlay?.values() ?? []) {
-      if (isWithin(key, range)) changes.push({ key, value, seq })
+    for (const pending of this.#overlay?.values() ?? []) {
+      if (isWithin(pending.key, range)) changes.push(pending)
     }
     return changes.sort((a, b) => Buffer.compare(a.key, b.key))
   }

@@ -79,7 +79,8 @@ function validateScan (value: unknown): ScanSpec {
   const bytesMax = natural(value.bytesMax, 'a limit of bytes', WIRE_LIMITS.scanBytesMax)
   if (limit === 0) return fail('a limit of no items')
   const bounded = value.valueBytesMax === undefined ? {} : { valueBytesMax: natural(value.valueBytesMax, 'the length of a value', WIRE_LIMITS.valueBytesMax) }
-  return { from, to, reverse: value.reverse === true, limit, bytesMax, values: value.values === true, ...bounded }
+  const ttls = value.ttls === true ? { ttls: true } as const : {}
+  return { from, to, reverse: value.reverse === true, limit, bytesMax, values: value.values === true, ...bounded, ...ttls }
 }
 
 function validateWatch (value: unknown): WatchSpec {
@@ -109,7 +110,8 @@ function validatePage (value: unknown): Page {
   const keys = list(value.keys, 'keys', WIRE_LIMITS.scanItemsMax, key)
   const values = list(value.values, 'values', WIRE_LIMITS.scanItemsMax, item => bytes(item, 'a value', WIRE_LIMITS.valueBytesMax))
   const long = value.long === undefined ? {} : { long: natural(value.long, 'the length of a value', WIRE_LIMITS.valueBytesMax) }
-  return { keys, values, next: value.next === null ? null : bound(value.next), ...long }
+  const ttls = value.ttlsMs === undefined ? {} : { ttlsMs: list(value.ttlsMs, 'TTLs', WIRE_LIMITS.scanItemsMax, ttl => natural(ttl, 'a TTL', WIRE_LIMITS.ttlMsMax)) }
+  return { keys, values, next: value.next === null ? null : bound(value.next), ...long, ...ttls }
 }
 
 /** The optional wish of a request to be relayed. */

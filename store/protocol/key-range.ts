@@ -28,6 +28,8 @@ export interface ScanSpec extends KeyRange {
    * @default values of any length are returned
    */
   readonly valueBytesMax?: number
+  /** True if the page should include the remaining TTL of each key. */
+  readonly ttls?: true
 }
 
 export interface Page {
@@ -38,6 +40,8 @@ export interface Page {
   readonly next: Uint8Array | null
   /** If the page ended before a value that was too long: the length of that value in bytes. */
   readonly long?: number
+  /** If TTLs were requested: the remaining TTL of each key in milliseconds, or 0 if it does not expire. */
+  readonly ttlsMs?: readonly number[]
 }
 
 export const EVERYTHING: KeyRange = Object.freeze({ from: new Uint8Array(0), to: null })
@@ -79,8 +83,9 @@ export const advances = ({ from, to }: KeyRange, reverse: boolean, next: Uint8Ar
   reverse ? isBelow(next, to) : Buffer.compare(next, from) > 0
 
 /** Whether a page fits a request: its keys are in the range and in order, each has a value if wanted, and the scan makes progress. */
-export function isPageOf ({ keys, values, next, long }: Page, scan: ScanSpec): boolean {
+export function isPageOf ({ keys, values, next, long, ttlsMs }: Page, scan: ScanSpec): boolean {
   if (values.length !== (scan.values ? keys.length : 0)) return false
+  if (ttlsMs?.length !== (scan.ttls === true ? keys.length : undefined)) return false
   if (long !== undefined && (next === null || scan.valueBytesMax === undefined || long <= scan.valueBytesMax)) return false
   // A page before a long value may be empty and end where it began: the next request will ask for that value by itself.
   const stays = long !== undefined && Buffer.compare(next!, (scan.reverse ? scan.to : scan.from) ?? next!) === 0

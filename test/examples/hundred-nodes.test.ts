@@ -3,9 +3,14 @@
  *
  * Runs the built program, as users do; `npm test` builds first.
  */
-import { describe, expect, test } from 'vitest'
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { describe, expect, onTestFinished, test } from 'vitest'
+import { Dataset } from '../../examples/hundred-nodes/dataset.ts'
 import { parseOptions } from '../../examples/hundred-nodes/options.ts'
 import type { Summary } from '../../examples/hundred-nodes/summary.ts'
+import type { Client } from '../../store/index.ts'
 import { rowsToRun } from '../effort.ts'
 import { runProgram } from './run-program.ts'
 
@@ -19,6 +24,38 @@ function summaryOf (stdout: string): Summary {
   expect(lines).toHaveLength(1)
   return JSON.parse(lines[0]!) as Summary
 }
+
+async function fileWith (text: string): Promise<string> {
+  const folder = await mkdtemp(join(tmpdir(), 'coterie-input-'))
+  onTestFinished(() => rm(folder, { recursive: true }))
+  await writeFile(join(folder, 'input'), text)
+  return join(folder, 'input')
+}
+
+describe('the main job with --input', () => {
+  test('verifies every record after each rebalance', async () => {
+    const file = await fileWith(['Places', 'id;name', ...Array.from({ length: 320 }, (_, index) => `${index % 300};Köln ${index}`)].join('\r\n'))
+    const run = await runProgram(PROGRAM, ['--nodes', '4', '--join', '1', '--crash', '1', '--partitions', '16', '--input', file, '--key', '${id}', '--json'])
+    const summary = summaryOf(run.stdout)
+    expect(summary).toMatchObject({ ok: true, load: { keys: 300, verified: 300, input: { records: 320, duplicates: 20 } } })
+    for (const change of [summary.join, summary.crash]) expect(change.verified).toBeGreaterThan(300)
+    expect(run).toMatchObject({ code: 0, leftBehind: [], alive: [] })
+  })
+
+  test('numbers the records without a template, and counts changed and missing values as lost', async () => {
+    const path = await fileWith('[{"a":1},{"a":2},{"a":3}]')
+    const dataset = await Dataset.read({ path, key: undefined, delimiter: undefined, encoding: undefined }, () => {})
+    const stored = new Map([['1', Buffer.from('{"a":1}')], ['2', Buffer.from('{"a":7}')]])
+    const client = { getMany: (keys: Buffer[]) => Promise.resolve(keys.map(key => stored.get(key.toString()))) } as unknown as Client
+    expect(await dataset.verify(client, new AbortController().signal, () => {})).toEqual({ verified: 1, lost: 2, failed: 0 })
+  })
+
+  test('refuses a malformed file before any node starts', async () => {
+    const run = await runProgram(PROGRAM, ['--input', await fileWith('id,name\n1,a\n2\n')])
+    expect(run).toMatchObject({ code: 2, stdout: '', leftBehind: [] })
+    expect(run.stderr).toMatch(/^STORE_INVALID_INPUT: .*line 3: the row has 1 field/)
+  })
+})
 
 describe('the main job', () => {
   test.each(PLACES)('keeps its promises %s', async (_where, extra) => {
@@ -92,6 +129,8 @@ describe('the main job', () => {
     [['--nodes', 'many'], '--nodes must be an integer'],
     [['--colour', 'red'], '--colour'],
     [['extra'], 'extra'],
+    [['--key', '${id}'], '--key needs --input'],
+    [['--input', 'a.csv', '--keys', '5'], 'either --input or --keys'],
     [['--partitions', '100'], '--partitions must be a power of two'],
     [['--nodes', '2'], '--nodes must be at least --replicas'],
     [['--nodes', '12', '--crash', '6'], '--crash must be at most 3'],

@@ -40,7 +40,7 @@ class Partitions {
     this.requests++
     const items = this.#items[partition]!.filter(({ key }) => isWithin(key, scan))
     if (scan.reverse) items.reverse()
-    const page = mergePage(scan, items, true, { changesWithin: () => [] })
+    const page = mergePage(scan, items, true, { changesWithin: () => [] }, expires => expires)
     expect(isPageOf(page, scan)).toBe(true)
     const bytes = page.values.reduce((sum, value) => sum + value.length, 0)
     this.answeredBytes += bytes
@@ -102,7 +102,8 @@ test('what is given away does not keep the page that it came in', async () => {
   // The first pages are small.
   for (let taken = await scan.take(100); taken.length > 0; taken = await scan.take(100)) {
     items += taken.length
-    for (const part of taken.flat()) expect(part!.buffer.byteLength).toBeLessThan(Math.max(20_000, 1.1 * Buffer.poolSize))
+    const parts = taken.flatMap(([key, value]) => [key, value])
+    for (const part of parts) expect(part!.buffer.byteLength).toBeLessThan(Math.max(20_000, 1.1 * Buffer.poolSize))
   }
   expect(items).toBe(1000)
 })

@@ -148,6 +148,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   'store/commands': ['store/protocol', 'store/log', 'store/replication/state'],
   'store/node': ['store/commands', 'store/protocol', 'store/log', 'store/peers', 'store/storage', 'store/replication/', 'store/partitions', 'store/operations'],
   'store/client': ['store/protocol'],
+  'store/bulk': ['store/protocol', 'store/client'],
   'store/service': ['store/protocol', 'store/client', 'store/node'],
   'store/http': ['store/protocol', 'store/client', 'store/node', 'store/operations'],
   'store/page': ['store/http', 'store/node'],

@@ -16,7 +16,7 @@
  */
 import type { EffectQueue, Expiring } from '../../log/effects.ts'
 import { type Change, CHANGED_KEYS_BYTES_MAX, ownOperation } from '../../log/entries.ts'
-import type { Operation } from '../../protocol/client-messages.ts'
+import { type Operation, WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import type { Term } from '../state/term.ts'
 import type { Conditions } from './conditions.ts'
@@ -78,6 +78,11 @@ export class Expiry {
   /** The partition's time. */
   #time (now: number): number {
     return this.#base + Math.floor(now - this.#since)
+  }
+
+  /** The remaining TTL of a value that expires at this partition time. It is at least 1 ms: a value exists until an entry removes it. */
+  remainingMs (expires: number): number {
+    return Math.max(1, Math.min(WIRE_LIMITS.ttlMsMax, expires - this.#time(this.#state.now)))
   }
 
   /** The changes of operations that are logged now, with the times at which values expire. */

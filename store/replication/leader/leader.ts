@@ -93,7 +93,7 @@ export class Leader implements Term {
     this.#check = new LeadershipCheck(state, this, out, this.#retryTimer)
     this.lease = new ReadLease(state, this)
     this.reads = new Reads(this, out, this.lease)
-    this.scans = new Scans(this, out)
+    this.scans = new Scans(this, out, expires => this.expiry.remainingMs(expires))
     this.#conditions = new Conditions(this, out)
     this.expiry = new Expiry(state, this, out, this.#conditions)
     this.#watches = new Watches(state, this, out)

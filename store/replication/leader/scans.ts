@@ -16,17 +16,22 @@ import { after, before, isBelow, type KeyRange, type Page, type ScanSpec } from 
 import type { ScanRequest } from '../state/host.ts'
 import type { Term } from '../state/term.ts'
 
+/** Converts the partition time at which a value expires to its remaining TTL in milliseconds. */
+type RemainingMs = (expires: number) => number
+
 export class Scans {
   readonly #term: Term
   readonly #out: EffectQueue
+  readonly #remainingMs: RemainingMs
   /** Scans that wait for a confirmation of the ballot. */
   readonly #unconfirmed = new Set<ScanRequest>()
   /** Scans for which the disk is being read. `release` ends the copy's hold. */
   readonly #open = new Map<number, { readonly request: ScanRequest, readonly release: () => void }>()
 
-  constructor (term: Term, out: EffectQueue) {
+  constructor (term: Term, out: EffectQueue, remainingMs: RemainingMs) {
     this.#term = term
     this.#out = out
+    this.#remainingMs = remainingMs
   }
 
   /** Number of scans that were not answered yet. */
@@ -53,7 +58,7 @@ export class Scans {
     if (open === undefined) return
     this.#open.delete(token)
     const { copy } = this.#term
-    const page = mergePage(open.request.scan, items, done, copy)
+    const page = mergePage(open.request.scan, items, done, copy, this.#remainingMs)
     open.release()
     this.#out.respond(open.request.ticket, { kind: 'page', page, seq: copy.commit })
   }
@@ -80,7 +85,7 @@ export class Scans {
 }
 
 /** Merges what the disk had with the newer changes that a copy holds in memory, as far as the disk was read. */
-export function mergePage (scan: ScanSpec, items: readonly Item[], done: boolean, copy: Pick<Copy, 'changesWithin'>): Page {
+export function mergePage (scan: ScanSpec, items: readonly Item[], done: boolean, copy: Pick<Copy, 'changesWithin'>, remainingMs: RemainingMs): Page {
   const { reverse } = scan
   const last = items.at(-1)
   // Unless the disk says that it is done, the data may have more items beyond the last one that it gave.
@@ -90,9 +95,10 @@ export function mergePage (scan: ScanSpec, items: readonly Item[], done: boolean
   if (reverse) changes.reverse()
   const keys: Uint8Array[] = []
   const values: Uint8Array[] = []
+  const ttlsMs: number[] = []
   let bytes = 0
-  const page = (next: Uint8Array | null): Page => ({ keys, values, next })
-  for (const { key, value } of merged(items, changes, reverse)) {
+  const page = (next: Uint8Array | null): Page => scan.ttls === true ? { keys, values, next, ttlsMs } : { keys, values, next }
+  for (const { key, value, expires } of merged(items, changes, reverse)) {
     const itemBytes = key.length + (scan.values ? value.length : 0)
     if (keys.length > 0 && (keys.length >= scan.limit || bytes >= scan.bytesMax)) return page(after(keys.at(-1)!, reverse))
     if (scan.values && scan.valueBytesMax !== undefined) {
@@ -101,6 +107,7 @@ export function mergePage (scan: ScanSpec, items: readonly Item[], done: boolean
     }
     keys.push(key)
     if (scan.values) values.push(value)
+    if (scan.ttls === true) ttlsMs.push(expires === undefined ? 0 : remainingMs(expires))
     bytes += itemBytes
   }
   const remains = horizon !== null && (reverse ? Buffer.compare(scan.from, horizon) < 0 : isBelow(horizon, scan.to))
@@ -110,7 +117,7 @@ export function mergePage (scan: ScanSpec, items: readonly Item[], done: boolean
 type Change = ReturnType<Copy['changesWithin']>[number]
 
 /** Items and changes in the order of the scan. Where both have a key, the change counts. Removed keys are left out. */
-function* merged (items: readonly Item[], changes: readonly Change[], reverse: boolean): Generator<{ key: Uint8Array, value: Uint8Array }> {
+function* merged (items: readonly Item[], changes: readonly Change[], reverse: boolean): Generator<Omit<Change, 'seq'> & { value: Uint8Array }> {
   let index = 0
   for (const change of changes) {
     for (; index < items.length; index++) {
@@ -119,7 +126,7 @@ function* merged (items: readonly Item[], changes: readonly Change[], reverse: b
       yield items[index]!
     }
     if (index < items.length && Buffer.compare(items[index]!.key, change.key) === 0) index++
-    if (change.value !== null) yield { key: change.key, value: change.value }
+    if (change.value !== null) yield { key: change.key, value: change.value, expires: change.expires }
   }
   for (; index < items.length; index++) yield items[index]!
 }

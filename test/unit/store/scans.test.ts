@@ -105,7 +105,7 @@ test('a page ends where the disk was read to, though a change beyond it is known
   const item = (key: string) => ({ key: bytes(key), value: bytes('1'), seq: 1 })
   const changes = [{ key: bytes('a'), value: null, seq: 2 }, { key: bytes('z'), value: bytes('2'), seq: 3 }]
   const copy = { changesWithin: (range: KeyRange) => changes.filter(({ key }) => isWithin(key, range)) }
-  const page = mergePage({ from: bytes(''), to: null, reverse: false, limit: 2, bytesMax: 1000, values: true }, [item('a'), item('b')], false, copy)
+  const page = mergePage({ from: bytes(''), to: null, reverse: false, limit: 2, bytesMax: 1000, values: true }, [item('a'), item('b')], false, copy, expires => expires)
   expect(page.keys.map(keyText)).toEqual(['b'])
   expect(keyText(page.next!)).toBe('b\0')
 })
@@ -130,7 +130,7 @@ test('pages together are the range, in order, whatever the limits, the data and 
         const scan: ScanSpec = { ...range, reverse, limit, bytesMax, values: true }
         const inRange: KeyRange = range
         const all = [...data.values()].filter(({ key }) => isWithin(key, inRange)).sort(order)
-        const page = mergePage(scan, all.slice(0, limit), all.length <= limit, copy)
+        const page = mergePage(scan, all.slice(0, limit), all.length <= limit, copy, expires => expires)
         expect(isPageOf(page, scan)).toBe(true)
         expect(page.keys.length).toBeLessThanOrEqual(limit)
         page.keys.forEach((key, index) => found.push(`${keyText(key)}=${keyText(page.values[index]!)}`))

@@ -1,0 +1,161 @@
+/**
+ * Reads JSON objects from a stream of text: JSON Lines, an array of objects, or objects that follow each other in any layout.
+ *
+ * The splitter only finds where each object ends, and `JSON.parse` validates it. An object keeps its source text, without the whitespace between
+ * tokens, so that large integers and spellings such as `1.10` survive.
+ *
+ * Pure.
+ */
+import { WIRE_LIMITS } from '../protocol/client-messages.ts'
+import { InputError, quoted } from './input-error.ts'
+import type { Row } from './row.ts'
+
+/** Maximum number of characters in an object. An export may need six for each byte of a key or value, as in `\u0000`. */
+const OBJECT_LENGTH_MAX = 6 * (WIRE_LIMITS.valueBytesMax + WIRE_LIMITS.keyBytesMax) + 1024
+
+const [TAB, NEWLINE, SPACE, QUOTE, COMMA, COLON, OPEN_ARRAY, BACKSLASH, CLOSE_ARRAY, OPEN_OBJECT, CLOSE_OBJECT] =
+  [...'\t\n ",:[\\]{}'].map(character => character.charCodeAt(0))
+
+/** True for the characters of numbers, `true`, `false` and `null`. */
+const isBare = (code: number): boolean => code !== QUOTE && code !== COMMA && code !== COLON && code !== OPEN_ARRAY && code !== CLOSE_ARRAY &&
+  code !== OPEN_OBJECT && code !== CLOSE_OBJECT
+
+/** Yields all rows before a malformed one, and then throws. @throws {InputError} */
+export async function* jsonRows (texts: AsyncIterable<string>): AsyncGenerator<Row> {
+  const splitter = new Splitter()
+  for await (const text of texts) yield* splitter.read(text)
+  splitter.end()
+}
+
+class Splitter {
+  #line = 1
+  /** The position between objects: outside any array, after `[`, after an element, or after a comma. */
+  #place: 'outside' | 'opened' | 'element' | 'comma' = 'outside'
+  /** Nesting depth in the current object; 0 between objects. */
+  #depth = 0
+  #firstLine = 0
+  /** The text of the current object so far. */
+  #object = ''
+  #inString = false
+  #escaped = false
+  /** The last character outside strings that was not whitespace, and whether whitespace followed it. */
+  #previous = 0
+  #spaced = false;
+
+  * read (text: string): Generator<Row> {
+    for (let at = 0; at < text.length;) {
+      if (this.#depth === 0) {
+        at = this.#between(text, at)
+        continue
+      }
+      at = this.#within(text, at)
+      if (this.#object.length > OBJECT_LENGTH_MAX) throw new InputError(this.#firstLine, 'the record is too large: a value has at most 8 MiB')
+      if (this.#depth === 0) yield this.#row()
+    }
+  }
+
+  end (): void {
+    if (this.#depth > 0) throw new InputError(this.#firstLine, 'the file ends in the middle of this record')
+    if (this.#place !== 'outside') throw new InputError(this.#line, 'the file ends before the closing ] of the array')
+  }
+
+  /** Reads one character between objects. @returns the next position */
+  #between (text: string, at: number): number {
+    const character = text[at]!
+    const place = this.#place
+    if (character === '\n') this.#line++
+    else if (character === '{' && place !== 'element') {
+      this.#depth = 1
+      this.#firstLine = this.#line
+      this.#object = '{'
+      this.#previous = OPEN_OBJECT!
+      if (place !== 'outside') this.#place = 'element'
+    } else if (character === '[' && place === 'outside') this.#place = 'opened'
+    else if (character === ']' && place !== 'outside') this.#place = 'outside'
+    else if (character === ',' && place === 'element') this.#place = 'comma'
+    // Whitespace includes the BOM of a concatenated file. Some Windows programs end a file with Ctrl-Z.
+    else if (character.trim() !== '' && character !== '\x1a') {
+      const expected = place === 'element' ? 'a comma or ] after the record' : 'a record, which is a JSON object'
+      throw new InputError(this.#line, `expected ${expected}, but found ${quoted(text.slice(at, at + 100).split('\n')[0]!)}`)
+    }
+    return at + 1
+  }
+
+  /** Reads up to the end of the object or of the text. @returns the next position */
+  #within (text: string, start: number): number {
+    let from = start
+    let at = start
+    for (; at < text.length && this.#depth > 0; at++) {
+      const code = text.charCodeAt(at)
+      if (this.#inString) {
+        if (code === NEWLINE) throw this.#invalid(`a string is still open at the end of line ${this.#line}`)
+        if (this.#escaped) this.#escaped = false
+        else if (code === BACKSLASH) this.#escaped = true
+        else if (code === QUOTE) this.#inString = false
+      } else if (code === SPACE || code === NEWLINE || code === TAB) {
+        if (code === NEWLINE) this.#line++
+        if (at > from) this.#object += text.slice(from, at)
+        from = at + 1
+        this.#spaced = true
+      } else {
+        this.#token(code)
+      }
+    }
+    this.#object += text.slice(from, at)
+    return at
+  }
+
+  #token (code: number): void {
+    const previous = this.#previous
+    // Removing this whitespace would turn `1 2` into `12`.
+    if (this.#spaced && isBare(code) && isBare(previous)) throw this.#invalid(`a comma or quotation marks are missing on line ${this.#line}`)
+    if (code === QUOTE) this.#inString = true
+    else if (code === CLOSE_OBJECT || code === CLOSE_ARRAY) this.#depth--
+    else if (code === OPEN_OBJECT || code === OPEN_ARRAY) {
+      // Without this check, a truncated line would swallow the lines after it.
+      if (previous !== COLON && previous !== COMMA && previous !== OPEN_ARRAY) {
+        throw this.#invalid(`a closing bracket or a comma is missing before the ${String.fromCharCode(code)} on line ${this.#line}`)
+      }
+      this.#depth++
+    }
+    this.#previous = code
+    this.#spaced = false
+  }
+
+  #row (): Row {
+    const json = this.#object
+    try {
+      return { line: this.#firstLine, json, fields: JSON.parse(json) as Row['fields'] }
+    } catch (error) {
+      if (!(error instanceof SyntaxError)) throw error
+      // The position counts characters without whitespace, so the text there says more than the number.
+      const [, reason = error.message, position] = /^(.*?)(?: in JSON)? at position (\d+)/s.exec(error.message) ?? []
+      throw this.#invalid(position === undefined ? reason : `${reason} near ${quoted(json.slice(Math.max(0, Number(position) - 25)))}`)
+    }
+  }
+
+  #invalid (reason: string): InputError {
+    return new InputError(this.#firstLine, `the record is not valid JSON: ${reason}`)
+  }
+}
+
+/** The source text of a member of a valid JSON object without whitespace. Of two members with the same name the last one counts. */
+export function memberText (json: string, name: string): string | undefined {
+  let found: string | undefined
+  let depth = 0
+  let from = 1
+  let colon = 0
+  for (let at = 1; at < json.length; at++) {
+    const code = json.charCodeAt(at)
+    if (code === QUOTE) {
+      for (at++; json.charCodeAt(at) !== QUOTE; at++) if (json.charCodeAt(at) === BACKSLASH) at++
+    } else if (code === OPEN_OBJECT || code === OPEN_ARRAY) depth++
+    else if (depth > 0) depth -= code === CLOSE_OBJECT || code === CLOSE_ARRAY ? 1 : 0
+    else if (code === COLON) colon = at
+    else if ((code === COMMA || code === CLOSE_OBJECT) && colon > from) {
+      if (JSON.parse(json.slice(from, colon)) === name) found = json.slice(colon + 1, at)
+      from = at + 1
+    }
+  }
+  return found
+}

@@ -1,0 +1,85 @@
+/**
+ * Turns the rows of a file into keys and values, either by a key template or by the native format, which `coterie export` writes.
+ *
+ * Pure.
+ */
+import { WIRE_LIMITS } from '../protocol/client-messages.ts'
+import { jsonField } from '../text-forms.ts'
+import { number } from '../words.ts'
+import { InputError, quoted, quotedList } from './input-error.ts'
+import { memberText } from './json-rows.ts'
+import { fieldText } from './key-template.ts'
+import type { Row } from './row.ts'
+
+export interface InputRecord {
+  readonly key: Buffer
+  readonly value: Buffer
+  readonly ttlMs: number | undefined
+  /** The line of the file on which the record begins, counted from 1. */
+  readonly line: number
+}
+
+const NATIVE_FIELDS: readonly string[] = ['key', 'keyEncoding', 'value', 'valueEncoding', 'ttlMs']
+
+/** The fields of a line in the native format. */
+export const nativeFields = (key: Buffer, value: Buffer, ttlMs: number | undefined): object =>
+  ({ ...jsonField('key', key), ...jsonField('value', value), ttlMs })
+
+export const isNative = ({ fields }: Row): boolean =>
+  fields.key !== undefined && fields.value !== undefined && Object.keys(fields).every(name => NATIVE_FIELDS.includes(name))
+
+/** @param isFirst true if no record came before, so that the file may have another format @throws {InputError} */
+export function nativeRecord (row: Row, isFirst: boolean): InputRecord {
+  const { line, json, fields } = row
+  if (!isNative(row)) throw notNative(row, isFirst)
+  // A value that is not a string is stored as JSON.
+  if (typeof fields.value !== 'string' && fields.valueEncoding === 'base64') throw new InputError(line, 'a value in base64 must be a string')
+  const value = typeof fields.value === 'string' ? fields.value : memberText(json, 'value')!
+  return { key: bytesOf(row, 'key', fieldText(row, 'key')), value: bytesOf(row, 'value', value), ttlMs: ttlOf(row), line }
+}
+
+/** The whole row as a JSON value. @throws {InputError} */
+export function keyedRecord ({ line, json }: Row, key: string): InputRecord {
+  return { key: utf8Of(line, 'key', key), value: Buffer.from(json), ttlMs: undefined, line }
+}
+
+/** @throws {InputError} */
+export function checkSize ({ key, value, line }: InputRecord): void {
+  for (const [name, { length }, bytesMax] of [['key', key, WIRE_LIMITS.keyBytesMax], ['value', value, WIRE_LIMITS.valueBytesMax]] as const) {
+    if (length > bytesMax) throw new InputError(line, `the ${name} has ${number(length)} bytes; the limit is ${number(bytesMax)}`)
+  }
+}
+
+function notNative ({ line, fields }: Row, isFirst: boolean): InputError {
+  const names = Object.keys(fields)
+  const missing = ['key', 'value'].find(name => !names.includes(name))
+  const problem = missing === undefined
+    ? `the record has the unknown field ${quoted(names.find(name => !NATIVE_FIELDS.includes(name))!)}`
+    : `the record has no ${quoted(missing)}; it has ${quotedList(names) || 'no fields'}`
+  if (!isFirst) return new InputError(line, problem)
+  const example = names.find(name => /^(key|_?id)$/i.test(name)) ?? names.find(name => /^[\w ]{1,40}$/.test(name)) ?? '#'
+  return new InputError(line, `${problem}. To store each record as a JSON value, give a key template, such as --key '\${${example}}'`)
+}
+
+function bytesOf ({ line, fields }: Row, name: 'key' | 'value', text: string): Buffer {
+  const encoding = fields[`${name}Encoding`] ?? ''
+  if (encoding === '' || encoding === 'utf8') return utf8Of(line, name, text)
+  if (encoding !== 'base64') throw new InputError(line, `${name}Encoding must be "base64" or "utf8"`)
+  // Buffer.from skips invalid characters.
+  const bytes = Buffer.from(text, 'base64')
+  const canonical = bytes.toString('base64')
+  if (canonical !== text.padEnd(canonical.length, '=')) throw new InputError(line, `the ${name} is not valid base64`)
+  return bytes
+}
+
+function utf8Of (line: number, name: string, text: string): Buffer {
+  if (/\p{Surrogate}/u.test(text)) throw new InputError(line, `the ${name} contains an unpaired surrogate, which UTF-8 cannot represent`)
+  return Buffer.from(text)
+}
+
+function ttlOf ({ line, fields: { ttlMs: given } }: Row): number | undefined {
+  if (given === undefined || given === null || given === '') return undefined
+  const ttlMs = typeof given === 'string' && /^\d+$/.test(given) ? Number(given) : given
+  if (typeof ttlMs === 'number' && Number.isInteger(ttlMs) && ttlMs >= 1 && ttlMs <= WIRE_LIMITS.ttlMsMax) return ttlMs
+  throw new InputError(line, `ttlMs must be an integer from 1 to ${number(WIRE_LIMITS.ttlMsMax)} (ten years)`)
+}

@@ -1,0 +1,52 @@
+/**
+ * Recognizes repeated keys in bounded memory, by their 64-bit hashes in an open-addressing table. The chance that any two of 6 million keys share a
+ * hash is one in a million, and a collision would only make the count of duplicates too high by one.
+ *
+ * Pure.
+ */
+
+/** Number of distinct keys that are remembered. The table then takes 64 MiB. */
+export const SEEN_KEYS_MAX = 6_000_000
+const LOAD_MAX = 0.75
+
+export class SeenKeys {
+  readonly #keysMax: number
+  /** The length is a power of two. 0 marks a free slot. */
+  #slots = new BigUint64Array(1024)
+  #size = 0
+  #isComplete = true
+
+  constructor (keysMax = SEEN_KEYS_MAX) {
+    this.#keysMax = keysMax
+  }
+
+  /** False once a key could not be remembered. Repetitions of such keys go unnoticed. */
+  get isComplete (): boolean { return this.#isComplete }
+
+  /** @returns true if this hash was added before */
+  repeats (keyHash: bigint): boolean {
+    const hash = keyHash === 0n ? 1n : keyHash
+    const slot = this.#slotOf(hash)
+    if (this.#slots[slot] === hash) return true
+    if (this.#size === this.#keysMax) {
+      this.#isComplete = false
+      return false
+    }
+    this.#slots[slot] = hash
+    if (++this.#size > LOAD_MAX * this.#slots.length) this.#grow()
+    return false
+  }
+
+  #slotOf (hash: bigint): number {
+    const mask = this.#slots.length - 1
+    let slot = Number(BigInt.asUintN(30, hash)) & mask
+    while (this.#slots[slot] !== 0n && this.#slots[slot] !== hash) slot = (slot + 1) & mask
+    return slot
+  }
+
+  #grow (): void {
+    const old = this.#slots
+    this.#slots = new BigUint64Array(2 * old.length)
+    for (const hash of old) if (hash !== 0n) this.#slots[this.#slotOf(hash)] = hash
+  }
+}

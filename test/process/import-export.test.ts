@@ -1,0 +1,113 @@
+/** `coterie import` and `coterie export` as processes, against a node on LevelDB: round trips, pipes, signals and failures. */
+import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
+import { silentLog } from '../../membership/environment/system.ts'
+import { type Client, connect, type KillableNode, startNode } from '../../store/index.ts'
+import { CLI } from '../../store/verify/node-process.ts'
+
+const HOUR_MS = 3_600_000
+
+let folder: string
+let node: KillableNode
+let db: Client<Buffer, Buffer>
+
+async function start (): Promise<void> {
+  node = await startNode({ directory: join(folder, 'node'), listen: '127.0.0.1:0', found: true, partitions: 8 }, { log: silentLog })
+  db = await connect<Buffer, Buffer>([node.address], { keyEncoding: 'buffer', valueEncoding: 'buffer', deadlineMs: 60_000 })
+}
+
+async function stop (): Promise<void> {
+  await db.close()
+  await node.close()
+}
+
+beforeAll(async () => {
+  folder = await mkdtemp(join(tmpdir(), 'coterie-import-'))
+  await start()
+})
+
+beforeEach(() => db.clear())
+
+afterAll(async () => {
+  await stop()
+  await rm(folder, { recursive: true, force: true })
+})
+
+interface Result { code: number | null, stdout: string, stderr: string }
+
+function launch (...args: string[]): { child: ChildProcessWithoutNullStreams, result: Promise<Result> } {
+  const child = spawn(process.execPath, [CLI, ...args, '--node', node.address, '--deadline', '60s'], { cwd: folder })
+  const output = { stdout: '', stderr: '' }
+  for (const name of ['stdout', 'stderr'] as const) child[name].setEncoding('utf8').on('data', (text: string) => { output[name] += text })
+  return { child, result: once(child, 'close').then(([code]) => ({ code: code as number | null, ...output })) }
+}
+
+function run (args: string[], input = ''): Promise<Result> {
+  const { child, result } = launch(...args)
+  child.stdin.end(input)
+  return result
+}
+
+const ttlsIn = (lines: string): (number | undefined)[] => lines.trimEnd().split('\n').map(line => (JSON.parse(line) as { ttlMs?: number }).ttlMs)
+
+test('a round trip preserves binary keys, binary values and remaining TTLs, and leaves out locks', async () => {
+  await db.put(Buffer.from(''), Buffer.from(''))
+  await db.put(Buffer.from('large'), Buffer.alloc(1100 * 1024, 0xfe), { ttlMs: HOUR_MS })
+  await db.put(Buffer.from('text\n'), Buffer.from('\ufeff\r\n\0\u2028é'))
+  await db.put(Buffer.from([0xff, 0]), Buffer.from([0xc3]), { ttlMs: 2 * HOUR_MS })
+  const entries = await db.iterator().all()
+  const lock = await db.lock('report')
+  const exported = await run(['export', 'all.jsonl', '--json'])
+  await lock.release()
+  expect(JSON.parse(exported.stdout)).toMatchObject({ ok: true, exported: 4, skipped: 1 })
+  expect(await readdir(folder)).toEqual(['all.jsonl', 'node'])
+
+  await db.clear()
+  expect(await run(['import', 'all.jsonl'])).toMatchObject({ code: 0, stdout: expect.stringMatching(/^imported 4 records/) as string, stderr: '' })
+  const imported = await db.iterator().all()
+  expect(imported.map(entry => entry.map(bytes => bytes.toString('base64')))).toEqual(entries.map(entry => entry.map(bytes => bytes.toString('base64'))))
+
+  // After a restart the TTLs come from the disk.
+  await stop()
+  await start()
+  for (const lines of [await readFile(join(folder, 'all.jsonl'), 'utf8'), (await run(['export'])).stdout]) {
+    expect(ttlsIn(lines).map(ttlMs => ttlMs && Math.round(ttlMs / HOUR_MS * 4) / 4)).toEqual([undefined, 1, undefined, 2])
+  }
+})
+
+test('--prefix is put before imported keys and selects exported ones; duplicates are reported', async () => {
+  await db.put(Buffer.from('other'), Buffer.from('x'))
+  const imported = await run(['import', '-', '--key', '${id}', '--prefix', 'p:', '--json'], 'id;n\n1;a\n2;b\n1;c\n')
+  expect(JSON.parse(imported.stdout)).toMatchObject({ ok: true, imported: 3, duplicates: 1, duplicateExamples: [{ key: 'p:1', line: 4 }] })
+  const exported = await run(['export', '--prefix', 'p:'])
+  expect(exported.stdout.trimEnd().split('\n').map(line => JSON.parse(line) as unknown))
+    .toEqual([{ key: 'p:1', value: '{"id":"1","n":"c"}' }, { key: 'p:2', value: '{"id":"2","n":"b"}' }])
+  expect(exported.stderr).toMatch(/^exported 2 records/)
+})
+
+test('a malformed file is imported up to the error, which says so', async () => {
+  await writeFile(join(folder, 'broken.csv'), 'id,n\n1,a\n2,b\n3\n4,d\n')
+  const { code, stdout, stderr } = await run(['import', 'broken.csv', '--key', '${id}', '--json'])
+  expect(code).toBe(1)
+  expect(stderr).toMatch(/^STORE_INVALID_INPUT: broken.csv, line 4: the row has 1 field.* 2 records were imported, through line 3\nnext: /)
+  expect(JSON.parse(stdout)).toMatchObject({ ok: false, code: 'STORE_INVALID_INPUT', line: 4, imported: 2, uncertain: 0, definite: false })
+  expect((await db.keys().all()).map(String)).toEqual(['1', '2'])
+})
+
+test('Ctrl-C ends an import that waits for its pipe, with an exact count; an export ends quietly when its reader does', async () => {
+  const importing = launch('import', '--json')
+  importing.child.stdin.write(Array.from({ length: 10_500 }, (_, index) => `{"key":"${index}","value":"${'x'.repeat(50)}"}\n`).join(''))
+  await expect.poll(() => db.has(Buffer.from('0')), { timeout: 60_000 }).toBe(true)
+  importing.child.kill('SIGINT')
+  const { code, stdout } = await importing.result
+  expect(code).toBe(1)
+  expect(JSON.parse(stdout)).toMatchObject({ code: 'STORE_ABORTED', imported: (await db.keys().all()).length, uncertain: 0 })
+
+  const exporting = launch('export')
+  exporting.child.stdout.destroy()
+  expect(await exporting.result).toMatchObject({ code: 0, stderr: '' })
+})
