@@ -17,6 +17,7 @@ import { StoreError } from './errors.ts'
 import { withMemoryDefaults } from './node/machine-memory.ts'
 import { readBootId, syncLevelLogs } from './storage/power-loss.ts'
 import { levelStorage } from './storage/level-storage.ts'
+import { SegmentFiles } from './storage/segment-files.ts'
 import { checkStorage } from './storage/storage-check.ts'
 import { lockStore } from './storage/store-lock.ts'
 import type { Client, ConnectOptions } from './client/client.ts'
@@ -121,6 +122,7 @@ export function createNode (options: NodeOptions, parts: NodeParts = {}): Killab
     ...commands === undefined ? {} : { commands },
     bootId: readBootId(),
     lockStore,
+    segmentFiles: { open: path => new SegmentFiles(resolve(path)), isPreferred: onLevel },
     ...onLevel ? { syncEarlier: syncLevelLogs } : { checkStorage }
   }, withMemoryDefaults({
     ...options,

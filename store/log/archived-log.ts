@@ -52,17 +52,26 @@ export class ArchivedLog {
   /** The highest `swept` time in the entries here (see `EntryBody`). */
   get swept (): number { return this.#swept }
 
-  /** Adds the entry after the last one. The disk must have it. */
-  add (entry: Entry): void {
+  /**
+   * Adds the entry after the last one. The disk must have it.
+   * @param bytes its size on disk, if `entry` is only its stub
+   * @param lostValues true if the disk does not have its values
+   */
+  add (entry: Entry, bytes = entryBytes(entry), lostValues = isBare(entry)): void {
     const { seq, ballot, body } = entry
+    this.addWrite(seq, ballot, fingerprintOf(entry), bytes, lostValues)
+    this.#time = timeOf(entry) ?? this.#time
+    if (body.kind === 'write' && body.swept !== undefined) this.#swept = Math.max(this.#swept, body.swept)
+  }
+
+  /** The same for an ordinary write, without decoding it. */
+  addWrite (seq: number, ballot: Ballot, fingerprint: number, bytes: number, lostValues: boolean): void {
     if (seq !== this.#last + 1) throw new Error(`invariant: entry ${seq} archived after ${this.#last}`)
     const at = this.#place()
-    this.#numbers[at] = entryBytes(entry)
-    this.#numbers[at + 1] = fingerprintOf(entry)
+    this.#numbers[at] = bytes
+    this.#numbers[at + 1] = fingerprint
     this.#last = seq
-    this.#time = timeOf(entry) ?? this.#time
-    if (isBare(entry)) this.#bareUpTo = seq
-    if (body.kind === 'write' && body.swept !== undefined) this.#swept = Math.max(this.#swept, body.swept)
+    if (lostValues) this.#bareUpTo = seq
     const run = this.#runs.at(-1)
     if (run !== undefined && (run.ballot === ballot || compareBallots(run.ballot, ballot) === 0)) run.last = seq
     else this.#runs.push({ ballot, last: seq })
@@ -82,9 +91,8 @@ export class ArchivedLog {
     return NUMBERS * count
   }
 
-  /** Forgets the entries up to `to`. @returns their size together, in bytes */
-  drop (to: number): number {
-    const bytes = this.bytesBetween(this.#floor, to)
+  /** Forgets the entries up to `to`. */
+  drop (to: number): void {
     this.#start += to - this.#floor
     this.#floor = to
     let gone = 0
@@ -94,7 +102,6 @@ export class ArchivedLog {
       this.#numbers = new Uint32Array(0)
       this.#start = 0
     }
-    return bytes
   }
 
   /** The log forgets entries up to `to` that are not here, after all that were here. */
@@ -116,14 +123,6 @@ export class ArchivedLog {
     let bytes = 0
     for (let seq = from + 1; seq <= to; seq++) bytes += this.#numbers[this.#at(seq)]!
     return bytes
-  }
-
-  /** An entry here has lost its values, and has a new size. @returns by how many bytes it is smaller */
-  shorten (seq: number, bytes: number): number {
-    const at = this.#at(seq)
-    const shorter = this.#numbers[at]! - bytes
-    this.#numbers[at] = bytes
-    return shorter
   }
 
   /**

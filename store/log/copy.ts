@@ -14,10 +14,7 @@ import type { OperationId } from '../protocol/client-messages.ts'
 import type { StoreWrite } from './effects.ts'
 import { isWithin, type KeyRange } from '../protocol/key-range.ts'
 import { ARCHIVED_BYTES, ArchivedLog } from './archived-log.ts'
-import {
-  type Ballot, BARE_BYTES_MAX, compacted, type Entry, type EntryBody, entryBytes, heldBytes, isBare, timeOf, withoutIndex, withoutOutcome,
-  withoutValues
-} from './entries.ts'
+import { type Ballot, type Entry, type EntryBody, entryBytes, heldBytes, isBare, timeOf } from './entries.ts'
 import { keptBody } from './entry-codec.ts'
 import { keyFingerprint } from './fingerprint.ts'
 import { LogMemory, type LogShare } from './log-memory.ts'
@@ -39,7 +36,10 @@ export interface CopyOptions {
    * back as this.
    */
   readonly logEntriesMax: number
-  /** Maximum size of the log on the disk, in bytes. Beyond it, older entries lose their values and keep only their ids and keys. */
+  /**
+   * Maximum size of the entries that are replayed to a replica that is behind, in bytes. A replica that missed more gets a delta or a
+   * snapshot. The node's budget for the log (`logDiskBytes`) may end the replay earlier.
+   */
   readonly logBytesMax: number
   /** The memory that all logs of this node share. @default without a limit */
   readonly logMemory?: LogMemory | undefined
@@ -48,29 +48,8 @@ export interface CopyOptions {
 /** The committed change of a key that is not in the data yet. */
 interface Pending { readonly key: Uint8Array, readonly seq: number, readonly value: Uint8Array | null, readonly expires?: number | undefined }
 
-/** The end of a log that goes with a snapshot, so that the receiver recognizes retried writes. */
-export interface Memory {
-  /** The entries after the floor, without values. */
-  readonly entries: readonly Entry[]
-  readonly floor: number
-  /** The partition's time at the floor. */
-  readonly time: number
-}
-
-/**
- * The part of `BARE_BYTES_MAX` for the keys in a `Memory`. The rest is enough for 8,192 entries, which is the longest log that can be
- * configured.
- */
-const INDEX_BYTES_MAX = BARE_BYTES_MAX / 4
-
-/** Maximum size of the answers of commands in a `Memory`, besides its other bytes. The latest are kept. */
-const OUTCOMES_BYTES_MAX = 1024 * 1024
-
 /** Approximate size of a key in the overlay, in bytes, without its value, which the log has in memory anyway. */
 const PENDING_BYTES = 400
-
-/** Maximum number of bytes read at a time to remove the values of entries that are not in memory. */
-const STRIP_BYTES_MAX = 1024 * 1024
 
 /** While followers or transfers need old entries, the log may grow to this many times its limits. */
 const HELD_FACTOR = 16
@@ -91,14 +70,12 @@ export class Copy {
   readonly #share: LogShare
   /** The disk has everything up to here, log and data. */
   #stored: number
-  /** Entries not in memory that have to lose their values. */
-  #excess: { readonly from: number, readonly to: number } | undefined
-  /** Entries up to here have lost their values. `floor <= valueFloor <= applied`. */
+  /** The values of entries up to here may be gone. Invariant: `floor <= valueFloor <= applied`. */
   #valueFloor: number
   #commit: number
   #applied: number
   #applying: number
-  /** The size of the log on the disk. */
+  /** The size of the entries after `valueFloor`. */
   #bytes = 0
   /** Made when it is first asked. */
   #operations: OperationMemory | undefined
@@ -133,11 +110,11 @@ export class Copy {
     this.#floorTime = floorTime
     this.#stored = this.archived
     this.#swept = this.#archive.swept
-    this.#bytes = this.#archive.bytesBetween(floor, this.archived)
+    this.#bytes = this.#archive.bytesBetween(this.#valueFloor, this.archived)
     this.#share.add(ARCHIVED_BYTES * (this.archived - floor))
     this.#commit = this.#applied = this.#applying = applied
     for (const entry of entries) this.append(entry)
-    for (const entry of entries) if (isBare(entry)) this.#valueFloor = entry.seq
+    for (const entry of entries) if (isBare(entry)) this.dropValues(entry.seq)
     for (const entry of entries) if (entry.seq <= applied) this.#sweep(entry)
     if (this.last < applied) throw new Error(`invariant: the log of copy ${number} ends at ${this.last}, before its data at ${applied}`)
   }
@@ -242,7 +219,7 @@ export class Copy {
     if (this.last > this.#commit) throw new Error(`invariant: entries of copy ${this.number} skipped after ${this.last}, which is not committed`)
     for (const entry of entries) this.append(entry)
     this.installed(this.last)
-    this.#valueFloor = this.last
+    this.dropValues(this.last)
   }
 
   /** Undoes the entries from `seq` on; none of them may be committed. */
@@ -428,7 +405,7 @@ export class Copy {
   }
 
   /**
-   * Shortens the log to its limits: removes the oldest entries beyond `logEntriesMax`, and values beyond `logBytesMax`. Only entries that
+   * Shortens the log to its limits: removes the oldest entries beyond `logEntriesMax`, and gives up values beyond `logBytesMax`. Only entries that
    * are durably in the data are touched. The caller writes the new floor in the same batch.
    *
    * Entries that are not in the data yet do not count: at least `logEntriesMax` of those in the data stay. So retries are recognized as far
@@ -447,75 +424,39 @@ export class Copy {
     if (excess > logEntriesMax / 8) {
       const count = kept(logEntriesMax, this.#applied - floor) ? Math.min(excess, Math.max(0, needed - floor)) : excess
       if (count > 0) {
-        writes.push({ kind: 'dropEntries', copy: this.number, from: floor + 1, to: floor + count })
+        writes.push({ kind: 'dropEntries', copy: this.number, to: floor + count })
         this.#drop(floor + count)
       }
     }
-    this.#excess = undefined
     if (this.#bytes > logBytesMax * 1.125) {
       const to = kept(logBytesMax, this.#bytes) ? Math.min(this.#applied, needed) : this.#applied
-      for (let seq = this.#valueFloor + 1; seq <= to && this.#bytes > logBytesMax; seq++) {
-        if (seq <= this.archived) {
-          this.#excess = { from: seq, to: this.#excessEnd(seq, Math.min(to, this.archived)) }
-          break
-        }
-        const entry = this.entry(seq)!
-        this.#valueFloor = seq
-        if (entry.body.kind !== 'write') continue
-        const bare = compacted(entry)
-        this.#bytes += entryBytes(bare) - entryBytes(entry)
-        this.#share.add(heldBytes(bare) - heldBytes(entry))
-        this.#entries[seq - this.archived - 1] = bare
-        writes.push({ kind: 'entry', copy: this.number, entry: bare })
-      }
+      while (this.#valueFloor < to && this.#bytes > logBytesMax) this.dropValues(this.#valueFloor + 1)
     }
     return writes
+  }
+
+  /** Stops relying on the values of the entries up to `seq`, which must be applied. The disk may then discard them. */
+  dropValues (seq: number): void {
+    if (seq <= this.#valueFloor) return
+    this.#bytes -= this.bytesBetween(this.#valueFloor, seq)
+    this.#valueFloor = seq
   }
 
   /** Forgets the entries up to `to`, in memory or not. */
   #drop (to: number): void {
     const { floor, archived } = this
+    this.dropValues(to)
     if (floor < archived) {
       const last = Math.min(to, archived)
-      this.#bytes -= this.#archive.drop(last)
+      this.#archive.drop(last)
       this.#share.add(-ARCHIVED_BYTES * (last - floor))
       this.#floorTime = this.#archive.time
     }
     if (to > archived) {
       this.#archivedEnd = this.#ends[to - archived - 1]!
-      for (const entry of this.#forget(0, to - archived)) {
-        this.#bytes -= entryBytes(entry)
-        this.#floorTime = timeOf(entry) ?? this.#floorTime
-      }
+      for (const entry of this.#forget(0, to - archived)) this.#floorTime = timeOf(entry) ?? this.#floorTime
       this.#archive.skip(to, this.#floorTime)
     }
-    this.#valueFloor = Math.max(this.#valueFloor, to)
-  }
-
-  /** The last entry, from `from` on, that has to lose its values so that the log keeps its limit. Limited to what is read at a time. */
-  #excessEnd (from: number, to: number): number {
-    const enough = Math.min(this.#bytes - this.#options.logBytesMax, STRIP_BYTES_MAX)
-    let end = from
-    for (let bytes = this.#archive.bytesBetween(from - 1, from); end < to && bytes < enough; end++) bytes += this.#archive.bytesBetween(end, end + 1)
-    return end
-  }
-
-  /** Entries from which `compact` could not remove the values, since they are not in memory. To be read and passed to `strip`. */
-  get excess (): { readonly from: number, readonly to: number } | undefined { return this.#excess }
-
-  /** Removes the values of old entries that were read from the disk. @returns the writes of the shortened entries */
-  strip (entries: readonly Entry[]): StoreWrite[] {
-    const writes: StoreWrite[] = []
-    for (const entry of entries) {
-      const { seq, body } = entry
-      if (seq !== this.#valueFloor + 1 || seq > this.archived) continue
-      this.#valueFloor = seq
-      if (body.kind !== 'write' || body.operations === null) continue
-      const bare = compacted(entry)
-      this.#bytes -= this.#archive.shorten(seq, entryBytes(bare))
-      writes.push({ kind: 'entry', copy: this.number, entry: bare })
-    }
-    return writes
   }
 
   /** Cheap checks of the fields' invariants, called after each step in tests and simulations. */
@@ -527,30 +468,4 @@ export class Copy {
       this.#applying <= this.#commit && this.#commit <= this.last
     if (!ordered) throw new Error(`invariant: floor ${this.floor} <= ${this.#valueFloor} <= applied ${this.#applied} <= commit ${this.#commit} <= last ${this.last}`)
   }
-}
-
-/**
- * The end of a log, without values, which the receiver of a snapshot needs to recognize retried writes (rule S9). It has to fit into a
- * message: so older entries may lose their keys and the answers of their commands, too, and the beginning of a log that is longer than its
- * limit is left out.
- * @param log consecutive entries, up to where the snapshot begins
- * @param time the partition's time before them
- */
-export function memoryOf (log: readonly Entry[], seq: number, time: number): Memory {
-  const entries: Entry[] = []
-  let [bytes, indexBytes, outcomeBytes] = [0, 0, 0]
-  let index = log.length
-  for (; index > 0; index--) {
-    const whole = withoutValues(log[index - 1]!)
-    const entry = withoutOutcome(whole)
-    const bare = withoutIndex(entry)
-    outcomeBytes += entryBytes(whole) - entryBytes(entry)
-    indexBytes += entryBytes(entry) - entryBytes(bare)
-    bytes += entryBytes(bare)
-    if (bytes > BARE_BYTES_MAX - INDEX_BYTES_MAX) break
-    const kept = outcomeBytes <= OUTCOMES_BYTES_MAX ? whole : entry
-    entries.push(indexBytes <= INDEX_BYTES_MAX ? kept : withoutIndex(kept))
-  }
-  for (const entry of log.slice(0, index)) time = timeOf(entry) ?? time
-  return { entries: entries.reverse(), floor: seq - entries.length, time }
 }

@@ -11,7 +11,7 @@ import type { StoreId } from '../../membership/model/configuration.ts'
 import type { NodeResponse } from '../protocol/client-messages.ts'
 import type { ScanSpec } from '../protocol/key-range.ts'
 import type { Ballot, Entry, Group } from './entries.ts'
-import type { GroupMessage, Item } from './messages.ts'
+import type { GroupMessage, Item, RetryRecords } from './messages.ts'
 
 /**
  * The small record that a store has of each partition besides log and data. It is synced whenever more has changed in it than `floor`,
@@ -46,8 +46,14 @@ export interface DurableState {
 export type StoreWrite =
   | { readonly kind: 'state', readonly state: DurableState }
   | { readonly kind: 'entry', readonly copy: number, readonly entry: Entry }
-  /** Removes the entries from `from` to `to`, both included. */
-  | { readonly kind: 'dropEntries', readonly copy: number, readonly from: number, readonly to: number }
+  /** Removes the oldest entries, up to and including `to`. */
+  | { readonly kind: 'dropEntries', readonly copy: number, readonly to: number }
+  /** Removes the newest entries, starting at `from`. */
+  | { readonly kind: 'truncate', readonly copy: number, readonly from: number }
+  /** Starts the log of a new copy with the retry records of a snapshot: a block of stubs (stubs.ts), the first of which is entry `first`. */
+  | { readonly kind: 'stubs', readonly copy: number, readonly first: number, readonly block: Uint8Array }
+  /** Writes a block of items (item-block.ts) to the data. */
+  | { readonly kind: 'items', readonly copy: number, readonly block: Uint8Array }
   /** Writes a key to the data; null removes it. A value that expires is also recorded in the index of such values. */
   | { readonly kind: 'item', readonly copy: number, readonly key: Uint8Array, readonly value: Uint8Array | null, readonly seq: number, readonly expires?: number }
 
@@ -60,6 +66,22 @@ export interface EntriesWanted {
   readonly to: number
   readonly bytesMax: number
   readonly bare: boolean
+}
+
+/** A chunk of a snapshot to read: the items after a key, up to about `bytesMax` bytes, and at least one if there is any. */
+export interface ChunkWanted {
+  readonly after: Uint8Array | null
+  readonly bytesMax: number
+  /** Also read the retry records of these entries, both included. Entries that the log has dropped meanwhile are left out. */
+  readonly retries?: { readonly from: number, readonly to: number } | undefined
+}
+
+export interface Chunk {
+  /** A block of items (item-block.ts). */
+  readonly items: Uint8Array
+  /** True if the copy has no further items. */
+  readonly done: boolean
+  readonly retries: RetryRecords
 }
 
 /**
@@ -102,8 +124,8 @@ export interface Looked {
 
 export type Effect =
   /**
-   * Write a batch. `synced`: it must survive a loss of power, and everything before it, too. Otherwise it is enough that it survives the
-   * end of the process.
+   * Write a batch; a state record comes first in it. `synced`: it must survive a power loss, together with all earlier batches.
+   * Otherwise it need only survive the end of the process.
    */
   | { readonly kind: 'persist', readonly token: number, readonly writes: readonly StoreWrite[], readonly synced: boolean }
   | { readonly kind: 'send', readonly to: StoreId, readonly message: GroupMessage }
@@ -115,8 +137,8 @@ export type Effect =
    * bytes.
    */
   | { readonly kind: 'fetch', readonly token: number, readonly copy: number, readonly keys: readonly Uint8Array[], readonly bytesMax?: number }
-  /** Read the items of a copy after a key, up to about `bytesMax`; the `scanned` input answers. */
-  | { readonly kind: 'scan', readonly token: number, readonly copy: number, readonly after: Uint8Array | null, readonly bytesMax: number }
+  /** Read a chunk of a snapshot; the `scanned` input answers. */
+  | { readonly kind: 'scan', readonly token: number, readonly copy: number } & ChunkWanted
   /** Read the items of a range of a copy, from one state of the data, as far as the page goes; the `ranged` input answers. */
   | { readonly kind: 'range', readonly token: number, readonly copy: number, readonly scan: ScanSpec }
   /** Read up to `limit` records after `after` of the index of values that expire, in its order; the `expiring` input answers. */

@@ -137,6 +137,20 @@ export class EncodedWrite implements OrdinaryWrite {
   }
 }
 
+/** Passes the offsets of each key and value of a valid encoded write to `visit`. The value of a deletion is empty. */
+export function forEachChange (
+  bytes: Uint8Array, start: number, visit: (keyStart: number, keyEnd: number, valueStart: number, valueEnd: number) => void
+): void {
+  let position = start + HEAD_BYTES + read16(bytes, start + 1) + NUMBERS_BYTES
+  for (let left = read32(bytes, position - 4); left > 0; left--) {
+    const keyStart = position + CHANGE_BYTES
+    const keyEnd = keyStart + read16(bytes, position + 1)
+    const isPut = bytes[position] === PUT
+    position = isPut ? keyEnd + VALUE_BYTES + read32(bytes, keyEnd) : keyEnd
+    visit(keyStart, keyEnd, isPut ? keyEnd + VALUE_BYTES : keyEnd, position)
+  }
+}
+
 export function encodedLength ({ id, operations }: OrdinaryWrite): number {
   let length = HEAD_BYTES + Buffer.byteLength(id.client) + NUMBERS_BYTES
   for (const change of operations) length += CHANGE_BYTES + change.key.length + (change.kind === 'put' ? VALUE_BYTES + change.value.length : 0)

@@ -11,14 +11,11 @@ import { validateFailedCondition, validateOperationId, validateOutcome } from '.
 import { checks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { LEASE_MS_MAX } from './lease-messages.ts'
-import type { GroupMessage, Item, LeaseLeft } from './messages.ts'
+import { summarizeItems } from './item-block.ts'
+import { type GroupMessage, type Item, type LeaseLeft, NUMBER_MAX } from './messages.ts'
 import { type Ballot, type Change, type Changed, compareBallots, type Entry, type EntryBody, type Group, isBare, type Position } from './entries.ts'
 
-/**
- * `numberMax`: numbers of entries, epochs, attempts and times are written in 6 bytes, one bit of which has another use
- * (../storage/layout.ts).
- */
-export const MESSAGE_LIMITS = Object.freeze({ membersMax: 64, entriesMax: 100_000, itemsMax: 100_000, numberMax: 2 ** 47 - 1 })
+export const MESSAGE_LIMITS = Object.freeze({ membersMax: 64, entriesMax: 100_000, itemsMax: 100_000, numberMax: NUMBER_MAX })
 
 type Append = GroupMessage & { kind: 'append' }
 
@@ -208,21 +205,23 @@ export function validateGroupMessage (value: unknown): GroupMessage {
       return { kind, generation, ballot, round: integer(message.round, 'a round'), position, ...known, whole: boolean(message.whole, 'whole'), scanned: boolean(message.scanned, 'scanned'), cursor }
     }
     case 'chunk': {
-      if (!Array.isArray(message.items) || message.items.length > MESSAGE_LIMITS.itemsMax) return fail('items')
+      if (!(message.items instanceof Uint8Array)) return fail('items')
+      summarizeItems(message.items)
       return {
         kind,
         generation,
         ballot,
         round: integer(message.round, 'a round'),
         after: message.after === null ? null : key(message.after),
-        items: message.items.map(validateItem),
+        items: message.items,
         done: boolean(message.done, 'done'),
         reach: integer(message.reach, 'a position'),
         ...message.reachBallot === undefined ? {} : { reachBallot: validateBallot(message.reachBallot) },
         start: integer(message.start, 'a start'),
         floor: integer(message.floor, 'a floor'),
         time: integer(message.time, 'a time'),
-        memory: validateEntries(message.memory)
+        // The receiver validates the stubs when it reads them.
+        retries: message.retries instanceof Uint8Array ? message.retries : fail('retry records')
       }
     }
     case 'delta': {

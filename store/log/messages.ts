@@ -13,6 +13,16 @@
 import type { StoreId } from '../../membership/model/configuration.ts'
 import type { Ballot, Entry, Group, Position } from './entries.ts'
 
+/** The highest sequence number, epoch, attempt or time. They are stored in 6 bytes, of which two bits are flags (../storage/layout.ts). */
+export const NUMBER_MAX = 2 ** 46 - 1
+
+/** The end of a log without values, which a snapshot carries so that its receiver recognizes retried writes (rule S9). */
+export interface RetryRecords {
+  /** Number of stubs in the block (stubs.ts). */
+  readonly count: number
+  readonly block: Uint8Array
+}
+
 /** One key of a snapshot: its value and the number of the entry that wrote it. */
 export interface Item {
   readonly key: Uint8Array
@@ -76,11 +86,11 @@ export type GroupMessage =
    */
   | { readonly kind: 'learned', readonly generation: number, readonly ballot: Ballot, readonly round: number, readonly position: number, readonly known?: Position, readonly whole: boolean, readonly scanned: boolean, readonly cursor: Uint8Array | null }
   /**
-   * A piece of a snapshot: the items after the key `after`; null begins a new snapshot. It may contain the work of entries up to `reach`,
-   * removals included. Only the first piece has the others: the snapshot has the work of all entries up to `start`; `memory` is the log
-   * from `floor` to `start`; `time` is the partition's time at the floor.
+   * A chunk of a snapshot: a block of the items after the key `after` (item-block.ts); null begins a new snapshot.
+   * It may reflect entries up to `reach`, deletions included. The other fields are set only in the first chunk: the snapshot reflects all entries
+   * up to `start`; `retries` is a block with the stubs of the entries after `floor` up to `start` (stubs.ts); `time` is the partition's time.
    */
-  | { readonly kind: 'chunk', readonly generation: number, readonly ballot: Ballot, readonly round: number, readonly after: Uint8Array | null, readonly items: readonly Item[], readonly done: boolean, readonly reach: number, readonly reachBallot?: Ballot, readonly start: number, readonly floor: number, readonly time: number, readonly memory: readonly Entry[] }
+  | { readonly kind: 'chunk', readonly generation: number, readonly ballot: Ballot, readonly round: number, readonly after: Uint8Array | null, readonly items: Uint8Array, readonly done: boolean, readonly reach: number, readonly reachBallot?: Ballot, readonly start: number, readonly floor: number, readonly time: number, readonly retries: Uint8Array }
   /**
    * Everything that a copy lacks which ends at `from`: the entries after it, without values, and the keys that they change as they are
    * after the last of them, with their values (`items`) or without one (`removed`).

@@ -36,6 +36,7 @@ import { PartitionHost } from '../partitions/host.ts'
 import { ServiceDoor, type ServicePort, type ServiceReceiver } from './service-door.ts'
 import { partitionsConcerning, partitionView } from '../partitions/view.ts'
 import { NO_TRANSFERS, ProgressReporter } from '../operations/rebalance-progress.ts'
+import type { StorageEngine } from '../storage/engine.ts'
 import { IdentityKeeper } from '../storage/identity.ts'
 import { BINARY, decodeNumbers, epochOfLedger, ranges } from '../storage/layout.ts'
 import { openDatabase, openStore, explainingReads, membershipStorageError } from '../storage/open.ts'
@@ -79,7 +80,9 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   #unlock: Unlock | undefined
   #keyBytesMax: number = WIRE_LIMITS.keyBytesMax
   readonly #syncEarlier: (() => Promise<void>) | undefined
+  readonly #segmentFiles: NodeComponents['segmentFiles']
   #database: Database | undefined
+  #engine: StorageEngine | undefined
   #identity: IdentityKeeper | undefined
   #membership: Membership<AgreedState> | undefined
   #host: PartitionHost | undefined
@@ -119,6 +122,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     this.#detector = startable(detector)
     this.#broadcaster = broadcaster
     this.#bootId = bootId
+    this.#segmentFiles = components.segmentFiles
     this.#checkStorage = checkStorage
     this.#lockStore = lockStore
     this.#syncEarlier = syncEarlier === undefined ? undefined : () => syncEarlier(this.#options.directory)
@@ -231,9 +235,13 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     this.#unlock = await this.#lockStore?.(database, directory)
     const traits = this.#checkStorage === undefined ? undefined : await explainingReads(directory, () => this.#checkStorage!(database, directory))
     if (traits !== undefined) this.#keyBytesMax = traits.keyBytesMax
-    const aloneSince = environment.clock.now()
-    const run = { durability, bootId: this.#bootId }
-    const { identity, partitions, lastBatch } = await openStore(database, directory, clusterName, environment.random, run)
+    const { clock, random, log } = environment
+    const aloneSince = clock.now()
+    const { identity, engine, partitions } = await openStore(
+      { clock, random, log, database, segmentFiles: this.#segmentFiles, syncEarlier: this.#syncEarlier },
+      { directory, clusterName, durability, bootId: this.#bootId, logDiskBytes: this.#options.replication.logDiskBytes }
+    )
+    this.#engine = engine
     this.#identity = new IdentityKeeper(database, identity, error => { this.#fail(error) })
     this.#unlock ??= await this.#lockStore?.(database, directory)
     await explainingReads(directory, async () => {
@@ -246,14 +254,12 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     await this.#detector.start()
     const host = this.#host = new PartitionHost({
       environment,
-      database,
+      engine,
       self: this.storeId,
       partitions,
       aloneSince,
-      lastBatch,
       durability,
       unwrittenBytesMax: this.#options.bytesInFlightMax,
-      syncEarlier: this.#syncEarlier,
       ledger: this.#ledger,
       answer: (ticket, _partition, answer) => { this.#service.answer(ticket, answer) },
       looked: (ticket, looked) => { this.#service.looked(ticket, looked) },
@@ -527,12 +533,24 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     await this.#host?.stop()
     await this.#release('transport', this.#environment.transport)
     await this.#release('detector', this.#detector)
-    if (this.#isSound && this.#database?.status === 'open') await this.#identity?.endRun(async () => { await this.#syncEarlier?.() })
+    await this.#closeEngine()
     await this.#identity?.settled()
     if (this.#database === undefined) return
     if (this.#database.status === 'open') await this.#database.close()
     await this.#unlock?.()
     releaseDatabase(this.#database)
+  }
+
+  /** Makes everything durable that was acknowledged, and records that. If it fails, the next start recovers as after a crash. */
+  async #closeEngine (): Promise<void> {
+    const isOrderly = this.#isSound && this.#database?.status === 'open'
+    try {
+      await this.#engine?.close(isOrderly)
+    } catch (error) {
+      this.#environment.log.error({ error }, 'the last checkpoint failed; the next start recovers from the write-ahead log')
+      return
+    }
+    if (isOrderly) await this.#identity?.endRun()
   }
 
   /** Closes a part, which may be the user's: the database has to be closed whatever happens there. */

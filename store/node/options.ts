@@ -130,7 +130,8 @@ export const REPLICATION_DEFAULTS: PartitionHostOptions = Object.freeze({
   batchBytesMax: 1024 * 1024,
   chunkBytes: 256 * 1024,
   logEntriesMax: 1024,
-  logBytesMax: 1024 * 1024,
+  logBytesMax: 64 * 1024 * 1024,
+  logDiskBytes: 16 * 1024 * 1024,
   expiryBatchMax: 1000,
   expiryStampMs: 10_000,
   waitingMax: 10_000,
@@ -144,6 +145,7 @@ export const REPLICATION_DEFAULTS: PartitionHostOptions = Object.freeze({
  */
 const REPLICATION_RANGES: Partial<Record<keyof PartitionHostOptions, readonly [minimum: number, maximum: number]>> = Object.freeze({
   logMemoryBytesMax: [0, 2 ** 40],
+  logDiskBytes: [1, 2 ** 41],
   leaseMs: [0, LEASE_MS_MAX],
   leaseDriftPercent: [0, 50],
   rereplicateAfterMs: [0, 2 ** 31],
@@ -191,6 +193,12 @@ const DEFAULTS: Omit<ResolvedNodeOptions, 'directory' | 'advertise' | 'partition
   membership: {}
 })
 
+/** A `logBytesMax` that was chosen for each partition's history keeps its effect: the node's budget then has room for 1,024 such logs. */
+function withLogBudget (filled: PartitionHostOptions, given: NodeOptions['replication']): PartitionHostOptions {
+  const isImplied = given?.logDiskBytes == null && filled.logBytesMax !== REPLICATION_DEFAULTS.logBytesMax
+  return isImplied ? { ...filled, logDiskBytes: 1024 * filled.logBytesMax } : filled
+}
+
 /** Fills in defaults, then checks. @throws {StoreError} STORE_INVALID_OPTIONS */
 export function resolveNodeOptions (options: Partial<NodeOptions> = {}): ResolvedNodeOptions {
   refuseUnknownNames(options, NAMES)
@@ -199,7 +207,7 @@ export function resolveNodeOptions (options: Partial<NodeOptions> = {}): Resolve
   const { directory } = options
   if (typeof directory !== 'string' || directory === '') return invalid('directory is required: where this node keeps its data')
   const replication = withDefaults(REPLICATION_DEFAULTS, options.replication ?? {})
-  const resolved: ResolvedNodeOptions = { ...withDefaults(DEFAULTS, { ...options, directory }), replication }
+  const resolved: ResolvedNodeOptions = { ...withDefaults(DEFAULTS, { ...options, directory }), replication: withLogBudget(replication, options.replication) }
   if (typeof resolved.clusterName !== 'string' || resolved.clusterName === '' || resolved.clusterName.length > 128) invalid('clusterName must be 1 to 128 characters')
   checkListenAddress('listen', resolved.listen)
   if (resolved.advertise !== undefined) checkAddress('advertise', resolved.advertise)

@@ -16,6 +16,7 @@ import { optionChecks, refuseUnknownNames } from '../checks.ts'
 import type { Commands } from '../commands/command.ts'
 import type { TransfersStatus } from '../operations/rebalance-progress.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
+import type { SegmentFilesAccess } from '../storage/open.ts'
 import type { StorageTraits } from '../storage/storage-check.ts'
 import type { Unlock } from '../storage/store-lock.ts'
 import type { StartableDetector } from './detector.ts'
@@ -98,12 +99,14 @@ export interface NodeComponents extends MembershipParts {
    * once there is a store. @default the storage takes a lock itself
    */
   readonly lockStore?: (database: Database, directory: string) => Promise<Unlock | undefined>
+  /** Lets the node keep its write-ahead log and large values in files. @default everything is in the database */
+  readonly segmentFiles?: SegmentFilesAccess
   /** What clients may run at this node. @default nothing */
   readonly commands?: Commands
 }
 
 export const COMPONENT_NAMES: readonly (keyof NodeComponents)[] =
-  Object.freeze(['environment', 'detector', 'broadcaster', 'fold', 'bootId', 'syncEarlier', 'checkStorage', 'lockStore', 'commands'])
+  Object.freeze(['environment', 'detector', 'broadcaster', 'fold', 'bootId', 'syncEarlier', 'checkStorage', 'lockStore', 'segmentFiles', 'commands'])
 
 interface PartForm {
   /** What the part must be, in words. */

@@ -1,7 +1,7 @@
 /**
  * What a store does on its disk besides writing: reads for its replicas, and deletes what is no longer needed.
  *
- * Reads of few keys are made directly on the event loop while they are fast (key-reader.ts), for a limited part of each turn. The other reads of a
+ * Reads of few keys are made directly on the event loop while they are fast (read-cost.ts), for a limited part of each turn. The other reads of a
  * turn start together on threads, and those of few keys share requests to the database (key-reader.ts). An error of the disk stops the store, as a
  * failed write does.
  *
@@ -10,9 +10,10 @@
 import type { Clock } from '../../membership/environment/environment.ts'
 import type { Effect, Found } from '../log/effects.ts'
 import type { ReplicaInput } from '../replication/state/host.ts'
+import type { Deleter } from '../storage/deleter.ts'
 import type { StoreReader } from '../storage/reader.ts'
-import { isLongRead, KEYS_PER_REQUEST_MAX, type KeysWanted, requestsOf, ReadCost } from '../storage/key-reader.ts'
-import { copyRange, type RecordRange } from '../storage/layout.ts'
+import { isLongRead, KEYS_PER_REQUEST_MAX, type KeysWanted, requestsOf } from '../storage/key-reader.ts'
+import { ReadCost } from '../storage/read-cost.ts'
 import { isTransient, retryTransient } from '../storage/disk-errors.ts'
 
 export type DiskEffect = Effect & { kind: 'fetch' | 'scan' | 'range' | 'recall' | 'expiring' | 'forgetExpired' | 'deleteCopy' }
@@ -25,17 +26,12 @@ export interface DiskWorkHost {
 
 interface Fetch extends KeysWanted { readonly token: number }
 
-/**
- * The database does not say how many records it deleted in a range. These estimates are used instead: for a part of the index of expiring values,
- * and for each kind of record of a deleted copy (see compactor.ts).
- */
-const FORGOTTEN = 100
-const DROPPED = 1000
 /** Maximum milliseconds per turn for reads on the event loop. */
 const AT_ONCE_MS_MAX = 2
 
 export class DiskWork {
   readonly #reader: StoreReader
+  readonly #deleter: Deleter
   readonly #host: DiskWorkHost
   readonly #clock: Clock
   readonly #cost = new ReadCost()
@@ -44,25 +40,15 @@ export class DiskWork {
   #deletions = 0
   #stopped = false
 
-  constructor (reader: StoreReader, clock: Clock, host: DiskWorkHost) {
+  constructor ({ reader, deleter }: { readonly reader: StoreReader, readonly deleter: Deleter }, clock: Clock, host: DiskWorkHost) {
     this.#reader = reader
+    this.#deleter = deleter
     this.#clock = clock
     this.#host = host
   }
 
   /** Number of copies that are being deleted. */
   get deletions (): number { return this.#deletions }
-
-  /** Notes that a value is deleted from a copy. `key` is its key in the database. */
-  deleted (key: Uint8Array): void {
-    this.#reader.compactor.deleted(this.#clock.now(), key)
-  }
-
-  /** Compacts the ranges of deleted records, if that is due. Call it regularly. */
-  tick (now: number): void {
-    const { compactor } = this.#reader
-    if (compactor.due(now)) this.#run(() => compactor.run(() => this.#clock.now()))
-  }
 
   perform (partition: number, effect: DiskEffect): void {
     if (effect.kind === 'fetch') this.#fetches.push({ partition, ...effect })
@@ -125,11 +111,9 @@ export class DiskWork {
   async #work (partition: number, effect: Exclude<DiskEffect, { kind: 'fetch' }>): Promise<void> {
     const { copy } = effect
     switch (effect.kind) {
-      case 'scan': {
-        const { token, after, bytesMax } = effect
-        this.#host.found(partition, { kind: 'scanned', token, ...await this.#reader.scan(partition, copy, after, bytesMax) })
+      case 'scan':
+        this.#host.found(partition, { kind: 'scanned', token: effect.token, chunk: await this.#reader.chunk(partition, copy, effect) })
         return
-      }
       case 'range': {
         const { token, scan } = effect
         this.#host.found(partition, { kind: 'ranged', token, ...await this.#reader.range(partition, copy, scan) })
@@ -146,23 +130,16 @@ export class DiskWork {
         return
       }
       case 'forgetExpired':
-        await this.#reader.forgetExpired(partition, copy, effect.time)
-        this.#cleared(copyRange('expiry', partition, copy), FORGOTTEN)
+        await this.#deleter.forgetExpired(partition, copy, effect.time)
         return
       case 'deleteCopy':
         this.#deletions++
         try {
-          await this.#reader.delete(partition, copy)
+          await this.#deleter.deleteCopy(partition, copy)
         } finally {
           this.#deletions--
         }
-        for (const kind of ['data', 'log', 'expiry'] as const) this.#cleared(copyRange(kind, partition, copy), DROPPED)
     }
-  }
-
-  /** The database deleted a range, with about `count` records. */
-  #cleared ({ gte, lt }: RecordRange, count: number): void {
-    this.#reader.compactor.deleted(this.#clock.now(), gte, lt, count)
   }
 
   #run (work: () => Promise<void>): void {
@@ -171,10 +148,9 @@ export class DiskWork {
     void settled.finally(() => { this.#underWay.delete(settled) })
   }
 
-  /** Starts no further work. Resolves when nothing uses the disk any more. */
+  /** Retries nothing more. Resolves when the work in progress has ended, which the engine cuts short when it stops. */
   async stop (): Promise<void> {
     this.#stopped = true
-    this.#reader.stop()
     await Promise.all(this.#underWay)
   }
 }

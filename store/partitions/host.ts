@@ -7,7 +7,7 @@
  * Owns the store's replicas, its writer, and its channel to the other stores.
  */
 import type { StoreId } from '../../membership/model/configuration.ts'
-import type { Address, CancelTimer, Database, Environment } from '../../membership/environment/environment.ts'
+import type { Address, CancelTimer, Environment } from '../../membership/environment/environment.ts'
 import { BodyBytes } from '../log/body-bytes.ts'
 import { CrashWatch } from './crash-watch.ts'
 import { DiskWork } from './disk-work.ts'
@@ -25,8 +25,8 @@ import type { TransferLedger } from './transfer-ledger.ts'
 import { Pace } from '../replication/state/retry-timer.ts'
 import { PeerChannel } from '../peers/channel.ts'
 import { isCorruption } from '../storage/checksum.ts'
-import { fatalDiskMessage, retryTransient } from '../storage/disk-errors.ts'
-import { StoreReader } from '../storage/reader.ts'
+import { fatalDiskMessage } from '../storage/disk-errors.ts'
+import type { EngineOptions, StorageEngine } from '../storage/engine.ts'
 import { ledgerKey } from '../storage/layout.ts'
 import type { StoredPartition } from '../storage/stored-copies.ts'
 import { type DiskTimes, StoreWriter } from '../storage/writer.ts'
@@ -38,18 +38,14 @@ import { TransferWaker } from './transfer-waker.ts'
 
 export interface PartitionHostComponents {
   readonly environment: Pick<Environment, 'clock' | 'transport' | 'log' | 'random'>
-  readonly database: Database
+  readonly engine: StorageEngine
   readonly self: StoreId
   readonly partitions: ReadonlyMap<number, StoredPartition>
   /** The monotonic time since when no earlier process of this store is running. All leases that such a process granted began before it. */
   readonly aloneSince: number
-  /** The number of the last batch that an earlier run wrote; 0 for none. */
-  readonly lastBatch: number
   readonly durability: Durability
   /** While more bytes than this wait for the disk, entries and copies of other stores are dropped. Their senders send them again. */
   readonly unwrittenBytesMax: number
-  /** See storage/writer.ts. */
-  readonly syncEarlier?: (() => Promise<void>) | undefined
   readonly ledger: TransferLedger
   /** Sends an answer to the client that asked. */
   readonly answer: (ticket: Ticket, partition: number, answer: Answer) => void
@@ -59,7 +55,7 @@ export interface PartitionHostComponents {
   readonly failed: (error: Error) => void
 }
 
-export interface PartitionHostOptions extends Omit<ReplicaOptions, 'logMemory'>, LeaseOptions, TransferScheduleOptions {
+export interface PartitionHostOptions extends Omit<ReplicaOptions, 'logMemory'>, LeaseOptions, TransferScheduleOptions, EngineOptions {
   /** Milliseconds between two ticks, at which replicas check their timeouts. */
   readonly tickMs: number
   /**
@@ -160,25 +156,22 @@ export class PartitionHost {
         }
       }
     })
+    const { journal } = components.engine
     this.#writer = new StoreWriter({
-      database: components.database,
+      journal,
       bodies: this.#bodies,
       now: () => clock.now(),
-      lastBatch: components.lastBatch,
-      syncEarlier: components.syncEarlier,
       afterTurn: clock.afterTurn?.bind(clock),
-      retry: write => retryTransient(clock, write),
-      deleted: key => { this.#diskWork.deleted(key) },
       // A changed page of the ledger is written in one batch with the state record that it belongs to (rule S11).
       collect: () => {
         for (const [epoch, page] of components.ledger.takeChanged()) {
-          if (page === undefined) this.#writer.remove(ledgerKey(epoch))
-          else this.#writer.put(ledgerKey(epoch), page)
+          if (page === undefined) journal.remove(ledgerKey(epoch))
+          else journal.put(ledgerKey(epoch), page)
         }
       },
       failed: error => { this.#fail('a write to the disk failed', error) }
     })
-    this.#diskWork = new DiskWork(new StoreReader(components.database), clock, {
+    this.#diskWork = new DiskWork(components.engine, clock, {
       found: (partition, input) => { this.apply(partition, input) },
       failed: error => { this.#fail('an operation on the disk failed', error) }
     })
@@ -186,6 +179,10 @@ export class PartitionHost {
   }
 
   start (): void {
+    this.#components.engine.start({
+      dropValues: ({ partition, copy, seq }) => { this.replica(partition)?.dropValues(copy, seq) },
+      failed: error => { this.#fail('an operation on the disk failed', error) }
+    })
     this.#peers.start()
     this.#crashes.start()
     this.#ticker.start()
@@ -298,7 +295,7 @@ export class PartitionHost {
       case 'send': this.#peers.send(effect.to, partition, effect.message); return
       case 'persist':
         if (effect.writes.some(isEntry)) this.#ticks.written(partition)
-        this.#writer.persist(partition, effect.writes, () => { this.apply(partition, { kind: 'persisted', token: effect.token }) }, effect.synced)
+        this.#writer.persist(partition, effect.writes, () => { this.#persisted(partition, effect) }, effect.synced)
         return
       case 'respond': this.#components.answer(effect.ticket, partition, this.#withAddresses(effect.answer)); return
       case 'looked': this.#components.looked(effect.ticket, effect.looked); return
@@ -309,6 +306,11 @@ export class PartitionHost {
       case 'ledger': this.#components.ledger.add(effect.epoch, effect.field, effect.amount); return
       case 'fault': log.error({ partition, store: this.#components.self }, effect.message)
     }
+  }
+
+  #persisted (partition: number, { token, writes: [first] }: Effect & { kind: 'persist' }): void {
+    if (first?.kind === 'state') this.#components.engine.stateWritten(partition, first.state)
+    this.apply(partition, { kind: 'persisted', token })
   }
 
   /** Adds addresses to an answer: replicas name stores, but clients need addresses. */
@@ -356,7 +358,7 @@ export class PartitionHost {
     this.#logMemory.relieve(true)
     const now = this.#components.environment.clock.now()
     this.#pace.tick(now, ticks)
-    this.#diskWork.tick(now)
+    this.#components.engine.tick(now)
     this.#renewLeases()
     return this.#ticks.run(ticks, this.#partitions)
   }
@@ -425,8 +427,6 @@ export class PartitionHost {
     this.#crashes.stop()
     this.#handingOver?.()
     for (const cancel of this.#wakes) cancel()
-    const work = this.#diskWork.stop()
-    await this.#writer.stop()
-    await work
+    await Promise.all([this.#diskWork.stop(), this.#writer.stop(), this.#components.engine.stop()])
   }
 }

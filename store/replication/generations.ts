@@ -125,7 +125,7 @@ function carryOver (copy: Copy, group: Group, options: CopyOptions): ForcedCopy 
   if (last > copy.commit && copy.entry(last)!.body.kind === 'stop') copy.truncate(last)
   copy.advanceCommit(copy.last)
   const writes = copy.takeApplied()
-  if (last > floor) writes.push({ kind: 'dropEntries', copy: copy.number, from: floor + 1, to: last })
+  if (last > floor) writes.push({ kind: 'dropEntries', copy: copy.number, to: last })
   const forced = forcedCopy(copy.number, group, options, copy.time)
   return { copy: forced.copy, writes: [...writes, ...forced.writes] }
 }

@@ -107,6 +107,11 @@ export class Replica implements ReplicaHost {
   get isSending (): boolean { return this.#leader?.handover.isSending === true }
   get neededAfter (): number | undefined { return this.#leader?.neededAfter() }
 
+  /** The disk is about to discard the values of a copy's entries up to `seq`, all of which are applied. */
+  dropValues (number: number, seq: number): void {
+    for (const copy of [this.copy, this.receiver.copy]) if (copy?.number === number) copy.dropValues(seq)
+  }
+
   /** Handles one input. */
   apply (now: number, input: ReplicaInput): readonly Effect[] {
     const { out } = this
@@ -121,7 +126,7 @@ export class Replica implements ReplicaHost {
       case 'message': this.#receive(now, input.from, input.message); break
       case 'persisted': out.persisted(input.token); this.#leader?.progress(now); break
       case 'fetched': this.#fetched(now, input.token, input.values); break
-      case 'scanned': this.#leader?.handover.scanned(input.token, input.items, input.done); break
+      case 'scanned': this.#leader?.handover.scanned(input.token, input.chunk); break
       case 'ranged': this.#leader?.scans.ranged(input.token, input.items, input.done); break
       case 'recalled': out.recalled(input.token, input.entries); break
       case 'expiring': this.#leader?.expiry.found(input.token, input.records); break

@@ -26,6 +26,17 @@ export function isCorruption (error: unknown): boolean {
   return false
 }
 
+/** The WebAssembly hash copies its input into memory that never shrinks, so longer inputs are hashed in pieces of this size. */
+const PIECE_BYTES = 256 * 1024
+
+/** The checksum of data in a segment. */
+export function checksumOf (bytes: Uint8Array, seed = 0): number {
+  if (bytes.length <= PIECE_BYTES) return h32Raw(bytes, seed)
+  let sum = seed
+  for (let at = 0; at < bytes.length; at += PIECE_BYTES) sum = h32Raw(bytes.subarray(at, at + PIECE_BYTES), sum)
+  return sum
+}
+
 function sumOf (key: Uint8Array, body: Uint8Array): number {
   let seed = 0x811c_9dc5
   for (let index = 0; index < key.length; index++) seed = Math.imul(seed ^ key[index]!, 0x0100_0193)
@@ -41,14 +52,14 @@ export function seal (key: Uint8Array, record: Buffer): Uint8Array {
 
 /**
  * Returns the record without its checksum.
+ * @param what names the record in an error, together with its `partition` if it has one
  * @throws {StoreError} STORE_DIRECTORY_DAMAGED when the checksum is wrong
  */
-export function unseal (key: Uint8Array, record: Uint8Array, what: string): Uint8Array {
+export function unseal (key: Uint8Array, record: Uint8Array, what: string, partition?: number): Uint8Array {
   const end = record.length - CHECKSUM_BYTES
-  if (end < 0) throw damaged(`${what} is cut off`)
   const body = record.subarray(0, end)
   // Read byte by byte: creating a Buffer would cost as much as the checksum.
   const sum = record[end]! | record[end + 1]! << 8 | record[end + 2]! << 16 | record[end + 3]! << 24
-  if (sum >>> 0 !== sumOf(key, body)) throw damaged(`${what} does not match its checksum`)
-  return body
+  if (end >= 0 && sum >>> 0 === sumOf(key, body)) return body
+  throw damaged(`${what}${partition === undefined ? '' : ` of partition ${partition}`} ${end < 0 ? 'is cut off' : 'does not match its checksum'}`)
 }

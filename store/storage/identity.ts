@@ -37,13 +37,9 @@ export class IdentityKeeper {
     return write
   }
 
-  /**
-   * Notes that the run has ended properly, so that the next start can trust everything it acknowledged.
-   * @param sync makes everything durable that was acknowledged
-   */
-  async endRun (sync: () => Promise<void>): Promise<void> {
+  /** Records that the run has ended properly, so that the next start can trust everything it acknowledged. All of that must be durable. */
+  async endRun (): Promise<void> {
     if (this.#identity.unsynced === undefined) return
-    await sync()
     const { unsynced: _, ...identity } = this.#identity
     this.#identity = identity
     await this.update({})

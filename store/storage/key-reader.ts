@@ -1,10 +1,5 @@
 /**
- * Reads the values of keys from the data of the copies, either directly on the event loop or on threads.
- *
- * LevelDB answers from its caches, or from those of the operating system, within some microseconds. Passing a request to a thread and taking back the
- * answer costs ten times as much (`npm run bench -- limits` measures both), mostly on the event loop and in switching threads. But a read that waits
- * for a device would block everything else. So reads are made on the event loop while they are fast on average (`ReadCost`). Otherwise threads make
- * them, and from time to time a few are tried on the event loop again.
+ * Reads the values of keys from the data of the copies, either on the event loop or on threads (read-cost.ts).
  *
  * Threads are asked for everything that is wanted in one turn together. Long lists are read in parts, and only a few requests run at a time, so that
  * neither a list of large values nor many single reads bring all values into memory at once.
@@ -14,69 +9,9 @@
 import type { Database } from '../../membership/environment/environment.ts'
 import type { Found } from '../log/effects.ts'
 import { BINARY, dataKey, decodeValue } from './layout.ts'
-
-export class Semaphore {
-  #free: number
-  readonly #waiting: (() => void)[] = []
-  #stopped = false
-
-  constructor (places: number) {
-    this.#free = places
-  }
-
-  /** Runs `work` as soon as a place is free. @throws {Error} if `stop` was called first */
-  async use<Result> (work: () => Promise<Result>): Promise<Result> {
-    if (this.#free > 0) this.#free--
-    else await new Promise<void>(resolve => { this.#waiting.push(resolve) })
-    try {
-      if (this.#stopped) throw new Error('the store stopped before this was read')
-      return await work()
-    } finally {
-      // The place goes to the next one that waits, or becomes free.
-      const next = this.#waiting.shift()
-      if (next === undefined) this.#free++
-      else next()
-    }
-  }
-
-  /** From now on, what waits for a place fails. */
-  stop (): void {
-    this.#stopped = true
-  }
-}
-
-/** If the mean time of a read is above this many milliseconds, threads read. It is about the cost of using a thread. */
-export const FAST_MS = 0.05
-/** Maximum milliseconds with which a single read counts for the mean: sometimes the process itself has to wait. */
-const SAMPLE_MS_MAX = 0.5
-/** Weight of the latest read in the mean. */
-const WEIGHT = 1 / 32
-/** Milliseconds for which threads read before the event loop tries again. */
-export const THREADS_MS = 100
-/** A single read of `STALL_MS` milliseconds means that the device may not answer for a while. Then threads read for `STALLED_MS`. */
-export const STALL_MS = 20
-export const STALLED_MS = 1000
-
-export class ReadCost {
-  #meanMs = 0
-  #threadsUntil = -Infinity
-
-  /** True if the next read is likely to be fast. */
-  isFast (now: number): boolean {
-    if (now < this.#threadsUntil) return false
-    if (this.#meanMs <= FAST_MS) return true
-    // A few more slow reads bring the mean back above the limit.
-    this.#meanMs = FAST_MS / 2
-    return true
-  }
-
-  /** Records that a key was read on the event loop, and took `ms` milliseconds on the average of its list. */
-  record (now: number, ms: number): void {
-    this.#meanMs += WEIGHT * (Math.min(ms, SAMPLE_MS_MAX) - this.#meanMs)
-    if (ms >= STALL_MS) this.#threadsUntil = now + STALLED_MS
-    else if (this.#meanMs > FAST_MS) this.#threadsUntil = now + THREADS_MS
-  }
-}
+import type { SegmentReader } from './segment-reader.ts'
+import { Semaphore } from './semaphore.ts'
+import type { StoreIndex } from './store-index.ts'
 
 /** Keys of a copy to read. With `bytesMax`, the first keys are enough if their values have that many bytes. */
 export interface KeysWanted {
@@ -112,14 +47,20 @@ export function requestsOf<List extends KeysWanted> (lists: readonly List[]): Li
 
 export class KeyReader {
   readonly #database: Database
+  readonly #index: Pick<StoreIndex, 'buffered'>
+  readonly #segments: SegmentReader
   readonly #requests = new Semaphore(REQUESTS_AT_ONCE_MAX)
 
-  constructor (database: Database) {
+  constructor (database: Database, index: Pick<StoreIndex, 'buffered'>, segments: SegmentReader) {
     this.#database = database
+    this.#index = index
+    this.#segments = segments
   }
 
-  /** True if the database can read synchronously. */
-  get readsSynchronously (): boolean { return (this.#database.supports as { getSync?: boolean }).getSync === true }
+  /** True if the database and the segments can be read synchronously. */
+  get readsSynchronously (): boolean {
+    return (this.#database.supports as { getSync?: boolean }).getSync === true && this.#segments.readsSynchronously
+  }
 
   /** Reads the values of the keys of a list synchronously, until they have `bytesMax` bytes. Only for a database that `readsSynchronously`. */
   readSync ({ partition, copy, keys, bytesMax = Infinity }: KeysWanted): Found {
@@ -127,8 +68,9 @@ export class KeyReader {
     let bytes = 0
     for (const key of keys) {
       const wanted = dataKey(partition, copy, key)
-      const record = this.#database.getSync<Uint8Array, Uint8Array>(wanted, BINARY)
-      const item = record === undefined ? null : decodeValue(wanted, record)
+      const buffered = this.#index.buffered(wanted)
+      const record = buffered === undefined ? this.#database.getSync<Uint8Array, Uint8Array>(wanted, BINARY) : buffered[1]
+      const item = record == null ? null : this.#segments.loadSync(decodeValue(wanted, record))
       values.push(item)
       bytes += item?.value.length ?? 0
       if (bytes >= bytesMax) break
@@ -138,13 +80,17 @@ export class KeyReader {
 
   /** Reads the values of all keys of some lists, in their order, in one request. @throws {Error} if `stop` was called first */
   read (lists: readonly KeysWanted[]): Promise<Found> {
-    return this.#requests.use(() => this.#read(lists))
+    return this.#requests.use(() => this.#segments.protect(() => this.#read(lists)))
   }
 
   async #read (lists: readonly KeysWanted[]): Promise<Found> {
     const wanted = lists.flatMap(({ partition, copy, keys }) => keys.map(key => dataKey(partition, copy, key)))
+    const buffered = wanted.map(key => this.#index.buffered(key))
     const found = await this.#database.getMany(wanted, BINARY) as (Uint8Array | undefined)[]
-    return found.map((record, index) => record === undefined ? null : decodeValue(wanted[index]!, record))
+    return await this.#segments.load(wanted.map((key, index) => {
+      const record = buffered[index] === undefined ? found[index] : buffered[index][1]
+      return record == null ? null : decodeValue(key, record)
+    }))
   }
 
   /** Reads the values of the first keys of a list, until they have `bytesMax` bytes. */

@@ -1,16 +1,20 @@
 /**
- * How a store's data directory is laid out in its database, version 2.
+ * The records in a store's database, layout version 3.
  *
- *     m                                  identity of the store
- *     g <epoch:6>                        ledger of one epoch; at 0 the sum of those that were dropped
- *     s <partition:2>                    state record of one partition
- *     l <partition:2> <copy:4> <seq:6>   log entry: <epoch:8> <attempt:8> <store's length:2> <store> <body>; the first three are its ballot
- *     d <partition:2> <copy:4> <key>     data: <seq:6> <value>; <time:6> is between them if the highest bit of seq is set
- *     e <partition:2> <copy:4> <time:6> <key>   index of expiring values: <seq:6>
- *     b <number:6>                       number of a written batch; only the latest are kept (see batch-chain.ts)
+ *     m                                          identity of the store
+ *     c                                          checkpoint: how much of the write-ahead log the database reflects
+ *     f <segment:4>                              a segment's size, and how much of it is live
+ *     g <epoch:6>                                ledger of one epoch; at 0 the sum of the dropped ones
+ *     s <partition:2>                            state record of one partition
+ *     i <partition:2> <copy:4> <segment:4>       log index: <first seq:6> <stubs>, the entries of a copy in one segment (../log/stubs.ts)
+ *     d <partition:2> <copy:4> <key>             data: <seq:6> [<expires:6>] <value or pointer>; the two highest bits of seq say which
+ *     e <partition:2> <copy:4> <time:6> <key>    index of expiring values: <seq:6>
+ *     b <number:6>                               number of a recent batch (batch-chain.ts)
+ *     w <segment:4> [<end:4>]                    segments, for a storage plugin only (database-segments.ts)
+ *     l <partition:2> <copy:4> <seq:6>           log entries of layout 2, until they are migrated (migration.ts)
  *
- * Numbers are big-endian, so that the order of keys is the order of numbers. Every record ends in a checksum over its key and itself.
- * Membership keeps its records in a sublevel. Everything that is read is checked like a message from outside.
+ * A pointer is `<segment:4> <offset:4> <length:4> <checksum:4>`. Numbers are big-endian, so keys sort numerically. Every record ends in a checksum
+ * of its key and value. Membership keeps its records in a sublevel. Everything that is read is validated like a message from the network.
  *
  * Pure.
  */
@@ -18,24 +22,28 @@ import { Packr } from 'msgpackr'
 import { checks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import type { DurableState, Expiring } from '../log/effects.ts'
-import { read16, read32, read48, read64, write16, write32, write48, write64 } from '../log/big-endian.ts'
-import { decodeBody } from '../log/entry-codec.ts'
-import type { Ballot, Entry } from '../log/entries.ts'
+import { read16, read32, read48, write16, write32, write48 } from '../log/big-endian.ts'
+import { copyBytes } from '../log/byte-writer.ts'
 import { validateBallot, validateGroup } from '../log/message-checks.ts'
-import type { Item } from '../log/messages.ts'
 import { CHECKSUM_BYTES, damaged, seal, unseal } from './checksum.ts'
 
-export const LAYOUT_VERSION = 2
+export const LAYOUT_VERSION = 3
+/** Directories of this layout are migrated when they are opened. */
+const OLDEST_LAYOUT_VERSION = 2
 
 /** How the database is to take keys and values: as bytes, whatever its own encodings are. */
 export const BINARY = Object.freeze({ keyEncoding: 'view', valueEncoding: 'view' } as const)
 
-const TAG = Object.freeze({ identity: 0x6d, ledger: 0x67, state: 0x73, log: 0x6c, data: 0x64, expiry: 0x65, batch: 0x62 })
+const TAG = Object.freeze({
+  identity: 0x6d, checkpoint: 0x63, segment: 0x66, ledger: 0x67, state: 0x73, log: 0x69, data: 0x64, expiry: 0x65, batch: 0x62, chunk: 0x77, oldLog: 0x6c
+})
 const packr = new Packr({ useRecords: false })
 
 /** What a data directory says about itself. */
 export interface Identity {
   readonly version: number
+  /** Where the segments are. Undefined until the write-ahead log has been created: in a new directory, or in one of layout 2. */
+  readonly segments?: 'files' | 'database'
   readonly storeId: string
   readonly clusterName: string
   /** Undefined until the store was a member of a cluster for the first time. */
@@ -54,6 +62,22 @@ export interface Identity {
 }
 
 export const identityKey: Uint8Array = Buffer.from([TAG.identity])
+
+export const checkpointKey: Uint8Array = Buffer.from([TAG.checkpoint])
+
+function numberedKey (tag: number, ...numbers: number[]): Uint8Array {
+  const key = Buffer.allocUnsafe(1 + 4 * numbers.length)
+  key[0] = tag
+  numbers.forEach((number, index) => write32(key, 1 + 4 * index, number))
+  return key
+}
+
+export const segmentKey = (segment: number): Uint8Array => numberedKey(TAG.segment, segment)
+/** With an `end` of 0, the key that marks a segment's existence. */
+export const chunkKey = (segment: number, end: number): Uint8Array => numberedKey(TAG.chunk, segment, end)
+/** The segment in a `segmentKey` or a `chunkKey`. */
+export const segmentOf = (key: Uint8Array): number => read32(key, 1)
+export const endOfChunk = (key: Uint8Array): number => read32(key, 5)
 
 export function ledgerKey (epoch: number): Uint8Array {
   const key = Buffer.alloc(7)
@@ -84,15 +108,22 @@ function copyPrefix (tag: number, partition: number, copy: number, extra: number
   return key
 }
 
-export function logKey (partition: number, copy: number, seq: number): Uint8Array {
-  const key = copyPrefix(TAG.log, partition, copy, 6)
+export function logKey (partition: number, copy: number, segment: number): Uint8Array {
+  const key = copyPrefix(TAG.log, partition, copy, 4)
+  write32(key, 7, segment)
+  return key
+}
+
+export function oldLogKey (partition: number, copy: number, seq: number): Uint8Array {
+  const key = copyPrefix(TAG.oldLog, partition, copy, 6)
   write48(key, 7, seq)
   return key
 }
 
-export function dataKey (partition: number, copy: number, key: Uint8Array): Uint8Array {
-  const full = copyPrefix(TAG.data, partition, copy, key.length)
-  full.set(key, 7)
+/** @param bytes contains the user's key between `start` and `end` */
+export function dataKey (partition: number, copy: number, bytes: Uint8Array, start = 0, end = bytes.length): Uint8Array {
+  const full = copyPrefix(TAG.data, partition, copy, end - start)
+  copyBytes(full, 7, bytes, start, end)
   return full
 }
 
@@ -111,7 +142,8 @@ const kindRange = (tag: number): RecordRange => ({ gte: Buffer.from([tag]), lt: 
 
 export const ranges = Object.freeze({
   states: kindRange(TAG.state), ledgers: kindRange(TAG.ledger), logs: kindRange(TAG.log), data: kindRange(TAG.data),
-  expiries: kindRange(TAG.expiry), batches: kindRange(TAG.batch)
+  expiries: kindRange(TAG.expiry), batches: kindRange(TAG.batch), segments: kindRange(TAG.segment), chunks: kindRange(TAG.chunk),
+  oldLogs: kindRange(TAG.oldLog)
 })
 
 export function copyRange (kind: 'log' | 'data' | 'expiry', partition: number, copy: number): RecordRange {
@@ -127,39 +159,86 @@ export function copyOf (key: Uint8Array): { partition: number, copy: number } {
   return { partition: read16(key, 1), copy: read32(key, 3) }
 }
 
-const seqOfLog = (key: Uint8Array): number => Buffer.from(key.buffer, key.byteOffset, key.byteLength).readUIntBE(7, 6)
+/** Identifies a copy among those of all partitions. */
+export const copyId = (partition: number, copy: number): number => copy * 0x1_0000 + partition
+
+export const isDataKey = (key: Uint8Array): boolean => key[0] === TAG.data
+export const isExpiryKey = (key: Uint8Array): boolean => key[0] === TAG.expiry
+export const segmentOfLog = (key: Uint8Array): number => read32(key, 7)
 export const userKeyOf = (key: Uint8Array): Uint8Array => key.subarray(7)
+export const userKeyLength = (key: Uint8Array): number => key.length - 7
 export const partitionOfState = (key: Uint8Array): number => (key[1]! << 8) | key[2]!
 export const epochOfLedger = (key: Uint8Array): number => Buffer.from(key).readUIntBE(1, 6)
 export const numberOfBatch = epochOfLedger
 
-/** Bytes of the sequence number before a value, and of the time at which it expires. */
+/** The location of a value in a segment. */
+export interface Pointer {
+  readonly segment: number
+  readonly offset: number
+  readonly length: number
+  readonly checksum: number
+}
+
+/** A data record: the version of a key, and its value or a pointer to it. */
+export interface StoredValue {
+  readonly value: Uint8Array | Pointer
+  readonly seq: number
+  readonly expires?: number
+}
+
+export const isPointer = (value: Uint8Array | Pointer): value is Pointer => !(value instanceof Uint8Array)
+
 const SEQ_BYTES = 6
 const EXPIRES_BYTES = 6
-/** This bit of the first byte of the sequence number is set if the value expires. Sequence numbers stay far below 2^47. */
+const POINTER_BYTES = 16
+/** Flags in the first byte of the sequence number. Layout 2 never set `POINTER_BIT`, so its data records are valid as they are. */
 const EXPIRES_BIT = 0x80
+const POINTER_BIT = 0x40
 
-export function encodeValue (key: Uint8Array, seq: number, value: Uint8Array, expires?: number): Uint8Array {
+export function encodeValue (key: Uint8Array, seq: number, value: Uint8Array | Pointer, expires?: number): Uint8Array {
   const from = SEQ_BYTES + (expires === undefined ? 0 : EXPIRES_BYTES)
-  const record = Buffer.allocUnsafe(from + value.length + CHECKSUM_BYTES)
+  const record = Buffer.allocUnsafe(from + (isPointer(value) ? POINTER_BYTES : value.length) + CHECKSUM_BYTES)
   write48(record, 0, seq)
   if (expires !== undefined) {
     record[0]! |= EXPIRES_BIT
-    record.writeUIntBE(expires, SEQ_BYTES, EXPIRES_BYTES)
+    write48(record, SEQ_BYTES, expires)
   }
-  record.set(value, from)
+  if (isPointer(value)) {
+    record[0]! |= POINTER_BIT
+    write32(record, write32(record, write32(record, write32(record, from, value.segment), value.offset), value.length), value.checksum)
+  } else record.set(value, from)
+  return seal(key, record)
+}
+
+const valueStart = (record: Uint8Array): number => SEQ_BYTES + ((record[0]! & EXPIRES_BIT) === 0 ? 0 : EXPIRES_BYTES)
+
+/** The length of the value in a data record of layout 2. Does not verify the record. */
+export const inlineLength = (record: Uint8Array): number => record.length - valueStart(record) - CHECKSUM_BYTES
+
+/** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
+export function decodeValue (key: Uint8Array, record: Uint8Array): StoredValue {
+  const body = unseal(key, record, 'a value', read16(key, 1))
+  const flags = body[0]! & (EXPIRES_BIT | POINTER_BIT)
+  const from = valueStart(body)
+  if (body.length < from + ((flags & POINTER_BIT) === 0 ? 0 : POINTER_BYTES)) throw damaged('a value is too short')
+  const seq = read48(body, 0) - flags * 2 ** 40
+  const value = (flags & POINTER_BIT) === 0
+    ? body.subarray(from)
+    : { segment: read32(body, from), offset: read32(body, from + 4), length: read32(body, from + 8), checksum: read32(body, from + 12) }
+  return (flags & EXPIRES_BIT) === 0 ? { value, seq } : { value, seq, expires: read48(body, SEQ_BYTES) }
+}
+
+export function encodeLogBlock (key: Uint8Array, first: number, stubs: Uint8Array): Uint8Array {
+  const record = Buffer.allocUnsafe(SEQ_BYTES + stubs.length + CHECKSUM_BYTES)
+  record.set(stubs, write48(record, 0, first))
   return seal(key, record)
 }
 
 /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
-export function decodeValue (key: Uint8Array, record: Uint8Array): Omit<Item, 'key'> {
-  const sealed = unseal(key, record, `a value of partition ${copyOf(key).partition}`)
-  const expires = (sealed[0]! & EXPIRES_BIT) !== 0
-  const from = SEQ_BYTES + (expires ? EXPIRES_BYTES : 0)
-  if (sealed.length < from) throw damaged('a value is too short')
-  const seq = read48(sealed, 0)
-  if (!expires) return { value: sealed.subarray(from), seq }
-  return { value: sealed.subarray(from), seq: seq - EXPIRES_BIT * 2 ** 40, expires: read48(sealed, SEQ_BYTES) }
+export function decodeLogBlock (key: Uint8Array, record: Uint8Array): { readonly first: number, readonly stubs: Uint8Array } {
+  const body = unseal(key, record, 'the log index', read16(key, 1))
+  if (body.length < SEQ_BYTES) throw damaged('a block of the log index is too short')
+  return { first: read48(body, 0), stubs: body.subarray(SEQ_BYTES) }
 }
 
 export function encodeExpiring (key: Uint8Array, seq: number): Uint8Array {
@@ -170,7 +249,7 @@ export function encodeExpiring (key: Uint8Array, seq: number): Uint8Array {
 
 /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
 export function decodeExpiring (key: Uint8Array, record: Uint8Array): Expiring {
-  const body = unseal(key, record, `the index of partition ${copyOf(key).partition}`)
+  const body = unseal(key, record, 'the index', read16(key, 1))
   if (body.length !== SEQ_BYTES || key.length < 13) throw damaged('a record of the index of expiring values has the wrong length')
   const bytes = Buffer.from(key.buffer, key.byteOffset, key.length)
   const seq = Buffer.from(body.buffer, body.byteOffset, SEQ_BYTES).readUIntBE(0, SEQ_BYTES)
@@ -199,7 +278,7 @@ const { natural } = checks(problem => new TypeError(problem))
 /** @throws {StoreError} STORE_DIRECTORY_DAMAGED; STORE_DIRECTORY_INVALID where the directory is laid out in another way */
 export function decodeIdentity (record: Uint8Array): Identity {
   const version = decode(identityKey, record, 'its identity', value => natural(value.version, 'version'))
-  if (version !== LAYOUT_VERSION) {
+  if (version < OLDEST_LAYOUT_VERSION || version > LAYOUT_VERSION) {
     throw new StoreError('STORE_DIRECTORY_INVALID', `the directory has layout version ${version}, and this program uses version ${LAYOUT_VERSION}: ` +
       'start it with the program that wrote it, or start this one on an empty directory, as a new store that the others bring up to date')
   }
@@ -210,7 +289,8 @@ export function decodeIdentity (record: Uint8Array): Identity {
     const damage = typeof value.damage === 'string' ? { damage: value.damage } : {}
     const unsynced = typeof value.unsynced === 'string' ? { unsynced: value.unsynced } : {}
     const incarnation = natural(value.incarnation, 'incarnation')
-    return { version: LAYOUT_VERSION, storeId, clusterName, clusterId, incarnation, addresses: addresses.map(String), ...unsynced, ...damage }
+    const segments = value.segments === 'files' || value.segments === 'database' ? { segments: value.segments } as const : {}
+    return { version, storeId, clusterName, clusterId, incarnation, addresses: addresses.map(String), ...segments, ...unsynced, ...damage }
   })
 }
 
@@ -233,37 +313,8 @@ export function decodeState (key: Uint8Array, record: Uint8Array): DurableState 
   })
 }
 
-/** Bytes of an entry's ballot without the name of its store: epoch, attempt, and the length of that name. */
-const BALLOT_BYTES = 18
-
-/** @param body encoded, see log/entry-codec.ts */
-export function encodeEntry (key: Uint8Array, ballot: Ballot, body: Uint8Array): Uint8Array {
-  const storeBytes = Buffer.byteLength(ballot.store)
-  const record = Buffer.allocUnsafe(BALLOT_BYTES + storeBytes + body.length + CHECKSUM_BYTES)
-  write64(record, 0, ballot.epoch)
-  write64(record, 8, ballot.attempt)
-  write16(record, 16, storeBytes)
-  record.write(ballot.store, BALLOT_BYTES)
-  record.set(body, BALLOT_BYTES + storeBytes)
-  return seal(key, record)
-}
-
-/** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
-export function decodeEntry (key: Uint8Array, record: Uint8Array): Entry {
-  const what = `a log entry of partition ${copyOf(key).partition}`
-  const sealed = unseal(key, record, what)
-  const bytes = Buffer.from(sealed.buffer, sealed.byteOffset, sealed.length)
-  try {
-    if (bytes.length < BALLOT_BYTES) throw new TypeError('cut off')
-    const end = BALLOT_BYTES + bytes.readUInt16BE(BALLOT_BYTES - 2)
-    const ballot = validateBallot({ epoch: read64(bytes, 0), attempt: read64(bytes, 8), store: bytes.toString('utf8', BALLOT_BYTES, end) })
-    return { seq: seqOfLog(key), ballot, body: decodeBody(bytes.subarray(end)) }
-  } catch (cause) {
-    throw damaged(what, cause)
-  }
-}
-
-/** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
-export function decodeNumbers (key: Uint8Array, record: Uint8Array): Record<string, number> {
-  return decode(key, record, 'a ledger', value => Object.fromEntries(Object.entries(value).map(([name, number]) => [name, natural(number, name)])))
+/** Decodes a record whose fields are all natural numbers. @throws {StoreError} STORE_DIRECTORY_DAMAGED */
+export function decodeNumbers<Name extends string = string> (key: Uint8Array, record: Uint8Array, what = 'a ledger'): Record<Name, number> {
+  return decode(key, record, what, value =>
+    Object.fromEntries(Object.entries(value).map(([name, number]) => [name, natural(number, name)])) as Record<Name, number>)
 }

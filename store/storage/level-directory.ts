@@ -17,6 +17,7 @@ import { StoreError } from '../errors.ts'
 import { damaged } from './checksum.ts'
 import { diskMessage, diskErrorIn } from './disk-errors.ts'
 import { readManifest } from './level-manifest.ts'
+import { parseSegmentName } from './segment-store.ts'
 
 /** Maximum bytes read from the end of LOG, LevelDB's notes. */
 const NOTES_BYTES_MAX = 64 * 1024
@@ -113,7 +114,8 @@ async function withoutCurrent (directory: string, { all, tables, logs, manifests
   const misnamed = all.find(name => name.toUpperCase() === 'CURRENT')
   const hint = misnamed === undefined ? '' : ` (there is '${misnamed}': the case of names matters)`
   // A process that was killed while it created the database leaves only the first manifest of these files.
-  if (misnamed !== undefined || tables.size > 0 || logs.size > 0 || [...manifests].some(number => number > 1)) {
+  const hasSegments = all.some(name => parseSegmentName(name) !== undefined)
+  if (misnamed !== undefined || hasSegments || tables.size > 0 || logs.size > 0 || [...manifests].some(number => number > 1)) {
     return { what: `CURRENT is missing${hint}, and other files of the database are there`, byNotes: false }
   }
   if (!others) return undefined

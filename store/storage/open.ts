@@ -1,22 +1,42 @@
 /**
- * Opens a data directory: it reads the identity of the store and everything that it promised and holds.
+ * Opens a data directory: reads the identity of the store, migrates an older layout, recovers the storage engine, and loads every partition.
  *
  * Rule S8: every record must match its checksum, the log of every copy must be contiguous up to the position of its data, and no batch may be
  * missing before a later one. Anything else is reported as damage, since LevelDB silently skips corrupt records of its log. Rule R3: every start
  * first increments the incarnation, durably. If the last run acknowledged writes before it synced them, and the machine has been booted since,
  * every partition is durably marked as one that may lack entries (see replication/leader/promises.ts).
  *
- * Owns nothing afterwards.
+ * Owns nothing afterwards. The caller closes the engine.
  */
-import type { Database, Random } from '../../membership/environment/environment.ts'
+import type { Database, Environment } from '../../membership/environment/environment.ts'
 import { StoreError } from '../errors.ts'
 import type { Durability } from '../log/effects.ts'
-import { lastBatch } from './batch-chain.ts'
+import { BatchChain, lastBatch } from './batch-chain.ts'
+import { hasRecords } from './batches.ts'
 import { damaged, isCorruption } from './checksum.ts'
+import { DatabaseSegments } from './database-segments.ts'
 import { diskErrorIn, diskMessage, isBusy } from './disk-errors.ts'
+import { type EngineOptions, StorageEngine } from './engine.ts'
 import { writeIdentity } from './identity.ts'
-import { batchKey, BINARY, decodeIdentity, encodeRecord, type Identity, identityKey, type RecordRange, LAYOUT_VERSION, numberOfBatch, ranges, stateKey } from './layout.ts'
-import { copiesIn, loadPartitions, type StoredPartition } from './stored-copies.ts'
+import { batchKey, BINARY, decodeIdentity, encodeRecord, type Identity, identityKey, LAYOUT_VERSION, numberOfBatch, ranges, stateKey } from './layout.ts'
+import { createLog, removeOldLog } from './migration.ts'
+import type { SegmentStore } from './segment-store.ts'
+import type { StoredPartition } from './stored-copies.ts'
+
+/** Where the segments of a directory can be, other than in its database. */
+export interface SegmentFilesAccess {
+  readonly open: (directory: string) => SegmentStore
+  /** False for a storage plugin, which gets files only if its directory has them already, from a run with the default storage. */
+  readonly isPreferred: boolean
+}
+
+export interface OpenComponents extends Pick<Environment, 'clock' | 'random' | 'log'> {
+  readonly database: Database
+  /** @default the segments are in the database */
+  readonly segmentFiles?: SegmentFilesAccess | undefined
+  /** See database-segments.ts. */
+  readonly syncEarlier?: (() => Promise<void>) | undefined
+}
 
 /** How this run acknowledges writes, and during which boot of the machine. */
 export interface Run {
@@ -25,31 +45,58 @@ export interface Run {
   readonly bootId: string | undefined
 }
 
-const SYNCED: Run = Object.freeze({ durability: 'sync', bootId: undefined })
+export interface OpenOptions extends EngineOptions, Run {
+  readonly directory: string
+  readonly clusterName: string
+}
 
 export interface OpenedStore {
   readonly identity: Identity
+  readonly engine: StorageEngine
   readonly partitions: ReadonlyMap<number, StoredPartition>
-  /** The number of the last batch written; 0 for none. */
-  readonly lastBatch: number
 }
 
 /**
  * @throws {StoreError} STORE_DIRECTORY_LOCKED when another process has it open; STORE_DIRECTORY_INVALID when it belongs to another cluster, or
  *   cannot be opened; STORE_DIRECTORY_DAMAGED
  */
-export async function openStore (
-  database: Database, directory: string, clusterName: string, random: Random, run: Run = SYNCED
-): Promise<OpenedStore> {
+export async function openStore (components: OpenComponents, options: OpenOptions): Promise<OpenedStore> {
+  const { database } = components
+  const { directory } = options
   await openDatabase(database, directory)
   return await explainingReads(directory, async () => {
-    const started = await startIdentity(database, directory, clusterName, random)
-    const found = await loadPartitions(database)
-    const lastBatch = await checkBatches(database, directory, found.size)
-    const { identity, partitions } = await beginRun(database, directory, started, found, run)
-    await deleteUnusedCopies(database, directory, partitions)
-    return { identity, partitions, lastBatch }
+    const { identity: started, engine } = await openEngine(components, options, await startIdentity(components, options))
+    try {
+      const { identity, partitions } = await beginRun(database, directory, started, await engine.load(), options)
+      for (const { partition, copy } of await engine.unusedCopies()) await explainingWrites(directory, engine.deleter.deleteCopy(partition, copy))
+      return { identity, engine, partitions }
+    } catch (error) {
+      await engine.close(false)
+      throw error
+    }
   })
+}
+
+/** Creates or migrates the write-ahead log if there is none, and recovers the engine. @returns also the identity as it is now */
+export async function openEngine (
+  components: Omit<OpenComponents, 'random'>, options: EngineOptions & { readonly directory: string }, before: Identity
+): Promise<{ identity: Identity, engine: StorageEngine }> {
+  const { database, clock, log, segmentFiles } = components
+  const { directory } = options
+  const place = before.segments ?? (segmentFiles?.isPreferred === true ? 'files' : 'database')
+  const segments = place === 'files' ? segmentFiles?.open(directory) : new DatabaseSegments(components)
+  if (segments === undefined) {
+    throw new StoreError('STORE_DIRECTORY_INVALID', `${directory} keeps its log in files, which this node cannot read: start it with startNode or createNode`)
+  }
+  const parts = { database, segments, clock, log, directory, storeId: before.storeId, batches: new BatchChain(await checkBatches(database, directory)) }
+  const identity: Identity = { ...before, version: LAYOUT_VERSION, segments: place }
+  if (before.segments === undefined) {
+    await createLog(parts, options)
+    // This write commits the migration.
+    await explainingWrites(directory, writeIdentity(database, identity))
+  }
+  await explainingWrites(directory, removeOldLog(parts))
+  return { identity, engine: await StorageEngine.open(parts, options) }
 }
 
 const unusable = (directory: string, reason: Error, cause: unknown): StoreError =>
@@ -127,10 +174,13 @@ export async function openDatabase (database: Database, directory: string): Prom
   }
 }
 
-async function startIdentity (database: Database, directory: string, clusterName: string, random: Random): Promise<Identity> {
+async function startIdentity ({ database, random, segmentFiles }: OpenComponents, { directory, clusterName }: OpenOptions): Promise<Identity> {
   const stored = await database.get(identityKey, BINARY) as Uint8Array | undefined
   // The identity is the first record that is ever written, and nothing deletes it.
-  if (stored === undefined && (await hasAny(database, ranges.states) || await hasAny(database, ranges.batches))) throw damaged('its identity is missing')
+  if (stored === undefined) {
+    const files = segmentFiles?.isPreferred === true ? (await segmentFiles.open(directory).list()).size : 0
+    if (files > 0 || await hasRecords(database, ranges.states) || await hasRecords(database, ranges.batches)) throw damaged('its identity is missing')
+  }
   const known: Identity = stored === undefined
     ? { version: LAYOUT_VERSION, storeId: random.id(), clusterName, clusterId: undefined, incarnation: 0, addresses: [] }
     : decodeIdentity(stored)
@@ -144,9 +194,6 @@ async function startIdentity (database: Database, directory: string, clusterName
   await explainingWrites(directory, writeIdentity(database, identity))
   return identity
 }
-
-const hasAny = async (database: Database, range: RecordRange): Promise<boolean> =>
-  (await database.keys<Uint8Array>({ ...range, limit: 1, keyEncoding: 'view' }).all()).length > 0
 
 /** What the identity says while a store runs, so that the next start knows whether writes may be missing. */
 const unsyncedIn = ({ durability, bootId = '' }: Run): Pick<Identity, 'unsynced'> => durability === 'os' ? { unsynced: bootId } : {}
@@ -177,17 +224,10 @@ async function beginRun (
 }
 
 /** Checks the numbers of the batches and deletes all but the last: LevelDB has moved its logs into tables by now. */
-async function checkBatches (database: Database, directory: string, partitions: number): Promise<number> {
+async function checkBatches (database: Database, directory: string): Promise<number> {
   const numbers = (await database.keys<Uint8Array>({ ...ranges.batches, keyEncoding: 'view' }).all()).map(numberOfBatch)
   const last = lastBatch(numbers)
-  if (last === 0 && partitions > 0) throw damaged('the number of the last batch is missing')
+  if (last === 0 && await hasRecords(database, ranges.states)) throw damaged('the number of the last batch is missing')
   await explainingWrites(directory, database.clear({ gte: ranges.batches.gte, lt: batchKey(last), keyEncoding: 'view' }))
   return last
-}
-
-/** Deletes copies that no state record names: snapshots that were not received completely, and deletions that a crash interrupted. */
-async function deleteUnusedCopies (database: Database, directory: string, partitions: ReadonlyMap<number, StoredPartition>): Promise<void> {
-  for await (const { partition, copy, range } of copiesIn(database)) {
-    if (partitions.get(partition)?.state.copy !== copy) await explainingWrites(directory, database.clear({ ...range, keyEncoding: 'view' }))
-  }
 }

@@ -12,7 +12,8 @@
 import type { Database } from '../../membership/environment/environment.ts'
 import type { Item } from '../log/messages.ts'
 import type { ScanSpec } from '../protocol/key-range.ts'
-import { BINARY, copyRange, dataKey, decodeValue, type RecordRange, ranges, userKeyOf } from './layout.ts'
+import { BINARY, copyRange, dataKey, decodeValue, type RecordRange, ranges, type StoredValue, userKeyOf } from './layout.ts'
+import type { SegmentReader } from './segment-reader.ts'
 
 /** Maximum number of pages read at a time. Further ones wait. Their number is limited by the operations that a node accepts. */
 const PAGES_AT_ONCE_MAX = 16
@@ -28,6 +29,8 @@ export interface RangeItems {
   readonly done: boolean
 }
 
+interface StoredItem extends StoredValue { readonly key: Uint8Array }
+
 /** A page that waits to be read. */
 interface Waiting {
   readonly range: RecordRange
@@ -38,6 +41,7 @@ interface Waiting {
 
 export class RangeReader {
   readonly #database: Database
+  readonly #segments: SegmentReader
   /** In the order in which they were requested. */
   readonly #waiting = new Set<Waiting>()
   #reading = 0
@@ -45,8 +49,9 @@ export class RangeReader {
   #looking = false
   #stopped = false
 
-  constructor (database: Database) {
+  constructor (database: Database, segments: SegmentReader) {
     this.#database = database
+    this.#segments = segments
   }
 
   /** Reads the first items of a range of a copy, all from one snapshot of the database, up to the limits of the page. */
@@ -72,7 +77,10 @@ export class RangeReader {
   async #serve ({ range, scan, resolve, reject }: Waiting): Promise<void> {
     this.#reading++
     try {
-      const found = await this.#read(range, scan)
+      const found = await this.#segments.protect(async () => {
+        const { items, done } = await this.#read(range, scan)
+        return { items: await this.#segments.load(items), done }
+      })
       resolve(found)
       if (found.items.length === 0 && this.#waiting.size > 0 && !this.#looking && !this.#stopped) await this.#passOver(range.lt)
     } catch (error) {
@@ -83,18 +91,20 @@ export class RangeReader {
     }
   }
 
-  async #read ({ gte, lt }: RecordRange, { reverse, limit, bytesMax, values }: ScanSpec): Promise<RangeItems> {
+  async #read ({ gte, lt }: RecordRange, { reverse, limit, bytesMax, values }: ScanSpec): Promise<{ items: StoredItem[], done: boolean }> {
     const options = { gte, lt, reverse, limit, values, highWaterMarkBytes: bytesMax, ...BINARY }
     const iterator = this.#database.iterator<Uint8Array, Uint8Array | undefined>(options)
-    const items: Item[] = []
+    const items: StoredItem[] = []
     let bytes = 0
     try {
       while (items.length < limit && bytes < bytesMax) {
         const entries = await iterator.nextv(Math.min(ITEMS_AT_ONCE_MAX, limit - items.length))
         if (entries.length === 0) return { items, done: true }
         for (const [key, record] of entries) {
-          items.push(values ? { key: userKeyOf(key), ...decodeValue(key, record!) } : { key: userKeyOf(key), value: NO_VALUE, seq: 0 })
-          bytes += key.length + (values ? record!.length : 0)
+          if (bytes >= bytesMax) break
+          const item = values ? { key: userKeyOf(key), ...decodeValue(key, record!) } : { key: userKeyOf(key), value: NO_VALUE, seq: 0 }
+          items.push(item)
+          bytes += key.length + item.value.length
         }
       }
       return { items, done: false }

@@ -1,38 +1,48 @@
 /**
- * Reads the copies of partitions from the database, and deletes what is no longer needed. Everything else is written in batches (writer.ts).
+ * Reads the copies of partitions for their replicas: keys, ranges, chunks of snapshots, logs, and the expiry index.
  *
  * Owns the iterators that it opens. Each is closed before its result is returned.
  */
 import type { Database } from '../../membership/environment/environment.ts'
-import type { EntriesWanted, Expiring, Found } from '../log/effects.ts'
-import { type Entry, withoutValues } from '../log/entries.ts'
-import type { Item } from '../log/messages.ts'
+import { copyBytes } from '../log/byte-writer.ts'
+import type { Chunk, ChunkWanted, EntriesWanted, Expiring, Found } from '../log/effects.ts'
+import type { Entry } from '../log/entries.ts'
+import { ITEM_HEADER_BYTES, writeItemHead } from '../log/item-block.ts'
+import { NO_RETRY_RECORDS } from '../log/stubs.ts'
 import type { ScanSpec } from '../protocol/key-range.ts'
-import { Compactor } from './compactor.ts'
-import { KeyReader, type KeysWanted, Semaphore } from './key-reader.ts'
-import { BINARY, copyRange, dataKey, decodeEntry, decodeExpiring, decodeValue, expiryKey, logKey, userKeyOf } from './layout.ts'
+import { pagesOf } from './batches.ts'
+import { KeyReader, type KeysWanted } from './key-reader.ts'
+import { BINARY, copyRange, dataKey, decodeExpiring, decodeValue, expiryKey, isPointer, type StoredValue, userKeyLength, userKeyOf } from './layout.ts'
+import { LogReader } from './log-reader.ts'
 import { type RangeItems, RangeReader } from './range-reader.ts'
+import { readOf, type SegmentRead, type SegmentReader } from './segment-reader.ts'
+import { Semaphore } from './semaphore.ts'
+import type { StoreIndex } from './store-index.ts'
 
-const NO_KEY = new Uint8Array(0)
 /** Maximum number of reads of logs at a time: when a store returns, hundreds of leaders may look for what it missed at once. */
 const LOG_READS_AT_ONCE_MAX = 4
-/** Maximum number of entries taken from the database at a time. It limits how much is read beyond the bytes of a request. */
-const ENTRIES_AT_ONCE_MAX = 100
 
 export class StoreReader {
+  readonly logs: LogReader
   readonly #database: Database
+  readonly #index: StoreIndex
+  readonly #segments: SegmentReader
   readonly #keys: KeyReader
   readonly #ranges: RangeReader
   readonly #logReads = new Semaphore(LOG_READS_AT_ONCE_MAX)
-  /** Has to be told of values that are deleted by the writer. */
-  readonly compactor: Compactor
+  #snapshotBytes = 0
 
-  constructor (database: Database) {
+  constructor (database: Database, index: StoreIndex, segments: SegmentReader) {
     this.#database = database
-    this.#keys = new KeyReader(database)
-    this.#ranges = new RangeReader(database)
-    this.compactor = new Compactor(database)
+    this.#index = index
+    this.#segments = segments
+    this.#keys = new KeyReader(database, index, segments)
+    this.#ranges = new RangeReader(database, segments)
+    this.logs = new LogReader(database, index, segments)
   }
+
+  /** Bytes that were read for snapshots since the start. */
+  get snapshotBytes (): number { return this.#snapshotBytes }
 
   /** True if `fetchSync` can be used. Not every database can read synchronously. */
   get readsSynchronously (): boolean { return this.#keys.readsSynchronously }
@@ -54,62 +64,52 @@ export class StoreReader {
     return this.#keys.readInParts(wanted)
   }
 
-  /**
-   * Reads the items of a copy after a key, or from the beginning, until they have about `bytesMax` bytes. Returns at least one item if there is
-   * any.
-   */
-  async scan (partition: number, copy: number, after: Uint8Array | null, bytesMax: number): Promise<RangeItems> {
+  /** Reads a chunk of a snapshot. @throws {StoreError} STORE_DIRECTORY_DAMAGED */
+  async chunk (partition: number, copy: number, { after, bytesMax, retries }: ChunkWanted): Promise<Chunk> {
+    await this.#index.settle(partition, copy)
+    const { items, done } = await this.#segments.protect(() => this.#items(partition, copy, after, bytesMax))
+    this.#snapshotBytes += items.length
+    return { items, done, retries: retries === undefined ? NO_RETRY_RECORDS : await this.logs.retryRecords(partition, copy, retries.from, retries.to) }
+  }
+
+  async #items (partition: number, copy: number, after: Uint8Array | null, bytesMax: number): Promise<Omit<Chunk, 'retries'>> {
     const { gte, lt } = copyRange('data', partition, copy)
-    const range = after === null ? { gte, lt } : { gt: dataKey(partition, copy, after), lt }
-    const iterator = this.#database.iterator<Uint8Array, Uint8Array>({ ...range, ...BINARY })
-    const items: Item[] = []
+    const found: { readonly key: Uint8Array, readonly stored: StoredValue }[] = []
     let bytes = 0
-    try {
-      for await (const [key, record] of iterator) {
-        items.push({ key: userKeyOf(key), ...decodeValue(key, record) })
-        bytes += key.length + record.length
-        if (bytes >= bytesMax) return { items, done: false }
+    for await (const page of pagesOf(this.#database, after === null ? { gte, lt } : { gt: dataKey(partition, copy, after), lt }, bytesMax)) {
+      for (const [key, record] of page) {
+        if (bytes >= bytesMax) break
+        const stored = decodeValue(key, record)
+        found.push({ key, stored })
+        bytes += ITEM_HEADER_BYTES + userKeyLength(key) + stored.value.length
       }
-    } finally {
-      await iterator.close()
+      if (bytes >= bytesMax) break
     }
-    return { items, done: true }
+    const items = Buffer.allocUnsafe(bytes)
+    const reads: SegmentRead[] = []
+    let at = 0
+    for (const { key, stored: { value, seq, expires } } of found) {
+      at = writeItemHead(items, at, userKeyOf(key), value.length, seq, expires)
+      if (isPointer(value)) reads.push(readOf(value, items.subarray(at, at + value.length)))
+      else copyBytes(items, at, value)
+      at += value.length
+    }
+    await this.#segments.readAll(reads)
+    return { items, done: bytes < bytesMax }
   }
 
   /** Reads one page of a range, from one snapshot of the data. */
-  range (partition: number, copy: number, scan: ScanSpec): Promise<RangeItems> {
-    return this.#ranges.read(partition, copy, scan)
+  async range (partition: number, copy: number, scan: ScanSpec): Promise<RangeItems> {
+    await this.#index.settle(partition, copy)
+    return await this.#ranges.read(partition, copy, scan)
   }
 
   /**
-   * Reads entries of the log, in their order. Entries that were dropped are left out.
+   * See `LogReader.entries`.
    * @throws {Error} if `stop` was called first
-   * @throws {StoreError} STORE_DIRECTORY_DAMAGED
    */
   entries (partition: number, copy: number, wanted: EntriesWanted): Promise<Entry[]> {
-    return this.#logReads.use(() => this.#entries(partition, copy, wanted))
-  }
-
-  async #entries (partition: number, copy: number, { from, to, bytesMax, bare }: EntriesWanted): Promise<Entry[]> {
-    const range = { gte: logKey(partition, copy, from), lte: logKey(partition, copy, to), highWaterMarkBytes: bytesMax }
-    const iterator = this.#database.iterator<Uint8Array, Uint8Array>({ ...range, ...BINARY })
-    const entries: Entry[] = []
-    let bytes = 0
-    try {
-      while (bytes < bytesMax) {
-        const records = await iterator.nextv(ENTRIES_AT_ONCE_MAX)
-        if (records.length === 0) break
-        for (const [key, record] of records) {
-          const entry = decodeEntry(key, record)
-          bytes += record.length
-          entries.push(bare ? withoutValues(entry) : entry)
-          if (bytes >= bytesMax) break
-        }
-      }
-    } finally {
-      await iterator.close()
-    }
-    return entries
+    return this.#logReads.use(() => this.logs.entries(partition, copy, wanted))
   }
 
   /**
@@ -120,23 +120,11 @@ export class StoreReader {
    * So a write needs no read, and no store has to remember expiring values in memory.
    */
   async expiring (partition: number, copy: number, after: Expiring | null, limit: number): Promise<Expiring[]> {
+    await this.#index.settle(partition, copy)
     const { gte, lt } = copyRange('expiry', partition, copy)
     const range = after === null ? { gte, lt } : { gt: expiryKey(partition, copy, after.expires, after.key), lt }
     const records = await this.#database.iterator<Uint8Array, Uint8Array>({ ...range, limit, ...BINARY }).all()
     return records.map(([key, record]) => decodeExpiring(key, record))
-  }
-
-  /** Removes all records of that index up to a time. */
-  async forgetExpired (partition: number, copy: number, time: number): Promise<void> {
-    const { gte } = copyRange('expiry', partition, copy)
-    await this.#database.clear({ gte, lt: expiryKey(partition, copy, time + 1, NO_KEY), keyEncoding: 'view' })
-  }
-
-  /** Deletes the data, the log and the index of a copy. */
-  async delete (partition: number, copy: number): Promise<void> {
-    for (const kind of ['data', 'log', 'expiry'] as const) {
-      await this.#database.clear({ ...copyRange(kind, partition, copy), keyEncoding: 'view' })
-    }
   }
 
   /** Starts no further reads. What still waits fails. */
@@ -144,6 +132,5 @@ export class StoreReader {
     this.#keys.stop()
     this.#logReads.stop()
     this.#ranges.stop()
-    this.compactor.stop()
   }
 }

@@ -1,16 +1,20 @@
 /**
- * Reads what a data directory holds of each partition: its state record, the log of its live copy, and which copies exist.
+ * Reads what a store holds of each partition after recovery: its state record, the log of its live copy, and which copies exist.
  *
- * Changes nothing. Rule S8: a record with a wrong checksum, or a log that is not contiguous up to the position of the data, is reported as damage.
+ * Rule S8: a record with a wrong checksum, or a log that is not contiguous up to the position of the data, is reported as damage.
  *
  * Owns the iterators that it opens. Each is closed before its result is returned.
  */
 import type { Database } from '../../membership/environment/environment.ts'
 import { ArchivedLog } from '../log/archived-log.ts'
 import type { DurableState } from '../log/effects.ts'
-import type { Entry } from '../log/entries.ts'
+import { type Entry, isBare } from '../log/entries.ts'
+import { archiveStub, readStubs, type Stub } from '../log/stubs.ts'
+import { pagesOf } from './batches.ts'
 import { damaged } from './checksum.ts'
-import { BINARY, copyOf, copyRange, decodeEntry, decodeState, type RecordRange, partitionOfState, ranges } from './layout.ts'
+import { copyOf, copyRange, decodeLogBlock, decodeState, partitionOfState, ranges, segmentOfLog } from './layout.ts'
+import type { LogBlock, LogIndex } from './log-index.ts'
+import type { LocatedStub, LogReader } from './log-reader.ts'
 
 export interface StoredPartition {
   readonly state: DurableState
@@ -21,46 +25,76 @@ export interface StoredPartition {
 }
 
 export interface LoadOptions {
-  /** True: keeps the complete logs in memory, and not only the entries that are not in the data yet. @default false */
+  /** Loads complete logs, and not only the entries that are not applied yet. @default false */
   readonly wholeLogs?: boolean
 }
 
 /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
-export async function loadPartitions (database: Database, { wholeLogs = false }: LoadOptions = {}): Promise<Map<number, StoredPartition>> {
-  const partitions = new Map<number, StoredPartition & { readonly entries: Entry[] }>()
-  for await (const [key, value] of database.iterator<Uint8Array, Uint8Array>({ ...ranges.states, ...BINARY })) {
-    const state = decodeState(key, value)
-    partitions.set(partitionOfState(key), { state, entries: [], archive: new ArchivedLog(state.floor, state.time) })
-  }
-  for await (const [key, value] of database.iterator<Uint8Array, Uint8Array>({ ...ranges.logs, ...BINARY })) {
-    const { partition, copy } = copyOf(key)
-    const stored = partitions.get(partition)
-    if (stored?.state.copy !== copy) continue
-    const { state, entries, archive } = stored
-    const entry = decodeEntry(key, value)
-    const next = archive.last + entries.length + 1
-    if (entry.seq !== next) throw damaged(`the log of partition ${partition} has entry ${entry.seq} where entry ${next} is expected`)
-    if (wholeLogs || entry.seq > state.applied) entries.push(entry)
-    else archive.add(entry)
-  }
-  for (const [partition, { state, entries, archive }] of partitions) {
-    const last = archive.last + entries.length
-    if (last < state.applied) throw damaged(`the log of partition ${partition} ends at entry ${last}, but its data at entry ${state.applied}`)
-  }
-  return partitions
+export async function loadStates (database: Database): Promise<Map<number, DurableState>> {
+  const states = new Map<number, DurableState>()
+  for await (const page of pagesOf(database, ranges.states)) for (const [key, record] of page) states.set(partitionOfState(key), decodeState(key, record))
+  return states
 }
 
-/** The log, the data or the index of one copy. */
+/** Also completes the log index. @throws {StoreError} STORE_DIRECTORY_DAMAGED */
+export async function loadPartitions (
+  database: Database, logs: LogIndex, reader: LogReader, { wholeLogs = false }: LoadOptions = {}
+): Promise<Map<number, StoredPartition>> {
+  const states = await loadStates(database)
+  const partitions = new Map<number, StoredPartition>()
+
+  const load = async (partition: number, stored: ReadonlyMap<LogBlock, Stub[]>): Promise<void> => {
+    const state = states.get(partition)!
+    const archive = new ArchivedLog(state.floor, state.time)
+    const recent: LocatedStub[] = []
+    if (state.copy !== undefined) logs.restore(partition, state.copy, state.floor, [...stored.keys()])
+    for (const block of state.copy === undefined ? [] : logs.logOf(partition, state.copy).blocks) {
+      for (const stub of stored.get(block) ?? readStubs(block.stubs!.block, block.first)) {
+        if (stub.seq <= state.floor || stub.seq > block.last) continue
+        const next = archive.last + recent.length + 1
+        if (stub.seq !== next) throw damaged(`the log of partition ${partition} has entry ${stub.seq} where entry ${next} is expected`)
+        const located = { segment: block.segment, stub }
+        if (wholeLogs || stub.seq > state.applied) recent.push(located)
+        else archiveStub(archive, stub, reader.isComplete(located))
+      }
+    }
+    const last = archive.last + recent.length
+    if (last < state.applied) throw damaged(`the log of partition ${partition} ends at entry ${last}, but its data at entry ${state.applied}`)
+    const entries = recent.length === 0 ? [] : await reader.complete(recent)
+    const lost = entries.find(entry => entry.seq > state.applied && isBare(entry))
+    if (lost !== undefined) throw damaged(`the values of entry ${lost.seq} of partition ${partition} are missing, although it is not applied`)
+    partitions.set(partition, { state, entries, archive })
+  }
+
+  let current: { readonly partition: number, readonly blocks: Map<LogBlock, Stub[]> } | undefined
+  for await (const page of pagesOf(database, ranges.logs)) {
+    for (const [key, record] of page) {
+      const { partition, copy } = copyOf(key)
+      if (states.get(partition)?.copy !== copy) continue
+      if (current?.partition !== partition) {
+        if (current !== undefined) await load(current.partition, current.blocks)
+        current = { partition, blocks: new Map() }
+      }
+      const { first, stubs: block } = decodeLogBlock(key, record)
+      const stubs = readStubs(block, first)
+      current.blocks.set({ segment: segmentOfLog(key), first, last: first + stubs.length - 1, stubs: undefined }, stubs)
+    }
+  }
+  if (current !== undefined) await load(current.partition, current.blocks)
+  for (const partition of states.keys()) if (!partitions.has(partition)) await load(partition, new Map())
+  return new Map([...partitions].sort(([a], [b]) => a - b))
+}
+
+/** The log index, the data or the expiry index of one copy. */
 export interface StoredCopy {
   readonly kind: 'log' | 'data' | 'expiry'
   readonly partition: number
   readonly copy: number
-  readonly range: RecordRange
 }
 
 const KINDS = Object.freeze({ log: ranges.logs, data: ranges.data, expiry: ranges.expiries })
 
-/** Yields every log, data and index that has at least one record, live or not. What the caller deletes meanwhile is not yielded again. */
+/** Yields every part of a copy that has at least one record, live or not. */
 export async function* copiesIn (database: Database): AsyncGenerator<StoredCopy> {
   for (const kind of ['log', 'data', 'expiry'] as const) {
     const { gte, lt } = KINDS[kind]
@@ -68,9 +102,8 @@ export async function* copiesIn (database: Database): AsyncGenerator<StoredCopy>
       const [key] = await database.keys<Uint8Array>({ gte: from, lt, limit: 1, keyEncoding: 'view' }).all()
       if (key === undefined) break
       const { partition, copy } = copyOf(key)
-      const range = copyRange(kind, partition, copy)
-      yield { kind, partition, copy, range }
-      from = range.lt
+      yield { kind, partition, copy }
+      from = copyRange(kind, partition, copy).lt
     }
   }
 }

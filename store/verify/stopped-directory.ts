@@ -1,15 +1,20 @@
 /**
- * Reads the data directory of a node that has ended, with the store's own code, which checks the checksum of every record. Nothing is changed, except
- * what LevelDB does when it opens a database.
+ * Reads the data directory of a node that has ended, with the store's own code, which checks the checksum of every record. The directory is
+ * recovered as at a start, and otherwise not changed.
  *
- * Owns: the database, until `close()`.
+ * Owns: the database and the storage engine, until `close()`.
  */
 import type { Database, StorageFactory } from '../../membership/environment/environment.ts'
+import { createSystemClock, silentLog } from '../../membership/environment/system.ts'
+import { unpackItems } from '../log/item-block.ts'
+import { REPLICATION_DEFAULTS } from '../node/options.ts'
 import { levelStorage } from '../start.ts'
 import { damaged } from '../storage/checksum.ts'
-import { BINARY, copyRange, decodeExpiring, decodeIdentity, decodeValue, identityKey, userKeyOf } from '../storage/layout.ts'
-import { openDatabase } from '../storage/open.ts'
-import { copiesIn, loadPartitions, type StoredPartition } from '../storage/stored-copies.ts'
+import type { StorageEngine } from '../storage/engine.ts'
+import { BINARY, copyRange, decodeExpiring, decodeIdentity, identityKey } from '../storage/layout.ts'
+import { openDatabase, openEngine } from '../storage/open.ts'
+import { SegmentFiles } from '../storage/segment-files.ts'
+import { copiesIn, type StoredPartition } from '../storage/stored-copies.ts'
 
 /** A value in the data of a copy. */
 export interface StoredValue {
@@ -24,9 +29,11 @@ export class StoppedDirectory {
   /** By partition: its state record, and the log of its copy in use. */
   readonly partitions: ReadonlyMap<number, StoredPartition>
   readonly #database: Database
+  readonly #engine: StorageEngine
 
-  private constructor (database: Database, storeId: string, partitions: ReadonlyMap<number, StoredPartition>) {
+  private constructor (database: Database, engine: StorageEngine, storeId: string, partitions: ReadonlyMap<number, StoredPartition>) {
     this.#database = database
+    this.#engine = engine
     this.storeId = storeId
     this.partitions = partitions
   }
@@ -35,11 +42,17 @@ export class StoppedDirectory {
   static async open (directory: string, storage: StorageFactory = levelStorage): Promise<StoppedDirectory> {
     const database = storage(directory)
     await openDatabase(database, directory)
+    let engine: StorageEngine | undefined
     try {
-      const identity = await database.get(identityKey, BINARY) as Uint8Array | undefined
-      if (identity === undefined) throw damaged(`${directory} has no identity`)
-      return new StoppedDirectory(database, decodeIdentity(identity).storeId, await loadPartitions(database, { wholeLogs: true }))
+      const record = await database.get(identityKey, BINARY) as Uint8Array | undefined
+      if (record === undefined) throw damaged(`${directory} has no identity`)
+      const identity = decodeIdentity(record)
+      const segmentFiles = { open: (path: string) => new SegmentFiles(path), isPreferred: storage === levelStorage }
+      const components = { database, clock: createSystemClock(), log: silentLog, segmentFiles }
+      ;({ engine } = await openEngine(components, { directory, logDiskBytes: REPLICATION_DEFAULTS.logDiskBytes }, identity))
+      return new StoppedDirectory(database, engine, identity.storeId, await engine.load({ wholeLogs: true }))
     } catch (error) {
+      await engine?.close(false)
       await database.close()
       throw error
     }
@@ -48,10 +61,14 @@ export class StoppedDirectory {
   /** Reads the data of a copy. @returns the values by key, in hexadecimal @throws {StoreError} STORE_DIRECTORY_DAMAGED */
   async data (partition: number, copy: number): Promise<Map<string, StoredValue>> {
     const data = new Map<string, StoredValue>()
-    for await (const [key, record] of this.#database.iterator<Uint8Array, Uint8Array>({ ...copyRange('data', partition, copy), ...BINARY })) {
-      data.set(hex(userKeyOf(key)), decodeValue(key, record))
+    for (let after: Uint8Array | null = null; ;) {
+      const { items, done } = await this.#engine.reader.chunk(partition, copy, { after, bytesMax: REPLICATION_DEFAULTS.chunkBytes })
+      for (const { key, ...stored } of unpackItems(items)) {
+        data.set(hex(key), stored)
+        after = key
+      }
+      if (done) return data
     }
-    return data
   }
 
   /** Reads the index of values that expire in a copy. @returns its records, written by `indexed` @throws as `data` */
@@ -74,6 +91,7 @@ export class StoppedDirectory {
   }
 
   async close (): Promise<void> {
+    await this.#engine.close(false)
     await this.#database.close()
   }
 }

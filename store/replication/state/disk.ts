@@ -89,8 +89,6 @@ export class ReplicaDisk {
   #durable: DurableState | undefined
   /** Copies to delete once the state record that no longer names them is durable. */
   #unused = NO_COPIES
-  /** Copies whose old entries are being read, in order to remove their values. */
-  readonly #stripping = new Set<Copy>()
 
   /** @param stored the state record that an earlier process left; `state` has taken it up */
   constructor (state: ReplicaState, out: EffectQueue, host: ReplicaHost, durability: Durability, stored: DurableState | undefined) {
@@ -149,7 +147,6 @@ export class ReplicaDisk {
     const out = this.#out
     const applied = copy?.applying ?? 0
     const compacted = copy?.compact(copy.isLong ? this.#host.neededAfter : undefined) ?? []
-    if (copy !== undefined) this.strip(copy, () => state.copy === copy)
     const says = this.#news(applied)
     const record = says === 'nothing' ? this.#recorded! : state.record(applied)
     const sync = synced || says === 'more' || this.#syncedLog.mustSync(writes)
@@ -185,10 +182,9 @@ export class ReplicaDisk {
 
   /** Undoes the entries of a copy from `from` on; none of them may be committed. */
   truncate (copy: Copy, from: number, writes: StoreWrite[]): void {
-    const last = copy.last
     copy.truncate(from)
     if (copy === this.#state.copy) this.#syncedLog.cut(from)
-    writes.push({ kind: 'dropEntries', copy: copy.number, from, to: last })
+    writes.push({ kind: 'truncate', copy: copy.number, from })
   }
 
   /** Ends a copy with the stop sign that a group begins from: everything before it is committed, and nothing of that generation follows. */
@@ -221,21 +217,4 @@ export class ReplicaDisk {
 
   /** True while a copy waits for the persist after which it is deleted. */
   get hasDeletions (): boolean { return this.#unused.length > 0 }
-
-  /**
-   * Removes the values of old entries that the log has to shorten and that are on the disk alone. They are read for that, one part after
-   * the other.
-   * @param isUsed whether the copy is still in use when they have been read
-   */
-  strip (copy: Copy, isUsed: () => boolean): void {
-    const { excess } = copy
-    if (excess === undefined || this.#stripping.has(copy)) return
-    this.#stripping.add(copy)
-    this.#out.recall({ copy: copy.number, from: excess.from, to: excess.to }, entries => {
-      this.#stripping.delete(copy)
-      if (!isUsed()) return
-      const writes = copy.strip(entries)
-      if (writes.length > 0) this.#persist(writes, NOTHING, false)
-    })
-  }
 }

@@ -4,7 +4,7 @@
  * Pure: types.
  */
 import type { StoreId } from '../../../membership/model/configuration.ts'
-import type { Expiring, Found, StoreWrite, Ticket } from '../../log/effects.ts'
+import type { Chunk, Expiring, Found, StoreWrite, Ticket } from '../../log/effects.ts'
 import type { Ballot, Entry, Group } from '../../log/entries.ts'
 import type { GroupMessage, Item } from '../../log/messages.ts'
 import type { Operation, OperationId, WatchSpec } from '../../protocol/client-messages.ts'
@@ -47,7 +47,7 @@ export type ReplicaInput =
   /** The answers to effects: `token` names the effect. */
   | { readonly kind: 'persisted', readonly token: number }
   | { readonly kind: 'fetched', readonly token: number, readonly values: Found }
-  | { readonly kind: 'scanned', readonly token: number, readonly items: readonly Item[], readonly done: boolean }
+  | { readonly kind: 'scanned', readonly token: number, readonly chunk: Chunk }
   | { readonly kind: 'ranged', readonly token: number, readonly items: readonly Item[], readonly done: boolean }
   | { readonly kind: 'expiring', readonly token: number, readonly records: readonly Expiring[] }
   | { readonly kind: 'recalled', readonly token: number, readonly entries: readonly Entry[] }

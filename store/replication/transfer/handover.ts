@@ -10,10 +10,10 @@
  * Pure.
  */
 import type { StoreId } from '../../../membership/model/configuration.ts'
-import type { EffectQueue, Found } from '../../log/effects.ts'
+import type { Chunk, EffectQueue, Found } from '../../log/effects.ts'
 import { majorityOf } from '../../../membership/model/voters.ts'
 import { type Group, sameMembers } from '../../log/entries.ts'
-import type { GroupMessage, Item } from '../../log/messages.ts'
+import type { GroupMessage } from '../../log/messages.ts'
 import type { PartitionView, ReplicaState } from '../state/replica-state.ts'
 import type { Term } from '../state/term.ts'
 import { graceOf } from './return-grace.ts'
@@ -265,8 +265,8 @@ export class Handover {
   }
 
   /** A piece of the data was read for a transfer. */
-  scanned (token: number, items: readonly Item[], done: boolean): void {
-    for (const sender of this.#senders.values()) if (sender.scanned(token, items, done)) return
+  scanned (token: number, chunk: Chunk): void {
+    for (const sender of this.#senders.values()) if (sender.scanned(token, chunk)) return
   }
 
   /** Values were read. Returns false when no transfer waits for them. */

@@ -12,10 +12,14 @@
  * Pure.
  */
 import type { StoreId } from '../../../membership/model/configuration.ts'
+import { StoreError } from '../../errors.ts'
+import type { ArchivedLog } from '../../log/archived-log.ts'
 import { Copy, keyText } from '../../log/copy.ts'
 import type { EffectQueue, StoreWrite } from '../../log/effects.ts'
 import { type Ballot, compareBallots, type Entry, eraOf, NO_BALLOT, type Position } from '../../log/entries.ts'
+import { packItems, summarizeItems, unpackItems } from '../../log/item-block.ts'
 import { type GroupMessage, sameKey } from '../../log/messages.ts'
+import { archiveRetryRecords } from '../../log/stubs.ts'
 import type { ReplicaDisk } from '../state/disk.ts'
 import type { ReplicaHost } from '../state/host.ts'
 import type { PartitionView, ReplicaState } from '../state/replica-state.ts'
@@ -77,6 +81,9 @@ export class Receiver {
 
   /** True while a snapshot is coming in. */
   get active (): boolean { return this.#partial !== undefined }
+
+  /** The copy that an incoming snapshot fills. */
+  get copy (): Copy | undefined { return this.#partial?.copy }
 
   /** Drops an incomplete snapshot whose seat is gone. A complete copy stays until a leader releases it: it may have been counted on. */
   viewChanged (view: PartitionView): void {
@@ -205,14 +212,9 @@ export class Receiver {
     if (partial === undefined || !sameKey(partial.cursor, message.after)) { this.#report(from); return }
     for (const [key, seq] of partial.newest) if (seq <= partial.reported) partial.newest.delete(key)
     partial.reported = partial.copy.commit
-    let bytes = 0
-    for (const item of message.items) {
-      bytes += item.key.length + item.value.length
-      const key = keyText(item.key)
-      if ((partial.newest.get(key) ?? 0) >= item.seq) continue
-      writes.push({ kind: 'item', copy: partial.copy.number, ...item })
-    }
-    partial.cursor = message.items.at(-1)?.key ?? partial.cursor
+    const { bytes, lastKey } = summarizeItems(message.items)
+    if (lastKey !== undefined) writes.push({ kind: 'items', copy: partial.copy.number, block: withoutOutdated(message.items, partial.newest) })
+    partial.cursor = lastKey ?? partial.cursor
     if (message.reach > partial.coversUpTo) {
       partial.coversUpTo = message.reach
       partial.coversBallot = message.reachBallot
@@ -230,25 +232,38 @@ export class Receiver {
    * present one.
    */
   #beginSnapshot (message: GroupMessage & { kind: 'chunk' }, writes: StoreWrite[]): boolean {
-    const { start, floor, memory, time } = message
+    const { start, floor, retries, time } = message
     const before = this.#partial
     if (before !== undefined && before.copy.commit >= start) return before.start === start && before.copy.floor === floor && before.cursor === null
     const live = this.#state.copy
     // The message is late: the snapshot is complete by now, or was overtaken.
     if (live !== undefined && live.commit >= start) return false
-    if (memory.length !== start - floor || memory.some((entry, index) => entry.seq !== floor + 1 + index)) {
-      this.#out.push({ kind: 'fault', message: `a snapshot at ${start} came with ${memory.length} entries after ${floor}` })
-      return false
-    }
+    const archive = this.#retryRecords(message)
+    if (archive === undefined) return false
     if (before !== undefined) {
       this.#drop(before)
       this.#out.ledger(this.#transfer, 'restarted')
     }
-    const copy = new Copy(this.#state.takeCopyNumber(), floor, start, memory, this.#state.options, time)
+    const copy = new Copy(this.#state.takeCopyNumber(), floor, start, [], this.#state.options, time, archive)
     if (!this.#seat.completed) this.#out.ledger(this.#transfer, 'snapshots')
-    for (const entry of memory) writes.push({ kind: 'entry', copy: copy.number, entry })
+    if (start > floor) writes.push({ kind: 'stubs', copy: copy.number, first: floor + 1, block: retries })
     this.#partial = { copy, start, cursor: null, coversUpTo: start, coversBallot: undefined, newest: new Map(), reported: start, scanned: false }
     return true
+  }
+
+  /** Reads the retry records of a first chunk. Reports a fault, and returns undefined, if they are invalid. */
+  #retryRecords ({ start, floor, retries, time }: GroupMessage & { kind: 'chunk' }): ArchivedLog | undefined {
+    let problem: string
+    try {
+      const archive = archiveRetryRecords(retries, floor, time)
+      if (archive.last === start) return archive
+      problem = `${archive.last - floor} entries after ${floor}`
+    } catch (error) {
+      if (!(error instanceof StoreError)) throw error
+      problem = `invalid retry records: ${error.message}`
+    }
+    this.#out.push({ kind: 'fault', message: `a snapshot at ${start} came with ${problem}` })
+    return undefined
   }
 
   /**
@@ -323,10 +338,7 @@ export class Receiver {
     }
     this.#count(bytes)
     // The log of the live copy is compacted with every batch. This one would otherwise have the whole tail in the end.
-    if (partial !== undefined) {
-      writes.push(...partial.copy.compact())
-      this.#disk.strip(partial.copy, () => this.#partial === partial || this.#state.copy === partial.copy)
-    }
+    if (partial !== undefined) writes.push(...partial.copy.compact())
     if (partial === undefined) this.#seat.copyChanged()
     else this.#finish(partial, writes)
     if (writes.length > 0) this.#disk.persist(writes, copy.incoming())
@@ -363,4 +375,9 @@ export class Receiver {
   #count (bytes: number): void {
     if (bytes > 0) this.#out.ledger(this.#transfer, this.#seat.completed ? 'repaired' : 'bytes', bytes)
   }
+}
+
+/** Removes the items of a chunk for which the tail has already brought the same or a newer change. */
+function withoutOutdated (block: Uint8Array, newest: ReadonlyMap<string, number>): Uint8Array {
+  return newest.size === 0 ? block : packItems(unpackItems(block).filter(({ key, seq }) => (newest.get(keyText(key)) ?? 0) < seq))
 }

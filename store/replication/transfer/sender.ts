@@ -15,10 +15,10 @@
  * Pure.
  */
 import type { StoreId } from '../../../membership/model/configuration.ts'
-import { type Memory, memoryOf } from '../../log/copy.ts'
 import { composeDelta, type Delta, type DeltaPlan, planDelta } from '../../log/delta.ts'
-import type { EffectQueue, Found, Recall } from '../../log/effects.ts'
+import type { Chunk, EffectQueue, Found, Recall } from '../../log/effects.ts'
 import { type Ballot, type Entry, entryBytes } from '../../log/entries.ts'
+import { summarizeItems } from '../../log/item-block.ts'
 import { type GroupMessage, type Item, sameKey } from '../../log/messages.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import { RetryTimer } from '../state/retry-timer.ts'
@@ -39,17 +39,14 @@ const DELTA_CHUNKS_MAX = 16
 /** Maximum number of tail messages to one receiver that it has not answered. Each has up to `batchBytesMax`, or one larger entry. */
 const TAILS_MAX = 4
 
-/** Maximum number of log entries that go with a snapshot, so that the receiver recognizes retried writes (see `memoryOf`). */
-const MEMORY_ENTRIES_MAX = 8192
+/** Maximum number of retry records that a snapshot carries: the longest log that can be configured. */
+const RETRY_RECORDS_MAX = 8192
 
 /**
  * A receiver that has not answered a question for this many milliseconds is reported as silent, and its place goes to other transfers until it
  * answers. Its disk may hang for hours, and the process stays a member. While this process is slow, the time is longer.
  */
 const SILENT_MS = 3000
-
-/** The log that goes with every piece of a snapshot but the first: none. */
-const NO_MEMORY: Memory = Object.freeze({ entries: Object.freeze([]), floor: 0, time: 0 })
 
 /**
  * What a transfer waits for:
@@ -66,15 +63,8 @@ export type SenderState = 'place' | 'rate' | 'silent' | 'copying' | 'ending'
  */
 interface Scan { readonly token: number, readonly after: Uint8Array | null, readonly start: number }
 
-/** What is sent of a piece that was read. */
-interface Piece {
-  readonly items: readonly Item[]
-  /** It is the last one. */
-  readonly done: boolean
-  /** The last entry whose work it may have. */
-  readonly reach: { readonly seq: number, readonly ballot: Ballot | undefined }
-  readonly memory: Memory
-}
+/** The last entry that a chunk may reflect. */
+interface Reach { readonly seq: number, readonly ballot: Ballot | undefined }
 
 const NOTHING = (): void => {}
 
@@ -348,7 +338,9 @@ export class Sender {
       this.#wanted = undefined
       const token = this.#out.token()
       this.#scan = { token, after: wanted.after, start: copy.applied }
-      this.#out.push({ kind: 'scan', token, copy: copy.number, after: wanted.after, bytesMax: options.chunkBytes })
+      // The first chunk carries the end of the log, by which the receiver recognizes retried writes.
+      const retries = wanted.after === null ? { from: Math.max(copy.floor, copy.applied - RETRY_RECORDS_MAX) + 1, to: copy.applied } : undefined
+      this.#out.push({ kind: 'scan', token, copy: copy.number, after: wanted.after, bytesMax: options.chunkBytes, retries })
     }
     this.committed(now)
   }
@@ -407,27 +399,17 @@ export class Sender {
   }
 
   /** A piece of the snapshot was read. Returns false when it was not for this transfer. */
-  scanned (token: number, items: readonly Item[], done: boolean): boolean {
+  scanned (token: number, chunk: Chunk): boolean {
     const scan = this.#scan
     if (scan?.token !== token) return false
     const { copy } = this.#term
     // What was read may have the work of every entry that is committed by now.
     const reach = { seq: copy.commit, ballot: copy.ballotAt(copy.commit) }
-    const send = (memory: Memory): void => {
-      this.#onceKept(reach.seq, () => { if (this.#scan === scan) this.#sendPiece(this.#state.now, scan, { items, done, reach, memory }) })
-    }
-    if (scan.after !== null) send(NO_MEMORY)
-    else {
-      // With the first piece goes the end of the log, by which the receiver recognizes retried writes.
-      const { start } = scan
-      const sendWith = (log: readonly Entry[]): void => { send(memoryOf(log, start, copy.timeAt(copy.floor))) }
-      if (copy.archived === copy.floor) sendWith(copy.slice(copy.floor + 1, Infinity, Infinity, start))
-      else this.#recall({ copy: copy.number, from: Math.max(copy.floor, start - MEMORY_ENTRIES_MAX) + 1, to: start, bare: true }, sendWith)
-    }
+    this.#onceKept(reach.seq, () => { if (this.#scan === scan) this.#sendPiece(this.#state.now, scan, chunk, reach) })
     return true
   }
 
-  #sendPiece (now: number, scan: Scan, { items, done, reach, memory }: Piece): void {
+  #sendPiece (now: number, scan: Scan, { items, done, retries }: Chunk, reach: Reach): void {
     this.#scan = undefined
     const { copy, ballot } = this.#term
     const first = scan.after === null
@@ -443,8 +425,8 @@ export class Sender {
     this.#round = this.#nextRound()
     this.#wanted = undefined
     if (first) this.#resync = true
-    this.#pieceBytes = bytesOf(items) + bytesOfEntries(memory.entries)
-    this.#state.transfers.spend(now, bytesOf(items))
+    this.#pieceBytes = items.length + retries.block.length
+    this.#state.transfers.spend(now, summarizeItems(items).bytes)
     this.#out.send(this.target, {
       kind: 'chunk',
       generation: this.#state.group!.generation,
@@ -456,9 +438,9 @@ export class Sender {
       reach: reach.seq,
       ...reach.ballot === undefined ? {} : { reachBallot: reach.ballot },
       start: first ? scan.start : 0,
-      floor: memory.floor,
-      time: memory.time,
-      memory: memory.entries
+      floor: first ? scan.start - retries.count : 0,
+      time: first ? copy.timeAt(scan.start) : 0,
+      retries: retries.block
     })
   }
 

@@ -1,0 +1,58 @@
+/**
+ * Batched reads and writes on a store's database.
+ *
+ * Owns the iterators that it opens. Each is closed before its result is returned.
+ */
+import type { Clock, Database } from '../../membership/environment/environment.ts'
+import { isBusy, retryTransient } from './disk-errors.ts'
+import { BINARY } from './layout.ts'
+
+/** A record to write. A value of null deletes the key. */
+export type Change = readonly [key: Uint8Array, value: Uint8Array | null]
+export type DatabaseRecord = [key: Uint8Array, value: Uint8Array]
+
+export type KeyBounds = ({ readonly gte: Uint8Array } | { readonly gt: Uint8Array }) & { readonly lt: Uint8Array }
+
+/** Records per call to the database. For an engine that ignores `highWaterMarkBytes`, it limits how much is read beyond a page. */
+const RECORDS_PER_CALL = 128
+
+/** Writes changes atomically. Retries while something else has locked the database, since such a write has had no effect. */
+export async function writeBatch (database: Database, clock: Clock, changes: readonly Change[], sync: boolean): Promise<void> {
+  // A chained batch takes a third of the time of an array, since each operation goes to the database directly.
+  const write = (): Promise<void> => {
+    const batch = database.batch()
+    for (const [key, value] of changes) {
+      if (value === null) batch.del(key, BINARY)
+      else batch.put(key, value, BINARY)
+    }
+    return batch.write({ sync } as object)
+  }
+  try {
+    await write()
+  } catch (error) {
+    if (!isBusy(error)) throw error
+    await retryTransient(clock, write)
+  }
+}
+
+/** Yields the records of a range in pages of about `bytesMax` bytes at most, all from one snapshot of the database. */
+export async function* pagesOf (database: Database, range: KeyBounds, bytesMax = 1024 * 1024): AsyncGenerator<DatabaseRecord[]> {
+  const iterator = database.iterator<Uint8Array, Uint8Array>({ ...range, ...BINARY, highWaterMarkBytes: bytesMax } as object)
+  try {
+    for (let page; (page = await iterator.nextv(RECORDS_PER_CALL)).length > 0;) yield page
+  } finally {
+    await iterator.close()
+  }
+}
+
+/** Deletes a range durably, which `clear` does not. */
+export async function deleteRange (database: Database, clock: Clock, range: KeyBounds): Promise<void> {
+  for (;;) {
+    const keys = await database.keys<Uint8Array>({ ...range, limit: 10_000, keyEncoding: 'view' }).all()
+    if (keys.length === 0) return
+    await writeBatch(database, clock, keys.map(key => [key, null]), true)
+  }
+}
+
+export const hasRecords = async (database: Database, range: KeyBounds): Promise<boolean> =>
+  (await database.keys<Uint8Array>({ ...range, limit: 1, keyEncoding: 'view' }).all()).length > 0

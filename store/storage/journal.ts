@@ -1,0 +1,147 @@
+/**
+ * Encodes the writes of replicas into frames of the write-ahead log. One frame is built while the previous one is being written.
+ *
+ * A large value is written once. When its entry is applied, the data gets a pointer to the bytes that the entry left in the log (Lu et al.,
+ * "WiscKey: Separating Keys from Values in SSD-conscious Storage", FAST '16). The collector keeps that segment until then.
+ *
+ * Owns the frames under construction.
+ */
+import type { BodyBytes } from '../log/body-bytes.ts'
+import type { StoreWrite } from '../log/effects.ts'
+import { storedForm } from '../log/stubs.ts'
+import { checksumOf } from './checksum.ts'
+import { FrameBuilder } from './frames.ts'
+import { copyId, dataKey, encodeExpiring, encodeRecord, encodeValue, expiryKey, type Pointer, stateKey } from './layout.ts'
+import { positionAfter, type Wal, type WalPosition } from './wal.ts'
+
+export interface JournalComponents {
+  readonly wal: Pick<Wal, 'end' | 'append' | 'sync' | 'hasUnsynced'>
+  /** See `SegmentStore`. */
+  readonly valueBytesMin: number
+  /** The size at which a segment ends. */
+  readonly segmentBytes: () => number
+  /** Returns a promise to wait for if the next frame must be held back. */
+  readonly backpressure: () => Promise<void> | undefined
+}
+
+/** Where the body of an ordinary write is in the log, and its bytes in memory. */
+interface LoggedBody extends WalPosition { readonly bytes: Uint8Array }
+
+export class Journal {
+  readonly #components: JournalComponents
+  #frame = new FrameBuilder()
+  /** The frame that is being written, or else the next one to use. */
+  #spare = new FrameBuilder()
+  /** Where `#frame` will go. */
+  #position: WalPosition
+  /** By copy and sequence number, the entries that may have large values and are not applied yet. */
+  readonly #unapplied = new Map<number, Map<number, LoggedBody>>()
+
+  constructor (components: JournalComponents) {
+    this.#components = components
+    this.#position = components.wal.end
+  }
+
+  /** Bytes that wait for the disk, including the frame that is being written. */
+  get unwrittenBytes (): number { return this.#frame.length + this.#spare.length }
+
+  /** Adds the writes of one partition to the next frame. */
+  add (partition: number, writes: readonly StoreWrite[], bodies: BodyBytes): void {
+    const frame = this.#frame
+    let applied: (StoreWrite & { kind: 'item' }) | undefined
+    for (const write of writes) {
+      switch (write.kind) {
+        case 'state': this.put(stateKey(partition), write.state); break
+        case 'entry': this.#entry(partition, write, bodies); break
+        case 'truncate':
+          frame.truncate(partition, write.copy, write.from)
+          this.#forgetEntries(partition, write.copy, seq => seq >= write.from)
+          break
+        case 'dropEntries': frame.drop(partition, write.copy, write.to); break
+        case 'stubs': frame.stubs(partition, write.copy, write.first, write.block); break
+        case 'items': frame.items(partition, write.copy, write.block); break
+        case 'item':
+          this.#item(partition, write)
+          if (applied === undefined || write.seq > applied.seq) applied = write
+      }
+    }
+    if (applied !== undefined) this.#forgetEntries(partition, applied.copy, seq => seq <= applied.seq)
+  }
+
+  /** Adds a record of the database to the next frame. */
+  put (key: Uint8Array, value: unknown): void {
+    this.#frame.change(key, encodeRecord(key, value))
+  }
+
+  /** Deletes a record of the database with the next frame. */
+  remove (key: Uint8Array): void {
+    this.#frame.change(key, null)
+  }
+
+  #entry (partition: number, { copy, entry }: StoreWrite & { kind: 'entry' }, bodies: BodyBytes): void {
+    const bytes = bodies.of(entry.body)
+    const form = storedForm(entry, bytes)
+    const offset = this.#position.offset + this.#frame.entry(partition, copy, entry, form)
+    // The collector finds values only in ordinary writes, which are those without a stub of their own.
+    if (form.stub !== undefined || bytes.length < this.#components.valueBytesMin) return
+    let entries = this.#unapplied.get(copyId(partition, copy))
+    if (entries === undefined) this.#unapplied.set(copyId(partition, copy), entries = new Map<number, LoggedBody>())
+    entries.set(entry.seq, { segment: this.#position.segment, offset, bytes })
+  }
+
+  #item (partition: number, { copy, key: userKey, value, seq, expires }: StoreWrite & { kind: 'item' }): void {
+    const frame = this.#frame
+    const stored = value === null || value.length < this.#components.valueBytesMin ? value : this.#pointerTo(partition, copy, seq, value)
+    if (stored === undefined) {
+      frame.item(partition, copy, { key: userKey, value: value!, seq, ...expires === undefined ? {} : { expires } })
+      return
+    }
+    const key = dataKey(partition, copy, userKey)
+    frame.change(key, stored === null ? null : encodeValue(key, seq, stored, expires))
+    if (expires === undefined) return
+    const expiring = expiryKey(partition, copy, expires, userKey)
+    frame.change(expiring, encodeExpiring(expiring, seq))
+  }
+
+  /** A pointer into the entry `seq`, if `value` is a view of the bytes that were logged for it. */
+  #pointerTo (partition: number, copy: number, seq: number, value: Uint8Array): Pointer | undefined {
+    const logged = this.#unapplied.get(copyId(partition, copy))?.get(seq)
+    if (logged?.bytes.buffer !== value.buffer) return undefined
+    const start = value.byteOffset - logged.bytes.byteOffset
+    if (start < 0 || start + value.length > logged.bytes.length) return undefined
+    return { segment: logged.segment, offset: logged.offset + start, length: value.length, checksum: checksumOf(value) }
+  }
+
+  #forgetEntries (partition: number, copy: number, matches: (seq: number) => boolean): void {
+    const entries = this.#unapplied.get(copyId(partition, copy))
+    if (entries !== undefined) for (const seq of entries.keys()) if (matches(seq)) entries.delete(seq)
+  }
+
+  /** Releases what is remembered of a copy. Its unapplied values will be written again when they are applied. */
+  forget (partition: number, copy: number): void {
+    this.#unapplied.delete(copyId(partition, copy))
+  }
+
+  /**
+   * Writes everything that was added so far as one frame. Only one commit may be in progress.
+   * @param sync makes this frame and all earlier ones durable
+   * @returns undefined if there is nothing to write or to sync
+   */
+  commit (sync: boolean): Promise<void> | undefined {
+    const { wal, segmentBytes } = this.#components
+    const frame = this.#frame
+    if (frame.length === 0) return sync && wal.hasUnsynced ? wal.sync() : undefined
+    const isLast = this.#position.offset + frame.length >= segmentBytes()
+    this.#position = positionAfter(this.#position, frame.length, isLast)
+    this.#frame = this.#spare
+    this.#spare = frame
+    return this.#write(frame, sync, isLast)
+  }
+
+  async #write (frame: FrameBuilder, sync: boolean, isLast: boolean): Promise<void> {
+    const held = this.#components.backpressure()
+    if (held !== undefined) await held
+    await this.#components.wal.append(frame, sync, isLast)
+    frame.reset()
+  }
+}

@@ -1,0 +1,161 @@
+/**
+ * Finds the entries of each copy's log in the write-ahead log.
+ *
+ * The entries that a copy has in one segment form a block of stubs (../log/stubs.ts). A block grows in memory while its segment is being written,
+ * and goes to the database with the first checkpoint after the segment ends. Stubs outlive their segment, so a log keeps its retry records and
+ * changed keys after its values are gone, and a start reads the stubs instead of the segments.
+ *
+ * A block in the database is never rewritten. Instead, each block overrides all earlier entries from its `first` on, and a truncation that reaches
+ * into an earlier segment starts an empty block.
+ *
+ * Pure.
+ */
+import { readStubs, StubWriter } from '../log/stubs.ts'
+import type { Change } from './batches.ts'
+import { damaged } from './checksum.ts'
+import { copyId, encodeLogBlock, logKey } from './layout.ts'
+
+export interface LogBlock {
+  readonly segment: number
+  /** The sequence number of its first stub. */
+  readonly first: number
+  /** Its last entry that is still in the log; `first - 1` if there is none. */
+  last: number
+  /** Its stubs, until the database has them. */
+  stubs: StubWriter | undefined
+}
+
+interface CopyLog {
+  readonly partition: number
+  readonly copy: number
+  /** Entries up to here were dropped, although the first block may still have their stubs. */
+  floor: number
+  /** Invariant: segments and sequence numbers ascend. */
+  blocks: LogBlock[]
+}
+
+/** An entry of a copy's log. */
+export interface LogPlace { readonly partition: number, readonly copy: number, readonly seq: number }
+
+export class LogIndex {
+  readonly #logs = new Map<number, CopyLog>()
+  /** The blocks that the database does not have yet. */
+  readonly #unwritten = new Map<LogBlock, CopyLog>()
+  /** Keys of blocks to delete from the database. */
+  #obsolete: Uint8Array[] = []
+
+  #log (partition: number, copy: number): CopyLog {
+    let log = this.#logs.get(copyId(partition, copy))
+    if (log === undefined) this.#logs.set(copyId(partition, copy), log = { partition, copy, floor: 0, blocks: [] })
+    return log
+  }
+
+  #start (log: CopyLog, segment: number, first: number): LogBlock {
+    const block = { segment, first, last: first - 1, stubs: new StubWriter() }
+    log.blocks.push(block)
+    this.#unwritten.set(block, log)
+    return block
+  }
+
+  #discard ({ partition, copy }: CopyLog, block: LogBlock): void {
+    this.#unwritten.delete(block)
+    this.#obsolete.push(logKey(partition, copy, block.segment))
+  }
+
+  /** Extends a log by the entry `seq`. The caller adds its stub to the returned writer. */
+  append (partition: number, copy: number, segment: number, seq: number): StubWriter {
+    const log = this.#log(partition, copy)
+    const newest = log.blocks.at(-1)
+    const block = newest?.segment === segment ? newest : this.#start(log, segment, seq)
+    if (newest !== undefined && seq !== newest.last + 1) throw damaged(`the log of partition ${partition} has entry ${seq} after entry ${newest.last}`)
+    block.last = seq
+    return block.stubs!
+  }
+
+  /** Removes the entries from `from` on. @param segment the one that is being written */
+  truncate (partition: number, copy: number, segment: number, from: number): void {
+    const log = this.#log(partition, copy)
+    this.#cut(log, from)
+    const newest = log.blocks.at(-1)
+    if (newest?.segment !== segment) {
+      this.#start(log, segment, from)
+      return
+    }
+    const kept = readStubs(newest.stubs!.block, newest.first).filter(({ seq }) => seq < from)
+    newest.stubs = new StubWriter()
+    for (const stub of kept) newest.stubs.add(stub)
+  }
+
+  #cut (log: CopyLog, from: number): void {
+    const { blocks } = log
+    while (blocks.length > 0 && blocks.at(-1)!.first >= from) this.#discard(log, blocks.pop()!)
+    const newest = blocks.at(-1)
+    if (newest !== undefined) newest.last = Math.min(newest.last, from - 1)
+  }
+
+  /** Removes the entries up to `to`. */
+  drop (partition: number, copy: number, to: number): void {
+    const log = this.#log(partition, copy)
+    const kept = log.blocks.findIndex(({ last }) => last > to)
+    log.floor = Math.max(log.floor, to)
+    for (const block of log.blocks.splice(0, kept < 0 ? Infinity : kept)) this.#discard(log, block)
+  }
+
+  /** Forgets a copy. The caller deletes its blocks from the database. */
+  forget (partition: number, copy: number): void {
+    for (const block of this.#log(partition, copy).blocks) this.#unwritten.delete(block)
+    this.#logs.delete(copyId(partition, copy))
+  }
+
+  /**
+   * Completes a log after recovery, once the database has the blocks of all segments but the newest.
+   * @param stored the copy's blocks in the database, in order
+   */
+  restore (partition: number, copy: number, floor: number, stored: readonly LogBlock[]): void {
+    const log = this.#log(partition, copy)
+    const replayed = log.blocks.filter(({ stubs }) => stubs !== undefined)
+    log.blocks = []
+    for (const block of [...stored, ...replayed]) {
+      this.#cut(log, block.first)
+      log.blocks.push(block)
+    }
+    this.drop(partition, copy, floor)
+  }
+
+  /**
+   * The changes that bring the database up to date for all segments before `segment`.
+   * @returns also a function to call once they are written
+   */
+  takeChanges (segment: number): { readonly changes: Change[], readonly written: () => void } {
+    const changes = this.#obsolete.map((key): Change => [key, null])
+    this.#obsolete = []
+    const blocks: LogBlock[] = []
+    for (const [block, { partition, copy }] of this.#unwritten) {
+      // They were started in the order of their segments.
+      if (block.segment >= segment) break
+      const key = logKey(partition, copy, block.segment)
+      changes.push([key, encodeLogBlock(key, block.first, block.stubs!.block)])
+      blocks.push(block)
+      this.#unwritten.delete(block)
+    }
+    return { changes, written: () => { for (const block of blocks) block.stubs = undefined } }
+  }
+
+  /** The blocks of a copy, and the entry after which its log starts. */
+  logOf (partition: number, copy: number): { readonly floor: number, readonly blocks: readonly LogBlock[] } {
+    return this.#logs.get(copyId(partition, copy)) ?? { floor: 0, blocks: [] }
+  }
+
+  /** Every copy that has a log. */
+  get copies (): Iterable<{ readonly partition: number, readonly copy: number }> { return this.#logs.values() }
+
+  /** The last entry that each copy has in a segment. */
+  lastEntriesIn (segment: number): LogPlace[] {
+    const places: LogPlace[] = []
+    for (const { partition, copy, blocks } of this.#logs.values()) {
+      const block = blocks.find(block => block.segment >= segment)
+      if (block?.segment === segment && block.last >= block.first) places.push({ partition, copy, seq: block.last })
+    }
+    return places
+  }
+}

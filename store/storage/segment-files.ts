@@ -1,0 +1,130 @@
+/**
+ * Segments as files in the data directory, beside those of LevelDB, which ignores names that it does not know.
+ *
+ * Owns the file descriptors of the most recently read segments. An appender owns its own.
+ */
+import { closeSync, constants, openSync, read, readSync } from 'node:fs'
+import { type FileHandle, open, readdir, rm, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { parseSegmentName, type SegmentAppender, segmentName, type SegmentStore } from './segment-store.ts'
+
+/** Below this size, the extra read that a pointer costs outweighs what LevelDB saves in compactions. */
+const VALUE_BYTES_MIN = 256
+/** Maximum number of idle file descriptors. The transport leaves at least this many to files. */
+const READERS_MAX = 64
+
+const readAsync = promisify(read)
+
+interface Reader {
+  readonly descriptor: number
+  /** Reads in progress, plus 1 while it is cached. The descriptor is closed at 0. */
+  users: number
+}
+
+async function syncDirectory (directory: string): Promise<void> {
+  // Windows cannot sync a directory, and NTFS journals its changes.
+  if (process.platform === 'win32') return
+  const handle = await open(directory, 'r')
+  try {
+    await handle.sync()
+  } finally {
+    await handle.close()
+  }
+}
+
+async function writeFully (file: FileHandle, offset: number, bytes: Uint8Array): Promise<void> {
+  for (let done = 0; done < bytes.length;) done += (await file.write(bytes, done, bytes.length - done, offset + done)).bytesWritten
+}
+
+export class SegmentFiles implements SegmentStore {
+  readonly valueBytesMin = VALUE_BYTES_MIN
+  readonly #directory: string
+  /** In the order in which they were opened. */
+  readonly #readers = new Map<number, Reader>()
+
+  constructor (directory: string) {
+    this.#directory = directory
+  }
+
+  #path (segment: number): string { return join(this.#directory, segmentName(segment)) }
+
+  async list (): Promise<Map<number, number>> {
+    const segments = (await readdir(this.#directory)).flatMap(name => parseSegmentName(name) ?? [])
+    return new Map(await Promise.all(segments.map(async segment => [segment, (await stat(this.#path(segment))).size] as const)))
+  }
+
+  async append (segment: number, size: number): Promise<SegmentAppender> {
+    const path = this.#path(segment)
+    const file = await open(path, constants.O_WRONLY | constants.O_CREAT)
+    let synchronous: FileHandle | undefined
+    try {
+      await file.truncate(size)
+      await file.datasync()
+      await syncDirectory(this.#directory)
+      // O_DSYNC saves the turn of the event loop between a write and its fdatasync. On macOS it would not flush the drive's cache.
+      if (process.platform === 'linux') synchronous = await open(path, constants.O_WRONLY | constants.O_DSYNC)
+    } catch (error) {
+      await file.close()
+      throw error
+    }
+    return {
+      write: async (offset, bytes, sync) => {
+        await writeFully(sync ? synchronous ?? file : file, offset, bytes)
+        if (sync && synchronous === undefined) await file.datasync()
+      },
+      sync: () => file.datasync(),
+      close: async () => { await Promise.all([file.close(), synchronous?.close()]) }
+    }
+  }
+
+  #reader (segment: number): Reader {
+    let reader = this.#readers.get(segment)
+    if (reader === undefined) {
+      if (this.#readers.size >= READERS_MAX) this.#evict(this.#readers.keys().next().value!)
+      this.#readers.set(segment, reader = { descriptor: openSync(this.#path(segment), 'r'), users: 1 })
+    }
+    return reader
+  }
+
+  #evict (segment: number): void {
+    const reader = this.#readers.get(segment)
+    this.#readers.delete(segment)
+    if (reader !== undefined) release(reader)
+  }
+
+  async read (segment: number, offset: number, target: Uint8Array): Promise<number> {
+    const reader = this.#reader(segment)
+    reader.users++
+    try {
+      let done = 0
+      for (let count = 1; count > 0 && done < target.length; done += count) {
+        count = (await readAsync(reader.descriptor, target, done, target.length - done, offset + done)).bytesRead
+      }
+      return done
+    } finally {
+      release(reader)
+    }
+  }
+
+  readSync (segment: number, offset: number, target: Uint8Array): number {
+    const { descriptor } = this.#reader(segment)
+    let done = 0
+    for (let count = 1; count > 0 && done < target.length; done += count) count = readSync(descriptor, target, done, target.length - done, offset + done)
+    return done
+  }
+
+  async remove (segment: number): Promise<void> {
+    this.#evict(segment)
+    await rm(this.#path(segment), { force: true })
+  }
+
+  close (): Promise<void> {
+    for (const segment of [...this.#readers.keys()]) this.#evict(segment)
+    return Promise.resolve()
+  }
+}
+
+function release (reader: Reader): void {
+  if (--reader.users === 0) closeSync(reader.descriptor)
+}

@@ -1,0 +1,117 @@
+/**
+ * Reads values and entries from segments, on the event loop while that is fast and otherwise on threads (read-cost.ts).
+ *
+ * A read takes two steps: the pointer comes from the database, then the value from its segment. The collector may move the value in between, so it
+ * deletes a segment only after the reads that were in progress have ended.
+ *
+ * Owns nothing.
+ */
+import type { Clock } from '../../membership/environment/environment.ts'
+import { checksumOf, damaged } from './checksum.ts'
+import { isPointer, type Pointer, type StoredValue } from './layout.ts'
+import { ReadCost } from './read-cost.ts'
+import { segmentName, type SegmentStore } from './segment-store.ts'
+
+/** After this many milliseconds of reads on the event loop, the next reads use threads, which lets other work run. */
+const SLICE_MS = 2
+/** Reads of at least this many bytes always use a thread. */
+const THREAD_BYTES_MIN = 128 * 1024
+/** Maximum number of reads that one caller has on threads. */
+const PARALLEL_READS_MAX = 8
+
+/** Fills `target` from a place in a segment, and verifies the `checksum` if there is one. */
+export interface SegmentRead {
+  readonly segment: number
+  readonly offset: number
+  readonly checksum?: number
+  readonly target: Uint8Array
+}
+
+export const readOf = ({ segment, offset, length, checksum }: Pointer, target: Uint8Array = Buffer.allocUnsafe(length)): SegmentRead =>
+  ({ segment, offset, checksum, target })
+
+/** A data record with its value. */
+export type LoadedValue = StoredValue & { readonly value: Uint8Array }
+
+function verify ({ segment, offset, checksum, target }: SegmentRead, count: number): void {
+  if (count < target.length) throw damaged(`${segmentName(segment)} is cut off`)
+  if (checksum !== undefined && checksumOf(target) !== checksum) throw damaged(`the value at offset ${offset} of ${segmentName(segment)} does not match its checksum`)
+}
+
+export class SegmentReader {
+  readonly #store: SegmentStore
+  readonly #clock: Clock
+  readonly #cost = new ReadCost()
+  readonly #inProgress = new Set<Promise<unknown>>()
+
+  constructor (store: SegmentStore, clock: Clock) {
+    this.#store = store
+    this.#clock = clock
+  }
+
+  /** True if `loadSync` can be used. */
+  get readsSynchronously (): boolean { return this.#store.readSync !== undefined || this.#store.valueBytesMin === Infinity }
+
+  /** Runs `work`, which reads pointers and then what they point to. No segment is deleted under it. */
+  async protect<Result> (work: () => Promise<Result>): Promise<Result> {
+    const result = work()
+    this.#inProgress.add(result)
+    try {
+      return await result
+    } finally {
+      this.#inProgress.delete(result)
+    }
+  }
+
+  /** Resolves when the protected reads that are in progress now have ended. */
+  async drain (): Promise<void> {
+    await Promise.allSettled([...this.#inProgress])
+  }
+
+  /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
+  loadSync (stored: StoredValue): LoadedValue {
+    if (!isPointer(stored.value)) return stored as LoadedValue
+    const read = readOf(stored.value)
+    verify(read, this.#store.readSync!(read.segment, read.offset, read.target))
+    return { ...stored, value: read.target }
+  }
+
+  /** Replaces pointers by their values. @throws {StoreError} STORE_DIRECTORY_DAMAGED */
+  async load<Stored extends StoredValue | null> (records: readonly Stored[]): Promise<(Stored & (LoadedValue | null))[]> {
+    const reads: SegmentRead[] = []
+    const loaded = records.map(stored => {
+      if (stored === null || !isPointer(stored.value)) return stored
+      reads.push(readOf(stored.value))
+      return { ...stored, value: reads.at(-1)!.target }
+    })
+    if (reads.length > 0) await this.readAll(reads)
+    return loaded as (Stored & (LoadedValue | null))[]
+  }
+
+  /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
+  async readAll (reads: readonly SegmentRead[]): Promise<void> {
+    const store = this.#store
+    for (let next = this.#readSlice(reads, 0); next < reads.length; next = this.#readSlice(reads, next + PARALLEL_READS_MAX)) {
+      const group = reads.slice(next, next + PARALLEL_READS_MAX)
+      await Promise.all(group.map(async read => { verify(read, await store.read(read.segment, read.offset, read.target)) }))
+    }
+  }
+
+  /** Reads on the event loop from index `from` on. Returns the index of the first read that is left. */
+  #readSlice (reads: readonly SegmentRead[], from: number): number {
+    const store = this.#store
+    if (store.readSync === undefined) return from
+    let now = this.#clock.now()
+    const endsAt = now + SLICE_MS
+    let next = from
+    for (; next < reads.length && now < endsAt && this.#cost.isFast(now); next++) {
+      const read = reads[next]!
+      if (read.target.length >= THREAD_BYTES_MIN) break
+      verify(read, store.readSync(read.segment, read.offset, read.target))
+      const before = now
+      now = this.#clock.now()
+      this.#cost.record(now, now - before)
+    }
+    return next
+  }
+}

@@ -1,0 +1,86 @@
+/**
+ * The segments of a store, and how much of each the data still points to.
+ *
+ * The table is written in the same batches as the pointers, so its counts are exact, also after a crash.
+ *
+ * Pure.
+ */
+import { ITEM_HEADER_BYTES } from '../log/item-block.ts'
+import type { Change } from './batches.ts'
+import { damaged } from './checksum.ts'
+import { decodeNumbers, encodeRecord, type Pointer, segmentKey, segmentOf } from './layout.ts'
+import { segmentName } from './segment-store.ts'
+
+export interface SegmentUsage {
+  readonly segment: number
+  size: number
+  /** Bytes of the items whose values are in this segment, by `weightOf`. */
+  live: number
+  /** Bytes of headers that moving the items again would not save. */
+  overhead: number
+  /** When the segment was last appended to, or else when the store was opened, by the monotonic clock. */
+  writtenAt: number
+}
+
+/** The space that a value needs in a segment. */
+export const weightOf = (userKeyLength: number, { length }: Pointer): number => ITEM_HEADER_BYTES + userKeyLength + length
+
+/** The bytes that collecting a segment would free. */
+export const garbageOf = ({ size, live, overhead }: SegmentUsage): number => Math.max(0, size - live - overhead)
+
+export class SegmentTable {
+  /** Invariant: the segments of the log are in ascending order. */
+  readonly #usage = new Map<number, SegmentUsage>()
+  readonly #changed = new Set<number>()
+
+  get all (): Iterable<SegmentUsage> { return this.#usage.values() }
+
+  get hasChanges (): boolean { return this.#changed.size > 0 }
+
+  get (segment: number): SegmentUsage | undefined { return this.#usage.get(segment) }
+
+  /** Adds a record of the database. @throws {StoreError} STORE_DIRECTORY_DAMAGED */
+  restore (now: number, key: Uint8Array, record: Uint8Array): void {
+    const segment = segmentOf(key)
+    const { size, live, overhead } = decodeNumbers<'size' | 'live' | 'overhead'>(key, record, `the record of ${segmentName(segment)}`)
+    this.#usage.set(segment, { segment, size, live, overhead, writtenAt: now })
+  }
+
+  /** A segment has grown to `size`. The database learns of it with the next `touch`. */
+  appended (now: number, segment: number, size: number, overhead = 0): void {
+    let usage = this.#usage.get(segment)
+    if (usage === undefined) this.#usage.set(segment, usage = { segment, size, live: 0, overhead: 0, writtenAt: now })
+    usage.size = size
+    usage.overhead += overhead
+    usage.writtenAt = now
+  }
+
+  /** Has the record of a segment written with the next batch. */
+  touch (segment: number): void {
+    this.#changed.add(segment)
+  }
+
+  /** Counts a pointer that is added to the data, or with a negative weight removed from it. @throws {StoreError} STORE_DIRECTORY_DAMAGED */
+  count (segment: number, weight: number): void {
+    const usage = this.#usage.get(segment)
+    if (usage === undefined || usage.live + weight < 0) throw damaged(`the data has more values in ${segmentName(segment)} than the segment table knows of`)
+    usage.live += weight
+    this.#changed.add(segment)
+  }
+
+  /** @throws {StoreError} STORE_DIRECTORY_DAMAGED if the data still points to the segment */
+  remove (segment: number): void {
+    if (this.#usage.get(segment)!.live > 0) throw damaged(`${segmentName(segment)} lacks values that the data points to`)
+    this.#usage.delete(segment)
+    this.#changed.add(segment)
+  }
+
+  takeChanges (): Change[] {
+    const changes = [...this.#changed].map((segment): Change => {
+      const [key, usage] = [segmentKey(segment), this.#usage.get(segment)]
+      return [key, usage === undefined ? null : encodeRecord(key, { size: usage.size, live: usage.live, overhead: usage.overhead })]
+    })
+    this.#changed.clear()
+    return changes
+  }
+}
