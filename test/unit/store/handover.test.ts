@@ -9,6 +9,7 @@
  * a receiver still needs; a leader that gets a copy from another one, and goes on leading.
  */
 import { describe, expect, test } from 'vitest'
+import { unpackItems } from '../../../store/log/item-block.ts'
 import type { GroupMessage } from '../../../store/log/messages.ts'
 import { ballot, of, ReplicaNet } from './replica-harness.ts'
 
@@ -303,8 +304,8 @@ describe('receivers (S6)', () => {
     net.turn()
     expect(net.take(of('appended', 'C')).at(-1)?.message).toMatchObject({ seq: chunk.start + 2 })
     // And now the rest of the snapshot.
-    const after = chunk.items.at(-1)!.key
-    net.receive('B', 'C', { kind: 'chunk', generation: 0, ballot: leader, round: 7, after, items: [], done: true, reach: chunk.start, start: 0, floor: 0, time: 0, memory: [] })
+    const after = unpackItems(chunk.items).at(-1)!.key
+    net.receive('B', 'C', { kind: 'chunk', generation: 0, ballot: leader, round: 7, after, items: new Uint8Array(0), done: true, reach: chunk.start, start: 0, floor: 0, time: 0, retries: new Uint8Array(0) })
     expect(net.replica('C').copy!.last, 'what was acknowledged stays').toBe(chunk.start + 2)
     expect(net.replica('C').copy!.commit).toBe(chunk.start)
   })

@@ -8,11 +8,15 @@ import type { StoreId } from '../../../membership/model/configuration.ts'
 import type { Operation, OperationId } from '../../../store/protocol/client-messages.ts'
 import { keyText } from '../../../store/log/copy.ts'
 import type { Answer, Durability, DurableState, Effect, Expiring, Looked, StoreWrite } from '../../../store/log/effects.ts'
-import { type Ballot, type Entry, type EntryBody, entryBytes, type Group, NO_BALLOT, withoutValues, plainEntry } from '../../../store/log/entries.ts'
+import {
+  type Ballot, compacted, type Entry, type EntryBody, entryBytes, type Group, isBare, NO_BALLOT, plainEntry, withoutValues
+} from '../../../store/log/entries.ts'
+import { packItems, unpackItems } from '../../../store/log/item-block.ts'
+import { entryOf, NO_RETRY_RECORDS, packRetryRecords, readStubs, stubOf } from '../../../store/log/stubs.ts'
 import { LogMemory } from '../../../store/log/log-memory.ts'
 import { BodyBytes } from '../../../store/log/body-bytes.ts'
 import { PacketBuilder, unpack } from '../../../store/peers/packets.ts'
-import type { GroupMessage } from '../../../store/log/messages.ts'
+import type { GroupMessage, RetryRecords } from '../../../store/log/messages.ts'
 import { type LeaseOptions, Leases } from '../../../store/replication/state/leases.ts'
 import { EVERYTHING, type ScanSpec } from '../../../store/protocol/key-range.ts'
 import type { ReplicaInput } from '../../../store/replication/state/host.ts'
@@ -260,6 +264,24 @@ export class ReplicaNet {
       for (const write of persist.writes) this.#write(store.disk, write)
       if (persist.synced && this.#durability === 'os') store.synced = structuredClone(store.disk)
       this.input(name, { kind: 'persisted', token: persist.token })
+      this.#discardValues(store)
+    }
+  }
+
+  /** The disk collects everything that it may: it tells the replica that the values of its applied entries up to `seq` are gone. */
+  dropValues (name: string, seq = Infinity): void {
+    const store = this.store(name)
+    const { number, applied } = store.replica.copy!
+    store.replica.dropValues(number, Math.min(seq, applied))
+    store.replica.invariants()
+    this.#discardValues(store)
+  }
+
+  /** Removes the values that a replica no longer relies on. A real disk does that later, one segment at a time. */
+  #discardValues ({ replica, disk }: Store): void {
+    for (const copy of [replica.copy, replica.receiver.copy]) {
+      const log = copy === undefined ? undefined : disk.logs.get(copy.number)
+      for (const [seq, entry] of log ?? []) if (seq <= copy!.valueFloor && entry.body.kind === 'write' && !isBare(entry)) log!.set(seq, compacted(entry))
     }
   }
 
@@ -267,7 +289,13 @@ export class ReplicaNet {
     switch (write.kind) {
       case 'state': disk.state = write.state; return
       case 'entry': filed(disk.logs, write.copy).set(write.entry.seq, plainEntry(write.entry)); return
-      case 'dropEntries': for (let seq = write.from; seq <= write.to; seq++) disk.logs.get(write.copy)?.delete(seq); return
+      case 'dropEntries': case 'truncate': {
+        const log = disk.logs.get(write.copy)
+        for (const seq of log?.keys() ?? []) if (write.kind === 'truncate' ? seq >= write.from : seq <= write.to) log!.delete(seq)
+        return
+      }
+      case 'stubs': for (const stub of readStubs(write.block, write.first)) filed(disk.logs, write.copy).set(stub.seq, entryOf(stub)); return
+      case 'items': for (const item of unpackItems(write.block)) this.#write(disk, { kind: 'item', copy: write.copy, ...item }); return
       case 'item':
         if (write.value === null) disk.data.get(write.copy)?.delete(keyText(write.key))
         else {
@@ -289,10 +317,8 @@ export class ReplicaNet {
         continue
       }
       if (effect.kind === 'recall') {
-        const log = [...store.disk.logs.get(effect.copy)?.values() ?? []]
-          .filter(({ seq }) => seq >= effect.from && seq <= effect.to).sort((a, b) => a.seq - b.seq)
         let bytes = 0
-        const found = log.filter(entry => {
+        const found = entriesOn(store.disk, effect.copy, effect).filter(entry => {
           const taken = bytes < effect.bytesMax
           bytes += entryBytes(entry)
           return taken
@@ -317,7 +343,8 @@ export class ReplicaNet {
       const after = effect.after === null ? '' : keyText(effect.after)
       const keys = [...data.keys()].filter(key => key > after).sort()
       const items = keys.slice(0, this.scanItems).map(key => ({ key: Uint8Array.from(Buffer.from(key, 'latin1')), ...data.get(key)! }))
-      this.input(store.name, { kind: 'scanned', token: effect.token, items, done: keys.length <= this.scanItems })
+      const retries = effect.retries === undefined ? NO_RETRY_RECORDS : retryRecordsOf(entriesOn(store.disk, effect.copy, effect.retries))
+      this.input(store.name, { kind: 'scanned', token: effect.token, chunk: { items: packItems(items), done: keys.length <= this.scanItems, retries } })
     }
   }
 
@@ -475,6 +502,12 @@ export class ReplicaNet {
     return Object.fromEntries([...found].sort().map(([key, { value }]) => [key, Buffer.from(value).toString()]))
   }
 }
+
+const entriesOn = ({ logs }: Disk, copy: number, { from, to }: { readonly from: number, readonly to: number }): Entry[] =>
+  [...logs.get(copy)?.values() ?? []].filter(({ seq }) => seq >= from && seq <= to).sort((a, b) => a.seq - b.seq)
+
+/** The retry records that a snapshot carries for these entries. */
+export const retryRecordsOf = (entries: readonly Entry[]): RetryRecords => packRetryRecords(entries.map(entry => stubOf(withoutValues(entry))))
 
 /** The order of the index of what expires. */
 const placeOf = ({ expires, key }: Expiring): string => `${String(expires).padStart(15, '0')} ${keyText(key)}`

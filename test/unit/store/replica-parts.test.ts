@@ -3,6 +3,7 @@
  */
 import { describe, expect, test } from 'vitest'
 import { type Entry, inheritedBallot, NO_BALLOT } from '../../../store/log/entries.ts'
+import { packItems } from '../../../store/log/item-block.ts'
 import type { GroupMessage } from '../../../store/log/messages.ts'
 import { Election } from '../../../store/replication/election.ts'
 import { Follower } from '../../../store/replication/follower.ts'
@@ -15,7 +16,7 @@ import { UnneededCopy } from '../../../store/replication/transfer/copy-release.t
 import { Receiver } from '../../../store/replication/transfer/receiver.ts'
 import { SeatRecord } from '../../../store/replication/transfer/seat-record.ts'
 import { GROUP, PartHost, PartTerm, viewOf } from './part-harness.ts'
-import { ballot, bytes, id, OPTIONS, put } from './replica-harness.ts'
+import { ballot, bytes, id, OPTIONS, put, retryRecordsOf } from './replica-harness.ts'
 
 const A = id('A')
 const LEADER = inheritedBallot(GROUP)
@@ -153,9 +154,9 @@ describe('a receiver', () => {
     const common = { generation: 0, ballot: LEADER }
     receiver.receive(0, A, { ...common, kind: 'learn', round: 1, group: GROUP, transfer: 2, placementEpoch: 2, digest: '' })
     expect(host.sent()).toMatchObject([{ to: 'A', message: { kind: 'learned', position: -1, whole: false } }])
-    const items = [{ key: bytes('x'), value: bytes('1'), seq: 1 }]
-    const memory = [write(1, 'x', '1')]
-    receiver.receive(0, A, { ...common, kind: 'chunk', round: 2, after: null, items, done: true, reach: 2, start: 1, floor: 0, time: 0, memory })
+    const items = packItems([{ key: bytes('x'), value: bytes('1'), seq: 1 }])
+    const retries = retryRecordsOf([write(1, 'x', '1')]).block
+    receiver.receive(0, A, { ...common, kind: 'chunk', round: 2, after: null, items, done: true, reach: 2, start: 1, floor: 0, time: 0, retries })
     expect(host.sent()).toMatchObject([{ message: { kind: 'learned', position: 1, whole: false, scanned: true } }])
     expect([receiver.active, state.copy]).toEqual([true, undefined])
     receiver.receive(0, A, { ...common, kind: 'tail', from: 1, entries: [write(2, 'x', '2')] })
@@ -183,7 +184,8 @@ describe('a receiver', () => {
     const receiver = new Receiver(state, disk, out, host, new SeatRecord(state, disk, out), new UnneededCopy(state, disk, 1))
     const common = { generation: 0, ballot: LEADER }
     receiver.receive(0, A, { ...common, kind: 'learn', round: 1, group: GROUP, transfer: 2, placementEpoch: 2, digest: '' })
-    receiver.receive(0, A, { ...common, kind: 'chunk', round: 2, after: null, items: [], done: false, reach: 0, start: 0, floor: 0, time: 0, memory: [] })
+    const empty = { items: packItems([]), retries: retryRecordsOf([]).block }
+    receiver.receive(0, A, { ...common, kind: 'chunk', round: 2, after: null, done: false, reach: 0, start: 0, floor: 0, time: 0, ...empty })
     receiver.viewChanged(viewOf('ABCD', 1))
     expect(receiver.active, 'the placement that wants it is to come').toBe(true)
     receiver.viewChanged(viewOf('ABCD', 2))
