@@ -12,10 +12,12 @@ import { StoreNode } from '../../store/node/node.ts'
 import { BodyBytes } from '../../store/log/body-bytes.ts'
 import { type Packet, unpack } from '../../store/peers/packets.ts'
 import type { NodeOptions } from '../../store/node/options.ts'
+import type { NodeComponents } from '../../store/node/parts.ts'
 import type { CrashOptions, SimulatedHost } from '../kit/world/host.ts'
 import { Simulation, type SimulationOptions } from '../kit/world/simulation.ts'
 import { BANK_COMMANDS } from './bank-commands.ts'
 import { StoreOracle } from './store-oracle.ts'
+import { SimulatedSegments } from './store-segments.ts'
 import { ViewMemory } from './view-memory.ts'
 
 export interface StoreClusterOptions extends SimulationOptions {
@@ -27,6 +29,8 @@ export interface StoreClusterOptions extends SimulationOptions {
   readonly replication?: NodeOptions['replication']
   /** Of every node. @default 'sync' */
   readonly durability?: NonNullable<NodeOptions['durability']>
+  /** Segments behave like files (store-segments.ts). @default they are records of the database, as with a storage plugin */
+  readonly segmentFiles?: boolean
   /** How far apart, at most, the clocks of two nodes run. Of each host the rate is drawn once. @default 2 */
   readonly driftPercent?: number
   /** @default that of a node's options */
@@ -128,7 +132,8 @@ export class StoreCluster {
       }
       this.onMessage(index, message)
     }
-    const node: StoreNode = new StoreNode({ environment: overheard(environment, heard), bootId: host.bootId, commands: BANK_COMMANDS }, {
+    const components = { environment: overheard(environment, heard), bootId: host.bootId, commands: BANK_COMMANDS }
+    const node: StoreNode = new StoreNode(this.options.segmentFiles === true ? this.#withSegmentFiles(components) : components, {
       directory: 'data',
       listen: this.addressOf(index),
       seeds,
@@ -159,6 +164,13 @@ export class StoreCluster {
     started.catch((error: unknown) => { this.simulation.trace(this.addressOf(index), `start failed: ${String(error)}`) })
     this.starts.set(index, started)
     return node
+  }
+
+  #withSegmentFiles (components: NodeComponents): NodeComponents {
+    const { environment } = components
+    const database = environment.storage('data')
+    const segments = new SimulatedSegments(database, environment.clock, this.simulation.random.fork('segments'))
+    return { ...components, environment: { ...environment, storage: () => database }, segmentFiles: { open: () => segments, isPreferred: true } }
   }
 
   /** Founds the cluster and waits until everybody is in. */

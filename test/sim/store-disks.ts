@@ -7,8 +7,9 @@
 import type { StoreId } from '../../membership/model/configuration.ts'
 import type { DurableState } from '../../store/log/effects.ts'
 import { type Ballot, compareBallots, type Entry } from '../../store/log/entries.ts'
-import { copyOf, copyRange, decodeEntry, decodeExpiring, decodeState, decodeValue, expiryKey, logKey, ranges, stateKey, userKeyOf } from '../../store/storage/layout.ts'
+import { copyOf, decodeExpiring, expiryKey, ranges } from '../../store/storage/layout.ts'
 import { contentOf, contentOfValue, hex } from './committed-history.ts'
+import { DiskReader } from './disk-reader.ts'
 import type { SortedMap } from '../kit/world/sorted-map.ts'
 
 export interface DiskContents {
@@ -20,7 +21,8 @@ export interface DiskContents {
 
 export class StoreDisks {
   readonly #contents: DiskContents
-  readonly #former = new Map<StoreId, SortedMap>()
+  readonly #readers = { disk: new Map<StoreId, DiskReader>(), synced: new Map<StoreId, DiskReader>() }
+  readonly #former = new Map<StoreId, DiskReader>()
 
   constructor (contents: DiskContents) {
     this.#contents = contents
@@ -28,31 +30,31 @@ export class StoreDisks {
 
   /** A store loses its power now. */
   losesPower (store: StoreId, content: SortedMap): void {
-    this.#former.set(store, content)
+    this.#former.set(store, new DiskReader().at(content))
   }
 
-  #state (partition: number, disk: SortedMap | undefined): DurableState | undefined {
-    const key = stateKey(partition)
-    const record = disk?.get(key)
-    return record === undefined ? undefined : decodeState(key, record)
+  #read (store: StoreId, kind: keyof DiskContents = 'disk'): DiskReader | undefined {
+    const content = this.#contents[kind](store)
+    if (content === undefined) return undefined
+    if (!this.#readers[kind].has(store)) this.#readers[kind].set(store, new DiskReader())
+    return this.#readers[kind].get(store)!.at(content)
   }
 
   state (partition: number, store: StoreId): DurableState | undefined {
-    return this.#state(partition, this.#contents.disk(store))
+    return this.#read(store)?.state(partition)
   }
 
-  #holds (partition: number, seq: number, content: string | undefined, disk: SortedMap | undefined): boolean {
-    const state = this.#state(partition, disk)
+  #holds (partition: number, seq: number, content: string | undefined, disk: DiskReader | undefined): boolean {
+    const state = disk?.state(partition)
     if (state?.copy === undefined) return false
     if (seq <= state.applied) return true
-    const key = logKey(partition, state.copy, seq)
-    const entry = disk!.get(key)
-    return entry !== undefined && (content === undefined || contentOf(decodeEntry(key, entry)) === content)
+    const entry = disk!.entry(partition, state.copy, seq)
+    return entry !== undefined && (content === undefined || contentOf(entry) === content)
   }
 
   /** True when a store has a number: in its data, or as an entry of its log (with `content`, this one). */
   holds (partition: number, store: StoreId, seq: number, content?: string): boolean {
-    return this.#holds(partition, seq, content, this.#contents.disk(store))
+    return this.#holds(partition, seq, content, this.#read(store))
   }
 
   /** True when it has it, or had it before it lost its power. */
@@ -62,12 +64,12 @@ export class StoreDisks {
 
   /** True when a store has a number, and keeps it when it loses its power. */
   keeps (partition: number, store: StoreId, seq: number): boolean {
-    return this.#holds(partition, seq, undefined, this.#contents.synced(store))
+    return this.#holds(partition, seq, undefined, this.#read(store, 'synced'))
   }
 
   /** Whether the disk of a store obeys nothing below a ballot. One that has stepped to a later generation keeps no promise of this one. */
   hasPromised (partition: number, store: StoreId, generation: number, ballot: Ballot): boolean {
-    const state = this.#state(partition, this.#contents.synced(store))
+    const state = this.#read(store, 'synced')?.state(partition)
     if (state?.group === undefined || state.group.generation < generation) return false
     return state.group.generation > generation || compareBallots(state.promised, ballot) >= 0
   }
@@ -76,32 +78,29 @@ export class StoreDisks {
   * entriesFrom (partition: number, store: StoreId, from: number): Generator<Entry, void> {
     const copy = this.state(partition, store)?.copy
     for (let seq = from; copy !== undefined; seq++) {
-      const key = logKey(partition, copy, seq)
-      const record = this.#contents.disk(store)!.get(key)
-      if (record === undefined) return
-      yield decodeEntry(key, record)
+      const entry = this.#read(store)!.entry(partition, copy, seq)
+      if (entry === undefined) return
+      yield entry
     }
   }
 
   /** An entry that is in the log of a copy. */
   entry (partition: number, store: StoreId, copy: number, seq: number): Entry {
-    const key = logKey(partition, copy, seq)
-    const record = this.#contents.disk(store)?.get(key)
-    if (record === undefined) throw new Error(`number ${seq} of copy ${copy} of partition ${partition} is neither in memory nor on the disk of ${store}`)
-    return decodeEntry(key, record)
+    const entry = this.#read(store)?.entry(partition, copy, seq)
+    if (entry === undefined) throw new Error(`number ${seq} of copy ${copy} of partition ${partition} is neither in memory nor on the disk of ${store}`)
+    return entry
   }
 
   /** The data of a store's copy, by key in hexadecimal. @throws when a value that expires is not in the index (invariant 19) */
   data (partition: number, store: StoreId, copy: number): Map<string, string> {
-    const disk = this.#contents.disk(store)!
-    const range = copyRange('data', partition, copy)
+    const disk = this.#read(store)!
+    const miscount = disk.miscount()
+    if (miscount !== undefined) throw new Error(`the disk of ${store} has ${miscount}`)
     const found = new Map<string, string>()
-    for (const [key, record] of disk.entries(range.gte, false)) {
-      if (Buffer.compare(key, range.lt) >= 0) break
-      const { value, seq, expires } = decodeValue(key, record)
-      found.set(hex(userKeyOf(key)), contentOfValue(seq, value, expires))
+    for (const { key, value, seq, expires } of disk.items(partition, copy)) {
+      found.set(hex(key), contentOfValue(seq, value, expires))
       if (expires === undefined) continue
-      const index = expiryKey(partition, copy, expires, userKeyOf(key))
+      const index = expiryKey(partition, copy, expires, key)
       const indexed = disk.get(index)
       if (indexed === undefined || decodeExpiring(index, indexed).seq !== seq) {
         throw new Error(`invariant 19: partition ${partition} at ${store} has a value of ${seq} that expires at ${expires}, which its index does not name`)
@@ -112,15 +111,13 @@ export class StoreDisks {
 
   /** Names the first entry, value or record of the index on a store's disk that is in no live copy; undefined where none is. */
   strayOn (store: StoreId): string | undefined {
-    const disk = this.#contents.disk(store)
+    const disk = this.#read(store)
     if (disk === undefined) return undefined
     const live = new Map<number, number | undefined>()
     for (const kind of ['logs', 'data', 'expiries'] as const) {
-      const { gte, lt } = ranges[kind]
-      for (const [key] of disk.entries(gte, false)) {
-        if (Buffer.compare(key, lt) >= 0) break
+      for (const key of disk.keys(ranges[kind])) {
         const { partition, copy } = copyOf(key)
-        if (!live.has(partition)) live.set(partition, this.#state(partition, disk)?.copy)
+        if (!live.has(partition)) live.set(partition, disk.state(partition)?.copy)
         if (live.get(partition) !== copy) return `${kind} of copy ${copy} of partition ${partition}, whose live copy is ${live.get(partition)}`
       }
     }

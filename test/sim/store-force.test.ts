@@ -33,7 +33,7 @@ class Life {
 
   static async form (seed: number, size: number, replicas: number): Promise<Life> {
     // Long enough that nothing is copied before it is decided, and logs so short that deltas and snapshots happen.
-    const replication = { rereplicateAfterMs: 20_000, logEntriesMax: 24, logBytesMax: 600, batchEntriesMax: 8 }
+    const replication = { rereplicateAfterMs: 20_000, logEntriesMax: 24, logBytesMax: 600, logDiskBytes: 4000, batchEntriesMax: 8 }
     const life = new Life(new StoreCluster({ seed, size, replicas, partitions: PARTITIONS, replication, disk: { rotationProbability: 0.05 } }))
     await life.cluster.form()
     await life.cluster.simulation.settle(life.client.open())

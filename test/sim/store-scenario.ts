@@ -89,6 +89,7 @@ class Scenario {
       partitions: size < SIZE_LARGE ? 1 << seed % 4 : 16,
       zones: seed % 3 === 0 ? 3 : 1000,
       durability,
+      segmentFiles: seed % 7 < 5,
       disk: {
         // Where batches are not synced, a store whose disk loses some before later ones is damaged, and that is another test.
         rotationProbability: durability === 'sync' ? 0.05 : 0,
@@ -101,6 +102,8 @@ class Scenario {
         rereplicateAfterMs: [0, 1000, 6000][seed % 3]!,
         // Three of four lives have little room for logs, or none: entries leave memory all the time, and are read back.
         logMemoryBytesMax: [64 * 1024 * 1024, 0, 4000, 20_000][Math.floor(seed / 2) % 4]!,
+        // Segments end after a few frames, or seldom; with the lower budgets the collector runs all the time.
+        logDiskBytes: [4000, 100_000, 16_000_000][Math.floor(seed / 7) % 3]!,
         // Some leases are so long that whatever happens to a node falls into one.
         leaseReadsMin: 1,
         ...seed % 4 === 1 ? {} : { leaseMs: 3000 }
