@@ -38,6 +38,8 @@ export const STORE_ERROR_CODES = Object.freeze([
   'STORE_ABORTED',
   /** Too many operations are in progress at this node. Try again. */
   'STORE_OVERLOADED',
+  /** A node that holds the partition is nearly out of disk space, so a write with new data was refused. Reads and deletes still work. */
+  'STORE_DISK_FULL',
   /** Too few other stores can take over from this one: it cannot be drained, or cannot leave without making partitions unavailable. */
   'STORE_TOO_FEW_STORES',
   /** Stores cannot be given up as requested: the cluster has changed since the plan, or does not meet the conditions for it. */

@@ -22,6 +22,7 @@ import { lockStore } from './storage/store-lock.ts'
 import type { Client, ConnectOptions } from './client/client.ts'
 import { HttpSide } from './http/side.ts'
 import { startable, wrapDetector } from './node/detector.ts'
+import { openDiskGauge, openPluginDiskGauge } from './node/disk-gauge.ts'
 import { tryFactories } from './node/factories.ts'
 import { StoreNode } from './node/node.ts'
 import { type AgreedStateFold, createAgreedStateFold } from './protocol/agreed-state.ts'
@@ -121,6 +122,7 @@ export function createNode (options: NodeOptions, parts: NodeParts = {}): Killab
     ...commands === undefined ? {} : { commands },
     bootId: readBootId(),
     lockStore,
+    diskGauge: onLevel ? openDiskGauge : openPluginDiskGauge,
     ...onLevel ? { syncEarlier: syncLevelLogs } : { checkStorage }
   }, withMemoryDefaults({
     ...options,

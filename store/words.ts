@@ -26,6 +26,16 @@ export function duration (ms: number): string {
   return `${Math.round(seconds / 86_400)} days`
 }
 
+const SIZE_UNITS = Object.freeze(['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'])
+
+/** Disk space, in the binary units of `df -h` and of the limits: `512 B`, `1.5 MiB`, `20 GiB`. */
+export function binarySize (bytes: number): string {
+  let power = 0
+  while (power < SIZE_UNITS.length - 1 && Math.round(bytes / 1024 ** power) >= 1024) power++
+  const scaled = bytes / 1024 ** power
+  return `${power === 0 || scaled >= 9.95 ? Math.round(scaled) : scaled.toFixed(1)} ${SIZE_UNITS[power]!}`
+}
+
 /** `a`, `a and b`, `a, b and c`. Of a longer list, the first names and how many more there are. */
 export function list (names: readonly string[], namesMax = 5): string {
   const shown = names.length > namesMax ? [...names.slice(0, namesMax - 1), `${names.length - namesMax + 1} more`] : names

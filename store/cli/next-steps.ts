@@ -48,6 +48,7 @@ const STEPS: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCode | Tran
   STORE_DEADLINE_EXCEEDED: unsure,
   STORE_ABORTED: unsure,
   STORE_OVERLOADED: 'try again in a moment, with fewer operations at once',
+  STORE_DISK_FULL: ({ node }) => `delete keys, free or add disk space, or add nodes; coterie status --node ${node} shows the free space of each node`,
   STORE_TOO_FEW_STORES: ({ command }) =>
     `start another node first, or one that is missing${command === 'leave' ? '; with --now the node leaves anyway, and keys that need it cannot be read or written' : ''}`,
   STORE_FORCE_REFUSED: 'start the missing nodes, or name their stores with --store as well, and look at the new plan',

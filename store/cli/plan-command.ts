@@ -1,5 +1,6 @@
 /**
- * `coterie plan`: prints how much data a change of the cluster would move. It computes that from the present placement, and changes nothing.
+ * `coterie plan`: prints how much data a change of the cluster would move, and whether the nodes have room for it. It computes that from the present
+ * placement and the status of the nodes, and changes nothing.
  *
  * Owns nothing.
  */
@@ -8,9 +9,12 @@ import { type RosterEntry, strategyOf, WEIGHT_MAX, whatIf } from '../../ring/ind
 import { decodeAgreedState } from '../protocol/agreed-state.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { StoreError } from '../errors.ts'
-import { count } from '../words.ts'
+import { ANSWER_MS } from '../node/cluster-report.ts'
+import { forecastSpace, type NodeSpace } from '../node/space-forecast.ts'
+import { binarySize, count } from '../words.ts'
 import { advising, type Arguments, CLIENT_OPTIONS, type Command, EXIT, UsageError } from './command.ts'
-import { reach, withClient } from './connection.ts'
+import { askStatus, reach, type Reach, withClient } from './connection.ts'
+import { SPACE_HEAD, spaceCells } from './space-columns.ts'
 import { table } from './table.ts'
 import { jsonLine } from './text.ts'
 
@@ -39,6 +43,13 @@ function joiners (given: Arguments): RosterEntry[] {
   return Array.from({ length: nodes }, (_, index): RosterEntry => ({
     storeId: `new-${index + 1}` as StoreId, incarnation: 1, metadata: { weight, zone: zones[index % zones.length] ?? '' }
   }))
+}
+
+/** Asks the members for their disk space. Those that do not answer are left out, since a plan is often made for a node that is lost. */
+async function askSpace ({ addresses }: ClusterView, target: Reach): Promise<NodeSpace[]> {
+  const answers = await askStatus(Object.values(addresses), { ...target, deadlineMs: Math.min(target.deadlineMs, ANSWER_MS) })
+  return answers.flatMap(answer => 'error' in answer ? [] : [answer.status])
+    .map(({ storeId, partitions, space }) => ({ storeId, replicas: partitions.seats, space }))
 }
 
 export const planCommand: Command = {
@@ -70,20 +81,34 @@ export const planCommand: Command = {
         'call whatIf of coterie/ring in a program that has this strategy')
     }
     const { plan, load, fewestLiveReplicas, withoutMajority } = whatIf(placement, change, { strategy })
-    const stores = load.map(({ store, replicas, leaders }) =>
-      ({ storeId: store, address: view.addresses[store] ?? null, before: placement.partitionsOf(store).length, after: replicas, leaders }))
+    const nodes = await askSpace(view, reach(given))
+    const { bytes, incomingBytes, shortages } = forecastSpace(plan.moves, nodes)
+    const stores = load.map(({ store, replicas, leaders }) => ({
+      storeId: store,
+      address: view.addresses[store] ?? null,
+      before: placement.partitionsOf(store).length,
+      after: replicas,
+      leaders,
+      space: nodes.find(({ storeId }) => storeId === store)?.space ?? null,
+      incomingBytes: bytes === undefined ? null : incomingBytes.get(store) ?? 0
+    }))
     const { epoch } = view
     const result = { moves: plan.moves.length, lowerBound: plan.lowerBound, leaderChanges: plan.leaderChanges, fewestLiveReplicas }
     if (given.flag('json')) {
-      terminal.out(jsonLine({ epoch, ...result, withoutMajority: withoutMajority.length, stores }))
+      terminal.out(jsonLine({ epoch, ...result, withoutMajority: withoutMajority.length, bytes: bytes ?? null, shortages, stores }))
       return EXIT.ok
     }
     const { moves, lowerBound, leaderChanges } = result
     terminal.out(`from epoch ${epoch}: ${moves} copies of partitions move (at least ${lowerBound} must); ${leaderChanges} partitions get another preferred leader`)
     const safety = withoutMajority.length === 0 ? 'all can be read and written' : `${count(withoutMajority.length, 'partition')} cannot be read or written`
     terminal.out(`meanwhile every partition has at least ${count(fewestLiveReplicas, 'live replica')}, and ${safety}`)
-    const rows = stores.map(({ storeId, address, before, after, leaders }) => [storeId, address ?? 'new', String(before), String(after), String(leaders)])
-    for (const line of table(['store', 'address', 'seats now', 'seats then', 'preferred leader of'], rows)) terminal.out(line)
+    if (bytes !== undefined) terminal.out(`about ${binarySize(bytes)} of live data would move`)
+    for (const { storeId, neededBytes, roomBytes } of shortages) {
+      terminal.out(`warning: ${view.addresses[storeId]!} would receive about ${binarySize(neededBytes)} and has room for ${binarySize(roomBytes)}: its handovers would wait for disk space`)
+    }
+    const rows = stores.map(({ storeId, address, before, after, leaders, space, incomingBytes }) =>
+      [storeId, address ?? 'new', String(before), String(after), String(leaders), ...spaceCells(space), incomingBytes === null ? '-' : binarySize(incomingBytes)])
+    for (const line of table(['store', 'address', 'seats now', 'seats then', 'preferred leader of', ...SPACE_HEAD, 'receives'], rows)) terminal.out(line)
     return EXIT.ok
   }
 }

@@ -12,6 +12,7 @@ import type { NodeStatus } from '../node/status.ts'
 import { count, duration } from '../words.ts'
 import { CLIENT_OPTIONS, type Command, EXIT, type Terminal } from './command.ts'
 import { askStatus, reach, type Reach, withClient } from './connection.ts'
+import { SPACE_HEAD, spaceCells } from './space-columns.ts'
 import { explained, table } from './table.ts'
 import { jsonLine } from './text.ts'
 
@@ -49,11 +50,12 @@ async function look (target: Reach): Promise<Look> {
 }
 
 /** The state of a node, in a word or two. */
-function stateOf ({ state, membership, drain, leaving, epoch }: NodeStatus): string {
+function stateOf ({ state, membership, drain, leaving, epoch, space }: NodeStatus): string {
   if (state === 'failed') return 'stopped'
   if (leaving !== undefined && leaving.state !== 'failed') return 'leaving'
   if (membership === 'isolated') return 'isolated'
   if (drain !== undefined && drain.state !== 'none') return drain.state
+  if (space.full) return 'disk full'
   return state === 'waiting' ? 'waiting for nodes' : epoch === 0 ? 'joining' : state
 }
 
@@ -75,11 +77,14 @@ function progress ({ handoversLeft, handoversPerSecond, leftMs, bytesPerSecond, 
   return `${handoversLeft} left, ${rates}${leftMs === undefined ? '' : `, about ${Math.ceil(leftMs / 1000)} s`}`
 }
 
-const HEAD = ['node', 'state', 'copies', 'leads', 'moving']
+const HEAD = ['node', 'state', 'copies', 'leads', ...SPACE_HEAD, 'moving']
 const VERBOSE_HEAD = ['membership', 'epoch', 'members', 'settled', 'leftovers', 'unavailable', 'in flight', 'handovers wait for', 'progress', 'store']
 const LEGEND: readonly (readonly [string, string])[] = [
   ['copies', 'partitions of which the node has a copy'],
   ['leads', 'partitions whose reads and writes the node answers'],
+  ['live data', 'keys and values of the replicas on the node'],
+  ['disk used', 'space that its data directory occupies'],
+  ['disk free', 'space available on the file system of that directory'],
   ['moving', 'partitions that the node is handing over to other nodes'],
   ['settled', 'partitions that it leads, with all copies complete and in the right places'],
   ['leftovers', 'old copies that are not deleted yet'],
@@ -93,7 +98,7 @@ function row (answer: NodeReport, verbose: boolean): string[] {
   const { membership, epoch, members, operationsInFlight, transfers, partitions, storeId } = status
   const { seats, leading, settled, leftovers, unavailable } = partitions
   const moving = transfers.handoversLeft === 0 ? '' : String(transfers.handoversLeft)
-  const row = [answer.node, stateOf(status), String(seats), String(leading), moving]
+  const row = [answer.node, stateOf(status), String(seats), String(leading), ...spaceCells(status.space), moving]
   if (!verbose) return row
   const counts = [epoch, members, settled, leftovers, unavailable, operationsInFlight]
   return [...row, membership, ...counts.map(String), waits(transfers), progress(transfers), storeId]

@@ -335,6 +335,7 @@ export class Attempts {
       case 'STORE_INVALID_VALUE':
       case 'STORE_NOT_SUPPORTED':
       case 'STORE_TOO_FEW_STORES':
+      case 'STORE_DISK_FULL':
       case 'COMMAND_UNKNOWN':
       case 'WATCH_TOO_OLD':
         // Another node would answer the same.

@@ -276,8 +276,8 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
    * Writes one key; with `ttlMs`, for a limited time. If key or value are given as bytes, they must not be changed before the promise settles.
    * @throws {StoreError} CONDITION_FAILED with `version` if `ifVersion` or `ifAbsent` did not hold: then nothing was written;
    * STORE_INVALID_KEY; STORE_INVALID_VALUE; STORE_INVALID_OPTIONS; STORE_DEADLINE_EXCEEDED; PARTITION_UNAVAILABLE
-   * with `waitingFor`; OPERATION_EXPIRED; STORE_ABORTED; STORE_OVERLOADED; STORE_CLOSED if the client is closed meanwhile. The error's
-   * `definite` is true if the write certainly had no effect.
+   * with `waitingFor`; OPERATION_EXPIRED; STORE_ABORTED; STORE_OVERLOADED; STORE_DISK_FULL; STORE_CLOSED if the client is closed meanwhile. The
+   * error's `definite` is true if the write certainly had no effect.
    * @throws {Error} LEVEL_INVALID_KEY and LEVEL_INVALID_VALUE for null and undefined; LEVEL_DATABASE_NOT_OPEN
    */
   override put (key: K, value: V): Promise<void>

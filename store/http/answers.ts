@@ -29,7 +29,8 @@ const STATUS_OF: Partial<Record<StoreErrorCode, number>> = Object.freeze({
   STORE_OVERLOADED: 503,
   PARTITION_UNAVAILABLE: 503,
   OPERATION_EXPIRED: 503,
-  STORE_DEADLINE_EXCEEDED: 504
+  STORE_DEADLINE_EXCEEDED: 504,
+  STORE_DISK_FULL: 507
 })
 
 /** A request that is refused before it reaches the store. */

@@ -7,6 +7,7 @@ import type { StoreId } from '../../membership/model/configuration.ts'
 import { type RosterEntry, strategyOf, whatIf } from '../../ring/index.ts'
 import { decodeAgreedState } from '../protocol/agreed-state.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
+import { forecastSpace, type NodeSpace } from '../node/space-forecast.ts'
 import { HttpRefusal, requireParameters } from './answers.ts'
 
 /** Number of nodes that may join in one forecast. */
@@ -18,15 +19,17 @@ export interface Forecast {
   readonly fewestLiveReplicas: number
   /** Number of partitions that lose their majority. */
   readonly withoutMajority: number
-  /** Estimated from the copies that were made before; absent where there were none. */
+  /** Estimated from the live data of the nodes; absent if none that holds replicas answered. */
   readonly bytes?: number
+  /** The addresses of the nodes that would not have room for what they receive. */
+  readonly withoutRoom: readonly string[]
 }
 
 /**
  * @param query `join`: a number; `remove`, `drain`, `double`: addresses of members
- * @param copyBytes how long a copy is on average, where that is known
+ * @param nodes the members that answered
  */
-export function forecast (view: ClusterView, query: URLSearchParams, copyBytes: number | undefined): Forecast {
+export function forecast (view: ClusterView, query: URLSearchParams, nodes: readonly NodeSpace[]): Forecast {
   const { placement } = decodeAgreedState(view.state)
   if (placement === undefined) throw new HttpRefusal(409, 'NOT_READY', 'Nothing is stored yet, so there is nothing to move.')
   requireParameters(query, ['join'], { lists: ['remove', 'drain', 'double'] })
@@ -51,11 +54,13 @@ export function forecast (view: ClusterView, query: URLSearchParams, copyBytes: 
     throw new HttpRefusal(501, 'STORE_NOT_SUPPORTED', `This cluster places its data with a strategy of its own, ${placement.data.strategy}, which cannot be forecast here.`)
   }
   const { plan, fewestLiveReplicas, withoutMajority } = whatIf(placement, change, { strategy })
+  const { bytes, shortages } = forecastSpace(plan.moves, nodes)
   return {
     moves: plan.moves.length,
     lowerBound: plan.lowerBound,
     fewestLiveReplicas,
     withoutMajority: withoutMajority.length,
-    ...copyBytes === undefined ? {} : { bytes: Math.round(plan.moves.length * copyBytes) }
+    ...bytes === undefined ? {} : { bytes },
+    withoutRoom: shortages.map(({ storeId }) => view.addresses[storeId] ?? storeId)
   }
 }

@@ -37,6 +37,8 @@ interface Family {
 
 const one = (value: number): Sample[] => [{ value }]
 
+const ifKnown = (value: number | undefined): Sample[] => value === undefined ? [] : one(value)
+
 /** One sample for each entry, told apart by a label. */
 const by = (label: string, values: Readonly<Record<string, number>>): Sample[] =>
   Object.entries(values).map(([name, value]) => ({ labels: { [label]: name }, value }))
@@ -89,6 +91,12 @@ const FAMILIES: readonly Family[] = [
     read: ({ memory }) => one(memory.logBytesMax)
   },
   { name: 'coterie_unwritten_bytes', type: 'gauge', help: 'Bytes that wait for the disk.', read: ({ memory }) => one(memory.unwrittenBytes) },
+  { name: 'coterie_live_data_bytes', type: 'gauge', help: 'Bytes of the keys and values of the replicas on this node.', read: ({ space }) => one(space.liveBytes) },
+  { name: 'coterie_disk_used_bytes', type: 'gauge', help: 'Bytes that the data directory occupies.', read: ({ space }) => ifKnown(space.usedBytes) },
+  { name: 'coterie_disk_free_bytes', type: 'gauge', help: 'Bytes available on the file system of the data directory.', read: ({ space }) => ifKnown(space.freeBytes) },
+  { name: 'coterie_disk_size_bytes', type: 'gauge', help: 'Size of the file system of the data directory.', read: ({ space }) => ifKnown(space.totalBytes) },
+  { name: 'coterie_disk_reserve_bytes', type: 'gauge', help: 'Free bytes at which the node stops accepting new data.', read: ({ space }) => ifKnown(space.reserveBytes) },
+  { name: 'coterie_disk_full', type: 'gauge', help: '1 while the node refuses new data because its disk is nearly full, otherwise 0.', read: ({ space }) => one(Number(space.full)) },
   {
     name: 'coterie_disk_write_duration_seconds', type: 'histogram',
     help: 'Time in seconds that writes of the log and the data took. synced="true": until the disk had them. synced="false": until the operating system had them.',

@@ -11,7 +11,7 @@ import type { PartitionIndex, Placement } from '../../ring/index.ts'
 import type { Health, NodeReport } from '../node/cluster-health.ts'
 import { ANSWER_MS, reportCluster, reportNewcomer } from '../node/cluster-report.ts'
 import type { OperationStatus } from '../node/operation-meter.ts'
-import type { NodeStatus } from '../node/status.ts'
+import type { NodeStatus, SpaceStatus } from '../node/status.ts'
 import type { Survey, SurveyRow } from '../operations/force.ts'
 import { decodeAgreedState } from '../protocol/agreed-state.ts'
 import { list } from '../words.ts'
@@ -39,6 +39,7 @@ export interface NodeOverview {
     readonly bytesPerSecond: number
     readonly logBytes: number
     readonly unwrittenBytes: number
+    readonly space: SpaceStatus
     readonly operationsInFlight: number
     readonly operations: OperationStatus
   }
@@ -163,7 +164,7 @@ function nodeOf (storeId: string, address: string, placement: Placement | undefi
     storeId, address, leads, zone: placement?.zoneOf(store) ?? '', weight: placement?.weightOf(store) ?? 0, copies: placement?.partitionsOf(store).length ?? 0
   }
   if ('error' in report) return seen
-  const { state, membership, drain, transfers, memory, operationsInFlight, operations } = report.status
+  const { state, membership, drain, transfers, memory, space, operationsInFlight, operations } = report.status
   return {
     ...seen,
     status: {
@@ -174,6 +175,7 @@ function nodeOf (storeId: string, address: string, placement: Placement | undefi
       bytesPerSecond: transfers.bytesPerSecond,
       logBytes: memory.logBytes,
       unwrittenBytes: memory.unwrittenBytes,
+      space,
       operationsInFlight,
       operations
     }

@@ -100,9 +100,9 @@ export class HttpService {
     ['/overview', async response => { answerJson(response, 200, await this.#overviews.get()) }],
     ['/forecast', async (response, query) => {
       const { view } = await this.#connected()
-      const { rebalance } = await this.#overviews.get()
-      const copyBytes = rebalance === undefined || rebalance.done === 0 ? undefined : rebalance.bytes / rebalance.done
-      answerJson(response, 200, forecast(view!, query, copyBytes))
+      const { nodes } = await this.#overviews.get()
+      const spaces = nodes.flatMap(({ storeId, copies, status }) => status === undefined ? [] : [{ storeId, replicas: copies, space: status.space }])
+      answerJson(response, 200, forecast(view!, query, spaces))
     }],
     ['/metrics', async response => {
       const metrics = await (this.#metrics ??= import('./metrics.ts').then(({ NodeMetrics }) => new NodeMetrics()))

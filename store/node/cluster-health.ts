@@ -8,7 +8,8 @@
 import type { StoreId } from '../../membership/model/configuration.ts'
 import type { PartitionIndex, Placement } from '../../ring/index.ts'
 import type { NodeStatus } from './status.ts'
-import { count, duration, list, number } from '../words.ts'
+import { recoveryOf } from '../partitions/space-guard.ts'
+import { binarySize, count, duration, list, number } from '../words.ts'
 
 /** The status of a node, or the error if it did not answer. */
 export type NodeReport =
@@ -40,6 +41,7 @@ export interface Finding {
     | 'isolated' /** A member cannot reach a majority of the others. */
     | 'missing' /** A store is gone, and its copies have not been replaced yet. */
     | 'incomplete' /** Nodes are back, and do not know yet what they missed, or do not have it. */
+    | 'disk-full' /** Nodes are nearly out of disk space, and refuse new data. */
     | 'few-copies' /** There are fewer copies than configured. */
     | 'standstill' /** Data should move, but does not. */
     | 'moving' /** Data is moving. */
@@ -56,8 +58,8 @@ export interface Finding {
 
 export interface Health {
   /**
-   * `healthy`: everything is as configured. `degraded`: all data can be read and written, but with less protection than configured. `unavailable`:
-   * some data cannot be read or written. `waiting`: nothing is stored yet. `unknown`: no node answers.
+   * `healthy`: everything is as configured. `degraded`: all data can be read and written, but with less protection than configured, or a nearly
+   * full disk refuses new data. `unavailable`: some data cannot be read or written. `waiting`: nothing is stored yet. `unknown`: no node answers.
    */
   readonly state: 'healthy' | 'degraded' | 'unavailable' | 'waiting' | 'unknown'
   /** One line: that the cluster is healthy, or what is wrong and what that means for the data. */
@@ -127,6 +129,7 @@ function fewestCopies (placement: KnownPlacement): number {
 /** Why a stalled handover does not continue. */
 const STANDSTILL: Readonly<Record<string, string>> = Object.freeze({
   majority: 'more than half of its stores are gone',
+  space: 'a node that should receive a replica is nearly out of disk space',
   place: 'a store already sends the maximum number of copies at a time',
   rate: 'a store already sends the maximum number of bytes per second',
   silent: 'a store that should receive a copy does not answer',
@@ -146,7 +149,8 @@ function movements (answers: readonly Answer[], addresses: Readonly<Record<strin
     findings.push({
       kind: 'standstill', severity: 'problem', nodes: still.map(({ node }) => node),
       message: `${count(left, 'partition')} should move to other nodes, and nothing has moved for ${duration(forMs)}: ${STANDSTILL[state] ?? state}${about.length === 0 ? '' : ` (${list(about)})`}`,
-      next: about.length === 0 ? 'look at the logs of the nodes, and whether their disks are busy' : `look whether ${list(about)} can be reached, and at its log`
+      next: state === 'space' ? 'free or add disk space there, or lower the weight of that node with coterie update; the handovers resume by themselves'
+        : about.length === 0 ? 'look at the logs of the nodes, and whether their disks are busy' : `look whether ${list(about)} can be reached, and at its log`
     })
   } else if (answers.some(({ status: { transfers } }) => transfers.handoversLeft > 0 && transfers.standsStill === undefined)) {
     const leftMs = Math.max(...answers.map(({ status }) => status.transfers.leftMs ?? 0))
@@ -216,6 +220,19 @@ function catchingUp (answers: readonly Answer[]): Finding[] {
     kind: 'incomplete', severity: 'problem', nodes,
     message: `${list(nodes)} ${are(late.length)} being brought up to date: ${count(sum(late, ({ partitions }) => partitions.incomplete), 'partition')} left`,
     next: 'wait until that is done before you restart another node'
+  }]
+}
+
+/** Finds nodes that refuse new data because their disks are nearly full. */
+function fullDisks (answers: readonly Answer[]): Finding[] {
+  const full = answers.filter(({ status }) => status.space.full)
+  if (full.length === 0) return []
+  const nodes = full.map(({ node }) => node)
+  const recoveryBytes = Math.max(...full.map(({ status }) => recoveryOf(status.space.reserveBytes ?? 0)))
+  return [{
+    kind: 'disk-full', severity: 'problem', nodes,
+    message: `The disk is nearly full on ${list(full.map(({ node, status }) => `${node} (${binarySize(status.space.freeBytes ?? 0)} free)`))}`,
+    next: `delete keys, free or add disk space, or add nodes; a node accepts new data again by itself when ${binarySize(recoveryBytes)} are free`
   }]
 }
 
@@ -335,6 +352,7 @@ function judgeServing (cluster: KnownCluster, serving: Serving): Health {
   const findings = [
     ...serving.findings,
     ...missed(missing, answers, members, cluster),
+    ...fullDisks(answers),
     ...copies(cluster, seed, missing.length > 0),
     ...catchingUp(answers),
     ...movements(answers, cluster.addresses),
@@ -350,7 +368,10 @@ function judgeServing (cluster: KnownCluster, serving: Serving): Health {
       ...moving ? {} : { next: 'look again in some seconds; it takes that long after a start or a crash' }
     })
   }
-  const effect = unavailable === 0 ? 'All keys can be read and written'
+  const writable = findings.some(({ kind }) => kind === 'disk-full')
+    ? 'All keys can be read and deleted, but partitions with a replica on a nearly full disk refuse new data'
+    : 'All keys can be read and written'
+  const effect = unavailable === 0 ? writable
     : unavailable >= placement.partitions ? 'No key can be read or written'
       : `The keys of ${number(unavailable)} of ${number(placement.partitions)} partitions cannot be read or written`
   if (unavailable > 0) {

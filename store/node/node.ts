@@ -76,6 +76,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   readonly #bootId: string | undefined
   readonly #checkStorage: NodeComponents['checkStorage']
   readonly #lockStore: NodeComponents['lockStore']
+  readonly #diskGauge: NodeComponents['diskGauge']
   #unlock: Unlock | undefined
   #keyBytesMax: number = WIRE_LIMITS.keyBytesMax
   readonly #syncEarlier: (() => Promise<void>) | undefined
@@ -105,12 +106,12 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   constructor (components: NodeComponents, options: NodeOptions) {
     super()
     refuseUnknownNames(components ?? null, COMPONENT_NAMES, 'component')
-    const { environment, bootId, syncEarlier, checkStorage, lockStore } = components
+    const { environment, bootId, syncEarlier, checkStorage, lockStore, diskGauge } = components
     checkNodeEnvironment(environment)
     const { detector, broadcaster, fold = createAgreedStateFold(), commands = {} } = resolveParts({
       detector: components.detector, broadcaster: components.broadcaster, fold: components.fold, commands: components.commands
     } as NodeParts)
-    for (const [name, given] of Object.entries({ syncEarlier, checkStorage, lockStore })) {
+    for (const [name, given] of Object.entries({ syncEarlier, checkStorage, lockStore, diskGauge })) {
       if (given !== undefined) optionChecks.callable(given, name, 'gets the directory')
     }
     this.#environment = environment
@@ -121,6 +122,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     this.#bootId = bootId
     this.#checkStorage = checkStorage
     this.#lockStore = lockStore
+    this.#diskGauge = diskGauge
     this.#syncEarlier = syncEarlier === undefined ? undefined : () => syncEarlier(this.#options.directory)
     if (this.#options.standIn !== false) {
       optionChecks.fail('the option standIn is for startNode and createNode: give a StoreNode a StandIn as the component detector instead')
@@ -222,6 +224,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   async #open (throwIfEnded: () => void): Promise<void> {
     const { directory, clusterName, durability } = this.#options
     const environment = this.#environment
+    const openedAtMs = environment.clock.wallNow()
     const database = environment.storage(directory)
     checkDatabase(database, directory)
     claimDatabase(database, directory)
@@ -241,6 +244,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
         this.#ledger.restore(epochOfLedger(key), decodeNumbers(key, value))
       }
     })
+    const gauge = await this.#diskGauge?.(directory, openedAtMs)
     throwIfEnded()
     await environment.transport.start()
     await this.#detector.start()
@@ -254,11 +258,13 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       durability,
       unwrittenBytesMax: this.#options.bytesInFlightMax,
       syncEarlier: this.#syncEarlier,
+      gauge,
       ledger: this.#ledger,
       answer: (ticket, _partition, answer) => { this.#service.answer(ticket, answer) },
       looked: (ticket, looked) => { this.#service.looked(ticket, looked) },
       failed: error => { this.#fail(error) }
     }, this.#options.replication)
+    await host.space.start()
     const membership = this.#membership = new Membership<AgreedState>({
       environment,
       fold: this.#fold,
@@ -375,6 +381,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
         unwrittenBytes: this.#host?.unwrittenBytes ?? 0
       },
       ...(this.#host === undefined ? {} : { disk: this.#host.diskTimes }),
+      space: { liveBytes: this.#host?.liveBytes ?? 0, full: false, ...this.#host?.space.disk },
       transfers: this.#progress?.status() ?? NO_TRANSFERS,
       ...(this.#membership === undefined ? {} : { membershipMetrics: this.#membership.metrics() }),
       rebalances: rebalanceStatus(this.#ledger, this.#plans),

@@ -15,6 +15,7 @@ import type { PlacementStrategy, PlacementTable, Plan } from '../../ring/index.t
 import { optionChecks, refuseUnknownNames } from '../checks.ts'
 import type { Commands } from '../commands/command.ts'
 import type { TransfersStatus } from '../operations/rebalance-progress.ts'
+import type { DiskGauge } from '../partitions/space-guard.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import type { StorageTraits } from '../storage/storage-check.ts'
 import type { Unlock } from '../storage/store-lock.ts'
@@ -98,12 +99,17 @@ export interface NodeComponents extends MembershipParts {
    * once there is a store. @default the storage takes a lock itself
    */
   readonly lockStore?: (database: Database, directory: string) => Promise<Unlock | undefined>
+  /**
+   * Returns what measures the disk of a directory whose storage is open, or undefined if it is not on a disk. `openedAtMs` is the wall-clock time
+   * before the storage was opened. @default the disk is not measured, and never counts as nearly full
+   */
+  readonly diskGauge?: (directory: string, openedAtMs: number) => Promise<DiskGauge | undefined>
   /** What clients may run at this node. @default nothing */
   readonly commands?: Commands
 }
 
 export const COMPONENT_NAMES: readonly (keyof NodeComponents)[] =
-  Object.freeze(['environment', 'detector', 'broadcaster', 'fold', 'bootId', 'syncEarlier', 'checkStorage', 'lockStore', 'commands'])
+  Object.freeze(['environment', 'detector', 'broadcaster', 'fold', 'bootId', 'syncEarlier', 'checkStorage', 'lockStore', 'diskGauge', 'commands'])
 
 interface PartForm {
   /** What the part must be, in words. */

@@ -10,6 +10,7 @@ import type { Configuration, MemberId, StoreId } from '../../membership/model/co
 import type { FormerMembers, MissingStore } from '../operations/former-members.ts'
 import type { LeavingStatus, DrainStatus } from '../operations/leaving.ts'
 import type { TransfersStatus } from '../operations/rebalance-progress.ts'
+import type { DiskSpace } from '../partitions/space-guard.ts'
 import type { TransferLedger, LedgerPage } from '../partitions/transfer-ledger.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { DiskTimes } from '../storage/writer.ts'
@@ -19,6 +20,11 @@ export interface RebalanceStatus extends LedgerPage {
   /** Number of moves in the plan of that epoch, for all stores together, and the smallest number that any placement could need. */
   readonly moves: number
   readonly lowerBound: number
+}
+
+export interface SpaceStatus extends DiskSpace {
+  /** Bytes of the keys and values of the replicas on this node. */
+  readonly liveBytes: number
 }
 
 export interface NodeStatus {
@@ -76,6 +82,8 @@ export interface NodeStatus {
   }
   /** How long the writes to the disk took; absent until the node has opened its directory. */
   readonly disk?: DiskTimes
+  /** Live data, disk used and disk free. The disk is measured every few seconds. */
+  readonly space: SpaceStatus
   /** The copies that this store sends as the leader of their partitions, what its handovers wait for, and their progress. */
   readonly transfers: TransfersStatus
   /** Counters and gauges of this node's membership; absent until it has opened its directory. */

@@ -30,7 +30,7 @@ const STORES_MAX = 16
 
 /** Counts what the handovers of the partitions led here wait for. */
 export function pendingHandovers (now: number, replicas: Iterable<Replica>): PendingHandovers {
-  const pending: Record<HandoverState, number> = { grace: 0, majority: 0, place: 0, rate: 0, silent: 0, copying: 0, ending: 0 }
+  const pending: Record<HandoverState, number> = { grace: 0, majority: 0, space: 0, place: 0, rate: 0, silent: 0, copying: 0, ending: 0 }
   const stores = new Set<StoreId>()
   let graceEnds = Infinity
   for (const { leader } of replicas) {

@@ -31,6 +31,7 @@ export function healthPanel ({ clusterName, health }: Overview): TemplateResult 
 /** What the handovers of a store wait for, in words. */
 const STANDSTILL: Readonly<Record<string, string>> = Object.freeze({
   majority: 'more than half of the stores of a partition are gone',
+  space: 'a node that should receive a replica is nearly out of disk space',
   place: 'a store sends as many copies at once as it may',
   rate: 'a store sends as many bytes per second as it may',
   silent: 'a store that is to get a copy does not answer',
@@ -126,6 +127,7 @@ function stateOf ({ status }: NodeOverview): { readonly text: string, readonly i
   if (status === undefined) return { text: 'no answer', isBad: true }
   if (status.state === 'failed') return { text: 'stopped', isBad: true }
   if (status.membership === 'isolated') return { text: 'isolated', isBad: true }
+  if (status.space.full) return { text: 'disk full', isBad: true }
   if (status.draining) return { text: 'being drained', isBad: false }
   return { text: status.state, isBad: false }
 }
@@ -140,6 +142,8 @@ function reasonsOf (address: string, { findings }: Health): readonly Finding[] {
 const why = (text: string, reasons: readonly Finding[]): TemplateResult => html`
   <details class="why"><summary>${text}</summary>${reasons.map(({ message, next }) => html`
     <p>${message}.${next === undefined ? nothing : html`<span class="next"> Next: ${next}</span>`}</p>`)}</details>`
+
+const bytesIfKnown = (value: number | undefined): string => value === undefined ? '' : bytes(value)
 
 /** Requests per second over the last full windows. */
 function rateOf ({ status }: NodeOverview): number {
@@ -162,6 +166,7 @@ export function membersPanel (
     <h2>${count(nodes.length, 'member')}</h2>
     <div class="scroll" tabindex="0"><table>
       <thead><tr><th>address</th>${zones ? html`<th>zone</th>` : nothing}<th>state</th><th class="n minor">weight</th><th>copies</th><th class="n">leads</th>
+        <th class="n minor">live data</th><th class="n minor">disk used</th><th class="n minor">disk free</th>
         <th class="n">requests/s</th><th class="n">to hand over</th></tr></thead>
       <tbody>${repeat(rows, ({ node }) => node.storeId, ({ node, index, state, requests }) => html`
         <tr class="${index === chosen ? 'chosen' : ''} ${state.isBad ? 'bad' : ''}" @pointerenter=${() => { choose(index) }} @pointerleave=${() => { choose(undefined) }}>
@@ -169,7 +174,9 @@ export function membersPanel (
           ${zones ? html`<td>${node.zone}</td>` : nothing}
           <td>${state.isBad ? why(state.text, reasonsOf(node.address, health)) : state.text}</td><td class="n minor">${node.weight}</td>
           <td>${bar([{ kind: 'done', share: node.copies / most }])}<span class="n">${node.copies}</span></td>
-          <td class="n">${node.leads}</td><td class="n">${rate(requests)}</td><td class="n">${node.status?.handoversLeft || ''}</td>
+          <td class="n">${node.leads}</td><td class="n minor">${bytesIfKnown(node.status?.space.liveBytes)}</td>
+          <td class="n minor">${bytesIfKnown(node.status?.space.usedBytes)}</td><td class="n minor">${bytesIfKnown(node.status?.space.freeBytes)}</td>
+          <td class="n">${rate(requests)}</td><td class="n">${node.status?.handoversLeft || ''}</td>
         </tr>`)}</tbody>
     </table></div>`
 }

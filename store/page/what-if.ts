@@ -2,7 +2,7 @@
 import { html, nothing, type TemplateResult } from 'lit-html'
 import type { Overview } from '../http/overview.ts'
 import type { Forecast } from '../http/forecast.ts'
-import { bytes, count, number } from './format.ts'
+import { bytes, count, list, number } from './format.ts'
 
 export class WhatIf {
   readonly #changed: () => void
@@ -45,9 +45,10 @@ export class WhatIf {
     const answer = this.#answer
     if (answer === undefined) return nothing
     if ('error' in answer) return html`<p class="problem">${answer.error}</p>`
-    const { moves, lowerBound, bytes: moved, fewestLiveReplicas, withoutMajority } = answer
+    const { moves, lowerBound, bytes: moved, fewestLiveReplicas, withoutMajority, withoutRoom } = answer
     return html`<p>${count(moves, 'copy', 'copies')} of partitions would move${lowerBound === moves ? ', and no plan needs fewer' : ` (at least ${number(lowerBound)})`}${
       moved === undefined ? '' : `: about ${bytes(moved)}`}. On the way each partition keeps at least ${count(fewestLiveReplicas, 'live copy', 'live copies')}${
-      withoutMajority === 0 ? '' : `; ${count(withoutMajority, 'partition')} could not be written until the missing node returns`}.</p>`
+      withoutMajority === 0 ? '' : `; ${count(withoutMajority, 'partition')} could not be written until the missing node returns`}.</p>${
+      withoutRoom.length === 0 ? nothing : html`<p class="problem">Not enough disk space on ${list(withoutRoom)}: the handovers would wait.</p>`}`
   }
 }

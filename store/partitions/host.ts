@@ -31,6 +31,8 @@ import { ledgerKey } from '../storage/layout.ts'
 import type { StoredPartition } from '../storage/stored-copies.ts'
 import { type DiskTimes, StoreWriter } from '../storage/writer.ts'
 import { PartitionSet } from './partition-set.ts'
+import type { DiskGauge } from './space-guard.ts'
+import { StoreSpace } from './store-space.ts'
 import { TickSchedule } from './tick-schedule.ts'
 import { Ticker } from './ticker.ts'
 import { TransferSchedule, type TransferScheduleOptions } from './transfer-schedule.ts'
@@ -50,6 +52,8 @@ export interface PartitionHostComponents {
   readonly unwrittenBytesMax: number
   /** See storage/writer.ts. */
   readonly syncEarlier?: (() => Promise<void>) | undefined
+  /** Undefined if the disk cannot be measured. */
+  readonly gauge: DiskGauge | undefined
   readonly ledger: TransferLedger
   /** Sends an answer to the client that asked. */
   readonly answer: (ticket: Ticket, partition: number, answer: Answer) => void
@@ -91,6 +95,8 @@ const isEntry = ({ kind }: StoreWrite): boolean => kind === 'entry'
 export class PartitionHost {
   /** Decides which copies this store sends, and how fast. */
   readonly schedule: TransferSchedule
+  /** Keeps this store and its peers from running out of disk space. */
+  readonly space: StoreSpace
   readonly #components: PartitionHostComponents
   readonly #options: PartitionHostOptions & ReplicaOptions
   readonly #logMemory: LogMemory
@@ -146,7 +152,16 @@ export class PartitionHost {
       bodies: this.#bodies,
       onMessage: (partition, from, message) => { this.#receive(partition, from, message) },
       onLease: (from, message) => { this.#receiveLease(from, message) },
-      onClosing: (from, incarnation) => { this.#peerCloses(from, incarnation) }
+      onClosing: (from, incarnation) => { this.#peerCloses(from, incarnation) },
+      onRoom: (from, roomBytes) => { this.space.peerReported(from, roomBytes) }
+    })
+    this.space = new StoreSpace({
+      environment,
+      self,
+      gauge: components.gauge,
+      host: this,
+      tellPeers: roomBytes => { this.#peers.sendRoom(roomBytes) },
+      fullStoresChanged: () => { for (const [partition, { isLeading }] of this.#replicas) if (isLeading) this.#resume(partition) }
     })
     this.#crashes = new CrashWatch({
       transport: environment.transport,
@@ -197,6 +212,12 @@ export class PartitionHost {
   /** Approximate bytes that wait for the disk. */
   get unwrittenBytes (): number { return this.#writer.unwrittenBytes }
 
+  /** Bytes of the keys and values of the replicas on this node. */
+  get liveBytes (): number { return 0 }
+
+  /** Called with true when the disk becomes nearly full, and with false when it has room again. */
+  reclaim (_urgent: boolean): void {}
+
   get diskTimes (): DiskTimes { return this.#writer.times }
 
   /** The memory that the logs of all partitions take, approximately. */
@@ -215,6 +236,7 @@ export class PartitionHost {
     concerned: Iterable<number>, viewOf: (partition: number) => PartitionView
   ): void {
     this.#peers.changeView(clusterId, addresses, partitions)
+    this.space.changeView(addresses)
     this.#crashes.changeView(live)
     this.#closing.changeView(live)
     this.#incarnation = live.get(this.#components.self) ?? this.#incarnation
@@ -256,7 +278,8 @@ export class PartitionHost {
     const transfers = this.#waker.transfersOf(partition)
     const nonce = Math.floor(this.#components.environment.random.next() * 2 ** 48)
     const { self, durability } = this.#components
-    const components = { self, transfers, nonce, leases: this.#leases, slowness: this.#pace, closing: this.#closing, durability }
+    const { room } = this.space
+    const components = { self, transfers, nonce, leases: this.#leases, slowness: this.#pace, closing: this.#closing, room, durability }
     const replica = new Replica(durable === undefined ? components : { ...components, durable }, this.#options)
     this.#replicas.set(partition, replica)
     this.#byPartition[partition] = replica
@@ -274,6 +297,7 @@ export class PartitionHost {
     if (this.#stopped || this.#viewOf === undefined) return
     // The other stores of the groups may be faster than this disk. Each partition limits what it is sent, but their sum may be too much.
     if (this.unwrittenBytes > this.#components.unwrittenBytesMax && bringsData(message)) return
+    if (!this.space.receive(partition, message)) return
     if (this.replica(partition) === undefined) {
       this.#create(partition)
       this.apply(partition, { kind: 'view', view: this.#viewOf(partition) })
@@ -347,6 +371,7 @@ export class PartitionHost {
     this.#bodies.clear()
     this.#diskWork.flush()
     this.#writer.flush()
+    this.space.flush()
     this.#logMemory.relieve()
     this.#handingOver?.()
   }
@@ -357,6 +382,7 @@ export class PartitionHost {
     const now = this.#components.environment.clock.now()
     this.#pace.tick(now, ticks)
     this.#diskWork.tick(now)
+    this.space.tick(now)
     this.#renewLeases()
     return this.#ticks.run(ticks, this.#partitions)
   }
@@ -423,6 +449,7 @@ export class PartitionHost {
     this.#ticker.stop()
     this.#waker.stop()
     this.#crashes.stop()
+    this.space.stop()
     this.#handingOver?.()
     for (const cancel of this.#wakes) cancel()
     const work = this.#diskWork.stop()

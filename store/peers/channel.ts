@@ -2,7 +2,8 @@
  * The envelope of the messages between the stores of a cluster.
  *
  * An envelope names the cluster (`c`), the sender (`f`) and the receiver (`t`), and carries a packet of messages between replicas (`m`), a
- * message about leases (`l`), or the news that the sender is about to close (`e`: the incarnation of its process).
+ * message about leases (`l`), the news that the sender is about to close (`e`: the incarnation of its process), or the bytes of room on its
+ * disk (`r`).
  *
  * Addresses are reused: a message for the store that had this address before must not reach this one, which may be a member of the same groups and
  * have an incarnation with the same number. So only messages that name this store and this cluster are accepted.
@@ -27,10 +28,18 @@ export interface PeerChannelComponents {
   readonly onLease: (from: StoreId, message: LeaseMessage) => void
   /** This process of another store is about to close. */
   readonly onClosing: (from: StoreId, incarnation: number) => void
+  /** Another store reports the room on its disk: see ../replication/state/room.ts. */
+  readonly onRoom: (from: StoreId, roomBytes: number) => void
 }
 
 /** The content of an envelope. */
-interface Received { readonly from: StoreId, readonly messages: readonly Addressed[], readonly lease?: LeaseMessage, readonly closing?: number }
+interface Received {
+  readonly from: StoreId
+  readonly messages: readonly Addressed[]
+  readonly lease?: LeaseMessage
+  readonly closing?: number
+  readonly roomBytes?: number
+}
 
 export class PeerChannel {
   readonly #components: PeerChannelComponents
@@ -105,6 +114,14 @@ export class PeerChannel {
     this.#components.environment.transport.send(address, CHANNELS.store, { c: this.#clusterId, f: this.#components.self, t: to, e: incarnation })
   }
 
+  /** Tells all other stores how much room the disk of this one has. */
+  sendRoom (roomBytes: number): void {
+    const { environment: { transport }, self } = this.#components
+    for (const [to, address] of this.#addresses) {
+      if (to !== self) transport.send(address, CHANNELS.store, { c: this.#clusterId, f: self, t: to, r: roomBytes })
+    }
+  }
+
   /** Sends everything that was queued in this turn. */
   flush (): void {
     this.#outbox.flush()
@@ -121,17 +138,19 @@ export class PeerChannel {
     }
     if (received.lease !== undefined) this.#components.onLease(received.from, received.lease)
     if (received.closing !== undefined) this.#components.onClosing(received.from, received.closing)
+    if (received.roomBytes !== undefined) this.#components.onRoom(received.from, received.roomBytes)
     for (const { partition, message } of received.messages) this.#components.onMessage(partition, received.from, message)
   }
 
   /** @throws if it is not a message of another store of this cluster to this one */
   #open (raw: unknown): Received {
-    const envelope = raw as { c: unknown, f: unknown, t: unknown, m?: unknown, l?: unknown, e?: unknown } | null
+    const envelope = raw as { c: unknown, f: unknown, t: unknown, m?: unknown, l?: unknown, e?: unknown, r?: unknown } | null
     if (envelope?.c !== this.#clusterId) throw new TypeError('it is for another cluster')
     if (envelope.t !== this.#components.self) throw new TypeError('it is for another store')
     const from = validateStoreId(envelope.f)
     if (envelope.l !== undefined) return { from, messages: [], lease: validateLeaseMessage(envelope.l) }
     if (envelope.e !== undefined) return { from, messages: [], closing: integer(envelope.e, 'an incarnation') }
+    if (envelope.r !== undefined) return { from, messages: [], roomBytes: integer(envelope.r, 'the room on a disk') }
     const messages = unpack(envelope.m, this.#components.bodies, this.#partitions)
     return { from, messages }
   }

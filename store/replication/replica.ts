@@ -28,6 +28,7 @@ import { NO_LEASES, type ReplicaLeases } from './state/leases.ts'
 import { redirect } from './state/refusals.ts'
 import { type PartitionView, type ReplicaOptions, ReplicaState, type StoredReplica, type Transfers } from './state/replica-state.ts'
 import { NOT_SLOW, type Slowness } from './state/retry-timer.ts'
+import { type Room, UNLIMITED_ROOM } from './state/room.ts'
 import { UnneededCopy } from './transfer/copy-release.ts'
 import { Receiver } from './transfer/receiver.ts'
 import { SeatRecord } from './transfer/seat-record.ts'
@@ -45,6 +46,8 @@ export interface ReplicaComponents {
   readonly slowness?: Slowness
   /** The stores that are about to close. @default none */
   readonly closing?: ClosingStores
+  /** The room on the disks of the stores. @default unlimited */
+  readonly room?: Room
   /** When a write counts as durable. @default 'sync' */
   readonly durability?: Durability
 }
@@ -64,8 +67,9 @@ export class Replica implements ReplicaHost {
 
   constructor (components: ReplicaComponents, options: ReplicaOptions) {
     const { self, durable, transfers, nonce, leases = NO_LEASES, slowness = NOT_SLOW, closing = NOBODY_CLOSES, durability = 'sync' } = components
+    const { room = UNLIMITED_ROOM } = components
     const { out } = this
-    const state = this.state = new ReplicaState({ self, options, transfers, leases, slowness, closing }, durable)
+    const state = this.state = new ReplicaState({ self, options, transfers, leases, slowness, closing, room }, durable)
     const disk = this.disk = new ReplicaDisk(state, out, this, durability, durable?.state)
     this.#seat = new SeatRecord(state, disk, out)
     this.#unneededCopy = new UnneededCopy(state, disk, nonce)

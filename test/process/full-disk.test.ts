@@ -1,23 +1,26 @@
 /**
- * A disk that is really full: one node of three keeps its directory in a small file system of its own, which clients fill.
+ * Real disks that fill up: nodes keep their directories in small file systems of their own, which clients or another program fill.
  *
- * Needs the right to mount; without it the test is skipped, and the simulator's disks (test/sim/store-disks.test.ts) stand alone.
+ * Needs the right to mount; without it the tests are skipped, and the simulator's disks (test/sim/store-disks.test.ts, store-space.test.ts)
+ * stand alone.
  *
  * Mutation caught: a store goes on after a failed write.
  */
 import { execFile } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { mkdtemp, rm } from 'node:fs/promises'
+import { mkdtemp, rm, statfs, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterEach, expect, test } from 'vitest'
 import { SeededRandom } from '../../membership/environment/seeded-random.ts'
 import { type Client, connect } from '../../store/client/client.ts'
+import type { StoreError } from '../../store/errors.ts'
 import { levelStorage } from '../../store/start.ts'
 import { BINARY, decodeValue, ranges, userKeyOf } from '../../store/storage/layout.ts'
 import { openStore } from '../../store/storage/open.ts'
 import { eventually, PATIENCE_MS } from '../../store/verify/eventually.ts'
+import { runCli } from '../../store/verify/node-process.ts'
 import { ProcessCluster } from '../../store/verify/process-cluster.ts'
 import { isLong } from '../effort.ts'
 
@@ -26,11 +29,11 @@ const run = promisify(execFile)
 const VICTIM = 2
 /** LevelDB's log takes 16 MiB before it becomes a table; this has room for some tables, so that there are files of each kind. */
 const DISK_MIB = 64
-/** Large enough that the disk is full in the middle of a record of LevelDB's log. */
 const VALUE_BYTES = 40_000
 /** More than the disk can hold: it must be full before. */
 const WRITES_MAX = 2 * DISK_MIB * 1024 * 1024 / VALUE_BYTES
-const TOGETHER = 8
+const TOGETHER = 256
+const CANNOT_MOUNT = 'this process may not mount a file system: run as root, with CAP_SYS_ADMIN'
 
 const cleanups: (() => Promise<unknown>)[] = []
 
@@ -51,18 +54,18 @@ async function smallDisk (): Promise<string | undefined> {
   return path
 }
 
-/** Writes until told to end. Every write that is acknowledged goes into `acknowledged`; one that fails ends the test. */
-async function fill (client: Client, acknowledged: Map<string, string>, ended: () => boolean): Promise<void> {
-  for (let first = 0; first < WRITES_MAX && !ended(); first += TOGETHER) {
-    await Promise.all(Array.from({ length: TOGETHER }, async (_, index) => {
-      const key = `filler ${first + index}`
-      // LevelDB compresses what it can.
-      const value = randomBytes(VALUE_BYTES * 3 / 4).toString('base64')
-      await client.put(key, value)
-      acknowledged.set(key, value)
-    }))
-  }
-  expect(ended(), 'the disk is full').toBe(true)
+/** Sends puts all at once. Those that are acknowledged go into `acknowledged`; the others must be refused for lack of space. Returns their number. */
+async function putMany (client: Client, acknowledged: Map<string, string>, first: number, count: number): Promise<number> {
+  const results = await Promise.allSettled(Array.from({ length: count }, async (_, index) => {
+    const key = `filler ${first + index}`
+    // LevelDB compresses what it can.
+    const value = randomBytes(VALUE_BYTES * 3 / 4).toString('base64')
+    await client.put(key, value, { deadlineMs: PATIENCE_MS })
+    acknowledged.set(key, value)
+  }))
+  const refusals = results.flatMap(result => result.status === 'rejected' ? [result.reason as StoreError] : [])
+  for (const { code, message } of refusals) expect(code, message).toBe('STORE_DISK_FULL')
+  return refusals.length
 }
 
 /** What is in the directory of a node that has ended, its log included. */
@@ -92,9 +95,53 @@ async function expectAll (client: Client, expected: ReadonlyMap<string, string>)
   for (const [key, value] of expected) expect((await client.get(key)) === value, key).toBe(true)
 }
 
+test('nodes whose disks are nearly full refuse new data, keep serving reads and deletes, and recover by themselves', async context => {
+  const disks = [await smallDisk(), await smallDisk(), await smallDisk()].filter(disk => disk !== undefined)
+  if (disks.length < 3) return context.skip(CANNOT_MOUNT)
+  const directories = new Map(disks.map((disk, index) => [index, join(disk, 'data')]))
+  const cluster = await ProcessCluster.form({ nodes: 3, partitions: 16, directories })
+  cleanups.push(() => cluster.close())
+  const client = await connect(cluster.addresses)
+  cleanups.push(() => client.close())
+  const coterie = (...args: string[]): ReturnType<typeof runCli> => runCli([...args, '--node', cluster.address(0)])
+  const http = (path: string, init?: RequestInit): Promise<Response> => fetch(`http://${cluster.address(0)}${path}`, init)
+  const acknowledged = new Map<string, string>()
+
+  let refused = 0
+  for (let first = 0; first < WRITES_MAX && refused === 0; first += TOGETHER) refused = await putMany(client, acknowledged, first, TOGETHER)
+  expect(refused).toBeGreaterThan(0)
+  expect(acknowledged.size * VALUE_BYTES).toBeGreaterThan(DISK_MIB * 2 ** 20 / 8)
+  // The nodes may be just above or below the limit, and their files still change. Another program takes enough to keep all of them full.
+  await cluster.settled(client, undefined, PATIENCE_MS, statuses => statuses.every(({ partitions }) => partitions.busy === 0) ? undefined : 'nodes are busy')
+  for (const disk of disks) {
+    const { bavail, bsize } = await statfs(disk)
+    await writeFile(join(disk, 'foreign'), Buffer.alloc(Math.max(0, bavail * bsize - 28 * 2 ** 20)))
+  }
+  await cluster.settled(client, undefined, PATIENCE_MS, statuses => statuses.every(({ space }) => space.full && space.usedBytes! > 2 ** 23) ? undefined : 'not all are full')
+
+  expect(await coterie('put', 'key', 'value')).toMatchObject({ code: 1, stderr: expect.stringMatching(/^STORE_DISK_FULL: .*\n\s*next: delete keys/) as unknown })
+  const response = await http('/kv/key', { method: 'PUT', headers: { 'coterie-write': '1' }, body: 'value' })
+  expect([response.status, await response.json()]).toMatchObject([507, { code: 'STORE_DISK_FULL', definite: true }])
+  expect((await http('/readyz')).status).toBe(200)
+  expect(await (await http('/metrics')).text()).toMatch(/^coterie_disk_size_bytes 67108864$[^]*^coterie_disk_full 1$/m)
+  expect((await coterie('status')).stdout).toMatch(/^The disk is nearly full on .*\n {2}next: delete keys[^]* disk full .* \d+ MiB +\d+ MiB$/m)
+  expect(cluster.node(0).errors).toContain('the disk is nearly full')
+
+  await cluster.node(VICTIM).kill()
+  await cluster.restart(VICTIM).event('ready')
+  await cluster.settled(client)
+  await expectAll(client, acknowledged)
+  await client.clear()
+  expect(await client.keys().all()).toEqual([])
+
+  for (const disk of disks) await run('mount', ['-o', `remount,size=${8 * DISK_MIB}m`, disk])
+  await eventually(PATIENCE_MS, async () => await putMany(client, acknowledged, 0, 32) === 0 ? undefined : 'puts are still refused')
+  expect((await coterie('status')).stdout).toMatch(/^healthy/)
+})
+
 test.runIf(isLong)('a node whose disk is full ends and says why; nothing is lost; with room again it is brought up to date', async context => {
   const disk = await smallDisk()
-  if (disk === undefined) return context.skip('this process may not mount a file system: run as root, with CAP_SYS_ADMIN')
+  if (disk === undefined) return context.skip(CANNOT_MOUNT)
   const directory = join(disk, 'data')
   const cluster = await ProcessCluster.form({ nodes: 3, partitions: 16, directories: new Map([[VICTIM, directory]]) })
   cleanups.push(() => cluster.close())
@@ -104,7 +151,10 @@ test.runIf(isLong)('a node whose disk is full ends and says why; nothing is lost
   const acknowledged = new Map<string, string>()
 
   const victim = cluster.node(VICTIM)
-  await fill(client, acknowledged, () => victim.ended)
+  await putMany(client, acknowledged, 0, 100)
+  // Another program takes all space, the reserve included. Then the node refuses puts, and fails on the first delete that needs a new block.
+  await expect(writeFile(join(disk, 'foreign'), Buffer.alloc(DISK_MIB * 2 ** 20))).rejects.toMatchObject({ code: 'ENOSPC' })
+  for (let index = 0; index < WRITES_MAX && !victim.ended; index++) await client.del(`absent ${index} `.padEnd(4000, '.'))
   expect(await victim.exit()).toEqual({ code: 1, signal: null })
   expect(victim.errors).toMatch(/^STORE_FAILED: .*No space left on device/m)
   await eventually(PATIENCE_MS, async () => {

@@ -8,7 +8,7 @@ export interface Mutant {
   readonly name: string
   /**
    * The rule that it breaks, by its number in store/docs/protocol.md, store/docs/service.md or membership/docs/protocol.md; 'wire': each message
-   * once and in order.
+   * once and in order; 'space': a nearly full disk is not filled further.
    */
   readonly rule: string
   readonly file: string
@@ -30,12 +30,21 @@ const OWNERSHIP = 'test/sim/ownership.test.ts'
 const TENURES = 'test/sim/tenures.test.ts'
 const MEMBER_SERVICES = 'test/sim/member-service.test.ts'
 const CONSENSUS = 'test/unit/membership/consensus-safety.test.ts'
+const SPACE = 'test/sim/store-space.test.ts'
 const CONFIRMATION = 'test/sim/membership-confirm.test.ts'
 
 export const MUTANTS: readonly Mutant[] = [
   {
     name: 'an entry counts as committed once one store has it', rule: 'S2', file: 'store/replication/leader/followers.ts',
     find: 'return held[majorityOf(group!.members.length) - 1]!', replace: 'return held[0]!'
+  },
+  {
+    name: 'a leader considers only its own disk', rule: 'space', file: 'store/replication/leader/writes.ts', test: SPACE,
+    find: 'room.admit(group!.members, operations)', replace: 'room.admit([this.#state.self], operations)'
+  },
+  {
+    name: 'writes between two measurements of a disk are not limited', rule: 'space', file: 'store/replication/state/room.ts', test: SPACE,
+    find: 'report.shareBytes -= costBytes', replace: 'report.shareBytes -= 0'
   },
   {
     name: 'an acknowledgement does not wait for the disk', rule: 'S2', file: 'store/replication/follower.ts',

@@ -12,6 +12,7 @@ import { StoreNode } from '../../store/node/node.ts'
 import { BodyBytes } from '../../store/log/body-bytes.ts'
 import { type Packet, unpack } from '../../store/peers/packets.ts'
 import type { NodeOptions } from '../../store/node/options.ts'
+import type { DiskGauge } from '../../store/partitions/space-guard.ts'
 import type { CrashOptions, SimulatedHost } from '../kit/world/host.ts'
 import { Simulation, type SimulationOptions } from '../kit/world/simulation.ts'
 import { BANK_COMMANDS } from './bank-commands.ts'
@@ -35,6 +36,8 @@ export interface StoreClusterOptions extends SimulationOptions {
   readonly simulation?: Simulation
   /** The number of the place where the first node is; the others follow. @default 0 */
   readonly firstHost?: number
+  /** Measures the disk of a node. @default disks are not measured */
+  readonly gauge?: (index: number) => DiskGauge
 }
 
 /** Where a node is, unless it has moved. */
@@ -117,7 +120,7 @@ export class StoreCluster {
     const host = this.#host(index)
     const environment = host.running ? host.environment : host.restart()
     const seeds = [...this.nodes.keys()].map(other => this.addressOf(other))
-    const { zones = 1000, replication, durability, clusterName } = this.options
+    const { zones = 1000, replication, durability, clusterName, gauge } = this.options
     const heard = (partition: number, message: GroupMessage): void => {
       this.#addresses.set(node.storeId, this.addressOf(index))
       try {
@@ -128,7 +131,8 @@ export class StoreCluster {
       }
       this.onMessage(index, message)
     }
-    const node: StoreNode = new StoreNode({ environment: overheard(environment, heard), bootId: host.bootId, commands: BANK_COMMANDS }, {
+    const diskGauge = (): Promise<DiskGauge | undefined> => Promise.resolve(gauge?.(index))
+    const node: StoreNode = new StoreNode({ environment: overheard(environment, heard), bootId: host.bootId, commands: BANK_COMMANDS, diskGauge }, {
       directory: 'data',
       listen: this.addressOf(index),
       seeds,

@@ -63,7 +63,8 @@ test('in words', async () => {
   const { code, lines } = await plan('--join', '1')
   expect(code).toBe(0)
   expect(lines[0]).toMatch(/^from epoch \d+: 38 copies of partitions move \(at least 38 must\); \d+ partitions get another preferred leader$/)
-  expect(lines).toHaveLength(3 + 5)
+  expect(lines[2]).toBe('about 0 B of live data would move')
+  expect(lines).toHaveLength(4 + 5)
 })
 
 test('what it cannot work out', async () => {

@@ -10,6 +10,9 @@
  * never committed are used again by the next leader. Otherwise nothing is logged, and the command runs again. Whatever it asks for, it is
  * answered from the log if that has its answer.
  *
+ * New data is refused while a member's disk is nearly full (../state/room.ts). That check comes last, so that a retry of a logged write gets its
+ * original answer.
+ *
  * Pure.
  */
 import type { Answer, EffectQueue, Ticket } from '../../log/effects.ts'
@@ -118,6 +121,7 @@ export class Writes {
   #log ({ ticket, id, operations, command }: WriteRequest): void {
     if (command !== undefined) { this.#logCommand(ticket, id, operations, command); return }
     const failed = this.#conditions.failed(operations)
+    if (!this.#admit(ticket, failed === undefined ? operations : [])) return
     const changes = failed === undefined ? this.#expiry.changes(operations) : { operations: [], failed }
     this.#await(this.#conditions.append({ kind: 'write', id, ...changes }).seq, ticket)
   }
@@ -126,11 +130,20 @@ export class Writes {
   #logCommand (ticket: Ticket, id: OperationId, operations: readonly Operation[], { ballot, reads, outcome }: CommandResult): void {
     const isOfThisTerm = reads.length === 0 || compareBallots(ballot, this.#term.ballot) === 0
     if (isOfThisTerm && this.#conditions.failed(reads) === undefined) {
+      if (!this.#admit(ticket, operations)) return
       this.#await(this.#conditions.append({ kind: 'write', id, ...this.#expiry.changes(operations), outcome }).seq, ticket)
       return
     }
     const message = 'what the command has read was changed meanwhile'
     this.#out.respond(ticket, { kind: 'error', code: 'CONDITION_FAILED', message, definite: true, epoch: this.#state.view!.epoch })
+  }
+
+  /** Returns true if the members have room for these operations. Otherwise the request is refused. */
+  #admit (ticket: Ticket, operations: readonly Operation[]): boolean {
+    const { room, group, view } = this.#state
+    const refusal = room.admit(group!.members, operations)
+    if (refusal !== undefined) this.#out.respond(ticket, { kind: 'error', ...refusal, definite: true, epoch: view!.epoch })
+    return refusal === undefined
   }
 
   /** Answers a write once its entry is committed. */

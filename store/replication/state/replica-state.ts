@@ -14,6 +14,7 @@ import type { ClosingStores } from './closing.ts'
 import { EarlierLeaders } from './earlier-leaders.ts'
 import type { ReplicaLeases } from './leases.ts'
 import type { Slowness } from './retry-timer.ts'
+import type { Room } from './room.ts'
 
 export interface ReplicaOptions extends CopyOptions {
   /** Time without an answer after which a message is sent again, in milliseconds. It is longer where earlier answers took longer. */
@@ -113,6 +114,8 @@ export interface ReplicaSurroundings {
   readonly slowness: Slowness
   /** The stores that are about to close. They should lead nothing. */
   readonly closing: ClosingStores
+  /** The room on the disks of the stores. */
+  readonly room: Room
 }
 
 const NOBODY: ReadonlySet<StoreId> = new Set()
@@ -124,6 +127,7 @@ export class ReplicaState implements ReplicaSurroundings {
   readonly leases: ReplicaLeases
   readonly slowness: Slowness
   readonly closing: ClosingStores
+  readonly room: Room
   /** The leaders that this store promised to obey earlier in this generation, and how long they may still answer reads. */
   readonly earlierLeaders: EarlierLeaders
   #now = 0
@@ -140,13 +144,14 @@ export class ReplicaState implements ReplicaSurroundings {
   #placementEpoch = 0
   #crashed = NOBODY
 
-  constructor ({ self, options, transfers, leases, slowness, closing }: ReplicaSurroundings, stored?: StoredReplica) {
+  constructor ({ self, options, transfers, leases, slowness, closing, room }: ReplicaSurroundings, stored?: StoredReplica) {
     this.self = self
     this.options = options
     this.transfers = transfers
     this.leases = leases
     this.slowness = slowness
     this.closing = closing
+    this.room = room
     this.earlierLeaders = new EarlierLeaders(self, leases, stored?.state.promised ?? NO_BALLOT)
     if (stored === undefined) return
     const { state, entries, archive } = stored

@@ -32,9 +32,10 @@ const STRAGGLERS_MS = 20
  * What a handover waits for:
  * - `grace`: the return of a store that is gone, for a limited time.
  * - `majority`: a majority of the present group, or of the next one, is not in the cluster.
+ * - `space`: a store that is to get a replica is nearly out of disk space.
  * - `place`, `rate`, `silent`, `copying`, `ending`: see `SenderState`.
  */
-export type HandoverState = 'grace' | 'majority' | SenderState
+export type HandoverState = 'grace' | 'majority' | 'space' | SenderState
 
 const NOBODY: ReadonlySet<StoreId> = new Set()
 
@@ -126,6 +127,8 @@ export class Handover {
     }
     const missing = view!.seats.filter(store => !view!.live.has(store))
     if (view!.seats.length - missing.length < majorityOf(view!.seats.length)) return { state: 'majority', stores: missing }
+    const full = view!.seats.filter(this.#lacksSpace)
+    if (full.length > 0) return { state: 'space', stores: full }
     const senders = [...this.#senders.values()]
     for (const state of ['silent', 'place', 'rate', 'copying'] as const) {
       const stores = senders.filter(sender => sender.state(now) === state).map(({ target }) => target)
@@ -169,8 +172,8 @@ export class Handover {
   }
 
   /**
-   * True while this handover needs no ticks: it cannot finish before a grace period ends, or before a transfer gets a place or the rate limit lets
-   * it continue. Each of these wakes the replica.
+   * True while this handover needs no ticks: it cannot finish before a grace period ends, a full disk has room again, or a transfer gets a place or
+   * the rate limit lets it continue. Each of these wakes the replica.
    */
   get isParked (): boolean {
     const { view, now, self } = this.#state
@@ -180,7 +183,7 @@ export class Handover {
       if (!sender.isParked) return false
       if (sender.holds < 0 && view!.seats.includes(sender.target)) isIncomplete = true
     }
-    if (!this.#inPlace) return isIncomplete || now < this.#wantedSince
+    if (!this.#inPlace) return isIncomplete || now < this.#wantedSince || view!.seats.some(this.#lacksSpace)
     return isIncomplete && this.settledEpoch > 0 && (this.#preferred === self || this.#senders.has(this.#preferred!))
   }
 
@@ -220,6 +223,9 @@ export class Handover {
       !group!.members.includes(store) && !this.#senders.has(store) && view!.seatEpochs[index]! >= grace.epoch))
   }
 
+  /** True for a store that must not join the group because its disk is nearly full. It keeps what it has received so far. */
+  readonly #lacksSpace = (store: StoreId): boolean => this.#state.room.isFull(store) && !this.#state.group!.members.includes(store)
+
   /** Begins and ends transfers, by who needs one now. */
   #chooseReceivers (now: number): void {
     const { phase, members } = this.#term
@@ -235,6 +241,7 @@ export class Handover {
       this.#chosenFor = view
       const heldBack = this.#heldBack(now)
       view.seats.forEach((store, index) => {
+        if (this.#lacksSpace(store)) return
         if ((!group.members.includes(store) && !heldBack.has(store)) || needed.has(store)) needed.set(store, view.seatEpochs[index]!)
       })
     }
@@ -356,6 +363,7 @@ export class Handover {
       return undefined
     }
     const { live, seats } = view!
+    if (seats.some(this.#lacksSpace)) return undefined
     const majority = majorityOf(seats.length)
     const present = seats.filter(store => live.has(store))
     if (present.length < majority) return undefined

@@ -36,6 +36,7 @@ function up (name: string, of: string, { transfers, partitions, ...change }: Cha
     placementDigest: 'digest', missing: [], drain: { state: 'none', leading: 0, members: 0, copies: 0 },
     partitions: { total: PARTITIONS, seats: 0, leading: PARTITIONS / of.length, settled: 0, leftovers: 0, unavailable: 0, busy: 0, ...partitions },
     transfers: { stores: [], handoversLeft: 0, running: 0, waiting: 0, pending: {}, ...transfers },
+    space: { liveBytes: 0, full: false },
     ...change
   } as unknown as NodeStatus
   return { node: addressOf(name), status }
@@ -49,6 +50,16 @@ test('healthy: one line with nodes, partitions and replicas', () => {
   const health = judgeHealth(all('abcd'), cluster(placed(3, 'abcd'), 'abcd'))
   expect(health).toMatchObject({ state: 'healthy', summary: 'healthy, 4 of 4 nodes, 64 partitions on 3 replicas', nodes: { present: 4, total: 4 } })
   expect(health.findings.filter(({ severity }) => severity === 'problem')).toEqual([])
+})
+
+test('a nearly full disk degrades the cluster, and the node stays ready', () => {
+  const full = up('b', 'abcd', { space: { liveBytes: 0, freeBytes: 30 * 2 ** 20, reserveBytes: 32 * 2 ** 20, full: true } })
+  expect(judgeHealth([up('a', 'abcd'), full], cluster(placed(3, 'abcd'), 'abcd'))).toMatchObject({
+    state: 'degraded',
+    summary: 'The disk is nearly full on 127.0.0.1:7001 (30 MiB free). All keys can be read and deleted, but partitions with a replica on a nearly full disk refuse new data.',
+    findings: expect.arrayContaining([expect.objectContaining({ kind: 'disk-full', nodes: [full.node], next: expect.stringContaining('when 40 MiB are free') as unknown })]) as unknown
+  })
+  expect(readiness(full.status).ok).toBe(true)
 })
 
 test('nodes that were not asked are assumed to run', () => {

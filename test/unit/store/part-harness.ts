@@ -14,6 +14,7 @@ import { NOBODY_CLOSES } from '../../../store/replication/state/closing.ts'
 import { NO_LEASES } from '../../../store/replication/state/leases.ts'
 import { type PartitionView, ReplicaState } from '../../../store/replication/state/replica-state.ts'
 import { NOT_SLOW } from '../../../store/replication/state/retry-timer.ts'
+import { UNLIMITED_ROOM } from '../../../store/replication/state/room.ts'
 import type { MemberProgress, Phase, Term } from '../../../store/replication/state/term.ts'
 import { id, OPTIONS } from './replica-harness.ts'
 
@@ -43,7 +44,9 @@ export class PartHost implements ReplicaHost {
 
   constructor (self: string, live = 'ABC') {
     const transfers = { acquire: () => true, release: () => {}, ready: () => true, spend: () => {} }
-    this.state = new ReplicaState({ self: id(self), options: OPTIONS, transfers, leases: NO_LEASES, slowness: NOT_SLOW, closing: NOBODY_CLOSES })
+    this.state = new ReplicaState({
+      self: id(self), options: OPTIONS, transfers, leases: NO_LEASES, slowness: NOT_SLOW, closing: NOBODY_CLOSES, room: UNLIMITED_ROOM
+    })
     this.state.changeView(viewOf(live))
     this.state.enterGeneration(GROUP)
     this.state.replaceCopy(new Copy(this.state.takeCopyNumber(), 0, 0, [], OPTIONS))

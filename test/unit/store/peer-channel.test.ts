@@ -50,7 +50,8 @@ class Stores {
       bodies: new BodyBytes(),
       onMessage: (partition, from, message) => { this.heard.push(`${name} < ${from} ${message.kind} ${partition}`) },
       onLease: (from, message) => { this.heard.push(`${name} < ${from} ${message.kind}`) },
-      onClosing: (from, incarnation) => { this.heard.push(`${name} < ${from} closing ${incarnation}`) }
+      onClosing: (from, incarnation) => { this.heard.push(`${name} < ${from} closing ${incarnation}`) },
+      onRoom: (from, roomBytes) => { this.heard.push(`${name} < ${from} room ${roomBytes}`) }
     })
     channel.start()
     return channel

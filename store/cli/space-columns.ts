@@ -1,0 +1,13 @@
+/**
+ * The columns about disk space that the tables of `coterie status` and `coterie plan` share.
+ *
+ * Pure.
+ */
+import type { SpaceStatus } from '../node/status.ts'
+import { binarySize } from '../words.ts'
+
+export const SPACE_HEAD = Object.freeze(['live data', 'disk used', 'disk free'])
+
+/** @param space null for a node that does not exist yet, or did not answer */
+export const spaceCells = (space: SpaceStatus | null): string[] =>
+  [space?.liveBytes, space?.usedBytes, space?.freeBytes].map(bytes => bytes === undefined ? '-' : binarySize(bytes))

@@ -1,0 +1,44 @@
+/**
+ * Estimates how many bytes a change of the placement would move, and whether the nodes have room for them.
+ *
+ * Keys are hashed to partitions, so all replicas are assumed to have the average size. A node deletes the replicas that it gives up only after their
+ * handover, so the space that they free does not count toward its room.
+ *
+ * Pure.
+ */
+import type { Move } from '../../ring/index.ts'
+import type { SpaceStatus } from './status.ts'
+
+/** What is known about a node that answered. */
+export interface NodeSpace {
+  readonly storeId: string
+  /** Number of replicas on it. */
+  readonly replicas: number
+  readonly space: SpaceStatus
+}
+
+export interface SpaceForecast {
+  /** Bytes of keys and values that would be copied; absent if no node that holds replicas answered. */
+  readonly bytes?: number
+  /** By store id, the bytes that it would receive. */
+  readonly incomingBytes: ReadonlyMap<string, number>
+  /** The stores that would receive more than fits above their reserve. Their handovers would wait. */
+  readonly shortages: readonly { readonly storeId: string, readonly neededBytes: number, readonly roomBytes: number }[]
+}
+
+export function forecastSpace (moves: readonly Pick<Move, 'to'>[], nodes: readonly NodeSpace[]): SpaceForecast {
+  const incomingBytes = new Map<string, number>()
+  const replicas = nodes.reduce((sum, node) => sum + node.replicas, 0)
+  if (replicas === 0) return { incomingBytes, shortages: [] }
+  const replicaBytes = nodes.reduce((sum, { space }) => sum + space.liveBytes, 0) / replicas
+  const incoming = new Map<string, number>()
+  for (const { to } of moves) incoming.set(to, (incoming.get(to) ?? 0) + 1)
+  for (const [store, count] of incoming) incomingBytes.set(store, Math.round(count * replicaBytes))
+  const shortages = nodes.flatMap(({ storeId, space: { freeBytes, reserveBytes, full } }) => {
+    const neededBytes = incomingBytes.get(storeId)
+    if (neededBytes === undefined || freeBytes === undefined || reserveBytes === undefined) return []
+    const roomBytes = full ? 0 : Math.max(0, freeBytes - reserveBytes)
+    return neededBytes >= roomBytes ? [{ storeId, neededBytes, roomBytes }] : []
+  })
+  return { bytes: Math.round(moves.length * replicaBytes), incomingBytes, shortages }
+}

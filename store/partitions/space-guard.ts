@@ -1,0 +1,224 @@
+/**
+ * Watches the free space on a store's disk, and decides when the store is nearly full.
+ *
+ * A part of the disk is reserved, because deleting keys and reclaiming their space both need to write. The store is nearly full when the free space,
+ * less what it has accepted but not written yet, falls to that reserve. It recovers at 1.25 times the reserve.
+ *
+ * The disk is measured every second while the store is written to or short of room, every five seconds otherwise, and as soon as writes may have used
+ * an eighth of the room. Between measurements, accepted bytes are subtracted from the last result.
+ *
+ * Owns: a timer, and the measurements in progress.
+ */
+import type { CancelTimer, Clock, Log } from '../../membership/environment/environment.ts'
+import { entryBytes } from '../log/entries.ts'
+import type { GroupMessage } from '../log/messages.ts'
+import { AMPLE_ROOM_BYTES, isNewData, WRITE_AMPLIFICATION } from '../replication/state/room.ts'
+import { binarySize } from '../words.ts'
+
+/** Measures the disk that holds a store. */
+export interface DiskGauge {
+  /** The size of the file system, and the bytes that this process may still write to it. */
+  capacity (): Promise<{ readonly totalBytes: number, readonly freeBytes: number }>
+  /** The bytes that the files of the store occupy. */
+  usedBytes (): Promise<number>
+}
+
+/** The last measurement of a disk. The numbers are absent where the storage is not on a disk that can be measured. */
+export interface DiskSpace {
+  /** Bytes that the files in the data directory occupy. */
+  readonly usedBytes?: number
+  /** Bytes of the file system that are available to the node. */
+  readonly freeBytes?: number
+  /** Size of the file system. */
+  readonly totalBytes?: number
+  /** The node accepts no new data when no more than this is free. */
+  readonly reserveBytes?: number
+  /** True while the node accepts no new data and no new replicas. */
+  readonly full: boolean
+}
+
+export interface SpaceGuardComponents {
+  readonly gauge: DiskGauge | undefined
+  readonly clock: Clock
+  readonly log: Log
+  /** Bytes that the store has accepted and still has to write, to its log or its data. */
+  readonly pendingBytes: () => number
+  /** Called after each measurement with the bytes left above the reserve: 0 while the store is nearly full, Infinity if the measurement failed. */
+  readonly measured: (roomBytes: number) => void
+}
+
+const RESERVE_SHARE = 0.06
+const RESERVE_BYTES_MIN = 32 * 2 ** 20
+const RESERVE_BYTES_MAX = 2 * 2 ** 30
+const RECOVERY_FACTOR = 1.25
+
+const BUSY_POLL_MS = 1000
+const IDLE_POLL_MS = 4000
+/** An idle poll may come this much later, together with another timer of the process. */
+const IDLE_SLACK_MS = 1000
+/** The pause between two walks of the directory is `BUSY_POLL_MS`, and a millisecond more for this many bytes in it: about one file of LevelDB. */
+const WALK_BYTES_PER_MS = 2 * 2 ** 20
+
+/** The reserve of a file system: 6 % of its size, from 32 MiB to 2 GiB, and at most half of it. */
+export const reserveOf = (totalBytes: number): number =>
+  Math.floor(Math.min(totalBytes / 2, RESERVE_BYTES_MAX, Math.max(RESERVE_BYTES_MIN, RESERVE_SHARE * totalBytes)))
+
+/** The free bytes at which a nearly full store accepts new data again. */
+export const recoveryOf = (reserveBytes: number): number => Math.ceil(RECOVERY_FACTOR * reserveBytes)
+
+/** Approximate bytes of the entries and values in a message. */
+function dataBytes (message: GroupMessage): number {
+  let bytes = 0
+  if (message.kind === 'append' || message.kind === 'tail' || message.kind === 'delta') for (const entry of message.entries) bytes += entryBytes(entry)
+  if (message.kind === 'chunk' || message.kind === 'delta') for (const { key, value } of message.items) bytes += key.length + value.length
+  return bytes
+}
+
+/** True for a message with values that the store lacks. `last` is the end of its log. */
+function bringsNewData (message: GroupMessage, last: number): boolean {
+  switch (message.kind) {
+    case 'append': case 'tail':
+      return message.entries.some(({ seq, body }) => seq > last && body.kind === 'write' && body.operations?.some(isNewData) === true)
+    case 'chunk': case 'delta': return message.items.length > 0
+    default: return false
+  }
+}
+
+export class SpaceGuard {
+  readonly #components: SpaceGuardComponents
+  #capacity: { readonly totalBytes: number, readonly freeBytes: number, readonly reserveBytes: number } | undefined
+  #usedBytes: number | undefined
+  #full = false
+  /** The free bytes of the last measurement, less what was pending when it began. */
+  #availableBytes = Infinity
+  /** The disk space that everything accepted since the start may take; and the same when the last measurement began. */
+  #acceptedBytes = 0
+  #acceptedBeforeBytes = 0
+  /** The next measurement is due when `#acceptedBytes` exceeds this. */
+  #dueBytes = Infinity
+  /** True if the directory may have changed since its last walk began. */
+  #changed = true
+  #nextWalkAt = -Infinity
+  #measuring = false
+  #stopped = false
+  /** The measurements whose last attempt failed, so that a failure is logged once. */
+  readonly #failing = new Set<string>()
+  #cancel: CancelTimer = () => {}
+
+  constructor (components: SpaceGuardComponents) {
+    this.#components = components
+  }
+
+  /** Resolves after the first measurement of the free space. */
+  async start (): Promise<void> {
+    if (this.#components.gauge !== undefined) await this.#measure(this.#components.gauge)
+  }
+
+  stop (): void {
+    this.#stopped = true
+    this.#cancel()
+  }
+
+  get full (): boolean { return this.#full }
+
+  get space (): DiskSpace {
+    return { ...this.#usedBytes === undefined ? {} : { usedBytes: this.#usedBytes }, ...this.#capacity, full: this.#full }
+  }
+
+  /** The bytes left above the reserve: 0 while the store is nearly full, Infinity if they are not known. */
+  get roomBytes (): number {
+    return this.#full ? 0 : Math.max(1, this.#estimateBytes - (this.#capacity?.reserveBytes ?? 0))
+  }
+
+  /** The free bytes once everything that was accepted has been written. */
+  get #estimateBytes (): number { return this.#availableBytes - (this.#acceptedBytes - this.#acceptedBeforeBytes) }
+
+  /** Counts data that the store is going to write. */
+  accept (bytes: number): void {
+    this.#acceptedBytes += WRITE_AMPLIFICATION * bytes
+  }
+
+  /**
+   * Counts the data in a message of another store. Returns false if the message must be dropped, since it would use too much of the reserve; its
+   * sender repeats it. Leaders stop sending new writes before that, so this concerns catching up, and leaders that have missed a report.
+   *
+   * Entries that are not committed yet may go deeper into the reserve: no later delete can be committed before they are.
+   * @param last the end of the partition's log at this store
+   */
+  receive (message: GroupMessage, last: number): boolean {
+    if (this.#capacity === undefined) return true
+    const bytes = dataBytes(message)
+    if (bytes === 0) return true
+    const isAwaited = message.kind === 'append' && message.prev.seq >= message.commit
+    const floorBytes = this.#capacity.reserveBytes / (isAwaited ? 4 : 2)
+    if (this.#estimateBytes - WRITE_AMPLIFICATION * bytes < floorBytes && bringsNewData(message, last)) return false
+    this.accept(bytes)
+    return true
+  }
+
+  /** Called at the end of a turn, when `pendingBytes` includes everything that was accepted. Measures if that is due. */
+  flush (): void {
+    if (this.#acceptedBytes > this.#dueBytes) void this.#measure(this.#components.gauge!)
+  }
+
+  async #measure (gauge: DiskGauge): Promise<void> {
+    if (this.#measuring || this.#stopped) return
+    const { clock, pendingBytes, measured } = this.#components
+    this.#measuring = true
+    this.#cancel()
+    const acceptedBytes = this.#acceptedBytes
+    const pending = pendingBytes()
+    const capacity = await this.#attempt('free space', () => gauge.capacity())
+    this.#measuring = false
+    if (this.#stopped) return
+    const wasWritten = this.#acceptedBytes > this.#acceptedBeforeBytes
+    this.#changed ||= wasWritten || capacity?.freeBytes !== this.#capacity?.freeBytes
+    this.#capacity = capacity === undefined ? undefined : { ...capacity, reserveBytes: reserveOf(capacity.totalBytes) }
+    this.#availableBytes = (capacity?.freeBytes ?? Infinity) - pending
+    this.#acceptedBeforeBytes = acceptedBytes
+    this.#judge()
+    const { roomBytes } = this
+    const isIdle = !wasWritten && roomBytes >= AMPLE_ROOM_BYTES
+    // Another program may use the disk while this store is idle, so the first write after a pause causes a measurement.
+    this.#dueBytes = this.#acceptedBytes + (isIdle ? 0 : (this.#full ? this.#capacity!.reserveBytes : roomBytes) / 8)
+    this.#cancel = clock.setTimer(isIdle ? IDLE_POLL_MS : BUSY_POLL_MS, () => { void this.#measure(gauge) }, isIdle ? IDLE_SLACK_MS : 0)
+    measured(roomBytes)
+    if (this.#changed && clock.now() >= this.#nextWalkAt) void this.#walk(gauge)
+  }
+
+  /** Decides whether the store is nearly full, and logs a change. */
+  #judge (): void {
+    const { freeBytes, reserveBytes = 0 } = this.#capacity ?? {}
+    const full = this.#full ? this.#estimateBytes < recoveryOf(reserveBytes) : this.#estimateBytes <= reserveBytes
+    if (full === this.#full) return
+    this.#full = full
+    const { log } = this.#components
+    if (!full) log.info({ freeBytes }, 'this node accepts new data again')
+    else {
+      const next = `delete keys, free or add disk space, or add nodes; the node recovers by itself when ${binarySize(recoveryOf(reserveBytes))} are free`
+      log.warn({ freeBytes, reserveBytes, next }, 'the disk is nearly full: this node refuses new data and new replicas, and still serves reads and deletes')
+    }
+  }
+
+  async #walk (gauge: DiskGauge): Promise<void> {
+    const { clock } = this.#components
+    this.#changed = false
+    this.#nextWalkAt = Infinity
+    this.#usedBytes = await this.#attempt('size of the data directory', () => gauge.usedBytes())
+    this.#changed ||= this.#usedBytes === undefined
+    this.#nextWalkAt = clock.now() + BUSY_POLL_MS + (this.#usedBytes ?? 0) / WALK_BYTES_PER_MS
+  }
+
+  /** A failed measurement must not stop a store that works. If the disk itself has failed, the next write finds out. */
+  async #attempt<Result> (what: string, measure: () => Promise<Result>): Promise<Result | undefined> {
+    try {
+      const result = await measure()
+      this.#failing.delete(what)
+      return result
+    } catch (error) {
+      if (!this.#failing.has(what) && !this.#stopped) this.#components.log.warn({ error }, `the ${what} could not be measured; the node keeps trying`)
+      this.#failing.add(what)
+      return undefined
+    }
+  }
+}
