@@ -72,7 +72,9 @@ function candidateOf (sample: string, delimiter: string, names: readonly string[
   return { delimiter, line: header.line, padded, title, score }
 }
 
-const isLabels = ({ cells }: SampleRow): boolean => !cells.some(cell => /^[-+]?\d[\d.,]*$/.test(cell))
+export const isNumber = (cell: string): boolean => /^[-+]?\d[\d.,]*$/.test(cell)
+
+const isLabels = ({ cells }: SampleRow): boolean => !cells.some(isNumber)
 
 /** The first row that is as wide as the table and has no numbers. Otherwise the first row with two cells or more. */
 function headerByShape (rows: readonly SampleRow[], width: number): SampleRow {

@@ -6,7 +6,7 @@
 import { CsvError, Parser } from 'csv-parse'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { count } from '../words.ts'
-import { type Layout, layoutOf } from './csv-layout.ts'
+import { isNumber, type Layout, layoutOf } from './csv-layout.ts'
 import { newlinesIn } from './decoding.ts'
 import { InputError, quoted, quotedList } from './input-error.ts'
 import type { Row } from './row.ts'
@@ -35,8 +35,11 @@ export async function* csvRows (texts: AsyncIterable<string>, { sample, delimite
   for await (const row of cellsOf(texts, layout)) {
     const { line, cells } = row
     if (cells.every(cell => cell.trim() === '' || cell === '\x1a')) continue
-    if (header === undefined) header = headerOf(row)
-    else if (header.length > 1 && header.every((name, index) => cells[index]?.trim() === name)) {
+    if (header === undefined) {
+      header = headerOf(row)
+      const isConfirmed = names.length > 0 && names.every(name => cells.includes(name))
+      if (!isConfirmed && header.some(isNumber)) note(`line ${line} is used as the header, although it looks like data: ${quotedList(header)}`)
+    } else if (header.length > 1 && header.every((name, index) => cells[index]?.trim() === name)) {
       if (!hasRepeated) note(`skipped line ${line} and any later line that repeats the header`)
       hasRepeated = true
     } else {

@@ -16,6 +16,13 @@ const BATCH_BYTES_MAX = 8 * 1024 * 1024
 const BATCHES_IN_FLIGHT_MAX = 3
 const EXAMPLES_MAX = 3
 
+export interface Duplicate {
+  readonly key: Buffer
+  readonly line: number
+  /** The number of the record, counted from 1. A JSON array may have all records on one line. */
+  readonly record: number
+}
+
 export interface ImportProgress {
   /** Number of records from the start of the input that are all acknowledged. */
   readonly records: number
@@ -28,7 +35,7 @@ export interface ImportProgress {
   /** False if the input has more than 6 million distinct keys. `duplicates` is then a lower bound. */
   readonly duplicatesExact: boolean
   /** The first few records that repeat a key. */
-  readonly duplicateExamples: readonly { readonly key: Buffer, readonly line: number }[]
+  readonly duplicateExamples: readonly Duplicate[]
   /** Number of later records that were sent, and may or may not have been written. */
   readonly uncertain: number
 }
@@ -52,7 +59,8 @@ export class Importer {
   readonly #client: BatchTarget
   readonly #deadlineMs: number | undefined
   readonly #seen = new SeenKeys()
-  readonly #examples: { key: Buffer, line: number }[] = []
+  readonly #examples: Duplicate[] = []
+  #read = 0
   readonly #counts = { records: 0, bytes: 0, line: 0, duplicates: 0, uncertain: 0 }
   /** Oldest first. `settled` resolves when this batch and all earlier ones have succeeded or failed. */
   readonly #inFlight: { readonly batch: Batch, readonly settled: Promise<void> }[] = []
@@ -100,9 +108,10 @@ export class Importer {
     batch.records.push(record)
     batch.hashes.add(hash)
     batch.bytes += bytes
+    this.#read++
     if (!this.#seen.repeats(hash)) return
     batch.duplicates++
-    if (this.#examples.length < EXAMPLES_MAX) this.#examples.push({ key: record.key, line: record.line })
+    if (this.#examples.length < EXAMPLES_MAX) this.#examples.push({ key: record.key, line: record.line, record: this.#read })
   }
 
   /** Waits until the batch may be sent, and sends it unless an earlier one has failed. */

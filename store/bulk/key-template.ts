@@ -47,6 +47,12 @@ export class KeyTemplate {
   }
 }
 
+/** Advice for a file such as `{"data":[...]}`, which is read as a single record. */
+export function wrapperHint (fields: Row['fields']): string {
+  const name = Object.keys(fields).find(name => Array.isArray(fields[name]) && typeof fields[name][0] === 'object')
+  return name === undefined ? '' : `. If the records are in ${quoted(name)}, extract them first, as in: jq -c '.[${quoted(name)}][]' FILE`
+}
+
 /** The only name that differs from `name` in case alone, as `ID` does from `id`. */
 function sameButForCase (names: readonly string[], name: string): string | undefined {
   const similar = names.filter(other => other.toLowerCase() === name.toLowerCase())
@@ -60,7 +66,7 @@ export function fieldText ({ line, json, fields }: Row, name: string): string {
   let value: unknown = fields
   for (const step of path) {
     if (typeof value !== 'object' || value === null || Array.isArray(value) || !Object.hasOwn(value, step)) {
-      throw new InputError(line, `the key needs the field ${quoted(name)}, but the record has ${quotedList(Object.keys(fields)) || 'no fields'}`)
+      throw new InputError(line, `the key needs the field ${quoted(name)}, but the record has ${quotedList(Object.keys(fields)) || 'no fields'}${wrapperHint(fields)}`)
     }
     value = (value as Row['fields'])[step]
   }

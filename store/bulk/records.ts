@@ -8,7 +8,7 @@ import { jsonField } from '../text-forms.ts'
 import { number } from '../words.ts'
 import { InputError, quoted, quotedList } from './input-error.ts'
 import { memberText } from './json-rows.ts'
-import { fieldText } from './key-template.ts'
+import { fieldText, wrapperHint } from './key-template.ts'
 import type { Row } from './row.ts'
 
 export interface InputRecord {
@@ -58,7 +58,7 @@ function notNative ({ line, fields }: Row, isFirst: boolean): InputError {
     : `the record has no ${quoted(missing)}; it has ${quotedList(names) || 'no fields'}`
   if (!isFirst) return new InputError(line, problem)
   const example = names.find(name => /^(key|_?id)$/i.test(name)) ?? names.find(name => /^[\w ]{1,40}$/.test(name)) ?? '#'
-  return new InputError(line, `${problem}. To store each record as a JSON value, give a key template, such as --key '\${${example}}'`)
+  return new InputError(line, `${problem}. To store each record as a JSON value, give a key template, such as --key '\${${example}}'${wrapperHint(fields)}`)
 }
 
 function bytesOf ({ line, fields }: Row, name: 'key' | 'value', text: string): Buffer {

@@ -33,12 +33,15 @@ export const exportCommand: Command = {
   },
   examples: ['coterie export backup.jsonl', 'coterie export --prefix user: | gzip > users.jsonl.gz'],
   async run (given, terminal) {
-    const [file = '-'] = given.positionals
+    const [path = '-'] = given.positionals
+    // These names may lead to a file to which the shell appends, and which must not be replaced.
+    const file = path === '/dev/stdout' || path === '/dev/fd/1' ? '-' : path
     const target = reach(given)
     await withRunner(target.nodes, target, async runner => {
       await runner.refresh(target.deadlineMs)
-      const signal = terminal.interruption()
-      const destination = file === '-' ? standardOutput(terminal, signal) : await openFile(file)
+      // Standard output needs no cleanup, and its reader may have stopped reading, so a signal ends the process at once.
+      const signal = file === '-' ? new AbortController().signal : terminal.interruption()
+      const destination = file === '-' ? standardOutput(terminal) : await openFile(file)
       const exporter = new Exporter(runner, Buffer.from(given.text('prefix') ?? ''), { deadlineMs: target.deadlineMs, signal })
       const done = { records: 0, bytes: 0 }
       let total: number | undefined
@@ -81,16 +84,12 @@ function incomplete (error: unknown, exported: number): unknown {
   return Object.assign(error, { details: { exported } })
 }
 
-function standardOutput (terminal: Terminal, signal: AbortSignal): Destination {
+function standardOutput (terminal: Terminal): Destination {
   return {
-    // A reader that has stopped reading must not keep the command from ending.
-    write: bytes => new Promise((resolve, reject) => {
-      signal.throwIfAborted()
-      const abort = (): void => { reject(signal.reason as Error) }
-      signal.addEventListener('abort', abort)
+    async write (bytes) {
       terminal.write(bytes)
-      Promise.resolve(terminal.taken?.()).finally(() => { signal.removeEventListener('abort', abort) }).then(resolve, reject)
-    }),
+      await terminal.taken?.()
+    },
     commit: async () => {},
     close: async () => {}
   }

@@ -3,15 +3,17 @@
  *
  * Owns: the input file, for the time of the command.
  */
-import { open } from 'node:fs/promises'
+import { closeSync, createReadStream, fstatSync, open } from 'node:fs'
+import { Socket } from 'node:net'
 import { addAbortSignal, type Readable } from 'node:stream'
+import { promisify } from 'node:util'
 import { Importer, type ImportProgress } from '../bulk/importer.ts'
 import { InputError } from '../bulk/input-error.ts'
 import { readRecords } from '../bulk/reader.ts'
 import type { InputRecord } from '../bulk/records.ts'
 import { SEEN_KEYS_MAX } from '../bulk/seen-keys.ts'
 import { jsonField } from '../text-forms.ts'
-import { count, duration, list, number, size } from '../words.ts'
+import { count, duration, number, size } from '../words.ts'
 import { advising, CLIENT_OPTIONS, type Command, EXIT, type Terminal, UsageError } from './command.ts'
 import { reach, withBytesClient } from './connection.ts'
 import { ProgressBar } from './progress-bar.ts'
@@ -99,24 +101,26 @@ function standardInput (terminal: Terminal): Input {
 }
 
 async function openFile (path: string): Promise<Input> {
-  const handle = await open(path).catch((error: NodeJS.ErrnoException) => { throw advising(error, 'check the path and the permissions of the file') })
-  const stats = await handle.stat()
-  if (!stats.isDirectory()) return { stream: handle.createReadStream(), size: stats.isFile() ? stats.size : undefined }
-  await handle.close()
+  const fd = await promisify(open)(path, 'r').catch((error: Error) => { throw advising(error, 'check the path and the permissions of the file') })
+  const stats = fstatSync(fd)
+  // A file stream cannot be interrupted while it waits for a named pipe, as in `coterie import <(zcat FILE)`. A socket can.
+  if (stats.isFIFO()) return { stream: new Socket({ fd, writable: false }), size: undefined }
+  if (!stats.isDirectory()) return { stream: createReadStream(path, { fd }), size: stats.isFile() ? stats.size : undefined }
+  closeSync(fd)
   throw new UsageError(`'${visible(path)}' is a directory`, 'give a JSON Lines, JSON, CSV or TSV file')
 }
 
 function jsonSummary ({ records, bytes, duplicates, duplicatesExact, duplicateExamples }: ImportProgress): object {
-  const examples = duplicateExamples.map(({ key, line }) => ({ ...jsonField('key', key), line }))
+  const examples = duplicateExamples.map(({ key, ...place }) => ({ ...jsonField('key', key), ...place }))
   return { imported: records, bytes, duplicates, duplicatesExact, duplicateExamples: examples }
 }
 
 function duplicatesText ({ records, duplicates, duplicatesExact, duplicateExamples }: ImportProgress): string[] {
   const limit = duplicatesExact ? [] : [`duplicates were counted only for the first ${number(SEEN_KEYS_MAX)} distinct keys`]
   if (duplicates === 0) return limit
-  const examples = list(duplicateExamples.map(({ key, line }) => `'${visible(key)}' on line ${line}`))
-  const left = duplicatesExact ? `, which leaves ${count(records - duplicates, 'key')}` : ''
-  return [`${count(duplicates, 'duplicate key')}: the last record of each key was kept${left}`, `first duplicates: ${examples}`, ...limit]
+  const examples = duplicateExamples.map(({ key, line, record }) => `  line ${line}, record ${record}: ${visible(key)}`)
+  const left = duplicatesExact ? ` (${count(records - duplicates, 'distinct key')})` : ''
+  return [`${count(duplicates, 'duplicate key')}${left}; the last record of each key was kept:`, ...examples, ...limit]
 }
 
 /** Adds to an error how much was imported, in its message and for `--json`. */

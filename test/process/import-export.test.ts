@@ -82,7 +82,7 @@ test('a round trip preserves binary keys, binary values and remaining TTLs, and 
 test('--prefix is put before imported keys and selects exported ones; duplicates are reported', async () => {
   await db.put(Buffer.from('other'), Buffer.from('x'))
   const imported = await run(['import', '-', '--key', '${id}', '--prefix', 'p:', '--json'], 'id;n\n1;a\n2;b\n1;c\n')
-  expect(JSON.parse(imported.stdout)).toMatchObject({ ok: true, imported: 3, duplicates: 1, duplicateExamples: [{ key: 'p:1', line: 4 }] })
+  expect(JSON.parse(imported.stdout)).toMatchObject({ ok: true, imported: 3, duplicates: 1, duplicateExamples: [{ key: 'p:1', line: 4, record: 3 }] })
   const exported = await run(['export', '--prefix', 'p:'])
   expect(exported.stdout.trimEnd().split('\n').map(line => JSON.parse(line) as unknown))
     .toEqual([{ key: 'p:1', value: '{"id":"1","n":"c"}' }, { key: 'p:2', value: '{"id":"2","n":"b"}' }])

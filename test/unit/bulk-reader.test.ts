@@ -84,6 +84,7 @@ test('guesses and skipped text are reported', async () => {
     expect.stringContaining('line 3 is not UTF-8, so the file is read as Windows-1252'),
     expect.stringContaining('line 6 looks like a row of totals')
   ])
+  expect((await read('a,1\nb,2\n', { key: '${#}' })).notes).toEqual([expect.stringContaining('line 1 is used as the header, although it looks like data')])
   expect((await read(CSV, ID)).notes).toEqual([])
 })
 
@@ -139,6 +140,7 @@ test.each<[string, string | Buffer, InputOptions, number, RegExp]>([
   ['a missing comma', '[{"id":1}\n{"id":2}]', ID, 1, /^line 2: expected a comma/],
   ['a space in a number', '{"id":1 2}', ID, 0, /^line 1: the record is not valid JSON/],
   ['an array of numbers', '[1,2]', ID, 0, /^line 1: expected a record/],
+  ['records inside an object', '{"data":[{"id":1}]}', ID, 0, /If the records are in "data", extract them first/],
   ['a null in the key', '{"id":null}', ID, 0, /"id" is null/],
   ['an unknown field', `${GOOD}{"key":"a","value":"b","ttl":5}`, {}, 1, /^line 2: .*unknown field "ttl"/],
   ['invalid base64', '{"key":"a","value":"a b!","valueEncoding":"base64"}', {}, 0, /not valid base64/],
