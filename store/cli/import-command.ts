@@ -14,7 +14,7 @@ import type { InputRecord } from '../bulk/records.ts'
 import { SEEN_KEYS_MAX } from '../bulk/seen-keys.ts'
 import { jsonField } from '../text-forms.ts'
 import { count, duration, number, size } from '../words.ts'
-import { advising, CLIENT_OPTIONS, type Command, EXIT, type Terminal, UsageError } from './command.ts'
+import { advising, CLIENT_OPTIONS, codeOf, type Command, EXIT, type Terminal, UsageError } from './command.ts'
 import { reach, withBytesClient } from './connection.ts'
 import { ProgressBar } from './progress-bar.ts'
 import { jsonLine, visible } from './text.ts'
@@ -132,5 +132,7 @@ function withProgress (error: unknown, file: string, progress: ImportProgress): 
   const place = error instanceof InputError ? `${file === '-' ? 'standard input' : visible(file)}, ` : ''
   error.message = `${place}${error.message}. ${certain}${uncertain === 0 ? '' : `; up to ${number(uncertain)} more may have been written`}`
   const details = { ...error instanceof InputError ? { line: error.line } : {}, ...jsonSummary(progress), importedThroughLine: line, uncertain }
+  // The usual advice is to read before writing again, but an import is idempotent.
+  if (codeOf(error) === 'STORE_DEADLINE_EXCEEDED') advising(error, 'check the cluster with coterie status, and run the import again')
   return Object.assign(error, { details, definite: records + uncertain === 0 })
 }
