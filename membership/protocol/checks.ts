@@ -96,7 +96,8 @@ export function validateMessage (value: unknown): MembershipMessage {
     case 'consensus': {
       const from = fromMember(raw)
       // A message that names no configuration belongs to that of its position: see packed-messages.ts.
-      return { kind: 'consensus', ...from, message: validateConsensusMessage({ ...from.position, ...fields(raw['message'], 'message') }) }
+      const { configurationId, epoch } = from.position
+      return { kind: 'consensus', ...from, message: validateConsensusMessage({ configurationId, epoch, ...fields(raw['message'], 'message') }) }
     }
     case 'returned':
       return {

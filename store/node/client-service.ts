@@ -71,7 +71,7 @@ function responseTo (request: number, cluster: number, answer: Answer): NodeResp
   switch (answer.kind) {
     case 'values': return { kind: 'values', values: answer.values, versions: answer.versions, seq: answer.seq, request, cluster }
     case 'written': return { kind: 'written', seq: answer.seq, request, cluster }
-    default: return { ...answer, request, cluster }
+    default: return { request, cluster, ...answer }
   }
 }
 

@@ -28,11 +28,11 @@ export function redirect (state: ReplicaState, leader: StoreId | undefined): Ans
   const error = { kind: 'error', definite: true, epoch: view?.epoch ?? 0 } as const
   const hint = (stores: readonly StoreId[]): { hints: { storeId: StoreId, address: string }[] } =>
     ({ hints: stores.filter(store => store !== self).map(storeId => ({ storeId, address: '' })) })
-  if (group === undefined) return { ...error, code: 'NOT_OWNER', message: 'this store does not hold the partition', ...hint([]) }
+  if (group === undefined) return { code: 'NOT_OWNER', message: 'this store does not hold the partition', ...error, ...hint([]) }
   const waitingFor = isMember ? state.missingMajority() : undefined
   if (waitingFor !== undefined) return unavailable(state, waitingFor)
-  if (leader === self) return { ...error, code: 'NOT_READY', message: 'this store is about to lead' }
+  if (leader === self) return { code: 'NOT_READY', message: 'this store is about to lead', ...error }
   const others = group.members.filter(member => member !== leader)
   const stores = leader === undefined ? others : [leader, ...others]
-  return { ...error, code: isMember ? 'NOT_LEADER' : 'NOT_OWNER', message: 'another store leads the partition', ...hint(stores) }
+  return { code: isMember ? 'NOT_LEADER' : 'NOT_OWNER', message: 'another store leads the partition', ...error, ...hint(stores) }
 }

@@ -23,7 +23,7 @@ export interface ReplicaOptions extends CopyOptions {
   readonly takeoverMs: number
   /**
    * The longest time that writes wait for a handover, in milliseconds. After it they go on, and the handover is tried again. The limit
-   * doubles with each attempt that failed, up to sixteen times this value.
+   * doubles with each attempt that failed and grows while this process is overloaded, up to sixteen times this value.
    */
   readonly pauseMsMax: number
   /**

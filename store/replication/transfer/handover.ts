@@ -59,6 +59,8 @@ export class Handover {
   /** Since when the next group, or the next leader of this one, is due: the end of the grace period, if there is one. */
   #wantedSince: number
   #pausedAt = -Infinity
+  /** When the present pause is given up. */
+  #pauseEndsAt = -Infinity
   /**
    * The longest duration of the next pause, in milliseconds. It doubles after each pause that came to nothing, for machines that are slow.
    */
@@ -304,7 +306,7 @@ export class Handover {
     if (view.epoch < this.#state.group!.epoch || view.seats.length === 0) return
     const finish = this.#movesLeadFirst ? this.#moveLead(now) : this.#moveGroup(now)
     if (term.phase !== 'pausing') return
-    const expired = now - this.#pausedAt >= this.#pauseMs
+    const expired = now >= this.#pauseEndsAt
     if (finish !== undefined && term.copy.commit === term.copy.last && finish(expired)) return
     if (finish !== undefined && !expired) return
     this.#retryAt = now + 4 * this.#pauseMs
@@ -315,11 +317,15 @@ export class Handover {
   #pause (now: number): void {
     if (this.#term.phase !== 'serving' || now < this.#retryAt) return
     this.#term.pause()
+    const { options, slowness } = this.#state
+    // In an overloaded process the answers wait for the event loop. A pause that cannot succeed would only delay writes, and the next attempt.
+    const pauseMs = Math.min(this.#pauseMs * slowness.factor, PAUSE_FACTOR_MAX * options.pauseMsMax)
     this.#pausedAt = now
+    this.#pauseEndsAt = now + pauseMs
     this.#asked = undefined
     this.#marked = false
     this.#out.wake(STRAGGLERS_MS)
-    this.#out.wake(this.#pauseMs)
+    this.#out.wake(pauseMs)
   }
 
   /**

@@ -40,6 +40,22 @@ describe('stop signs (S5)', () => {
     expect(net.faults).toEqual([])
   })
 
+  test.each([[1, 200], [4, 800], [100, 3200]])('in a process that is %i times as slow, the pause for it is given up after %i ms', (factor, pauseMs) => {
+    const net = formed()
+    fill(net, 3)
+    net.slowness.factor = factor
+    // A write that is not acknowledged keeps the leader from proposing the stop sign.
+    const unacknowledged = of('appended')
+    net.write('A', 'k', 'v')
+    net.view(2, 'ABCD', 'ABD')
+    net.settle(unacknowledged)
+    const { leader } = net.replica('A')
+    net.pass(pauseMs - 100, unacknowledged)
+    expect(leader!.phase).toBe('pausing')
+    net.pass(200, unacknowledged)
+    expect(leader!.phase).toBe('serving')
+  })
+
   test('it is proposed only once a majority of the next group holds everything before it durably', () => {
     const net = formed()
     fill(net, 10)

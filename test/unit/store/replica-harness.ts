@@ -119,6 +119,9 @@ export class ReplicaNet {
   /** What the log of each store has in memory. @default all */
   logMemoryBytesMax = Infinity
 
+  /** How slow the process of every store is. */
+  readonly slowness = { factor: 1 }
+
   /** Number of items that the disk finds with one scan. */
   scanItems = 2
 
@@ -177,8 +180,10 @@ export class ReplicaNet {
     const entries = state?.copy === undefined ? [] : [...logs.get(state.copy)?.values() ?? []].sort((a, b) => a.seq - b.seq)
     const leases = this.#leaseOptions === undefined ? undefined : new Leases(this.now, nonce, this.#leaseOptions)
     if (leases !== undefined) this.leases.set(name, leases)
-    const { closing } = this
-    const components = { self: id(name), transfers, nonce, durability: this.#durability, closing, ...leases === undefined ? {} : { leases } }
+    const { closing, slowness } = this
+    const components = {
+      self: id(name), transfers, nonce, durability: this.#durability, closing, slowness, ...leases === undefined ? {} : { leases }
+    }
     return new Replica(state === undefined ? components : { ...components, durable: { state, entries } }, { ...this.#options, logMemory })
   }
 
