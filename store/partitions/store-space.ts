@@ -37,7 +37,7 @@ export class StoreSpace {
     const { environment: { clock, log }, self, gauge } = components
     this.#components = components
     this.#guard = new SpaceGuard({
-      gauge, clock, log, pendingBytes: () => this.#pendingBytes(), measured: roomBytes => { this.#measured(roomBytes) }
+      gauge, clock, log, pendingBytes: () => this.#pendingBytes(), measured: roomBytes => { this.#report(roomBytes) }
     })
     this.room = new RoomLedger(self, bytes => { this.#guard.accept(bytes) })
   }
@@ -55,7 +55,8 @@ export class StoreSpace {
 
   changeView (addresses: ReadonlyMap<StoreId, Address>): void {
     this.room.changeView(addresses)
-    this.#tell(this.#guard.roomBytes)
+    // The shares depend on the number of stores, and new stores have heard nothing yet.
+    this.#report(this.#guard.roomBytes)
   }
 
   /** Returns false if a message must be dropped because the disk has no room for it. Its sender repeats it. */
@@ -80,13 +81,10 @@ export class StoreSpace {
     if (this.room.tick(now)) this.#components.fullStoresChanged()
   }
 
-  #measured (roomBytes: number): void {
+  /** Tells the leaders of this node and of the others how much room this store has. */
+  #report (roomBytes: number): void {
     const { environment: { clock }, self, host } = this.#components
     if (this.room.report(clock.now(), self, roomBytes)) host.reclaim(this.#guard.full)
-    this.#tell(roomBytes)
-  }
-
-  #tell (roomBytes: number): void {
     if (roomBytes >= AMPLE_ROOM_BYTES && this.#toldBytes === AMPLE_ROOM_BYTES) return
     this.#toldBytes = Math.min(Math.ceil(roomBytes), AMPLE_ROOM_BYTES)
     this.#components.tellPeers(this.#toldBytes)

@@ -16,8 +16,10 @@ import { StoreCluster } from './store-cluster.ts'
 
 const MIB = 2 ** 20
 /** Half of it is the reserve. */
-const SMALL = 4 * MIB
+const SMALL = 2 * MIB
 const LARGE = 2 ** 42
+/** A measurement waits for a busy thread pool, so its result is out of date when it arrives. */
+const MEASUREMENT_MS = 50
 const VALUE = 'v'.repeat(10_000)
 const REFUSED = { code: 'STORE_DISK_FULL', definite: true }
 
@@ -36,7 +38,10 @@ class Disks {
       size: 3,
       partitions: 8,
       gauge: index => ({
-        capacity: () => Promise.resolve({ totalBytes: this.capacities[index]!, freeBytes: this.free(index) }),
+        capacity: () => new Promise(resolve => {
+          const capacity = { totalBytes: this.capacities[index]!, freeBytes: this.free(index) }
+          this.simulation.host(this.cluster.addressOf(index)).environment.clock.setTimer(MEASUREMENT_MS, () => { resolve(capacity) })
+        }),
         usedBytes: () => Promise.resolve(this.disk(index).statistics.bytes)
       })
     })
@@ -90,7 +95,7 @@ const SHAPES = [
 test.each(SHAPES.flatMap(shape => seedsToRun(1, 10).map(seed => ({ ...shape, seed }))))('a burst larger than the disk: $name, seed $seed', async ({ capacities, seed }) => {
   const disks = await Disks.form([...capacities], seed)
   const { simulation, client, cluster } = disks
-  const written = await disks.burst(600)
+  const written = await disks.burst(250)
   expect(written.length * VALUE.length, 'most of the room is used').toBeGreaterThan(SMALL / 5)
   expect(await disks.keys()).toEqual(written)
   await simulation.runFor(15_000)
@@ -198,8 +203,8 @@ test.each([
   const { simulation, cluster } = disks
   if (cluster.nodes.has(index)) cluster.crash(index)
   await simulation.runFor(15_000)
-  const written = await disks.burst(600)
-  expect(written).toHaveLength(600)
+  const written = await disks.burst(250)
+  expect(written).toHaveLength(250)
   cluster.start(index)
   await simulation.runFor(30_000)
   expect(disks.status(index).space.full).toBe(true)
