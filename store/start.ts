@@ -23,6 +23,7 @@ import { lockStore } from './storage/store-lock.ts'
 import type { Client, ConnectOptions } from './client/client.ts'
 import { HttpSide } from './http/side.ts'
 import { startable, wrapDetector } from './node/detector.ts'
+import { openDiskGauge, openPluginDiskGauge } from './node/disk-gauge.ts'
 import { tryFactories } from './node/factories.ts'
 import { StoreNode } from './node/node.ts'
 import { type AgreedStateFold, createAgreedStateFold } from './protocol/agreed-state.ts'
@@ -123,6 +124,7 @@ export function createNode (options: NodeOptions, parts: NodeParts = {}): Killab
     bootId: readBootId(),
     lockStore,
     segmentFiles: { open: path => new SegmentFiles(resolve(path)), isPreferred: onLevel },
+    diskGauge: onLevel ? openDiskGauge : openPluginDiskGauge,
     ...onLevel ? { syncEarlier: syncLevelLogs } : { checkStorage }
   }, withMemoryDefaults({
     ...options,

@@ -77,6 +77,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   readonly #bootId: string | undefined
   readonly #checkStorage: NodeComponents['checkStorage']
   readonly #lockStore: NodeComponents['lockStore']
+  readonly #diskGauge: NodeComponents['diskGauge']
   #unlock: Unlock | undefined
   #keyBytesMax: number = WIRE_LIMITS.keyBytesMax
   readonly #syncEarlier: (() => Promise<void>) | undefined
@@ -108,12 +109,12 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   constructor (components: NodeComponents, options: NodeOptions) {
     super()
     refuseUnknownNames(components ?? null, COMPONENT_NAMES, 'component')
-    const { environment, bootId, syncEarlier, checkStorage, lockStore } = components
+    const { environment, bootId, syncEarlier, checkStorage, lockStore, diskGauge } = components
     checkNodeEnvironment(environment)
     const { detector, broadcaster, fold = createAgreedStateFold(), commands = {} } = resolveParts({
       detector: components.detector, broadcaster: components.broadcaster, fold: components.fold, commands: components.commands
     } as NodeParts)
-    for (const [name, given] of Object.entries({ syncEarlier, checkStorage, lockStore })) {
+    for (const [name, given] of Object.entries({ syncEarlier, checkStorage, lockStore, diskGauge })) {
       if (given !== undefined) optionChecks.callable(given, name, 'gets the directory')
     }
     this.#environment = environment
@@ -125,6 +126,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     this.#segmentFiles = components.segmentFiles
     this.#checkStorage = checkStorage
     this.#lockStore = lockStore
+    this.#diskGauge = diskGauge
     this.#syncEarlier = syncEarlier === undefined ? undefined : () => syncEarlier(this.#options.directory)
     if (this.#options.standIn !== false) {
       optionChecks.fail('the option standIn is for startNode and createNode: give a StoreNode a StandIn as the component detector instead')
@@ -226,6 +228,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   async #open (throwIfEnded: () => void): Promise<void> {
     const { directory, clusterName, durability } = this.#options
     const environment = this.#environment
+    const openedAtMs = environment.clock.wallNow()
     const database = environment.storage(directory)
     checkDatabase(database, directory)
     claimDatabase(database, directory)
@@ -249,6 +252,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
         this.#ledger.restore(epochOfLedger(key), decodeNumbers(key, value))
       }
     })
+    const gauge = await this.#diskGauge?.(directory, openedAtMs)
     throwIfEnded()
     await environment.transport.start()
     await this.#detector.start()
@@ -260,11 +264,13 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       aloneSince,
       durability,
       unwrittenBytesMax: this.#options.bytesInFlightMax,
+      gauge,
       ledger: this.#ledger,
       answer: (ticket, _partition, answer) => { this.#service.answer(ticket, answer) },
       looked: (ticket, looked) => { this.#service.looked(ticket, looked) },
       failed: error => { this.#fail(error) }
     }, this.#options.replication)
+    await host.space.start()
     const membership = this.#membership = new Membership<AgreedState>({
       environment,
       fold: this.#fold,
@@ -381,6 +387,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
         unwrittenBytes: this.#host?.unwrittenBytes ?? 0
       },
       ...(this.#host === undefined ? {} : { disk: this.#host.diskTimes }),
+      space: { liveBytes: this.#host?.liveBytes ?? 0, full: false, ...this.#host?.space.disk },
       transfers: this.#progress?.status() ?? NO_TRANSFERS,
       ...(this.#membership === undefined ? {} : { membershipMetrics: this.#membership.metrics() }),
       rebalances: rebalanceStatus(this.#ledger, this.#plans),
