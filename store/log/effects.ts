@@ -45,6 +45,7 @@ export interface DurableState {
 
 export type StoreWrite =
   | { readonly kind: 'state', readonly state: DurableState }
+  /** Appends an entry. If the log has one with that number, it is truncated there first. */
   | { readonly kind: 'entry', readonly copy: number, readonly entry: Entry }
   /** Removes the oldest entries, up to and including `to`. */
   | { readonly kind: 'dropEntries', readonly copy: number, readonly to: number }

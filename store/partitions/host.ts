@@ -210,10 +210,12 @@ export class PartitionHost {
   get unwrittenBytes (): number { return this.#writer.unwrittenBytes }
 
   /** Bytes of the keys and values of the replicas on this node. */
-  get liveBytes (): number { return 0 }
+  get liveBytes (): number { return this.#components.engine.liveBytes }
 
-  /** Called with true when the disk becomes nearly full, and with false when it has room again. */
-  reclaim (_urgent: boolean): void {}
+  /** Tells the storage engine how many bytes the disk has left above its reserve. */
+  limitGarbage (roomBytes: number): void {
+    this.#components.engine.limitGarbage(roomBytes)
+  }
 
   get diskTimes (): DiskTimes { return this.#writer.times }
 

@@ -70,7 +70,8 @@ export const recoveryOf = (reserveBytes: number): number => Math.ceil(RECOVERY_F
 function dataBytes (message: GroupMessage): number {
   let bytes = 0
   if (message.kind === 'append' || message.kind === 'tail' || message.kind === 'delta') for (const entry of message.entries) bytes += entryBytes(entry)
-  if (message.kind === 'chunk' || message.kind === 'delta') for (const { key, value } of message.items) bytes += key.length + value.length
+  if (message.kind === 'chunk') bytes += message.items.length + message.retries.length
+  if (message.kind === 'delta') for (const { key, value } of message.items) bytes += key.length + value.length
   return bytes
 }
 

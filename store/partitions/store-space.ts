@@ -19,7 +19,7 @@ export interface StoreSpaceComponents {
     readonly replicas: ReadonlyMap<number, Replica>
     readonly unwrittenBytes: number
     replica (partition: number): Replica | undefined
-    reclaim (urgent: boolean): void
+    limitGarbage (roomBytes: number): void
   }
   readonly tellPeers: (roomBytes: number) => void
   /** Called when a store has become nearly full or has recovered, so that handovers to it stop or resume. */
@@ -84,7 +84,8 @@ export class StoreSpace {
   /** Tells the leaders of this node and of the others how much room this store has. */
   #report (roomBytes: number): void {
     const { environment: { clock }, self, host } = this.#components
-    if (this.room.report(clock.now(), self, roomBytes)) host.reclaim(this.#guard.full)
+    this.room.report(clock.now(), self, roomBytes)
+    host.limitGarbage(roomBytes)
     if (roomBytes >= AMPLE_ROOM_BYTES && this.#toldBytes === AMPLE_ROOM_BYTES) return
     this.#toldBytes = Math.min(Math.ceil(roomBytes), AMPLE_ROOM_BYTES)
     this.#components.tellPeers(this.#toldBytes)

@@ -169,6 +169,7 @@ export class Replica implements ReplicaHost {
 
   stepDown (now: number, again = false): void {
     const leader = this.#leader
+    leader?.logAppended()
     this.#leader = undefined
     if (again) this.#election.lead(now, true)
     this.#passOn(now, leader)

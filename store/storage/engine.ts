@@ -25,7 +25,7 @@ import { StoreReader } from './reader.ts'
 import { segmentBytesFor, type Situation } from './retention.ts'
 import { SegmentReader } from './segment-reader.ts'
 import { isLogSegment, segmentName, type SegmentStore } from './segment-store.ts'
-import { SegmentTable } from './segment-table.ts'
+import { garbageOf, SegmentTable } from './segment-table.ts'
 import { type Checkpoint, StoreIndex } from './store-index.ts'
 import { copiesIn, type LoadOptions, loadPartitions, type StoredPartition } from './stored-copies.ts'
 import { Wal } from './wal.ts'
@@ -88,7 +88,7 @@ export class StorageEngine {
   /** The traffic up to the last time that the load was measured. */
   #measured: { readonly at: number, readonly bytes: number, readonly isBusy: boolean }
   #isCollecting = false
-  #isUrgent = false
+  #roomBytes = Infinity
 
   private constructor (components: EngineComponents, options: EngineOptions, { index, wal, compactor }: Parts) {
     const { database, segments, clock, storeId } = components
@@ -189,9 +189,9 @@ export class StorageEngine {
     this.#states.set(partition, state)
   }
 
-  /** While `urgent`, the engine frees all the space that it can, as fast as it can, and gives up the history in the log for that. */
-  reclaim (urgent: boolean): void {
-    this.#isUrgent = urgent
+  /** While the segments have more garbage than the disk has room, the engine frees all the space that it can, and gives up the log's history. */
+  limitGarbage (roomBytes: number): void {
+    this.#roomBytes = roomBytes
   }
 
   /** Resolves when the database durably has everything that is in the log. */
@@ -225,7 +225,7 @@ export class StorageEngine {
       liveBytes: this.liveBytes,
       logDiskBytes: this.#options.logDiskBytes,
       isBusy: this.#measured.isBusy,
-      isUrgent: this.#isUrgent
+      isUrgent: [...this.#index.segments.all].reduce((garbage, usage) => garbage + garbageOf(usage), 0) > this.#roomBytes
     }
   }
 

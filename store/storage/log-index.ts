@@ -62,9 +62,10 @@ export class LogIndex {
     this.#obsolete.push(logKey(partition, copy, block.segment))
   }
 
-  /** Extends a log by the entry `seq`. The caller adds its stub to the returned writer. */
+  /** Makes `seq` the last entry of a log, replacing any entries from there on. The caller adds its stub to the returned writer. */
   append (partition: number, copy: number, segment: number, seq: number): StubWriter {
     const log = this.#log(partition, copy)
+    if (seq <= (log.blocks.at(-1)?.last ?? 0)) this.truncate(partition, copy, segment, seq)
     const newest = log.blocks.at(-1)
     const block = newest?.segment === segment ? newest : this.#start(log, segment, seq)
     if (newest !== undefined && seq !== newest.last + 1) throw damaged(`the log of partition ${partition} has entry ${seq} after entry ${newest.last}`)

@@ -16,7 +16,7 @@ const BUDGET_SHARE = 0.1
 /** Segments younger than this are retained beyond the budget, up to `RECENT_FACTOR` times the configured one, so that a burst outruns no watch. */
 const RECENT_MS = 30_000
 const RECENT_FACTOR = 32
-/** On a nearly full disk, only segments younger than this are retained. */
+/** On a disk that is short of room, only segments younger than this are retained. */
 const URGENT_RECENT_MS = 2000
 
 /** Garbage outside the retained log that is tolerated, as a share of the live data. Above `excessive` the collector does not pause. */
@@ -41,7 +41,7 @@ export interface Situation {
   readonly logDiskBytes: number
   /** True while the node writes or sends much data. */
   readonly isBusy: boolean
-  /** True while the disk is nearly full. */
+  /** True while the disk is short of room. */
   readonly isUrgent: boolean
 }
 

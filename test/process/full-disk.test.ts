@@ -13,21 +13,18 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterEach, expect, test } from 'vitest'
-import { SeededRandom } from '../../membership/environment/seeded-random.ts'
 import { type Client, connect } from '../../store/client/client.ts'
 import type { StoreError } from '../../store/errors.ts'
-import { levelStorage } from '../../store/start.ts'
-import { BINARY, decodeValue, ranges, userKeyOf } from '../../store/storage/layout.ts'
-import { openStore } from '../../store/storage/open.ts'
 import { eventually, PATIENCE_MS } from '../../store/verify/eventually.ts'
 import { runCli } from '../../store/verify/node-process.ts'
 import { ProcessCluster } from '../../store/verify/process-cluster.ts'
+import { StoppedDirectory } from '../../store/verify/stopped-directory.ts'
 import { isLong } from '../effort.ts'
 
 const run = promisify(execFile)
 
 const VICTIM = 2
-/** LevelDB's log takes 16 MiB before it becomes a table; this has room for some tables, so that there are files of each kind. */
+/** Half of it is the reserve, which leaves room for a few segments. */
 const DISK_MIB = 64
 const VALUE_BYTES = 40_000
 /** More than the disk can hold: it must be full before. */
@@ -70,14 +67,11 @@ async function putMany (client: Client, acknowledged: Map<string, string>, first
 
 /** What is in the directory of a node that has ended, its log included. */
 async function contents (directory: string): Promise<Map<string, string>> {
-  const database = levelStorage(directory)
-  const { partitions } = await openStore(database, directory, 'coterie', new SeededRandom(1))
+  const stopped = await StoppedDirectory.open(directory)
   const found = new Map<string, string>()
   try {
-    for await (const [key, record] of database.iterator<Uint8Array, Uint8Array>({ ...ranges.data, ...BINARY })) {
-      found.set(Buffer.from(userKeyOf(key)).toString(), Buffer.from(decodeValue(key, record).value).toString())
-    }
-    for (const { state, entries } of partitions.values()) {
+    for (const [partition, { state, entries }] of stopped.partitions) {
+      for (const [key, { value }] of await stopped.data(partition, state.copy!)) found.set(Buffer.from(key, 'hex').toString(), Buffer.from(value).toString())
       for (const { seq, body } of entries) {
         if (body.kind !== 'write' || seq <= state.applied) continue
         for (const operation of body.operations ?? []) {
@@ -86,7 +80,7 @@ async function contents (directory: string): Promise<Map<string, string>> {
       }
     }
   } finally {
-    await database.close()
+    await stopped.close()
   }
   return found
 }
@@ -134,7 +128,7 @@ test('nodes whose disks are nearly full refuse new data, keep serving reads and 
   await client.clear()
   expect(await client.keys().all()).toEqual([])
 
-  for (const disk of disks) await run('mount', ['-o', `remount,size=${8 * DISK_MIB}m`, disk])
+  // The other program's files stay, so only the space of the deleted values can bring the nodes back.
   await eventually(PATIENCE_MS, async () => await putMany(client, acknowledged, 0, 32) === 0 ? undefined : 'puts are still refused')
   expect((await coterie('status')).stdout).toMatch(/^healthy/)
 })

@@ -139,6 +139,8 @@ export class StoreOracle {
     }
     if (copy === undefined) return
     const from = Math.max(memory.compared.get(copy) ?? 0, copy.floor)
+    // The retry records of a snapshot are not in memory, and may still be on their way to the disk.
+    if (from < copy.archived && !copy.readable) return
     for (let seq = from + 1; seq <= copy.commit; seq++) {
       this.#checkCommitted(partition, memory, copy.entry(seq) ?? this.#disks.entry(partition, replica.self, copy.number, seq), seq)
     }

@@ -293,16 +293,22 @@ export class Leader implements Term {
   /** The end of a turn: one append per follower, one batch for the disk, and one round of confirmation for everything that came in. */
   flush (now: number): void {
     if (this.#changed) {
-      this.#changed = false
-      const { copy } = this
-      const last = copy.last
-      const writes: StoreWrite[] = []
-      for (let seq = this.#persisting + 1; seq <= last; seq++) writes.push({ kind: 'entry', copy: copy.number, entry: copy.entry(seq)! })
-      this.#persisting = last
       this.members.replicate(now)
-      this.#disk.log(writes, () => { this.members.ownDurable(last) })
+      this.logAppended()
     }
     if (this.serving) this.#check.flush(now)
+  }
+
+  /** Gives the disk the entries that were appended in this turn. A leader that steps down must do so too, or its log would have a gap. */
+  logAppended (): void {
+    if (!this.#changed) return
+    this.#changed = false
+    const { copy } = this
+    const last = copy.last
+    const writes: StoreWrite[] = []
+    for (let seq = this.#persisting + 1; seq <= last; seq++) writes.push({ kind: 'entry', copy: copy.number, entry: copy.entry(seq)! })
+    this.#persisting = last
+    this.#disk.log(writes, () => { this.members.ownDurable(last) })
   }
 
   /** The disk has returned values to whichever part asked for them. */
