@@ -66,6 +66,8 @@ export class LogIndex {
   append (partition: number, copy: number, segment: number, seq: number): StubWriter {
     const log = this.#log(partition, copy)
     if (seq <= (log.blocks.at(-1)?.last ?? 0)) this.truncate(partition, copy, segment, seq)
+    // An empty log may continue anywhere, as that of a forced partition does.
+    if (log.blocks.length === 1 && log.blocks[0]!.last < log.blocks[0]!.first) this.#discard(log, log.blocks.pop()!)
     const newest = log.blocks.at(-1)
     const block = newest?.segment === segment ? newest : this.#start(log, segment, seq)
     if (newest !== undefined && seq !== newest.last + 1) throw damaged(`the log of partition ${partition} has entry ${seq} after entry ${newest.last}`)
