@@ -35,3 +35,15 @@ test('a forced partition starts its log again although a truncation has emptied 
   host.crash(true)
   expect((await open(host)).partitions.get(0)!.entries.map(({ seq }) => seq)).toEqual([ERA_NUMBERS])
 })
+
+test('a write that fails during recovery is not reported as damage', async () => {
+  for (let events = 0, isOpen = false; !isOpen; events++) {
+    const host = newHost()
+    await commit(host, await open(host), [entry(1)])
+    host.crash(true)
+    const opening = host.open().then(() => { isOpen = true }, (error: unknown) => { expect(error).toMatchObject({ code: 'STORE_DIRECTORY_INVALID' }) })
+    await host.runEvents(events, () => isOpen)
+    host.disk.failNextWrite()
+    await host.simulation.settle(opening)
+  }
+})
