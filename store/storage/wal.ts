@@ -103,6 +103,9 @@ export class Wal {
     try {
       await appender.write(position.offset, frame, isSynced && !hadUnsynced)
       if (isSynced && hadUnsynced) await appender.sync()
+      if (isSynced) this.#synced = position.offset
+      // Closed first: once the frame is published, the collector may act on it before the caller has told the engine which entries are applied.
+      if (isLast) await appender.close()
     } catch (error) {
       await next?.close()
       throw error
@@ -111,7 +114,6 @@ export class Wal {
     if (isSynced) this.#synced = this.#end.offset
     this.#appender = next ?? appender
     written(frame, position)
-    if (isLast) await appender.close()
   }
 
   /** Makes every frame durable that has been written. May be called during an `append`. */

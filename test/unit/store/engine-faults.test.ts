@@ -47,3 +47,19 @@ test('a write that fails during recovery is not reported as damage', async () =>
     await host.simulation.settle(opening)
   }
 })
+
+test('the end of a segment is not visible to the collector before its commit resolves', async () => {
+  const host = newHost()
+  const { simulation, files, environment: { clock } } = host
+  const store = await open(host)
+  const dropped: number[] = []
+  store.engine.start({ dropValues: ({ seq }) => { dropped.push(seq) }, failed: error => { throw error } })
+  store.engine.reclaim(true)
+  files.closeMs = 60_000
+  const committed = commit(host, store, [entry(1), entry(2), entry(3)])
+  for (let ms = 1000; ms < files.closeMs; ms += 1000) clock.setTimer(ms, () => { store.engine.tick(clock.now()) })
+  await committed
+  store.engine.stateWritten(0, STATE)
+  await simulation.runFor(files.closeMs)
+  expect(dropped).toEqual([])
+})

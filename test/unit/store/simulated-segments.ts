@@ -36,6 +36,8 @@ export class SimulatedSegments {
   isFull = false
   /** Appenders that the running process has not closed. */
   openAppenders = 0
+  /** Additional milliseconds that closing a file takes. */
+  closeMs = 0
   readonly #random: SeededRandom
   readonly #files = new Map<number, File>()
   /** Files that were removed since the directory was last synced. */
@@ -74,8 +76,8 @@ export class SimulatedSegments {
   /** @param clock that of the process, whose timers end with it */
   open (clock: Clock): SegmentStore {
     const random = this.#random
-    const delay = (): Promise<void> => new Promise(resolve => {
-      clock.setTimer(random.next() * DELAY_MS[random.chance(STALL_PROBABILITY) ? 'stalled' : 'usual'], resolve)
+    const delay = (extraMs = 0): Promise<void> => new Promise(resolve => {
+      clock.setTimer(extraMs + random.next() * DELAY_MS[random.chance(STALL_PROBABILITY) ? 'stalled' : 'usual'], resolve)
     })
     const readSync = (segment: number, offset: number, target: Uint8Array): number => {
       const content = this.#files.get(segment)?.content
@@ -115,7 +117,7 @@ export class SimulatedSegments {
     }
   }
 
-  #appender (segment: number, file: File, delay: () => Promise<void>): SegmentAppender {
+  #appender (segment: number, file: File, delay: (extraMs?: number) => Promise<void>): SegmentAppender {
     let isOpen = true
     const begin = (): Promise<void> => isOpen ? delay() : Promise.reject(systemError('EBADF', segment))
     const sync = async (writes: readonly Write[]): Promise<void> => {
@@ -142,7 +144,7 @@ export class SimulatedSegments {
       close: async () => {
         if (isOpen) this.openAppenders--
         isOpen = false
-        await delay()
+        await delay(this.closeMs)
       }
     }
   }
