@@ -91,6 +91,9 @@ export async function openEngine (
   const parts = { database, segments, clock, log, directory, storeId: before.storeId, batches: new BatchChain(await checkBatches(database, directory)) }
   const identity: Identity = { ...before, version: LAYOUT_VERSION, segments: place }
   if (before.segments === undefined) {
+    // A new directory writes no frame before its identity names the segments, and `createLog` would delete them.
+    const hasFrames = before.version === LAYOUT_VERSION && [...(await segments.list()).values()].some(size => size > 0)
+    if (hasFrames) throw damaged('its database is older than its write-ahead log')
     await createLog(parts, options)
     // This write commits the migration.
     await explainingWrites(directory, writeIdentity(database, identity))

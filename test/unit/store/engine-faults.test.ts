@@ -5,6 +5,7 @@ import { BytePool } from '../../../store/log/byte-pool.ts'
 import type { DurableState, StoreWrite } from '../../../store/log/effects.ts'
 import { ERA_NUMBERS, NO_BALLOT } from '../../../store/log/entries.ts'
 import { keptBody } from '../../../store/log/entry-codec.ts'
+import { encodeRecord, identityKey } from '../../../store/storage/layout.ts'
 import { EngineHost, type RunningStore } from './engine-host.ts'
 import { NO_COPIES, stateOf } from './engine-model.ts'
 
@@ -62,4 +63,49 @@ test('the end of a segment is not visible to the collector before its commit res
   store.engine.stateWritten(0, STATE)
   await simulation.runFor(files.closeMs)
   expect(dropped).toEqual([])
+})
+
+test('a directory whose database has lost all but its first record keeps its log', async () => {
+  const host = newHost()
+  const store = await open(host)
+  await commit(host, store, [entry(1)])
+  host.crash(true)
+  const { segments: _, ...first } = store.identity
+  for (const [key] of host.disk.content.entries(undefined, false)) host.disk.corrupt(key, undefined)
+  host.disk.corrupt(identityKey, encodeRecord(identityKey, first))
+  const { sizes } = host.files
+  await expect(open(host)).rejects.toMatchObject({ code: 'STORE_DIRECTORY_DAMAGED' })
+  expect(host.files.sizes).toEqual(sizes)
+})
+
+const flip = (offset: number) => (content: Buffer): Buffer => content.fill(content[offset]! ^ 1, offset, offset + 1)
+
+// Eight commits of one entry each fill segments 1 and 2, and leave two frames in segment 3.
+test.each<[what: string, isCheckpointed: boolean, segment: number, change: (content: Buffer) => Buffer | undefined, message: string]>([
+  ['a changed frame before a synced one', false, 3, flip(100), '000003.wal has an invalid frame at offset 0'],
+  ['a changed last frame before the next segment', false, 2, flip(3000), '000002.wal has an invalid frame'],
+  ['a missing newest segment', false, 3, () => undefined, '000003.wal is missing'],
+  ['a newest segment that ends before the checkpoint', true, 3, content => content.subarray(0, 1500), '000003.wal has an invalid frame'],
+  ['a missing old segment', true, 1, () => undefined, '000001.wal is missing'],
+  ['a truncated old segment', true, 1, content => content.subarray(0, 1500), '000001.wal has 1500 bytes instead of'],
+  ['a changed entry that is not applied', true, 1, flip(1000), 'of 000001.wal does not match its checksum']
+])('%s is reported as damage, and no segment is changed', async (_what, isCheckpointed, segment, change, message) => {
+  const host = newHost()
+  const store = await open(host)
+  for (let seq = 1; seq <= 8; seq++) await commit(host, store, [entry(seq)])
+  if (isCheckpointed) await host.simulation.settle(store.engine.checkpoint())
+  host.crash(true)
+  host.files.damage(segment, change)
+  const { sizes } = host.files
+  await expect(open(host)).rejects.toMatchObject({ code: 'STORE_DIRECTORY_DAMAGED', message: expect.stringContaining(message) as unknown })
+  expect(host.files.sizes).toEqual(sizes)
+})
+
+test('a changed value is reported when it is read', async () => {
+  const host = newHost()
+  const store = await open(host)
+  const key = Buffer.from('key')
+  await commit(host, store, [{ kind: 'item', copy: 0, key, value: Buffer.alloc(2000), seq: 0 }])
+  host.files.damage(1, flip(1000))
+  await expect(host.simulation.settle(store.engine.reader.fetch([{ partition: 0, copy: 0, keys: [key] }]))).rejects.toMatchObject({ code: 'STORE_DIRECTORY_DAMAGED' })
 })
