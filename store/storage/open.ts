@@ -88,7 +88,8 @@ export async function openEngine (
   if (segments === undefined) {
     throw new StoreError('STORE_DIRECTORY_INVALID', `${directory} keeps its log in files, which this node cannot read: start it with startNode or createNode`)
   }
-  const parts = { database, segments, clock, log, directory, storeId: before.storeId, batches: new BatchChain(await checkBatches(database, directory)) }
+  const batches = new BatchChain(await checkBatches(database, directory))
+  const parts = { database, segments, clock, log, directory, storeId: before.storeId, batches }
   const identity: Identity = { ...before, version: LAYOUT_VERSION, segments: place }
   if (before.segments === undefined) {
     // A new directory writes no frame before its identity names the segments, and `createLog` would delete them.

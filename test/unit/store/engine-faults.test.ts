@@ -55,7 +55,7 @@ test('the end of a segment is not visible to the collector before its commit res
   const store = await open(host)
   const dropped: number[] = []
   store.engine.start({ dropValues: ({ seq }) => { dropped.push(seq) }, failed: error => { throw error } })
-  store.engine.reclaim(true)
+  store.engine.limitGarbage(0)
   files.closeMs = 60_000
   const committed = commit(host, store, [entry(1), entry(2), entry(3)])
   for (let ms = 1000; ms < files.closeMs; ms += 1000) clock.setTimer(ms, () => { store.engine.tick(clock.now()) })

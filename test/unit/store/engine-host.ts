@@ -3,7 +3,9 @@
  *
  * Owns the simulation, and the database and the engine of the running process.
  */
+import assert from 'node:assert/strict'
 import type { Database, Environment } from '../../../membership/environment/environment.ts'
+import type { StoreError } from '../../../store/errors.ts'
 import { type OpenedStore, openStore } from '../../../store/storage/open.ts'
 import type { Disk } from '../../kit/world/disk.ts'
 import { Simulation } from '../../kit/world/simulation.ts'
@@ -39,11 +41,12 @@ export class EngineHost {
   set isFull (isFull: boolean) { this.disk.full = this.files.isFull = isFull }
 
   /** Opens the directory as a node does. The caller runs the simulation. */
-  async open (clusterName = 'test', log = this.environment.log): Promise<RunningStore> {
+  async open (log = this.environment.log): Promise<RunningStore> {
     const { clock, random, storage } = this.environment
     const database = storage(DIRECTORY)
     const segmentFiles = { open: () => this.files.open(clock), isPreferred: this.place === 'files' }
-    const options = { directory: DIRECTORY, clusterName, durability: 'sync', bootId: undefined, logDiskBytes: this.#logDiskBytes } as const
+    const logDiskBytes = this.#logDiskBytes
+    const options = { directory: DIRECTORY, clusterName: 'test', durability: 'sync', bootId: undefined, logDiskBytes } as const
     return { database, ...await openStore({ clock, random, log, database, segmentFiles }, options) }
   }
 
@@ -51,6 +54,28 @@ export class EngineHost {
   async runEvents (count: number, until: () => boolean): Promise<void> {
     const last = this.simulation.eventCount + count
     await this.simulation.run({ until: () => this.simulation.eventCount >= last || until(), everyMs: 0 })
+  }
+
+  /**
+   * Begins to open the directory, and stops after a number of events. The caller then ends the process.
+   * @param fillsDisk continues with a full disk instead, which may fail the opening but is never damage
+   * @returns true if the directory was open before that point
+   */
+  async interruptOpening (events: number, fillsDisk: boolean): Promise<boolean> {
+    const outcomes: unknown[] = []
+    this.open().then(() => outcomes.push('open'), (error: unknown) => outcomes.push(error))
+    await this.runEvents(events, () => outcomes.length > 0)
+    if (outcomes.length > 0) {
+      assert.equal(outcomes[0], 'open')
+      return true
+    }
+    if (!fillsDisk) return false
+    this.isFull = true
+    await this.runEvents(Infinity, () => outcomes.length > 0)
+    if (outcomes[0] === 'open') return false
+    assert.equal((outcomes[0] as StoreError).code, 'STORE_DIRECTORY_INVALID')
+    assert.equal(this.files.openAppenders, 0)
+    return false
   }
 
   /** Kills the process, or cuts the power. The disk has room again afterwards. */

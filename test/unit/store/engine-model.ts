@@ -38,8 +38,9 @@ const VALUE_BYTES = [0, 20, 255, 256, 257, 700, 1500]
 
 export const lastOf = ({ floor, log }: CopyModel): number => floor + log.length
 
-export const stateOf = ({ live, nextCopy }: PartitionModel): DurableState =>
-  ({ group: undefined, promised: NO_BALLOT, copy: live?.number, nextCopy, floor: live?.floor ?? 0, time: 0, applied: live?.applied ?? 0, seat: undefined })
+export const stateOf = ({ live, nextCopy }: PartitionModel): DurableState => ({
+  group: undefined, promised: NO_BALLOT, copy: live?.number, nextCopy, floor: live?.floor ?? 0, time: 0, applied: live?.applied ?? 0, seat: undefined
+})
 
 /** The changes of one commit to one partition. */
 export class Step {
@@ -69,10 +70,13 @@ export class Step {
       return change({ partial: random.chance(0.5) ? this.#chunk(partial) : this.#apply(this.#append(partial), Infinity) })
     }
     if (partial === undefined && random.chance(0.04)) return change({ partial: this.#snapshot(nextCopy), nextCopy: nextCopy + 1 })
-    if (live === undefined) return change({ live: this.#append({ number: nextCopy, floor: 0, applied: 0, log: [], data: new Map() }), nextCopy: nextCopy + 1 })
+    if (live === undefined) {
+      return change({ live: this.#append({ number: nextCopy, floor: 0, applied: 0, log: [], data: new Map() }), nextCopy: nextCopy + 1 })
+    }
     const last = lastOf(live)
     const choice = random.below(100)
-    if (choice < 45) return change({ live: this.#append(live) })
+    if (choice < 40) return change({ live: this.#append(live) })
+    if (choice < 45) return change({ live: this.#append(live, this.#entry(live.applied + 1 + random.below(last - live.applied + 1))) })
     if (choice < 70) return change({ live: this.#apply(live, live.applied + random.below(last - live.applied + 1)) })
     if (choice < 82) return change({ live: last > live.applied ? this.#truncate(live, live.applied + 1 + random.below(last - live.applied)) : live })
     if (choice < 89) return change({ live: this.#drop(live, live.floor + random.below(Math.max(1, live.applied - live.floor))) })
@@ -114,9 +118,10 @@ export class Step {
     return { seq, ballot: { epoch: 1, attempt: random.below(2), store: 'a' as StoreId }, body: keptBody(body, this.#pool) }
   }
 
+  /** Replaces the entries from that of `entry` on, if there are any. */
   #append (copy: CopyModel, entry = this.#entry(lastOf(copy) + 1)): CopyModel {
     this.#writes.push({ kind: 'entry', copy: copy.number, entry })
-    return { ...copy, log: [...copy.log, entry] }
+    return { ...copy, log: [...copy.log.filter(({ seq }) => seq < entry.seq), entry] }
   }
 
   #change (copy: CopyModel, changes: readonly Change[], seq: number): CopyModel {
