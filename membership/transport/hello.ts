@@ -14,7 +14,7 @@ import { decodeMessage, encodeMessage } from './message-codec.ts'
  * Raised when processes of two versions could misunderstand each other, on any channel. The version of membership is not enough: only joiners and
  * founders state it, and members that restart together from their disks do not.
  */
-export const PROTOCOL_VERSION = 5
+export const PROTOCOL_VERSION = 6
 
 /** The other side speaks another version of this protocol. */
 export class OtherVersionError extends TypeError {}
