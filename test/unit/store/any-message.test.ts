@@ -8,21 +8,24 @@
  */
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import type { Database } from '../../../membership/environment/environment.ts'
 import type { StoreId } from '../../../membership/model/configuration.ts'
 import { BodyBytes } from '../../../store/log/body-bytes.ts'
-import type { Change, Entry, EntryBody, Group } from '../../../store/log/entries.ts'
+import { type Change, type Entry, type EntryBody, type Group, NO_BALLOT } from '../../../store/log/entries.ts'
+import { encodeBody } from '../../../store/log/entry-codec.ts'
+import { packItems, unpackItems } from '../../../store/log/item-block.ts'
 import { validateGroupMessage } from '../../../store/log/message-checks.ts'
-import type { GroupMessage } from '../../../store/log/messages.ts'
+import type { GroupMessage, Item } from '../../../store/log/messages.ts'
+import { entryOf, readStubs, storedForm, StubWriter } from '../../../store/log/stubs.ts'
+import { Journal } from '../../../store/storage/journal.ts'
 import { ledgerKey } from '../../../store/storage/layout.ts'
-import { StoreWriter } from '../../../store/storage/writer.ts'
-import { ballot as ballotOf, ReplicaNet } from './replica-harness.ts'
+import { ballot as ballotOf, of, ReplicaNet } from './replica-harness.ts'
+import { commit, memoryDatabase, opened } from './store-harness.ts'
 
-/** The highest number that fits into 6 bytes less a bit. */
-const LAST = 2 ** 47 - 1
+/** The highest number that fits into 6 bytes less two bits. */
+const LAST = 2 ** 46 - 1
 
 /** Numbers near those that are in use, and at the ends. */
-const extreme = fc.constantFrom(2 ** 31, 2 ** 32, LAST, 2 ** 47, 2 ** 48 - 1, 2 ** 48, Number.MAX_SAFE_INTEGER - 1, Number.MAX_SAFE_INTEGER)
+const extreme = fc.constantFrom(2 ** 31, 2 ** 32, LAST, 2 ** 46, 2 ** 47, 2 ** 48 - 1, 2 ** 48, Number.MAX_SAFE_INTEGER - 1, Number.MAX_SAFE_INTEGER)
 const number = fc.oneof({ weight: 4, arbitrary: fc.nat(9) }, extreme)
 const small = fc.nat(9)
 const store = fc.constantFrom('', 'A', 'B', 'C', 'D').map(id => id as StoreId)
@@ -55,6 +58,37 @@ const body: fc.Arbitrary<EntryBody> = fc.oneof(
 const entriesFrom = (first: number): fc.Arbitrary<Entry[]> =>
   fc.array(fc.record({ ballot, body }), { maxLength: 4 }).map(entries => entries.map((entry, index) => ({ seq: first + index, ...entry })))
 const item = fc.record({ key: bytes, value: bytes, seq: number, expires: fc.option(number, { nil: undefined }) })
+
+/** Mostly the block itself; otherwise with a changed byte, or cut off. */
+const spoiled = (blocks: fc.Arbitrary<Uint8Array>): fc.Arbitrary<Uint8Array> => fc.oneof(
+  { weight: 3, arbitrary: blocks },
+  fc.tuple(blocks, fc.nat(), fc.oneof(fc.nat(3), fc.nat(255))).map(([block, at, junk]) => block.map((byte, index) => index === at % block.length ? junk : byte)),
+  fc.tuple(blocks, fc.nat()).map(([block, at]) => block.subarray(0, at % (block.length + 1)))
+)
+
+/** Retry records. They keep their place in a segment if `flaw` is 'located', and their values if it is 'whole'; neither is valid. */
+function stubsOf (entries: readonly Entry[], flaw?: 'located' | 'whole'): Uint8Array {
+  const writer = new StubWriter()
+  for (const entry of entries) {
+    const encoded = Buffer.from(encodeBody(entry.body))
+    const body = flaw === 'whole' ? encoded : storedForm(entry, encoded).stub ?? ordinaryStub(encoded)
+    writer.add({ ballot: entry.ballot, offset: 0, length: flaw === 'located' ? encoded.length : 0, lacksOutcome: false, body })
+  }
+  return writer.block
+}
+
+function ordinaryStub (encoded: Buffer): Uint8Array {
+  const writer = new StubWriter()
+  writer.addOrdinary(NO_BALLOT, 0, encoded, 0, encoded.length)
+  return readStubs(writer.block, 1)[0]!.body
+}
+
+const itemBlock = spoiled(fc.array(item, { maxLength: 2 }).map(items => packItems(items as Item[])))
+const retryBlock = (entries: fc.Arbitrary<readonly Entry[]>): fc.Arbitrary<Uint8Array> => spoiled(fc.oneof(
+  { weight: 6, arbitrary: entries.map(entries => stubsOf(entries)) },
+  entries.map(entries => stubsOf(entries, 'whole')),
+  entries.map(entries => stubsOf(entries, 'located'))
+))
 const said = { generation: fc.oneof({ weight: 5, arbitrary: fc.nat(2) }, number), ballot }
 
 const kinds: Record<GroupMessage['kind'], fc.Arbitrary<object>> = {
@@ -86,10 +120,10 @@ const kinds: Record<GroupMessage['kind'], fc.Arbitrary<object>> = {
     scanned: fc.boolean(), cursor: fc.option(bytes)
   }),
   chunk: fc.tuple(number, fc.nat(3)).chain(([floor, length]) => fc.record({
-    ...said, round: number, after: fc.option(bytes), items: fc.array(item, { maxLength: 2 }), done: fc.boolean(), reach: number,
+    ...said, round: number, after: fc.option(bytes), items: itemBlock, done: fc.boolean(), reach: number,
     reachBallot: fc.option(ballot, { nil: undefined }),
     start: fc.constant(floor + length), floor: fc.constant(floor), time: number,
-    memory: entriesFrom(floor + 1).map(entries => entries.slice(0, length))
+    retries: retryBlock(entriesFrom(floor + 1).map(entries => entries.slice(0, length)))
   })),
   delta: number.chain(from => fc.record({
     ...said, round: number, from: fc.constant(from), entries: entriesFrom(from + 1), items: fc.array(item, { maxLength: 2 }),
@@ -106,9 +140,9 @@ const step = fc.oneof(
 
 /** What is asked of the disk is what the disk can do. */
 function checkWrites (net: ReplicaNet): void {
-  const database = { batch: () => ({ put () {}, del () {}, write: () => Promise.resolve() }) } as unknown as Database
-  const writer = new StoreWriter({ database, bodies: new BodyBytes(), now: () => 0, lastBatch: 0, collect () {}, failed () {} })
-  for (const { persists } of net.stores.values()) for (const { writes } of persists) writer.persist(7, writes, () => {})
+  const wal = { end: { segment: 1, offset: 0 }, hasUnsynced: false, append: () => Promise.resolve(), sync: () => Promise.resolve() }
+  const journal = new Journal({ wal, valueBytesMin: 1, segmentBytes: () => Infinity, backpressure: () => undefined })
+  for (const { persists } of net.stores.values()) for (const { writes } of persists) journal.add(7, writes, new BodyBytes())
   for (const epoch of net.counted.splice(0)) ledgerKey(epoch)
 }
 
@@ -127,6 +161,9 @@ function cluster (): ReplicaNet {
   net.turn()
   return net
 }
+
+const byKey = (block: Uint8Array): Map<string, unknown> =>
+  new Map(unpackItems(Buffer.from(block)).map(({ key, ...rest }) => [Buffer.from(key).toString('hex'), rest]))
 
 describe('a message', () => {
   test('of any content, that has the form of one, ends no store', () => {
@@ -150,6 +187,54 @@ describe('a message', () => {
       checkWrites(net)
     }), { numRuns: 500 })
   }, 60_000)
+
+  test('with any blocks of items and retry records is refused, is a fault, or leaves a copy that a real disk can store and read', async () => {
+    const leader = ballotOf(1, 0, 'A')
+    const logged = fc.array(fc.record({ ballot: fc.oneof({ weight: 5, arbitrary: fc.constant(leader) }, ballot), body }), { maxLength: 3 })
+      .map(entries => entries.map((entry, index) => ({ seq: 6 + index, ...entry })))
+    const blocks = logged.chain(entries => fc.record({ start: fc.constant(5 + entries.length), items: itemBlock, retries: retryBlock(fc.constant(entries)) }))
+    const outcomes = { refused: 0, faults: 0, stored: 0 }
+    await fc.assert(fc.asyncProperty(blocks, async ({ start, items, retries }) => {
+      const net = new ReplicaNet('A')
+      net.view(1, 'AD', 'A')
+      net.settle()
+      net.write('A', 'x', '1')
+      net.pass(100)
+      net.dropValues('A')
+      net.lost = of('chunk')
+      net.view(2, 'AD', 'AD')
+      net.settle()
+      const { message } = net.sent.find(of('chunk'))!
+      let valid: GroupMessage
+      try {
+        valid = validateGroupMessage({ ...message, items, retries, start, floor: 5, reach: start, done: true })
+      } catch (error) {
+        expect(error).toMatchObject({ code: 'STORE_INVALID_MESSAGE' })
+        outcomes.refused++
+        return
+      }
+      net.receive('A', 'D', valid)
+      const { copy } = net.replica('D')
+      if (net.faults.length > 0) {
+        expect([copy, net.replica('D').receiver.active]).toEqual([undefined, false])
+        outcomes.faults++
+        return
+      }
+      const database = memoryDatabase()
+      const { engine } = await opened(database)
+      for (const { writes } of net.store('D').persists) await commit(engine, 0, writes)
+      const { reader } = (await opened(database)).engine
+      const chunk = await reader.chunk(0, copy!.number, { after: null, bytesMax: 1_000_000, retries: { from: 6, to: start } })
+      expect(readStubs(chunk.retries.block, 6).map(entryOf)).toEqual(readStubs(retries, 6).map(entryOf))
+      expect(byKey(chunk.items)).toEqual(byKey(items))
+      // What it took, it may pass on.
+      net.sync('D')
+      const entries = net.storedLog('D')
+      expect(() => validateGroupMessage({ kind: 'delta', generation: 0, ballot: leader, round: 1, from: 5, entries, items: [], removed: [] })).not.toThrow()
+      outcomes.stored++
+    }), { numRuns: 500 })
+    for (const count of Object.values(outcomes)) expect(count, JSON.stringify(outcomes)).toBeGreaterThan(10)
+  })
 
   const told = { generation: 1, ballot: ballotOf(2, 1, 'A') }
   const entry = (seq: number, ballot = told.ballot): Entry => ({ seq, ballot, body: { kind: 'noop' } })

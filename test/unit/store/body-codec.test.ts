@@ -3,7 +3,7 @@
  *
  * Mutations that were tried and are caught here: lengths that point beyond the bytes let through; what follows the last change passed over;
  * a deletion read like a put; the upper half of a number dropped; a write of no changes, or of values that expire, packed like any other;
- * MessagePack unpacked without a look at it before; the keys that compaction leaves of a received entry taken as they are, views of its bytes.
+ * MessagePack unpacked without a look at it before; the keys that are left of a received entry taken as they are, views of its bytes.
  */
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
@@ -11,13 +11,15 @@ import type { StoreId } from '../../../membership/model/configuration.ts'
 import { BodyBytes } from '../../../store/log/body-bytes.ts'
 import { decodeBody, encodeBody } from '../../../store/log/entry-codec.ts'
 import { Copy } from '../../../store/log/copy.ts'
-import type { Ballot, Change, EntryBody } from '../../../store/log/entries.ts'
-import { decodeEntry, encodeEntry, logKey } from '../../../store/storage/layout.ts'
+import { type Ballot, type Change, type Entry, type EntryBody, plainEntry, withoutValues } from '../../../store/log/entries.ts'
+import { LogMemory } from '../../../store/log/log-memory.ts'
+import { BINARY, ranges } from '../../../store/storage/layout.ts'
+import { commit, memoryDatabase, opened } from './store-harness.ts'
 
 /** What names something. */
 const number = fc.oneof(fc.nat(9), fc.maxSafeNat())
 /** What is counted. */
-const count = fc.oneof(fc.nat(9), fc.integer({ min: 0, max: 2 ** 47 - 1 }))
+const count = fc.oneof(fc.nat(9), fc.integer({ min: 0, max: 2 ** 46 - 1 }))
 const key = fc.uint8Array({ minLength: 1, maxLength: 300 })
 const value = fc.uint8Array({ maxLength: 70_000 })
 const change: fc.Arbitrary<Change> = fc.oneof(
@@ -40,6 +42,12 @@ const plain = encodeBody({ kind: 'write', id: { client: 'c', number: 7, base: 3 
 const AT = { clientLength: 1, number: 4, count: 20, kind: 24, keyLength: 25, valueLength: 28 }
 /** A short string as MessagePack. */
 const text = (value: string): Buffer => Buffer.concat([Buffer.of(0xa0 | value.length), Buffer.from(value)])
+/** Compares keys and values by their bytes, whether they are buffers or not. */
+function inHex (value: unknown): unknown {
+  if (value instanceof Uint8Array) return Buffer.from(value).toString('hex')
+  if (Array.isArray(value)) return value.map(inHex)
+  return typeof value === 'object' && value !== null ? Object.fromEntries(Object.entries(value).map(([name, field]) => [name, inHex(field)])) : value
+}
 const refused = expect.objectContaining({ code: 'STORE_INVALID_MESSAGE' }) as Error
 
 describe('the body of an entry', () => {
@@ -104,20 +112,32 @@ describe('an entry of the log', () => {
   const store = fc.string({ maxLength: 128 }).map(text => text as StoreId)
   const ballot: fc.Arbitrary<Ballot> = fc.record({ epoch: count, attempt: count, store })
 
-  test('comes off the disk as it was', () => {
-    fc.assert(fc.property(ballot, body, fc.integer({ min: 1, max: 2 ** 47 }), (before, bodyBefore, seq) => {
-      const at = logKey(9, 2, seq)
-      expect(decodeEntry(at, encodeEntry(at, before, encodeBody(bodyBefore)))).toEqual({ seq, ballot: before, body: bodyBefore })
+  const wanted = (seq: number, bare = false) => ({ from: seq, to: seq, bytesMax: Infinity, bare })
+
+  test('comes off the disk as it was, with its values or without', async () => {
+    const { engine } = await opened(memoryDatabase(), { logDiskBytes: 500_000 })
+    let copy = 0
+    await fc.assert(fc.asyncProperty(ballot, body, fc.integer({ min: 1, max: 2 ** 46 - 1 }), async (ballot, body, seq) => {
+      const entry: Entry = { seq, ballot, body }
+      await commit(engine, 9, [{ kind: 'entry', copy: ++copy, entry }])
+      expect((await engine.reader.entries(9, copy, wanted(seq))).map(plainEntry).map(inHex)).toEqual([inHex(entry)])
+      expect((await engine.reader.entries(9, copy, wanted(seq, true))).map(inHex)).toEqual([inHex(withoutValues(entry))])
     }), { numRuns: 300 })
   })
 
-  test('that was changed or cut off is damage', () => {
-    const at = logKey(9, 2, 5)
-    const record = encodeEntry(at, { epoch: 1, attempt: 0, store: 'a' as StoreId }, plain)
-    for (let length = 0; length < record.length; length++) {
-      expect(() => decodeEntry(at, record.subarray(0, length))).toThrow(expect.objectContaining({ code: 'STORE_DIRECTORY_DAMAGED' }) as Error)
+  test('that was changed or cut off is damage', async () => {
+    const database = memoryDatabase()
+    const { engine } = await opened(database)
+    await commit(engine, 9, [{ kind: 'entry', copy: 2, entry: { seq: 5, ballot: { epoch: 1, attempt: 0, store: 'a' as StoreId }, body: decodeBody(plain) } }])
+    const records = await database.iterator<Uint8Array, Uint8Array>({ ...ranges.chunks, ...BINARY }).all()
+    const [key, frame] = records.find(([, chunk]) => chunk.length > 0)!
+    // The body is the end of the frame, and its checksum comes before it.
+    for (let at = frame.length - plain.length - 4; at < frame.length; at++) {
+      await database.put(key, frame.map((byte, index) => index === at ? byte ^ 1 : byte), BINARY)
+      await expect(engine.reader.entries(9, 2, wanted(5))).rejects.toMatchObject({ code: 'STORE_DIRECTORY_DAMAGED' })
     }
-    expect(() => decodeEntry(logKey(9, 2, 6), record)).toThrow(expect.objectContaining({ code: 'STORE_DIRECTORY_DAMAGED' }) as Error)
+    await database.del(key, BINARY)
+    await expect(engine.reader.entries(9, 2, wanted(5))).rejects.toMatchObject({ code: 'STORE_DIRECTORY_DAMAGED' })
   })
 })
 
@@ -133,9 +153,10 @@ test('the bytes of a turn are made once, those that were received are kept, and 
   expect(bodies.of(received)).not.toBe(plain)
 })
 
-test('a log of received entries does not keep the values in memory that it has dropped', () => {
+test('neither a log nor the stubs of its received entries keep the values of entries that have left memory', () => {
   const valueBytes = 10_000
-  const copy = new Copy(1, 0, 0, [], { logEntriesMax: 64, logBytesMax: 2 * valueBytes })
+  const logMemory = new LogMemory(3 * valueBytes)
+  const copy = new Copy(1, 0, 0, [], { logEntriesMax: 64, logBytesMax: 2 * valueBytes, logMemory })
   const ballot: Ballot = { epoch: 1, attempt: 1, store: 'a' as StoreId }
   for (let seq = 1; seq <= 50; seq++) {
     const body = encodeBody({ kind: 'write', id: { client: 'c', number: seq, base: 0 }, operations: [{ kind: 'put', key: Buffer.from(`k${seq}`), value: new Uint8Array(valueBytes) }] })
@@ -144,9 +165,11 @@ test('a log of received entries does not keep the values in memory that it has d
   copy.advanceCommit(50)
   copy.takeApplied()
   copy.applyDone(50)
+  const stubs = copy.slice(1, Infinity, Infinity).map(withoutValues)
   copy.compact()
+  logMemory.relieve(true)
   const held = new Set<ArrayBufferLike>()
-  for (const entry of copy.slice(1, Infinity, Infinity)) {
+  for (const entry of [...stubs, ...copy.slice(copy.archived + 1, Infinity, Infinity)]) {
     if (entry.body.kind !== 'write') continue
     for (const { buffer } of entry.body.operations?.map(({ key }) => key) ?? entry.body.changed!.keys) held.add(buffer)
   }

@@ -6,11 +6,12 @@
  */
 import { describe, expect, test } from 'vitest'
 import type { Looked } from '../../../store/log/effects.ts'
-import { memoryOf } from '../../../store/log/copy.ts'
 import { compacted, type Entry, inheritedBallot, OUTCOME_KEPT_BYTES_MAX } from '../../../store/log/entries.ts'
+import { entryOf, readStubs } from '../../../store/log/stubs.ts'
 import type { OperationId } from '../../../store/protocol/client-messages.ts'
 import { bytes, of, put, ReplicaNet } from './replica-harness.ts'
 import { GROUP } from './part-harness.ts'
+import { commit, memoryDatabase, opened } from './store-harness.ts'
 
 function formed (options = {}): ReplicaNet {
   const net = new ReplicaNet('ABC', options)
@@ -132,16 +133,19 @@ describe('the answer of a command (S9)', () => {
     expect([first, second].map(ticket => told(net, ticket))).toEqual(['wrote 1 at 2', 'wrote 2 at 3'])
   })
 
-  test('is forgotten with the values when it is long, and in a snapshot when there are too many', () => {
+  test('is forgotten with the values when it is long, and in a snapshot when there are too many', async () => {
     const ballot = inheritedBallot(GROUP)
     const entry = (seq: number, length: number): Entry =>
       ({ seq, ballot, body: { kind: 'write', id: { client: 'c', number: seq, base: 0 }, operations: [], outcome: new Uint8Array(length) } })
     const lengthOf = ({ body }: Entry): number | undefined => body.kind === 'write' ? body.outcome?.length : undefined
     const longest = OUTCOME_KEPT_BYTES_MAX
     expect([longest, longest + 1].map(length => lengthOf(compacted(entry(1, length))))).toEqual([longest, undefined])
-    const log = Array.from({ length: 40 }, (_, index) => entry(index + 1, 64 * 1024))
-    const { entries, floor } = memoryOf(log, 40, 0)
-    expect([floor, entries.length]).toEqual([0, 40])
-    expect(entries.map(lengthOf)).toEqual(log.map(({ seq }) => seq > 24 ? 64 * 1024 : undefined))
+    // Sixteen of these fit into a mebibyte.
+    const log = Array.from({ length: 40 }, (_, index) => entry(index + 1, 65_000))
+    const { engine } = await opened(memoryDatabase())
+    await commit(engine, 0, log.map(entry => ({ kind: 'entry', copy: 1, entry })))
+    const { retries } = await engine.reader.chunk(0, 1, { after: null, bytesMax: 1, retries: { from: 1, to: 40 } })
+    expect(retries.count).toBe(40)
+    expect(readStubs(retries.block, 1).map(entryOf).map(lengthOf)).toEqual(log.map(({ seq }) => seq > 24 ? 65_000 : undefined))
   })
 })

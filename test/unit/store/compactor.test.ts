@@ -55,7 +55,7 @@ test('ranges with many live keys are not compacted; their neighbours are if that
   expect(compacted).toEqual([[3, 3]])
 })
 
-test('few deletions are ignored, and after a compaction there is a pause that is many times as long', async () => {
+test('few deletions are ignored, and after a compaction there is a pause, which is many times as long while deletions go on', async () => {
   const { database, compacted } = sized(() => 0)
   const compactor = new Compactor(database)
   deleteMany(compactor, 1, 900)
@@ -65,9 +65,22 @@ test('few deletions are ignored, and after a compaction there is a pause that is
   await compactor.run(() => times.shift()!)
   expect(compacted).toHaveLength(1)
   deleteMany(compactor, 1, 5000, 11_000)
-  expect([compactor.due(15_000), compactor.due(40_000)]).toEqual([false, true])
+  expect([compactor.due(12_999), compactor.due(13_000)]).toEqual([false, true])
+  for (const [now, isDue] of [[30_999, false], [31_000, true]] as const) {
+    compactor.deleted(now, keyOf(0, 0), keyOf(0, 99_999), 100_000)
+    expect(compactor.due(now)).toBe(isDue)
+  }
   compactor.stop()
   expect(compactor.due(40_000)).toBe(false)
+})
+
+test('a few large records are worth a compaction, unless most of their range is live', async () => {
+  const { database, compacted } = sized(partition => partition === 0 ? 3e6 : 1e9)
+  const compactor = new Compactor(database)
+  for (const partition of [0, 1]) for (let index = 0; index < 20; index++) compactor.deleted(0, keyOf(partition, index), undefined, 1, 100_000)
+  expect(compactor.due(10_000)).toBe(true)
+  await compactor.run(() => 10_000)
+  expect(compacted).toEqual([[0, 0]])
 })
 
 test('without compactRange nothing happens', async () => {

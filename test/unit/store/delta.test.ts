@@ -12,7 +12,7 @@ import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import type { Operation } from '../../../store/protocol/client-messages.ts'
 import { Copy, keyText } from '../../../store/log/copy.ts'
 import { composeDelta, planDelta } from '../../../store/log/delta.ts'
-import type { Entry } from '../../../store/log/entries.ts'
+import { type Entry, withoutValues } from '../../../store/log/entries.ts'
 import type { GroupMessage, Item } from '../../../store/log/messages.ts'
 import { ballot, brief, bytes, of, put, ReplicaNet } from './replica-harness.ts'
 
@@ -196,7 +196,8 @@ describe('a delta', () => {
     returned(net)
     expect(transfers(net)).toEqual(['A>B delta'])
     expect(net.data('B')['key 9']).toBe('first 9')
-    expect(net.log('B')).toEqual(net.log(net.leader!))
+    expect(net.storedLog('B')).toHaveLength(net.replica(net.leader!).copy!.last)
+    expect(net.storedLog('B').map(withoutValues)).toEqual(net.storedLog(net.leader!).map(withoutValues))
   })
 
   /** What a leader would send to B from `from` on, of writes that it alone knows of. */
@@ -240,14 +241,19 @@ describe('a delta', () => {
     expect(transfers(net)).not.toContain('A>B delta')
   })
 
-  test('is a snapshot where a write changed more keys than the index remembers', () => {
+  test.each([
+    ['is a snapshot once the entry has left memory', true, 'A>B chunk'],
+    ['is a delta while the entry is in memory', false, 'A>B delta']
+  ])('over a write that changed more keys than the index remembers %s', (_, hasLeft, transfer) => {
     const net = missing(net => {
       const operations = Array.from({ length: 60 }, (_, index) => put(`a key of some length, ${index}`, 'x'))
       net.input('A', { kind: 'write', ticket: 998, id: net.operation(5), operations })
       net.settle()
       writeSome(net)
     }, { chunkBytes: 4096 })
+    if (hasLeft) net.evict('A')
     returned(net)
-    expect(transfers(net)[0]).toBe('A>B chunk')
+    expect(transfers(net)[0]).toBe(transfer)
+    expect(net.data('B')).toEqual(net.data('A'))
   })
 })

@@ -86,6 +86,17 @@ test('an answer ends where its bytes end, at an entry, and the next begins there
   expect(told(net, second)).toBe('4 c=12345678 -> 4')
 })
 
+test('where the disk has collected the values of entries, a watch starts after them or is WATCH_TOO_OLD', () => {
+  const net = formed()
+  for (const key of 'abc') net.batch('A', { [key]: '1' })
+  net.pass(300)
+  net.evict('A')
+  net.dropValues('A', 3)
+  const polls = [1, 2, 3].map(after => poll(net, after))
+  net.settle()
+  expect(polls.map(ticket => told(net, ticket))).toEqual(['WATCH_TOO_OLD', 'WATCH_TOO_OLD', '4 c=1 -> 4'])
+})
+
 test('where the log has dropped values that were asked for, or the entries, it is WATCH_TOO_OLD; where it dropped others, it is not', () => {
   const net = formed({ logBytesMax: 1000, logEntriesMax: 50 })
   for (let round = 0; round < 10; round++) net.batch('A', { [`x${round}`]: 'v'.repeat(200) })
@@ -95,11 +106,16 @@ test('where the log has dropped values that were asked for, or the entries, it i
   const { copy } = net.replica('A')
   expect(copy!.floor).toBe(0)
   expect(copy!.valueFloor).toBeGreaterThan(2)
+  const inMemory = poll(net, 1, { prefix: 'x' })
+  net.settle()
+  expect(told(net, inMemory), 'entries in memory keep their values').toMatch(/^2 x0=v{200} .* 11 x9=v{200} -> 12$/)
+  net.evict('A')
   const polls = [poll(net, 1, { prefix: 'x' }), poll(net, 1), poll(net, 1, { prefix: 'y' }), poll(net, copy!.valueFloor, { prefix: 'x' })]
   net.settle()
   const answers = polls.map(ticket => told(net, ticket))
   expect(answers.slice(0, 3)).toEqual(['WATCH_TOO_OLD', 'WATCH_TOO_OLD', '12 y=1 -> 12'])
-  expect(answers[3]).toMatch(/(^| )11 x9=v+ -> 12$/)
+  // An answer from the disk ends where the entries in memory begin.
+  expect(answers[3]).toMatch(/(^| )11 x9=v+ -> 11$/)
   for (let round = 0; round < 100; round++) net.batch('A', { y: '2' })
   net.pass(300)
   for (let round = 0; round < 100; round++) net.batch('A', { y: '2' })

@@ -3,7 +3,7 @@
  *
  * Mutations caught: entries leave before the disk has them; the newest leave first; what leaves is counted on; a copy that is gone is counted
  * on; ages are counted for ever; a write that is sent again is logged again where its entry has left; another write with the same fingerprint
- * is taken for it; a watch passes over what has left; old entries keep their values on the disk; a start takes the whole logs into memory.
+ * is taken for it; a watch passes over what has left; the values of old entries are never given up; a start takes the whole logs into memory.
  */
 import { describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
@@ -49,7 +49,8 @@ test('what is known of entries on the disk alone is what they say, however many 
         model.push(entry)
       } else if (model.length > 0) {
         const gone = model.splice(0, 1 + random.below(model.length))
-        expect(archive.drop(gone.at(-1)!.seq)).toBe(gone.reduce((sum, entry) => sum + entryBytes(entry), 0))
+        expect(archive.bytesBetween(archive.floor, gone.at(-1)!.seq)).toBe(gone.reduce((sum, entry) => sum + entryBytes(entry), 0))
+        archive.drop(gone.at(-1)!.seq)
       }
       archive.invariants()
       expect(archive.last - archive.floor).toBe(model.length)
@@ -210,16 +211,17 @@ describe('with no entry in memory that the disk has', () => {
     expect(ask(1_000_002, 5)).toBe('WATCH_TOO_OLD')
   })
 
-  test('old entries lose their values on the disk, and the log keeps its limit there', () => {
+  test('the values of old entries are given up, so that the rest keeps the limit of the log', () => {
     const net = formed({ logEntriesMax: 100, logBytesMax: 8000 })
     for (let i = 0; i < 40; i++) { net.write('A', `k${i}`, 'v'.repeat(200)); net.settle(); net.pass(100) }
     for (const name of 'ABC') {
-      const { disk } = net.store(name)
-      const log = [...disk.logs.get(disk.state!.copy!)!.values()]
+      const log = net.storedLog(name)
       expect(log).toHaveLength(net.replica(name).copy!.last)
       const values = log.filter(({ body }) => body.kind === 'write' && body.operations !== null)
-      expect(values.length).toBeLessThan(25)
-      expect(values.length).toBeGreaterThan(10)
+      const bytes = values.reduce((sum, entry) => sum + entryBytes(entry), 0)
+      // The limit is enforced once it is exceeded by an eighth, and no more is given up than that takes.
+      expect(bytes).toBeLessThanOrEqual(8000 * 1.125)
+      expect(bytes).toBeGreaterThan(8000 - entryBytes(values[0]!))
     }
     expect(net.faults).toEqual([])
     expect(id('A')).toBe(net.replica('A').self)

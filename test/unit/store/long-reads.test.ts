@@ -15,9 +15,12 @@ import { EffectQueue } from '../../../store/log/effects.ts'
 import { Lookup } from '../../../store/replication/leader/reads.ts'
 import { isLongRead, KeyReader, KEYS_PER_REQUEST_MAX, REQUESTS_AT_ONCE_MAX, requestsOf } from '../../../store/storage/key-reader.ts'
 import { dataKey, encodeValue } from '../../../store/storage/layout.ts'
+import { segmentReaderOf } from './store-harness.ts'
 
 const LIMIT = WIRE_LIMITS.readBytesMax
 const keys = (count: number): Uint8Array[] => Array.from({ length: count }, (_, index) => Buffer.from(`key ${index}`))
+/** Everything is in the database, and nothing waits for a checkpoint. */
+const keyReaderOf = (database: Database): KeyReader => new KeyReader(database, { buffered: () => undefined }, segmentReaderOf(database))
 
 describe('an answer to a read of many keys', () => {
   /** Key 0 is in memory, with so many bytes; the disk has the others. */
@@ -76,7 +79,7 @@ describe('reading from the disk', () => {
         return typeof value === 'function' ? value.bind(target) as unknown : value
       }
     })
-    return { reader: new KeyReader(counting as unknown as Database), asked }
+    return { reader: keyReaderOf(counting as unknown as Database), asked }
   }
 
   test('reads a long list in parts, and stops when it has enough bytes', async () => {
@@ -118,7 +121,7 @@ describe('many reads of few keys', () => {
         return wanted.map(() => undefined)
       }
     }
-    const disk = new KeyReader(database as unknown as Database)
+    const disk = keyReaderOf(database as unknown as Database)
     const reads = Array.from({ length: REQUESTS_AT_ONCE_MAX + 2 }, () => disk.read([{ partition: 3, copy: 1, keys: keys(1) }]))
     const results = Promise.allSettled(reads)
     expect(asked).toBe(REQUESTS_AT_ONCE_MAX)

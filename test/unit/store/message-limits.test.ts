@@ -2,17 +2,20 @@
  * Whatever is small but many fits into the messages that tell of it: a message has a million values, and bytes alone do not bound them. What
  * does not fit goes another way, or in several messages.
  *
- * Mutations seen to fail here: a delta of any number of keys, or of entries, when it is planned, and when it is composed; a memory without
- * a limit, or one that loses the time at its floor; an answer to a watch with any number of changes; an option that allows more.
+ * Mutations seen to fail here: a delta of any number of keys, or of entries, when it is planned, and when it is composed; retry records without
+ * a limit, or a snapshot that loses the time; an answer to a watch with any number of changes; an option that allows more.
  */
 import { describe, expect, test } from 'vitest'
 import { encodeMessage } from '../../../membership/transport/message-codec.ts'
-import { Copy, memoryOf } from '../../../store/log/copy.ts'
+import { Copy } from '../../../store/log/copy.ts'
 import { composeDelta, planDelta } from '../../../store/log/delta.ts'
-import { BARE_BYTES_MAX, bareEntryBytes, type Entry, entryBytes, timeOf, withoutValues } from '../../../store/log/entries.ts'
+import { bareEntryBytes, type Entry, entryBytes, withoutValues } from '../../../store/log/entries.ts'
+import type { RetryRecords } from '../../../store/log/messages.ts'
+import { archiveRetryRecords, entryOf, readStubs } from '../../../store/log/stubs.ts'
 import { resolveNodeOptions } from '../../../store/node/options.ts'
 import { isLong } from '../../effort.ts'
 import { ballot, bytes, of, ReplicaNet } from './replica-harness.ts'
+import { commit, memoryDatabase, opened } from './store-harness.ts'
 
 /** The most that `logEntriesMax` may be. */
 const LOG_ENTRIES_MAX = 8192
@@ -33,36 +36,51 @@ function copyWith (entries: number, keysEach: number, options = LONG): Copy {
   return copy
 }
 
-const bareBytes = (entries: readonly Entry[]): number => entries.reduce((sum, entry) => sum + entryBytes(entry), 0)
+/** The retry records that a disk with the log of a copy gives for a snapshot at entry `to`. */
+async function retriesOf (copy: Copy, to: number): Promise<RetryRecords & { readonly entries: Entry[] }> {
+  const { engine } = await opened(memoryDatabase())
+  await commit(engine, 0, copy.slice(1, Infinity, Infinity).map(entry => ({ kind: 'entry', copy: 1, entry })))
+  const { retries } = await engine.reader.chunk(0, 1, { after: null, bytesMax: 1, retries: { from: 1, to } })
+  return { ...retries, entries: readStubs(retries.block, 1).map(entryOf) }
+}
 
-describe('what a receiver is told to remember', () => {
-  test('is the whole log where that fits', () => {
+describe('the retry records of a snapshot', () => {
+  test('are the whole log where that fits', async () => {
     const copy = copyWith(500, 20)
-    const { entries, floor, time } = memoryOf(copy.slice(1, Infinity, Infinity, 400), 400, 0)
-    expect([floor, time, entries.length]).toEqual([0, 0, 400])
+    const { count, entries } = await retriesOf(copy, 400)
+    expect(count).toBe(400)
     expect(entries).toEqual(Array.from({ length: 400 }, (_, index) => withoutValues(copy.entry(index + 1)!)))
   })
 
-  test.runIf(isLong)('is the end of a long one: the older part without keys, and the time at the floor', () => {
-    const copy = copyWith(20_000, 42)
-    const { entries, floor, time } = memoryOf(copy.slice(1, Infinity, Infinity, 19_995), 19_995, 0)
-    expect(floor).toBeGreaterThan(0)
-    expect(entries.map(({ seq }) => seq)).toEqual(Array.from({ length: 19_995 - floor }, (_, index) => floor + 1 + index))
-    expect(bareBytes(entries)).toBeLessThanOrEqual(BARE_BYTES_MAX)
-    expect(time).toBe(1000 * (floor - floor % 10))
-    expect(timeOf(copy.entry(floor - floor % 10)!)).toBe(time)
+  test.runIf(isLong)('fit into a message however many keys they have: the older ones lose theirs', async () => {
+    const { count, block, entries } = await retriesOf(copyWith(LOG_ENTRIES_MAX, 100), LOG_ENTRIES_MAX)
+    expect(entries.map(({ body }) => body.kind === 'write' && body.id.number)).toEqual(Array.from({ length: LOG_ENTRIES_MAX }, (_, index) => index + 1))
+    expect(block.length).toBeLessThan(3 * 1024 * 1024)
     const known = entries.map(({ body }) => body.kind === 'write' && body.changed !== undefined)
+    expect(known.indexOf(true)).toBeGreaterThan(0)
     expect(known.lastIndexOf(false)).toBe(known.indexOf(true) - 1)
     expect(known.filter(Boolean).length).toBeGreaterThan(200)
-    expect(() => encodeMessage(entries)).not.toThrow()
-    // The copy that begins with it is one.
-    expect(new Copy(2, floor, 19_995, entries, LONG, time).last).toBe(19_995)
+    expect(() => encodeMessage(block)).not.toThrow()
+    // A copy can begin with them.
+    expect(new Copy(2, 0, count, [], LONG, 0, archiveRetryRecords(block, 0, 0)).last).toBe(LOG_ENTRIES_MAX)
   })
 
-  test('has as many entries as a log may be told to keep, whatever they change', () => {
-    for (const keys of isLong ? [1, 100] : [1]) {
-      expect(memoryOf(copyWith(LOG_ENTRIES_MAX, keys).slice(1, Infinity, Infinity), LOG_ENTRIES_MAX, 0).floor).toBe(0)
-    }
+  test('are as many as a log may be told to keep, and come with the time of the entries before them', () => {
+    const net = new ReplicaNet('A', { ...LONG, batchEntriesMax: 512, batchBytesMax: 1024 * 1024, waitingMax: 10_000 })
+    net.view(1, 'AB', 'A')
+    net.pass(500)
+    net.writeFor('A', 'expiring', '1', 1_000_000)
+    net.writeFor('A', 'expiring', '2', 1_000_000)
+    net.batch('A', { expiring: null })
+    for (let count = 0; count < LOG_ENTRIES_MAX + 100; count++) net.write('A', 'x', '1')
+    net.pass(500)
+    const { applied, time } = net.replica('A').copy!
+    net.view(2, 'AB', 'AB')
+    net.settle()
+    expect(time).toBeGreaterThan(0)
+    expect(net.sent.find(of('chunk'))!.message).toMatchObject({ start: applied, floor: applied - LOG_ENTRIES_MAX, time })
+    expect(net.replica('B').copy!.floor).toBe(applied - LOG_ENTRIES_MAX)
+    expect(net.replica('B').copy!.time).toBeGreaterThanOrEqual(time)
   })
 })
 

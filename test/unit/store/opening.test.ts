@@ -6,7 +6,6 @@
  * missed; a restart begins to number batches anew; a huge batch counts in full for the numbers that are kept;
  * a disk that is full, or a directory of another version, is taken for a damaged one.
  */
-import { MemoryLevel } from 'memory-level'
 import { describe, expect, test } from 'vitest'
 import type { Database } from '../../../membership/environment/environment.ts'
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
@@ -15,12 +14,13 @@ import { type Entry, NO_BALLOT, withoutValues } from '../../../store/log/entries
 import type { DurableState } from '../../../store/log/effects.ts'
 import type { StoreId } from '../../../membership/model/configuration.ts'
 import { BatchChain, lastBatch } from '../../../store/storage/batch-chain.ts'
-import { StoreReader } from '../../../store/storage/reader.ts'
-import { batchKey, BINARY, dataKey, decodeIdentity, decodeValue, encodeValue, encodeRecord, identityKey, logKey, numberOfBatch, ranges, stateKey } from '../../../store/storage/layout.ts'
-import { type OpenedStore, openStore } from '../../../store/storage/open.ts'
-import { loadPartitions } from '../../../store/storage/stored-copies.ts'
-import { BodyBytes } from '../../../store/log/body-bytes.ts'
-import { StoreWriter } from '../../../store/storage/writer.ts'
+import {
+  batchKey, BINARY, checkpointKey, dataKey, decodeIdentity, decodeValue, encodeValue, encodeRecord, identityKey, logKey, numberOfBatch, ranges, segmentKey,
+  stateKey
+} from '../../../store/storage/layout.ts'
+import type { OpenedStore, Run } from '../../../store/storage/open.ts'
+import { StoppedDirectory } from '../../../store/verify/stopped-directory.ts'
+import { commit, memoryDatabase as fresh, opened } from './store-harness.ts'
 
 const PARTITION = 7
 const COPY = 1
@@ -37,25 +37,17 @@ function entryOf (seq: number): Entry {
 /** An entry as it is read back: its keys and values are plain bytes. */
 const stored = (seq: number): Entry => ({ ...entryOf(seq), body: decodeBody(encodeBody(entryOf(seq).body)) })
 
-const fresh = (): Database => new MemoryLevel({ storeEncoding: 'view', keyEncoding: 'view', valueEncoding: 'view' }) as unknown as Database
-const opened = (database: Database): Promise<OpenedStore> => openStore(database, 'here', 'test', new SeededRandom(1))
-
-/** One batch per entry, as a store writes them: entry, data and state together. */
+/** One segment and one batch per entry, numbered like it, as a store writes them: state, entry and data together. */
 async function write (database: Database, from: number, to: number): Promise<void> {
-  const { lastBatch } = await opened(database)
-  const writer = new StoreWriter({ database, bodies: new BodyBytes(), now: () => 0, lastBatch, collect: () => {}, failed: error => { throw error } })
+  const { engine } = await opened(database)
   for (let seq = from; seq <= to; seq++) {
-    await new Promise<void>(resolve => {
-      writer.persist(PARTITION, [
-        { kind: 'entry', copy: COPY, entry: entryOf(seq) },
-        { kind: 'item', copy: COPY, key: bytes(`key ${seq % 3}`), value: bytes(`value ${seq}`), seq },
-        { kind: 'state', state: stateAt(seq) }
-      ], resolve)
-      writer.flush()
-    })
-    // The writer starts the next batch in the turn after.
-    await new Promise(resolve => { setImmediate(resolve) })
+    await commit(engine, PARTITION, [
+      { kind: 'state', state: stateAt(seq) },
+      { kind: 'entry', copy: COPY, entry: entryOf(seq) },
+      { kind: 'item', copy: COPY, key: bytes(`key ${seq % 3}`), value: bytes(`value ${seq}`), seq }
+    ])
   }
+  await engine.close(true)
 }
 
 const numbers = async (database: Database): Promise<number[]> =>
@@ -73,8 +65,7 @@ describe('a data directory', () => {
     const database = fresh()
     await write(database, 1, 5)
     await write(database, 6, 7)
-    const { partitions, lastBatch } = await opened(database)
-    expect(lastBatch).toBe(7)
+    const { partitions } = await opened(database)
     expect(partitions.get(PARTITION)!.state).toEqual(stateAt(7))
     const { entries, archive } = partitions.get(PARTITION)!
     expect([entries, archive.floor, archive.last]).toEqual([[], 0, 7])
@@ -84,9 +75,10 @@ describe('a data directory', () => {
   test('returns entries of the log from the disk, up to a number, up to a number of bytes, or without their values', async () => {
     const database = fresh()
     await write(database, 1, 9)
-    const whole = await loadPartitions(database, { wholeLogs: true })
-    expect(whole.get(PARTITION)!.entries).toEqual(Array.from({ length: 9 }, (_, index) => stored(index + 1)))
-    const copies = new StoreReader(database)
+    const whole = await StoppedDirectory.open('here', () => database)
+    expect(whole.partitions.get(PARTITION)!.entries).toEqual(Array.from({ length: 9 }, (_, index) => stored(index + 1)))
+    await whole.close()
+    const copies = (await opened(database)).engine.reader
     const read = async (from: number, to: number, bytesMax: number, bare = false): Promise<Entry[]> =>
       await copies.entries(PARTITION, COPY, { from, to, bytesMax, bare })
     expect(await read(3, 5, Infinity)).toEqual([3, 4, 5].map(stored))
@@ -97,7 +89,10 @@ describe('a data directory', () => {
     await expect(read(1, 1, 1)).rejects.toThrow('stopped')
   })
 
-  const records = [['the identity', identityKey], ['a state', stateKey(PARTITION)], ['an entry', logKey(PARTITION, COPY, 3)]] as const
+  const records = [
+    ['the identity', identityKey], ['a state', stateKey(PARTITION)], ['the log index', logKey(PARTITION, COPY, 3)], ['the checkpoint', checkpointKey],
+    ['the segment table', segmentKey(3)]
+  ] as const
   for (const [name, key] of records) {
     for (const position of [0, 5, -1]) {
       test(`is refused when a bit of ${name} changed, at ${position}`, async () => {
@@ -116,9 +111,18 @@ describe('a data directory', () => {
     await expect(opened(database)).rejects.toMatchObject({ code: 'STORE_DIRECTORY_DAMAGED', message: expect.stringMatching(/does not match its checksum/) as string })
   })
 
+  test.each([
+    [1, 'has entry 2 where entry 1 is expected'], [3, 'has entry 4 where entry 3 is expected'], [5, 'ends at entry 4, but its data at entry 5']
+  ])('is refused when the log index lacks entry %i of 5', async (seq, problem) => {
+    const database = fresh()
+    await write(database, 1, 5)
+    await database.del(logKey(PARTITION, COPY, seq), BINARY)
+    await expect(opened(database)).rejects.toMatchObject({ code: 'STORE_DIRECTORY_DAMAGED', message: expect.stringContaining(problem) as string })
+  })
+
   test('a value keeps its sequence number and its time, however large these are', () => {
     const key = dataKey(0, 1, bytes('k'))
-    const numbers = [0, 1, 255, 2 ** 31 - 1, 2 ** 31, 2 ** 32 - 1, 2 ** 32, 2 ** 40 + 2 ** 31 + 7, 2 ** 47 - 1]
+    const numbers = [0, 1, 255, 2 ** 31 - 1, 2 ** 31, 2 ** 32 - 1, 2 ** 32, 2 ** 40 + 2 ** 31 + 7, 2 ** 46 - 1]
     for (const seq of numbers) {
       expect(decodeValue(key, encodeValue(key, seq, bytes('v')))).toEqual({ seq, value: bytes('v') })
       for (const expires of [...numbers, 2 ** 48 - 1]) {
@@ -168,23 +172,25 @@ describe('a data directory', () => {
       // As classic-level says it. The identity is put, the numbers of old batches are cleared.
       const full = Object.assign(new Error('IO error: No space left on device'), { code: 'LEVEL_IO_ERROR' })
       const failing = new Proxy(database, {
-        get: (target, name) => name === operation
-          ? () => Promise.reject(full)
-          : (Reflect.get(target, name) as (...args: unknown[]) => unknown).bind(target)
+        get (target, name) {
+          const value: unknown = name === operation ? () => Promise.reject(full) : Reflect.get(target, name, target)
+          return typeof value === 'function' ? value.bind(target) as unknown : value
+        }
       })
       await expect(opened(failing)).rejects.toMatchObject({ code: 'STORE_DIRECTORY_INVALID', message: expect.stringMatching(/No space left/) as string })
-      expect((await opened(database)).lastBatch).toBe(5)
+      expect((await opened(database)).partitions.get(PARTITION)!.state).toEqual(stateAt(5))
+      expect(await numbers(database)).toEqual([5])
     })
   }
 
-  test.each([1, 3])('with layout version %i is not reported as damaged, and is not changed', async version => {
+  test.each([1, 4])('with layout version %i is not reported as damaged, and is not changed', async version => {
     const database = fresh()
     await opened(database)
     const before = decodeIdentity(await database.get(identityKey, BINARY) as Uint8Array)
     const other = encodeRecord(identityKey, { ...before, version })
     await database.put(identityKey, other, BINARY)
     await expect(opened(database)).rejects.toMatchObject({
-      code: 'STORE_DIRECTORY_INVALID', message: expect.stringMatching(`version ${version}, and this program uses version 2: .* empty directory`) as string
+      code: 'STORE_DIRECTORY_INVALID', message: expect.stringMatching(`version ${version}, and this program uses version 3: .* empty directory`) as string
     })
     expect(await database.get(identityKey, BINARY)).toEqual(other)
   })
@@ -226,38 +232,34 @@ describe('BatchChain', () => {
 })
 
 describe('a store that acknowledges before it syncs', () => {
-  const os = (bootId: string | undefined): Parameters<typeof openStore>[4] => ({ durability: 'os', bootId })
-  const open = (database: Database, run: Parameters<typeof openStore>[4]): Promise<OpenedStore> => openStore(database, 'here', 'test', new SeededRandom(1), run)
+  const os = (bootId: string | undefined): Run => ({ durability: 'os', bootId })
   const doubted = ({ partitions }: OpenedStore): (boolean | undefined)[] => [...partitions.values()].map(({ state }) => state.doubted)
 
   /** With one partition in whose group it is, and one in whose group it is not. */
-  async function used (run: Parameters<typeof openStore>[4]): Promise<Database> {
+  async function used (run: Run): Promise<Database> {
     const database = fresh()
-    const { identity, lastBatch } = await open(database, run)
-    const failed = (error: unknown): void => { throw error }
-    const writer = new StoreWriter({ database, bodies: new BodyBytes(), now: () => 0, lastBatch, collect: () => {}, failed })
+    const { identity, engine } = await opened(database, run)
     const mine = { ...group, members: [...group.members, identity.storeId as StoreId] }
     const states: readonly DurableState[] = [{ ...stateAt(0), group: mine }, stateAt(0)]
-    for (const [partition, state] of states.entries()) writer.persist(partition, [{ kind: 'state', state }], () => {})
-    await new Promise<void>(resolve => { writer.persist(2, [], resolve); writer.flush() })
+    for (const [partition, state] of states.entries()) await commit(engine, partition, [{ kind: 'state', state }])
     return database
   }
 
   test('may lack entries after another boot of its machine, until each partition has recovered, but not after the end of its process', async () => {
     const database = await used(os('first'))
-    expect(doubted(await open(database, os('first')))).toEqual([undefined, undefined])
-    expect(doubted(await open(database, os('second')))).toEqual([true, undefined])
-    expect(doubted(await open(database, os('second')))).toEqual([true, undefined])
+    expect(doubted(await opened(database, os('first')))).toEqual([undefined, undefined])
+    expect(doubted(await opened(database, os('second')))).toEqual([true, undefined])
+    expect(doubted(await opened(database, os('second')))).toEqual([true, undefined])
   })
 
   test('may lack entries after every start if the boot is unknown, also when it now syncs first', async () => {
-    expect(doubted(await open(await used(os(undefined)), os(undefined)))).toEqual([true, undefined])
+    expect(doubted(await opened(await used(os(undefined)), os(undefined)))).toEqual([true, undefined])
     const database = await used(os('first'))
-    expect(doubted(await open(database, { durability: 'sync', bootId: 'second' }))).toEqual([true, undefined])
-    expect((await open(database, { durability: 'sync', bootId: 'third' })).identity.unsynced).toBeUndefined()
+    expect(doubted(await opened(database, { durability: 'sync', bootId: 'second' }))).toEqual([true, undefined])
+    expect((await opened(database, { durability: 'sync', bootId: 'third' })).identity.unsynced).toBeUndefined()
   })
 
   test('never lacks entries if it has always synced', async () => {
-    expect(doubted(await open(await used({ durability: 'sync', bootId: 'first' }), os('second')))).toEqual([undefined, undefined])
+    expect(doubted(await opened(await used({ durability: 'sync', bootId: 'first' }), os('second')))).toEqual([undefined, undefined])
   })
 })

@@ -13,12 +13,15 @@ import type { StoreId } from '../../../membership/model/configuration.ts'
 import { BodyBytes } from '../../../store/log/body-bytes.ts'
 import { decodeBody, encodeBody } from '../../../store/log/entry-codec.ts'
 import { type Ballot, compareBallots, type Entry, type EntryBody, plainEntry } from '../../../store/log/entries.ts'
+import { packItems, unpackItems } from '../../../store/log/item-block.ts'
 import type { GroupMessage } from '../../../store/log/messages.ts'
+import { archiveRetryRecords } from '../../../store/log/stubs.ts'
 import { type Addressed, type Packet, PacketBuilder, unpack } from '../../../store/peers/packets.ts'
 import { PeerOutbox } from '../../../store/peers/outbox.ts'
+import { retryRecordsOf } from './replica-harness.ts'
 
 /** Among them those at which a number takes one more byte, or no longer fits into 32 bits. */
-const number = fc.oneof(fc.nat(1_000_000), fc.tuple(fc.integer({ min: 0, max: 46 }), fc.nat(1)).map(([bits, less]) => 2 ** bits - less))
+const number = fc.oneof(fc.nat(1_000_000), fc.tuple(fc.integer({ min: 0, max: 45 }), fc.nat(1)).map(([bits, less]) => 2 ** bits - less))
 const bytes = (minLength: number): fc.Arbitrary<Uint8Array> => fc.uint8Array({ minLength, maxLength: 20 })
 const ballot: fc.Arbitrary<Ballot> = fc.record({ epoch: fc.integer({ min: 1, max: 3 }), attempt: number, store: fc.constantFrom('a', 'b').map(id => id as StoreId) })
 const body: fc.Arbitrary<EntryBody> = fc.oneof(
@@ -60,7 +63,16 @@ const other: fc.Arbitrary<GroupMessage> = fc.oneof(
   fc.record({ kind: fc.constant('seal' as const), generation: number, ballot }),
   fc.record({ kind: fc.constant('release' as const), generation: number, held: fc.integer({ min: 1, max: 9 }) })
 )
-const addressed = fc.record({ partition: fc.integer({ min: 0, max: 65_535 }), message: fc.oneof(append, appended, other) })
+const items = fc.array(fc.record({ key: bytes(1), value: bytes(0), seq: number, expires: number }, { requiredKeys: ['key', 'value', 'seq'] }), { maxLength: 3 })
+const retries = fc.array(fc.tuple(ballot, body), { maxLength: 3 }).map(bodies => {
+  const ballots = bodies.map(([own]) => own).sort(compareBallots)
+  return retryRecordsOf(bodies.map(([, body], index) => ({ seq: index + 1, ballot: ballots[index]!, body }))).block
+})
+const chunk = fc.record({
+  kind: fc.constant('chunk' as const), generation: number, ballot, round: number, after: fc.option(bytes(1).map(key => Buffer.from(key))), done: fc.boolean(), reach: number,
+  start: number, floor: number, time: number, items: items.map(packItems), retries
+})
+const addressed = fc.record({ partition: fc.integer({ min: 0, max: 65_535 }), message: fc.oneof(append, appended, other, chunk) })
 
 /** Over the wire and back. */
 const carried = (value: unknown): unknown => decodeMessage(encodeMessage(value))
@@ -107,6 +119,28 @@ describe('packets', () => {
     }), { numRuns: 500 })
   })
 
+  test('a block of items comes out as it went in, and is refused when it is cut off within an item', () => {
+    fc.assert(fc.property(items, chunk, fc.nat(), (items, message, where) => {
+      const block = new Uint8Array(packItems(items))
+      expect(unpackItems(block)).toEqual(items)
+      const length = where % (block.length + 1)
+      const cut = (): unknown => unpacked(packed([{ partition: 0, message: { ...message, items: block.subarray(0, length) } }]))
+      if (length === 0 || items.some((_, index) => packItems(items.slice(0, index + 1)).length === length)) expect(cut).not.toThrow()
+      else expect(cut).toThrow(expect.objectContaining({ code: 'STORE_INVALID_MESSAGE' }) as Error)
+    }), { numRuns: 300 })
+  })
+
+  test('retry records that were changed anywhere or cut off are refused, or are a valid log', () => {
+    fc.assert(fc.property(retries, fc.nat(), fc.nat(255), fc.boolean(), (block, where, junk, cut) => {
+      const at = where % (block.length + 1)
+      try {
+        archiveRetryRecords(cut ? block.subarray(0, at) : block.map((byte, index) => index === at ? junk : byte), 0, 0).invariants()
+      } catch (error) {
+        expect(error).toMatchObject({ code: 'STORE_INVALID_MESSAGE' })
+      }
+    }), { numRuns: 1000 })
+  })
+
   test('a packet has the documented format', () => {
     const own = { epoch: 1, attempt: 1, store: 'a' }
     const entry = { seq: 5, ballot: own, body: decodeBody(WRITE) }
@@ -131,7 +165,7 @@ describe('packets', () => {
     ['a partition beyond the last', [columns([0x80, 0x80, 4, 0]), RELEASE], 'a partition'],
     ['a ballot that is not in the table', [columns([1, 3, 0, 1, 1])], 'a ballot'],
     ['a ballot without its store', [columns([1, 3, 0, 0, 1, 1, 1])], 'an attachment is missing'],
-    ['a number that no disk can hold', [columns([1, 3, 0, 0, 1, 1, ...Buffer.alloc(6, 0x80), 32]), 'a'], 'a round'],
+    ['a number that no disk can hold', [columns([1, 3, 0, 0, 1, 1, ...Buffer.alloc(6, 0x80), 16]), 'a'], 'a round'],
     ['a number without an end', [columns([...Buffer.alloc(200, 0x80), 0, 0]), RELEASE], 'too long'],
     ['an entry without its bytes', [columns([...APPEND, 0]), 'a', { kind: 'noop' }], 'an entry'],
     ['a ballot without its entry', [columns(APPEND), 'a'], 'cut off'],

@@ -10,6 +10,7 @@ import type { Database } from '../../../membership/environment/environment.ts'
 import { dataKey, encodeValue } from '../../../store/storage/layout.ts'
 import { RangeReader } from '../../../store/storage/range-reader.ts'
 import { EVERYTHING, type ScanSpec } from '../../../store/protocol/key-range.ts'
+import { segmentReaderOf } from './store-harness.ts'
 
 const PARTITIONS = 1024
 const ALL: ScanSpec = { ...EVERYTHING, reverse: false, limit: 100, bytesMax: 1 << 20, values: true }
@@ -49,7 +50,7 @@ async function put (partition: number, key: string, value = 'v'): Promise<void> 
 beforeEach(() => {
   database = new MemoryLevel({ storeEncoding: 'view', keyEncoding: 'view', valueEncoding: 'view' })
   asked = { iterators: 0, options: [], looked: () => Promise.resolve() }
-  reader = new RangeReader(counting(database, asked))
+  reader = new RangeReader(counting(database, asked), segmentReaderOf(database as unknown as Database))
 })
 
 const partitions = Array.from({ length: PARTITIONS }, (_, partition) => partition)

@@ -10,8 +10,12 @@ import type { Database } from '../../../membership/environment/environment.ts'
 import { DiskWork } from '../../../store/partitions/disk-work.ts'
 import type { ReplicaInput } from '../../../store/replication/state/host.ts'
 import { StoreReader } from '../../../store/storage/reader.ts'
-import { KEYS_PER_REQUEST_MAX, FAST_MS, STALL_MS, STALLED_MS, THREADS_MS } from '../../../store/storage/key-reader.ts'
+import type { Deleter } from '../../../store/storage/deleter.ts'
+import { KEYS_PER_REQUEST_MAX } from '../../../store/storage/key-reader.ts'
 import { encodeValue } from '../../../store/storage/layout.ts'
+import { FAST_MS, STALL_MS, STALLED_MS, THREADS_MS } from '../../../store/storage/read-cost.ts'
+import type { StoreIndex } from '../../../store/storage/store-index.ts'
+import { segmentReaderOf } from './store-harness.ts'
 
 const bytes = (text: string): Uint8Array => Buffer.from(text)
 
@@ -31,11 +35,12 @@ function disk ({ getSync = true, tookMs = () => 0 }: { getSync?: boolean, tookMs
       read.byThreads += keys.length
       return Promise.resolve(keys.map(record))
     }
-  }
+  } as unknown as Database
   const found: { partition: number, token: number, values: number }[] = []
   const failures: unknown[] = []
   const clock = { now: () => nowMs, wallNow: () => 0, setTimer: () => () => {} }
-  const work = new DiskWork(new StoreReader(database as unknown as Database), clock, {
+  const reader = new StoreReader(database, { buffered: () => undefined } as unknown as StoreIndex, segmentReaderOf(database))
+  const work = new DiskWork({ reader, deleter: {} as Deleter }, clock, {
     found: (partition, input) => {
       const { token, values } = input as ReplicaInput & { kind: 'fetched' }
       found.push({ partition, token, values: values.length })

@@ -282,6 +282,12 @@ export class ReplicaNet {
     this.#discardValues(store)
   }
 
+  /** Takes every entry out of a store's memory that its disk has. */
+  evict (name: string): void {
+    const copy = this.replica(name).copy!
+    copy.release(copy.last)
+  }
+
   /** Removes the values that a replica no longer relies on. A real disk does that later, one segment at a time. */
   #discardValues ({ replica, disk }: Store): void {
     for (const copy of [replica.copy, replica.receiver.copy]) {
@@ -293,13 +299,13 @@ export class ReplicaNet {
   #write (disk: Disk, write: StoreWrite): void {
     switch (write.kind) {
       case 'state': disk.state = write.state; return
-      case 'entry': filed(disk.logs, write.copy).set(write.entry.seq, plainEntry(write.entry)); return
+      case 'entry': append(filed(disk.logs, write.copy), plainEntry(write.entry)); return
       case 'dropEntries': case 'truncate': {
         const log = disk.logs.get(write.copy)
         for (const seq of log?.keys() ?? []) if (write.kind === 'truncate' ? seq >= write.from : seq <= write.to) log!.delete(seq)
         return
       }
-      case 'stubs': for (const stub of readStubs(write.block, write.first)) filed(disk.logs, write.copy).set(stub.seq, entryOf(stub)); return
+      case 'stubs': for (const stub of readStubs(write.block, write.first)) append(filed(disk.logs, write.copy), entryOf(stub)); return
       case 'items': for (const item of unpackItems(write.block)) this.#write(disk, { kind: 'item', copy: write.copy, ...item }); return
       case 'item':
         if (write.value === null) disk.data.get(write.copy)?.delete(keyText(write.key))
@@ -500,12 +506,25 @@ export class ReplicaNet {
     return lines
   }
 
+  /** The durable log of a store's live copy. */
+  storedLog (name: string): Entry[] {
+    const { disk } = this.store(name)
+    return entriesOn(disk, disk.state?.copy ?? -1, { from: 0, to: Infinity })
+  }
+
   /** The durable data of a store's live copy. */
   data (name: string): Record<string, string> {
     const { disk } = this.store(name)
     const found = disk.data.get(disk.state?.copy ?? -1) ?? new Map<string, { value: Uint8Array }>()
     return Object.fromEntries([...found].sort().map(([key, { value }]) => [key, Buffer.from(value).toString()]))
   }
+}
+
+/** Like the real log index, replaces the entries from that number on, and takes no entry after a gap. */
+function append (log: Map<number, Entry>, entry: Entry): void {
+  for (let seq = entry.seq; log.has(seq); seq++) log.delete(seq)
+  if (log.size > 0 && !log.has(entry.seq - 1)) throw new Error(`entry ${entry.seq} is written after entry ${[...log.keys()].at(-1)}`)
+  log.set(entry.seq, entry)
 }
 
 const entriesOn = ({ logs }: Disk, copy: number, { from, to }: { readonly from: number, readonly to: number }): Entry[] =>

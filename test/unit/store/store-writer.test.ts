@@ -1,48 +1,48 @@
 /**
- * Group commit (rule S8): one batch at a time with everything that waits for it, synced if anything in it must be; and nothing
+ * Group commit (rule S8): one frame of the log at a time with everything that waits for it, synced if anything in it must be; and nothing
  * after an error.
  */
 import { describe, expect, test } from 'vitest'
-import type { Database } from '../../../membership/environment/environment.ts'
 import { nextTurn } from '../../../membership/environment/system.ts'
 import type { StoreWrite } from '../../../store/log/effects.ts'
 import { BodyBytes } from '../../../store/log/body-bytes.ts'
+import { DatabaseSegments } from '../../../store/storage/database-segments.ts'
+import { visitFrame } from '../../../store/storage/frames.ts'
+import { Journal } from '../../../store/storage/journal.ts'
+import type { SegmentAppender, SegmentStore } from '../../../store/storage/segment-store.ts'
+import { Wal } from '../../../store/storage/wal.ts'
 import { StoreWriter } from '../../../store/storage/writer.ts'
-
-/** Begins the key under which a batch has its number; opening.test.ts looks at those. */
-const BATCH_TAG = 0x62
+import { memoryDatabase, STILL } from './store-harness.ts'
 
 /** The time in milliseconds, as the writer sees it. */
 let now = 0
 
+/** A call to the disk: a write of a frame, or, without keys, a sync of everything before. */
 interface Batch { readonly keys: readonly string[], readonly sync: boolean, readonly end: (error?: Error) => void }
 
-/** A writer on a database whose batches end when the test says so. `pages` ride with the next batch. */
-function writing (
-  syncEarlier?: () => Promise<void>, afterTurn?: (begin: () => void) => void
-): { writer: StoreWriter, batches: Batch[], pages: string[], failures: unknown[] } {
+/** A writer on a segment whose writes and syncs end when the test says so. `pages` ride with the next batch. */
+async function writing (afterTurn?: (begin: () => void) => void): Promise<{ writer: StoreWriter, batches: Batch[], pages: string[], failures: unknown[] }> {
   const batches: Batch[] = []
   const pages: string[] = []
   const failures: unknown[] = []
-  const database = {
-    batch: () => {
-      const all: Uint8Array[] = []
-      const add = (key: Uint8Array): void => { all.push(key) }
-      return {
-        put: add,
-        del: add,
-        write: ({ sync }: { sync: boolean }) => new Promise<void>((resolve, reject) => {
-          const keys = all.filter(key => key[0] !== BATCH_TAG).map(key => Buffer.from(key).toString())
-          batches.push({ keys, sync, end: error => { if (error === undefined) resolve(); else reject(error) } })
-        })
-      }
-    }
-  } as unknown as Database
-  const collect = (): void => { for (const page of pages.splice(0)) writer.put(Buffer.from(page), 1) }
+  const call = (keys: string[], sync: boolean): Promise<void> => new Promise((resolve, reject) => {
+    batches.push({ keys, sync, end: error => { if (error === undefined) resolve(); else reject(error) } })
+  })
+  const appender: SegmentAppender = {
+    write (_offset, frame, sync) {
+      const keys: string[] = []
+      visitFrame(frame as Buffer, { change: key => { keys.push(key.toString()) } })
+      return call(keys, sync)
+    },
+    sync: () => call([], true),
+    close: () => Promise.resolve()
+  }
+  const segments = { read: () => Promise.resolve(0), append: () => Promise.resolve(appender) } as unknown as SegmentStore
+  const wal = await Wal.recover({ segments, clock: STILL, salt: 1, written () {} }, { segment: 1, offset: 0 }, new Map([[1, 0]]))
+  const journal = new Journal({ wal, valueBytesMin: Infinity, segmentBytes: () => Infinity, backpressure: () => undefined })
+  const collect = (): void => { for (const page of pages.splice(0)) journal.put(Buffer.from(page), 1) }
   const failed = (error: unknown): void => { failures.push(error) }
-  const components = { database, bodies: new BodyBytes(), now: () => now, lastBatch: 0, syncEarlier, afterTurn, collect, failed }
-  const writer: StoreWriter = new StoreWriter(components)
-  return { writer, batches, pages, failures }
+  return { writer: new StoreWriter({ journal, bodies: new BodyBytes(), now: () => now, afterTurn, collect, failed }), batches, pages, failures }
 }
 
 const item = (key: string): StoreWrite[] => [{ kind: 'item', copy: 1, key: Buffer.from(key), value: Buffer.from('v'), seq: 1 }]
@@ -50,7 +50,7 @@ const turn = (): Promise<void> => new Promise(resolve => { setImmediate(resolve)
 
 describe('StoreWriter', () => {
   test('writes that come while a batch is written make the next batch, and are confirmed in their order', async () => {
-    const { writer, batches } = writing()
+    const { writer, batches } = await writing()
     const done: string[] = []
     for (const name of 'ab') writer.persist(0, item(name), () => { done.push(name) })
     writer.flush()
@@ -69,7 +69,7 @@ describe('StoreWriter', () => {
 
   test('the writes of one turn share a batch, which does not begin after a stop', async () => {
     const waiting: (() => void)[] = []
-    const { writer, batches } = writing(undefined, begin => { waiting.push(begin) })
+    const { writer, batches } = await writing(begin => { waiting.push(begin) })
     const write = (name: string): void => {
       writer.persist(0, item(name), () => {})
       writer.flush()
@@ -86,7 +86,7 @@ describe('StoreWriter', () => {
   })
 
   test('a page of the ledger is in the batch of what was persisted with it, whoever starts that batch (S11)', async () => {
-    const { writer, batches, pages } = writing()
+    const { writer, batches, pages } = await writing()
     writer.persist(0, item('a'), () => {})
     writer.flush()
     writer.persist(0, item('b'), () => {})
@@ -98,7 +98,7 @@ describe('StoreWriter', () => {
   })
 
   test('a persist without writes waits for the earlier ones, and causes no write', async () => {
-    const { writer, batches } = writing()
+    const { writer, batches } = await writing()
     const done: string[] = []
     writer.persist(0, item('a'), () => { done.push('a') })
     writer.flush()
@@ -111,15 +111,17 @@ describe('StoreWriter', () => {
     expect([done, batches.length]).toEqual([['a', 'empty'], 1])
   })
 
-  test('a batch is synced only if it must be, and then after everything that its sync might not cover', async () => {
+  test('a batch is synced only if it must be, and then together with everything before it', async () => {
     const events: string[] = []
-    const { writer, batches } = writing(async () => { events.push(`earlier after ${batches.length}`) })
+    const { writer, batches } = await writing()
     const written = async (names: string, synced: readonly boolean[]): Promise<void> => {
       for (const [index, name] of [...names].entries()) writer.persist(0, name === '-' ? [] : item(name), () => { events.push(name) }, synced[index])
       writer.flush()
       await turn()
-      batches.at(-1)!.end()
-      await turn()
+      for (let batch; (batch = batches.shift()) !== undefined; await turn()) {
+        events.push(batch.keys.length === 0 ? 'sync' : `${batch.sync ? 'synced write' : 'write'} of ${batch.keys.length}`)
+        batch.end()
+      }
     }
     await written('a', [false])
     await written('bc', [false, true])
@@ -128,12 +130,11 @@ describe('StoreWriter', () => {
     await written('-', [true])
     await written('-', [true])
     await written('e', [true])
-    expect(batches.map(({ keys, sync }) => [keys.length, sync])).toEqual([[1, false], [2, true], [1, false], [0, true], [1, true]])
-    expect(events).toEqual(['a', 'earlier after 1', 'b', 'c', 'd', 'earlier after 3', '-', '-', 'e'])
+    expect(events).toEqual(['write of 1', 'a', 'write of 2', 'sync', 'b', 'c', 'write of 1', 'd', 'sync', '-', '-', 'synced write of 1', 'e'])
   })
 
   test('after an error nothing more is acknowledged or written, and the error is reported once', async () => {
-    const { writer, batches, failures } = writing()
+    const { writer, batches, failures } = await writing()
     const done: string[] = []
     writer.persist(0, item('a'), () => { done.push('a') })
     writer.flush()
@@ -148,7 +149,7 @@ describe('StoreWriter', () => {
 })
 
 test('the unwritten bytes include those of the present batch', async () => {
-  const { writer, batches } = writing()
+  const { writer, batches } = await writing()
   const item = (bytes: number): StoreWrite => ({ kind: 'item', copy: 1, key: Buffer.alloc(10), value: Buffer.alloc(bytes), seq: 1 })
   expect(writer.unwrittenBytes).toBe(0)
   writer.persist(1, [item(1000)], () => {})
@@ -167,14 +168,13 @@ test('the unwritten bytes include those of the present batch', async () => {
 })
 
 test('the time of each batch is counted, by whether it was synced; one that fails is not', async () => {
-  const { writer, batches } = writing()
+  const { writer, batches } = await writing()
   for (const [ms, synced] of [[3, true], [40, false], [5, true]] as const) {
     writer.persist(0, item('a'), () => {}, synced)
     writer.flush()
     await turn()
     now += ms
-    batches.at(-1)!.end()
-    await turn()
+    for (let batch; (batch = batches.shift()) !== undefined; await turn()) batch.end()
   }
   writer.persist(0, item('a'), () => {})
   writer.flush()
@@ -182,4 +182,16 @@ test('the time of each batch is counted, by whether it was synced; one that fail
   batches.at(-1)!.end(new Error('full'))
   await turn()
   expect(writer.times).toMatchObject({ synced: { count: 2, totalMs: 8 }, unsynced: { count: 1, totalMs: 40 } })
+})
+
+test('a segment in a database is synced after the earlier batches that a synced one might not cover', async () => {
+  const database = memoryDatabase()
+  await database.open()
+  const events: string[] = []
+  const syncEarlier = async (): Promise<void> => { await turn(); events.push('earlier') }
+  const appender = await new DatabaseSegments({ database, clock: STILL, syncEarlier }).append(1, 0)
+  database.on('write', () => { events.push('batch') })
+  await appender.write(0, Buffer.from('frame'), false)
+  await appender.sync()
+  expect(events).toEqual(['batch', 'earlier', 'batch'])
 })

@@ -6,18 +6,17 @@
  * Mutations that were tried and are caught: data, logs, the index, times to live, or a log and its own data are not compared; older data is
  * not brought forward; strays, or copies of stores outside of the group, are not looked for.
  */
-import { MemoryLevel } from 'memory-level'
 import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../membership/model/configuration.ts'
-import type { Database } from '../../../membership/environment/environment.ts'
-import { encodeBody } from '../../../store/log/entry-codec.ts'
-import type { DurableState } from '../../../store/log/effects.ts'
+import { silentLog } from '../../../membership/environment/system.ts'
+import type { DurableState, StoreWrite } from '../../../store/log/effects.ts'
 import { type Change, type Entry, type Group, NO_BALLOT, withoutValues } from '../../../store/log/entries.ts'
-import {
-  BINARY, dataKey, encodeEntry, encodeExpiring, encodeRecord, encodeValue, expiryKey, identityKey, LAYOUT_VERSION, logKey, stateKey
-} from '../../../store/storage/layout.ts'
+import { BINARY, dataKey, encodeExpiring, encodeLogBlock, encodeValue, expiryKey, LAYOUT_VERSION, logKey, ranges } from '../../../store/storage/layout.ts'
+import { openEngine } from '../../../store/storage/open.ts'
 import { compareReplicas, type ReplicaComparison } from '../../../store/verify/replica-comparison.ts'
 import { StoppedDirectory } from '../../../store/verify/stopped-directory.ts'
+import { retryRecordsOf } from './replica-harness.ts'
+import { commit, memoryDatabase, STILL } from './store-harness.ts'
 
 const COPY = 3
 const bytes = (text: string): Uint8Array => Buffer.from(text)
@@ -69,21 +68,18 @@ function member (store: string, floor: number, applied: number): Stored {
 }
 
 async function directoryOf ({ store, group, copy, floor, applied, log, data, indexed, more }: Stored): Promise<StoppedDirectory> {
-  const database = new MemoryLevel({ storeEncoding: 'view', keyEncoding: 'view', valueEncoding: 'view' }) as unknown as Database
+  const database = memoryDatabase()
   await database.open()
-  const records: [Uint8Array, Uint8Array][] = []
   const state: DurableState = { group, promised: NO_BALLOT, copy, nextCopy: COPY + 1, floor, time: 0, applied, seat: undefined }
   const identity = { version: LAYOUT_VERSION, storeId: store, clusterName: 'coterie', clusterId: 'c', incarnation: 1, addresses: [] }
-  records.push([identityKey, encodeRecord(identityKey, identity)], [stateKey(0), encodeRecord(stateKey(0), state)])
-  for (const { seq, ballot, body } of log) records.push([logKey(0, COPY, seq), encodeEntry(logKey(0, COPY, seq), ballot, encodeBody(body))])
-  for (const [key, { seq, value, expires }] of data) {
-    const full = dataKey(0, COPY, bytes(key))
-    records.push([full, encodeValue(full, seq, bytes(value), expires)])
-    if (expires === undefined || !indexed) continue
-    const index = expiryKey(0, COPY, expires, bytes(key))
-    records.push([index, encodeExpiring(index, seq)])
-  }
-  for (const [key, record] of [...records, ...more]) await database.put(key, record, BINARY as object)
+  const { engine } = await openEngine({ database, clock: STILL, log: silentLog }, { directory: store, logDiskBytes: 1 }, identity)
+  const writes: StoreWrite[] = [{ kind: 'state', state }]
+  for (const entry of log) writes.push({ kind: 'entry', copy: COPY, entry })
+  for (const [key, { value, ...version }] of data) writes.push({ kind: 'item', copy: COPY, key: bytes(key), value: bytes(value), ...version })
+  await commit(engine, 0, writes)
+  await engine.close(true)
+  if (!indexed) await database.clear({ ...ranges.expiries, keyEncoding: 'view' })
+  for (const [key, record] of more) await database.put(key, record, BINARY as object)
   await database.close()
   return await StoppedDirectory.open(store, () => database)
 }
@@ -144,7 +140,7 @@ const differences: Record<string, { readonly change: (disks: Disks) => void, rea
     says: /node a still has the data of copy 2 of partition 0/
   },
   'a log of such a copy, at a node that has left': {
-    change: ({ left }) => { left.more.push([logKey(0, 1, 1), encodeEntry(logKey(0, 1, 1), NO_BALLOT, encodeBody({ kind: 'noop' }))]) },
+    change: ({ left }) => { left.more.push([logKey(0, 1, 1), encodeLogBlock(logKey(0, 1, 1), 11, retryRecordsOf(LOG).block)]) },
     says: /node left still has the log of copy 1/
   },
   'an index of such a copy': {
@@ -169,7 +165,7 @@ describe('what differs is found', () => {
   })
 
   test('a directory that is none, is damaged, or is in use', async () => {
-    const database = new MemoryLevel({ storeEncoding: 'view', keyEncoding: 'view', valueEncoding: 'view' }) as unknown as Database
+    const database = memoryDatabase()
     await expect(StoppedDirectory.open('empty', () => database)).rejects.toMatchObject({ code: 'STORE_DIRECTORY_DAMAGED' })
     expect(database.status).toBe('closed')
   })
