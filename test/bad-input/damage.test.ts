@@ -1,35 +1,43 @@
 /**
  * Damaged data directories (rule S8), one kind of damage at a time in the directory of one of three nodes, and what store/docs/failures.md
- * promises of each under "Which failures it survives": the store says with which code it stops, and does not start again; or, where LevelDB drops the
- * end of its log without a word, it starts as it was earlier, and is brought up to date. No client ever reads anything wrong. In the end the replica
- * has been repaired: all three disks have the same bytes.
+ * promises of each under "Which failures it survives": the store says with which code it stops, and does not start again; or, where LevelDB silently
+ * drops the end of its log, it recovers from the write-ahead log; if that has lost its end too, it starts as it was earlier and catches up.
+ * No client ever reads anything wrong. In the end the replica has been repaired: all three disks have the same bytes.
  *
  * Mutations that were tried and are caught: errors of reading, which LevelDB raises after it opened, pass as they come; a directory without an
  * identity gets another one; what LevelDB calls corrupt while the store runs is no damage; nor what membership cannot read at a start;
  * damage that was found is not noted for the next start; the numbers of batches are not compared; checksums are not compared; a leader neither
  * compares the history of a new process anew nor forgets what the former one had acknowledged.
  */
-import { cp, type FileHandle, open, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { cp, type FileHandle, open, readdir, readFile, rm, stat, truncate, writeFile } from 'node:fs/promises'
+import { basename, join } from 'node:path'
 import { afterAll, beforeEach, describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../membership/environment/seeded-random.ts'
 import type { Database } from '../../membership/environment/environment.ts'
 import { type Client, connect } from '../../store/client/client.ts'
-import { BINARY, identityKey, ledgerKey, ranges } from '../../store/storage/layout.ts'
+import { BINARY, checkpointKey, decodeNumbers, decodeValue, identityKey, isPointer, ledgerKey, type Pointer, ranges } from '../../store/storage/layout.ts'
+import { isLogSegment, segmentName } from '../../store/storage/segment-store.ts'
 import { type KillableNode, levelStorage, setAside } from '../../store/start.ts'
 import { eventually, PATIENCE_MS } from '../../store/verify/eventually.ts'
 import { compareReplicas } from '../../store/verify/replica-comparison.ts'
 import { StoppedDirectory } from '../../store/verify/stopped-directory.ts'
 import { isLong, rowsToRun } from '../effort.ts'
+import { hasTornTail, tearTail, writtenSegments } from '../process/torn-tail.ts'
 import { Nodes } from './nodes.ts'
 
 const KEYS = 400
 const PARTITIONS = 8
 /** Keys, all partitions among them, that are written again after the damage. */
 const TOUCHED = 100
+/** Segments end at half of this, and are collected once 32 times as much has been overwritten after them. */
+const LOG_DISK_BYTES = 32 * 1024
+
+/** The victim's log is one segment; or it has many, of which the first have been collected into value segments. */
+type Layout = 'one segment' | 'many segments'
 
 const keyOf = (index: number): string => `key-${index}`
-const valueOf = (index: number): string => `${index}: ${'v'.repeat(500)}`
+/** Half of the values stay in their segments, and the others are short enough to be in LevelDB. */
+const valueOf = (index: number): string => `${index}: ${'v'.repeat(index % 4 < 2 ? 500 : 240)}`
 const touched = (index: number): string => `${index}: again`
 const all = Array.from({ length: KEYS }, (_, index) => index)
 
@@ -59,24 +67,47 @@ async function settled (members: readonly KillableNode[]): Promise<void> {
   })
 }
 
+async function putAll (indexes: readonly number[], value: (index: number) => string): Promise<void> {
+  for (let first = 0; first < indexes.length; first += 100) {
+    await client.batch(indexes.slice(first, first + 100).map(index => ({ type: 'put' as const, key: keyOf(index), value: value(index) })))
+  }
+}
+
+/** Leaves the values of the even keys in value segments, those of the odd keys in older segments of the log, and some frames in the newest. */
+async function fillSegments (victim: KillableNode): Promise<void> {
+  const odd = all.filter(index => index % 2 === 1)
+  await putAll(odd, () => 'garbage '.repeat(1000))
+  await putAll(odd, valueOf)
+  await eventually(PATIENCE_MS, async () => {
+    const names = await readdir(directory)
+    return names.some(name => name.endsWith('.values')) && !names.includes('000001.wal') ? undefined : `nothing is collected: ${names.join()}`
+  })
+  await eventually(PATIENCE_MS, async () => {
+    await client.put(keyOf(1), valueOf(1))
+    await settled([...survivors, victim])
+    const { size } = await stat((await filesLike(/\.wal$/)).at(-1)!)
+    return size > 500 && size < LOG_DISK_BYTES / 4 ? undefined : `the newest segment has ${size} bytes`
+  })
+}
+
 /** A cluster of three with data, of which the victim has ended. */
-async function form (): Promise<void> {
+async function form (layout: Layout): Promise<void> {
   nodes = await Nodes.create()
   end = () => nodes.close()
   directory = nodes.directory()
   directories = [nodes.directory(), nodes.directory()]
   const replication = { rereplicateAfterMs: 0 }
   const founder = await nodes.found({ expect: 3, partitions: PARTITIONS, replicas: 3, directory: directories[0]!, replication })
-  const start = (name: string): Promise<KillableNode> => nodes.start({ seeds: [founder.address], directory: name, replication })
-  const [other, victim] = await Promise.all([start(directories[1]!), start(directory)])
+  const start = (name: string, more = {}): Promise<KillableNode> =>
+    nodes.start({ seeds: [founder.address], directory: name, replication: { ...replication, ...more } })
+  const [other, victim] = await Promise.all([start(directories[1]!), start(directory, layout === 'many segments' ? { logDiskBytes: LOG_DISK_BYTES } : {})])
   survivors = [founder, other]
   storeId = victim.storeId
   client = await connect([founder.address])
   end = async () => { await client.close(); await nodes.close() }
   await settled([...survivors, victim])
-  for (let first = 0; first < KEYS; first += 100) {
-    await client.batch(Array.from({ length: 100 }, (_, index) => ({ type: 'put' as const, key: keyOf(first + index), value: valueOf(first + index) })))
-  }
+  await putAll(all, valueOf)
+  if (layout === 'many segments') await fillSegments(victim)
   expected = all.map(valueOf)
   await settled([...survivors, victim])
   await victim.close()
@@ -91,16 +122,16 @@ async function restore (): Promise<void> {
   await cp(undamaged(), directory, { recursive: true })
 }
 
-/** False from the moment on that the cluster goes on with the victim, or with another store in its place. */
-let unchanged = false
+/** The layout of the victim's directory; false once the cluster goes on with the victim, or with another store in its place. */
+let unchanged: Layout | false = false
 
-// A directory that is refused changes nothing in the cluster, so that the next test can use it with an undamaged directory.
-beforeEach(async () => {
-  if (unchanged) return await restore()
+/** A directory that is refused changes nothing in the cluster, so that the next test can use it with an undamaged directory. */
+async function prepare (layout: Layout): Promise<void> {
+  if (unchanged === layout) return await restore()
   await end()
-  await form()
-  unchanged = true
-})
+  await form(layout)
+  unchanged = layout
+}
 
 afterAll(() => end())
 
@@ -161,10 +192,10 @@ async function expectRightAnswers (): Promise<void> {
 }
 
 /** Not once, and not again: nothing that a first attempt does makes the directory look sound. */
-async function expectRefusal (code: string): Promise<void> {
+async function expectRefusal (code: string, file = ''): Promise<void> {
   for (let attempt = 0; attempt < 2; attempt++) {
     const again = nodes.create({ directory, seeds: survivors.map(({ address }) => address) })
-    await expect(again.start()).rejects.toMatchObject({ code })
+    await expect(again.start()).rejects.toMatchObject({ code, message: expect.stringContaining(file) as string })
     expect(again.status().state).toBe('closed')
     await expectRightAnswers()
   }
@@ -238,23 +269,81 @@ const refused: readonly (readonly [string, string, () => Promise<void>])[] = [
   ['a table cut in half', DAMAGED, () => eachTable(cutInHalf)],
   ['an empty table', DAMAGED, () => eachTable(truncate)],
   ['a missing table', DAMAGED, () => eachTable(rm)],
-  // Batches in its middle are lost, and later ones are there.
-  ['a log garbled in its middle', DAMAGED, eachLike(/\.log$/, path => overwrite(path, 0.4))],
   // The store's name with them.
   ['a log garbled at its beginning', DAMAGED, eachLike(/\.log$/, path => overwrite(path, 0))],
   ['a garbled state record', DAMAGED, () => garbleRecord(ranges.states)],
-  ['a garbled entry of the log', DAMAGED, () => garbleRecord(ranges.logs)],
+  ['a garbled checkpoint', DAMAGED, () => garbleRecord({ gte: checkpointKey, lt: Buffer.from('d') })],
+  ['a garbled segment table', DAMAGED, () => garbleRecord(ranges.segments)],
   ['a garbled ledger', DAMAGED, () => inDatabase(database => database.put(ledgerKey(1), Buffer.from('a ledger'), BINARY as object))],
   ['a garbled record of membership', DAMAGED, () => garbleRecord(MEMBERSHIP)],
   ['no identity', DAMAGED, () => inDatabase(database => database.del(identityKey, BINARY as object))]
 ]
 
 describe('a damaged directory is refused, nothing of it is served, and a new store takes its place', () => {
+  beforeEach(() => prepare('one segment'))
+
   test.each(refused)('%s: %s', async (name, code, damage) => {
     await damage()
     await expectRefusal(code)
     // What was wrong with the old directory makes no difference to the new one.
     if (isLong || name === refused.at(-1)![0]) await expectRepair()
+  })
+})
+
+/** The first pointer of the data into a value segment, or into the oldest segment of the log that has live values. */
+async function pointerInto (kind: 'log' | 'values'): Promise<Pointer> {
+  const records = await readUndamaged(database => database.iterator<Uint8Array, Uint8Array>({ ...ranges.data, ...BINARY }).all())
+  return records.map(([key, record]) => decodeValue(key, record).value).filter(isPointer)
+    .filter(({ segment }) => isLogSegment(segment) === (kind === 'log')).sort((a, b) => a.segment - b.segment)[0]!
+}
+
+async function readUndamaged<Result> (read: (database: Database) => Promise<Result>): Promise<Result> {
+  const database = levelStorage(await nodes.copyOf(undamaged()))
+  await database.open()
+  try {
+    return await read(database)
+  } finally {
+    await database.close()
+  }
+}
+
+const SEGMENTS = {
+  'the newest segment': async () => (await filesLike(/\.wal$/)).at(-1)!,
+  'an older segment': async () => join(directory, segmentName((await pointerInto('log')).segment)),
+  'a value segment': async () => join(directory, segmentName((await pointerInto('values')).segment))
+}
+
+/** Replaces a segment with as many bytes of another store's log. */
+async function replaceWithForeign (path: string): Promise<void> {
+  const foreign = await readFile((await writtenSegments(directories[0]!))[0]!)
+  await writeFile(path, Buffer.alloc((await stat(path)).size, foreign))
+}
+
+const refusedSegments: readonly (readonly [keyof typeof SEGMENTS, string, FileChange])[] = [
+  ['the newest segment', 'garbled', path => overwrite(path, 0.4)],
+  ['the newest segment', 'garbled at its end', path => overwrite(path, 1)],
+  ['the newest segment', 'from another store', replaceWithForeign],
+  ...(Object.keys(SEGMENTS) as (keyof typeof SEGMENTS)[]).flatMap(segment =>
+    [[segment, 'cut in half', cutInHalf], [segment, 'empty', truncate], [segment, 'missing', rm]] as const)
+]
+
+describe('a directory with many segments is refused', () => {
+  beforeEach(() => prepare('many segments'))
+
+  test.each(refusedSegments)('when %s is %s, and the error names the file', async (segment, _how, damage) => {
+    const path = await SEGMENTS[segment]()
+    await damage(path)
+    await expectRefusal(DAMAGED, basename(path))
+  })
+
+  test.each<[string, () => Promise<void>]>([
+    ['a block of the log index is garbled', () => garbleRecord(ranges.logs)],
+    // LevelDB skips the rest of a block of 32 KiB: batches are lost, and later ones are there.
+    ["LevelDB's log is garbled in its middle", eachLike(/\.log$/, path => overwrite(path, 0.2))],
+    ['LevelDB has lost batches whose segments are gone', eachLike(/\.log$/, path => inside(path, (file, bytes) => file.truncate(Math.floor(bytes / 5))))]
+  ])('when %s', async (_name, damage) => {
+    await damage()
+    await expectRefusal(DAMAGED)
   })
 })
 
@@ -264,8 +353,10 @@ async function onlyDataIsDamaged (): Promise<boolean> {
   if (opened === undefined) return false
   let unreadable = false
   for (const [partition, { state }] of opened.partitions) await opened.data(partition, state.copy!).catch(() => { unreadable = true })
+  // A start also looks at the first key of each copy.
+  const starts = await opened.strays().then(() => true, () => false)
   await opened.close()
-  return unreadable
+  return unreadable && starts
 }
 
 const unnoticed: typeof refused = [
@@ -273,9 +364,9 @@ const unnoticed: typeof refused = [
   ['a table of which a part with values is garbled', DAMAGED, async () => {
     await compact()
     const [path] = await filesLike(/\.ldb$/)
-    for (let part = 1; part < 20; part++) {
+    for (let part = 1; part < 50; part++) {
       const before = await readFile(path!)
-      await inside(path!, async (file, bytes) => { await file.write(Buffer.alloc(40, 0x55), 0, 40, Math.floor(bytes * part / 20)) })
+      await inside(path!, async (file, bytes) => { await file.write(Buffer.alloc(40, 0x55), 0, 40, Math.floor(bytes * part / 50)) })
       if (await onlyDataIsDamaged()) return
       await writeFile(path!, before)
     }
@@ -283,32 +374,53 @@ const unnoticed: typeof refused = [
   }]
 ]
 
+async function expectStop (code: string, file = ''): Promise<void> {
+  unchanged = false
+  const again = nodes.create({ directory, seeds: survivors.map(({ address }) => address) })
+  const failed = new Promise<unknown>(resolve => { again.once('failed', resolve) })
+  let error: unknown
+  void failed.then(reason => { error = reason })
+  await again.start()
+  // Replicas take turns, so that it is asked for each key sooner or later.
+  await eventually(PATIENCE_MS, async () => {
+    await expectRightAnswers()
+    return error === undefined ? 'it has not failed' : undefined
+  })
+  expect(error).toMatchObject({ code, message: expect.stringContaining(file) as string })
+  expect(again.status().state).toBe('failed')
+  await again.close()
+  await expectRefusal(code, file)
+  await expectRepair()
+}
+
+const flipValue = (path: string, { offset }: Pointer): Promise<void> => inside(path, async file => { await file.write('!', offset + 100) })
+
+const unnoticedSegments = [
+  ['values', 'has a garbled value', flipValue],
+  ['log', 'has a garbled value', flipValue],
+  ['values', 'is from another store', replaceWithForeign],
+  ['log', 'is from another store', replaceWithForeign]
+] as const
+
 describe('damage that opening does not see is seen when it is read: the store stops, and does not start again', () => {
+  test.each(rowsToRun(1, unnoticedSegments))('an older segment (%s) %s, and the error names the file', async (kind, _how, damage) => {
+    await prepare('many segments')
+    const pointer = await pointerInto(kind)
+    await damage(join(directory, segmentName(pointer.segment)), pointer)
+    await expectStop(DAMAGED, segmentName(pointer.segment))
+  })
+
   test.each(rowsToRun(1, unnoticed))('%s: %s', async (_name, code, damage) => {
-    unchanged = false
+    await prepare('one segment')
     await damage()
-    const again = nodes.create({ directory, seeds: survivors.map(({ address }) => address) })
-    const failed = new Promise<unknown>(resolve => { again.once('failed', resolve) })
-    let error: unknown
-    void failed.then(reason => { error = reason })
-    await again.start()
-    // Replicas take turns, so that it is asked for each key sooner or later.
-    await eventually(PATIENCE_MS, async () => {
-      await expectRightAnswers()
-      return error === undefined ? 'it has not failed' : undefined
-    })
-    expect(error).toMatchObject({ code })
-    expect(again.status().state).toBe('failed')
-    await again.close()
-    await expectRefusal(code)
-    await expectRepair()
+    await expectStop(code)
   })
 })
 
-// LevelDB drops the damaged end of a log without a word, as if it had never been synced: what is left is an older state of the store.
+// LevelDB drops the damaged end of a log without a word, as if it had never been synced: what is left is an older checkpoint.
 const ends: readonly (readonly [string, (path: string, attempt: number) => Promise<void>])[] = [
   ['cut in half', cutInHalf],
-  // The last batch may tell nothing of the partitions: then more than that is damaged.
+  // The last batch may be no checkpoint: then more than that is damaged.
   ['garbled at its end', (path, attempt) => inside(path, async (file, bytes) => {
     const length = Math.min(bytes, 40 + 200 * attempt)
     await file.write(Buffer.alloc(length, 0x55), 0, length, bytes - length)
@@ -325,28 +437,55 @@ async function reached (): Promise<Map<number, { readonly last: number, readonly
   return found
 }
 
-describe('a store that has lost the end of its log starts with an older state, and is brought up to date', () => {
-  test.each(rowsToRun(1, ends))('%s', async (_name, damage) => {
-    unchanged = false
+async function checkpointOffset (database: Database): Promise<number> {
+  return decodeNumbers<'offset'>(checkpointKey, await database.get(checkpointKey, BINARY) as Uint8Array).offset
+}
+
+/** Damages the end of LevelDB's log until it has lost a checkpoint. Returns the offset in the write-ahead log of the one that is left. */
+async function loseCheckpoint (damage: typeof ends[number][1]): Promise<number> {
+  const whole = await readUndamaged(checkpointOffset)
+  for (let attempt = 0; ; attempt++) {
+    // Opening it has made another log of what was there.
+    await restore()
+    await eachLike(/\.log$/, path => damage(path, attempt))()
+    let left = whole
+    await inDatabase(async database => { left = await checkpointOffset(database) })
+    if (left < whole) return left
+    expect(attempt).toBeLessThan(ATTEMPTS_MAX)
+  }
+}
+
+async function expectReturn (): Promise<void> {
+  unchanged = false
+  await writeAgain()
+  const again = await nodes.start({ directory, seeds: survivors.map(({ address }) => address) })
+  expect(again.storeId).toBe(storeId)
+  await expectRightAnswers()
+  await expectEqualDisks(again, directory)
+}
+
+describe("a store that has lost the end of LevelDB's log", () => {
+  beforeEach(() => prepare('one segment'))
+
+  test.each(ends)('%s: recovers everything from its write-ahead log', async (_name, damage) => {
     // What the disk has, and not what the node knew before it ended: it writes until then.
     const whole = await reached()
-    for (let attempt = 0; ; attempt++) {
-      // Opening it has made another log of what was there.
-      await restore()
-      await eachLike(/\.log$/, path => damage(path, attempt))()
-      const left = await reached()
-      if ([...whole].some(([partition, { last, applied }]) => left.get(partition)!.last < last || left.get(partition)!.applied < applied)) break
-      expect(attempt, JSON.stringify([...left])).toBeLessThan(ATTEMPTS_MAX)
-    }
-    await writeAgain()
-    const again = await nodes.start({ directory, seeds: survivors.map(({ address }) => address) })
-    expect(again.storeId).toBe(storeId)
-    await expectRightAnswers()
-    await expectEqualDisks(again, directory)
+    await loseCheckpoint(damage)
+    expect(await reached()).toEqual(whole)
+    if (isLong) await expectReturn()
+  })
+
+  test.each(rowsToRun(1, ends))('%s, and what its write-ahead log had after that, starts with an older state and catches up', async (_name, damage) => {
+    const whole = await reached()
+    await truncate(join(directory, '000001.wal'), await loseCheckpoint(damage) + 10)
+    const left = await reached()
+    expect([...whole].some(([partition, { last, applied }]) => (left.get(partition)?.last ?? 0) < last || left.get(partition)!.applied < applied)).toBe(true)
+    await expectReturn()
   })
 })
 
 test.runIf(isLong)('a log that is garbled all over is one or the other, as its last part was hit or not', async () => {
+  await prepare('one segment')
   unchanged = false
   await eachLike(/\.log$/, garble)()
   await writeAgain()
@@ -361,10 +500,9 @@ test.runIf(isLong)('a log that is garbled all over is one or the other, as its l
   }
 })
 
-test('an undamaged directory is right', async () => {
-  unchanged = false
-  await writeAgain()
-  const again = await nodes.start({ directory, seeds: survivors.map(({ address }) => address) })
-  expect(again.storeId).toBe(storeId)
-  await expectEqualDisks(again, directory)
+test.each(rowsToRun(1, ['many segments', 'one segment'] as const))('an undamaged directory with %s is right, and a torn tail is cut off', async layout => {
+  await prepare(layout)
+  const segment = await tearTail(directory)
+  await expectReturn()
+  expect(await hasTornTail(segment)).toBe(false)
 })

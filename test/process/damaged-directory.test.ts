@@ -1,18 +1,20 @@
 /**
- * Damaged directories of real processes (rule S8): one of LevelDB's files at a time is cut off or overwritten while its node is down. The
+ * Damaged directories of real processes (rule S8): one file at a time is cut off or overwritten while its node is down. The
  * node says so and ends; with `--repair` it is replaced by a new store, which gets its data from the others. Meanwhile they serve
- * everything. In the end the disks of all nodes have the same bytes.
+ * everything. In the end the disks of all nodes have the same bytes. A torn tail of the write-ahead log is no damage.
  *
  * What opening finds in which damage is in test/bad-input/damage.test.ts.
  */
-import { open, readdir } from 'node:fs/promises'
+import { open, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
 import { connect } from '../../store/client/client.ts'
+import { checkHistory } from '../../store/verify/checker.ts'
 import { checkDisks } from '../../store/verify/disk-check.ts'
 import { ProcessCluster } from '../../store/verify/process-cluster.ts'
 import { rowsToRun } from '../effort.ts'
-import { load, missing } from './traffic.ts'
+import { hasTornTail, tearTail } from './torn-tail.ts'
+import { load, missing, Traffic } from './traffic.ts'
 
 const NODES = 3
 const VICTIM = 2
@@ -23,10 +25,15 @@ afterEach(async () => {
   for (const cleanup of cleanups.splice(0).reverse()) await cleanup()
 })
 
-async function changeFiles (directory: string, pattern: RegExp, change: (bytes: Buffer) => Buffer): Promise<void> {
+/** @param change undefined deletes the files */
+async function changeFiles (directory: string, pattern: RegExp, change: ((bytes: Buffer) => Buffer) | undefined): Promise<void> {
   const names = (await readdir(directory)).filter(name => pattern.test(name))
   expect(names, `files like ${String(pattern)}`).not.toEqual([])
   for (const name of names) {
+    if (change === undefined) {
+      await rm(join(directory, name))
+      continue
+    }
     const file = await open(join(directory, name), 'r+')
     const changed = change(await file.readFile())
     await file.truncate(changed.length)
@@ -38,8 +45,11 @@ async function changeFiles (directory: string, pattern: RegExp, change: (bytes: 
 const half = (bytes: Buffer): Buffer => bytes.subarray(0, bytes.length >> 1)
 
 /** Every node is opened once more before it is damaged, so that it has a table as well as a log. */
-const damages: readonly (readonly [string, RegExp, (bytes: Buffer) => Buffer])[] = [
+const damages: readonly (readonly [string, RegExp, ((bytes: Buffer) => Buffer) | undefined])[] = [
   ['manifest cut off', /^MANIFEST/, half],
+  ['write-ahead log cut off', /\.wal$/, half],
+  ['write-ahead log overwritten', /\.wal$/, bytes => bytes.fill(0xff, 100, 120)],
+  ['write-ahead log deleted', /\.wal$/, undefined],
   ['manifest overwritten', /^MANIFEST/, bytes => { bytes.fill(0xff, 4, 20); return bytes }],
   ['pointer to the manifest cut off', /^CURRENT$/, half],
   ['pointer to a manifest that is not there', /^CURRENT$/, () => Buffer.from('MANIFEST-999999\n')],
@@ -53,7 +63,7 @@ test('a node whose directory was damaged says so, and with --repair is replaced 
   cleanups.push(() => client.close())
   await load(client)
   const directory = cluster.directory(VICTIM)
-  const tried = rowsToRun(1, damages)
+  const tried = rowsToRun(2, damages)
   let { storeId } = (await cluster.settled(client))[VICTIM]!
   for (const [name, pattern, change] of tried) {
     cluster.node(VICTIM).signal('SIGTERM')
@@ -65,6 +75,7 @@ test('a node whose directory was damaged says so, and with --repair is replaced 
     const refused = cluster.restart(VICTIM)
     expect(await refused.exit(), name).toEqual({ code: 1, signal: null })
     expect(refused.errors, name).toMatch(/^STORE_DIRECTORY_DAMAGED: /m)
+    if (name.startsWith('write-ahead log')) expect(refused.errors, name).toContain('000001.wal')
     expect(await missing(client)).toEqual([])
 
     cluster.move(VICTIM, cluster.address(VICTIM), ['--repair', '--seed', cluster.address(0)])
@@ -77,6 +88,30 @@ test('a node whose directory was damaged says so, and with --repair is replaced 
     expect(await missing(client), name).toEqual([])
   }
   expect((await readdir(cluster.root)).filter(name => name.includes('damaged'))).toHaveLength(tried.length)
+  await cluster.quiet(client)
+  await cluster.killAll()
+  expect(await checkDisks(cluster, [0, 1, VICTIM], PARTITIONS)).toMatchObject({ problems: [], copies: NODES * PARTITIONS })
+})
+
+test('a node that is killed amid writes cuts off the torn tail of its log, and catches up', async () => {
+  const cluster = await ProcessCluster.form({ nodes: NODES, partitions: PARTITIONS })
+  cleanups.push(() => cluster.close())
+  const client = await connect([0, 1].map(index => cluster.address(index)))
+  cleanups.push(() => client.close())
+  await load(client)
+  const { storeId } = (await cluster.settled(client))[VICTIM]!
+  const traffic = new Traffic([client], 1)
+  await traffic.progress(50)
+  await cluster.node(VICTIM).kill()
+  const segment = await tearTail(cluster.directory(VICTIM))
+  await traffic.progress(50)
+
+  expect(await cluster.restart(VICTIM).event('joined')).toMatchObject({ storeId })
+  expect(await hasTornTail(segment)).toBe(false)
+  await traffic.progress(50)
+  expect(checkHistory((await traffic.stop()).history)).toEqual({ ok: true })
+  await cluster.settled(client)
+  expect(await missing(client)).toEqual([])
   await cluster.quiet(client)
   await cluster.killAll()
   expect(await checkDisks(cluster, [0, 1, VICTIM], PARTITIONS)).toMatchObject({ problems: [], copies: NODES * PARTITIONS })

@@ -7,18 +7,25 @@ import { closeSync, openSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { silentLog } from 'coterie/membership'
 import { connect, startNode } from 'coterie'
+import { REPLICATION_DEFAULTS } from '../../store/node/options.ts'
+import { levelStorage } from '../../store/start.ts'
 import { LOG_BYTES } from '../../store/storage/batch-chain.ts'
+import { segmentBytesFor } from '../../store/storage/retention.ts'
 
-const [directory = ''] = process.argv.slice(2)
+const [directory = '', segments] = process.argv.slice(2)
+/** As a plugin, LevelDB holds the segments and all values. */
+const parts = segments === 'database' ? { storage: (path: string) => levelStorage(path) } : {}
+/** The file that writes are appended to, and the size at which a new one is opened. */
+const [LOG, FULL_BYTES] = segments === 'database' ? ['.log', LOG_BYTES] : ['.wal', segmentBytesFor(REPLICATION_DEFAULTS.logDiskBytes, 0)]
 /** More than LevelDB writes into one log. */
 const KEYS = 48
 const VALUE_BYTES = 400 * 1024
 const WITHOUT_MS = 700
 
 const open = async (found: boolean): Promise<Awaited<ReturnType<typeof startNode>>> =>
-  await startNode({ directory, ...found ? { found, partitions: 4, replicas: 1 } : {}, membership: { preset: 'test' } }, { log: silentLog })
+  await startNode({ directory, ...found ? { found, partitions: 4, replicas: 1 } : {}, membership: { preset: 'test' } }, { log: silentLog, ...parts })
 
-const logBytes = (): number => statSync(join(directory, readdirSync(directory).find(name => name.endsWith('.log'))!)).size
+const logBytes = (): number => statSync(join(directory, readdirSync(directory).filter(name => name.endsWith(LOG)).sort().at(-1)!)).size
 
 const taken: number[] = []
 let timer: NodeJS.Timeout | undefined
@@ -62,7 +69,7 @@ take()
 const refused = await open(false).then(() => 'nothing', (error: unknown) => (error as { code: string }).code)
 giveBack()
 
-// LevelDB has opened none of its tables yet.
+// None of the tables and older segments is open yet.
 const node = await open(false)
 const failures: string[] = []
 node.on('failed', error => { failures.push(String(error)) })
@@ -74,7 +81,7 @@ codes.push(exhaust())
 const got = (await client.getMany(keys)).filter((value, index) => value === values.get(keys[index]!)).length
 // The log is nearly filled first, so that even a slow machine needs a new one while there is no descriptor.
 giveBack()
-for (const key of keys) if (logBytes() < LOG_BYTES - 8 * VALUE_BYTES) await write(client, [key])
+for (const key of keys) if (logBytes() < FULL_BYTES - 8 * VALUE_BYTES) await write(client, [key])
 codes.push(exhaust())
 await write(client)
 const written = (await client.getMany(keys)).filter((value, index) => value === values.get(keys[index]!)).length
