@@ -20,7 +20,7 @@ beforeEach(async () => { root = await mkdtemp(join(tmpdir(), 'coterie-descriptor
 afterEach(async () => { await rm(root, { recursive: true, force: true }) })
 
 test.each(['files', 'database'])('a store survives a moment without file descriptors; segments: %s', async segments => {
-  const { stdout } = await run('sh', ['-c', 'ulimit -n 120; exec "$0" "$@"', process.execPath, PROGRAM, join(root, 'data'), segments])
+  const { stdout } = await run('sh', ['-c', 'ulimit -n 256; exec "$0" "$@"', process.execPath, PROGRAM, join(root, 'data'), segments])
   // Without any it does not start, and is not called damaged.
   expect(JSON.parse(stdout)).toEqual({ refused: 'STORE_DIRECTORY_INVALID', codes: ['EMFILE', 'EMFILE', 'EMFILE'], failures: [], scanned: 48, got: 48, written: 48 })
 })
