@@ -28,7 +28,7 @@ export interface SegmentStore {
   /** Fills `target` from an offset. Returns the number of bytes read, which is less only at the end of the segment. */
   read (segment: number, offset: number, target: Uint8Array): Promise<number>
   readSync? (segment: number, offset: number, target: Uint8Array): number
-  /** The segment may reappear after a power loss. */
+  /** The segment may reappear after a power loss, until the next call of `append` has returned. */
   remove (segment: number): Promise<void>
   close (): Promise<void>
 }

@@ -59,23 +59,18 @@ export class EngineHost {
   /**
    * Begins to open the directory, and stops after a number of events. The caller then ends the process.
    * @param fillsDisk continues with a full disk instead, which may fail the opening but is never damage
-   * @returns true if the directory was open before that point
    */
-  async interruptOpening (events: number, fillsDisk: boolean): Promise<boolean> {
+  async interruptOpening (events: number, fillsDisk: boolean): Promise<void> {
     const outcomes: unknown[] = []
     this.open().then(() => outcomes.push('open'), (error: unknown) => outcomes.push(error))
     await this.runEvents(events, () => outcomes.length > 0)
-    if (outcomes.length > 0) {
-      assert.equal(outcomes[0], 'open')
-      return true
-    }
-    if (!fillsDisk) return false
+    assert.equal(outcomes[0] ?? 'open', 'open')
+    if (!fillsDisk) return
     this.isFull = true
     await this.runEvents(Infinity, () => outcomes.length > 0)
-    if (outcomes[0] === 'open') return false
+    if (outcomes[0] === 'open') return
     assert.equal((outcomes[0] as StoreError).code, 'STORE_DIRECTORY_INVALID')
     assert.equal(this.files.openAppenders, 0)
-    return false
   }
 
   /** Kills the process, or cuts the power. The disk has room again afterwards. */
