@@ -65,6 +65,25 @@ test('the end of a segment is not visible to the collector before its commit res
   expect(dropped).toEqual([])
 })
 
+test('a segment is deleted only after the reads of its values have ended', async () => {
+  const host = newHost()
+  const { simulation, files, environment: { clock } } = host
+  const store = await open(host)
+  const { engine } = store
+  // Large enough to be read on a thread.
+  const [key, value] = [Buffer.from('key'), Buffer.alloc(200_000, 1)]
+  await commit(host, store, [{ kind: 'item', copy: 0, key, value, seq: 0 }])
+  files.readMs = 100_000
+  const read = engine.reader.fetch([{ partition: 0, copy: 0, keys: [key] }])
+  await commit(host, store, [{ kind: 'item', copy: 0, key, value: null, seq: 0 }])
+  engine.start({ dropValues: () => {}, failed: error => { throw error } })
+  engine.limitGarbage(0)
+  for (let ms = 1000; ms < files.readMs; ms += 1000) clock.setTimer(ms, () => { engine.tick(clock.now()) })
+  expect(value.equals((await simulation.settle(read))[0]![0]!.value)).toBe(true)
+  await simulation.run()
+  expect(files.sizes.has(1)).toBe(false)
+})
+
 test('a directory whose database has lost all but its first record keeps its log', async () => {
   const host = newHost()
   const store = await open(host)

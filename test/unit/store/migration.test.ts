@@ -12,9 +12,9 @@ import { asBuffer } from '../../../store/log/byte-writer.ts'
 import { encodeBody } from '../../../store/log/entry-codec.ts'
 import { ballotEnd, readBallot } from '../../../store/log/stubs.ts'
 import type { DatabaseRecord } from '../../../store/storage/batches.ts'
-import { unseal } from '../../../store/storage/checksum.ts'
+import { CHECKSUM_BYTES, seal, unseal } from '../../../store/storage/checksum.ts'
 import {
-  BINARY, copyOf, decodeIdentity, decodeState, decodeValue, identityKey, partitionOfState, ranges, type RecordRange, userKeyLength
+  BINARY, copyOf, decodeIdentity, decodeState, decodeValue, identityKey, oldLogKey, partitionOfState, ranges, type RecordRange, userKeyLength
 } from '../../../store/storage/layout.ts'
 import { levelStorage } from '../../../store/storage/level-storage.ts'
 import { isLong } from '../../effort.ts'
@@ -60,7 +60,8 @@ async function expectMigrated (host: EngineHost): Promise<void> {
   expectUnchanged(host, ['states', 'data', 'expiries', 'ledgers'])
   expect(within(ranges.oldLogs, recordsOf(host))).toEqual([])
   expect(host.files.sizes.size > 0).toBe(host.place === 'files')
-  expect(engine.liveBytes).toBe(within(ranges.data).reduce((sum, [key, record]) => sum + userKeyLength(key) + decodeValue(key, record).value.length, 0))
+  const sizes = within(ranges.data).map(([key, record]) => userKeyLength(key) + decodeValue(key, record).value.length)
+  expect(engine.liveBytes).toBe(sizes.reduce((sum, size) => sum + size))
   for (const [partition, { state: { copy, applied }, entries: unapplied }] of partitions) {
     const expected = within(ranges.oldLogs).filter(([key]) => copyOf(key).partition === partition).map(([key, record]) => {
       const bytes = asBuffer(unseal(key, record, 'an entry'))
@@ -108,6 +109,24 @@ describe.each(PLACES)('with segments in %s', place => {
     }
     expect([...versions]).toEqual([2, 3])
   })
+})
+
+test('an interrupted migration leaves nothing behind that revives entries which the previous release has since removed', async () => {
+  const host = hostWithLayout2('files')
+  const [lastKey, lastRecord] = within(ranges.oldLogs).at(-1)!
+  const { partition, copy } = copyOf(lastKey)
+  const ballot = lastRecord.subarray(0, ballotEnd(asBuffer(lastRecord), 0))
+  // Each of these entries fills a segment.
+  const keys = [1, 2, 3].map(more => oldLogKey(partition, copy, read48(lastKey, 7) + more))
+  const operations = [{ kind: 'put', key: Buffer.from('key'), value: Buffer.alloc(1024 * 1024) }] as const
+  const body = encodeBody({ kind: 'write', id: { client: 'c', number: 1, base: 0 }, operations })
+  for (const key of keys) host.disk.corrupt(key, seal(key, Buffer.concat([ballot, body, Buffer.alloc(CHECKSUM_BYTES)])))
+  void host.open()
+  await host.runEvents(Infinity, () => within(ranges.segments, recordsOf(host)).length >= keys.length)
+  host.crash(false)
+  expect(decodeIdentity(host.disk.content.get(identityKey)!).version).toBe(2)
+  for (const key of keys) host.disk.corrupt(key, undefined)
+  await expectMigrated(host)
 })
 
 test('a slow migration logs its progress', async () => {

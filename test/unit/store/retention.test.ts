@@ -17,7 +17,8 @@ const dead = (count: number): number[] => new Array<number>(count).fill(0)
 
 /** The last of the segments of the log is the active one. */
 function plan (log: readonly SegmentUsage[], situation: Partial<Situation> = {}, values: readonly SegmentUsage[] = []): CollectionPlan {
-  return planCollection([...log, ...values], { now: NOW, active: log.length, liveBytes: 0, logDiskBytes: 16 * MB, isBusy: false, isUrgent: false, ...situation })
+  const usual: Situation = { now: NOW, active: log.length, liveBytes: 0, logDiskBytes: 16 * MB, isBusy: false, isUrgent: false }
+  return planCollection([...log, ...values], { ...usual, ...situation })
 }
 
 describe('the log', () => {

@@ -36,7 +36,8 @@ export class SimulatedSegments {
   isFull = false
   /** Appenders that the running process has not closed. */
   openAppenders = 0
-  /** Additional milliseconds that closing a file takes. */
+  /** Additional milliseconds that a read takes, and closing a file. */
+  readMs = 0
   closeMs = 0
   readonly #random: SeededRandom
   readonly #files = new Map<number, File>()
@@ -102,7 +103,7 @@ export class SimulatedSegments {
         return this.#appender(segment, file, delay)
       },
       read: async (segment, offset, target) => {
-        await delay()
+        await delay(this.readMs)
         return readSync(segment, offset, target)
       },
       readSync,
