@@ -31,6 +31,9 @@ const TENURES = 'test/sim/tenures.test.ts'
 const MEMBER_SERVICES = 'test/sim/member-service.test.ts'
 const CONSENSUS = 'test/unit/membership/consensus-safety.test.ts'
 const SPACE = 'test/sim/store-space.test.ts'
+const ENGINE_CRASHES = 'test/unit/store/engine-crashes.test.ts'
+const ENGINE_FAULTS = 'test/unit/store/engine-faults.test.ts'
+const MIGRATION = 'test/unit/store/migration.test.ts'
 const CONFIRMATION = 'test/sim/membership-confirm.test.ts'
 
 export const MUTANTS: readonly Mutant[] = [
@@ -118,7 +121,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: 'an older value of the snapshot overwrites a newer one of the tail', rule: 'S6', file: 'store/replication/transfer/receiver.ts',
-    find: 'if ((partial.newest.get(key) ?? 0) >= item.seq) continue', replace: ''
+    find: 'withoutOutdated(message.items, partial.newest)', replace: 'message.items'
   },
   {
     name: 'a removal in the tail is passed over', rule: 'S6', file: 'store/replication/transfer/receiver.ts',
@@ -137,8 +140,8 @@ export const MUTANTS: readonly Mutant[] = [
     find: 'for (const { seq, body } of later) {', replace: 'for (const { seq, body } of [] as Entry[]) {'
   },
   {
-    name: 'batches are not synced', rule: 'S8', file: 'store/storage/writer.ts',
-    find: 'await this.#write(operations, sync)', replace: 'await this.#write(operations, false)'
+    name: 'batches are not synced', rule: 'S8', file: 'store/storage/writer.ts', test: ENGINE_CRASHES,
+    find: 'journal.commit(sync)', replace: 'journal.commit(false)'
   },
   {
     name: 'a retried operation is logged again', rule: 'S9', file: 'store/replication/leader/writes.ts',
@@ -249,8 +252,8 @@ export const MUTANTS: readonly Mutant[] = [
     find: 'if (prev < copy.archived) { this.#recall(member, follower); return false }', replace: 'if (prev < copy.archived) { follower.lagging = true; return false }'
   },
   {
-    name: 'old entries keep their values once they have left memory', rule: 'S2', file: 'store/replication/state/disk.ts', test: 'test/unit/store/log-memory.test.ts',
-    find: 'if (copy !== undefined) this.strip(copy, () => state.copy === copy)', replace: ''
+    name: 'old entries keep their values beyond the budget of the log', rule: 'S2', file: 'store/storage/retention.ts', test: ENGINE_CRASHES,
+    find: '(isUrgent || garbage >= budget)', replace: 'isUrgent'
   },
   {
     name: 'logs have any amount of memory', rule: 'S2', file: 'store/log/log-memory.ts', test: 'test/unit/store/log-memory.test.ts',
@@ -329,14 +332,13 @@ export const MUTANTS: readonly Mutant[] = [
     find: 'Math.min(search.time, next - 1)', replace: 'search.time + 1000'
   },
   {
-    name: 'a snapshot does not tell when values expire', rule: 'S6', file: 'store/replication/transfer/receiver.ts',
-    find: 'writes.push({ kind: \'item\', copy: partial.copy.number, ...item })',
-    replace: 'writes.push({ kind: \'item\', copy: partial.copy.number, key: item.key, value: item.value, seq: item.seq })'
+    name: 'a snapshot does not tell when values expire', rule: 'S6', file: 'store/storage/reader.ts', test: ENGINE_CRASHES,
+    find: 'value.length, seq, expires)', replace: 'value.length, seq)'
   },
   {
     name: 'a snapshot gives values the number that it began at', rule: 'S6', file: 'store/replication/transfer/receiver.ts',
-    find: 'writes.push({ kind: \'item\', copy: partial.copy.number, ...item })',
-    replace: 'writes.push({ kind: \'item\', copy: partial.copy.number, ...item, seq: partial.start })'
+    find: 'withoutOutdated(message.items, partial.newest)',
+    replace: 'packItems(unpackItems(withoutOutdated(message.items, partial.newest)).map(item => ({ ...item, seq: partial.start })))'
   },
   {
     name: 'a delta gives values the number that it ends at', rule: 'S6', file: 'store/replication/transfer/receiver.ts',
@@ -906,5 +908,65 @@ export const MUTANTS: readonly Mutant[] = [
     name: 'a process ends while states are on their way to it', rule: 'T6', file: 'store/service/tenures.ts', test: MEMBER_SERVICES,
     find: 'if (this.#present.size === 0) return true',
     replace: 'if (this.#past.size === 0) return true'
+  },
+  {
+    name: 'storage: a checkpoint does not sync the log', rule: 'S8', file: 'store/storage/store-index.ts', test: ENGINE_CRASHES,
+    find: ', this.#components.syncLog()])', replace: '])'
+  },
+  {
+    name: 'storage: a segment ends without a sync', rule: 'S8', file: 'store/storage/wal.ts', test: ENGINE_CRASHES,
+    find: '[sync || isLast, this.hasUnsynced]', replace: '[sync, this.hasUnsynced]'
+  },
+  {
+    name: 'storage: a synced frame does not cover the frames before it', rule: 'S8', file: 'store/storage/wal.ts', test: ENGINE_CRASHES,
+    find: 'if (isSynced && hadUnsynced) await appender.sync()', replace: ''
+  },
+  {
+    name: 'storage: damage before a synced frame is cut off as a torn tail', rule: 'S8', file: 'store/storage/wal.ts', test: ENGINE_FAULTS,
+    find: ' || wasSynced(bytes, { salt, ...position })', replace: ''
+  },
+  {
+    name: 'storage: a missing old segment is not noticed', rule: 'S8', file: 'store/storage/engine.ts', test: ENGINE_FAULTS,
+    find: '      checkSegments(table, sizes, checkpoint)', replace: ''
+  },
+  {
+    name: 'storage: a truncation does not reach into earlier segments after a restart', rule: 'S8', file: 'store/storage/log-index.ts', test: ENGINE_CRASHES,
+    find: 'this.#start(log, segment, from)', replace: ''
+  },
+  {
+    name: 'storage: the collector takes segments with unapplied entries', rule: 'S8', file: 'store/storage/engine.ts', test: ENGINE_CRASHES,
+    find: 'state?.copy === copy && seq > state.applied', replace: 'false'
+  },
+  {
+    name: 'storage: the collector does not announce that values are gone', rule: 'S8', file: 'store/storage/collector.ts', test: ENGINE_CRASHES,
+    find: 'for (const entry of index.logs.lastEntriesIn(segment)) dropValues(entry)', replace: ''
+  },
+  {
+    name: 'storage: the collector moves an overwritten value', rule: 'S8', file: 'store/storage/collector.ts', test: ENGINE_CRASHES,
+    find: ' && pointer.segment === from && pointer.offset === offset', replace: ''
+  },
+  {
+    name: 'storage: the collector does not sync the values that it moves', rule: 'S8', file: 'store/storage/collector.ts', test: ENGINE_CRASHES,
+    find: 'start, false), true)', replace: 'start, false), false)'
+  },
+  {
+    name: 'storage: the collector does not wait for a checkpoint', rule: 'S8', file: 'store/storage/collector.ts', test: ENGINE_CRASHES,
+    find: 'await index.checkpoint()', replace: ''
+  },
+  {
+    name: 'storage: a segment is deleted under a read', rule: 'S8', file: 'store/storage/engine.ts', test: ENGINE_FAULTS,
+    find: 'await this.#values.drain()', replace: ''
+  },
+  {
+    name: 'storage: the migration commits before it copies the logs', rule: 'S8', file: 'store/storage/open.ts', test: MIGRATION,
+    find: 'await createLog(parts, options)', replace: 'await explainingWrites(directory, writeIdentity(database, identity)); await createLog(parts, options)'
+  },
+  {
+    name: 'storage: the migration leaves out unapplied entries', rule: 'S8', file: 'store/storage/migration.ts', test: MIGRATION,
+    find: 'next: floor + 1, last })', replace: 'next: floor + 1, last: applied })'
+  },
+  {
+    name: 'storage: the migration builds on what an interrupted one has left', rule: 'S8', file: 'store/storage/migration.ts', test: MIGRATION,
+    find: '  await discardLog(components)\n', replace: ''
   }
 ]

@@ -58,7 +58,7 @@ function mutateSources (directory: string, mutant: Mutant): void {
 /** Runs a test in such a copy. @returns what it said when it failed */
 function runTest (directory: string, test: string): Promise<string | undefined> {
   return new Promise((resolve, reject) => {
-    const args = [join(ROOT, 'node_modules/vitest/vitest.mjs'), 'run', test, '--maxWorkers=1']
+    const args = [join(ROOT, 'node_modules/vitest/vitest.mjs'), 'run', test, '--maxWorkers=1', '--bail=1']
     const child = spawn(process.execPath, args, { cwd: directory, stdio: ['ignore', 'pipe', 'pipe'], detached: true, env: { ...process.env, NO_COLOR: '1', TEST_LENGTH: 'long' } })
     let output = ''
     const collect = (chunk: Buffer): void => { output += chunk.toString() }
