@@ -50,10 +50,16 @@ test('after a crash, handovers sleep through the grace period and in the queue, 
   const waiting = [...cluster.nodes.values()].reduce((sum, node) => sum + node.status().transfers.waiting, 0)
   const before = busiest.status().transfers.bytesSent
   ticks.place = 0
-  await simulation.runFor(3000)
+  let pauses = 0
+  for (let look = 0; look < 50; look++) {
+    const sent = busiest.status().transfers.bytesSent
+    await simulation.runFor(60)
+    if (busiest.status().transfers.bytesSent === sent) pauses++
+  }
   expect(waiting).toBeGreaterThan(3)
   expect(ticks.place).toBeLessThanOrEqual(3 * waiting * TICKS_PER_SECOND_MAX)
-  // One chunk per tick would be a quarter of the rate.
+  // The rate allows a chunk every 30 ms. Only the step from one partition to the next takes longer.
+  expect(pauses).toBeLessThanOrEqual(3)
   expect(busiest.status().transfers.bytesSent - before).toBeGreaterThan(0.8 * 3 * RATE)
   await cluster.rest()
 })
