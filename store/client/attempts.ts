@@ -30,6 +30,11 @@ const HINTS_MAX = 5
 const VISITED_MAX = 32
 /** Maximum number of fresh bases for one write. Only a node that violates the protocol asks for more. */
 const REBASES_MAX = 3
+/**
+ * A write waits behind this client's other requests, of which one large batch has a thousand. Resending those that are only queued would overload the
+ * nodes further. So beyond `free` attempts in flight, each adds `share` of the attempt timeout to that of a write, up to `factorMax` times it.
+ */
+const QUEUEING = Object.freeze({ free: 256, share: 0.002, factorMax: 4 })
 
 export interface AttemptsComponents {
   readonly random: Random
@@ -228,7 +233,8 @@ export class Attempts {
     this.#attempts.add(attempt)
     call.attempt = attempt
     call.state = 'asking'
-    const timeoutMs = this.#options.attemptTimeoutMs + call.waitMs + Math.floor(call.bytes / SLOW_BYTES_PER_MS)
+    const queueing = hasId ? Math.min(QUEUEING.factorMax, QUEUEING.share * Math.max(0, this.#attempts.size - QUEUEING.free)) : 0
+    const timeoutMs = Math.floor((1 + queueing) * this.#options.attemptTimeoutMs) + call.waitMs + Math.floor(call.bytes / SLOW_BYTES_PER_MS)
     this.#host.wakeCall(call, Math.min(now + timeoutMs, call.deadline))
     const relay = this.#relays.wish(unreachable, timeoutMs, this.#options.attemptTimeoutMs)
     this.#host.send(to, call.request(request, this.#router.cluster, this.#parts.clientId, relay))

@@ -51,11 +51,16 @@ export class AttemptTable {
   /** An attempt is at its number modulo `SLOTS`, or among `#others` if an earlier one is still there. */
   readonly #slots = new Array<Attempt | undefined>(SLOTS).fill(undefined)
   readonly #others = new Map<number, Attempt>()
+  #inSlots = 0
+
+  get size (): number { return this.#inSlots + this.#others.size }
 
   add (attempt: Attempt): void {
     const slot = attempt.request & (SLOTS - 1)
-    if (this.#slots[slot] === undefined) this.#slots[slot] = attempt
-    else this.#others.set(attempt.request, attempt)
+    if (this.#slots[slot] === undefined) {
+      this.#slots[slot] = attempt
+      this.#inSlots++
+    } else this.#others.set(attempt.request, attempt)
   }
 
   get (request: number): Attempt | undefined {
@@ -65,8 +70,10 @@ export class AttemptTable {
 
   delete (request: number): void {
     const slot = request & (SLOTS - 1)
-    if (this.#slots[slot]?.request === request) this.#slots[slot] = undefined
-    else this.#others.delete(request)
+    if (this.#slots[slot]?.request === request) {
+      this.#slots[slot] = undefined
+      this.#inSlots--
+    } else this.#others.delete(request)
   }
 
   /** All attempts, in the order of their numbers. */

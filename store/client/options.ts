@@ -86,8 +86,9 @@ export interface SessionOptions {
   /** Milliseconds until an operation fails if it has no result by then, retries included. From 1 to 2^31-1. @default 10000 */
   readonly deadlineMs?: number | undefined
   /**
-   * Milliseconds that a node has to answer before the next one is asked, and one more for each 4 KiB of a write. A higher value is gentler on slow
-   * nodes, a lower one finds a node that hangs sooner. From 1 to 2^31-1. @default 1000
+   * Milliseconds that a node has to answer before the next one is asked, and one more for each 4 KiB of a write. Writes get up to five times as
+   * long while hundreds of requests are in flight. A higher value is gentler on slow nodes, a lower one finds a node that hangs sooner.
+   * From 1 to 2^31-1. @default 1000
    */
   readonly attemptTimeoutMs?: number | undefined
   /** First pause in milliseconds before an operation is tried again. It doubles each time, with jitter. From 1 to 60000. @default 10 */
