@@ -16,10 +16,10 @@ export type KeyBounds = ({ readonly gte: Uint8Array } | { readonly gt: Uint8Arra
 /** Records per call to the database. For an engine that ignores `highWaterMarkBytes`, it limits how much is read beyond a page. */
 const RECORDS_PER_CALL = 128
 
-/**
- * Writes changes atomically. Retries while something else has locked the database, since such a write has had no effect.
- * @throws {Error} with the database's error as its cause. It has no code, since an I/O error of a read may be taken for damage (open.ts)
- */
+/** Wraps the error of a write in one without a code, since open.ts takes an unexplained I/O error of the database for a read of damaged data. */
+export const writeError = (cause: unknown): Error => new Error(cause instanceof Error ? cause.message : String(cause), { cause })
+
+/** Writes changes atomically. Retries while something else has locked the database, since such a write has had no effect. */
 export async function writeBatch (database: Database, clock: Clock, changes: readonly Change[], sync: boolean): Promise<void> {
   // A chained batch takes a third of the time of an array, since each operation goes to the database directly.
   const write = (): Promise<void> => {
@@ -33,7 +33,7 @@ export async function writeBatch (database: Database, clock: Clock, changes: rea
   try {
     await write()
   } catch (error) {
-    if (!isBusy(error)) throw new Error(error instanceof Error ? error.message : String(error), { cause: error })
+    if (!isBusy(error)) throw writeError(error)
     await retryTransient(clock, write)
   }
 }

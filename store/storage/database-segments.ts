@@ -7,7 +7,7 @@
  * Owns nothing.
  */
 import type { Clock, Database } from '../../membership/environment/environment.ts'
-import { type Change, deleteRange, type KeyBounds, writeBatch } from './batches.ts'
+import { type Change, deleteRange, type KeyBounds, writeBatch, writeError } from './batches.ts'
 import { BINARY, chunkKey, endOfChunk, ranges, segmentOf } from './layout.ts'
 import type { SegmentAppender, SegmentStore } from './segment-store.ts'
 
@@ -78,6 +78,7 @@ export class DatabaseSegments implements SegmentStore {
 
   remove (segment: number): Promise<void> {
     return this.#components.database.clear({ gte: chunkKey(segment, 0), lt: chunkKey(segment + 1, 0), keyEncoding: 'view' })
+      .catch((error: unknown) => { throw writeError(error) })
   }
 
   close (): Promise<void> { return Promise.resolve() }

@@ -5,8 +5,8 @@ import { BytePool } from '../../../store/log/byte-pool.ts'
 import type { DurableState, StoreWrite } from '../../../store/log/effects.ts'
 import { ERA_NUMBERS, NO_BALLOT } from '../../../store/log/entries.ts'
 import { keptBody } from '../../../store/log/entry-codec.ts'
-import { encodeRecord, identityKey } from '../../../store/storage/layout.ts'
-import { EngineHost, type RunningStore } from './engine-host.ts'
+import { chunkKey, encodeRecord, identityKey } from '../../../store/storage/layout.ts'
+import { EngineHost, PLACES, type RunningStore, type SegmentPlace } from './engine-host.ts'
 import { NO_COPIES, stateOf } from './engine-model.ts'
 
 const STATE: DurableState = { ...stateOf(NO_COPIES), copy: 0, nextCopy: 1 }
@@ -19,7 +19,7 @@ function entry (seq: number): StoreWrite {
 }
 
 /** A directory whose segments end after three entries. */
-const newHost = (): EngineHost => new EngineHost(1, 'files', 6000)
+const newHost = (place: SegmentPlace = 'files'): EngineHost => new EngineHost(1, place, 6000)
 
 const open = (host: EngineHost): Promise<RunningStore> => host.simulation.settle(host.open())
 
@@ -37,11 +37,13 @@ test('a forced partition starts its log again although a truncation has emptied 
   expect((await open(host)).partitions.get(0)!.entries.map(({ seq }) => seq)).toEqual([ERA_NUMBERS])
 })
 
-test('a write that fails during recovery is not reported as damage', async () => {
+test.each(PLACES)('with segments in %s, a write that fails during recovery is not reported as damage', async place => {
   for (let events = 0, isOpen = false; !isOpen; events++) {
-    const host = newHost()
+    const host = newHost(place)
     await commit(host, await open(host), [entry(1)])
     host.crash(true)
+    // An unused segment, which recovery removes.
+    if (place === 'database') host.disk.corrupt(chunkKey(2, 0), new Uint8Array(0))
     const opening = host.open().then(() => { isOpen = true }, (error: unknown) => { expect(error).toMatchObject({ code: 'STORE_DIRECTORY_INVALID' }) })
     await host.runEvents(events, () => isOpen)
     host.disk.failNextWrite()
