@@ -335,7 +335,7 @@ describe('directories', () => {
     const db = await node.connect()
     await rm(directory, { recursive: true })
     const writing = (async () => { for (;;) await db.put('a', 'a'.repeat(1_000_000)) })()
-    expect((await failed).message).toMatch(/No such file or directory: files of the data directory were deleted or moved/)
+    expect((await failed).message).toMatch(/no such file or directory, .*\.wal.: files of the data directory were deleted or moved/)
     await db.close()
     await expect(writing).rejects.toThrow()
   })
