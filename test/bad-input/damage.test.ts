@@ -339,7 +339,7 @@ describe('a directory with many segments is refused', () => {
   test.each<[string, () => Promise<void>]>([
     ['a block of the log index is garbled', () => garbleRecord(ranges.logs)],
     // LevelDB skips the rest of a block of 32 KiB: batches are lost, and later ones are there.
-    ["LevelDB's log is garbled in its middle", eachLike(/\.log$/, path => overwrite(path, 0.2))],
+    ['the log of LevelDB is garbled in its middle', eachLike(/\.log$/, path => overwrite(path, 0.2))],
     ['LevelDB has lost batches whose segments are gone', eachLike(/\.log$/, path => inside(path, (file, bytes) => file.truncate(Math.floor(bytes / 5))))]
   ])('when %s', async (_name, damage) => {
     await damage()
@@ -464,7 +464,7 @@ async function expectReturn (): Promise<void> {
   await expectEqualDisks(again, directory)
 }
 
-describe("a store that has lost the end of LevelDB's log", () => {
+describe('a store whose LevelDB has lost the end of its log', () => {
   beforeEach(() => prepare('one segment'))
 
   test.each(ends)('%s: recovers everything from its write-ahead log', async (_name, damage) => {
@@ -479,7 +479,9 @@ describe("a store that has lost the end of LevelDB's log", () => {
     const whole = await reached()
     await truncate(join(directory, '000001.wal'), await loseCheckpoint(damage) + 10)
     const left = await reached()
-    expect([...whole].some(([partition, { last, applied }]) => (left.get(partition)?.last ?? 0) < last || left.get(partition)!.applied < applied)).toBe(true)
+    const behind = [...whole].filter(([partition, { last, applied }]) =>
+      (left.get(partition)?.last ?? 0) < last || left.get(partition)!.applied < applied)
+    expect(behind).not.toEqual([])
     await expectReturn()
   })
 })

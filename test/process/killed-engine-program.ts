@@ -28,7 +28,11 @@ const valueOf = (seq: number): Buffer => Buffer.alloc(1 + seq * 7919 % 20_000, `
 const say = (line: string): void => { writeSync(1, `${line}\n`) }
 
 const system = createSystemClock()
-const clock = { now: () => SPEED * system.now(), wallNow: () => system.wallNow(), setTimer: (ms: number, done: () => void) => system.setTimer(ms / SPEED, done) }
+const clock = {
+  now: () => SPEED * system.now(),
+  wallNow: () => system.wallNow(),
+  setTimer: (ms: number, done: () => void) => system.setTimer(ms / SPEED, done)
+}
 const segmentFiles = { open: (path: string) => new SegmentFiles(path), isPreferred: true }
 const { engine, partitions } = await openStore(
   { database: levelStorage(directory), segmentFiles, clock, random: createSystemRandom(), log: silentLog },

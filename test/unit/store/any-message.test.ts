@@ -62,7 +62,8 @@ const item = fc.record({ key: bytes, value: bytes, seq: number, expires: fc.opti
 /** Mostly the block itself; otherwise with a changed byte, or cut off. */
 const spoiled = (blocks: fc.Arbitrary<Uint8Array>): fc.Arbitrary<Uint8Array> => fc.oneof(
   { weight: 3, arbitrary: blocks },
-  fc.tuple(blocks, fc.nat(), fc.oneof(fc.nat(3), fc.nat(255))).map(([block, at, junk]) => block.map((byte, index) => index === at % block.length ? junk : byte)),
+  fc.tuple(blocks, fc.nat(), fc.oneof(fc.nat(3), fc.nat(255)))
+    .map(([block, at, junk]) => block.map((byte, index) => index === at % block.length ? junk : byte)),
   fc.tuple(blocks, fc.nat()).map(([block, at]) => block.subarray(0, at % (block.length + 1)))
 )
 
@@ -192,7 +193,8 @@ describe('a message', () => {
     const leader = ballotOf(1, 0, 'A')
     const logged = fc.array(fc.record({ ballot: fc.oneof({ weight: 5, arbitrary: fc.constant(leader) }, ballot), body }), { maxLength: 3 })
       .map(entries => entries.map((entry, index) => ({ seq: 6 + index, ...entry })))
-    const blocks = logged.chain(entries => fc.record({ start: fc.constant(5 + entries.length), items: itemBlock, retries: retryBlock(fc.constant(entries)) }))
+    const blocks = logged.chain(entries =>
+      fc.record({ start: fc.constant(5 + entries.length), items: itemBlock, retries: retryBlock(fc.constant(entries)) }))
     const outcomes = { refused: 0, faults: 0, stored: 0 }
     await fc.assert(fc.asyncProperty(blocks, async ({ start, items, retries }) => {
       const net = new ReplicaNet('A')

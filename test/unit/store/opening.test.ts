@@ -15,8 +15,8 @@ import type { DurableState } from '../../../store/log/effects.ts'
 import type { StoreId } from '../../../membership/model/configuration.ts'
 import { BatchChain, lastBatch } from '../../../store/storage/batch-chain.ts'
 import {
-  batchKey, BINARY, checkpointKey, dataKey, decodeIdentity, decodeValue, encodeValue, encodeRecord, identityKey, logKey, numberOfBatch, ranges, segmentKey,
-  stateKey
+  batchKey, BINARY, checkpointKey, dataKey, decodeIdentity, decodeValue, encodeValue, encodeRecord, identityKey, logKey, numberOfBatch, ranges,
+  segmentKey, stateKey
 } from '../../../store/storage/layout.ts'
 import type { OpenedStore, Run } from '../../../store/storage/open.ts'
 import { StoppedDirectory } from '../../../store/verify/stopped-directory.ts'

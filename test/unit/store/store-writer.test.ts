@@ -21,7 +21,9 @@ let now = 0
 interface Batch { readonly keys: readonly string[], readonly sync: boolean, readonly end: (error?: Error) => void }
 
 /** A writer on a segment whose writes and syncs end when the test says so. `pages` ride with the next batch. */
-async function writing (afterTurn?: (begin: () => void) => void): Promise<{ writer: StoreWriter, batches: Batch[], pages: string[], failures: unknown[] }> {
+async function writing (
+  afterTurn?: (begin: () => void) => void
+): Promise<{ writer: StoreWriter, batches: Batch[], pages: string[], failures: unknown[] }> {
   const batches: Batch[] = []
   const pages: string[] = []
   const failures: unknown[] = []
