@@ -98,7 +98,7 @@ export class StorageEngine {
     this.#wal = wal
     this.#compactor = compactor
     this.#measured = { at: clock.now(), bytes: 0, isBusy: false }
-    this.#values = new SegmentReader(segments, clock)
+    this.#values = new SegmentReader(segments, clock, segment => index.segments.get(segment)?.size)
     this.reader = new StoreReader(database, index, this.#values)
     this.journal = new Journal({
       wal,

@@ -7,11 +7,11 @@
  * Owns the frames under construction.
  */
 import type { BodyBytes } from '../log/body-bytes.ts'
-import type { StoreWrite } from '../log/effects.ts'
+import type { DurableState, StoreWrite } from '../log/effects.ts'
 import { storedForm } from '../log/stubs.ts'
 import { checksumOf } from './checksum.ts'
 import { FrameBuilder } from './frames.ts'
-import { copyId, dataKey, encodeExpiring, encodeRecord, encodeValue, expiryKey, type Pointer, stateKey } from './layout.ts'
+import { copyId, dataKey, encodeExpiring, encodePositions, encodeRecord, encodeValue, expiryKey, type Pointer, positionsKey, stateKey } from './layout.ts'
 import { positionAfter, type Wal, type WalPosition } from './wal.ts'
 
 export interface JournalComponents {
@@ -36,6 +36,8 @@ export class Journal {
   #position: WalPosition
   /** By copy and sequence number, the entries that may have large values and are not applied yet. */
   readonly #unapplied = new Map<number, Map<number, LoggedBody>>()
+  /** By partition, the last state that was written whole. */
+  readonly #states = new Map<number, DurableState>()
 
   constructor (components: JournalComponents) {
     this.#components = components
@@ -51,7 +53,7 @@ export class Journal {
     let applied: (StoreWrite & { kind: 'item' }) | undefined
     for (const write of writes) {
       switch (write.kind) {
-        case 'state': this.put(stateKey(partition), write.state); break
+        case 'state': this.#state(partition, write.state); break
         case 'entry': this.#entry(partition, write, bodies); break
         case 'truncate':
           frame.truncate(partition, write.copy, write.from)
@@ -76,6 +78,18 @@ export class Journal {
   /** Deletes a record of the database with the next frame. */
   remove (key: Uint8Array): void {
     this.#frame.change(key, null)
+  }
+
+  #state (partition: number, state: DurableState): void {
+    const key = positionsKey(partition)
+    const before = this.#states.get(partition)
+    if (before !== undefined && differsInPositionsAlone(before, state)) {
+      this.#frame.change(key, encodePositions(key, state))
+      return
+    }
+    this.#states.set(partition, state)
+    this.put(stateKey(partition), state)
+    this.remove(key)
   }
 
   #entry (partition: number, { copy, entry }: StoreWrite & { kind: 'entry' }, bodies: BodyBytes): void {
@@ -145,3 +159,7 @@ export class Journal {
     frame.reset()
   }
 }
+
+/** Compares objects by identity: replicas replace them when they change, and a false difference only costs a longer record. */
+const differsInPositionsAlone = (a: DurableState, b: DurableState): boolean =>
+  a.group === b.group && a.promised === b.promised && a.copy === b.copy && a.nextCopy === b.nextCopy && a.seat === b.seat && a.doubted === b.doubted

@@ -6,6 +6,7 @@
  *     f <segment:4>                              a segment's size, and how much of it is live
  *     g <epoch:6>                                ledger of one epoch; at 0 the sum of the dropped ones
  *     s <partition:2>                            state record of one partition
+ *     p <partition:2>                            <floor:6> <time:6> <applied:6>, if these have changed since the state record
  *     i <partition:2> <copy:4> <segment:4>       log index: <first seq:6> <stubs>, the entries of a copy in one segment (../log/stubs.ts)
  *     d <partition:2> <copy:4> <key>             data: <seq:6> [<expires:6>] <value or pointer>; the two highest bits of seq say which
  *     e <partition:2> <copy:4> <time:6> <key>    index of expiring values: <seq:6>
@@ -35,7 +36,8 @@ const OLDEST_LAYOUT_VERSION = 2
 export const BINARY = Object.freeze({ keyEncoding: 'view', valueEncoding: 'view' } as const)
 
 const TAG = Object.freeze({
-  identity: 0x6d, checkpoint: 0x63, segment: 0x66, ledger: 0x67, state: 0x73, log: 0x69, data: 0x64, expiry: 0x65, batch: 0x62, chunk: 0x77, oldLog: 0x6c
+  identity: 0x6d, checkpoint: 0x63, segment: 0x66, ledger: 0x67, state: 0x73, positions: 0x70, log: 0x69, data: 0x64, expiry: 0x65, batch: 0x62,
+  chunk: 0x77, oldLog: 0x6c
 })
 const packr = new Packr({ useRecords: false })
 
@@ -93,12 +95,15 @@ export function batchKey (number: number): Uint8Array {
   return key
 }
 
-export function stateKey (partition: number): Uint8Array {
+function partitionKey (tag: number, partition: number): Uint8Array {
   const key = Buffer.allocUnsafe(3)
-  key[0] = TAG.state
-  key.writeUInt16BE(partition, 1)
+  key[0] = tag
+  write16(key, 1, partition)
   return key
 }
+
+export const stateKey = (partition: number): Uint8Array => partitionKey(TAG.state, partition)
+export const positionsKey = (partition: number): Uint8Array => partitionKey(TAG.positions, partition)
 
 function copyPrefix (tag: number, partition: number, copy: number, extra: number): Buffer {
   const key = Buffer.allocUnsafe(7 + extra)
@@ -143,7 +148,7 @@ const kindRange = (tag: number): RecordRange => ({ gte: Buffer.from([tag]), lt: 
 export const ranges = Object.freeze({
   states: kindRange(TAG.state), ledgers: kindRange(TAG.ledger), logs: kindRange(TAG.log), data: kindRange(TAG.data),
   expiries: kindRange(TAG.expiry), batches: kindRange(TAG.batch), segments: kindRange(TAG.segment), chunks: kindRange(TAG.chunk),
-  oldLogs: kindRange(TAG.oldLog)
+  positions: kindRange(TAG.positions), oldLogs: kindRange(TAG.oldLog)
 })
 
 export function copyRange (kind: 'log' | 'data' | 'expiry', partition: number, copy: number): RecordRange {
@@ -311,6 +316,22 @@ export function decodeState (key: Uint8Array, record: Uint8Array): DurableState 
       ...value.doubted === true ? { doubted: true as const } : {}
     }
   })
+}
+
+/** The part of a partition's state that changes with every write. It has a record of its own, a tenth the size of the whole state. */
+export type Positions = Pick<DurableState, 'floor' | 'time' | 'applied'>
+
+export function encodePositions (key: Uint8Array, { floor, time, applied }: Positions): Uint8Array {
+  const record = Buffer.allocUnsafe(3 * SEQ_BYTES + CHECKSUM_BYTES)
+  write48(record, write48(record, write48(record, 0, floor), time), applied)
+  return seal(key, record)
+}
+
+/** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
+export function decodePositions (key: Uint8Array, record: Uint8Array): Positions {
+  const body = unseal(key, record, 'the positions', partitionOfState(key))
+  if (body.length !== 3 * SEQ_BYTES) throw damaged('a record of positions has the wrong length')
+  return { floor: read48(body, 0), time: read48(body, SEQ_BYTES), applied: read48(body, 2 * SEQ_BYTES) }
 }
 
 /** Decodes a record whose fields are all natural numbers. @throws {StoreError} STORE_DIRECTORY_DAMAGED */

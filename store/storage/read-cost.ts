@@ -21,8 +21,14 @@ export const STALL_MS = 20
 export const STALLED_MS = 1000
 
 export class ReadCost {
+  readonly #stalledMs: number
   #meanMs = 0
   #threadsUntil = -Infinity
+
+  /** @param stalledMs how long threads read after a stall */
+  constructor (stalledMs = STALLED_MS) {
+    this.#stalledMs = stalledMs
+  }
 
   /** True if the next read is likely to be fast. */
   isFast (now: number): boolean {
@@ -36,7 +42,7 @@ export class ReadCost {
   /** Records that a key was read on the event loop, and took `ms` milliseconds on the average of its list. */
   record (now: number, ms: number): void {
     this.#meanMs += WEIGHT * (Math.min(ms, SAMPLE_MS_MAX) - this.#meanMs)
-    if (ms >= STALL_MS) this.#threadsUntil = now + STALLED_MS
+    if (ms >= STALL_MS) this.#threadsUntil = now + this.#stalledMs
     else if (this.#meanMs > FAST_MS) this.#threadsUntil = now + THREADS_MS
   }
 }

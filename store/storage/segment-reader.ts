@@ -9,15 +9,18 @@
 import type { Clock } from '../../membership/environment/environment.ts'
 import { checksumOf, damaged } from './checksum.ts'
 import { isPointer, type Pointer, type StoredValue } from './layout.ts'
-import { ReadCost } from './read-cost.ts'
+import { Prefetcher } from './prefetcher.ts'
+import { FAST_MS, ReadCost, THREADS_MS } from './read-cost.ts'
 import { segmentName, type SegmentStore } from './segment-store.ts'
 
-/** After this many milliseconds of reads on the event loop, the next reads use threads, which lets other work run. */
+/** After this many milliseconds of reads on the event loop, the next read uses a thread, which lets other work run. */
 const SLICE_MS = 2
 /** Reads of at least this many bytes always use a thread. */
 const THREAD_BYTES_MIN = 128 * 1024
 /** Maximum number of reads that one caller has on threads. */
 const PARALLEL_READS_MAX = 8
+/** From this many reads on, a call is a bulk read, which may cause a prefetch. */
+const BULK_READS_MIN = 16
 
 /** Fills `target` from a place in a segment, and verifies the `checksum` if there is one. */
 export interface SegmentRead {
@@ -41,10 +44,14 @@ function verify ({ segment, offset, checksum, target }: SegmentRead, count: numb
 export class SegmentReader {
   readonly #store: SegmentStore
   readonly #clock: Clock
-  readonly #cost = new ReadCost()
+  /** Bulk reads fill the time of a busy CPU, so a stall is more often a preemption than a device. */
+  readonly #cost = new ReadCost(THREADS_MS)
+  readonly #prefetcher: Prefetcher
   readonly #inProgress = new Set<Promise<unknown>>()
 
-  constructor (store: SegmentStore, clock: Clock) {
+  /** @param sizeOf the size of a segment; undefined once the collector has given it up */
+  constructor (store: SegmentStore, clock: Clock, sizeOf: (segment: number) => number | undefined = () => undefined) {
+    this.#prefetcher = new Prefetcher(store, sizeOf)
     this.#store = store
     this.#clock = clock
   }
@@ -91,14 +98,21 @@ export class SegmentReader {
   /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
   async readAll (reads: readonly SegmentRead[]): Promise<void> {
     const store = this.#store
-    for (let next = this.#readSlice(reads, 0); next < reads.length; next = this.#readSlice(reads, next + PARALLEL_READS_MAX)) {
-      const group = reads.slice(next, next + PARALLEL_READS_MAX)
-      await Promise.all(group.map(async read => { verify(read, await store.read(read.segment, read.offset, read.target)) }))
+    for (let next = 0; next < reads.length;) {
+      const slow: SegmentRead[] = []
+      const from = this.#readSlice(reads, next, slow)
+      const group = reads.slice(from, from + (from > next ? 1 : PARALLEL_READS_MAX))
+      if (from === next) slow.push(...group.filter(({ target }) => target.length < THREAD_BYTES_MIN))
+      next = from + group.length
+      await Promise.all([
+        ...group.map(async read => { verify(read, await store.read(read.segment, read.offset, read.target)) }),
+        ...reads.length < BULK_READS_MIN ? [] : slow.flatMap(({ segment }) => this.#prefetcher.missed(segment) ?? [])
+      ])
     }
   }
 
-  /** Reads on the event loop from index `from` on. Returns the index of the first read that is left. */
-  #readSlice (reads: readonly SegmentRead[], from: number): number {
+  /** Reads on the event loop from index `from` on, and adds the reads that waited for a device to `slow`. Returns the index of the next read. */
+  #readSlice (reads: readonly SegmentRead[], from: number, slow: SegmentRead[]): number {
     const store = this.#store
     if (store.readSync === undefined) return from
     let now = this.#clock.now()
@@ -111,6 +125,7 @@ export class SegmentReader {
       const before = now
       now = this.#clock.now()
       this.#cost.record(now, now - before)
+      if (now - before > FAST_MS) slow.push(read)
     }
     return next
   }

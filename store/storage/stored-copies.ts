@@ -12,7 +12,7 @@ import { type Entry, isBare } from '../log/entries.ts'
 import { archiveStub, readStubs, type Stub } from '../log/stubs.ts'
 import { pagesOf } from './batches.ts'
 import { damaged } from './checksum.ts'
-import { copyOf, copyRange, decodeLogBlock, decodeState, partitionOfState, ranges, segmentOfLog } from './layout.ts'
+import { copyOf, copyRange, decodeLogBlock, decodePositions, decodeState, partitionOfState, ranges, segmentOfLog } from './layout.ts'
 import type { LogBlock, LogIndex } from './log-index.ts'
 import type { LocatedStub, LogReader } from './log-reader.ts'
 
@@ -32,7 +32,17 @@ export interface LoadOptions {
 /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
 export async function loadStates (database: Database): Promise<Map<number, DurableState>> {
   const states = new Map<number, DurableState>()
-  for await (const page of pagesOf(database, ranges.states)) for (const [key, record] of page) states.set(partitionOfState(key), decodeState(key, record))
+  for await (const page of pagesOf(database, ranges.states)) {
+    for (const [key, record] of page) states.set(partitionOfState(key), decodeState(key, record))
+  }
+  for await (const page of pagesOf(database, ranges.positions)) {
+    for (const [key, record] of page) {
+      const partition = partitionOfState(key)
+      const state = states.get(partition)
+      if (state === undefined) throw damaged(`the state of partition ${partition} is missing`)
+      states.set(partition, { ...state, ...decodePositions(key, record) })
+    }
+  }
   return states
 }
 

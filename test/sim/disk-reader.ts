@@ -13,8 +13,9 @@ import type { Item } from '../../store/log/messages.ts'
 import { entryOf, readStubs } from '../../store/log/stubs.ts'
 import { frameAt, isLastFrame, saltOf, visitFrame } from '../../store/storage/frames.ts'
 import {
-  checkpointKey, chunkKey, copyRange, dataKey, decodeIdentity, decodeLogBlock, decodeNumbers, decodeState, decodeValue, encodeExpiring, encodeValue,
-  endOfChunk, expiryKey, identityKey, isPointer, ranges, type RecordRange, segmentKey, segmentOf, segmentOfLog, stateKey, userKeyLength, userKeyOf
+  checkpointKey, chunkKey, copyRange, dataKey, decodeIdentity, decodeLogBlock, decodeNumbers, decodePositions, decodeState, decodeValue,
+  encodeExpiring, encodeValue, endOfChunk, expiryKey, identityKey, isPointer, positionsKey, ranges, type RecordRange, segmentKey, segmentOf,
+  segmentOfLog, stateKey, userKeyLength, userKeyOf
 } from '../../store/storage/layout.ts'
 import { weightOf } from '../../store/storage/segment-table.ts'
 import type { Checkpoint } from '../../store/storage/store-index.ts'
@@ -137,8 +138,9 @@ export class DiskReader {
   }
 
   state (partition: number): DurableState | undefined {
-    const record = this.get(stateKey(partition))
-    return record === undefined ? undefined : decodeState(stateKey(partition), record)
+    const [record, positions] = [this.get(stateKey(partition)), this.get(positionsKey(partition))]
+    if (record === undefined) return undefined
+    return { ...decodeState(stateKey(partition), record), ...positions === undefined ? {} : decodePositions(positionsKey(partition), positions) }
   }
 
   /** Undefined if the segment does not have these bytes. */
