@@ -13,8 +13,8 @@ export type DatabaseRecord = [key: Uint8Array, value: Uint8Array]
 
 export type KeyBounds = ({ readonly gte: Uint8Array } | { readonly gt: Uint8Array }) & { readonly lt: Uint8Array }
 
-/** Records per call to the database. For an engine that ignores `highWaterMarkBytes`, it limits how much is read beyond a page. */
-const RECORDS_PER_CALL = 128
+/** Records per call to the database. The number follows the size of the records so far, since an engine may ignore `highWaterMarkBytes`. */
+const RECORDS_PER_CALL = Object.freeze({ first: 128 as number, max: 1024 })
 
 /** Wraps the error of a write in one without a code, since open.ts takes an unexplained I/O error of the database for a read of damaged data. */
 export const writeError = (cause: unknown): Error => new Error(cause instanceof Error ? cause.message : String(cause), { cause })
@@ -40,9 +40,14 @@ export async function writeBatch (database: Database, clock: Clock, changes: rea
 
 /** Yields the records of a range in pages of about `bytesMax` bytes at most, all from one snapshot of the database. */
 export async function* pagesOf (database: Database, range: KeyBounds, bytesMax = 1024 * 1024): AsyncGenerator<DatabaseRecord[]> {
+  let count = RECORDS_PER_CALL.first
   const iterator = database.iterator<Uint8Array, Uint8Array>({ ...range, ...BINARY, highWaterMarkBytes: bytesMax } as object)
   try {
-    for (let page; (page = await iterator.nextv(RECORDS_PER_CALL)).length > 0;) yield page
+    for (let page; (page = await iterator.nextv(count)).length > 0;) {
+      const bytes = page.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
+      count = Math.max(1, Math.min(RECORDS_PER_CALL.max, 2 * count, Math.floor(bytesMax / bytes * page.length)))
+      yield page
+    }
   } finally {
     await iterator.close()
   }

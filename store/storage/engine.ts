@@ -32,7 +32,9 @@ import { Wal } from './wal.ts'
 
 /** How often the collector looks for work, in milliseconds. */
 const COLLECT_MS = 1000
-/** A node that writes and sends more than this many bytes per second is busy. */
+/** A node counts as sending for this many milliseconds after it has read a chunk of a snapshot. */
+const SENDING_MS = 3000
+/** A node that writes more than this many bytes per second is busy. */
 const BUSY_BYTES_PER_SECOND = 1024 * 1024
 /** Maximum number of damaged segments that an error names. */
 const NAMES_MAX = 8
@@ -87,6 +89,7 @@ export class StorageEngine {
   #writtenBytes = 0
   /** The traffic up to the last time that the load was measured. */
   #measured: { readonly at: number, readonly bytes: number, readonly isBusy: boolean }
+  #sent = { chunks: 0, at: -Infinity }
   #isCollecting = false
   #roomBytes = Infinity
 
@@ -208,15 +211,18 @@ export class StorageEngine {
   tick (now: number): void {
     if (this.#host === undefined) return
     if (this.#index.isCheckpointDue(now)) this.#run(this.#index.checkpoint())
-    if (this.#compactor.due(now)) this.#run(this.#compactor.run(() => this.#components.clock.now()))
+    if (this.#compactor.due(now) && (!this.#isSending || this.#roomBytes === 0)) this.#run(this.#compactor.run(() => this.#components.clock.now()))
     const { at, bytes: before } = this.#measured
     if (now - at < COLLECT_MS) return
-    const bytes = this.#writtenBytes + this.reader.snapshotBytes
+    const bytes = this.#writtenBytes
+    if (this.reader.chunks > this.#sent.chunks) this.#sent = { chunks: this.reader.chunks, at: now }
     this.#measured = { at: now, bytes, isBusy: (bytes - before) / (now - at) * 1000 > BUSY_BYTES_PER_SECOND }
     if (this.#isCollecting) return
     this.#isCollecting = true
     this.#run(this.#collector.run().then(() => { this.#isCollecting = false }))
   }
+
+  get #isSending (): boolean { return this.#measured.at - this.#sent.at < SENDING_MS }
 
   #situation (): Situation {
     return {
@@ -225,6 +231,7 @@ export class StorageEngine {
       liveBytes: this.liveBytes,
       logDiskBytes: this.#options.logDiskBytes,
       isBusy: this.#measured.isBusy,
+      isSending: this.#isSending,
       isUrgent: [...this.#index.segments.all].reduce((garbage, usage) => garbage + garbageOf(usage), 0) > this.#roomBytes
     }
   }

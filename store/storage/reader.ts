@@ -10,7 +10,7 @@ import type { Entry } from '../log/entries.ts'
 import { ITEM_HEADER_BYTES, writeItemHead } from '../log/item-block.ts'
 import { NO_RETRY_RECORDS } from '../log/stubs.ts'
 import type { ScanSpec } from '../protocol/key-range.ts'
-import { pagesOf } from './batches.ts'
+import type { KeyBounds } from './batches.ts'
 import { KeyReader, type KeysWanted } from './key-reader.ts'
 import { BINARY, copyRange, dataKey, decodeExpiring, decodeValue, expiryKey, isPointer, type StoredValue, userKeyLength, userKeyOf } from './layout.ts'
 import { LogReader } from './log-reader.ts'
@@ -21,6 +21,10 @@ import type { StoreIndex } from './store-index.ts'
 
 /** Maximum number of reads of logs at a time: when a store returns, hundreds of leaders may look for what it missed at once. */
 const LOG_READS_AT_ONCE_MAX = 4
+/** Maximum number of chunks read at a time. Each takes milliseconds of the event loop, which clients' requests would have to wait behind. */
+const CHUNK_READS_AT_ONCE_MAX = 2
+/** Maximum number of records per call to the database, for a chunk. */
+const CHUNK_RECORDS_MAX = 1024
 
 export class StoreReader {
   readonly logs: LogReader
@@ -30,7 +34,10 @@ export class StoreReader {
   readonly #keys: KeyReader
   readonly #ranges: RangeReader
   readonly #logReads = new Semaphore(LOG_READS_AT_ONCE_MAX)
-  #snapshotBytes = 0
+  readonly #chunkReads = new Semaphore(CHUNK_READS_AT_ONCE_MAX)
+  #chunks = 0
+  /** The mean size of the items that were last read for a chunk. With pointers, the database cannot tell when a chunk is full. */
+  #itemBytes = 16 * 1024
 
   constructor (database: Database, index: StoreIndex, segments: SegmentReader) {
     this.#database = database
@@ -41,8 +48,8 @@ export class StoreReader {
     this.logs = new LogReader(database, index, segments)
   }
 
-  /** Bytes that were read for snapshots since the start. */
-  get snapshotBytes (): number { return this.#snapshotBytes }
+  /** Number of chunks that were read since the start. */
+  get chunks (): number { return this.#chunks }
 
   /** True if `fetchSync` can be used. Not every database can read synchronously. */
   get readsSynchronously (): boolean { return this.#keys.readsSynchronously }
@@ -67,24 +74,40 @@ export class StoreReader {
   /** Reads a chunk of a snapshot. @throws {StoreError} STORE_DIRECTORY_DAMAGED */
   async chunk (partition: number, copy: number, { after, bytesMax, retries }: ChunkWanted): Promise<Chunk> {
     await this.#index.settle(partition, copy)
-    const { items, done } = await this.#segments.protect(() => this.#items(partition, copy, after, bytesMax))
-    this.#snapshotBytes += items.length
-    return { items, done, retries: retries === undefined ? NO_RETRY_RECORDS : await this.logs.retryRecords(partition, copy, retries.from, retries.to) }
+    return await this.#chunkReads.use(async () => {
+      const { items, done } = await this.#segments.protect(() => this.#items(partition, copy, after, bytesMax))
+      this.#chunks++
+      if (retries === undefined) return { items, done, retries: NO_RETRY_RECORDS }
+      return { items, done, retries: await this.logs.retryRecords(partition, copy, retries.from, retries.to) }
+    })
+  }
+
+  /** Reads the records of a chunk, and returns them with the size of its block. */
+  async #records (range: KeyBounds, bytesMax: number): Promise<{ found: { key: Uint8Array, stored: StoredValue }[], bytes: number }> {
+    const iterator = this.#database.iterator<Uint8Array, Uint8Array>({ ...range, ...BINARY, highWaterMarkBytes: bytesMax } as object)
+    const found = []
+    let bytes = 0
+    try {
+      while (bytes < bytesMax) {
+        const page = await iterator.nextv(Math.min(CHUNK_RECORDS_MAX, 1 + Math.ceil((bytesMax - bytes) / this.#itemBytes)))
+        if (page.length === 0) break
+        for (const [key, record] of page) {
+          if (bytes >= bytesMax) break
+          const stored = decodeValue(key, record)
+          found.push({ key, stored })
+          bytes += ITEM_HEADER_BYTES + userKeyLength(key) + stored.value.length
+        }
+        this.#itemBytes = bytes / found.length
+      }
+    } finally {
+      await iterator.close()
+    }
+    return { found, bytes }
   }
 
   async #items (partition: number, copy: number, after: Uint8Array | null, bytesMax: number): Promise<Omit<Chunk, 'retries'>> {
     const { gte, lt } = copyRange('data', partition, copy)
-    const found: { readonly key: Uint8Array, readonly stored: StoredValue }[] = []
-    let bytes = 0
-    for await (const page of pagesOf(this.#database, after === null ? { gte, lt } : { gt: dataKey(partition, copy, after), lt }, bytesMax)) {
-      for (const [key, record] of page) {
-        if (bytes >= bytesMax) break
-        const stored = decodeValue(key, record)
-        found.push({ key, stored })
-        bytes += ITEM_HEADER_BYTES + userKeyLength(key) + stored.value.length
-      }
-      if (bytes >= bytesMax) break
-    }
+    const { found, bytes } = await this.#records(after === null ? { gte, lt } : { gt: dataKey(partition, copy, after), lt }, bytesMax)
     const items = Buffer.allocUnsafe(bytes)
     const reads: SegmentRead[] = []
     let at = 0
@@ -131,6 +154,7 @@ export class StoreReader {
   stop (): void {
     this.#keys.stop()
     this.#logReads.stop()
+    this.#chunkReads.stop()
     this.#ranges.stop()
   }
 }

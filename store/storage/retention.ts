@@ -39,8 +39,10 @@ export interface Situation {
   readonly liveBytes: number
   /** The configured budget of the log. */
   readonly logDiskBytes: number
-  /** True while the node writes or sends much data. */
+  /** True while the node writes much data. */
   readonly isBusy: boolean
+  /** True while the node sends snapshots. The rebalance will turn more of each segment into garbage, so collecting it now would be premature. */
+  readonly isSending?: boolean
   /** True while the disk is short of room. */
   readonly isUrgent: boolean
 }
@@ -57,8 +59,9 @@ export function planCollection (segments: readonly SegmentUsage[], situation: Si
   const retained = retainedFrom(segments, situation)
   const others = segments.filter(({ segment }) => !isLogSegment(segment) || segment < retained)
   const garbage = others.reduce((sum, usage) => sum + garbageOf(usage), 0)
-  const load = isBusy ? 'busy' : 'quiet'
-  const shareMin = isUrgent || garbage > TOLERATED[load] * liveBytes ? SHARE.min : SHARE[load]
+  const load = isBusy || situation.isSending === true ? 'busy' : 'quiet'
+  const tolerated = situation.isSending === true ? TOLERATED.excessive : TOLERATED[load]
+  const shareMin = isUrgent || garbage > tolerated * liveBytes ? SHARE.min : SHARE[load]
   const shareOf = (usage: SegmentUsage): number => usage.live === 0 ? 1 : garbageOf(usage) / usage.size
   const victims = others.filter(usage => shareOf(usage) >= shareMin).sort((a, b) => shareOf(b) - shareOf(a)).map(({ segment }) => segment)
   return { victims, pauseFactor: isUrgent || garbage > TOLERATED.excessive * liveBytes ? 0 : PAUSE_FACTOR[load] }

@@ -106,7 +106,7 @@ export class SegmentReader {
       next = from + group.length
       await Promise.all([
         ...group.map(async read => { verify(read, await store.read(read.segment, read.offset, read.target)) }),
-        ...reads.length < BULK_READS_MIN ? [] : slow.flatMap(({ segment }) => this.#prefetcher.missed(segment) ?? [])
+        ...reads.length < BULK_READS_MIN ? [] : slow.flatMap(({ segment }) => this.#prefetcher.missed(this.#clock.now(), segment) ?? [])
       ])
     }
   }
