@@ -1,18 +1,19 @@
 /**
  * Segments as files in the data directory, beside those of LevelDB, which ignores names that it does not know.
  *
- * Owns the file descriptors of the most recently read segments. An appender owns its own.
+ * Owns the file descriptors of the most recently opened segments. An appender owns its own.
  */
 import { closeSync, constants, openSync, read, readSync } from 'node:fs'
 import { type FileHandle, open, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import { socketsMax } from '../../membership/transport/descriptor-limit.ts'
 import { parseSegmentName, type SegmentAppender, segmentName, type SegmentStore } from './segment-store.ts'
 
 /** Below this size, the extra read that a pointer costs outweighs what LevelDB saves in compactions. */
 const VALUE_BYTES_MIN = 256
-/** Maximum number of idle file descriptors. The transport leaves at least this many to files. */
-const READERS_MAX = 64
+/** Limits of the number of cached file descriptors. In between it is a share of the sockets allowed, which fits into what the transport leaves. */
+const READERS = Object.freeze({ min: 16, max: 1024, share: 1 / 16 })
 
 const readAsync = promisify(read)
 
@@ -42,6 +43,7 @@ export class SegmentFiles implements SegmentStore {
   readonly #directory: string
   /** In the order in which they were opened. */
   readonly #readers = new Map<number, Reader>()
+  readonly #readersMax = Math.min(READERS.max, Math.max(READERS.min, READERS.share * socketsMax()))
 
   constructor (directory: string) {
     this.#directory = directory
@@ -81,7 +83,7 @@ export class SegmentFiles implements SegmentStore {
   #reader (segment: number): Reader {
     let reader = this.#readers.get(segment)
     if (reader === undefined) {
-      if (this.#readers.size >= READERS_MAX) this.#evict(this.#readers.keys().next().value!)
+      if (this.#readers.size >= this.#readersMax) this.#evict(this.#readers.keys().next().value!)
       this.#readers.set(segment, reader = { descriptor: openSync(this.#path(segment), 'r'), users: 1 })
     }
     return reader
