@@ -65,7 +65,8 @@ export function unpackItems (block: Uint8Array): Item[] {
   const items: Item[] = []
   for (const cursor = new ItemCursor(block); cursor.next();) {
     const { keyStart, valueStart, end, seq, expires } = cursor
-    items.push({ key: block.subarray(keyStart, valueStart), value: block.subarray(valueStart, end), seq, ...expires === undefined ? {} : { expires } })
+    const item = { key: block.subarray(keyStart, valueStart), value: block.subarray(valueStart, end), seq }
+    items.push(expires === undefined ? item : { ...item, expires })
   }
   return items
 }

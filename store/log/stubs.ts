@@ -99,7 +99,8 @@ export class StubWriter {
     const { bytes } = this.#out
     bytes[at] = ORDINARY_STUB
     at = write32(bytes, write32(bytes, copyBytes(bytes, at + 1, write, start + 1, head), payloadBytes), hasKeys ? count : 0)
-    if (hasKeys) forEachChange(write, start, (keyStart, keyEnd) => { at = copyBytes(bytes, write16(bytes, at, keyEnd - keyStart), write, keyStart, keyEnd) })
+    if (!hasKeys) return
+    forEachChange(write, start, (keyStart, keyEnd) => { at = copyBytes(bytes, write16(bytes, at, keyEnd - keyStart), write, keyStart, keyEnd) })
   }
 
   /** Writes a stub up to its body, and returns the offset of the body. */
@@ -126,7 +127,8 @@ export function readStubs (block: Uint8Array, first: number): Stub[] {
     const end = start > bytes.length ? Infinity : start + read32(bytes, at + 8)
     if (ballot === undefined || end > bytes.length) return fail('a stub is cut off')
     const lacksOutcome = (flags & LACKS_OUTCOME) !== 0
-    stubs.push({ seq: first + stubs.length, ballot, offset: read32(bytes, at), length: read32(bytes, at + 4), lacksOutcome, body: bytes.subarray(start, end) })
+    const body = bytes.subarray(start, end)
+    stubs.push({ seq: first + stubs.length, ballot, offset: read32(bytes, at), length: read32(bytes, at + 4), lacksOutcome, body })
     at = end
   }
   return stubs

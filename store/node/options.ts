@@ -206,8 +206,8 @@ export function resolveNodeOptions (options: Partial<NodeOptions> = {}): Resolve
   if (typeof options.standIn === 'object') refuseUnknownNames(options.standIn, ['port'], 'option', 'standIn.')
   const { directory } = options
   if (typeof directory !== 'string' || directory === '') return invalid('directory is required: where this node keeps its data')
-  const replication = withDefaults(REPLICATION_DEFAULTS, options.replication ?? {})
-  const resolved: ResolvedNodeOptions = { ...withDefaults(DEFAULTS, { ...options, directory }), replication: withLogBudget(replication, options.replication) }
+  const replication = withLogBudget(withDefaults(REPLICATION_DEFAULTS, options.replication ?? {}), options.replication)
+  const resolved: ResolvedNodeOptions = { ...withDefaults(DEFAULTS, { ...options, directory }), replication }
   if (typeof resolved.clusterName !== 'string' || resolved.clusterName === '' || resolved.clusterName.length > 128) invalid('clusterName must be 1 to 128 characters')
   checkListenAddress('listen', resolved.listen)
   if (resolved.advertise !== undefined) checkAddress('advertise', resolved.advertise)

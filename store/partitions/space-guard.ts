@@ -56,7 +56,8 @@ const BUSY_POLL_MS = 1000
 const IDLE_POLL_MS = 4000
 /** An idle poll may come this much later, together with another timer of the process. */
 const IDLE_SLACK_MS = 1000
-/** The pause between two walks of the directory is `BUSY_POLL_MS`, and a millisecond more for this many bytes in it: about one file of LevelDB. */
+/** The pause between two walks of the directory, and the bytes in it that add a millisecond: about one file of LevelDB. */
+const WALK_PAUSE_MS = 4000
 const WALK_BYTES_PER_MS = 2 * 2 ** 20
 
 /** The reserve of a file system: 6 % of its size, from 32 MiB to 2 GiB, and at most half of it. */
@@ -207,7 +208,7 @@ export class SpaceGuard {
     this.#nextWalkAt = Infinity
     this.#usedBytes = await this.#attempt('size of the data directory', () => gauge.usedBytes())
     this.#changed ||= this.#usedBytes === undefined
-    this.#nextWalkAt = clock.now() + BUSY_POLL_MS + (this.#usedBytes ?? 0) / WALK_BYTES_PER_MS
+    this.#nextWalkAt = clock.now() + WALK_PAUSE_MS + (this.#usedBytes ?? 0) / WALK_BYTES_PER_MS
   }
 
   /** A failed measurement must not stop a store that works. If the disk itself has failed, the next write finds out. */

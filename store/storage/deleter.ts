@@ -63,7 +63,8 @@ export class Deleter {
       for await (const page of pagesOf(this.#components.database, range)) {
         records.push(...page)
         for (const [, record] of page) bytes += record.length
-        if (records.length >= STEP.records || bytes >= STEP.bytes) return { records, rest: [{ gt: page.at(-1)![0], lt: range.lt }, ...ranges.slice(position + 1)] }
+        if (records.length < STEP.records && bytes < STEP.bytes) continue
+        return { records, rest: [{ gt: page.at(-1)![0], lt: range.lt }, ...ranges.slice(position + 1)] }
       }
     }
     return { records, rest: [] }

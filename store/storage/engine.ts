@@ -242,7 +242,8 @@ export class StorageEngine {
     await segments.remove(segment)
     if (segments.valueBytesMin !== Infinity) return
     // The segment was in the database, which may need a compaction to free its space.
-    this.#compactor.deleted(clock.now(), chunkKey(segment, 0), chunkKey(segment + 1, 0), 1, segmentBytesFor(this.#options.logDiskBytes, this.liveBytes))
+    const bytes = segmentBytesFor(this.#options.logDiskBytes, this.liveBytes)
+    this.#compactor.deleted(clock.now(), chunkKey(segment, 0), chunkKey(segment + 1, 0), 1, bytes)
   }
 
   #run (work: Promise<void>): void {

@@ -220,7 +220,8 @@ function visitCopyRecord (frame: Buffer, start: number, type: number, ballot: Ba
       const stubEnd = stubStart + read32(frame, at + 7)
       const bodyStart = stubEnd + 8
       const bodyEnd = bodyStart + read32(frame, stubEnd)
-      visitor.entry?.(partition, copy, { seq: read48(frame, at), ballot: ballot!, lacksOutcome: frame[at + 6] === 1, stubStart, stubEnd, bodyStart, bodyEnd })
+      const lacksOutcome = frame[at + 6] === 1
+      visitor.entry?.(partition, copy, { seq: read48(frame, at), ballot: ballot!, lacksOutcome, stubStart, stubEnd, bodyStart, bodyEnd })
       return bodyEnd
     }
     case TRUNCATE:

@@ -101,7 +101,9 @@ async function countData (
  * Layout 2 does not record when an entry was written, but the new log gives up its oldest segments first. So the logs are copied in rounds that
  * each take the older half of what is left, which puts the newest entries of every partition into the newest segments.
  */
-async function copyLogs (components: EngineComponents, options: EngineOptions, logs: readonly OldLog[], report: (share: number) => void): Promise<void> {
+async function copyLogs (
+  components: EngineComponents, options: EngineOptions, logs: readonly OldLog[], report: (share: number) => void
+): Promise<void> {
   const total = logs.reduce((sum, { next, last }) => sum + last - next + 1, 0)
   const engine = await StorageEngine.open(components, options)
   const { journal } = engine

@@ -112,7 +112,9 @@ export class SegmentFiles implements SegmentStore {
   readSync (segment: number, offset: number, target: Uint8Array): number {
     const { descriptor } = this.#reader(segment)
     let done = 0
-    for (let count = 1; count > 0 && done < target.length; done += count) count = readSync(descriptor, target, done, target.length - done, offset + done)
+    for (let count = 1; count > 0 && done < target.length; done += count) {
+      count = readSync(descriptor, target, done, target.length - done, offset + done)
+    }
     return done
   }
 

@@ -18,7 +18,7 @@ import { binarySize, list } from '../../words.ts'
 
 /** Other stores do not limit their writes for a store that reports at least this much room. */
 export const AMPLE_ROOM_BYTES = 256 * 2 ** 20
-/** A byte that is put takes up to this many bytes of disk at first: a value that is kept in the database is also logged as an entry and as a change. */
+/** A byte that is put takes up to this many bytes of disk at first: a value in the database is also logged as an entry and as a change. */
 export const WRITE_AMPLIFICATION = 3
 /** Approximate bytes that an entry or an operation takes besides keys and values. */
 const OVERHEAD_BYTES = 64

@@ -266,3 +266,12 @@ describe('genesis (S1)', () => {
     expect(net.replica('D').state.promised).toEqual(NO_BALLOT)
   })
 })
+
+test('a leader that steps down in the turn of a write still logs it, so its disk has the history that it reports', () => {
+  const net = formed()
+  net.write('A', 'k', 'v')
+  net.receive('B', 'A', { kind: 'seal', generation: 0, ballot: ballot(1, 5, 'B') })
+  net.sync('A')
+  expect(net.replica('A').isLeading).toBe(false)
+  expect(net.storedLog('A').at(-1)?.seq).toBe(net.replica('A').copy!.last)
+})

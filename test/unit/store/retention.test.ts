@@ -57,6 +57,8 @@ describe('value segments', () => {
   test('with little garbage overall, are collected from half garbage on, or from 90% on a busy node', () => {
     expect(victims([6, 5, 1], { liveBytes: 1000 * MB })).toEqual([3, 2])
     expect(victims([6, 5, 1], { liveBytes: 1000 * MB, isBusy: true })).toEqual([3])
+    expect(victims([6, 5, 1], { liveBytes: 20 * MB, isBusy: true })).toEqual([3, 2, 1])
+    expect(victims([6, 5, 1], { liveBytes: 20 * MB, isSending: true })).toEqual([3])
   })
 
   test('are collected from 5% garbage on once the total exceeds a tenth of the live data, or half on a busy node', () => {
