@@ -8,7 +8,7 @@ import type { Address, Environment } from '../../membership/environment/environm
 import type { StoreId } from '../../membership/model/configuration.ts'
 import type { GroupMessage } from '../log/messages.ts'
 import type { Replica } from '../replication/replica.ts'
-import { AMPLE_ROOM_BYTES, RoomLedger } from '../replication/state/room.ts'
+import { AMPLE_ROOM_BYTES, RoomLedger, WRITE_AMPLIFICATION } from '../replication/state/room.ts'
 import { type DiskGauge, type DiskSpace, SpaceGuard } from './space-guard.ts'
 
 export interface StoreSpaceComponents {
@@ -91,12 +91,12 @@ export class StoreSpace {
     this.#components.tellPeers(this.#toldBytes)
   }
 
-  /** Bytes that wait for the disk, and those of entries that have not been applied to the data yet. */
+  /** Bytes that wait for the disk, and those that applying the logged entries may take. */
   #pendingBytes (): number {
     const { replicas, unwrittenBytes } = this.#components.host
-    let bytes = unwrittenBytes
+    let bytes = 0
     for (const { copy } of replicas.values()) if (copy !== undefined) bytes += copy.bytesBetween(copy.applied, copy.last)
-    return bytes
+    return unwrittenBytes + (WRITE_AMPLIFICATION - 1) * bytes
   }
 
   /** Bytes of the entries that were logged by the leaders here, and that a follower has not acknowledged. */

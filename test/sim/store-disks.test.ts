@@ -24,7 +24,8 @@ async function formed (seed: number): Promise<Running> {
   await cluster.simulation.settle(client.open())
   await writeAll({ cluster, client }, 'first')
   await cluster.rest()
-  await cluster.simulation.runFor(2000)
+  // Until the values are applied, and a checkpoint has written them to the database.
+  await cluster.simulation.runFor(5000)
   return { cluster, client }
 }
 

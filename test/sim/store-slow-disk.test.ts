@@ -41,7 +41,8 @@ test('a slow disk has no more waiting for it than its node allows, and gets ever
   expect(most).toBeGreaterThan(LIMIT)
   expect(most).toBeLessThan(LIMIT + 2 * WRITERS * 2 * VALUE.length)
   disk.slowness = 1
-  // The write that is under way takes as long as it was going to.
+  // The write that is under way, of the log or of a checkpoint, takes as long as it was going to.
+  await simulation.settle(disk.idle())
   await simulation.run({ untilMs: simulation.nowMs + 600_000, until: () => slow.status().memory.unwrittenBytes === 0, everyMs: 100 })
   await cluster.rest()
   await cluster.compareData()

@@ -1,7 +1,8 @@
 /**
  * Disks that fill up: a nearly full node refuses new data and new replicas, keeps serving everything else, and recovers by itself.
  *
- * The simulated disks never reclaim anything: each byte written stays used, and a test makes room by raising the capacity.
+ * The simulated disks never reclaim anything: each byte written stays used, and a test makes room by raising the capacity. The nodes keep their
+ * segments in the database, which is the worst case: each value is written `WRITE_AMPLIFICATION` times.
  *
  * Mutations caught: a leader considers only its own disk; writes between two measurements are not limited.
  */
@@ -9,6 +10,7 @@ import { expect, test } from 'vitest'
 import type { Client } from '../../store/client/client.ts'
 import type { StoreError } from '../../store/errors.ts'
 import type { NodeStatus } from '../../store/node/status.ts'
+import { WRITE_AMPLIFICATION } from '../../store/replication/state/room.ts'
 import { seedsToRun } from '../effort.ts'
 import type { Disk } from '../kit/world/disk.ts'
 import type { Simulation } from '../kit/world/simulation.ts'
@@ -96,7 +98,7 @@ test.each(SHAPES.flatMap(shape => seedsToRun(1, 10).map(seed => ({ ...shape, see
   const disks = await Disks.form([...capacities], seed)
   const { simulation, client, cluster } = disks
   const written = await disks.burst(250)
-  expect(written.length * VALUE.length, 'most of the room is used').toBeGreaterThan(SMALL / 5)
+  expect(WRITE_AMPLIFICATION * written.length * VALUE.length, 'most of the room is used').toBeGreaterThan(0.4 * SMALL)
   expect(await disks.keys()).toEqual(written)
   await simulation.runFor(15_000)
   expect(disks.free(2), 'half of the reserve is left for reclaiming space').toBeGreaterThan(SMALL / 4)
@@ -155,7 +157,7 @@ test('a node recovers only well above the reserve, and is full from the start if
 
 test('a write that does not fit is refused, although smaller ones are accepted', async () => {
   const disks = await Disks.form([LARGE, LARGE, 8 * MIB])
-  expect(await disks.failure(disks.client.put('key', 'v'.repeat(5 * MIB)))).toMatchObject({ ...REFUSED, message: expect.stringContaining('needs 10 MiB') as unknown })
+  expect(await disks.failure(disks.client.put('key', 'v'.repeat(5 * MIB)))).toMatchObject({ ...REFUSED, message: expect.stringContaining('needs 15 MiB') as unknown })
   expect(await disks.failure(disks.client.put('key', VALUE))).toBeUndefined()
 })
 

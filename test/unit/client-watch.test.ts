@@ -98,7 +98,8 @@ test('a watch whose changes are not remembered any more ends with WATCH_TOO_OLD'
   const watch = await db.watch('{old}').ready()
   const { cursor } = watch
   await watch.return()
-  for (let round = 0; round < 8; round++) await db.put('{old}', String(round).repeat(512 * 1024))
+  // More entries than the log of a partition remembers.
+  for (let round = 0; round < 20; round++) await Promise.all(Array.from({ length: 100 }, () => db.put('{old}', String(round))))
   await expect(db.watch('{old}', { since: cursor }).next()).rejects.toMatchObject({ code: 'WATCH_TOO_OLD', definite: true })
 })
 
