@@ -10,7 +10,7 @@ import { InputError } from './input-error.ts'
 
 /** The first bytes of files that are not text, or not in a supported encoding, in hexadecimal. */
 const UNREADABLE: readonly (readonly [signature: RegExp, reason: string])[] = [
-  [/^(1f8b|28b52ffd|fd377a585a|425a683\d314159)/, 'the file is compressed; decompress it into a pipe, as in: zcat FILE | coterie import -'],
+  [/^(1f8b|28b52ffd|fd377a585a|425a683\d314159)/, 'the file is compressed; decompress it into a pipe, as in `zcat FILE | coterie import`'],
   [/^(504b0304|d0cf11e0)/, 'the file is a spreadsheet or a ZIP archive; save or extract it as CSV'],
   [/^(fffe0000|0000feff)/, 'the file is UTF-32; save it as UTF-8']
 ]

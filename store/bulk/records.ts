@@ -56,6 +56,9 @@ function notNative ({ line, fields }: Row, isFirst: boolean): InputError {
   const problem = missing === undefined
     ? `the record has the unknown field ${quoted(names.find(name => !NATIVE_FIELDS.includes(name))!)}`
     : `the record has no ${quoted(missing)}; it has ${quotedList(names) || 'no fields'}`
+  if (missing === undefined && names.some(name => /^(ttl|expir)/i.test(name) && name !== 'ttlMs')) {
+    return new InputError(line, `${problem}; a TTL belongs in "ttlMs", in milliseconds`)
+  }
   if (!isFirst) return new InputError(line, problem)
   const example = names.find(name => /^(key|_?id)$/i.test(name)) ?? names.find(name => /^[\w ]{1,40}$/.test(name)) ?? '#'
   return new InputError(line, `${problem}. To store each record as a JSON value, give a key template, such as --key '\${${example}}'${wrapperHint(fields)}`)

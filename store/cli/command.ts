@@ -239,8 +239,11 @@ export function messageOf (error: unknown): string {
   return codeOf(error) === 'UNEXPECTED' ? error.stack ?? error.message : error.message
 }
 
-/** An error as one line, `CODE: message`. */
-export const describe = (error: unknown): string => `${codeOf(error)}: ${messageOf(error)}`
+/** An error as one line, `CODE: message`. The messages of system errors begin with their code already. */
+export function describe (error: unknown): string {
+  const [prefix, message] = [`${codeOf(error)}: `, messageOf(error)]
+  return message.startsWith(prefix) ? message : prefix + message
+}
 
 const USAGE_CODES = new Set(['USAGE', 'STORE_INVALID_OPTIONS', 'STORE_NOT_SUPPORTED', 'MEMBERSHIP_INVALID_OPTIONS', 'TRANSPORT_ADDRESS_INVALID'])
 

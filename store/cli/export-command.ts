@@ -20,6 +20,9 @@ interface Destination {
   close (): Promise<void>
 }
 
+/** File names that promise something other than JSON Lines. */
+const OTHER_FORMATS = /\.(csv|tsv|xlsx?|gz|zst|xz|bz2|zip)$/i
+
 export const exportCommand: Command = {
   name: 'export',
   usage: '[file]',
@@ -36,6 +39,9 @@ export const exportCommand: Command = {
     const [path = '-'] = given.positionals
     // These names may lead to a file to which the shell appends, and which must not be replaced.
     const file = path === '/dev/stdout' || path === '/dev/fd/1' ? '-' : path
+    if (OTHER_FORMATS.test(file)) {
+      throw new UsageError(`an export is uncompressed JSON Lines, which '${visible(file)}' would not suggest`, 'name it *.jsonl, or pipe it, as in: coterie export | gzip > backup.jsonl.gz')
+    }
     const target = reach(given)
     await withRunner(target.nodes, target, async runner => {
       await runner.refresh(target.deadlineMs)
@@ -109,6 +115,7 @@ async function openFile (given: string): Promise<Destination> {
   const path = existing === undefined ? given : await realpath(given)
   const partial = `${path}.${process.pid}.partial`
   const handle = await open(partial, 'wx', existing?.mode)
+    .catch((error: Error) => { throw advising(error, `check that the directory of '${visible(given)}' exists and is writable`) })
   return {
     write: bytes => handle.writeFile(bytes),
     async commit () {

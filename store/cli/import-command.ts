@@ -78,7 +78,7 @@ export const importCommand: Command = {
         }
         const { progress } = importer
         if (given.flag('json')) terminal.out(jsonLine({ ok: true, ...jsonSummary(progress), notes, elapsedMs: bar.elapsedMs }))
-        else terminal.out([`imported ${count(progress.records, 'record')} (${size(progress.bytes)}) in ${duration(bar.elapsedMs)}`, ...duplicatesText(progress)].join('\n'))
+        else terminal.out([`imported ${count(progress.records, 'record')} (${size(progress.bytes)} of keys and values) in ${duration(bar.elapsedMs)}`, ...duplicatesText(progress)].join('\n'))
       })
     } finally {
       input.stream.destroy()

@@ -111,3 +111,8 @@ test('Ctrl-C ends an import that waits for its pipe, with an exact count; an exp
   exporting.child.stdout.destroy()
   expect(await exporting.result).toMatchObject({ code: 0, stderr: '' })
 })
+
+test('an export refuses a file name that promises another format, and a missing file is reported with its code once', async () => {
+  expect(await run(['export', 'all.csv'])).toMatchObject({ code: 2, stderr: expect.stringContaining('JSON Lines') as string })
+  expect(await run(['import', 'absent.jsonl'])).toMatchObject({ code: 1, stderr: expect.stringMatching(/^ENOENT: no such file/) as string })
+})

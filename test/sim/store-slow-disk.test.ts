@@ -44,6 +44,10 @@ test('a slow disk has no more waiting for it than its node allows, and gets ever
   // The write that is under way, of the log or of a checkpoint, takes as long as it was going to.
   await simulation.settle(disk.idle())
   await simulation.run({ untilMs: simulation.nowMs + 600_000, until: () => slow.status().memory.unwrittenBytes === 0, everyMs: 100 })
+  // The leaders resend to all partitions at once, and the limit lets only a few of these messages through in each round.
+  const isCaughtUp = (): boolean =>
+    [...slow.replicas].every(([partition, { copy }]) => copy!.last === cluster.nodes.get(0)!.replicas.get(partition)!.copy!.last)
+  await simulation.run({ untilMs: simulation.nowMs + 60_000, until: isCaughtUp, everyMs: 100 })
   await cluster.rest()
   await cluster.compareData()
   expect(slow.status().memory.unwrittenBytes).toBe(0)

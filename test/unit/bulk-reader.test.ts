@@ -142,7 +142,7 @@ test.each<[string, string | Buffer, InputOptions, number, RegExp]>([
   ['an array of numbers', '[1,2]', ID, 0, /^line 1: expected a record/],
   ['records inside an object', '{"data":[{"id":1}]}', ID, 0, /If the records are in "data", extract them first/],
   ['a null in the key', '{"id":null}', ID, 0, /"id" is null/],
-  ['an unknown field', `${GOOD}{"key":"a","value":"b","ttl":5}`, {}, 1, /^line 2: .*unknown field "ttl"/],
+  ['an unknown field', `${GOOD}{"key":"a","value":"b","ttl":5}`, {}, 1, /^line 2: .*unknown field "ttl"; a TTL belongs in "ttlMs"/],
   ['invalid base64', '{"key":"a","value":"a b!","valueEncoding":"base64"}', {}, 0, /not valid base64/],
   ['a TTL of 0', '{"key":"a","value":"b","ttlMs":0}', {}, 0, /ttlMs must be an integer from 1/],
   ['an unpaired surrogate', '{"key":"\\ud800","value":"b"}', {}, 0, /unpaired surrogate/],
