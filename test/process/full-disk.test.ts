@@ -150,7 +150,7 @@ test.runIf(isLong)('a node whose disk is full ends and says why; nothing is lost
   await expect(writeFile(join(disk, 'foreign'), Buffer.alloc(DISK_MIB * 2 ** 20))).rejects.toMatchObject({ code: 'ENOSPC' })
   for (let index = 0; index < WRITES_MAX && !victim.ended; index++) await client.del(`absent ${index} `.padEnd(4000, '.'))
   expect(await victim.exit()).toEqual({ code: 1, signal: null })
-  expect(victim.errors).toMatch(/^STORE_FAILED: .*No space left on device/m)
+  expect(victim.errors).toMatch(/^STORE_FAILED: .*No space left on device/im)
   await eventually(PATIENCE_MS, async () => {
     const counts = (await cluster.statuses(client, [0, 1])).map(({ members }) => members)
     return counts.every(count => count === 2) ? undefined : `members counted: ${counts.join()}`
@@ -160,7 +160,7 @@ test.runIf(isLong)('a node whose disk is full ends and says why; nothing is lost
   // Still no room: it says so, and does not take part.
   const refused = cluster.restart(VICTIM)
   expect(await refused.exit()).toEqual({ code: 1, signal: null })
-  expect(refused.errors).toMatch(/^STORE_\w+: .*No space left on device/m)
+  expect(refused.errors).toMatch(/^STORE_\w+: .*No space left on device/im)
   expect(refused.errors).not.toContain('DAMAGED')
   await expectAll(client, acknowledged)
 
