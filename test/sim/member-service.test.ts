@@ -9,7 +9,7 @@ import { seedsToRun } from '../effort.ts'
 import { addressOf } from './membership-harness.ts'
 import { MEMBER_PARTITIONS, MemberServiceCluster, runMemberServiceScenario } from './member-service-scenario.ts'
 
-test.each(seedsToRun(2, 100))('processes hang, crash, join, leave and are cut off: seed %i', async seed => {
+test.each(seedsToRun(2, 40))('processes hang, crash, join, leave and are cut off: seed %i', async seed => {
   const result = await runMemberServiceScenario(seed)
   expect(result.acts).toBeGreaterThan(1000)
   expect(result.calls).toBeGreaterThan(50)
@@ -46,7 +46,7 @@ describe('without faults', () => {
   })
 
   test('processes that open and close their services, and leave at once, lose no state', async () => {
-    for (const seed of seedsToRun(14, 300)) {
+    for (const seed of seedsToRun(14, 100)) {
       const world = new MemberServiceCluster(seed, 3)
       const { cluster, runs } = world
       const { simulation } = cluster

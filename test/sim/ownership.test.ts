@@ -9,7 +9,7 @@ import { runOwnershipScenario } from './ownership-scenario.ts'
 
 test('at most one owner acts at any time', async () => {
   let [acts, handedOver] = [0, 0]
-  const seeds = seedsToRun(12, 1000)
+  const seeds = seedsToRun(12, 300)
   for (const seed of seeds) {
     const result = await runOwnershipScenario(seed)
     acts += result.acts

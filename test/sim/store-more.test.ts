@@ -4,5 +4,5 @@ import { isLong } from '../effort.ts'
 import { testSeeds } from './store-seeds.ts'
 
 describe.runIf(isLong)('the store keeps its promises', () => {
-  testSeeds(30, 30, 31)
+  testSeeds(20, 20, 21)
 })

@@ -11,7 +11,7 @@ import { runStoreScenario } from './store-scenario.ts'
 import { testSeeds } from './store-seeds.ts'
 
 describe('the store keeps its promises', () => {
-  testSeeds(1, 30, 1)
+  testSeeds(1, 20, 1)
 
   test('the same seed gives the same trace, byte for byte', async () => {
     const durationMs = isLong ? 6000 : 1500

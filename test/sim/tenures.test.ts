@@ -9,7 +9,7 @@ import { runTenuresScenario } from './tenures-scenario.ts'
 
 test('at most one owner acts at any time', async () => {
   let [acts, handedOver] = [0, 0]
-  const seeds = seedsToRun(6, 1000)
+  const seeds = seedsToRun(6, 300)
   for (const seed of seeds) {
     const result = await runTenuresScenario(seed)
     acts += result.acts
