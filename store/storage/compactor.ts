@@ -26,7 +26,7 @@ const BYTES_PER_DELETION = 2048
 const BYTES_PER_DELETED_BYTE = 5
 /** Approximate bytes of tables that are compacted at a time. Meanwhile the database does not compact what new writes bring. */
 const BYTES_AT_ONCE = 32 * 1024 * 1024
-/** The pause after a run, as a multiple of its duration: while deletions go on, and after they have stopped. */
+/** The pause after a run, as a multiple of its duration: while deletions continue, and after they have stopped. */
 const PAUSE_FACTOR = Object.freeze({ busy: 20, quiet: 2 })
 
 /** Methods that `classic-level` has in addition to those of abstract-level. */

@@ -184,7 +184,7 @@ export class StorageEngine {
     this.#run(this.#compactor.estimate(this.#components.clock.now(), [...this.#states.keys()], this.#index.recordBytes))
   }
 
-  /** Bytes of the keys and values of all copies. Lags behind the writes by about a second. */
+  /** Bytes of the keys and values of all copies. Counts a write once it is applied and checkpointed. */
   get liveBytes (): number { return this.#index.liveBytes }
 
   /** Call it when a replica is told that this state record is written. The segments of its applied entries may then be collected. */

@@ -2,7 +2,7 @@
  * Reads a whole segment into the operating system's cache once bulk reads have missed that cache often enough.
  *
  * The values of a partition are scattered over all segments, so a snapshot or a scan reads them one by one. From a device, one such read costs
- * about as much as 32 KiB read sequentially, and a rebalance goes on to read much of every segment. So when the slow reads of a segment have cost
+ * about as much as 32 KiB read sequentially, and a rebalance eventually reads much of every segment. So when the slow reads of a segment have cost
  * a quarter of what reading all of it would, it is read whole. Where the data does not fit into memory, that limits the waste.
  *
  * Owns the reads in progress.
@@ -24,7 +24,7 @@ export class Prefetcher {
   readonly #store: SegmentStore
   readonly #sizeOf: (segment: number) => number | undefined
   readonly #segments = new Map<number, { slowReads: number, prefetchedAt: number }>()
-  /** The last prefetch, while any is in progress. They run one at a time, and share a buffer whose contents nobody reads. */
+  /** The last prefetch, while any is in progress. They run one at a time, and share a scratch buffer. */
   #last: { readonly read: Promise<void>, readonly buffer: Uint8Array } | undefined
 
   constructor (store: SegmentStore, sizeOf: (segment: number) => number | undefined) {

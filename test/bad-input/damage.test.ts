@@ -122,7 +122,7 @@ async function restore (): Promise<void> {
   await cp(undamaged(), directory, { recursive: true })
 }
 
-/** The layout of the victim's directory; false once the cluster goes on with the victim, or with another store in its place. */
+/** The layout of the victim's directory; false once the victim has rejoined or been replaced. */
 let unchanged: Layout | false = false
 
 /** A directory that is refused changes nothing in the cluster, so that the next test can use it with an undamaged directory. */

@@ -102,7 +102,7 @@ class Scenario {
         rereplicateAfterMs: [0, 1000, 6000][seed % 3]!,
         // Three of four lives have little room for logs, or none: entries leave memory all the time, and are read back.
         logMemoryBytesMax: [64 * 1024 * 1024, 0, 4000, 20_000][Math.floor(seed / 2) % 4]!,
-        // Segments end after a few frames, or seldom; with the lower budgets the collector runs all the time.
+        // Segments end after a few frames, or rarely; with the lower budgets the collector runs all the time.
         logDiskBytes: [4000, 100_000, 16_000_000][Math.floor(seed / 7) % 3]!,
         // Some leases are so long that whatever happens to a node falls into one.
         leaseReadsMin: 1,

@@ -55,7 +55,7 @@ test('ranges with many live keys are not compacted; their neighbours are if that
   expect(compacted).toEqual([[3, 3]])
 })
 
-test('few deletions are ignored, and after a compaction there is a pause, which is many times as long while deletions go on', async () => {
+test('few deletions are ignored, and after a compaction there is a pause, which is much longer while deletions continue', async () => {
   const { database, compacted } = sized(() => 0)
   const compactor = new Compactor(database)
   deleteMany(compactor, 1, 900)

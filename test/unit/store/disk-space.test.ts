@@ -55,7 +55,7 @@ test('the reserve suits small file systems and large ones', () => {
     .toEqual(['8.0 MiB', '32 MiB', '32 MiB', '614 MiB', '2.0 GiB', '2.0 GiB'])
 })
 
-test('a failed measurement is logged once and blocks nothing, and an idle disk is seldom measured', async () => {
+test('a failed measurement is logged once and blocks nothing, and an idle disk is rarely measured', async () => {
   const simulation = new Simulation({ seed: 1 })
   const calls = { capacity: 0, usedBytes: 0, warn: 0 }
   let fails = true
