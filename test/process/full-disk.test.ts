@@ -118,7 +118,7 @@ test('nodes whose disks are nearly full refuse new data, keep serving reads and 
   expect([response.status, await response.json()]).toMatchObject([507, { code: 'STORE_DISK_FULL', definite: true }])
   expect((await http('/readyz')).status).toBe(200)
   expect(await (await http('/metrics')).text()).toMatch(/^coterie_disk_size_bytes 67108864$[^]*^coterie_disk_full 1$/m)
-  expect((await coterie('status')).stdout).toMatch(/^The disk is nearly full on .*\n {2}next: delete keys[^]* disk full .* \d+ MiB +\d+ MiB$/m)
+  expect((await coterie('status')).stdout).toMatch(/^The disk is nearly full on .*\n {2}next: delete keys[^]* disk full .* [\d.]+ MiB +[\d.]+ MiB$/m)
   expect(cluster.node(0).errors).toContain('the disk is nearly full')
 
   await cluster.node(VICTIM).kill()
