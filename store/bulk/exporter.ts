@@ -6,45 +6,25 @@
 import type { ScanItem } from '../client/packed-page.ts'
 import type { Runner } from '../client/runner.ts'
 import { MergedScan, pagesOf, type RangePages } from '../client/scan.ts'
-import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { prefixEnd } from '../protocol/key-range.ts'
-
-/**
- * Locks, elections and the records of services belong to running processes, and refer to versions that mean nothing in another cluster. Importing
- * them would overwrite the leases of other processes.
- */
-const LEASE_PREFIXES = [`${BUILT_IN}lock/{`, `${BUILT_IN}elect/{`, `{${BUILT_IN}service.`].map(prefix => Buffer.from(prefix))
 
 const ITEMS_AT_ONCE = 1000
 /** Number of partitions whose keys are counted to estimate the total. */
 const SAMPLE_PARTITIONS = 32
 
-const startsWith = (key: Buffer, prefix: Buffer): boolean => key[0] === prefix[0] && prefix.equals(key.subarray(0, prefix.length))
-
 export class Exporter {
   readonly #pages: RangePages
-  /** A prefix that selects only leases asks for them. */
-  readonly #excluded: readonly Buffer[]
-  #skipped = 0
 
   /** @throws {StoreError} STORE_INVALID_KEY for a prefix that is longer than any key */
   constructor (runner: Runner, prefix: Buffer, { deadlineMs, signal }: { readonly deadlineMs: number, readonly signal: AbortSignal }) {
     const end = prefixEnd(prefix)
     this.#pages = pagesOf({ runner, closing: signal, deadlineMs }, { gte: prefix, ...end === null ? {} : { lt: end }, reverse: false, limit: -1 })
-    this.#excluded = LEASE_PREFIXES.filter(lease => !startsWith(prefix, lease))
   }
-
-  /** Number of leases that were left out so far. */
-  get skipped (): number { return this.#skipped }
 
   /** @throws {StoreError} as an iterator of the client */
   async* items (): AsyncGenerator<ScanItem[]> {
     const scan = new MergedScan(this.#pages, { ...this.#pages.range, reverse: false, values: true, ttls: true, limit: Infinity })
-    for (let items = await scan.take(ITEMS_AT_ONCE); items.length > 0; items = await scan.take(ITEMS_AT_ONCE)) {
-      const kept = items.filter(([key]) => !this.#excluded.some(lease => startsWith(key, lease)))
-      this.#skipped += items.length - kept.length
-      yield kept
-    }
+    for (let items = await scan.take(ITEMS_AT_ONCE); items.length > 0; items = await scan.take(ITEMS_AT_ONCE)) yield items
   }
 
   /** Estimates the number of keys from a sample of the partitions, over which hashing spreads keys evenly. @throws as `items` */

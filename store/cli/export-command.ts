@@ -72,11 +72,9 @@ export const exportCommand: Command = {
         bar.close()
         await destination.close()
       }
-      const { skipped } = exporter
       const summary = given.flag('json')
-        ? jsonLine({ ok: true, exported: done.records, bytes: done.bytes, skipped, elapsedMs: bar.elapsedMs })
-        : `exported ${count(done.records, 'record')} (${size(done.bytes)}) in ${duration(bar.elapsedMs)}` +
-          (skipped === 0 ? '' : `; skipped ${count(skipped, 'key')} of locks, elections and service leases`)
+        ? jsonLine({ ok: true, exported: done.records, bytes: done.bytes, elapsedMs: bar.elapsedMs })
+        : `exported ${count(done.records, 'record')} (${size(done.bytes)}) in ${duration(bar.elapsedMs)}`
       if (file === '-') terminal.error(summary)
       else terminal.out(summary)
     })

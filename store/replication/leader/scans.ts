@@ -12,6 +12,7 @@
 import type { Copy } from '../../log/copy.ts'
 import type { EffectQueue } from '../../log/effects.ts'
 import type { Item } from '../../log/messages.ts'
+import { isInternalKey } from '../../protocol/internal-keys.ts'
 import { after, before, isBelow, type KeyRange, type Page, type ScanSpec } from '../../protocol/key-range.ts'
 import type { ScanRequest } from '../state/host.ts'
 import type { Term } from '../state/term.ts'
@@ -84,7 +85,7 @@ export class Scans {
   }
 }
 
-/** Merges what the disk had with the newer changes that a copy holds in memory, as far as the disk was read. */
+/** Merges what the disk had with the newer changes that a copy holds in memory, as far as the disk was read. Leaves out internal keys. */
 export function mergePage (scan: ScanSpec, items: readonly Item[], done: boolean, copy: Pick<Copy, 'changesWithin'>, remainingMs: RemainingMs): Page {
   const { reverse } = scan
   const last = items.at(-1)
@@ -99,6 +100,7 @@ export function mergePage (scan: ScanSpec, items: readonly Item[], done: boolean
   let bytes = 0
   const page = (next: Uint8Array | null): Page => scan.ttls === true ? { keys, values, next, ttlsMs } : { keys, values, next }
   for (const { key, value, expires } of merged(items, changes, reverse)) {
+    if (isInternalKey(key)) continue
     const itemBytes = key.length + (scan.values ? value.length : 0)
     if (keys.length > 0 && (keys.length >= scan.limit || bytes >= scan.bytesMax)) return page(after(keys.at(-1)!, reverse))
     if (scan.values && scan.valueBytesMax !== undefined) {

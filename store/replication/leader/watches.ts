@@ -13,6 +13,7 @@ import { keyText } from '../../log/copy.ts'
 import type { Answer, EffectQueue } from '../../log/effects.ts'
 import { changedBy, type Entry, plainEntry } from '../../log/entries.ts'
 import type { ChangedEntry } from '../../protocol/client-messages.ts'
+import { isInternalKey } from '../../protocol/internal-keys.ts'
 import type { WatchRequest } from '../state/host.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import type { Term } from '../state/term.ts'
@@ -179,8 +180,8 @@ export class Watches {
   }
 }
 
-const startsWith = (key: Uint8Array, prefix: Uint8Array): boolean =>
-  key.length >= prefix.length && Buffer.compare(key.subarray(0, prefix.length), prefix) === 0
+const isWatched = (key: Uint8Array, prefix: Uint8Array): boolean =>
+  key.length >= prefix.length && Buffer.compare(key.subarray(0, prefix.length), prefix) === 0 && (!isInternalKey(key) || isInternalKey(prefix))
 
 /**
  * The changes that an entry makes to keys with a prefix. Of several operations on one key the last counts, in the order of these. Undefined
@@ -192,11 +193,11 @@ export function changesOf (entry: Entry, prefix: Uint8Array): ChangedEntry | und
   const expired = body.swept === undefined ? {} : { expired: true } as const
   if (body.operations === null) {
     const changed = changedBy(entry)
-    return changed === undefined || changed.keys.some(key => startsWith(key, prefix)) ? undefined : { seq, changes: [] }
+    return changed === undefined || changed.keys.some(key => isWatched(key, prefix)) ? undefined : { seq, changes: [] }
   }
   const last = new Map<string, ChangedEntry['changes'][number]>()
   for (const operation of body.operations) {
-    if (!startsWith(operation.key, prefix)) continue
+    if (!isWatched(operation.key, prefix)) continue
     const name = keyText(operation.key)
     last.delete(name)
     last.set(name, { key: operation.key, value: operation.kind === 'put' ? operation.value : null })

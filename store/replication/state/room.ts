@@ -13,7 +13,7 @@
 import type { Address } from '../../../membership/environment/environment.ts'
 import type { StoreId } from '../../../membership/model/configuration.ts'
 import type { Change } from '../../log/entries.ts'
-import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
+import { isInternalKey } from '../../protocol/internal-keys.ts'
 import { binarySize, list } from '../../words.ts'
 
 /** Other stores do not limit their writes for a store that reports at least this much room. */
@@ -30,16 +30,12 @@ const SHARES_MAX = 4
 const FULL_LAPSE_MS = 10_000
 const SHARE_LAPSE_MS = 3000
 
-/** The keys of locks, elections, jobs and service records. */
-const COORDINATION_PREFIXES = [`${BUILT_IN}lock/`, `${BUILT_IN}elect/`, `${BUILT_IN}once/`, `{${BUILT_IN}service.`].map(prefix => Buffer.from(prefix))
 const COORDINATION_VALUE_BYTES_MAX = 64 * 1024
-
-const hasPrefix = (key: Uint8Array, prefix: Uint8Array): boolean => prefix.every((byte, index) => key[index] === byte)
 
 /** True for a put, except those that keep locks and services alive: their holders must not stop because a disk is filling up. */
 export function isNewData (change: Change): boolean {
   if (change.kind !== 'put') return false
-  return change.value.length > COORDINATION_VALUE_BYTES_MAX || !COORDINATION_PREFIXES.some(prefix => hasPrefix(change.key, prefix))
+  return change.value.length > COORDINATION_VALUE_BYTES_MAX || !isInternalKey(change.key)
 }
 
 export interface RoomRefusal { readonly code: 'STORE_DISK_FULL' | 'STORE_OVERLOADED', readonly message: string }

@@ -31,9 +31,9 @@ for (const name of names) {
   if (texts.join() !== 'hello,still here?') throw new Error(`${name} has lost messages when its owner left: ${texts.join()}`)
 }
 
-// The records of the owners are keys like any other, in a range of their own.
+// A service leaves no keys among the user's.
 const db = await connect([first.address])
-for await (const key of db.keys()) if (!key.startsWith('{coterie.service.rooms}')) throw new Error(`a key that nobody wrote: ${key}`)
+for await (const key of db.keys()) throw new Error(`a key that nobody wrote: ${key}`)
 await db.close()
 for (const index of [0, 2]) await rooms[index].close()
 for (const index of [0, 2]) await nodes[index].close()
