@@ -8,6 +8,7 @@
 import type { CancelTimer, Clock, Log } from '../../membership/environment/environment.ts'
 import type { Member, ViewChange } from '../../membership/index.ts'
 import { type Finding, judgeHealth } from '../node/cluster-health.ts'
+import { inventoryOf } from '../node/inventory.ts'
 import type { StoreNode } from '../node/node.ts'
 import type { Rebalance } from '../node/parts.ts'
 import type { NodeStatus } from '../node/status.ts'
@@ -19,7 +20,7 @@ const LOOK_MS = 1000
 const REST_LOOK_MS = 5000
 
 /** What a node can tell by its own status. Other troubles are logged where they are noticed. */
-const TROUBLES: ReadonlySet<Finding['kind']> = new Set(['unavailable', 'missing', 'few-copies', 'incomplete', 'standstill', 'leaving'])
+const TROUBLES: ReadonlySet<Finding['kind']> = new Set(['unavailable', 'missing', 'few-copies', 'incomplete', 'stalled', 'standstill', 'leaving'])
 
 const CAME: Partial<Record<ViewChange<unknown>['reason']['learned'], string>> = Object.freeze({
   founded: 'this node founded the cluster', resumed: 'this node is back', joined: 'this node joined'
@@ -41,7 +42,7 @@ function whatChanged ({ previous, joined, removed, updated, reason }: ViewChange
 }
 
 export class NodeLog {
-  readonly #node: Pick<StoreNode, 'on' | 'off' | 'status'>
+  readonly #node: Pick<StoreNode, 'on' | 'off' | 'status' | 'replicas'>
   readonly #log: Log
   readonly #clock: Clock
   #change: ViewChange<AgreedState> | undefined
@@ -54,7 +55,7 @@ export class NodeLog {
   #isolated = false
   #cancel: CancelTimer = () => {}
 
-  constructor (node: Pick<StoreNode, 'on' | 'off' | 'status'>, { log, clock }: { readonly log: Log, readonly clock: Clock }) {
+  constructor (node: Pick<StoreNode, 'on' | 'off' | 'status' | 'replicas'>, { log, clock }: { readonly log: Log, readonly clock: Clock }) {
     this.#node = node
     this.#log = log
     this.#clock = clock
@@ -119,12 +120,13 @@ export class NodeLog {
     }, 'rebalance')
   }
 
-  #lookForTrouble (status: NodeStatus, { configuration: { members }, state: { expect, placement } }: ViewChange<AgreedState>): void {
+  #lookForTrouble (status: NodeStatus, { configuration: { members }, state: { expect, placement, abandoned } }: ViewChange<AgreedState>): void {
     const isolated = status.membership === 'isolated'
     if (this.#isolated && !isolated) this.#log.info({}, 'more than half of the members can be reached again')
     this.#isolated = isolated
     const addresses = Object.fromEntries(members.map(({ storeId, address }) => [storeId, address]))
-    const { findings } = judgeHealth([{ node: status.address, status }], { addresses, expect, placement })
+    const report = { node: status.address, status: { ...status, inventory: inventoryOf(this.#node.replicas) } }
+    const { findings } = judgeHealth([report], { addresses, expect, placement, abandoned })
     const troubles = new Map(findings.filter(({ kind, severity }) => severity === 'problem' && TROUBLES.has(kind)).map(finding => [`${finding.kind} ${finding.nodes.join()}`, finding]))
     for (const [about, { kind, nodes, message, next }] of troubles) {
       if (!this.#seen.has(about) || this.#told.has(about)) continue

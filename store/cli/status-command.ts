@@ -8,7 +8,7 @@ import type { ClusterView } from '../protocol/client-messages.ts'
 import { disagreement, type Finding, type Health, type NodeReport } from '../node/cluster-health.ts'
 import { ANSWER_MS, plainReport, reportCluster } from '../node/cluster-report.ts'
 import { StoreError } from '../errors.ts'
-import type { NodeStatus } from '../node/status.ts'
+import { isCatchingUp, type NodeStatus } from '../node/status.ts'
 import { count, duration } from '../words.ts'
 import { CLIENT_OPTIONS, type Command, EXIT, type Terminal } from './command.ts'
 import { askStatus, reach, type Reach, withClient } from './connection.ts'
@@ -50,12 +50,14 @@ async function look (target: Reach): Promise<Look> {
 }
 
 /** The state of a node, in a word or two. */
-function stateOf ({ state, membership, drain, leaving, epoch, space }: NodeStatus): string {
+function stateOf (status: NodeStatus): string {
+  const { state, membership, drain, leaving, epoch, space } = status
   if (state === 'failed') return 'stopped'
   if (leaving !== undefined && leaving.state !== 'failed') return 'leaving'
   if (membership === 'isolated') return 'isolated'
   if (drain !== undefined && drain.state !== 'none') return drain.state
   if (space.full) return 'disk full'
+  if (epoch > 0 && isCatchingUp(status)) return 'catching up'
   return state === 'waiting' ? 'waiting for nodes' : epoch === 0 ? 'joining' : state
 }
 
@@ -80,7 +82,7 @@ function progress ({ handoversLeft, handoversPerSecond, leftMs, bytesPerSecond, 
 const HEAD = ['node', 'state', 'copies', 'leads', ...SPACE_HEAD, 'moving']
 const VERBOSE_HEAD = ['membership', 'epoch', 'members', 'settled', 'leftovers', 'unavailable', 'in flight', 'handovers wait for', 'progress', 'store']
 const LEGEND: readonly (readonly [string, string])[] = [
-  ['copies', 'partitions of which the node has a copy'],
+  ['copies', 'partitions of which the node has a complete replica'],
   ['leads', 'partitions whose reads and writes the node answers'],
   ['live data', 'keys and values of the replicas on the node'],
   ['disk used', 'space that its data directory occupies'],
@@ -96,9 +98,9 @@ function row (answer: NodeReport, verbose: boolean): string[] {
   if ('error' in answer) return [answer.node, answer.error.code === 'STORE_NOT_SUPPORTED' ? 'other version' : 'no answer']
   const { status } = answer
   const { membership, epoch, members, operationsInFlight, transfers, partitions, storeId } = status
-  const { seats, leading, settled, leftovers, unavailable } = partitions
+  const { replicas, leading, settled, leftovers, unavailable } = partitions
   const moving = transfers.handoversLeft === 0 ? '' : String(transfers.handoversLeft)
-  const row = [answer.node, stateOf(status), String(seats), String(leading), ...spaceCells(status.space), moving]
+  const row = [answer.node, stateOf(status), String(replicas), String(leading), ...spaceCells(status.space), moving]
   if (!verbose) return row
   const counts = [epoch, members, settled, leftovers, unavailable, operationsInFlight]
   return [...row, membership, ...counts.map(String), waits(transfers), progress(transfers), storeId]

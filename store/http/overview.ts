@@ -8,11 +8,11 @@
  */
 import type { Clock } from '../../membership/environment/environment.ts'
 import type { PartitionIndex, Placement } from '../../ring/index.ts'
+import type { PartitionState } from '../node/census.ts'
 import type { Health, NodeReport } from '../node/cluster-health.ts'
-import { ANSWER_MS, reportCluster, reportNewcomer } from '../node/cluster-report.ts'
+import { reportCluster, reportNewcomer } from '../node/cluster-report.ts'
 import type { OperationStatus } from '../node/operation-meter.ts'
-import type { NodeStatus, SpaceStatus } from '../node/status.ts'
-import type { Survey, SurveyRow } from '../operations/force.ts'
+import { isCatchingUp, type NodeStatus, type SpaceStatus } from '../node/status.ts'
 import { decodeAgreedState } from '../protocol/agreed-state.ts'
 import { list } from '../words.ts'
 import type { ChangeEntry } from './change-log.ts'
@@ -27,7 +27,7 @@ export interface NodeOverview {
   readonly address: string
   readonly zone: string
   readonly weight: number
-  /** Partitions that it has a copy of by the placement, and those it leads. */
+  /** Partitions that it has a complete replica of, and those it leads. */
   readonly copies: number
   readonly leads: number
   /** Absent where it did not answer. */
@@ -35,6 +35,7 @@ export interface NodeOverview {
     readonly state: NodeStatus['state']
     readonly membership: string
     readonly draining: boolean
+    readonly catchingUp: boolean
     readonly handoversLeft: number
     readonly bytesPerSecond: number
     readonly logBytes: number
@@ -83,32 +84,6 @@ export interface Overview {
   readonly rebalance?: RebalanceOverview
   /** View changes that this node saw, the latest first. */
   readonly changes: readonly ChangeEntry[]
-}
-
-type Surveys = readonly (Survey | undefined)[]
-
-/** Asks all members what they know of their partitions. One that does not tell is reported by its missing status. */
-async function askSurveys (client: ByteClient, members: readonly string[]): Promise<Surveys> {
-  return await Promise.all(members.map(node => client.nodeSurvey(node, { deadlineMs: ANSWER_MS }).then(survey => survey as Survey, () => undefined)))
-}
-
-interface LatestGroup {
-  readonly row: SurveyRow
-  /** The store that leads it. */
-  readonly leader?: string
-}
-
-/** The latest group of each partition that anybody knows. */
-function latestGroups (surveys: Surveys): Map<number, LatestGroup> {
-  const groups = new Map<number, LatestGroup>()
-  for (const survey of surveys) {
-    for (const row of survey?.rows ?? []) {
-      const known = groups.get(row.partition)
-      const isLatest = known === undefined || known.row.generation < row.generation || (known.row.generation === row.generation && row.leads === true)
-      if (isLatest) groups.set(row.partition, { row, ...row.leads === true ? { leader: survey!.storeId } : {} })
-    }
-  }
-  return groups
 }
 
 type Page = NodeStatus['rebalances'][number]
@@ -160,17 +135,17 @@ export function rebalanceOf (latest: number, statuses: readonly Pick<NodeStatus,
 
 function nodeOf (storeId: string, address: string, placement: Placement | undefined, leads: number, report: NodeReport): NodeOverview {
   const store = storeId as Placement['stores'][number]
-  const seen = {
-    storeId, address, leads, zone: placement?.zoneOf(store) ?? '', weight: placement?.weightOf(store) ?? 0, copies: placement?.partitionsOf(store).length ?? 0
-  }
-  if ('error' in report) return seen
+  const seen = { storeId, address, leads, zone: placement?.zoneOf(store) ?? '', weight: placement?.weightOf(store) ?? 0, copies: 0 }
+  if ('error' in report || report.status.storeId !== storeId) return seen
   const { state, membership, drain, transfers, memory, space, operationsInFlight, operations } = report.status
   return {
     ...seen,
+    copies: report.status.partitions.replicas,
     status: {
       state,
       membership,
       draining: drain !== undefined && drain.state !== 'none',
+      catchingUp: isCatchingUp(report.status),
       handoversLeft: transfers.handoversLeft,
       bytesPerSecond: transfers.bytesPerSecond,
       logBytes: memory.logBytes,
@@ -184,37 +159,22 @@ function nodeOf (storeId: string, address: string, placement: Placement | undefi
 
 export async function clusterOverview (client: ByteClient, clock: Clock, changes: readonly ChangeEntry[]): Promise<Overview> {
   const view = client.view!
-  const { placement, replicas, partitions } = decodeAgreedState(view.state)
+  const { placement, replicas } = decodeAgreedState(view.state)
   const zoneOf = (store: string): string => placement?.zoneOf(store as Placement['stores'][number]) ?? ''
   const members = Object.entries(view.addresses).sort(([a, first], [b, second]) =>
     zoneOf(a).localeCompare(zoneOf(b), 'en', { numeric: true }) || first.localeCompare(second, 'en', { numeric: true }))
-  const [{ nodes: reports, health }, surveys] = await Promise.all([
-    reportCluster(view, [], asked => askMembers(client, asked), clock), askSurveys(client, members.map(([, address]) => address))
-  ])
+  const { nodes: reports, health, census } = await reportCluster(view, [], asked => askMembers(client, asked), clock)
   const reportOf = new Map(reports.map(report => [report.node, report]))
   const placeOf = new Map(members.map(([store], index) => [store, index]))
-  const groups = latestGroups(surveys)
-  const indexes = placement === undefined ? [] : Array.from({ length: partitions }, (_, index) => index)
-  const seats = (partition: number): readonly string[] => placement!.seats(partition as PartitionIndex)
-  const groupOf = (partition: number): readonly string[] => {
-    const members = groups.get(partition)?.row.members ?? []
-    return members.length > 0 ? members : seats(partition)
-  }
   const former = new Map<string, string>(reports.flatMap(report => 'status' in report ? report.status.missing.map(({ storeId, address }) => [storeId, address] as const) : []))
-  const isHere = (store: string): boolean => {
-    const report = reportOf.get(view.addresses[store] ?? '')
-    return report !== undefined && 'status' in report && report.status.state !== 'failed'
-  }
   const stuck: Record<number, string> = {}
-  for (const partition of indexes) {
-    const group = groupOf(partition)
-    const away = group.filter(store => !isHere(store))
-    if (away.length * 2 >= group.length) stuck[partition] = list(away.map(store => view.addresses[store] ?? former.get(store) ?? `store ${store}`))
+  for (const { partition, state, absent, stalled } of census) {
+    if (state === 'unavailable') stuck[partition] = list([...absent, ...stalled].map(store => view.addresses[store] ?? former.get(store) ?? `store ${store}`))
   }
-  const leaders = indexes.map(partition => stuck[partition] !== undefined ? -1 : placeOf.get(groups.get(partition)?.leader ?? '') ?? -1)
+  const leaders = census.map(({ leader }) => placeOf.get(leader ?? '') ?? -1)
   const places = (stores: readonly string[]): number[] => stores.flatMap(store => placeOf.get(store) ?? [])
-  const isMoving = (partition: number): boolean =>
-    leaders[partition] !== -1 && [...groupOf(partition)].sort().join() !== [...seats(partition)].sort().join()
+  const isMoving = ({ partition, leader, members }: PartitionState): boolean =>
+    leader !== undefined && [...members].sort().join() !== [...placement!.seats(partition as PartitionIndex)].sort().join()
   const leads = new Map<number, number>()
   for (const leader of leaders) leads.set(leader, (leads.get(leader) ?? 0) + 1)
   const rebalance = rebalanceOf(view.epoch, reports.flatMap(report => 'status' in report ? [report.status] : []), view.addresses)
@@ -228,8 +188,8 @@ export async function clusterOverview (client: ByteClient, clock: Clock, changes
     replicas,
     leaders,
     stuck,
-    holders: indexes.map(partition => places(groupOf(partition))),
-    moving: indexes.filter(isMoving),
+    holders: census.map(({ members }) => places(members)),
+    moving: census.filter(isMoving).map(({ partition }) => partition),
     ...rebalance === undefined ? {} : { rebalance },
     changes
   }

@@ -1,12 +1,14 @@
 /**
  * Judges whether the cluster is healthy. If it is not: what is wrong, what that means for the data, and what to do next.
  *
- * It judges by the status of the nodes that were asked and by the placement that all nodes agree on. Nodes that were not asked count as well.
+ * Availability and redundancy come from the census of the replicas (census.ts). An answer counts for the store that gave it, not for its address.
  *
  * Pure.
  */
 import type { StoreId } from '../../membership/model/configuration.ts'
-import type { PartitionIndex, Placement } from '../../ring/index.ts'
+import type { Placement } from '../../ring/index.ts'
+import { type CensusPlacement, type PartitionState, takeCensus } from './census.ts'
+import type { Inventory } from './inventory.ts'
 import type { NodeStatus } from './status.ts'
 import { recoveryOf } from '../partitions/space-guard.ts'
 import { binarySize, count, duration, list, number } from '../words.ts'
@@ -24,9 +26,11 @@ export interface KnownCluster {
   readonly expect: number
   /** Undefined before the first placement: nothing is stored yet. */
   readonly placement: KnownPlacement | undefined
+  /** Stores that were given up. @default none */
+  readonly abandoned?: readonly StoreId[]
 }
 
-type KnownPlacement = Pick<Placement, 'partitions' | 'replicas' | 'seats' | 'partitionsOf' | 'stores' | 'weightOf' | 'violations'>
+type KnownPlacement = CensusPlacement & Pick<Placement, 'replicas' | 'partitionsOf' | 'weightOf' | 'violations'>
 
 export interface Finding {
   readonly kind:
@@ -35,12 +39,14 @@ export interface Finding {
     | 'joining' /** A node is not a member yet. */
     | 'too-few-nodes' /** The cluster waits for its first nodes. */
     | 'unavailable' /** Partitions lack a majority of their replicas. */
-    | 'electing' /** Partitions have no leader at the moment. */
+    | 'electing' /** Partitions have no leader, or no majority of complete replicas, at the moment. */
     | 'silent' /** A member does not answer. */
     | 'failed' /** A store has stopped. */
     | 'isolated' /** A member cannot reach a majority of the others. */
     | 'missing' /** A store is gone, and its copies have not been replaced yet. */
     | 'incomplete' /** Nodes are back, and do not know yet what they missed, or do not have it. */
+    | 'stalled' /** Nodes run, but do not acknowledge writes. */
+    | 'under-replicated' /** Replicas that were lost have not been rebuilt yet. */
     | 'disk-full' /** Nodes are nearly out of disk space, and refuse new data. */
     | 'few-copies' /** There are fewer copies than configured. */
     | 'standstill' /** Data should move, but does not. */
@@ -58,8 +64,8 @@ export interface Finding {
 
 export interface Health {
   /**
-   * `healthy`: everything is as configured. `degraded`: all data can be read and written, but with less protection than configured, or a nearly
-   * full disk refuses new data. `unavailable`: some data cannot be read or written. `waiting`: nothing is stored yet. `unknown`: no node answers.
+   * `healthy`: every partition has a leader and all its replicas. `degraded`: every partition has a majority, but something needs attention or
+   * time. `unavailable`: some data cannot be read or written. `waiting`: nothing is stored yet. `unknown`: no node answers.
    */
   readonly state: 'healthy' | 'degraded' | 'unavailable' | 'waiting' | 'unknown'
   /** One line: that the cluster is healthy, or what is wrong and what that means for the data. */
@@ -67,7 +73,7 @@ export interface Health {
   /** Sorted: problems first. */
   readonly findings: readonly Finding[]
   readonly nodes: { readonly present: number, readonly total: number }
-  readonly partitions: { readonly total: number, readonly unavailable: number, readonly replicas: number }
+  readonly partitions: { readonly total: number, readonly unavailable: number, readonly underReplicated: number, readonly replicas: number }
 }
 
 type Answer = Extract<NodeReport, { status: unknown }>
@@ -97,33 +103,63 @@ const starting = (seed: string): string => `coterie start --directory <path> --l
 
 interface Missing { readonly storeId: string, readonly address: string, readonly forMs: number }
 
-/** Stores that left without being drained and are still needed: a partition waits for them, or they have a seat that no other store can take. */
-function missingStores (answers: readonly Answer[], { addresses, placement }: KnownCluster): Missing[] {
-  const waitedFor = new Set<string>(answers.flatMap(({ status }) => status.transfers.stores))
+/** Stores that left without being drained, and that a partition still counts on or that have a seat which no other store can take. */
+function missingStores (answers: readonly Answer[], { addresses, placement }: KnownCluster, census: readonly PartitionState[]): Missing[] {
+  const needed = new Set(census.flatMap(({ absent }) => absent))
+  const inUse = new Set(Object.values(addresses))
   const missing = new Map<string, Missing>()
   for (const { status } of answers) {
     for (const store of status.missing ?? []) {
-      const needed = waitedFor.has(store.storeId) || (placement?.partitionsOf(store.storeId).length ?? 0) > 0
-      if (!needed || Object.hasOwn(addresses, store.storeId)) continue
+      if (!needed.has(store.storeId) && (placement?.partitionsOf(store.storeId).length ?? 0) === 0) continue
+      // A node that runs at the same address with another store is not missing. Only its replicas are.
+      if (Object.hasOwn(addresses, store.storeId) || inUse.has(store.address)) continue
       if (store.forMs > (missing.get(store.storeId)?.forMs ?? -1)) missing.set(store.storeId, store)
     }
   }
   return [...missing.values()]
 }
 
-const seatsOf = (placement: KnownPlacement): (readonly StoreId[])[] =>
-  Array.from({ length: placement.partitions }, (_, partition) => placement.seats(partition as PartitionIndex))
-
-/** Number of partitions without a majority of their seats if the stores in `down` do not count. */
-function withoutMajority (placement: KnownPlacement, down: ReadonlySet<string>): number {
-  const present = new Set(placement.stores.filter(store => !down.has(store)))
-  return seatsOf(placement).filter(seats => 2 * seats.filter(store => present.has(store)).length <= seats.length).length
+/** The members that were asked and do not take part, by the reason. */
+interface Roll {
+  /** Nobody answers at the address, or another store does, or the node is closing. */
+  readonly silent: StoreId[]
+  readonly failed: StoreId[]
+  /** Its process was restarted or removed, and has not joined again yet. */
+  readonly rejoining: StoreId[]
+  /** It does not reach a majority of the members, although a majority runs. So the network is split. */
+  readonly cutOff: StoreId[]
+  /** The status of all others that were asked. */
+  readonly working: Map<StoreId, NodeStatus>
 }
 
-/** The smallest number of live copies that the placement gives any partition. */
-function fewestCopies (placement: KnownPlacement): number {
-  const present = new Set(placement.stores)
-  return Math.min(...seatsOf(placement).map(seats => seats.filter(store => present.has(store)).length))
+function callRoll (reports: readonly NodeReport[], { addresses }: KnownCluster): Roll {
+  const byAddress = new Map(reports.map(report => [report.node, report]))
+  const members = Object.entries(addresses) as [StoreId, string][]
+  const roll: Roll = { silent: [], failed: [], rejoining: [], cutOff: [], working: new Map() }
+  for (const [store, address] of members) {
+    const report = byAddress.get(address)
+    if (report === undefined) continue
+    if ('error' in report || report.status.storeId !== store || report.status.state === 'closed') roll.silent.push(store)
+    else if (report.status.state === 'failed') roll.failed.push(store)
+    else if (['member', 'isolated', 'leaving'].includes(report.status.membership)) roll.working.set(store, report.status)
+    else roll.rejoining.push(store)
+  }
+  if (2 * (roll.silent.length + roll.failed.length + roll.rejoining.length) < members.length) {
+    for (const [store, { membership }] of roll.working) if (membership === 'isolated') roll.cutOff.push(store)
+    for (const store of roll.cutOff) roll.working.delete(store)
+  }
+  return roll
+}
+
+/** The state of every partition that these reports say something about. Empty before the first placement. */
+export function censusOf (reports: readonly NodeReport[], cluster: KnownCluster): PartitionState[] {
+  if (cluster.placement === undefined) return []
+  const { silent, failed, rejoining, cutOff, working } = callRoll(reports, cluster)
+  const inventories = new Map<StoreId, Inventory>()
+  for (const [store, { inventory }] of working) if (inventory !== undefined) inventories.set(store, inventory)
+  const known = new Set([...silent, ...failed, ...rejoining, ...cutOff, ...inventories.keys()])
+  const unasked = new Set((Object.keys(cluster.addresses) as StoreId[]).filter(store => !known.has(store)))
+  return takeCensus(cluster.placement, { inventories, unasked })
 }
 
 /** Why a stalled handover does not continue. */
@@ -177,17 +213,16 @@ function movements (answers: readonly Answer[], addresses: Readonly<Record<strin
 }
 
 /** Members that do not take part, and what can be done about each. */
-function absentees (reports: readonly NodeReport[], { addresses }: KnownCluster, missing: number): { findings: Finding[], down: Set<string> } {
-  const stores = new Map(Object.entries(addresses).map(([store, address]) => [address, store]))
+function absentees (roll: Roll, { addresses }: KnownCluster, missing: number): Finding[] {
+  const members = Object.keys(addresses).length
   const findings: Finding[] = []
-  const silent = reports.filter(report => 'error' in report && stores.has(report.node)).map(({ node }) => node)
-  const failed = reports.filter(report => 'status' in report && report.status.state === 'failed').map(({ node }) => node)
-  const isolated = reports.filter(report => 'status' in report && report.status.membership === 'isolated').map(({ node }) => node)
+  const [silent, failed, isolated] = [roll.silent, roll.failed, roll.cutOff].map(stores => stores.map(store => addresses[store]!).sort()) as
+    [string[], string[], string[]]
   if (silent.length > 0) {
-    const most = 2 * silent.length >= stores.size
+    const most = 2 * silent.length >= members
     findings.push({
       kind: 'silent', severity: 'problem', nodes: silent,
-      message: `${number(silent.length)} of ${count(stores.size + missing, 'node')} ${silent.length === 1 ? 'does' : 'do'} not answer: ${list(silent)}`,
+      message: `${number(silent.length)} of ${count(members + missing, 'node')} ${silent.length === 1 ? 'does' : 'do'} not answer: ${list(silent)}`,
       next: most
         ? `${again(silent.length)}: until more than half of the nodes are there, none can be added or removed`
         : `${again(silent.length)}; a node that crashed a moment ago is taken out of the cluster within some seconds`
@@ -199,28 +234,47 @@ function absentees (reports: readonly NodeReport[], { addresses }: KnownCluster,
       next: 'its log says why, such as a full disk: mend that, and start it again on its directory'
     })
   }
-  if (isolated.length > 0 && silent.length === 0) {
+  if (isolated.length > 0) {
     findings.push({
       kind: 'isolated', severity: 'problem', nodes: isolated, message: `${list(isolated)} cannot reach more than half of the nodes`,
       next: 'start the others again, or mend the network between them'
     })
   }
-  return { findings, down: new Set([...silent, ...failed].map(node => stores.get(node) ?? '')) }
+  return findings
 }
 
-/**
- * Finds nodes that do not have all data yet on which their partitions count, as after a restart: without another node, these would have no majority
- * of complete copies. New copies that a rebalance makes are not among them, since partitions count on them only when they are complete.
- */
-function catchingUp (answers: readonly Answer[]): Finding[] {
-  const late = answers.filter(({ status: { partitions } }) => (partitions.incomplete ?? 0) > 0)
-  if (late.length === 0) return []
-  const nodes = late.map(({ node }) => node)
-  return [{
-    kind: 'incomplete', severity: 'problem', nodes,
-    message: `${list(nodes)} ${are(late.length)} being brought up to date: ${count(sum(late, ({ partitions }) => partitions.incomplete), 'partition')} left`,
-    next: 'wait until that is done before you restart another node'
-  }]
+/** Finds replicas that are not complete: on nodes that are catching up or stalled, and those that have yet to be rebuilt. */
+function incompleteReplicas (census: readonly PartitionState[], { addresses, placement }: KnownCluster): Finding[] {
+  const findings: Finding[] = []
+  const usable = census.filter(({ state }) => state !== 'unavailable')
+  const addressesOf = (stores: readonly StoreId[]): string[] => [...new Set(stores)].map(store => addresses[store]!).sort()
+  const stalled = census.filter(({ stalled }) => stalled.length > 0)
+  if (stalled.length > 0) {
+    const nodes = addressesOf(stalled.flatMap(({ stalled }) => stalled))
+    findings.push({
+      kind: 'stalled', severity: 'problem', nodes,
+      message: `${list(nodes)} ${have(nodes.length)} stopped acknowledging the writes of ${count(stalled.length, 'partition')}`,
+      next: 'check the disk there, and the network to the other nodes; do not stop another node meanwhile'
+    })
+  }
+  const rebuilding = usable.filter(({ rebuilding }) => rebuilding).length
+  if (rebuilding > 0) {
+    findings.push({
+      kind: 'under-replicated', severity: 'problem', nodes: [],
+      message: `${count(rebuilding, 'partition')} ${have(rebuilding)} fewer than ${count(placement!.replicas, 'replica')} until the missing ones are built`,
+      next: 'wait until the cluster is healthy before you stop another node'
+    })
+  }
+  const behind = usable.filter(({ behind }) => behind.length > 0)
+  if (behind.length > 0) {
+    const nodes = addressesOf(behind.flatMap(({ behind }) => behind))
+    findings.push({
+      kind: 'incomplete', severity: 'problem', nodes,
+      message: `${list(nodes)} ${are(nodes.length)} being brought up to date: ${count(behind.length, 'partition')} left`,
+      next: 'wait until that is done before you restart another node'
+    })
+  }
+  return findings
 }
 
 /** Finds nodes that refuse new data because their disks are nearly full. */
@@ -243,7 +297,7 @@ function missed (missing: readonly Missing[], answers: readonly Answer[], presen
   const irreplaceable = missing.some(({ storeId }) => placement.partitionsOf(storeId as StoreId).length > 0)
   const forMs = Math.max(...missing.map(({ forMs }) => forMs))
   const otherwise = irreplaceable ? `; if ${missing.length === 1 ? 'it is' : 'they are'} lost, start a new node: the others are too few for ${placement.replicas} copies`
-    : graceLeftMs < Infinity ? `; otherwise the others copy its data in ${duration(graceLeftMs)}` : ''
+    : graceLeftMs < Infinity ? `; otherwise the others copy its data in ${duration(graceLeftMs)}` : ', or wait until the others have copied its data'
   return [{
     kind: 'missing', severity: 'problem', nodes: missing.map(({ address }) => address),
     message: `${number(missing.length)} of ${count(present + missing.length, 'node')} ${have(missing.length)} been missing for ${duration(forMs)}: ${list(missing.map(({ address }) => address))}`,
@@ -252,12 +306,13 @@ function missed (missing: readonly Missing[], answers: readonly Answer[], presen
 }
 
 /** Finds partitions with fewer copies than configured, if no missing node explains it, and copies that share a zone. */
-function copies (cluster: KnownCluster, seed: string, explained: boolean): Finding[] {
+function copies (cluster: KnownCluster, census: readonly PartitionState[], seed: string, explained: boolean): Finding[] {
   const placement = cluster.placement!
   const findings: Finding[] = []
   const fewer = placement.violations.filter(({ kind }) => kind === 'replicas').length
   if (fewer > 0 && !explained) {
-    const fewest = fewestCopies(placement)
+    const present = new Set(placement.stores)
+    const fewest = census.reduce((least, { members }) => Math.min(least, members.filter(store => present.has(store)).length), placement.replicas)
     const lacking = placement.replicas - placement.stores.filter(store => placement.weightOf(store) > 0).length
     findings.push({
       kind: 'few-copies', severity: 'problem', nodes: [],
@@ -276,7 +331,7 @@ function copies (cluster: KnownCluster, seed: string, explained: boolean): Findi
   return findings
 }
 
-const NOTHING = Object.freeze({ total: 0, unavailable: 0, replicas: 0 })
+const NOTHING = Object.freeze({ total: 0, unavailable: 0, underReplicated: 0, replicas: 0 })
 
 function before (state: Health['state'], findings: readonly Finding[], nodes: Health['nodes']): Health {
   return { state, summary: findings[0]!.message, findings, nodes, partitions: NOTHING }
@@ -296,8 +351,11 @@ function noAnswer (reports: readonly NodeReport[]): { readonly message: string, 
 /**
  * @param reports of the nodes that were asked; at least one
  * @param cluster undefined if none of the nodes that answered is a member
+ * @param census of these reports
  */
-export function judgeHealth (reports: readonly NodeReport[], cluster: KnownCluster | undefined): Health {
+export function judgeHealth (
+  reports: readonly NodeReport[], cluster: KnownCluster | undefined, census: readonly PartitionState[] = cluster === undefined ? [] : censusOf(reports, cluster)
+): Health {
   const answers = reports.filter((report): report is Answer => 'status' in report)
   const asked = reports.map(({ node }) => node)
   if (answers.length === 0) {
@@ -308,19 +366,22 @@ export function judgeHealth (reports: readonly NodeReport[], cluster: KnownClust
     kind: 'conflict', severity: 'problem', nodes: answers.map(({ node }) => node), message: conflict,
     next: 'ask the nodes of one cluster only; a node that is in the wrong cluster has to be started again on an empty directory, with a --seed of the right one'
   }]
-  const joining = answers.filter(({ status }) => status.epoch === 0)
+  const roll = cluster === undefined ? undefined : callRoll(reports, cluster)
+  const isRejoining = ({ storeId }: NodeStatus): boolean => roll?.rejoining.includes(storeId as StoreId) === true
+  const joining = answers.filter(({ status }) => status.epoch === 0 || isRejoining(status))
   // They mostly wait for the same.
   const reason = joining.find(({ status }) => status.waitsFor !== undefined)?.status.waitsFor
   const joins: Finding[] = joining.length === 0 ? [] : [{
-    kind: 'joining', severity: cluster === undefined ? 'problem' : 'note', nodes: joining.map(({ node }) => node),
+    kind: 'joining', severity: roll?.rejoining.length === 0 ? 'note' : 'problem', nodes: joining.map(({ node }) => node),
     message: `${list(joining.map(({ node }) => node))} ${are(joining.length)} not a member yet: ${reason ?? (joining.length === 1 ? 'it tries to join' : 'they try to join')}`,
     next: 'check that its seeds run, or, after a loss of power, start more than half of the nodes'
   }]
-  if (cluster === undefined) return before('waiting', [...conflicts, ...joins], { present: 0, total: answers.length })
+  if (cluster === undefined || roll === undefined) return before('waiting', [...conflicts, ...joins], { present: 0, total: answers.length })
   const { placement, expect, addresses } = cluster
   const members = Object.keys(addresses).length
-  const missing = missingStores(answers, cluster)
-  const { findings: absent, down } = absentees(reports, cluster, missing.length)
+  const missing = missingStores(answers, cluster, census)
+  const absent = absentees(roll, cluster, missing.length)
+  const down = new Set([...roll.silent, ...roll.failed, ...roll.rejoining])
   const seed = Object.values(addresses)[0] ?? answers[0]!.node
   if (placement === undefined) {
     const lacking = Math.max(1, expect - members)
@@ -331,11 +392,12 @@ export function judgeHealth (reports: readonly NodeReport[], cluster: KnownClust
     }
     return before('waiting', [...conflicts, finding, ...absent, ...joins], { present: members - down.size, total: expect })
   }
-  return judgeServing(cluster, { placement, answers, members, missing, down, seed, findings: [...conflicts, ...absent], notes: joins })
+  return judgeServing(cluster, { placement, census, answers, members, missing, down, seed, findings: [...conflicts, ...absent, ...joins] })
 }
 
 interface Serving {
   readonly placement: KnownPlacement
+  readonly census: readonly PartitionState[]
   readonly answers: readonly Answer[]
   readonly members: number
   readonly missing: readonly Missing[]
@@ -343,58 +405,67 @@ interface Serving {
   readonly down: ReadonlySet<string>
   readonly seed: string
   readonly findings: readonly Finding[]
-  readonly notes: readonly Finding[]
+}
+
+/** What the state of the partitions means for clients. */
+function effectOf (total: number, unavailable: number, recovering: number, isDiskFull: boolean): string {
+  const share = (partitions: number): string => `${number(partitions)} of ${count(total, 'partition')}`
+  if (unavailable >= total) return 'No key can be read or written'
+  if (unavailable > 0) return `The keys of ${share(unavailable)} cannot be read or written`
+  if (recovering > 0) return `Requests for ${share(recovering)} wait until a leader is elected and a majority is up to date`
+  return isDiskFull
+    ? 'All keys can be read and deleted, but partitions with a replica on a nearly full disk refuse new data'
+    : 'All keys can be read and written'
+}
+
+/** What to do about unavailable partitions. */
+function remedy (unavailable: readonly PartitionState[], { addresses, abandoned = [] }: KnownCluster, { answers, members, down }: Serving): string {
+  const lost = [...new Set(unavailable.flatMap(({ absent }) => absent))].filter(store => !Object.hasOwn(addresses, store) && !abandoned.includes(store))
+  if (lost.length + down.size === 0) return 'check the network between the nodes, and their disks'
+  const restart = 'start the nodes that are gone again, each on its directory'
+  // `coterie force` needs more than half of the members.
+  if (lost.length === 0 || 2 * down.size >= members) return restart
+  const stores = lost.sort().map(store => ` --store ${store}`).join('')
+  return `${restart}; if they are lost for good, see what would be lost with them: coterie force${stores} --node ${answers[0]!.node}`
 }
 
 function judgeServing (cluster: KnownCluster, serving: Serving): Health {
-  const { placement, answers, members, missing, down, seed } = serving
-  const unavailable = Math.max(sum(answers, ({ partitions }) => partitions.unavailable), down.size === 0 ? 0 : withoutMajority(placement, down))
+  const { placement, census, answers, members, missing, down, seed } = serving
   const findings = [
     ...serving.findings,
     ...missed(missing, answers, members, cluster),
     ...fullDisks(answers),
-    ...copies(cluster, seed, missing.length > 0),
-    ...catchingUp(answers),
-    ...movements(answers, cluster.addresses),
-    ...serving.notes
+    ...copies(cluster, census, seed, missing.length > 0),
+    ...incompleteReplicas(census, cluster),
+    ...movements(answers, cluster.addresses)
   ]
-  const leaderless = placement.partitions - sum(answers, ({ partitions }) => partitions.leading)
-  if (leaderless > 0 && down.size === 0 && unavailable === 0 && answers.length >= members) {
-    // While partitions change hands, both nodes may report that they do not lead one, since the nodes are not asked at the same moment.
-    const moving = findings.some(({ kind }) => kind === 'moving')
-    findings.push({
-      kind: 'electing', severity: moving ? 'note' : 'problem', nodes: [],
-      message: `${count(leaderless, 'partition')} ${are(leaderless)} about to get a leader, and ${leaderless === 1 ? 'waits' : 'wait'} for it with reads and writes`,
-      ...moving ? {} : { next: 'look again in some seconds; it takes that long after a start or a crash' }
-    })
-  }
-  const writable = findings.some(({ kind }) => kind === 'disk-full')
-    ? 'All keys can be read and deleted, but partitions with a replica on a nearly full disk refuse new data'
-    : 'All keys can be read and written'
-  const effect = unavailable === 0 ? writable
-    : unavailable >= placement.partitions ? 'No key can be read or written'
-      : `The keys of ${number(unavailable)} of ${number(placement.partitions)} partitions cannot be read or written`
-  if (unavailable > 0) {
-    // `coterie force` needs more than half of the members.
-    const lost = missing.length === 0 || 2 * down.size >= members ? '' : `; if they are lost for good, see what would be lost with them: coterie force${missing.map(({ storeId }) => ` --store ${storeId}`).join('')} --node ${answers[0]!.node}`
-    findings.unshift({
-      kind: 'unavailable', severity: 'problem', nodes: missing.map(({ address }) => address), message: effect,
-      next: `start the nodes that are gone again, each on its directory${lost}`
-    })
-  }
-  findings.sort((a, b) => Number(a.severity === 'note') - Number(b.severity === 'note'))
+  const unavailable = census.filter(({ state }) => state === 'unavailable')
+  const recovering = census.filter(({ state }) => state === 'recovering').length
+  const effect = effectOf(placement.partitions, unavailable.length, recovering, findings.some(({ kind }) => kind === 'disk-full'))
   const nodes = { present: members - down.size, total: members + missing.length }
   const gone = [...down].map(store => cluster.addresses[store] ?? store).concat(missing.map(({ address }) => address))
   const cause = down.size > 0 && missing.length > 0
-    ? { message: `${number(gone.length)} of ${count(nodes.total, 'node')} are gone: ${list(gone)}` }
-    : findings.find(({ severity, kind }) => severity === 'problem' && kind !== 'unavailable')
+    ? `${number(gone.length)} of ${count(nodes.total, 'node')} are gone: ${list(gone)}`
+    : findings.find(({ severity }) => severity === 'problem')?.message
+  if (unavailable.length > 0) {
+    findings.unshift({
+      kind: 'unavailable', severity: 'problem', nodes: missing.map(({ address }) => address), message: effect, next: remedy(unavailable, cluster, serving)
+    })
+  } else if (recovering > 0) {
+    findings.push({
+      kind: 'electing', severity: 'problem', nodes: [], message: effect, next: 'look again in some seconds; it takes that long after a start or a crash'
+    })
+  }
+  findings.sort((a, b) => Number(a.severity === 'note') - Number(b.severity === 'note'))
+  const state = unavailable.length > 0 ? 'unavailable' : findings[0]?.severity === 'problem' ? 'degraded' : 'healthy'
   const size = `${number(nodes.present)} of ${count(nodes.total, 'node')}, ${count(placement.partitions, 'partition')} on ${count(placement.replicas, 'replica')}`
   const moving = findings.some(({ kind }) => kind === 'moving') ? ', data is moving' : ''
+  const underReplicated = census.filter(({ state, complete }) => state !== 'unavailable' && complete.length < placement.replicas).length
   return {
-    state: unavailable > 0 ? 'unavailable' : cause === undefined ? 'healthy' : 'degraded',
-    summary: cause === undefined && unavailable === 0 ? `healthy, ${size}${moving}` : cause === undefined ? `${effect}.` : findings[0]!.kind === 'electing' ? `${cause.message}.` : `${cause.message}. ${effect}.`,
+    state,
+    summary: state === 'healthy' ? `healthy, ${size}${moving}` : cause === undefined ? `${effect}.` : `${cause}. ${effect}.`,
     findings,
     nodes,
-    partitions: { total: placement.partitions, unavailable, replicas: placement.replicas }
+    partitions: { total: placement.partitions, unavailable: unavailable.length, underReplicated, replicas: placement.replicas }
   }
 }

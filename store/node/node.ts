@@ -27,11 +27,14 @@ import { FormationNotice } from '../operations/formation-notice.ts'
 import { carryOutForce, type Survey, surveyRows } from '../operations/force.ts'
 import type { ForceOrder } from '../protocol/force-order.ts'
 import { FormerMembers } from '../operations/former-members.ts'
-import type { PartitionView } from '../replication/state/replica-state.ts'
+import type { Absence, PartitionView } from '../replication/state/replica-state.ts'
 import { TransferLedger } from '../partitions/transfer-ledger.ts'
 import { membershipOptions, type NodeOptions, refuseReservedTags, type ResolvedNodeOptions, resolveNodeOptions } from './options.ts'
 import { checkNodeEnvironment, COMPONENT_NAMES, type NodeComponents, type NodeEvents, type NodeParts, resolveParts } from './parts.ts'
-import { nodeExplanation, type NodeStatus, partitionCounts, rebalanceStatus } from './status.ts'
+import { nodeExplanation, type NodeStatus, rebalanceStatus } from './status.ts'
+import { type IgnoredOption, ignoredMembershipOptions, ignoredSettings } from './ignored-options.ts'
+import { inventoryOf } from './inventory.ts'
+import { isStillNeeded, partitionCounts } from './partition-counts.ts'
 import { PartitionHost } from '../partitions/host.ts'
 import { ServiceDoor, type ServicePort, type ServiceReceiver } from './service-door.ts'
 import { partitionsConcerning, partitionView } from '../partitions/view.ts'
@@ -71,6 +74,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   readonly #service: ClientService
   readonly #services: ServiceDoor
   readonly #absences: Absences
+  /** The stores that were within their grace period at the last view change. */
+  #departed: ReadonlyMap<StoreId, Absence> = new Map()
   readonly #former = new FormerMembers()
   readonly #detector: StartableDetector
   readonly #broadcaster: BroadcasterFactory | undefined
@@ -139,7 +144,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     this.#service = new ClientService({
       environment,
       services: this.#services,
-      status: () => this.status(),
+      status: () => ({ ...this.status(), inventory: inventoryOf(this.replicas) }),
       explain: epoch => this.#membership === undefined ? null : nodeExplanation(this.#membership, this.#former, environment.clock.now(), epoch),
       survey: () => this.survey(),
       commands: allCommands,
@@ -271,6 +276,10 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       failed: error => { this.#fail(error) }
     }, this.#options.replication)
     await host.space.start()
+    const joinOptions = membershipOptions(this.#options, identity, {
+      address: this.address, tags: this.#tags(this.#options.tags), placement: placementIdOf(this.#fold)
+    })
+    this.#warnOf(ignoredMembershipOptions(this.#options.membership, joinOptions))
     const membership = this.#membership = new Membership<AgreedState>({
       environment,
       fold: this.#fold,
@@ -281,9 +290,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
         await this.#identity!.update({ incarnation: this.#identity!.identity.incarnation + 1 })
         return this.#identity!.identity.incarnation
       }
-    }, membershipOptions(this.#options, identity, {
-      address: this.address, tags: this.#tags(this.#options.tags), placement: placementIdOf(this.#fold)
-    }))
+    }, joinOptions)
     membership.on('view-change', change => { this.#changeView(change) })
     membership.on('halted', error => { this.#fail(error) })
     this.#drain = new Drain({
@@ -310,6 +317,10 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     return { ...tags, ...this.#detector.tags, ...keyTags(this.#keyBytesMax) }
   }
 
+  #warnOf (ignored: readonly IgnoredOption[]): void {
+    for (const { option, message } of ignored) this.#environment.log.warn({ option }, message)
+  }
+
   #changeView (change: ViewChange<AgreedState>): void {
     if (this.#state === 'closed') return
     const { configuration, state } = change
@@ -319,13 +330,15 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       `${placementIdOf(this.#fold)}: give every node the same part placement, always`)
       return
     }
+    if (this.#change === undefined) this.#warnOf(ignoredSettings(this.#options, state))
     const before = this.#change?.state.placement
+    this.#forgetReplacedStores()
     this.#change = change
     this.#former.changeView(this.#environment.clock.now(), change)
     const addresses = configuration.members.filter(member => member.storeId !== this.storeId).map(member => member.address)
     void this.#identity!.update({ clusterId: configuration.clusterId, addresses: addresses.slice(0, 128) })
     this.#service.changeView(configuration, state)
-    this.#applyPlacement(configuration, state)
+    this.#applyPlacement(configuration, state, before)
     this.emit('view-change', change)
     if (state.placement === undefined) {
       this.#state = 'waiting'
@@ -345,24 +358,33 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     }
   }
 
-  #applyPlacement (configuration: Configuration, state: AgreedState): void {
+  #applyPlacement (configuration: Configuration, state: AgreedState, before: AgreedState['placement']): void {
     const { placement } = state
     if (placement === undefined) return
     const addresses = new Map(configuration.members.map(member => [member.storeId, member.address]))
     const live = new Map(configuration.members.map(member => [member.storeId, member.incarnation]))
     const { epoch } = configuration
-    const departed = this.#absences.changeView(this.#environment.clock.now(), epoch, placement.departures)
+    const hasNewStore = before !== undefined && placement.stores.some(store => before.incarnationOf(store) === undefined && placement.weightOf(store) > 0)
+    const departed = this.#departed = this.#absences.changeView(this.#environment.clock.now(), epoch, placement.departures, hasNewStore)
     const viewOf = (partition: number): PartitionView => partitionView(state, placement, partition as PartitionIndex, { epoch, live, departed })
     const concerned = partitionsConcerning(this.storeId, state, placement)
     this.#host!.changeView(configuration.clusterId, addresses, live, placement.partitions, concerned, viewOf)
     this.#progress!.start()
   }
 
+  /** A missing store is reported during its grace period, and after that for as long as a partition of this node lacks its replica. */
+  #forgetReplacedStores (): void {
+    const placement = this.#change?.state.placement
+    if (placement === undefined) return
+    const graceBegan = this.#environment.clock.now() - this.#options.replication.rereplicateAfterMs
+    this.#former.forgetReplaced(store => (this.#departed.get(store)?.since ?? -Infinity) > graceBegan || isStillNeeded(store, placement, this.replicas))
+  }
+
   /** What this node knows of itself and its cluster at the moment. */
   status (): NodeStatus {
     const configuration = this.#change?.configuration
     const placement = this.#change?.state.placement
-    const counts = partitionCounts(this.storeId, configuration, this.replicas.values(), this.#host?.deletions ?? 0)
+    this.#forgetReplacedStores()
     const waitsFor = this.#membership?.waitsFor
     return {
       storeId: this.storeId,
@@ -376,7 +398,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       members: configuration?.members.length ?? 0,
       missing: this.#former.missing(this.#environment.clock.now(), this.#change?.state.abandoned),
       placementDigest: placement?.digest ?? '',
-      partitions: { total: placement?.partitions ?? 0, ...counts },
+      partitions: partitionCounts(placement, this.replicas, this.#host?.deletions ?? 0),
       ...(configuration === undefined ? {} : { drain: this.#drain!.status() }),
       ...(this.#leaving?.status === undefined ? {} : { leaving: this.#leaving.status }),
       operationsInFlight: this.#service.inFlight,

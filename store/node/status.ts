@@ -4,15 +4,15 @@
  *
  * Pure. Plain data, which is sent as it is.
  */
+import type { Inventory } from './inventory.ts'
 import type { OperationStatus } from './operation-meter.ts'
 import type { Explanation, Membership, MembershipMetrics } from '../../membership/index.ts'
-import type { Configuration, MemberId, StoreId } from '../../membership/model/configuration.ts'
+import type { MemberId } from '../../membership/model/configuration.ts'
 import type { FormerMembers, MissingStore } from '../operations/former-members.ts'
 import type { LeavingStatus, DrainStatus } from '../operations/leaving.ts'
 import type { TransfersStatus } from '../operations/rebalance-progress.ts'
 import type { DiskSpace } from '../partitions/space-guard.ts'
 import type { TransferLedger, LedgerPage } from '../partitions/transfer-ledger.ts'
-import type { Replica } from '../replication/replica.ts'
 import type { DiskTimes } from '../storage/writer.ts'
 
 export interface RebalanceStatus extends LedgerPage {
@@ -39,8 +39,8 @@ export interface NodeStatus {
   readonly configurationId: string
   readonly members: number
   /**
-   * Stores that left without being drained and have not returned, as far as this process saw it; the latest 256. Their data may have been copied to
-   * others since.
+   * Stores that this process saw leave without being drained; the latest 256. A store is listed until it returns, or until its grace period is over
+   * and no partition of this node lacks its replica any more.
    */
   readonly missing: readonly MissingStore[]
   readonly placementDigest: string
@@ -49,13 +49,19 @@ export interface NodeStatus {
     readonly total: number
     /** Partitions that the placement gives this store a seat in. */
     readonly seats: number
+    /** Partitions of which this store has a complete replica that counts towards their majority. */
+    readonly replicas: number
+    /** Seats that this store got when it joined, and for which it has no replica yet. */
+    readonly awaited: number
     /** Partitions that this store leads and serves. */
     readonly leading: number
     /** Partitions among `leading` whose group is that of the placement, with complete copies at all members: nothing is left to move. */
     readonly settled: number
+    /** Partitions among `leading` with fewer complete replicas than configured. */
+    readonly underReplicated: number
     /** Copies here that neither the group nor the placement needs any more. */
     readonly leftovers: number
-    /** Partitions that lack a majority, counted at the first live replica of each. */
+    /** Partitions that lack a majority, counted at the first live replica of each. One with no replica left counts at a store with a seat. */
     readonly unavailable: number
     /** Partitions whose group counts on this store, although it lacks some of their data, or may lack it: after a restart, what it missed. */
     readonly incomplete: number
@@ -92,6 +98,8 @@ export interface NodeStatus {
   readonly rebalances: readonly RebalanceStatus[]
   /** The sums over all rebalances, those included that `rebalances` does not have any more. */
   readonly rebalanceTotals: LedgerPage
+  /** The replicas of this store, from which the health of the cluster is computed. Present only in answers to clients; its format may change. */
+  readonly inventory?: Inventory
 }
 
 /** Of the partitions of a cluster, the number that have something left to move, or whose leader is not among these nodes. */
@@ -100,33 +108,8 @@ export function countUnsettled (statuses: readonly Pick<NodeStatus, 'partitions'
   return statuses.reduce((left, { partitions }) => left - partitions.settled, total)
 }
 
-type Counts = Omit<NodeStatus['partitions'], 'total'>
-
-/** @param deletions number of copies that are being deleted */
-export function partitionCounts (self: StoreId, configuration: Configuration | undefined, replicas: Iterable<Replica>, deletions: number): Counts {
-  let seats = 0
-  let leading = 0
-  let settled = 0
-  let leftovers = 0
-  let unavailable = 0
-  let incomplete = 0
-  let busy = deletions
-  const live = new Set(configuration?.members.map(member => member.storeId))
-  for (const replica of replicas) {
-    const { view, leader, group, isMember } = replica
-    const seated = view?.seats.includes(self) === true
-    if (seated) seats++
-    if (leader?.serving === true) {
-      leading++
-      if (leader.settledEpoch === view?.epoch && leader.handover.allHaveBase()) settled++
-    }
-    if (replica.copy !== undefined && !isMember && !seated) leftovers++
-    if (isMember && replica.state.missingMajority() !== undefined && group!.members.find(member => live.has(member)) === self) unavailable++
-    if (isMember && (!replica.hasBase || replica.mayBeBehind || replica.receiver.active)) incomplete++
-    if (!replica.quiet) busy++
-  }
-  return { seats, leading, settled, leftovers, unavailable, incomplete, busy }
-}
+/** True while a node lacks data that the cluster expects it to have. Then no other node should be stopped. */
+export const isCatchingUp = ({ partitions }: Pick<NodeStatus, 'partitions'>): boolean => partitions.incomplete + partitions.awaited > 0
 
 type PlanSizes = ReadonlyMap<number, { readonly moves: number, readonly lowerBound: number }>
 

@@ -37,6 +37,11 @@ export class FormerMembers {
     forget(this.#missing)
   }
 
+  /** Forgets the missing stores that nothing depends on any more. */
+  forgetReplaced (isNeeded: (store: StoreId) => boolean): void {
+    for (const store of this.#missing.keys()) if (!isNeeded(store)) this.#missing.delete(store)
+  }
+
   /** The addresses of former members, by their ids. */
   addresses (): Record<MemberId, Address> {
     return Object.fromEntries(this.#addresses)

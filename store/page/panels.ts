@@ -129,6 +129,7 @@ function stateOf ({ status }: NodeOverview): { readonly text: string, readonly i
   if (status.membership === 'isolated') return { text: 'isolated', isBad: true }
   if (status.space.full) return { text: 'disk full', isBad: true }
   if (status.draining) return { text: 'being drained', isBad: false }
+  if (status.catchingUp) return { text: 'catching up', isBad: false }
   return { text: status.state, isBad: false }
 }
 

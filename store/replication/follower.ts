@@ -24,10 +24,7 @@ export class Follower {
   readonly #out: EffectQueue
   readonly #host: ReplicaHost
   readonly #seat: SeatRecord
-  /**
-   * True for a member that was started again, until a leader has sent something that fits the history here. Before that it does not know what it
-   * missed.
-   */
+  /** True for a member that was restarted, until it has logged everything that a leader says is committed. */
   mayBeBehind: boolean
   /** Since when committed entries wait to be written to the data. */
   #unappliedSince = 0
@@ -113,9 +110,9 @@ export class Follower {
       out.send(from, { kind: 'mismatch', generation, ballot, run: incarnation, prev: prev.seq, commit: copy.commit })
       return
     }
-    this.mayBeBehind = false
     const writes = this.#log(copy, entries)
     const seq = prev.seq + entries.length
+    if (seq >= message.commit) this.mayBeBehind = false
     const settled = message.settled > 0 && this.#seat.placementDone(message.settled)
     const commit = Math.max(copy.commit, Math.min(message.commit, seq))
     // See leader/promises.ts: an entry of this ballot comes after everything that was acknowledged under earlier ones.

@@ -126,7 +126,6 @@ export class StoreCluster {
     const seeds = [...this.nodes.keys()].map(other => this.addressOf(other))
     const { zones = 1000, replication, durability, clusterName, gauge } = this.options
     const heard = (partition: number, message: GroupMessage): void => {
-      this.#addresses.set(node.storeId, this.addressOf(index))
       try {
         this.oracle.sent(partition, node.storeId, message)
       } catch (error) {
@@ -149,6 +148,7 @@ export class StoreCluster {
       ...options
     })
     this.nodes.set(index, node)
+    node.on('opened', () => { this.#addresses.set(node.storeId, this.addressOf(index)) })
     node.on('view-change', change => {
       try {
         this.#views.saw(change)

@@ -70,6 +70,11 @@ export class StoreOracle {
     return undefined
   }
 
+  /** The latest group of a partition that was ever committed. */
+  latestGroup (partition: number): Group | undefined {
+    return this.#memory(partition).chain.at(-1)
+  }
+
   /** Looks at every replica of every running node. */
   check (): void {
     for (const node of this.#components.nodes()) for (const [partition, replica] of node.replicas) this.#noteServing(this.#memory(partition), replica)

@@ -15,6 +15,7 @@ import { partitionOf } from '../../ring/index.ts'
 import type { Client } from '../../store/client/client.ts'
 import { StoreError } from '../../store/errors.ts'
 import type { Durability } from '../../store/log/effects.ts'
+import { checkHealth, expectHealthy } from './health-check.ts'
 import { checkSessions, type ClientRead } from './session-check.ts'
 import { SimulatedBank } from './simulated-bank.ts'
 import { SimulatedWatch } from './simulated-watch.ts'
@@ -150,7 +151,9 @@ class Scenario {
     const end = simulation.nowMs + durationMs
     while (simulation.nowMs < end) {
       await simulation.runFor(random.between(...FAULT_PAUSE_MS) / (cluster.options.size < SIZE_LARGE ? 1 : LARGE_FAULTS))
+      checkHealth(cluster)
       this.#faults.disturb()
+      checkHealth(cluster)
     }
     this.#faults.heal()
     // Clients go on while the cluster comes to rest, so that the rebalances of the end happen under load too.
@@ -178,6 +181,7 @@ class Scenario {
     await simulation.settle(team.check(clients[0]!))
     await this.#waitForExpiries()
     await cluster.compareData()
+    await expectHealthy(cluster)
     // A watch may have been on a node that was silent, and asks again after some seconds.
     await simulation.runFor(12_000)
     for (const watch of watches) watch.stop()

@@ -27,6 +27,9 @@ const DELAY_FACTOR_MAX = 8
 /** The commit index travels with the next append. Without one for this many times `retryMs`, it travels in an empty append. */
 const TELL_RETRIES = 3
 
+/** A follower counts as stalled after this many retransmissions in a row without progress: 4.5 s or more by default. */
+const STALLED_MISSES = 4
+
 /** What a leader knows of one follower. A class, so that all have one shape: the fields are read and written with every message. */
 class FollowerProgress {
   /** The incarnation of its process. What an earlier process acknowledged does not count: the disk may have lost it between the two. */
@@ -55,9 +58,14 @@ class FollowerProgress {
   recalling = false
   /** It needs a delta or a snapshot before it can follow. */
   lagging: boolean
+  /** The commit index when the leader began to track this process. The follower has caught up once `match` reaches it. */
+  readonly target: number
+  /** Number of retransmissions since it last acknowledged something new. */
+  misses = 0
 
   /** Of a new process nothing is known but where to begin to compare. */
-  constructor (incarnation: number, next: number, retryTimer: RetryTimer, lagging = false) {
+  constructor (incarnation: number, next: number, target: number, retryTimer: RetryTimer, lagging = false) {
+    this.target = target
     this.incarnation = incarnation
     this.next = next
     this.retryTimer = retryTimer
@@ -84,8 +92,8 @@ export class Followers implements MemberProgress {
   }
 
   #fresh (incarnation: number, next: number, lagging = false): FollowerProgress {
-    const { options, slowness } = this.#state
-    return new FollowerProgress(incarnation, next, new RetryTimer(options.retryMs, DELAY_FACTOR_MAX, slowness), lagging)
+    const { options, slowness, copy } = this.#state
+    return new FollowerProgress(incarnation, next, copy?.commit ?? 0, new RetryTimer(options.retryMs, DELAY_FACTOR_MAX, slowness), lagging)
   }
 
   /** The leader's own log is durable up to `seq`. */
@@ -187,6 +195,15 @@ export class Followers implements MemberProgress {
 
   isLagging (member: StoreId): boolean {
     return this.#followers.get(member)?.lagging === true
+  }
+
+  /** Whether a member follows the log, has yet to catch up, or has stopped acknowledging entries. For health reports only. */
+  standing (member: StoreId): 'current' | 'behind' | 'stalled' {
+    const follower = this.#followers.get(member)
+    if (follower === undefined) return 'current'
+    if (follower.lagging) return 'behind'
+    if (follower.misses >= STALLED_MISSES) return 'stalled'
+    return follower.match < follower.target ? 'behind' : 'current'
   }
 
   get someLagging (): boolean {
@@ -304,6 +321,7 @@ export class Followers implements MemberProgress {
     if (seq > follower.match) {
       if (follower.progressAt > -Infinity) follower.retryTimer.answered(now - follower.progressAt)
       follower.match = seq
+      follower.misses = 0
       follower.progressAt = now
     }
     if (unsynced === undefined) follower.synced = Math.max(follower.synced, seq)
@@ -332,6 +350,7 @@ export class Followers implements MemberProgress {
     const follower = this.#followers.get(member)
     if (follower === undefined || position < this.#state.group!.base || !this.#reaches(position)) return
     follower.lagging = false
+    follower.misses = 0
     follower.match = Math.max(follower.match, position)
     follower.synced = Math.max(follower.synced, position)
     follower.next = follower.match + 1
@@ -351,6 +370,7 @@ export class Followers implements MemberProgress {
       const untold = follower.told < copy.commit && now - follower.sentAt >= Math.max(delayMs, TELL_RETRIES * options.retryMs)
       if (follower.match < copy.last && late) {
         if (follower.progressAt > -Infinity) follower.retryTimer.missed()
+        follower.misses++
         follower.probing = true
         if (follower.match >= 0) follower.next = follower.match + 1
         this.#send(now, member, follower)

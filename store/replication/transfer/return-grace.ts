@@ -6,6 +6,9 @@
  * it its seats back, and what it missed comes from the log. The placement knows no time: each leader waits by its own clock. So nothing has
  * to be agreed on, and stores with different clocks or options differ only in when they start to copy.
  *
+ * A store that is new to the cluster ends the grace period. It usually is the replacement, such as the same node with an empty disk, and it need
+ * not have the old address. If it is not, it causes a rebalance anyway.
+ *
  * Pure.
  */
 import type { StoreId } from '../../../membership/model/configuration.ts'
@@ -37,11 +40,16 @@ export class Absences {
   /**
    * Takes note of a configuration.
    * @param departures the first epoch without each store that is gone
+   * @param hasNewStore true if a store joined that the cluster did not know
    * @returns the stores that have been gone for less than the grace period
    */
-  changeView (now: number, epoch: number, departures: ReadonlyMap<StoreId, number>): Map<StoreId, Absence> {
+  changeView (now: number, epoch: number, departures: ReadonlyMap<StoreId, number>, hasNewStore = false): Map<StoreId, Absence> {
     this.#heard.push({ epoch, at: now })
     while (this.#heard.length > EPOCHS_MAX || now - this.#heard[0]!.at > this.#graceMs) this.#expired = this.#heard.shift()!.epoch
+    if (hasNewStore) {
+      this.#expired = epoch
+      this.#heard = []
+    }
     const absences = new Map<StoreId, Absence>()
     for (const [store, departed] of departures) {
       if (departed <= this.#expired) continue

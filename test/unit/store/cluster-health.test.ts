@@ -2,11 +2,14 @@
  * How the health of a cluster is judged, and the advice about what is wrong.
  */
 import { describe, expect, test } from 'vitest'
-import { foldPlacement, type FoldState, type Roster } from '../../../ring/index.ts'
+import type { StoreId } from '../../../membership/model/configuration.ts'
+import { foldPlacement, type FoldState, type PartitionIndex, type Placement, type Roster } from '../../../ring/index.ts'
 import { readiness } from '../../../store/http/health.ts'
 import { judgeHealth, type KnownCluster, type NodeReport } from '../../../store/node/cluster-health.ts'
 import { plainReport, reportCluster } from '../../../store/node/cluster-report.ts'
+import type { Inventory, InventoryEntry } from '../../../store/node/inventory.ts'
 import type { NodeStatus } from '../../../store/node/status.ts'
+import { decodeAgreedState } from '../../../store/protocol/agreed-state.ts'
 import type { ClusterView } from '../../../store/protocol/client-messages.ts'
 import { FakeCluster } from '../client-fixture.ts'
 
@@ -28,15 +31,29 @@ function placed (replicas: number, ...configurations: string[]): FoldState {
 const cluster = (placement: FoldState | undefined, names: string, expected = 3): KnownCluster =>
   ({ addresses: Object.fromEntries(names.split('').map(name => [name, addressOf(name)])), expect: expected, placement })
 
-interface Change { transfers?: object, partitions?: object, [field: string]: unknown }
+/** The inventory of a store whose groups are the seats of a placement. The first member that is among `running` leads. */
+function inventory (name: string, groups: Placement, running: readonly string[], change: (partition: number) => Partial<InventoryEntry> = () => ({})): Inventory {
+  const { stores } = groups
+  const entries = groups.partitionsOf(name as StoreId).map((partition): InventoryEntry => {
+    const seats = groups.seats(partition)
+    const condition = seats.find(store => running.includes(store)) === name ? 'leading' : 'complete'
+    const members = seats.map(store => stores.indexOf(store))
+    return { partitions: [partition], forced: 0, generation: 0, members, condition, behind: [], stalled: [], ...change(partition) }
+  })
+  return { stores, entries }
+}
 
-function up (name: string, of: string, { transfers, partitions, ...change }: Change = {}): Extract<NodeReport, { status: unknown }> {
+/** `groups`: the stores over which the data is spread. @default those that run */
+interface Change { groups?: string, transfers?: object, partitions?: object, [field: string]: unknown }
+
+function up (name: string, of: string, { groups = of, transfers, partitions, ...change }: Change = {}): Extract<NodeReport, { status: unknown }> {
   const status = {
     storeId: name, address: addressOf(name), state: 'ready', membership: 'member', clusterId: 'cluster', epoch: 1, configurationId: 'one', members: of.length,
     placementDigest: 'digest', missing: [], drain: { state: 'none', leading: 0, members: 0, copies: 0 },
     partitions: { total: PARTITIONS, seats: 0, leading: PARTITIONS / of.length, settled: 0, leftovers: 0, unavailable: 0, busy: 0, ...partitions },
     transfers: { stores: [], handoversLeft: 0, running: 0, waiting: 0, pending: {}, ...transfers },
     space: { liveBytes: 0, full: false },
+    inventory: inventory(name, placed(3, groups), of.split('')),
     ...change
   } as unknown as NodeStatus
   return { node: addressOf(name), status }
@@ -78,7 +95,7 @@ test('a node that is to leave keeps its copies while there is nobody else for th
 
 describe('a node that is gone', () => {
   test('nobody else can take its copies: it is missing until it returns, and the advice says so', () => {
-    const health = judgeHealth(all('ab', { missing: [missing('c')] }), cluster(placed(3, 'abc', 'ab'), 'ab'))
+    const health = judgeHealth(all('ab', { groups: 'abc', missing: [missing('c')] }), cluster(placed(3, 'abc', 'ab'), 'ab'))
     expect(health).toMatchObject({ state: 'degraded', nodes: { present: 2, total: 3 } })
     expect(health.summary).toBe('1 of 3 nodes has been missing for 12 s: 127.0.0.1:7002. All keys can be read and written.')
     expect(health.findings[0]!.next).toMatch(/^start it again on its directory; if it is lost, start a new node/)
@@ -87,23 +104,32 @@ describe('a node that is gone', () => {
   test('others may take its copies: it is missing as long as they wait for it, and not any more once they have them', () => {
     const placement = placed(3, 'abcde', 'abcd')
     const waiting = { stores: ['e'], graceLeftMs: 48_000, pending: { grace: 9 } }
-    const waited = judgeHealth(all('abcd', { missing: [missing('e')], transfers: waiting }), cluster(placement, 'abcd'))
+    const waited = judgeHealth(all('abcd', { groups: 'abcde', missing: [missing('e')], transfers: waiting }), cluster(placement, 'abcd'))
     expect(waited).toMatchObject({ state: 'degraded', nodes: { total: 5 } })
     expect(waited.findings[0]!.next).toMatch(/otherwise the others copy its data in 48 s$/)
+    const copying = judgeHealth(all('abcd', { groups: 'abcde', missing: [missing('e', 70_000)] }), cluster(placement, 'abcd'))
+    const lost = placed(3, 'abcde').partitionsOf('e' as StoreId).length
+    expect(copying).toMatchObject({ state: 'degraded', partitions: { underReplicated: lost } })
+    const unwitnessed = judgeHealth(all('abcd', { groups: 'abcde' }), cluster(placement, 'abcd'))
+    expect(unwitnessed.summary, 'all nodes have restarted since').toMatch(`${lost} partitions have fewer than 3 replicas`)
     const replaced = judgeHealth(all('abcd', { missing: [missing('e', 300_000)] }), cluster(placement, 'abcd'))
     expect(replaced.summary).toBe('healthy, 4 of 4 nodes, 64 partitions on 3 replicas')
   })
 
   test('too many are gone: some keys cannot be used, and there is a last resort', () => {
-    const reports = all('ade', { missing: [missing('b'), missing('c')], transfers: { stores: ['b', 'c'] }, partitions: { unavailable: 5 } })
+    const reports = all('ade', { groups: 'abcde', missing: [missing('b'), missing('c')] })
+    const before = placed(3, 'abcde')
+    const unavailable = before.partitionsOf('b' as StoreId).filter(partition => before.seats(partition).includes('c' as StoreId)).length
     const health = judgeHealth(reports, cluster(placed(3, 'abcde', 'ade'), 'ade'))
-    expect(health).toMatchObject({ state: 'unavailable', partitions: { unavailable: 15 } })
-    expect(health.summary).toMatch(/^2 of 5 nodes have been missing for 12 s: .* The keys of 15 of 64 partitions cannot be read or written\.$/)
+    expect(health).toMatchObject({ state: 'unavailable', partitions: { unavailable } })
+    expect(health.summary).toMatch(/^2 of 5 nodes have been missing for 12 s: .* The keys of \d+ of 64 partitions cannot be read or written\.$/)
     expect(health.findings[0]).toMatchObject({ kind: 'unavailable', next: expect.stringContaining('coterie force --store b --store c') as unknown })
   })
 
   test('it is still a member and does not answer', () => {
-    const one = judgeHealth([up('a', 'abc'), up('b', 'abc'), down('c')], cluster(placed(3, 'abc'), 'abc'))
+    const electing = judgeHealth([up('a', 'abc'), up('b', 'abc'), down('c')], cluster(placed(3, 'abc'), 'abc'))
+    expect(electing.summary).toMatch(/7002\. Requests for 2\d of 64 partitions wait until a leader is elected/)
+    const one = judgeHealth([...all('ab', { groups: 'abc' }), down('c')], cluster(placed(3, 'abc'), 'abc'))
     expect(one).toMatchObject({ state: 'degraded', summary: '1 of 3 nodes does not answer: 127.0.0.1:7002. All keys can be read and written.' })
     const two = judgeHealth([up('a', 'abc'), down('b'), down('c')], cluster(placed(3, 'abc'), 'abc'))
     expect(two).toMatchObject({ state: 'unavailable', summary: '2 of 3 nodes do not answer: 127.0.0.1:7001 and 127.0.0.1:7002. No key can be read or written.' })
@@ -111,8 +137,19 @@ describe('a node that is gone', () => {
     expect(two.findings.map(({ next }) => next).join()).not.toContain('force')
   })
 
+  test.each([
+    ['another store answers at its address', { storeId: 'new', epoch: 0, state: 'joining', membership: 'joining' }],
+    ['it has restarted, and has not joined yet', { epoch: 0, state: 'joining', membership: 'joining' }],
+    ['it was removed, and has not joined again', { membership: 'joining' }],
+    ['it is closing', { state: 'closed' }]
+  ])('an answer does not make it count if %s', (_, change) => {
+    const known = cluster(placed(3, 'abc'), 'abc')
+    expect(judgeHealth([...all('ab', { groups: 'abc' }), up('c', 'abc', change)], known)).toMatchObject({ state: 'degraded', nodes: { present: 2 } })
+    expect(judgeHealth([up('a', 'abc'), up('b', 'abc', change), up('c', 'abc', change)], known).summary).toMatch(/No key can be read or written\.$/)
+  })
+
   test('one is missing, and another does not answer: both are named at once', () => {
-    const health = judgeHealth([up('a', 'ab', { missing: [missing('c')] }), down('b')], cluster(placed(3, 'abc', 'ab'), 'ab'))
+    const health = judgeHealth([up('a', 'ab', { groups: 'abc', missing: [missing('c')] }), down('b')], cluster(placed(3, 'abc', 'ab'), 'ab'))
     expect(health.summary).toBe('2 of 3 nodes are gone: 127.0.0.1:7001 and 127.0.0.1:7002. No key can be read or written.')
   })
 })
@@ -145,8 +182,7 @@ test('nobody answers, and nodes that contradict each other', () => {
 })
 
 test('data moves until all copies are made, although every partition has been handed over', () => {
-  // The nodes are not asked at the same moment, so none may say that it leads a partition that has just changed hands.
-  const reports = all('abcd', { transfers: { running: 2, waiting: 3 }, partitions: { leading: 15 } })
+  const reports = all('abcd', { transfers: { running: 2, waiting: 3 } })
   const copying = judgeHealth(reports, cluster(placed(3, 'abcd'), 'abcd'))
   expect(copying).toMatchObject({ state: 'healthy', summary: 'healthy, 4 of 4 nodes, 64 partitions on 3 replicas, data is moving' })
   expect(copying.findings.map(({ message }) => message)).toContain('20 copies are still being made')
@@ -170,42 +206,53 @@ test('a store that has stopped, one that is alone, one that is drained, and part
   expect(kindsOf({ membership: 'isolated' })).toContain('problem isolated')
   expect(kindsOf({ drain: { state: 'drained', leading: 0, members: 0, copies: 0 } })).toContain('note leaving')
   expect(kindsOf({ drain: { state: 'draining', leading: 0, members: 0, copies: 7, blocked: 'too few' } })).toContain('problem leaving')
-  expect(kindsOf({ partitions: { leading: 0 } })).toContain('problem electing')
+  expect(kindsOf({ inventory: inventory('a', placed(3, 'abcd'), []) })).toContain('problem electing')
 })
 
 test('a node that is back lacks what it missed: the others are needed until it has that', () => {
-  const late = up('c', 'abc', { partitions: { incomplete: 5 } })
-  const health = judgeHealth([up('a', 'abc'), up('b', 'abc'), late], cluster(placed(3, 'abc'), 'abc'))
-  expect(health).toMatchObject({
+  const groups = placed(3, 'abc')
+  const late = up('c', 'abc', { partitions: { incomplete: 5 }, inventory: inventory('c', groups, [], partition => partition < 5 ? { condition: 'behind' } : {}) })
+  expect(judgeHealth([...all('ab', { groups: 'abc' }), late], cluster(groups, 'abc'))).toMatchObject({
     state: 'degraded', summary: '127.0.0.1:7002 is being brought up to date: 5 partitions left. All keys can be read and written.',
     findings: [{ kind: 'incomplete', next: 'wait until that is done before you restart another node' }]
   })
-  // It gets its former seats back, which is a rebalance, too.
-  const seated = up('c', 'abc', { partitions: { incomplete: 5 }, rebalances: [{ epoch: 3, planned: 9, done: 3, superseded: 1 }] })
-  expect(judgeHealth([up('a', 'abc'), up('b', 'abc'), seated], cluster(placed(3, 'abc'), 'abc')).state).toBe('degraded')
-  const joined = up('c', 'abc', { partitions: { incomplete: 0 }, rebalances: [{ epoch: 3, planned: 9, done: 3, superseded: 1 }] })
-  expect(judgeHealth([up('a', 'abc'), up('b', 'abc'), joined], cluster(placed(3, 'abc'), 'abc')).state).toBe('healthy')
   expect(readiness(late.status)).toEqual({ ok: false, reason: expect.stringMatching(/^This node may still lack data of 5 partitions/) as string })
 })
 
-describe('leads that nobody has', () => {
+test('a majority that may have lost entries in a power failure cannot elect a leader', () => {
+  const groups = placed(3, 'abc')
+  const doubted = ['a', 'b'].map(name => up(name, 'ab', { inventory: inventory(name, groups, [], () => ({ condition: 'doubted' })) }))
+  expect(judgeHealth(doubted, cluster(placed(3, 'abc', 'ab'), 'ab')).partitions.unavailable).toBe(PARTITIONS)
+})
+
+describe('partitions in transition', () => {
   const view: ClusterView = new FakeCluster(['a', 'b', 'c']).view()
-  /** Asks nodes that lead as many partitions as they are given for each look. */
-  async function look (...leads: readonly number[]): Promise<{ state: string, looks: number }> {
+  const placement = decodeAgreedState(view.state).placement!
+  /** For each look: how the inventories differ from those of a healthy cluster. */
+  async function look (...changes: readonly ((partition: number) => Partial<InventoryEntry>)[]): Promise<{ state: string, looks: number }> {
     let looks = 0
-    const ask = async (nodes: readonly string[]): Promise<NodeReport[]> => {
-      const leading = leads[looks++]!
-      return nodes.map(node => ({ node, status: { ...up('a', 'abc', { partitions: { leading } }).status, address: node } }))
+    const ask = async (): Promise<NodeReport[]> => {
+      const change = changes[looks++]!
+      return Object.entries(view.addresses).map(([storeId, address]) =>
+        ({ node: address, status: up('a', 'abc', { storeId, address, inventory: inventory(storeId, placement, placement.stores, change) }).status }))
     }
     const clock = { setTimer: (_ms: number, run: () => void) => { run(); return () => {} } }
     const { health: { state } } = await reportCluster(view, [], ask, clock)
     return { state, looks }
   }
+  const at = (where: number, change: Partial<InventoryEntry>) => (partition: number) => partition === where ? change : {}
+  const leaderless = (where: number) => at(where, { condition: 'complete' })
 
-  test('count only if they are missing at a second look: a lead that changes hands is at neither node for a moment', async () => {
-    expect(await look(8)).toEqual({ state: 'healthy', looks: 1 })
-    expect(await look(1, 8)).toEqual({ state: 'healthy', looks: 2 })
-    expect(await look(1, 1)).toEqual({ state: 'degraded', looks: 2 })
+  test('count only if a second look finds them so again: a lead that changes hands is at neither node for a moment', async () => {
+    expect(await look(() => ({}))).toEqual({ state: 'healthy', looks: 1 })
+    expect(await look(leaderless(0), leaderless(1))).toEqual({ state: 'healthy', looks: 2 })
+    expect(await look(leaderless(0), leaderless(0))).toEqual({ state: 'degraded', looks: 2 })
+  })
+
+  test('a replica that has fallen behind between the looks is excused only by a handover', async () => {
+    const behind = [placement.stores.indexOf(placement.seats(1 as PartitionIndex)[1]!)]
+    expect(await look(leaderless(0), at(1, { behind, generation: 1 }))).toMatchObject({ state: 'healthy' })
+    expect(await look(leaderless(0), at(1, { behind }))).toMatchObject({ state: 'degraded' })
   })
 })
 

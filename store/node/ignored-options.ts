@@ -1,0 +1,33 @@
+/**
+ * Finds the options of a node that have no effect, so that it can warn of them instead of ignoring them silently.
+ *
+ * Pure.
+ */
+import type { MembershipOptions } from '../../membership/index.ts'
+import type { StoreSettings } from '../protocol/agreed-state.ts'
+import type { ResolvedNodeOptions } from './options.ts'
+
+export interface IgnoredOption {
+  readonly option: string
+  readonly message: string
+}
+
+const NEW_CLUSTER = 'to change it, export the data and import it into a new cluster'
+
+const FIXED: readonly (readonly [name: keyof StoreSettings, advice: string])[] = Object.freeze([
+  ['replicas', NEW_CLUSTER], ['partitions', NEW_CLUSTER], ['expect', 'further nodes join without it']
+])
+
+/** Settings that were fixed when the cluster was founded, and that the options name differently. */
+export function ignoredSettings (options: Pick<ResolvedNodeOptions, keyof StoreSettings>, settings: StoreSettings): IgnoredOption[] {
+  return FIXED.filter(([name]) => options[name] !== undefined && options[name] !== settings[name]).map(([option, advice]) => ({
+    option, message: `the option ${option} ${options[option]} is ignored: the cluster was founded with ${option} ${settings[option]}; ${advice}`
+  }))
+}
+
+/** Entries of the option `membership` that the node has replaced with values of its own. */
+export function ignoredMembershipOptions (given: ResolvedNodeOptions['membership'], used: MembershipOptions): IgnoredOption[] {
+  return Object.entries(given).filter(([name, value]) => value !== undefined && used[name as keyof MembershipOptions] !== value).map(([name]) => ({
+    option: `membership.${name}`, message: `the option membership.${name} is ignored: the node derives it from its own options and its directory`
+  }))
+}
