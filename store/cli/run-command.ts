@@ -25,14 +25,19 @@ function parseInput (text: string): unknown {
   }
 }
 
-/** A result as JSON has it. Bytes become text if they are UTF-8, otherwise an object with the field `base64`. */
+/**
+ * A result as JSON has it. Bytes become text if they are UTF-8, otherwise an object with the field `base64`. A Map becomes an array of pairs, a Set
+ * or typed array an array, a Date or bigint a string, and undefined null.
+ */
 function printable (value: unknown): unknown {
   if (value instanceof Uint8Array) {
     const { value: text, encoding } = jsonValue(Buffer.from(value))
     return encoding === 'utf8' ? text : { base64: text }
   }
-  if (Array.isArray(value)) return value.map(printable)
-  if (typeof value !== 'object' || value === null) return value
+  if (typeof value === 'bigint') return String(value)
+  if (typeof value !== 'object' || value === null || value instanceof Date) return value ?? null
+  if (value instanceof ArrayBuffer) return printable(new Uint8Array(value))
+  if (Symbol.iterator in value) return Array.from(value as Iterable<unknown>, printable)
   return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, printable(field)]))
 }
 

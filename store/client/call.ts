@@ -136,7 +136,7 @@ export class Call {
       case 'run': {
         const id = { client: clientId, number: this.number!, base: this.base }
         const { command, tag, input } = payload
-        return { kind: 'run', request, cluster, partition, id, command, tag, input, ...relaying }
+        return { kind: 'run', request, cluster, partition, id, command, tag, input, ...this.unanswered > 0 ? { resent: true } : {}, ...relaying }
       }
       case 'scan': return { kind: 'scan', request, cluster, partition, scan: payload.scan, ...expecting }
       case 'watch': return { kind: 'watch', request, cluster, partition, watch: payload.watch, ...expecting }

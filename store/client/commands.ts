@@ -6,7 +6,7 @@
 import { optionChecks, refuseUnknownNames } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
-import { type CommandError, decodeOutcome, encodeCommandValue } from '../protocol/command-outcome.ts'
+import { type CommandError, decodeOutcome, encodeInput } from '../protocol/command-outcome.ts'
 import type { CallOptions } from './options.ts'
 import { checkKey } from './requests.ts'
 import type { Runner } from './runner.ts'
@@ -43,7 +43,7 @@ export async function runCommand (runner: Runner, name: string, input: unknown, 
   if (typeof tag !== 'string' && !(tag instanceof Uint8Array)) return optionChecks.fail('the option tag is required: text or bytes that the keys of the command have in common, as in {tag}')
   const routing = typeof tag === 'string' ? Buffer.from(tag) : tag
   checkKey(routing)
-  const encoded = encodeCommandValue(input, 'the input of the command', WIRE_LIMITS.commandInputBytesMax)
+  const encoded = encodeInput(input)
   const payload = { kind: 'run', command: name, tag: routing, input: encoded } as const
   const response = await runner.perform(payload, runner.router.partitionOf(routing), routing.length + encoded.length, call)
   if (response.kind !== 'ran') throw new Error(`a command was settled by '${response.kind}'`)

@@ -29,10 +29,9 @@ interface Read { readonly key: Uint8Array, readonly value: Uint8Array | null, re
 const NAMES = Object.freeze(['valueEncoding', 'ttlMs'])
 const ENCODINGS: readonly unknown[] = Object.freeze(['utf8', 'json', 'view', 'buffer'])
 
-export class CommandRun implements CommandStore {
+export class CommandRun implements Omit<CommandStore, 'signal'> {
   readonly #place: RunPlace
   readonly #look: (keys: readonly Uint8Array[]) => Promise<Looked>
-  readonly #ending = new AbortController()
   readonly #reads = new Map<string, Read>()
   readonly #writes = new Map<string, Operation>()
   /** The bytes of all writes. */
@@ -45,13 +44,6 @@ export class CommandRun implements CommandStore {
   constructor (place: RunPlace, look: (keys: readonly Uint8Array[]) => Promise<Looked>) {
     this.#place = place
     this.#look = look
-  }
-
-  get signal (): AbortSignal { return this.#ending.signal }
-
-  /** The run is over: nothing that the command does from now on counts. */
-  end (reason: Error): void {
-    this.#ending.abort(reason)
   }
 
   /** What the command has read does not matter: it failed whatever that was. */
@@ -77,7 +69,8 @@ export class CommandRun implements CommandStore {
 
   async getMany<V = string> (keys: readonly (string | Uint8Array)[], options?: CommandReadOptions): Promise<(V | undefined)[]> {
     const encoding = this.#encoding(options)
-    const wanted = keys.map(key => this.#key(key))
+    if (!Array.isArray(keys)) throw new StoreError('STORE_INVALID_KEY', 'getMany takes an array of keys')
+    const wanted = Array.from(keys as readonly unknown[], key => this.#key(key))
     const missing = new Map(wanted.map(key => [keyText(key), key] as const).filter(([name]) => !this.#writes.has(name) && !this.#reads.has(name)))
     if (missing.size > 0) await this.#read([...missing.values()])
     return wanted.map(key => {
@@ -128,7 +121,6 @@ export class CommandRun implements CommandStore {
 
   /** The bytes of a key, copied. */
   #key (given: unknown): Uint8Array {
-    this.signal.throwIfAborted()
     if (typeof given !== 'string' && !(given instanceof Uint8Array)) throw new StoreError('STORE_INVALID_KEY', `a key is a string or bytes, not ${given === null ? 'null' : typeof given}`)
     const key = typeof given === 'string' ? new Uint8Array(Buffer.from(given)) : new Uint8Array(given)
     const { partition, partitions, keyBytesMax } = this.#place

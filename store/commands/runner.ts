@@ -4,23 +4,26 @@
  * Commands with one tag run one after the other. The next one begins when the one before is logged, not when it is committed, and reads what that has
  * written (see ../replication/leader/latest-values.ts). So they do not disturb each other, and many of them share a round trip to the followers.
  * Commands with different tags run at the same time. If something that a command has read is changed before it is logged, it runs again.
+ * That goes on for `RERUN_MS` after the client last asked. Then the client is told to retry, so that a command ends soon after its client gives up.
  *
  * An error is logged like a result. So a client that sends the command again gets the same error, and a copy of the request that arrives late does
  * nothing (rule S9: otherwise "it failed" could be followed by its effect).
  *
- * Owns: a timer for each command that runs.
+ * Owns: the executions in progress.
  */
-import type { CancelTimer, Clock } from '../../membership/environment/environment.ts'
+import type { Clock, Log } from '../../membership/environment/environment.ts'
 import { StoreError } from '../errors.ts'
 import type { Answer, Looked, Ticket } from '../log/effects.ts'
 import { keyText } from '../log/copy.ts'
 import { operationName } from '../log/entries.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import type { ClientRequest, OperationId } from '../protocol/client-messages.ts'
-import { decodeCommandValue, encodeFailure, encodeResult } from '../protocol/command-outcome.ts'
+import { describeThrown } from '../protocol/command-outcome.ts'
 import type { CommandResult, Request } from '../replication/state/host.ts'
 import { list } from '../words.ts'
 import type { Command, Commands } from './command.ts'
+import { uncontained } from './containment.ts'
+import { Execution, type Outcome } from './execution.ts'
 import { CommandRun, type RunPlace } from './run.ts'
 
 export type RunRequest = ClientRequest & { readonly kind: 'run' }
@@ -28,6 +31,7 @@ export type RunRequest = ClientRequest & { readonly kind: 'run' }
 export interface CommandRunnerComponents {
   readonly commands: Commands
   readonly clock: Clock
+  readonly log: Log
   /** Gives a request to the replica of a partition, whose answer comes to `answered` or `looked` with its ticket. */
   readonly apply: (partition: number, request: Request) => void
   /** Answers a client. */
@@ -42,6 +46,11 @@ export interface CommandRunnerOptions {
   readonly bytesInFlightMax: number
 }
 
+/** How long after its latest request a command is run again after conflicts, in milliseconds. */
+const RERUN_MS = 500
+/** The late bugs of one command are logged at most once in this many milliseconds. */
+const REPORT_INTERVAL_MS = 10_000
+
 /** A command from its arrival to its answer, over all its runs. */
 interface Job {
   readonly name: string
@@ -52,6 +61,10 @@ interface Job {
   readonly lane: Lane
   /** Who waits for the answer: the client may have sent the command again meanwhile. */
   readonly tickets: Ticket[]
+  /** When the latest of them arrived. */
+  askedAt: number
+  /** An earlier attempt of the client got no answer. The command may have blocked that node. */
+  readonly isSuspect: boolean
 }
 
 /** The commands with one tag. */
@@ -88,8 +101,9 @@ export class CommandRunner {
   readonly #lanes = new Map<string, Lane>()
   /** What this node asks its replicas for commands. The tickets are negative; those of clients are positive. */
   readonly #questions = new Map<Ticket, Question>()
-  /** The runs under way, each with its timer. */
-  readonly #runs = new Map<CommandRun, CancelTimer>()
+  readonly #executions = new Set<Execution>()
+  /** By command, when a late bug was last logged. */
+  readonly #reportedAt = new Map<string, number>()
   #lastTicket = 0
   /** Bytes of the writes that are not committed yet. */
   #bytes = 0
@@ -102,15 +116,21 @@ export class CommandRunner {
   }
 
   /** Takes a command of a client, which is answered once. */
-  run (ticket: Ticket, { id, command, tag, input }: Pick<RunRequest, 'id' | 'command' | 'tag' | 'input'>, place: RunPlace): void {
+  run (ticket: Ticket, request: Pick<RunRequest, 'id' | 'command' | 'tag' | 'input' | 'resent'>, place: RunPlace): void {
+    const { id, command, tag, input } = request
     const name = operationName(id)
+    const askedAt = this.#components.clock.now()
     const known = this.#jobs.get(name)
-    if (known !== undefined) { known.tickets.push(ticket); return }
+    if (known !== undefined) {
+      known.tickets.push(ticket)
+      known.askedAt = askedAt
+      return
+    }
     const laneName = `${place.partition}/${keyText(tag)}`
     const lane = this.#lanes.get(laneName) ?? { name: laneName, waiting: [], jobs: 0, busy: false }
     lane.jobs++
     this.#lanes.set(laneName, lane)
-    const job: Job = { name, id, command, input, place, lane, tickets: [ticket] }
+    const job: Job = { name, id, command, input, place, lane, tickets: [ticket], askedAt, isSuspect: request.resent === true }
     this.#jobs.set(name, job)
     lane.waiting.push(job)
     this.#advance(lane)
@@ -163,36 +183,36 @@ export class CommandRunner {
    * Calls the user's function, and waits until it has ended or its time is over.
    * @throws {Interruption} as `#look`, as soon as a read of the function meets it
    */
-  #execute (job: Job, command: Command): Promise<{ readonly run: CommandRun, readonly outcome: Uint8Array, readonly failed: boolean }> {
-    return new Promise((resolve, reject) => {
-      const run = new CommandRun(job.place, async keys => {
-        try {
-          return await this.#look(job, keys)
-        } catch (error) {
-          end()
-          reject(error as Interruption)
-          throw error
-        }
-      })
-      const end = (): void => {
-        this.#runs.get(run)?.()
-        this.#runs.delete(run)
-        run.end(new StoreError('STORE_ABORTED', 'this run of the command is over'))
+  async #execute (job: Job, command: Command): Promise<Outcome & { readonly run: CommandRun }> {
+    const run = new CommandRun(job.place, async keys => {
+      try {
+        return await uncontained(() => this.#look(job, keys))
+      } catch (error) {
+        execution.interrupt(error as Interruption)
+        throw error
       }
-      const fail = (error: unknown): void => {
-        end()
-        resolve({ run, outcome: encodeFailure(error), failed: true })
-      }
-      this.#runs.set(run, this.#components.clock.setTimer(this.#options.timeoutMs, () => {
-        run.forget()
-        fail(Object.assign(new Error(`the command took longer than ${this.#options.timeoutMs} ms`), { name: 'TimeoutError' }))
-      }))
-      const call = async (): Promise<Uint8Array> => encodeResult(await command(run, decodeCommandValue(job.input) as never))
-      call().then(outcome => {
-        end()
-        resolve({ run, outcome, failed: false })
-      }, fail)
     })
+    const isUserCode = !job.command.startsWith(BUILT_IN)
+    const report = (error: unknown): void => { uncontained(() => { this.#report(job.command, error) }) }
+    const execution: Execution = new Execution({ run, clock: this.#components.clock, report }, {
+      timeoutMs: this.#options.timeoutMs, isUserCode, hasWatchdog: isUserCode && job.isSuspect
+    })
+    this.#executions.add(execution)
+    try {
+      execution.start(command, job.input)
+      const { outcome, failed } = await execution.outcome
+      return { run, outcome, failed }
+    } finally {
+      this.#executions.delete(execution)
+    }
+  }
+
+  #report (command: string, error: unknown): void {
+    const { clock, log } = this.#components
+    const now = clock.now()
+    if (now - (this.#reportedAt.get(command) ?? -Infinity) < REPORT_INTERVAL_MS) return
+    this.#reportedAt.set(command, now)
+    log.warn({ command, error }, `a task of the command '${command}' failed after the command had ended, and had no effect: ${describeThrown(error).message}`)
   }
 
   #unknown (name: string): string {
@@ -234,6 +254,11 @@ export class CommandRunner {
 
   /** Something that the command had read was changed: it runs again, before the others with its tag. */
   #again (job: Job): void {
+    if (this.#components.clock.now() - job.askedAt >= RERUN_MS) {
+      const message = `other writes keep changing the keys that the command '${job.command}' reads: make it faster, or write those keys with commands of the same tag`
+      this.#finish(job, this.#refusal('STORE_OVERLOADED', message).answer)
+      return
+    }
     job.lane.waiting.unshift(job)
     this.#advance(job.lane)
   }
@@ -251,11 +276,8 @@ export class CommandRunner {
   /** Runs nothing more, and answers nobody. */
   stop (): void {
     this.#stopped = true
-    for (const [run, cancel] of this.#runs) {
-      cancel()
-      run.end(new StoreError('STORE_CLOSED', 'the node has stopped'))
-    }
-    this.#runs.clear()
+    for (const execution of this.#executions) execution.abandon(new StoreError('STORE_CLOSED', 'the node has stopped'))
+    this.#executions.clear()
     this.#questions.clear()
   }
 }

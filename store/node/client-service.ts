@@ -145,13 +145,13 @@ export class ClientService {
     this.#components = components
     this.#options = options
     this.#budget = new AnswerBudget(options.answerBytesMax)
-    const { clock, transport } = components.environment
+    const { clock, log, transport } = components.environment
     const answer = (ticket: Ticket, given: Answer): void => { this.answer(ticket, given) }
     this.#relay = new Relay({ clock, transport, answer, epoch: () => this.#configuration?.epoch ?? 0 }, {
       requestsMax: Math.ceil(options.operationsInFlightMax * RELAY_SHARE), bytesMax: Math.ceil(options.bytesInFlightMax * RELAY_SHARE)
     })
     const apply = (partition: number, request: Request): void => { this.#host!.apply(partition, request) }
-    this.#commands = new CommandRunner({ commands: components.commands, clock, apply, answer, epoch: () => this.#configuration?.epoch ?? 0 }, {
+    this.#commands = new CommandRunner({ commands: components.commands, clock, log, apply, answer, epoch: () => this.#configuration?.epoch ?? 0 }, {
       timeoutMs: options.commandTimeoutMs, bytesInFlightMax: options.bytesInFlightMax
     })
   }

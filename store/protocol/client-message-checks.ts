@@ -201,7 +201,8 @@ export function validateClientRequest (value: unknown): ClientRequest {
       const input = bytes(value.input, 'the input of a command', WIRE_LIMITS.commandInputBytesMax)
       const partition = natural(value.partition, 'a partition', 65535)
       const id = clientOperation(value.id)
-      return { kind: 'run', request, partition, id, command, tag: key(value.tag), input, ...relaying(value), cluster: oneCluster(value) }
+      const resent = value.resent === true ? { resent: true } as const : {}
+      return { kind: 'run', request, partition, id, command, tag: key(value.tag), input, ...resent, ...relaying(value), cluster: oneCluster(value) }
     }
     default: return fail('the kind of a request')
   }

@@ -175,6 +175,8 @@ export type ClientRequest = OfCluster & (
     readonly command: string
     readonly tag: Uint8Array
     readonly input: Uint8Array
+    /** An earlier attempt got no answer. */
+    readonly resent?: true
   } & Relaying
   /** Reads one page of a range of keys of one partition, linearizably. */
   | { readonly kind: 'scan', readonly request: number, readonly partition: number, readonly scan: ScanSpec } & Expecting & Relaying

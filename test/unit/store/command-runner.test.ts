@@ -6,10 +6,13 @@
  */
 import { expect, test } from 'vitest'
 import type { Clock } from '../../../membership/environment/environment.ts'
-import { CommandRunner } from '../../../store/commands/runner.ts'
+import { silentLog } from '../../../membership/environment/system.ts'
+import { Call } from '../../../store/client/call.ts'
+import { CommandRunner, type RunRequest } from '../../../store/commands/runner.ts'
 import type { Answer, Ticket } from '../../../store/log/effects.ts'
 import { NO_BALLOT } from '../../../store/log/entries.ts'
-import { decodeOutcome, encodeCommandValue } from '../../../store/protocol/command-outcome.ts'
+import { validateClientRequest } from '../../../store/protocol/client-message-checks.ts'
+import { decodeOutcome, encodeInput } from '../../../store/protocol/command-outcome.ts'
 import type { Request } from '../../../store/replication/state/host.ts'
 
 const PLACE = { partition: 0, partitions: 1, keyBytesMax: 100 }
@@ -21,6 +24,7 @@ const turn = (): Promise<void> => new Promise(resolve => { setImmediate(resolve)
 
 interface Played {
   readonly runner: CommandRunner
+  readonly time: { now: number }
   /** What it has asked its replica for. */
   readonly asked: Request[]
   readonly answers: ReadonlyMap<Ticket, Answer>
@@ -32,16 +36,19 @@ interface Played {
 function runnerWith (command: (value: string | undefined) => unknown): Played {
   const asked: Request[] = []
   const answers = new Map<Ticket, Answer>()
+  const time = { now: 0 }
   const runner = new CommandRunner({
     commands: { test: async store => command(await store.get('k')) },
-    clock: { setTimer: () => () => {} } as unknown as Clock,
+    clock: { now: () => time.now, setTimer: () => () => {} } as unknown as Clock,
+    log: silentLog,
     apply: (_partition, request) => { asked.push(request) },
     answer: (ticket, answer) => { answers.set(ticket, answer) },
     epoch: () => 1
   }, { timeoutMs: 1000, bytesInFlightMax: 1000 })
-  const input = encodeCommandValue(null, 'nothing', 10)
+  const input = encodeInput(null)
   return {
     runner,
+    time,
     asked,
     answers,
     run: (ticket, number = 1) => { runner.run(ticket, { id: { client: 'c', number, base: 0 }, command: 'test', tag: Buffer.from('k'), input }, PLACE) },
@@ -93,6 +100,39 @@ test('a change of what it has read lets it run again, before the next one with i
   const [second, ...others] = asked.splice(0) as (Request & { kind: 'write' })[]
   expect(second).toMatchObject({ kind: 'write', id: { number: 2 } })
   expect(others).toMatchObject([{ kind: 'look', id: { number: 1 } }])
+})
+
+test('after conflicts a command runs again only while its client keeps asking', async () => {
+  const { runner, time, asked, answers, run, read } = runnerWith(value => value)
+  const conflictAt = async (now: number): Promise<void> => {
+    await read('changed')
+    time.now = now
+    runner.answered(asked.shift()!.ticket, CONFLICT)
+    await turn()
+  }
+  run(1)
+  await conflictAt(400)
+  run(2)
+  await conflictAt(800)
+  expect(answers.size).toBe(0)
+  await conflictAt(1200)
+  expect(asked).toEqual([])
+  expect([...answers.values()]).toMatchObject([{ code: 'STORE_OVERLOADED', definite: true }, { code: 'STORE_OVERLOADED', definite: true }])
+})
+
+test('an endless loop that may have blocked the previous leader is interrupted, and logged as a failure', async () => {
+  const call = new Call({ kind: 'run', command: 'spin', tag: Buffer.from('k'), input: encodeInput(null) }, 0, 0, Infinity, () => {}, () => {})
+  call.number = 1
+  call.unanswered = 1
+  const asked: Request[] = []
+  const clock = { now: () => 0, setTimer: () => () => {} } as unknown as Clock
+  const runner = new CommandRunner({
+    commands: { spin: () => { for (;;); } }, clock, log: silentLog, apply: (_, request) => { asked.push(request) }, answer: () => {}, epoch: () => 1
+  }, { timeoutMs: 20, bytesInFlightMax: 1000 })
+  runner.run(1, validateClientRequest(call.request(1, 1, 'c')) as RunRequest, PLACE)
+  runner.looked(asked.shift()!.ticket, { ballot: NO_BALLOT, values: [], versions: [] })
+  await turn()
+  expect(decodeOutcome((asked[0] as Request & { kind: 'write' }).command!.outcome)).toMatchObject({ error: { name: 'TimeoutError' } })
 })
 
 test('a node that does not lead says so, whatever the command makes of it', async () => {

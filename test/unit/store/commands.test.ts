@@ -42,7 +42,8 @@ const commands: Commands = {
     store.put('{c}to', value ?? 'nothing')
   },
   elsewhere: async (store, key: string) => await store.get(key),
-  returns: (_store, kind: string) => kind === 'nothing' ? undefined : kind === 'long' ? 'x'.repeat(64 * 1024) : new Date(0),
+  returns: (_store, kind: string) => kind === 'nothing' ? undefined : kind === 'long' ? 'x'.repeat(64 * 1024) : new URL('http://a.test'),
+  echo: (_store, input: unknown) => input,
   writes: (store, [key, value]: [string, string]) => { store.put(key, value) },
   expiring: store => { store.put('e', 'short', { ttlMs: 50 }) }
 }
@@ -76,7 +77,7 @@ describe('a command', () => {
   })
 
   test('reads and writes values with the encodings of clients, and sees its own writes', async () => {
-    expect(await db.run('shapes', null, { tag: 's' })).toEqual([{ deep: [1, 2] }, Buffer.of(1, 255), null, null])
+    expect(await db.run('shapes', null, { tag: 's' })).toEqual([{ deep: [1, 2] }, Buffer.of(1, 255), undefined, undefined])
     expect(await db.get('s', { valueEncoding: 'json' })).toEqual({ deep: [1, 2] })
     expect(await db.get('{s}bytes', { valueEncoding: 'buffer' })).toEqual(Buffer.of(1, 255))
   })
@@ -99,6 +100,11 @@ describe('a command', () => {
     expect([await db.get('{c}to'), runs]).toEqual(['new', 2])
   })
 
+  test('gets its input, and returns its result, unchanged', async () => {
+    const value = { stock: new Map([[1n, new Set([new Date(5)])]]), note: undefined, zero: -0 }
+    expect(await db.run('echo', value, { tag: 'e' })).toStrictEqual(value)
+  })
+
   test('gives its keys the version that the client is told, and a time to live', async () => {
     const { value, version } = await db.runEntry('expiring', null, { tag: 'e' })
     expect(value).toBeNull()
@@ -116,7 +122,7 @@ describe('what a command may not do', () => {
     ['read keys of other partitions', 'elsewhere', 'b', { code: 'STORE_INVALID_KEY', message: expect.stringMatching(/"b" is in another partition/) as string }],
     ['write long keys', 'writes', [`{a}${'k'.repeat(4096)}`, 'v'], { code: 'STORE_INVALID_KEY' }],
     ['write nothing', 'writes', ['a', null], { code: 'STORE_INVALID_VALUE', message: expect.stringMatching(/delete the key/) as string }],
-    ['return what cannot be sent', 'returns', 'date', { code: 'STORE_INVALID_VALUE' }],
+    ['return what cannot be sent', 'returns', 'instance', { code: 'STORE_INVALID_VALUE' }],
     ['return too much', 'returns', 'long', { code: 'STORE_INVALID_VALUE', message: expect.stringMatching(/at most 65536/) as string }]
   ])('%s', async (_, command, input, cause) => { await failing(command, input, cause) })
 })
@@ -129,7 +135,7 @@ describe('bad input', () => {
     ['no options', 'add', null, undefined, 'STORE_INVALID_OPTIONS'],
     ['a misspelt option', 'add', null, { tag: 'a', deadlineMS: 1 }, 'STORE_INVALID_OPTIONS'],
     ['no name', '', null, { tag: 'a' }, 'STORE_INVALID_OPTIONS'],
-    ['an input that cannot be sent', 'add', new Date(), { tag: 'a' }, 'STORE_INVALID_VALUE'],
+    ['an input that cannot be sent', 'add', { callback: () => {} }, { tag: 'a' }, 'STORE_INVALID_VALUE'],
     ['a long tag', 'add', null, { tag: 'a'.repeat(5000) }, 'STORE_INVALID_KEY']
   ])('%s', async (_, name, input, options, code) => {
     await expect(db.run(name, input, options as { tag: string })).rejects.toMatchObject({ code, definite: true })
