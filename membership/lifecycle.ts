@@ -113,13 +113,14 @@ export class Lifecycle<State> {
     if (votes) {
       this.#run(stored)
       const known = [...new Set([...seeds, ...this.#options.peers])]
-      runner.apply({ kind: 'vote', clusterId: random.id() as ClusterId, seeds: known, timeoutMs: isPatient ? PATIENT_MS : joinTimeoutMs, record })
+      const timeoutMs = isPatient ? PATIENT_MS : joinTimeoutMs
+      runner.apply({ kind: 'vote', clusterId: random.id() as ClusterId, seeds: known, groups: this.#seedList.groups, timeoutMs, record })
       this.#refreshSeeds(runner.machine, this.#options.peers)
       return
     }
     // A directory founds one cluster, once: afterwards it returns to that cluster.
     if (!found || stored !== undefined) {
-      this.#join(clusterId, { given: seeds, seeds }, joinTimeoutMs, stored)
+      this.#join(clusterId, { given: this.#seedList.groups, seeds }, joinTimeoutMs, stored)
       return
     }
     this.#run(stored)
@@ -233,7 +234,7 @@ export class Lifecycle<State> {
       if (runner.machine !== machine || this.#host.status() !== 'joining') return
       void this.#seeds().then(seeds => {
         if (runner.machine !== machine || this.#host.status() !== 'joining') return
-        runner.apply({ kind: 'seeds', seeds: [...new Set([...seeds, ...remembered])] })
+        runner.apply({ kind: 'seeds', seeds: [...new Set([...seeds, ...remembered])], groups: this.#seedList.groups })
         this.#refreshSeeds(machine, remembered, turn + 1)
       })
     })

@@ -45,3 +45,16 @@ export function listAddresses (addresses: readonly string[], count = addresses.l
 export function formatAddress ({ host, port }: HostPort): Address {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 }
+
+/** The addresses of one seed: a single one, or all that a DNS name has. Empty for a name, file or function that has not given any yet. */
+export type SeedGroup = readonly Address[]
+
+/**
+ * Splits a group into its IPv4 and its IPv6 addresses, and returns the families in which somebody answers, or all if nobody does. Processes often
+ * listen on only one of the families that their name has.
+ */
+export function answeringFamilies (group: SeedGroup, answers: (address: Address) => boolean): Address[][] {
+  const families = [false, true].map(isV6 => group.filter(address => address.startsWith('[') === isV6)).filter(family => family.length > 0)
+  const answering = families.filter(family => family.some(answers))
+  return answering.length > 0 ? answering : families
+}

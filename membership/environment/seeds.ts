@@ -15,7 +15,7 @@
  */
 import { lookup as lookupByCallback } from 'node:dns'
 import { readFile } from 'node:fs/promises'
-import { formatAddress, isAddress, parseAddress } from './address.ts'
+import { formatAddress, isAddress, parseAddress, type SeedGroup } from './address.ts'
 import { shown } from './checks.ts'
 import type { Address, Clock, HostLookup } from './environment.ts'
 import { linesOf, textOf } from './text-file.ts'
@@ -95,10 +95,17 @@ export class SeedList {
   readonly #parts: SeedListParts
   /** By seed; that of the function has an empty name. */
   readonly #questions = new Map<string, Question>()
+  #groups: readonly SeedGroup[]
 
   constructor (seeds: Seeds, parts: SeedListParts) {
     this.#seeds = seeds
     this.#parts = parts
+    this.#groups = areFixed(seeds) ? [...new Set(seeds)].map(seed => [seed]) : [[]]
+  }
+
+  /** The addresses of the latest `read`, by the seed that gave them. */
+  get groups (): readonly SeedGroup[] {
+    return this.#groups
   }
 
   /** True if `read` returns the same each time. */
@@ -127,7 +134,11 @@ export class SeedList {
     const names = [...new Set(lists.flat())]
     const addresses = await Promise.all(names.map(seed => seed.startsWith(DNS) ? ask(seed, () => this.#lookUp(seed.slice(DNS.length))) : [seed]))
     for (const name of this.#questions.keys()) if (!asked.has(name)) this.#questions.delete(name)
-    return { addresses: [...new Set(addresses.flat())].slice(0, ADDRESSES_MAX), problems: [...new Set(problems)] }
+    const used = new Set([...new Set(addresses.flat())].slice(0, ADDRESSES_MAX))
+    const empty = [given, ...lists, ...addresses].filter(list => list.length === 0)
+    const groups = addresses.map(group => [...new Set(group)].filter(address => used.has(address))).filter(group => group.length > 0)
+    this.#groups = [...groups, ...empty]
+    return { addresses: [...used], problems: [...new Set(problems)] }
   }
 
   /** Asks one name, file or function, unless an earlier question is still open, and waits for the answer for a limited time. */

@@ -7,8 +7,10 @@
  *
  * Pure: the time is an argument.
  */
+import type { SeedGroup } from '../environment/address.ts'
 import type { Address } from '../environment/environment.ts'
 import type { Member, StoreId } from '../model/configuration.ts'
+import { countSeeds, type Occupant, type SeedCensus } from './seed-census.ts'
 
 /**
  * Number of processes with the lowest store ids that an answer names, and that everybody calls in each turn. One of them begins the ballots, and the
@@ -32,6 +34,8 @@ interface Known {
   heardMs: number
   /** When it was first named, or last heard from. It is forgotten some time after that. */
   newsMs: number
+  /** The number of processes that its seeds stand for. */
+  readonly seedCount: number
 }
 
 const byStore = (a: Member, b: Member): number => a.storeId < b.storeId ? -1 : a.storeId > b.storeId ? 1 : 0
@@ -43,7 +47,8 @@ export class Candidates {
   readonly #known = new Map<StoreId, Known>()
   readonly #byAddress = new Map<Address, StoreId>()
   #seeds: readonly Address[] = []
-  /** When each seed last answered, and which process that was, if it is known. Invariant: only seeds. */
+  #groups: readonly SeedGroup[] = []
+  /** When each seed last answered, and which store that was; undefined for a process that only joins. Invariant: only seeds. */
   readonly #heard = new Map<Address, { readonly atMs: number, readonly by: StoreId | undefined }>()
   #turn = 0
   /** The highest number of processes that another one has heard from lately. */
@@ -70,22 +75,23 @@ export class Candidates {
     return this.turnMs * FRESH_TURNS
   }
 
-  /** Replaces the seeds. */
-  seeds (seeds: readonly Address[]): void {
+  /** Replaces the seeds. @param groups those of them that count for a quorum */
+  seeds (seeds: readonly Address[], groups: readonly SeedGroup[] = seeds.map(seed => [seed])): void {
+    this.#groups = groups
     this.#seeds = [...new Set(seeds)]
     for (const address of this.#heard.keys()) if (!this.#seeds.includes(address)) this.#heard.delete(address)
   }
 
   /** A blank process was heard from. */
-  heard (now: number, member: Member): void {
+  heard (now: number, member: Member, seedCount = 0): void {
     this.answered(now, member.address, member.storeId)
     const known = this.#known.get(member.storeId)
     // A delayed message of an earlier run says nothing about the present one.
     if (member.storeId === this.#self.storeId || (known !== undefined && known.member.incarnation > member.incarnation)) return
-    this.#add(member, { member, heardMs: now, newsMs: now })
+    this.#add(member, { member, heardMs: now, newsMs: now, seedCount })
   }
 
-  /** Some process answered at an address, which may be its second name. @param by its store, if it is known */
+  /** Some process answered at an address, which may be its second name. @param by its store; undefined if it never votes */
   answered (now: number, address: Address, by?: StoreId): void {
     if (this.#seeds.includes(address)) this.#heard.set(address, { atMs: now, by })
   }
@@ -99,7 +105,7 @@ export class Candidates {
     for (const member of members) {
       const { storeId, address } = member
       if (storeId === this.#self.storeId || address === this.#self.address) continue
-      if (!this.#known.has(storeId) && !this.#byAddress.has(address)) this.#add(member, { member, heardMs: -Infinity, newsMs: now })
+      if (!this.#known.has(storeId) && !this.#byAddress.has(address)) this.#add(member, { member, heardMs: -Infinity, newsMs: now, seedCount: 0 })
     }
   }
 
@@ -140,8 +146,24 @@ export class Candidates {
     return this.#seeds.some(seed => this.#heard.get(seed)?.by === this.#self.storeId)
   }
 
-  get seedCount (): number {
-    return this.#seeds.length
+  /** The seeds of this process, counted in processes. */
+  census (now: number): SeedCensus {
+    const { address: ownAddress, storeId } = this.#self
+    const { freshMs } = this
+    return countSeeds(this.#groups, (address): Occupant => {
+      const { atMs = -Infinity, by } = this.#heard.get(address) ?? {}
+      if (address === ownAddress || by === storeId) return { store: storeId }
+      if (by === undefined) return now - atMs <= freshMs ? 'joiner' : undefined
+      return now - (this.#known.get(by)?.heardMs ?? -Infinity) <= freshMs ? { store: by } : undefined
+    })
+  }
+
+  /** The highest number of seeds that another process here has. Its name server or file may be more up to date. */
+  othersSeedCount (now: number): number {
+    const { freshMs } = this
+    let most = 0
+    for (const { heardMs, seedCount } of this.#known.values()) if (now - heardMs <= freshMs) most = Math.max(most, seedCount)
+    return most
   }
 
   /** The addresses to call now: the lowest processes, silent seeds, and one of the others. Forgets processes that were silent for too long. */

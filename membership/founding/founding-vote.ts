@@ -11,7 +11,7 @@
  * Pure: the time is an argument; jitter is a hash of the process and the attempt.
  */
 import { backoff, jitter } from '../environment/backoff.ts'
-import { listAddresses } from '../environment/address.ts'
+import { listAddresses, type SeedGroup } from '../environment/address.ts'
 import type { Address } from '../environment/environment.ts'
 import { MembershipError } from '../environment/errors.ts'
 import { type ClusterId, type Configuration, foundingConfiguration, isVoter, type Member, type Settings, type StoreId } from '../model/configuration.ts'
@@ -25,7 +25,7 @@ import { PROTOCOL_VERSION } from '../protocol/messages.ts'
 import { FoundingAcceptor } from './acceptor.ts'
 import { Candidates, LOWEST_MAX } from './candidates.ts'
 import { Proposal } from './proposal.ts'
-import { foundingQuorum } from './quorum.ts'
+import { Quorum } from './quorum.ts'
 
 /** Number of times that an unanswered message of a ballot is sent within one probe timeout. */
 const SENDS_PER_TIMEOUT = 4
@@ -50,6 +50,16 @@ interface Difference {
   readonly heardMs: number
 }
 
+/** Who is present, and who must agree. */
+interface Attendance {
+  readonly here: readonly Member[]
+  readonly quorum: Quorum
+  readonly seedCount: number
+  readonly seedsPresent: number
+  /** The addresses at which the missing seeds may be. */
+  readonly vacant: readonly Address[]
+}
+
 export class FoundingVote {
   readonly #self: Member
   readonly #options: ResolvedOptions
@@ -68,6 +78,8 @@ export class FoundingVote {
   #proposal: Proposal | undefined
   #decided: { readonly ballot: FoundingBallot, readonly configuration: Configuration } | undefined
   #now: number
+  /** The number of processes that the seeds stood for at the last call. */
+  #seedCount = 0
   #calls = 0
   #nextCallMs: number
   #nextSendMs = Infinity
@@ -99,8 +111,10 @@ export class FoundingVote {
   }
 
   /** Replaces the seeds. */
-  seeds (seeds: readonly Address[]): void {
-    this.#candidates.seeds(seeds)
+  seeds (seeds: readonly Address[], groups?: readonly SeedGroup[]): void {
+    // A process that expects only itself may be the first one, which no name or function lists.
+    this.#candidates.seeds(seeds, this.#expect === 1 ? groups?.filter(group => group.length > 0) : groups)
+    this.#seedCount = this.#candidates.census(this.#now).count
   }
 
   /** Whether this process has accepted a first configuration, which may be decided. */
@@ -113,8 +127,8 @@ export class FoundingVote {
     return this.#proposal !== undefined || now < this.#ballotUntilMs
   }
 
-  /** A process that is in no cluster answered at this address. */
-  answered (now: number, address: Address): void {
+  /** A blank process that never votes answered at this address. */
+  abstains (now: number, address: Address): void {
     this.#candidates.answered(now, address)
   }
 
@@ -134,10 +148,11 @@ export class FoundingVote {
   }
 
   /** Takes in a message. @returns an error if this process has other options than most of those that are there */
-  message (now: number, peer: Peer, { protocol, clusterName, settings, expect, member, message }: FoundingEnvelope): MembershipError | undefined {
+  message (now: number, peer: Peer, envelope: FoundingEnvelope): MembershipError | undefined {
+    const { member, message, seedCount } = envelope
     this.#now = now
     if (message.kind === 'call' && message.answer) this.#candidates.answered(now, message.to, member.storeId)
-    const difference = this.#difference({ protocol, clusterName, settings, expect })
+    const difference = this.#difference(envelope)
     if (difference !== undefined) {
       this.#candidates.drop(member)
       this.#differences.set(member.storeId, { text: `${member.address} has ${difference}`, heardMs: now })
@@ -146,7 +161,7 @@ export class FoundingVote {
       return this.#outvoted()
     }
     this.#differences.delete(member.storeId)
-    this.#candidates.heard(now, member)
+    this.#candidates.heard(now, member, seedCount)
     const decided = this.#decided
     if (decided !== undefined) {
       if (message.kind !== 'decided') this.#reply(peer, { kind: 'decided', ...decided })
@@ -173,10 +188,11 @@ export class FoundingVote {
   /** What this process waits for, as a sentence without a full stop; undefined once the cluster is founded. */
   waitsFor (now: number): string | undefined {
     if (this.#decided !== undefined) return undefined
-    const { here, silent, quorum } = this.#attendance(now)
+    const { here, quorum, seedCount, seedsPresent, vacant } = this.#attendance(now)
     const count = this.#candidates.count(now)
-    const lacking = Math.max(this.#expect, quorum) - count
-    const unheard = silent.filter(address => !this.#strangers.has(address))
+    const lacking = Math.max(Math.max(this.#expect, quorum.size) - count, quorum.seeds - seedsPresent)
+    const silent = new Set(this.#candidates.silentSeeds(now))
+    const unheard = vacant.filter(address => silent.has(address) && !this.#strangers.has(address))
     const differences = [...this.#differences.values(), ...this.#strangers.values()].map(({ text }) => text)
     const cluster = `the cluster '${this.#options.clusterName}'`
     const clauses = [
@@ -184,7 +200,10 @@ export class FoundingVote {
       `here: ${listAddresses(here.map(({ address }) => address).sort(), count)}`
     ]
     if (unheard.length > 0) clauses.push(`no answer from ${listAddresses(unheard)}`)
-    if (this.#isCutOff(silent)) clauses.push('more than half of the seeds have to answer, since they may belong to the cluster already')
+    if (seedsPresent < quorum.seeds) {
+      const needed = quorum.seeds > Math.floor(seedCount / 2) + 1 ? `${quorum.seeds} of the ${seedCount}` : 'more than half of the'
+      clauses.push(`${needed} seeds have to answer, since they may belong to the cluster already`)
+    }
     if (differences.length > 0) clauses.push(`not counted: ${differences.slice(0, NAMED_MAX).join('; ')}`)
     return clauses.join('; ')
   }
@@ -241,6 +260,7 @@ export class FoundingVote {
 
   #call (): void {
     for (const differences of [this.#differences, this.#strangers]) forgetOld(differences, this.#now - this.#candidates.freshMs)
+    this.#seedCount = this.#candidates.census(this.#now).count
     for (const to of this.#candidates.turn(this.#now)) this.#send(to, this.#callTo(to, false))
     this.#nextCallMs = this.#now + backoff(this.#calls, this.#options.joinRetryMs, this.#candidates.turnMs, this.#jitter(this.#calls, 5n))
     this.#calls++
@@ -251,16 +271,12 @@ export class FoundingVote {
     return { kind: 'call', to, others: answer ? here.slice(0, LOWEST_MAX) : [], count: here.length, answer }
   }
 
-  /** Who is there, and how many of them must agree. A seed that does not answer may be a node of a cluster, so it counts as one more. */
-  #attendance (now: number): { here: Member[], silent: Address[], quorum: number } {
+  #attendance (now: number): Attendance {
     const here = this.#candidates.here(now)
-    const silent = this.#candidates.silentSeeds(now)
-    return { here, silent, quorum: foundingQuorum(Math.max(this.#expect, here.length + silent.length)) }
-  }
-
-  /** Whether half of the seeds are silent: then this process may be cut off from a cluster, together with other blank ones. */
-  #isCutOff (silent: readonly Address[]): boolean {
-    return silent.length > 0 && silent.length * 2 >= this.#candidates.seedCount
+    const { count, stores, vacant } = this.#candidates.census(now)
+    const seedCount = Math.max(count, this.#candidates.othersSeedCount(now))
+    const quorum = new Quorum({ expect: this.#expect, present: here.map(({ storeId }) => storeId), seedCount, seedStores: stores })
+    return { here, quorum, seedCount, seedsPresent: stores.length, vacant }
   }
 
   /**
@@ -269,8 +285,8 @@ export class FoundingVote {
    */
   #dueMs (): number {
     const now = this.#now
-    const { here, silent, quorum } = this.#attendance(now)
-    if (here.length < quorum || this.#isCutOff(silent) || !here.some(isVoter)) {
+    const { here, quorum, seedCount, seedsPresent } = this.#attendance(now)
+    if (here.length < quorum.size || seedsPresent < quorum.seeds || !here.some(isVoter)) {
       this.#enoughSinceMs = this.#completeSinceMs = undefined
       return Infinity
     }
@@ -279,7 +295,7 @@ export class FoundingVote {
     else this.#completeSinceMs ??= now
     const { expectDeadlineMs, foundingCheckMs, recoveryTimeoutMs } = this.#options
     const sinceMs = this.#completeSinceMs ?? this.#enoughSinceMs + expectDeadlineMs
-    const isSure = silent.length === 0 && !this.#candidates.hasOwnName
+    const isSure = seedsPresent === seedCount && !this.#candidates.hasOwnName
     const checkedMs = isSure ? sinceMs : Math.max(sinceMs, this.#startedMs + foundingCheckMs)
     return Math.max(checkedMs + here.indexOf(this.#self) * recoveryTimeoutMs, this.#quietUntilMs)
   }
@@ -390,7 +406,10 @@ export class FoundingVote {
 
   #envelope (message: FoundingMessage): FoundingEnvelope {
     const { clusterName } = this.#options
-    return { kind: 'founding', protocol: PROTOCOL_VERSION, clusterName, settings: this.#settings, expect: this.#expect, member: this.#self, message }
+    return {
+      kind: 'founding', protocol: PROTOCOL_VERSION, clusterName, settings: this.#settings, expect: this.#expect, seedCount: this.#seedCount,
+      member: this.#self, message
+    }
   }
 
   #send (to: Address, message: FoundingMessage): void {

@@ -7,6 +7,7 @@
  */
 import { type ClusterId, type Configuration, foundingConfiguration, isVoter, type Member, type Settings, type StoreId } from '../model/configuration.ts'
 import { type AcceptedFounding, compareFoundingBallots, type FoundingBallot, type FoundingPromise } from '../protocol/founding-messages.ts'
+import type { Quorum } from './quorum.ts'
 
 /** Maximum number of members of a first configuration. Every voter receives all of it. Further processes join right after it. */
 export const FIRST_MEMBERS_MAX = 256
@@ -20,18 +21,18 @@ export interface ProposedCluster {
 
 export class Proposal {
   readonly ballot: FoundingBallot
-  /** The number of processes that must promise, and then accept. */
-  readonly quorum: number
   readonly begunMs: number
+  /** Who must promise, and then accept. */
+  readonly #quorum: Quorum
   readonly #cluster: ProposedCluster
   readonly #asked: readonly Member[]
   readonly #promises = new Map<StoreId, { readonly member: Member, readonly accepted: AcceptedFounding | null }>()
   readonly #accepted = new Set<StoreId>()
   #configuration: Configuration | undefined
 
-  constructor (ballot: FoundingBallot, quorum: number, asked: readonly Member[], cluster: ProposedCluster, now: number) {
+  constructor (ballot: FoundingBallot, quorum: Quorum, asked: readonly Member[], cluster: ProposedCluster, now: number) {
     this.ballot = ballot
-    this.quorum = quorum
+    this.#quorum = quorum
     this.begunMs = now
     this.#asked = asked
     this.#cluster = cluster
@@ -65,7 +66,7 @@ export class Proposal {
 
   /** Whether enough have promised, one of them a process that will have a vote. */
   get isPromised (): boolean {
-    if (this.#promises.size < this.quorum) return false
+    if (!this.#quorum.isMetBy(this.#promises)) return false
     return this.#latest !== undefined || [...this.#promises.values()].some(({ member }) => isVoter(member))
   }
 
@@ -83,7 +84,7 @@ export class Proposal {
   }
 
   get isDecided (): boolean {
-    return this.#accepted.size >= this.quorum
+    return this.#quorum.isMetBy(this.#accepted)
   }
 
   get #latest (): AcceptedFounding | undefined {

@@ -11,6 +11,7 @@
 import { type ClusterId, foundingConfiguration, type Configuration } from '../model/configuration.ts'
 import type { ProcessIdentity } from '../model/process-identity.ts'
 import type { Kept, EffectQueue, Peer } from '../protocol/effects.ts'
+import type { SeedGroup } from '../environment/address.ts'
 import type { Address, LinkEvent } from '../environment/environment.ts'
 import { FoundingVote } from '../founding/founding-vote.ts'
 import { MembershipError } from '../environment/errors.ts'
@@ -66,6 +67,8 @@ export class Newcomer<State> {
   #seeds: readonly Address[] = []
   /** Set once others may have proposed this process as a member. A refusal is then no proof that it never became one. */
   #isProposed = false
+  /** Set for a blank process that was started only to join. */
+  #abstains = false
   /** Set while joining. */
   #notice: WaitingNotice | undefined
   /** Set while joining, if this process may know of a later configuration than the members do. */
@@ -91,7 +94,8 @@ export class Newcomer<State> {
     const { self, options } = this.#parts
     const { clusterId, given = [] } = input
     this.#cluster = clusterToJoin(options.clusterName, clusterId)
-    const seeds = given.filter(seed => seed !== self.address)
+    this.#abstains = clusterId === undefined
+    const seeds = given.map(group => group.filter(seed => seed !== self.address)).filter(group => group.length > 0)
     if (clusterId === undefined || seeds.length === 0) {
       this.#setOut(now, input)
       return
@@ -101,7 +105,7 @@ export class Newcomer<State> {
   }
 
   /** Looks for a cluster, and votes with others on the founding of one until there is one (rule M15). */
-  vote (now: number, { clusterId, seeds, timeoutMs, record }: Omit<VoteInput, 'kind'>): void {
+  vote (now: number, { clusterId, seeds, groups, timeoutMs, record }: Omit<VoteInput, 'kind'>): void {
     const { self, options } = this.#parts
     this.#join(now, undefined, seeds, timeoutMs)
     this.#joining!.takeTime()
@@ -109,7 +113,7 @@ export class Newcomer<State> {
     this.#vote = new FoundingVote({ self, options, out: this.#out, clusterId, record }, now, (decidedMs, configuration) => {
       this.#founded(decidedMs, configuration)
     })
-    this.#vote.seeds(seeds)
+    this.#vote.seeds(seeds, groups)
   }
 
   #setOut (now: number, { clusterId, seeds, timeoutMs, left, kept }: Omit<JoinInput, 'kind'>): void {
@@ -119,11 +123,11 @@ export class Newcomer<State> {
   }
 
   /** Replaces the seeds. */
-  seeds (seeds: readonly Address[]): void {
+  seeds (seeds: readonly Address[], groups?: readonly SeedGroup[]): void {
     if (this.#check !== undefined) this.#check = { ...this.#check, input: { ...this.#check.input, seeds } }
     this.#seeds = seeds
     this.#joining?.seeds(seeds)
-    this.#vote?.seeds(seeds)
+    this.#vote?.seeds(seeds, groups)
     this.#restart?.seeds(seeds)
   }
 
@@ -239,7 +243,8 @@ export class Newcomer<State> {
         // The founder goes on, and this process joins it.
         this.#endVote(now)
       }
-      this.#out.reply(peer, { kind: 'join-redirect', cluster: this.#cluster, addresses: this.#joining.known })
+      const abstains = this.#abstains ? { abstains: true as const } : {}
+      this.#out.reply(peer, { kind: 'join-redirect', cluster: this.#cluster, addresses: this.#joining.known, ...abstains })
     }
   }
 
@@ -292,8 +297,8 @@ export class Newcomer<State> {
       if (address !== undefined && 'cluster' in answer) this.#vote.strange(now, address, describeCluster(answer.cluster!))
     } else if (clusterIdIn(answer) !== '') {
       this.#endVote(now)
-    } else if (address !== undefined) {
-      this.#vote.answered(now, address)
+    } else if (address !== undefined && answer.kind === 'join-redirect' && answer.abstains === true) {
+      this.#vote.abstains(now, address)
     }
   }
 
@@ -408,6 +413,8 @@ export interface VoteInput {
   /** The id of the cluster, if this process proposes the first configuration. */
   readonly clusterId: ClusterId
   readonly seeds: readonly Address[]
+  /** The seeds that the user named, by the name that gave them. @default each address of `seeds` alone */
+  readonly groups?: readonly SeedGroup[]
   readonly timeoutMs: number
   /** What this store promised and accepted in earlier runs. */
   readonly record: FoundingRecord | undefined
@@ -423,7 +430,7 @@ export interface JoinInput {
    * The seeds that the user named for this start. If this process belongs to a cluster, at least one of them must belong to it as well.
    * @default none
    */
-  readonly given?: readonly Address[]
+  readonly given?: readonly SeedGroup[]
   /** The last configuration on the disk, in which an earlier process of this store is a member. This process still votes as that member. */
   readonly kept?: Kept<unknown>
   /** The last configuration that is known here, if no earlier process of this store is a member of it. */

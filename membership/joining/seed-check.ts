@@ -6,11 +6,14 @@
  * clusters, the process does not start. If at least one belongs to its own cluster or does not answer, it continues, because that seed may be right,
  * and an address that another process has taken over must not keep this one from returning. A warning in the log names the wrong seeds.
  *
+ * A name may have addresses of a family on which nobody listens. They are ignored once a process has answered in the other family.
+ *
  * A seed on a busy machine may answer late, and a probe may be lost. So silent seeds are asked several times before the process continues.
  *
  * Pure: the time is an argument.
  */
 import type { Mailbox } from '../protocol/effects.ts'
+import { answeringFamilies, type SeedGroup } from '../environment/address.ts'
 import type { Address } from '../environment/environment.ts'
 import { MembershipError } from '../environment/errors.ts'
 import { describeCluster, type Inquiry } from './inquiry.ts'
@@ -25,7 +28,9 @@ const ROUNDS = 4
 export class SeedCheck {
   readonly #inquiry: Inquiry
   readonly #out: Mailbox
+  readonly #groups: readonly SeedGroup[]
   readonly #seeds: readonly Address[]
+  readonly #refused = new Set<Address>()
   readonly #roundMs: number
   #rounds = 1
   #nextAtMs: number
@@ -33,7 +38,9 @@ export class SeedCheck {
   #mayLead: boolean
 
   /** @param roundMs how long to wait for an answer before asking again */
-  constructor (inquiry: Inquiry, seeds: readonly Address[], out: Mailbox, now: number, roundMs: number) {
+  constructor (inquiry: Inquiry, groups: readonly SeedGroup[], out: Mailbox, now: number, roundMs: number) {
+    const seeds = [...new Set(groups.flat())]
+    this.#groups = groups
     this.#inquiry = inquiry
     this.#out = out
     this.#seeds = seeds
@@ -53,13 +60,15 @@ export class SeedCheck {
 
   /** No connection to an address could be opened. */
   refused (address: Address): void {
-    if (this.#seeds.includes(address)) this.#mayLead = true
+    if (this.#seeds.includes(address)) this.#refused.add(address)
   }
 
   /** @returns true to continue, an error if all seeds are wrong, undefined while answers are missing */
   judge (now: number): true | MembershipError | undefined {
     const inquiry = this.#inquiry
-    if (!this.#mayLead && this.#seeds.every(seed => inquiry.isStranger(seed))) {
+    const groups = this.#groups.map(group => answeringFamilies(group, seed => inquiry.isStranger(seed)))
+    if (groups.some(families => families.every(family => family.some(seed => this.#refused.has(seed))))) this.#mayLead = true
+    if (!this.#mayLead && groups.flat(2).every(seed => inquiry.isStranger(seed))) {
       const text = `No seed belongs to the cluster of this directory, ${describeCluster(inquiry.cluster)}: ${inquiry.describe()}. ` +
         'Give seeds of that cluster, or use another directory.'
       return new MembershipError('MEMBERSHIP_JOIN_REFUSED', text)

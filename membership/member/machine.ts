@@ -7,6 +7,7 @@
  * Pure: `apply(now, input)` returns effects, and `protocol/effects.ts` says in which order they are carried out. It reads no clock, draws no random
  * number and awaits nothing. The same inputs give the same effects.
  */
+import type { SeedGroup } from '../environment/address.ts'
 import type { Address, LinkEvent } from '../environment/environment.ts'
 import { LocalClock } from '../detection/local-clock.ts'
 import type { EdgeCounts } from '../detection/monitor.ts'
@@ -24,7 +25,7 @@ export type MachineInput =
   | JoinInput
   | VoteInput
   /** Replaces the seeds. */
-  | { readonly kind: 'seeds', readonly seeds: readonly Address[] }
+  | { readonly kind: 'seeds', readonly seeds: readonly Address[], readonly groups?: readonly SeedGroup[] }
   /** A message whose form was checked. */
   | { readonly kind: 'message', readonly peer: Peer, readonly message: MembershipMessage }
   | { readonly kind: 'link', readonly event: LinkEvent }
@@ -116,7 +117,7 @@ export class MembershipMachine<State> {
         this.#newcomer?.vote(now, input)
         break
       case 'seeds':
-        this.#newcomer?.seeds(input.seeds)
+        this.#newcomer?.seeds(input.seeds, input.groups)
         break
       case 'message':
         if (this.#member === undefined) this.#newcomer?.message(now, input.peer, input.message)

@@ -70,7 +70,8 @@ export function validateMessage (value: unknown): MembershipMessage {
       }
     case 'join-redirect':
       return {
-        kind: 'join-redirect', cluster: clusterName(raw['cluster']), addresses: list(raw['addresses'], 'addresses', ADDRESSES_MAX, address)
+        kind: 'join-redirect', cluster: clusterName(raw['cluster']), addresses: list(raw['addresses'], 'addresses', ADDRESSES_MAX, address),
+        ...raw['abstains'] !== undefined && flag(raw['abstains'], 'abstains') ? { abstains: true as const } : {}
       }
     case 'join-refused':
       return {
@@ -176,6 +177,7 @@ function founding (raw: Fields): FoundingEnvelope {
     clusterName: text(raw['clusterName'], 'clusterName', 128),
     settings: settings(raw['settings'], 'settings'),
     expect: natural(raw['expect'], 'expect'),
+    seedCount: natural(raw['seedCount'], 'seedCount'),
     member: member(raw['member'], 'member'),
     message: foundingMessage(raw['message'])
   }

@@ -79,6 +79,8 @@ export interface FoundingEnvelope {
   readonly settings: Settings
   /** The number of blank processes that are to found the cluster. */
   readonly expect: number
+  /** The number of processes that the sender's seeds stand for. A proposer whose own list is shorter counts the difference as missing seeds. */
+  readonly seedCount: number
   /** The sender. */
   readonly member: Member
   readonly message: FoundingMessage

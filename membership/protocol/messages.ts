@@ -88,6 +88,8 @@ export interface JoinRedirect {
   readonly kind: 'join-redirect'
   readonly cluster: ClusterName
   readonly addresses: readonly Address[]
+  /** Set by a blank process that was started only to join. It never votes on a founding, so no quorum needs it (rule M15). */
+  readonly abstains?: true
 }
 
 export interface JoinRefused {

@@ -17,6 +17,7 @@ const FOUNDING = key('founding')
 const CONFIGURATION = key('configuration')
 
 interface Watched {
+  readonly address: string
   readonly disk: Disk
   content: Disk['content'] | undefined
   bytes: Uint8Array | undefined
@@ -38,6 +39,8 @@ export class FoundingOracle {
   #quorum = 0
   /** Messages about the founding so far. */
   messages = 0
+  /** Whether the processes at these addresses include enough seeds to choose a value. Set it where more processes start than are expected. */
+  hasSeeds: (addresses: readonly string[]) => boolean = () => true
 
   constructor (violated: (what: string) => void) {
     this.#violated = violated
@@ -48,12 +51,17 @@ export class FoundingOracle {
     return this.#chosen?.id
   }
 
+  /** Whether a promise is on any disk. */
+  get hasBegun (): boolean {
+    return this.#disks.some(({ record }) => record !== undefined)
+  }
+
   /** Follows a disk, and what the process on it answers to others. */
-  watch (store: StoreId, disk: Disk, transport: Transport, expect: number): Transport {
+  watch (store: StoreId, address: string, disk: Disk, transport: Transport, expect: number): Transport {
     this.look()
     this.#quorum = quorumOf(expect)
     let watched = this.#disks.find(one => one.disk === disk)
-    if (watched === undefined) this.#disks.push(watched = { disk, content: undefined, bytes: undefined, record: undefined })
+    if (watched === undefined) this.#disks.push(watched = { address, disk, content: undefined, bytes: undefined, record: undefined })
     const of = watched
     return new Proxy(transport, {
       get: (target, name) => {
@@ -99,7 +107,7 @@ export class FoundingOracle {
     if (entry.id !== id) throw new Error(`Rule M15: ballot ${name} has two values`)
     this.#ballots.set(name, entry)
     entry.by.add(watched)
-    if (entry.by.size >= this.#quorum) {
+    if (entry.by.size >= this.#quorum && this.hasSeeds([...entry.by].map(({ address }) => address))) {
       if (this.#chosen !== undefined && this.#chosen.id !== id) throw new Error('Rule M15: two first configurations were chosen')
       if (this.#chosen === undefined || compareFoundingBallots(ballot, this.#chosen.ballot) < 0) this.#chosen = { id, ballot }
     }

@@ -1,6 +1,6 @@
 /**
  * One random founding of a cluster by identical blank processes, from one seed: they start at any time, crash, lose power and disks, and are cut off
- * from each other, while messages are lost, doubled and overtaken. Then everything heals.
+ * from each other, while messages are lost, doubled and overtaken. There may be many more of them than `expect`. Then everything heals.
  *
  * There may never be two clusters, and in the end there is one with everybody in it (rule M15).
  */
@@ -35,18 +35,29 @@ export async function runFoundingScenario (seed: number): Promise<FoundingResult
   const { random } = simulation
   cluster.watchDisks()
   const size = SIZES[random.below(SIZES.length)]!
-  // With a single seed nobody could tell that one of the cluster, when its disk is lost.
-  const seeds = range(random.chance(0.3) ? size : Math.min(size, 2 + random.below(3))).map(addressOf)
-  if (size > 2 && seeds.length > 1 && random.chance(0.2)) seeds.push(NOWHERE)
   const counts = { crashes: 0, lostDisks: 0, partitions: 0 }
-  // Further blank nodes with the same options, as many as can do no harm even if all others are away.
-  const late = random.chance(0.5) ? random.below(foundingQuorum(size) * 2 - size - (size > 2 ? 1 : 0)) : 0
+  const late = size > 1 && random.chance(0.6) ? 1 + random.below(8) : 0
   const everybody = range(size + late)
+  // The order of addresses is that of store ids, which decides who proposes. Seeds and late processes may be anywhere in it.
+  const addresses = everybody.map(index => ({ address: addressOf(index), rank: random.next() })).sort((a, b) => a.rank - b.rank).map(({ address }) => address)
+  // With a single seed nobody could tell that one of the cluster, when its disk is lost.
+  const listed = addresses.slice(0, random.chance(0.3) ? size : Math.min(size, 2 + random.below(3)))
+  if (size > 2 && random.chance(0.2)) listed.push(NOWHERE)
+  // A growing name lists every process that has ever started, as a headless service of Kubernetes does.
+  const form = (['fixed', 'fixed', 'dual-stack', 'growing'] as const)[random.below(4)]!
+  if (form === 'growing') listed.length = 0
+  const seeds = form === 'fixed' ? listed : ['dns:cluster:7000']
+  // Nobody listens on IPv6.
+  cluster.lookup = async () => listed.flatMap((address, index) => [`fd00::${index + 1}`, address.split(':')[0]!])
+  // With a growing list, what is a quorum depends on the proposer. The oracle then checks less, and a second cluster shows in the history.
+  cluster.founding.hasSeeds = accepted => form !== 'growing' && 2 * listed.filter(address => accepted.includes(address)).length > listed.length
+  const survivesLostDisk = size > 2 && (form === 'growing' || listed.length % 2 === 0 || everybody.length + 1 < 2 * foundingQuorum(size))
   let isOver = false
 
   const start = (index: number): void => {
-    const address = addressOf(index)
+    const address = addresses[index]!
     if (isOver || cluster.processes.has(address)) return
+    if (form === 'growing' && !listed.includes(address)) listed.push(address)
     const process = cluster.start(address, { expect: size, seeds, expectDeadlineMs: 5000, restartDeadlineMs: 3000 }, true)
     // As a supervisor does.
     process.started.catch(() => {
@@ -59,19 +70,19 @@ export async function runFoundingScenario (seed: number): Promise<FoundingResult
    * Of two members one is no majority, so the loss of a disk is the end of them, whoever founded them. If another one of three is being removed,
    * there will be two.
    */
-  const canLose = (index: number): boolean => size > 2 && cluster.epoch <= 1 && (cluster.history.get(1)?.configuration.members ?? []).every(
-    ({ id, address }) => address === addressOf(index) || cluster.processes.get(address)?.membership.self.id === id)
+  const canLose = (index: number): boolean => survivesLostDisk && cluster.epoch <= 1 && (cluster.history.get(1)?.configuration.members ?? []).every(
+    ({ id, address }) => address === addresses[index] || cluster.processes.get(address)?.membership.self.id === id)
   const crash = (index: number): void => {
-    if (!cluster.processes.has(addressOf(index))) return
+    if (!cluster.processes.has(addresses[index]!)) return
     counts.crashes++
-    cluster.crash(addressOf(index), random.chance(0.5))
+    cluster.crash(addresses[index]!, random.chance(0.5))
     if (counts.lostDisks === 0 && canLose(index) && random.chance(0.3)) {
       counts.lostDisks++
-      cluster.loseDisk(addressOf(index))
+      cluster.loseDisk(addresses[index]!)
     }
   }
 
-  for (const index of range(size)) {
+  for (const index of random.chance(0.5) ? everybody : range(size)) {
     const startMs = random.below(random.chance(0.1) ? HOUR_MS : 3000)
     simulation.schedule(startMs, undefined, () => { start(index) })
   }
@@ -82,8 +93,8 @@ export async function runFoundingScenario (seed: number): Promise<FoundingResult
     await simulation.run({ untilMs: simulation.nowMs + 1 + random.below(3000), until: () => cluster.founding.messages >= messages, everyMs: 0 })
     const { faults } = simulation.network
     if (random.chance(0.3)) {
-      const group = everybody.filter(() => random.chance(0.5)).map(addressOf)
-      faults.partition(group, everybody.map(addressOf).filter(address => !group.includes(address)))
+      const group = addresses.filter(() => random.chance(0.5))
+      faults.partition(group, addresses.filter(address => !group.includes(address)))
       counts.partitions++
     } else if (random.chance(0.3)) {
       faults.heal()

@@ -117,6 +117,89 @@ describe('identical processes', () => {
     }
   })
 
+  test('found no second cluster when five more arrive during the ballot, and the seeds are cut off as they decide', async () => {
+    for (const seed of seedsToRun(2, 10)) {
+      const cluster = new Watched(seed)
+      const { simulation } = cluster
+      const { faults } = simulation.network
+      // One of the late processes has a low store id, so the others learn of it and it learns of all.
+      const [first, late] = [[0, 2, 3], [1, 4, 5, 6, 7]]
+      const seeds = first.map(addressOf)
+      for (const from of seeds) for (const to of seeds) faults.setLink(from, to, { latencyMs: 150 })
+      cluster.founding.hasSeeds = addresses => seeds.filter(address => addresses.includes(address)).length >= 2
+      for (const index of first) cluster.begin(index, { expect: 3, seeds })
+      await simulation.run({ untilMs: 60_000, until: () => cluster.founding.hasBegun, everyMs: 0 })
+      const joiners = late.map(index => cluster.begin(index, { expect: 3, seeds }))
+      await simulation.run({ untilMs: 60_000, until: () => cluster.founding.chosen !== undefined, everyMs: 0 })
+      faults.partition(seeds, late.map(addressOf))
+      await simulation.runFor(20_000)
+      expect(joiners.map(({ membership }) => membership.status)).toEqual(late.map(() => 'joining'))
+      faults.heal()
+      await cluster.converge(8)
+      expect(cluster.ids.size).toBe(1)
+      cluster.finish()
+    }
+  })
+
+  test('wait for the cluster when their list of seeds has grown, although they are a majority of it', async () => {
+    const cluster = new Watched(1)
+    let listed = 3
+    const options = { expect: 3, seeds: () => range(listed).map(addressOf) }
+    for (const index of range(3)) cluster.begin(index, options)
+    await cluster.converge(3)
+    cluster.simulation.network.faults.partition(range(3).map(addressOf), range(8).slice(3).map(addressOf))
+    listed = 8
+    const late = range(8).slice(3).map(index => cluster.begin(index, options))
+    await cluster.simulation.runFor(40_000)
+    expect(late.map(({ membership }) => membership.status)).toEqual(late.map(() => 'joining'))
+    cluster.simulation.network.faults.heal()
+    await cluster.converge(8)
+    cluster.finish()
+  })
+
+  test('found nothing by a stale list of seeds when others have a longer one', async () => {
+    const cluster = new Watched(1)
+    cluster.simulation.network.faults.partition([0, 5, 6].map(addressOf), [1, 2, 3, 4].map(addressOf))
+    // Each process keeps the list of the moment at which it started.
+    for (const index of range(7)) cluster.begin(index, { expect: 3, seeds: range(index + 1).map(addressOf) })
+    await cluster.simulation.runFor(40_000)
+    expect(cluster.ids.size).toBe(1)
+    cluster.simulation.network.faults.heal()
+    await cluster.converge(7)
+    cluster.finish()
+  })
+
+  test('count a name that cannot be resolved as a missing seed', async () => {
+    const cluster = new Watched(1)
+    const known = new Map([['a', '10.0.0.1']])
+    cluster.lookup = async host => [known.get(host) ?? []].flat()
+    for (const index of [0, 3, 4, 5]) cluster.begin(index, { expect: 3, seeds: ['dns:a:7000', 'dns:b:7000', 'dns:c:7000'] })
+    await cluster.simulation.runFor(40_000)
+    expect(cluster.ids.size).toBe(0)
+    known.set('b', '10.0.0.4')
+    await cluster.converge(4)
+    cluster.finish()
+  })
+
+  test.each([
+    ['one name', ['dns:all:7000']],
+    ['a name each', ['dns:1:7000', 'dns:2:7000', 'dns:3:7000']]
+  ])('found their cluster at once by %s with IPv6 addresses on which nobody listens', async (_, seeds) => {
+    const cluster = new Watched(1)
+    cluster.lookup = async host => (host === 'all' ? ['1', '2', '3'] : [host]).flatMap(last => [`fd00::${last}`, `10.0.0.${last}`])
+    for (const index of range(3)) cluster.begin(index, { expect: 3, seeds })
+    expect(await cluster.converge(3)).toBeLessThan(2000)
+    cluster.finish()
+  })
+
+  test('do not wait for the votes of seeds that were started only to join', async () => {
+    const cluster = new Watched(1)
+    const seeds = range(6).map(addressOf)
+    for (const index of range(6)) cluster.begin(index, index < 3 ? { expect: 3, seeds } : { seeds })
+    await cluster.converge(6)
+    cluster.finish()
+  })
+
   test('end up in one cluster with a process that is told to found it', async () => {
     for (const seed of seedsToRun(10, 100)) {
       const cluster = new Watched(seed)

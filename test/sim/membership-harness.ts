@@ -3,6 +3,7 @@
  *
  * Owns: the processes it starts, and a record of every configuration that any of them ever saw.
  */
+import type { HostLookup } from '../../membership/environment/environment.ts'
 import { MembershipError, TransportError } from '../../membership/environment/errors.ts'
 import { Membership, type MembershipComponents } from '../../membership/membership.ts'
 import type { MembershipOptions } from '../../membership/model/options.ts'
@@ -68,6 +69,8 @@ export class MembershipCluster {
   readonly #stores = new Map<string, StoreId>()
   readonly #oracle = new DiskOracle(what => { this.violations.push(what) })
   readonly founding = new FoundingOracle(what => { this.violations.push(what) })
+  /** The name server of the processes that start from now on. */
+  lookup: HostLookup | undefined
   readonly #usedIds = new Set<MemberId>()
   readonly #components: Pick<MembershipComponents<number>, 'detector' | 'broadcaster'>
 
@@ -89,10 +92,10 @@ export class MembershipCluster {
     this.#incarnations.set(store, incarnation)
     const { expect, found } = options
     const votes = durable && expect !== undefined && found !== true
-    const wire = votes ? this.founding.watch(store, host.disk('membership'), environment.transport, expect) : environment.transport
+    const wire = votes ? this.founding.watch(store, address, host.disk('membership'), environment.transport, expect) : environment.transport
     const transport = durable ? this.#oracle.watch(store, host.disk('membership'), wire, () => membership.self.id) : wire
     const membership: Membership<number> = new Membership<number>({
-      environment: { ...environment, transport: tampered(transport, tampering) },
+      environment: { ...environment, transport: tampered(transport, tampering), ...this.lookup === undefined ? {} : { lookup: this.lookup } },
       fold,
       ...this.#components,
       ...durable ? { storage: environment.storage('membership') } : {},

@@ -578,7 +578,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: 'a directory is led home past the wrong seeds', rule: 'M8', file: 'membership/joining/seed-check.ts', test: 'test/sim/membership-strangers.test.ts',
-    find: 'if (!this.#mayLead && this.#seeds', replace: 'if (now < 0 && this.#seeds'
+    find: 'if (!this.#mayLead && groups', replace: 'if (now < 0 && groups'
   },
   {
     name: 'a voter votes in the fast round after it promised a ballot', rule: 'M1', file: 'membership/consensus/acceptor.ts', test: 'test/unit/membership/consensus.test.ts',
@@ -695,8 +695,20 @@ export const MUTANTS: readonly Mutant[] = [
     find: 'const votes = !found && stored === undefined && clusterId', replace: 'const votes = !found && clusterId'
   },
   {
-    name: 'blank processes found a cluster while half of their seeds are silent', rule: 'M15', file: 'membership/founding/founding-vote.ts', test: FOUNDING,
-    find: 'return silent.length > 0 && silent.length * 2 >= this.#candidates.seedCount', replace: 'return false'
+    name: 'blank processes found a cluster while half of their seeds are silent', rule: 'M15', file: 'membership/founding/quorum.ts', test: FOUNDING,
+    find: 'Math.min(minority, tooFewToFound)', replace: 'Math.min(seeds, tooFewToFound + 2)'
+  },
+  {
+    name: 'a founding quorum of seeds is needed only to begin a ballot', rule: 'M15', file: 'membership/founding/quorum.ts', test: FOUNDING,
+    find: ' && count(this.#electorate.seedStores) >= this.seeds', replace: ''
+  },
+  {
+    name: 'a founding quorum of seeds is any majority of a list that has grown', rule: 'M15', file: 'membership/founding/quorum.ts', test: FOUNDING,
+    find: 'Math.min(minority, tooFewToFound)', replace: 'Math.min(minority, seeds + tooFewToFound)'
+  },
+  {
+    name: 'a founding quorum of seeds comes from a stale list', rule: 'M15', file: 'membership/founding/founding-vote.ts', test: FOUNDING,
+    find: 'Math.max(count, this.#candidates.othersSeedCount(now))', replace: 'count'
   },
   {
     name: 'a voter that has voted confirms the configuration', rule: 'M16', file: 'membership/consensus/consensus.ts', test: CONSENSUS,

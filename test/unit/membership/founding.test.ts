@@ -10,8 +10,9 @@ import { FoundingAcceptor } from '../../../membership/founding/acceptor.ts'
 import { Candidates } from '../../../membership/founding/candidates.ts'
 import { FoundingVote } from '../../../membership/founding/founding-vote.ts'
 import { Proposal } from '../../../membership/founding/proposal.ts'
-import { foundingQuorum } from '../../../membership/founding/quorum.ts'
-import { type ClusterId, type Configuration, foundingConfiguration, type Member, type MemberId } from '../../../membership/model/configuration.ts'
+import { foundingQuorum, Quorum, seedsMissingMax } from '../../../membership/founding/quorum.ts'
+import { countSeeds, type Occupant } from '../../../membership/founding/seed-census.ts'
+import { type ClusterId, type Configuration, foundingConfiguration, type Member, type MemberId, type StoreId } from '../../../membership/model/configuration.ts'
 import { resolveOptions } from '../../../membership/model/options.ts'
 import { EffectQueue } from '../../../membership/protocol/effects.ts'
 import type { FoundingBallot, FoundingEnvelope, FoundingMessage, FoundingRecord } from '../../../membership/protocol/founding-messages.ts'
@@ -36,6 +37,45 @@ describe('the quorum', () => {
       expect(2 * quorum).toBeGreaterThan(stores)
       expect(2 * (quorum - 1)).toBeLessThanOrEqual(stores)
     }
+  })
+})
+
+describe('the seeds in a quorum', () => {
+  test('may be missing as in the table in the documentation', () => {
+    const seeds = [1, 2, 3, 4, 5, 8, 100]
+    expect(seeds.map(count => seedsMissingMax(count, 3))).toEqual([0, 0, 1, 1, 1, 1, 1])
+    expect(seeds.map(count => seedsMissingMax(count, 5))).toEqual([0, 0, 1, 1, 2, 2, 2])
+    expect(seeds.map(count => seedsMissingMax(count, 100))).toEqual([0, 0, 1, 1, 2, 3, 49])
+  })
+
+  test.each([[2, 2], [3, 1], [3, 3], [3, 4], [4, 3], [5, 5]])('make any two quorums of 7 processes intersect: expect %i, %i seeds', (expected, seedCount) => {
+    const stores = Array.from({ length: 7 }, (_, index) => `s${index}` as StoreId)
+    const subsets = Array.from({ length: 2 ** stores.length }, (_, bits) => bits)
+    const storesOf = (bits: number): StoreId[] => stores.filter((_, index) => (bits >> index & 1) === 1)
+    const quorums = new Set<number>()
+    for (const seen of subsets) {
+      const quorum = new Quorum({ expect: expected, present: storesOf(seen), seedCount, seedStores: storesOf(seen & (2 ** seedCount - 1)) })
+      for (const votes of subsets) if ((votes & seen) === votes && quorum.isMetBy(new Set(storesOf(votes)))) quorums.add(votes)
+    }
+    expect(quorums.size).toBeGreaterThan(0)
+    expect([...quorums].filter(one => [...quorums].some(other => (one & other) === 0))).toEqual([])
+  })
+
+  // An address is written as its family and who answers there: a store, a joiner (j), or nobody (-).
+  test.each([
+    ['one family does not answer', '4a 4b 4c 6- 6- 6-', 3, 'abc'],
+    ['both families answer', '4a 4b 4c 6a 6b 6c', 3, 'abc'],
+    ['the silent family has more addresses', '4a 4b 6- 6- 6- 6-', 2, 'ab'],
+    ['each process listens on one family', '4a 4- 4- 6- 6b 6c', 3, 'abc'],
+    ['a process is missing', '4a 4b 4- 6a 6b 6-', 3, 'ab'],
+    ['only some have IPv6 addresses', '4a 4- 4- 6a', 3, 'a'],
+    ['nobody answers', '4- 4- 6- 6-', 2, ''],
+    ['a process has two addresses of a family', '4a 4a 4b', 2, 'ab'],
+    ['one only joins', '4a 4b 4j', 2, 'ab']
+  ])('are counted in processes when %s', (_, records, count, stores) => {
+    const occupants = new Map(records.split(' ').map(([family, who], index): [string, Occupant] =>
+      [family === '4' ? `10.0.0.${index}:1` : `[fd00::${index}]:1`, who === '-' ? undefined : who === 'j' ? 'joiner' : { store: who as StoreId }]))
+    expect(countSeeds([[...occupants.keys()]], address => occupants.get(address))).toMatchObject({ count, stores: [...stores] })
   })
 })
 
@@ -107,7 +147,10 @@ describe('an acceptor', () => {
 })
 
 describe('a ballot', () => {
-  const proposalOf = (quorum: number, asked = [a, b, c]): Proposal => new Proposal(ballotOf(5), quorum, asked, cluster, 0)
+  const proposalOf = (size: number): Proposal => {
+    const quorum = { isMetBy: votes => [a, b, c, d].filter(({ storeId }) => votes.has(storeId)).length >= size } as Quorum
+    return new Proposal(ballotOf(5), quorum, [a, b, c], cluster, 0)
+  }
   const promise = (accepted: FoundingRecord['accepted'] = null) => ({ kind: 'promise' as const, ballot: ballotOf(5), accepted })
 
   test('proposes a new configuration of those that promised, if nobody has accepted one', () => {
@@ -247,7 +290,7 @@ describe('a vote', () => {
     vote.seeds(seeds)
     const say = (now: number, member: Member, message: FoundingMessage, change: Partial<FoundingEnvelope> = {}) => vote.message(
       now, { address: member.address, connectionId: 1 },
-      { kind: 'founding', protocol: PROTOCOL_VERSION, clusterName: 'test', settings: {}, expect: expected, member, message, ...change }
+      { kind: 'founding', protocol: PROTOCOL_VERSION, clusterName: 'test', settings: {}, expect: expected, seedCount: seeds.length, member, message, ...change }
     )
     /** Runs the vote while these processes are there. @returns the kinds of messages that it sent */
     const run = (fromMs: number, toMs: number, here: readonly Member[]): Set<string> => {

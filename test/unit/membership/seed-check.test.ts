@@ -15,7 +15,7 @@ import { makeMember } from '../../kit/parts/members.ts'
 const [SEED, OTHER] = ['10.0.0.1:7000', '10.0.0.2:7000'] as const
 const ROUND_MS = 500
 
-function check (seeds: readonly string[]) {
+function check (seeds: readonly string[], groups = seeds.map(seed => [seed])) {
   const self = makeMember('self')
   const asked: string[] = []
   const warnings: string[] = []
@@ -26,7 +26,7 @@ function check (seeds: readonly string[]) {
     warn: (message: string) => { warnings.push(message) }
   }
   const inquiry = new Inquiry(self, { clusterName: 'ours', clusterId: 'id-1' as ClusterId }, out)
-  const seedCheck = new SeedCheck(inquiry, seeds, out, 0, ROUND_MS)
+  const seedCheck = new SeedCheck(inquiry, groups, out, 0, ROUND_MS)
   const answered = (index: number, clusterName: string, clusterId: string): void => {
     const sender = { id: makeMember('seed').id, address: seeds[index]! }
     seedCheck.answered({ kind: 'probe-reply', sender, position: { ...NOWHERE, clusterId: clusterId as ClusterId }, member: makeMember('seed'), clusterName, to: self.id, sequence: index })
@@ -40,6 +40,19 @@ test('a seed of another cluster is refused although it answers late', () => {
   expect(asked).toEqual([SEED, SEED, SEED])
   answered(0, 'other', 'id-2')
   expect(seedCheck.judge(1499)).toMatchObject({ code: 'MEMBERSHIP_JOIN_REFUSED', message: expect.stringContaining('\'other\' (id id-2)') })
+})
+
+test('a name of another cluster is refused although nobody listens on its IPv6 address', () => {
+  const seeds = ['[fd00::1]:7000', SEED]
+  const [wrong, down] = [check(seeds, [seeds]), check(seeds, [seeds])]
+  for (const { seedCheck } of [wrong, down]) {
+    seedCheck.refused(seeds[0]!)
+    expect(seedCheck.judge(1)).toBeUndefined()
+  }
+  wrong.answered(1, 'other', 'id-2')
+  expect(wrong.seedCheck.judge(2)).toMatchObject({ code: 'MEMBERSHIP_JOIN_REFUSED' })
+  down.seedCheck.refused(SEED)
+  expect(down.seedCheck.judge(2)).toBe(true)
 })
 
 test('only silent seeds are asked again', () => {
