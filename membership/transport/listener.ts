@@ -54,6 +54,8 @@ const INVALID_REQUESTS: Readonly<Record<string, Refusal>> = Object.freeze({
 export interface ListenerOptions {
   readonly host: string
   readonly port: number
+  /** True if workers of `node:cluster` may share this port, unless it is 0. A member needs an address of its own. @default false */
+  readonly sharesPort?: boolean
   readonly clock: Clock
   readonly frameBytesMax: number
   readonly helloTimeoutMs: number
@@ -154,13 +156,13 @@ export class Listener {
    * @throws {TransportError} TRANSPORT_ADDRESS_IN_USE, TRANSPORT_ADDRESS_INVALID, TRANSPORT_CLOSED
    */
   async listen (): Promise<number> {
-    const { host, port } = this.#options
+    const { host, port, sharesPort = false } = this.#options
     await new Promise<void>((resolve, reject) => {
       const fail = (error: Error): void => reject(listenError(error, this.#options))
       const closed = (): void => reject(new TransportError('TRANSPORT_CLOSED', 'Closed while it started'))
       this.#server.once('error', fail).once('close', closed)
       try {
-        this.#server.listen({ host, port, backlog: BACKLOG }, () => {
+        this.#server.listen({ host, port, backlog: BACKLOG, exclusive: port === 0 || !sharesPort }, () => {
           this.#server.off('error', fail).off('close', closed)
           resolve()
         })

@@ -52,6 +52,7 @@ export class HttpSide {
     if (listen === undefined) return
     this.#listener = new Listener(log, socket => { socket.terminate() }, {
       ...listen,
+      sharesPort: true,
       clock,
       tls,
       connectionsMax,
