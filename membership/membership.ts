@@ -18,7 +18,7 @@ import type { Filled, Optional } from './environment/checks.ts'
 import type { Database, Environment, Transport } from './environment/environment.ts'
 import { MembershipError } from './environment/errors.ts'
 import { checkEnvironment, optionChecks } from './environment/option-checks.ts'
-import { withSystem } from './environment/system.ts'
+import { openDespiteFakeTimers, withSystem } from './environment/system.ts'
 import { whenAborted } from './environment/when-aborted.ts'
 import { factoryChecks } from './factories.ts'
 import { leaveTimeout } from './leaving/leaving.ts'
@@ -133,6 +133,7 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
     const { environment, storage: database, detector, broadcaster, fold, nextIncarnation } = resolveComponents(components)
     this.#environment = environment
     this.#options = resolveOptions(options)
+    if (database !== undefined) openDespiteFakeTimers(database)
     const storage = database === undefined ? undefined : new MemberStorage(database, fold)
     this.#hasStorage = storage !== undefined
     const halt = (error: Error): void => { this.#halt(error) }

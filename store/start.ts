@@ -8,7 +8,7 @@ import { networkInterfaces } from 'node:os'
 import { resolve } from 'node:path'
 import { StandIn } from '../membership/detection/stand-in/stand-in.ts'
 import type { Log, Transport } from '../membership/environment/environment.ts'
-import { createJsonLog, createSystemClock, createSystemRandom } from '../membership/environment/system.ts'
+import { createJsonLog, createRealClock, createSystemRandom } from '../membership/environment/system.ts'
 import { parseAddress } from '../membership/environment/address.ts'
 import { latestTls } from '../membership/transport/tls.ts'
 import { createWebSocketTransport } from '../membership/transport/websocket.ts'
@@ -92,7 +92,7 @@ export function createNode (options: NodeOptions, parts: NodeParts = {}): Killab
   if (given.fold !== undefined && placement !== undefined) {
     optionChecks.fail('the part placement has no effect with the part fold: give it to createAgreedStateFold instead')
   }
-  const clock = createSystemClock()
+  const clock = createRealClock()
   const random = createSystemRandom()
   const tls = given.tls === undefined ? undefined : latestTls(given.tls, log, optionChecks)
   const { host, port } = placeOf(listen)
@@ -122,7 +122,8 @@ export function createNode (options: NodeOptions, parts: NodeParts = {}): Killab
     fold,
     ...commands === undefined ? {} : { commands },
     bootId: readBootId(),
-    lockStore,
+    // No other process can open a database in memory, so a node that uses neither the network nor the disk needs no socket as a lock.
+    lockStore: async (database, path) => own === undefined && database.supports.permanence === false ? undefined : await lockStore(database, path),
     segmentFiles: { open: path => new SegmentFiles(resolve(path)), isPreferred: onLevel },
     diskGauge: onLevel ? openDiskGauge : openPluginDiskGauge,
     ...onLevel ? { syncEarlier: syncLevelLogs } : { checkStorage }

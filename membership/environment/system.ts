@@ -1,12 +1,13 @@
 /**
- * The clock, randomness and log of the production environment. Only this file uses those of Node.js directly.
+ * The clock, randomness and log of the production environment. Only this file and `real-timers.ts` use those of Node.js directly.
  *
  * Owns: real timers.
  */
 import { randomBytes } from 'node:crypto'
 import { type Optional, shown } from './checks.ts'
 import { optionChecks } from './option-checks.ts'
-import type { Clock, Environment, Log, Random } from './environment.ts'
+import type { Clock, Database, Environment, Log, Random } from './environment.ts'
+import { realTimers, type Timers } from './real-timers.ts'
 
 /** Maximum delay of a Node.js timer. With a longer one it would fire at once. */
 const TIMER_DELAY_MAX_MS = 2 ** 31 - 1
@@ -30,6 +31,16 @@ interface PatientTimer {
   readonly fire: () => void
 }
 
+/** Looks up the global functions at each call, so a test can replace them. */
+const globalTimers: Timers = {
+  now: () => performance.now(),
+  after (delayMs, callback, unref) {
+    const timer = setTimeout(callback, delayMs)
+    if (unref) timer.unref()
+    return () => { clearTimeout(timer) }
+  }
+}
+
 /**
  * The clock of this machine. On Linux `performance.now()` reads CLOCK_MONOTONIC, which stops while the machine is suspended. A process that relies on
  * leases must therefore also look at the wall clock, which does not stop.
@@ -38,36 +49,44 @@ export function createSystemClock (options: SystemClockOptions = {}): Clock {
   optionChecks.names(options, ['unref'])
   const { unref = false } = options
   optionChecks.boolean(unref, 'unref')
+  return clockOn(globalTimers, unref)
+}
+
+/** The same clock, but it keeps running while a test has installed fake timers. Nodes and clients of the store use it. */
+export function createRealClock (): Clock {
+  return clockOn(realTimers, false)
+}
+
+function clockOn (timers: Timers, unref: boolean): Clock {
   /** Only what a process does at rest is patient, so there are few of these. */
   const patient = new Set<PatientTimer>()
   const firePatient = (): void => {
     if (patient.size === 0) return
-    const now = performance.now()
+    const now = timers.now()
     for (const timer of [...patient]) if (timer.dueMs <= now && patient.has(timer)) timer.fire()
   }
   return {
-    now: () => performance.now(),
+    now: timers.now,
     wallNow: () => Date.now(),
     afterTurn: onNextTurn,
     setTimer (delayMs, callback, slackMs = 0) {
       if (typeof delayMs !== 'number' || Number.isNaN(delayMs)) optionChecks.fail(`delayMs must be a number, not ${shown(delayMs)}`)
       if (typeof callback !== 'function') optionChecks.callable(callback, 'callback', 'is called when the time has come')
-      const dueMs = performance.now() + delayMs
+      const dueMs = timers.now() + delayMs
       const lastMs = dueMs + slackMs
-      let timer: NodeJS.Timeout
+      let clear: () => void
       let waiting: PatientTimer | undefined
       const cancel = (): void => {
-        clearTimeout(timer)
+        clear()
         if (waiting !== undefined) patient.delete(waiting)
       }
       // A Node.js timer may fire early, and cannot wait for very long. So another one waits for the rest.
       const arm = (): void => {
-        const leftMs = Math.max(0, Math.ceil(lastMs - performance.now()))
-        timer = setTimeout(fire, Math.min(leftMs < EARLY_FROM_MS ? leftMs : leftMs + 1, TIMER_DELAY_MAX_MS))
-        if (unref) timer.unref()
+        const leftMs = Math.max(0, Math.ceil(lastMs - timers.now()))
+        clear = timers.after(Math.min(leftMs < EARLY_FROM_MS ? leftMs : leftMs + 1, TIMER_DELAY_MAX_MS), fire, unref)
       }
       const fire = (): void => {
-        if (performance.now() < lastMs) {
+        if (timers.now() < lastMs) {
           arm()
           return
         }
@@ -174,12 +193,34 @@ export const silentLog: Log = Object.freeze({ debug () {}, info () {}, warn () {
 
 /** Runs the callback in the next turn of the event loop, after all callbacks and promises that are ready now. */
 export function onNextTurn (callback: () => void): void {
-  setImmediate(callback)
+  if (setImmediate === realTimers.immediate) {
+    setImmediate(callback)
+    return
+  }
+  // A test has installed fake timers, and may or may not advance them. The callback runs in whichever turn comes first, real or fake.
+  let hasRun = false
+  const runOnce = (): void => {
+    if (hasRun) return
+    hasRun = true
+    callback()
+  }
+  setImmediate(runOnce)
+  realTimers.immediate(runOnce)
+}
+
+/** Like `queueMicrotask`, which fake timers may replace. */
+export const inMicrotask: (callback: () => void) => void = realTimers.microtask
+
+/** An abstract-level database opens itself through `queueMicrotask`. Opens a new one in its place if fake timers have replaced that function. */
+export function openDespiteFakeTimers (database: Pick<Database, 'status' | 'open'>): void {
+  if (queueMicrotask === inMicrotask) return
+  // As in abstract-level, a failure is reported by the operations on the database.
+  inMicrotask(() => { if (database.status === 'opening') database.open().catch(() => {}) })
 }
 
 /** Resolves in the next turn of the event loop, after all callbacks and promises that are ready now. */
 export function nextTurn (): Promise<void> {
-  return new Promise(resolve => { setImmediate(resolve) })
+  return new Promise(resolve => { realTimers.immediate(resolve) })
 }
 
 /**
@@ -187,5 +228,5 @@ export function nextTurn (): Promise<void> {
  * turn, but no I/O makes progress meanwhile. Only for callers that are asynchronous functions themselves.
  */
 export function promisesActedUpon (): Promise<void> {
-  return new Promise(resolve => { process.nextTick(resolve) })
+  return new Promise(resolve => { realTimers.tick(resolve) })
 }

@@ -17,7 +17,7 @@ import {
   type AbstractSublevelOptions, type AbstractValueIterator, type AbstractValueIteratorOptions
 } from 'abstract-level'
 import type { Address, Clock, HostLookup, Log, Random, Transport } from '../../membership/environment/environment.ts'
-import { createSystemClock, createSystemRandom, silentLog } from '../../membership/environment/system.ts'
+import { createRealClock, createSystemRandom, silentLog } from '../../membership/environment/system.ts'
 import type { Seeds } from '../../membership/environment/seeds.ts'
 import { checkEnvironment } from '../../membership/environment/option-checks.ts'
 import { latestTls, type TlsSource } from '../../membership/transport/tls.ts'
@@ -670,7 +670,7 @@ export async function connect<K, V> (seeds: Seeds, options: ConnectOptions<K, V>
   const signal = callSignal(options)
   checkEnvironment({ log }, '', optionChecks)
   const certificates = tls === undefined ? {} : { tls: latestTls(tls, log, optionChecks) }
-  const clock = createSystemClock()
+  const clock = createRealClock()
   const random = createSystemRandom()
   const transport = own ?? ((): Transport => createWebSocketTransport({ clock, log, ...certificates }))
   const client = new Client<K, V>({ transport, clock, random, log, signal }, { ...rest, seeds })

@@ -12,6 +12,7 @@ import {
   type AbstractKeyIteratorOptions, type AbstractLevel, type AbstractPutOptions, AbstractSublevel, type AbstractSublevelOptions,
   type AbstractValueIterator, type AbstractValueIteratorOptions
 } from 'abstract-level'
+import { openDespiteFakeTimers } from '../../membership/environment/system.ts'
 import { StoreError } from '../errors.ts'
 import {
   type CallOptions, type ClientBatchOperation, type ClientChainedBatch, type DelConditions, type EncodingOptions, type GivenEncoding,
@@ -158,6 +159,7 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
     this.#watchBytes = watchBytes
     this.on('closing', () => { this.#closing.abort() })
     this.on('opening', () => { this.#closing = new AbortController() })
+    openDespiteFakeTimers(this)
   }
 
   watch (prefix: K, options?: WatchOptions | null): Watcher<K, V> {

@@ -5,6 +5,7 @@
  * Owns: the answers of the current task.
  */
 import type { Remote } from '../../membership/environment/environment.ts'
+import { inMicrotask } from '../../membership/environment/system.ts'
 import { packAnswers } from '../protocol/bundles.ts'
 
 export function bundledRemote (remote: Remote): Remote {
@@ -15,7 +16,7 @@ export function bundledRemote (remote: Remote): Remote {
     queuedBytes: () => remote.queuedBytes(),
     reply: (answer, stream) => {
       if (answers.push(answer) > 1) return
-      queueMicrotask(() => {
+      inMicrotask(() => {
         const ready = answers
         answers = []
         remote.reply(packAnswers(ready), stream)

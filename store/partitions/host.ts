@@ -8,6 +8,7 @@
  */
 import type { StoreId } from '../../membership/model/configuration.ts'
 import type { Address, CancelTimer, Environment } from '../../membership/environment/environment.ts'
+import { inMicrotask } from '../../membership/environment/system.ts'
 import { BodyBytes } from '../log/body-bytes.ts'
 import { CrashWatch } from './crash-watch.ts'
 import { DiskWork } from './disk-work.ts'
@@ -352,7 +353,7 @@ export class PartitionHost {
   #schedule (): void {
     if (this.#scheduled) return
     this.#scheduled = true
-    queueMicrotask(() => { this.#flush() })
+    inMicrotask(() => { this.#flush() })
   }
 
   /** Carries out everything that this turn has collected. */

@@ -5,6 +5,7 @@
  * Owns: one timer for all transfers that wait for the rate limit.
  */
 import type { CancelTimer, Clock } from '../../membership/environment/environment.ts'
+import { inMicrotask } from '../../membership/environment/system.ts'
 import type { Transfers } from '../replication/state/replica-state.ts'
 import { PartitionSet } from './partition-set.ts'
 import type { TransferSchedule } from './transfer-schedule.ts'
@@ -52,7 +53,7 @@ export class TransferWaker {
   #passPlacesOn (): void {
     if (this.#isPassing) return
     this.#isPassing = true
-    queueMicrotask(() => {
+    inMicrotask(() => {
       this.#isPassing = false
       const { schedule, wake } = this.#components
       for (let left = schedule.waiting; left > 0 && !this.#stopped; left--) {

@@ -3,6 +3,7 @@
  *
  * Owns: the nodes and the clients that it makes. `close()` closes them.
  */
+import type { AbstractClearOptions } from 'abstract-level'
 import { MemoryLevel } from 'memory-level'
 import type { Database, StorageFactory } from '../../membership/environment/environment.ts'
 import { createMemoryHub, type MemoryHub } from '../../membership/transport/memory.ts'
@@ -28,11 +29,20 @@ export interface TestClusterOptions<K = string, V = string> {
 
 const NODES_MAX = 100
 
+/** MemoryLevel pauses a long `clear` with the `setImmediate` that it found when it was loaded, which may be a fake. This one never pauses. */
+class UnpausedMemoryLevel extends MemoryLevel<Uint8Array, Uint8Array> {
+  async _clear (range: AbstractClearOptions<Uint8Array>): Promise<void> {
+    const keys = await this.keys(range).all()
+    await this.batch(keys.map(key => ({ type: 'del', key })))
+  }
+}
+
 /** The same directory gives the same database, so that a node that is started again finds its data. */
 function memoryStorage (): StorageFactory {
   const databases = new Map<string, Database>()
   return directory => {
-    const database = databases.get(directory) ?? new MemoryLevel({ storeEncoding: 'view', keyEncoding: 'view', valueEncoding: 'view' }) as unknown as Database
+    const database = databases.get(directory) ??
+      new UnpausedMemoryLevel({ storeEncoding: 'view', keyEncoding: 'view', valueEncoding: 'view' }) as unknown as Database
     databases.set(directory, database)
     return database
   }

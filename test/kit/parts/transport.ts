@@ -4,7 +4,7 @@
  * Owns: the transports that it makes, and closes them after each rule.
  */
 import { CHANNELS, type Address, type LinkEvent, type Transport } from '../../../membership/environment/environment.ts'
-import { createSystemClock } from '../../../membership/environment/system.ts'
+import { createRealClock } from '../../../membership/environment/system.ts'
 import { withDefaults } from '../../../membership/environment/checks.ts'
 import { optionChecks } from '../../../store/checks.ts'
 import { type Check, runChecks } from './check.ts'
@@ -40,7 +40,7 @@ export interface TransportSetting {
 }
 
 async function untilHolds (condition: () => boolean): Promise<void> {
-  const clock = createSystemClock()
+  const clock = createRealClock()
   const deadline = clock.now() + PATIENCE_MS
   while (!condition()) {
     if (clock.now() > deadline) throw new Error(`that did not happen within ${PATIENCE_MS / 1000} s`)
