@@ -3,11 +3,12 @@ import { defineConfig } from 'vitest/config'
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
 import { BUILT, builtCode } from './test/built-code.ts'
 import { isLong } from './test/effort.ts'
+import { longFiles } from './test/long-files.ts'
 
 const path = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url))
 
 /** Files that start processes and mostly wait for them. */
-const WAITING = /\/test\/(?:unit\/lint|process\/|examples\/|bad-input\/)/
+const WAITING = /\/test\/(?:process\/|examples\/|bad-input\/)/
 
 /** Begins with the files that wait, so that the others use the time, and none of them is left alone at the end. */
 class WaitingFirst extends BaseSequencer {
@@ -18,7 +19,7 @@ class WaitingFirst extends BaseSequencer {
 }
 
 export default defineConfig(({ mode }) => ({
-  plugins: mode === 'built' ? [builtCode()] : [],
+  plugins: mode === 'built' || mode === 'long' ? [builtCode()] : [],
   resolve: {
     alias: [
       { find: /^coterie\/membership$/, replacement: path('./membership/index.ts') },
@@ -28,7 +29,7 @@ export default defineConfig(({ mode }) => ({
     ]
   },
   test: {
-    include: ['test/**/*.test.ts'],
+    include: mode === 'long' ? longFiles() : ['test/**/*.test.ts'],
     server: { deps: { external: [BUILT] } },
     // These end what hangs and prove nothing: no test is to meet them on a machine that is slow, or busy with other things as well. They are
     // longer than any wait inside of a test (PATIENCE_MS), which can say what it waited for.
@@ -37,7 +38,7 @@ export default defineConfig(({ mode }) => ({
     expect: { poll: { timeout: 120_000 } },
     // One more than the cores of the machines it is meant for: some files wait for processes of their own.
     maxWorkers: 3,
-    // Loading the sources anew for each file takes as long as most files do. The long run does so, and proves that no file depends on another.
+    // Loading the sources anew for each file takes as long as most files do. The long run has fewer and heavier files, and isolates them.
     isolate: isLong,
     sequence: { sequencer: WaitingFirst }
   }
