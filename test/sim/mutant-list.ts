@@ -391,12 +391,12 @@ export const MUTANTS: readonly Mutant[] = [
     find: 'this.#throttled.add(partition)', replace: ''
   },
   {
-    name: 'transfers are four times as fast as they may be', rule: 'S11', file: 'store/partitions/transfer-schedule.ts', test: 'test/unit/store/transfer-schedule.test.ts',
-    find: 'Math.max(this.#tokens - bytes, -this.#rate)', replace: 'Math.max(this.#tokens - bytes / 4, -this.#rate)'
+    name: 'transfers are four times as fast as they may be', rule: 'S11', file: 'store/partitions/transfer-rate.ts', test: 'test/unit/store/transfer-schedule.test.ts',
+    find: 'this.#tokens - bytes,', replace: 'this.#tokens - bytes / 4,'
   },
   {
-    name: 'transfers do not slow down for clients', rule: 'S11', file: 'store/partitions/transfer-schedule.ts', test: 'test/unit/store/transfer-schedule.test.ts',
-    find: 'this.#rate = Math.max(greatest * RATE_PART_MIN, this.#rate / 2)', replace: 'this.#rate = greatest'
+    name: 'transfers do not slow down for clients', rule: 'S11', file: 'store/partitions/transfer-rate.ts', test: 'test/unit/store/transfer-schedule.test.ts',
+    find: 'Math.min(this.#limit, bytes) / 2', replace: 'this.#limit'
   },
   {
     name: 'a store whose connection closes counts as crashed at once', rule: 'S4', file: 'store/partitions/crash-watch.ts', test: 'test/unit/store/crashed-leader.test.ts',

@@ -68,11 +68,29 @@ describe('the rate', () => {
     const rate = schedule()
     send(rate, 0, 5000, 20, false)
     send(rate, 5000, 8000, 60)
-    expect(rate.status(13_000).bytesPerSecondMax).toBe(Math.round(MAX / 64))
+    expect(rate.status(13_000).bytesPerSecondMax).toBe(Math.round(MAX / 32))
     // It never stops.
-    expect(send(rate, 13_000, 5000, 60)).toBeGreaterThan(5 * MAX / 64 * 0.8)
+    expect(send(rate, 13_000, 5000, 60)).toBeGreaterThan(5 * MAX / 32 * 0.8)
     send(rate, 18_000, 20_000, 30)
     expect(rate.status(38_000).bytesPerSecondMax).toBe(MAX)
+  })
+
+  test('falls below what a saturated node achieves, although that is far below the limit and few writes complete', () => {
+    const rate = schedule()
+    send(rate, 0, 5000, 20, false)
+    for (let now = 5000; now < 6000; now += 200) {
+      rate.spend(now, MAX / 25)
+      rate.answered(now, 200)
+    }
+    expect(rate.status(6000).bytesPerSecondMax).toBe(MAX / 10)
+  })
+
+  test('recovers once clients stop writing', () => {
+    const rate = schedule()
+    send(rate, 0, 5000, 20, false)
+    send(rate, 5000, 8000, 60)
+    send(rate, 13_000, 6000)
+    expect(rate.status(19_000).bytesPerSecondMax).toBe(MAX)
   })
 
   test('does not fall if writes are as slow without transfers, or still fast', () => {
@@ -82,7 +100,7 @@ describe('the rate', () => {
     expect(slow.status(10_000).bytesPerSecondMax).toBe(MAX)
     const fast = schedule()
     send(fast, 0, 5000, 1, false)
-    send(fast, 5000, 5000, 15)
+    send(fast, 5000, 5000, 9)
     expect(fast.status(10_000).bytesPerSecondMax).toBe(MAX)
     const unknown = schedule()
     send(unknown, 0, 5000, 300)
@@ -97,6 +115,6 @@ describe('the rate', () => {
       send(rate, start, 1000, 100)
       send(rate, start + 1000, 1000, 100, false)
     }
-    expect(rate.status(60_000).bytesPerSecondMax).toBe(Math.round(MAX / 64))
+    expect(rate.status(60_000).bytesPerSecondMax).toBe(Math.round(MAX / 32))
   })
 })
