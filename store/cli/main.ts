@@ -4,8 +4,12 @@
  *
  * Owns nothing.
  */
+import { collectLessOften } from './heap.ts'
 import { catchSignals } from './signals.ts'
 
-// Loading the program takes some tenths of a second. A node that is told to end meanwhile ends in order, too.
-if (process.argv[2] === 'start') catchSignals()
+if (process.argv[2] === 'start') {
+  // Loading the program takes some tenths of a second. A node that gets a signal meanwhile also shuts down cleanly.
+  catchSignals()
+  collectLessOften()
+}
 await import('./program.ts')
