@@ -22,8 +22,8 @@ const SAMPLES_MIN = 4
 const SHARE_MIN = 1 / 32
 /** The factor by which the limit grows per window: while clients write, and while they do not. */
 const GROWTH = Object.freeze({ observed: 1.25, unobserved: 2 })
-/** Weight of the latest undisturbed window in the moving average of the normal latency. */
-const LEARNING = 0.2
+/** The normal latency falls at once, and rises by at most this factor per window, so that neither a bulk load nor a view change sets the norm. */
+const NORMAL_GROWTH = 1.1
 
 export interface TransferRateStatus {
   /** Bytes sent within the last whole second, and the current limit per second. */
@@ -42,8 +42,8 @@ export class TransferRate {
   #window = { start: -Infinity, bytes: 0, writes: 0, latencyMs: 0 }
   #lastBytes = 0
   #sent = 0
-  /** Undefined until it has been measured. */
-  #normalMs: number | undefined
+  /** Infinite until it has been measured. */
+  #normalMs = Infinity
 
   constructor (bytesPerSecondMax: number) {
     this.#maximum = this.#limit = this.#tokens = bytesPerSecondMax
@@ -95,8 +95,8 @@ export class TransferRate {
     this.#lastBytes = now - start < 2 * WINDOW_MS ? bytes : 0
     this.#window = { start: now, bytes: 0, writes: 0, latencyMs: 0 }
     const meanMs = writes < SAMPLES_MIN ? undefined : latencyMs / writes
-    if (!isDisturbed && meanMs !== undefined) this.#normalMs = (1 - LEARNING) * (this.#normalMs ?? meanMs) + LEARNING * meanMs
-    if (isDisturbed && meanMs !== undefined && meanMs > LATENCY_FACTOR * Math.max(this.#normalMs ?? Infinity, LATENCY_FLOOR_MS)) {
+    if (!isDisturbed && meanMs !== undefined) this.#normalMs = Math.max(LATENCY_FLOOR_MS, Math.min(meanMs, NORMAL_GROWTH * this.#normalMs))
+    if (isDisturbed && meanMs !== undefined && meanMs > LATENCY_FACTOR * this.#normalMs) {
       this.#limit = Math.max(SHARE_MIN * this.#maximum, Math.min(this.#limit, bytes) / 2)
     } else this.#limit = Math.min(this.#maximum, this.#limit * GROWTH[meanMs === undefined ? 'unobserved' : 'observed'])
   }

@@ -85,6 +85,15 @@ describe('the rate', () => {
     expect(rate.status(6000).bytesPerSecondMax).toBe(MAX / 10)
   })
 
+  test('falls although a bulk load and a view change had made writes slow before', () => {
+    const rate = schedule()
+    send(rate, 0, 5000, 500, false)
+    send(rate, 5000, 2000, 10, false)
+    send(rate, 7000, 2000, 200, false)
+    send(rate, 9000, 8000, 50)
+    expect(rate.status(17_000).bytesPerSecondMax).toBe(MAX / 32)
+  })
+
   test('recovers once clients stop writing', () => {
     const rate = schedule()
     send(rate, 0, 5000, 20, false)
