@@ -248,8 +248,8 @@ export const ownOperation = (seq: number): OperationId => ({ client: '', number:
 
 export const operationName = (id: OperationId): string => `${id.client}/${id.number}`
 
-/** Each force of a partition begins a new era of sequence numbers. An era has this many, more than a partition uses in centuries. */
+/** Sequence numbers are divided into eras of this many. A forced partition continues at the start of a later era (../protocol/force-order.ts). */
 export const ERA_NUMBERS = 2 ** 32
 
-/** How many times the partition was forced before the entry with this number. */
+/** The era of a sequence number. */
 export const eraOf = (seq: number): number => Math.floor(seq / ERA_NUMBERS)

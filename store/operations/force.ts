@@ -14,7 +14,7 @@ import type { StoreId } from '../../membership/model/configuration.ts'
 import type { Placement } from '../../ring/index.ts'
 import { optionChecks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
-import { comparePositions, type Position } from '../log/entries.ts'
+import { comparePositions, eraOf, type Position } from '../log/entries.ts'
 import { majorityOf } from '../../membership/model/voters.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { fits, type ForceOrder, type Survivor, withOrder } from '../protocol/force-order.ts'
@@ -156,6 +156,7 @@ export function planForce (surveys: readonly Survey[], abandoned: readonly Store
   const refused: { partition: number, reason: string }[] = []
   const survivors: Survivor[] = []
   let more = 0
+  let era = 0
   for (const [partition, said] of [...byPartition].sort(([a], [b]) => a - b)) {
     const latest = said.map(({ row }) => row).reduce((a, b) => compareGroups(a, b) >= 0 ? a : b)
     const { members } = latest
@@ -169,16 +170,18 @@ export function planForce (surveys: readonly Survey[], abandoned: readonly Store
       continue
     }
     survivors.push({ partition, store: chosen.store, empty: chosen.empty })
-    if (!fits({ epoch, abandoned, survivors })) {
+    const reached = Math.max(era, ...said.map(({ row }) => eraOf(row.copy?.last.seq ?? 0)))
+    if (!fits({ epoch, abandoned, survivors, era: reached })) {
       survivors.pop()
       more++
       continue
     }
+    era = reached
     const { store: survivor, empty, position } = chosen
     const holders = new Set([...members, ...latest.seats, ...latest.former])
     partitions.push({ partition, survivor, empty, position, lost: [...holders].filter(store => lost.has(store)) })
   }
-  return { order: { epoch, abandoned: [...abandoned].sort(), survivors }, partitions, refused, more }
+  return { order: { epoch, abandoned: [...abandoned].sort(), survivors, era }, partitions, refused, more }
 }
 
 /** True if the latest group has a leader, or can elect one, without the lost stores. */

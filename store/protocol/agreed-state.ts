@@ -16,7 +16,7 @@ import {
 import { checks, type Checks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { WIRE_LIMITS } from './client-messages.ts'
-import { ordersOf } from './force-order.ts'
+import { eraAfter, ordersOf } from './force-order.ts'
 import { keyLimitOf } from './key-limit.ts'
 
 /** The store's settings of a cluster. They are fixed when it is founded. */
@@ -33,7 +33,7 @@ export interface StoreSettings {
 export interface Decree {
   /** The epoch in which this was decided. */
   readonly epoch: number
-  /** Number of times that this partition has been forced. */
+  /** The era of sequence numbers in which the partition continues. */
   readonly era: number
   readonly store: StoreId
   /** True if that store begins with an empty copy. */
@@ -118,7 +118,7 @@ function givenUp ({ abandoned, forced, placement, partitions }: State & { readon
   const all = [...new Set([...abandoned, ...order.abandoned])].sort()
   if (all.length > ABANDONED_MAX) return { abandoned, forced }
   const next = new Map(forced)
-  for (const { partition, store, empty } of order.survivors) next.set(partition, { epoch, era: (forced.get(partition)?.era ?? 0) + 1, store, empty })
+  for (const { partition, store, empty } of order.survivors) next.set(partition, { epoch, era: eraAfter(order, forced.get(partition)?.era ?? 0), store, empty })
   return { abandoned: all, forced: next }
 }
 

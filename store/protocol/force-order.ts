@@ -40,12 +40,31 @@ export interface ForceOrder {
   readonly abandoned: readonly StoreId[]
   /** At most one for each partition, sorted by partition. */
   readonly survivors: readonly Survivor[]
+  /** The highest era of sequence numbers that any member has seen in these partitions. Absent in the orders of earlier releases. */
+  readonly era?: number
 }
 
-function encode ({ epoch, abandoned, survivors }: ForceOrder): string {
+/** Sequence numbers have 46 bits, and an era has 2^32 of them. */
+const ERAS = 2 ** 14
+/** A force skips one in this many of the eras that are left. */
+const SKIPPED_PART = 64
+
+/**
+ * The era in which a forced partition continues. The lost stores may be ahead of everything that the members have seen, and by an unknown amount if
+ * no replica is left. So the first force skips 2^40 numbers, which is 35 years at 1,000 writes a second, and later ones slightly fewer.
+ * @param before the era of the partition's previous force; 0 for none
+ */
+export function eraAfter (order: ForceOrder, before: number): number {
+  // A stored order must give the same result as when it was agreed on.
+  if (order.era === undefined) return before + 1
+  const reached = Math.max(before, order.era)
+  return reached + Math.max(1, Math.floor((ERAS - reached) / SKIPPED_PART))
+}
+
+function encode ({ epoch, abandoned, survivors, era }: ForceOrder): string {
   const stores = [...new Set(survivors.map(({ store }) => store))]
   const seats = survivors.map(({ partition, store, empty }) => `${partition.toString(36)}${empty ? '!' : ':'}${stores.indexOf(store).toString(36)}`)
-  return [epoch, abandoned.join(), stores.join(), seats.join()].join(';')
+  return [epoch, abandoned.join(), stores.join(), seats.join(), ...era === undefined ? [] : [era]].join(';')
 }
 
 /** Whether an order is short enough for the tags of a member. */
@@ -72,10 +91,11 @@ const NATURAL = /^[0-9a-z]{1,11}$/
 
 /** Decodes an order. Undefined for anything else: all processes must get the same result from any tags, so nothing is thrown. */
 function decode (text: string): ForceOrder | undefined {
-  const [epoch = '', abandoned = '', stores = '', seats = '', ...rest] = text.split(';')
+  const [epoch = '', abandoned = '', stores = '', seats = '', era, ...rest] = text.split(';')
   const names = stores.split(',') as StoreId[]
   const lost = abandoned.split(',') as StoreId[]
   if (rest.length > 0 || !/^\d{1,15}$/.test(epoch) || abandoned === '' || stores === '' || seats === '') return undefined
+  if (era !== undefined && !(/^\d{1,5}$/.test(era) && Number(era) < ERAS - 1)) return undefined
   if (new Set(lost).size !== lost.length || lost.length > STORES_MAX || names.some(store => lost.includes(store))) return undefined
   const survivors: Survivor[] = []
   for (const seat of seats.split(',')) {
@@ -86,7 +106,7 @@ function decode (text: string): ForceOrder | undefined {
     if (store === undefined || number <= (survivors.at(-1)?.partition ?? -1)) return undefined
     survivors.push({ partition: number, store, empty: separator === '!' })
   }
-  return { epoch: Number(epoch), abandoned: lost, survivors }
+  return { epoch: Number(epoch), abandoned: lost, survivors, ...era === undefined ? {} : { era: Number(era) } }
 }
 
 /** The orders in the tags of a configuration's members, sorted as the members are. */
@@ -112,7 +132,8 @@ export function validateOrder (value: unknown): ForceOrder {
     const { partition, store, empty } = record(item, 'a surviving store')
     return { partition: natural(partition, 'a partition'), store: storeId(store), empty: empty === true }
   })
-  const order = { epoch: natural(given.epoch, 'an epoch'), abandoned: list(given.abandoned, 'the lost stores', STORES_MAX, storeId), survivors }
+  const era = given.era === undefined ? {} : { era: natural(given.era, 'an era') }
+  const order = { epoch: natural(given.epoch, 'an epoch'), abandoned: list(given.abandoned, 'the lost stores', STORES_MAX, storeId), survivors, ...era }
   // All members must decode exactly this order from the tags.
   return JSON.stringify(decode(encode(order))) === JSON.stringify(order) ? order : fail('it cannot be sent as part of a configuration')
 }

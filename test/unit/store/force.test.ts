@@ -13,7 +13,7 @@ import { type AgreedState, createAgreedStateFold } from '../../../store/protocol
 import type { Membership } from '../../../membership/index.ts'
 import { carryOutForce, planForce, type Survey, type SurveyRow } from '../../../store/operations/force.ts'
 import { type ForceOrder, ordersOf, validateOrder, withOrder } from '../../../store/protocol/force-order.ts'
-import type { Position } from '../../../store/log/entries.ts'
+import { ERA_NUMBERS, NO_BALLOT, type Position } from '../../../store/log/entries.ts'
 import { resolveNodeOptions } from '../../../store/node/options.ts'
 
 const SETTINGS = { partitions: 64, replicas: 3, expect: 5 }
@@ -213,6 +213,28 @@ describe('the agreed state', () => {
     expect([...later.state.forced]).toEqual([...after.state.forced])
     const again = follow(later, [], [], [[2, order(later.configuration.epoch)]])
     expect(again.state.forced.get(1)).toEqual({ epoch: later.configuration.epoch + 1, era: 2, store: store(0), empty: false })
+  })
+
+  test.each([
+    ['has taken few writes', 5, 9],
+    ['has taken more than 2^32 writes', 3 * 2 ** 32 + 5, 3 * 2 ** 32 + 9],
+    ['has taken more than 2^40 writes', 2 ** 42, 2 ** 42 + 9],
+    ['has only a replica that is far behind', 5, 2 ** 36],
+    ['has no replica left', undefined, 2 ** 39]
+  ])('continues above all earlier versions in a partition that %s', (_, known, highest) => {
+    const force = (chain: Chain): Chain => {
+      const { epoch, members: all } = chain.configuration
+      const members = Object.fromEntries(all.map(({ storeId, address }) => [storeId, address]))
+      const group = [store(0), store(3), store(4)]
+      const copy = known === undefined ? null : { last: { ballot: NO_BALLOT, seq: known }, commit: known, level: true, settled: true }
+      const rows = [{ partition: 1, generation: 3, forced: 0, members: group, copy, seats: group, former: [] }]
+      const surveys = all.map(({ storeId }) => ({ storeId, epoch, configurationId: 'c', members, abandoned: [], rows: storeId === store(0) ? rows : [] }))
+      return follow(chain, [], [], [[1, validateOrder(planForce(surveys, [store(3), store(4)]).order)]])
+    }
+    const baseOf = ({ state }: Chain): number => state.forced.get(1)!.era * ERA_NUMBERS
+    const once = force(formed())
+    expect(baseOf(once)).toBeGreaterThan(highest)
+    expect(baseOf(force(once))).toBeGreaterThan(baseOf(once) + 2 ** 39)
   })
 
   test('does not follow an order that comes late, or together with a newcomer, or names who is there or goes', () => {
