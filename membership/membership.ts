@@ -19,6 +19,7 @@ import type { Database, Environment, Transport } from './environment/environment
 import { MembershipError } from './environment/errors.ts'
 import { checkEnvironment, optionChecks } from './environment/option-checks.ts'
 import { openDespiteFakeTimers, withSystem } from './environment/system.ts'
+import { emitGuarded, guardedLog } from './environment/user-callbacks.ts'
 import { whenAborted } from './environment/when-aborted.ts'
 import { factoryChecks } from './factories.ts'
 import { leaveTimeout } from './leaving/leaving.ts'
@@ -68,9 +69,11 @@ function resolveComponents<State> (components: MembershipComponents<State>): Res
   names(components ?? null, COMPONENT_NAMES, 'component')
   const { storage, detector, broadcaster, fold, nextIncarnation } = components
   record(components.environment, 'environment')
-  const environment = withSystem(components.environment)
-  checkEnvironment(environment, 'environment.')
-  const { transport, lookup } = environment
+  const given = withSystem(components.environment)
+  checkEnvironment(given, 'environment.')
+  const { clock, random, transport, lookup } = given
+  const log = guardedLog(given.log)
+  const environment = log === given.log ? given : { ...given, clock, random, transport, log, lookup }
   object<Transport>(transport, 'environment.transport', 'a transport, such as createWebSocketTransport() returns', ['send', 'sendToAll', 'receive', 'onLink'])
   if (lookup != null) callable(lookup, 'environment.lookup', 'looks up the addresses of a host')
   if (storage != null) object<Database>(storage, 'storage', 'an abstract-level database', ['get', 'getMany', 'batch'])
@@ -396,13 +399,7 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
 
   /** Emits an event. An error of one listener is logged, so that the other listeners and the remaining effects of the machine still run. */
   #tell<Name extends keyof MembershipEvents<State>> (name: Name, ...values: MembershipEvents<State>[Name]): void {
-    for (const listener of (this as EventEmitter).rawListeners(name)) {
-      try {
-        Reflect.apply(listener, this, values)
-      } catch (error) {
-        this.#environment.log.error({ error, event: name }, 'a listener failed')
-      }
-    }
+    emitGuarded(this as EventEmitter, name, values, this.#environment.log)
   }
 
   #removed (): void {
