@@ -28,9 +28,9 @@ export const getCommand: Command = {
     const target = reach(given)
     const entry = await withClient(target, client => client.getEntry(key))
     if (given.flag('json')) {
-      const { version } = entry ?? {}
+      const { version, ttlMs } = entry ?? {}
       const found = entry !== undefined
-      terminal.out(jsonLine(found ? { key, found, ...jsonValue(entry.value), version } : { key, found, value: null }))
+      terminal.out(jsonLine(found ? { key, found, ...jsonValue(entry.value), version, ttlMs } : { key, found, value: null }))
     } else if (entry === undefined) {
       terminal.error(`no value for '${visible(key)}'`)
     } else if (terminal.interactive === true && !given.flag('raw')) {
@@ -53,7 +53,8 @@ export const putCommand: Command = {
     stdin: { type: 'boolean', help: 'read the value from standard input, byte for byte' },
     ...IF_VERSION,
     'if-absent': { type: 'boolean', help: 'only if the key has no value' },
-    ttl: { type: 'string', value: 'time', time: 'seconds', help: 'delete the key after this time, such as 500ms, 30s, 10m, 12h or 7d, unless it is written again' }
+    ttl: { type: 'string', value: 'time', time: 'seconds', help: 'delete the key after this time, such as 500ms, 30s, 10m, 12h or 7d, unless it is written again' },
+    'keep-ttl': { type: 'boolean', help: 'an existing key keeps its remaining TTL; --ttl then applies only if the key is created' }
   },
   examples: ['coterie put greeting hello', 'coterie put session:17 open --ttl 30m --if-absent', 'coterie put picture --stdin < picture.png'],
   async run (given, terminal) {
@@ -63,7 +64,7 @@ export const putCommand: Command = {
     }
     const target = reach(given)
     const value = argument === undefined ? Buffer.from(await terminal.input(WIRE_LIMITS.valueBytesMax)) : Buffer.from(argument)
-    const options = { ifVersion: given.integer('if-version'), ...given.flag('if-absent') ? { ifAbsent: true } : {}, ttlMs: given.time('ttl') }
+    const options = { ifVersion: given.integer('if-version'), ifAbsent: given.flag('if-absent'), ttlMs: given.time('ttl'), keepTtl: given.flag('keep-ttl') }
     const version = await withClient(target, client => client.putEntry(key, value, options))
     if (given.flag('json')) terminal.out(jsonLine({ key, bytes: value.length, written: true, version }))
     return EXIT.ok

@@ -55,6 +55,11 @@ export interface PutOptions extends PutConditions {
    * was none. From 1 to ten years. @default the key is never deleted
    */
   readonly ttlMs?: number | undefined
+  /**
+   * An existing key keeps its remaining TTL, or stays permanent. `ttlMs` then applies only if the write creates the key. A key whose TTL has run out
+   * counts as absent. @default false
+   */
+  readonly keepTtl?: boolean | undefined
 }
 
 /** An operation of a batch: abstract-level's, with the options of `put`. */
@@ -194,7 +199,8 @@ export function refuseUnknownOptions (options: object): void {
   refuseUnknownNames(options, CONNECT_NAMES)
 }
 
-const WRITE_NAMES = new Set(['ifVersion', 'ifAbsent', 'ttlMs'])
+/** The options that apply to one operation. */
+export const WRITE_NAMES: ReadonlySet<string> = new Set(['ifVersion', 'ifAbsent', 'ttlMs', 'keepTtl'] satisfies (keyof PutOptions)[])
 
 /**
  * Refuses options of a write that look like a misspelt condition or time to live. If they were ignored, the write would overwrite a value, or never
@@ -205,7 +211,7 @@ export function refuseMisspelt (options: object | undefined): void {
   for (const name in options) {
     // Tested first because this runs for every property of every operation in a batch.
     if (name === 'type' || name === 'key' || name === 'value' || name === 'keyEncoding' || name === 'valueEncoding') continue
-    if (!WRITE_NAMES.has(name) && /^(?:if|ttl)/i.test(name)) fail(`unknown option '${name}': a write has ifVersion, ifAbsent, and ttlMs, which is in milliseconds`)
+    if (!WRITE_NAMES.has(name) && /^(?:if|ttl|keep.?ttl)/i.test(name)) fail(`unknown option '${name}': a write has ifVersion, ifAbsent, keepTtl, and ttlMs, which is in milliseconds`)
   }
 }
 
@@ -241,10 +247,12 @@ export function conditionOf (kind: 'put' | 'del', { ifVersion, ifAbsent }: PutCo
 }
 
 /** The time to live of a value, as it is sent. @throws {StoreError} STORE_INVALID_OPTIONS */
-export function ttlOf (kind: 'put' | 'del', options: Pick<PutOptions, 'ttlMs'> = {}): { ttlMs?: number } {
-  if (options.ttlMs === undefined) return {}
-  if (kind === 'del') return fail('ttlMs is for puts: there is nothing to expire where a key has no value')
-  return { ttlMs: integer(options.ttlMs, 'ttlMs', 1, WIRE_LIMITS.ttlMsMax) }
+export function ttlOf (kind: 'put' | 'del', { ttlMs, keepTtl = false }: Pick<PutOptions, 'ttlMs' | 'keepTtl'> = {}): { ttlMs?: number, keepTtl?: true } {
+  const keep = optionChecks.boolean(keepTtl, 'keepTtl') ? { keepTtl: true } as const : {}
+  if (kind === 'del' && (ttlMs !== undefined || keepTtl)) {
+    return fail(`${ttlMs === undefined ? 'keepTtl' : 'ttlMs'} is for puts: there is nothing to expire where a key has no value`)
+  }
+  return ttlMs === undefined ? keep : { ttlMs: integer(ttlMs, 'ttlMs', 1, WIRE_LIMITS.ttlMsMax), ...keep }
 }
 
 /** The deadline of a call, in milliseconds from now. @throws {StoreError} STORE_INVALID_OPTIONS */

@@ -11,7 +11,7 @@ import {
   callConsistency, type CallOptions, CLIENT_LIMITS, conditionOf, type PutOptions, type ReadOptions, refuseMisspelt, refuseSnapshot, ttlOf
 } from './options.ts'
 import type { Runner } from './runner.ts'
-import { type Versioned, VERSIONS } from './versions.ts'
+import { TTLS, type Versioned, VERSIONS } from './versions.ts'
 
 export type Bytes = Buffer | Uint8Array
 export type BatchEntry = PutOptions & ({ readonly type: 'put', readonly key: Bytes, readonly value: Bytes } | { readonly type: 'del', readonly key: Bytes })
@@ -51,7 +51,7 @@ function checkOperation (operation: Operation): void {
 }
 
 const isPlain = (options: PutOptions | undefined): boolean =>
-  options?.ifVersion === undefined && options?.ifAbsent === undefined && options?.ttlMs === undefined
+  options?.ifVersion === undefined && options?.ifAbsent === undefined && options?.ttlMs === undefined && options?.keepTtl === undefined
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS for a wrong condition or time to live */
 export function putOf (key: Bytes, value: Bytes, options?: PutOptions): Operation {
@@ -140,8 +140,9 @@ function readOf (keys: readonly Bytes[], options: ByteReadOptions | undefined): 
 export async function readOne (runner: Runner, key: Bytes, options?: ByteReadOptions): Promise<Buffer | undefined> {
   const read = readOf([key], options)
   checkKey(key)
-  const { values: [value], versions: [version] } = await ask(runner, 'values', read, runner.router.partitionOf(key), key.length, options)
+  const { values: [value], versions: [version], ttlsMs } = await ask(runner, 'values', read, runner.router.partitionOf(key), key.length, options)
   options?.[VERSIONS]?.push(version!)
+  options?.[TTLS]?.push(ttlsMs?.[0] ?? 0)
   return value == null ? undefined : asBuffer(value)
 }
 
@@ -150,6 +151,7 @@ export async function readMany (runner: Runner, keys: readonly Bytes[], options?
   readOf([], options)
   const values = new Array<Buffer | undefined>(keys.length).fill(undefined)
   const versions = options?.[VERSIONS]
+  const ttlsMs = options?.[TTLS]
   const groups = groupReads(keys, key => runner.router.partitionOf(key))
   const remainingMs = runner.countdown(options)
   await Promise.all(groups.map(async ({ partition, items, places, bytes }) => {
@@ -161,6 +163,7 @@ export async function readMany (runner: Runner, keys: readonly Bytes[], options?
         const place = places[from + index]!
         if (value !== null) values[place] = asBuffer(value)
         if (versions !== undefined) versions[place] = answer.versions[index]!
+        if (ttlsMs !== undefined) ttlsMs[place] = answer.ttlsMs?.[index] ?? 0
       }
       from += answer.values.length
     }
@@ -179,10 +182,10 @@ export async function writeOne (runner: Runner, operation: Operation, options?: 
 export async function writeBatch (runner: Runner, entries: readonly BatchEntry[], options?: ByteWriteOptions): Promise<void> {
   refuseMisspelt(options)
   // abstract-level copies the options of a batch into each of its operations, but not those of a chained batch's `write()`.
-  const { ifVersion, ifAbsent, ttlMs } = options ?? {}
-  const shared = ifVersion ?? ifAbsent ?? ttlMs
+  const { ifVersion, ifAbsent, ttlMs, keepTtl } = options ?? {}
+  const shared = ifVersion ?? ifAbsent ?? ttlMs ?? keepTtl
   const operations = entries.map(given => {
-    const entry = shared === undefined ? given : { ifVersion, ifAbsent, ttlMs, ...given }
+    const entry = shared === undefined ? given : { ifVersion, ifAbsent, ttlMs, keepTtl, ...given }
     return entry.type === 'put' ? putOf(entry.key, entry.value, entry) : delOf(entry.key, entry)
   })
   const groups = groupWrites(operations, key => runner.router.partitionOf(key))

@@ -13,23 +13,31 @@ export interface VersionedEntry<V> {
   readonly value: V
   /** A positive integer. Of two versions of one key the later is higher. How far apart they are means nothing. */
   readonly version: number
+  /** The remaining TTL in milliseconds, at least 1. Absent if the key does not expire. */
+  readonly ttlMs?: number
 }
 
 /** The option that holds the list: one version for each key read (0 if it has no value), or for each operation written. */
 export const VERSIONS = Symbol('versions')
 
-export interface Versioned { readonly [VERSIONS]?: number[] }
+/** The same for the remaining TTL of each key read; 0 for none. */
+export const TTLS = Symbol('ttls')
 
-const collecting = <Options extends object>(versions: number[], options: Options | undefined): Options =>
-  ({ ...options, [VERSIONS]: versions } as Options & Versioned)
+export interface Versioned { readonly [VERSIONS]?: number[], readonly [TTLS]?: number[] }
+
+const entryOf = <V>(value: V, version: number, ttlMs: number): VersionedEntry<V> => ttlMs > 0 ? { value, version, ttlMs } : { value, version }
+
+const collecting = <Options extends object>(versions: number[], options: Options | undefined, ttlsMs?: number[]): Options =>
+  ({ ...options, [VERSIONS]: versions, ...ttlsMs === undefined ? {} : { [TTLS]: ttlsMs } } as Options & Versioned)
 
 /** @param get calls abstract-level's `get` with the given options */
 export async function readEntry<V, Options extends object> (
   get: (options: Options) => Promise<V | undefined>, options: Options | undefined
 ): Promise<VersionedEntry<V> | undefined> {
   const versions: number[] = []
-  const value = await get(collecting(versions, options))
-  return value === undefined ? undefined : { value, version: versions[0]! }
+  const ttlsMs: number[] = []
+  const value = await get(collecting(versions, options, ttlsMs))
+  return value === undefined ? undefined : entryOf(value, versions[0]!, ttlsMs[0]!)
 }
 
 /** @param getMany calls abstract-level's `getMany` with the given options */
@@ -37,8 +45,9 @@ export async function readEntries<V, Options extends object> (
   getMany: (options: Options) => Promise<(V | undefined)[]>, options: Options | undefined
 ): Promise<(VersionedEntry<V> | undefined)[]> {
   const versions: number[] = []
-  const values = await getMany(collecting(versions, options))
-  return values.map((value, index) => value === undefined ? undefined : { value, version: versions[index]! })
+  const ttlsMs: number[] = []
+  const values = await getMany(collecting(versions, options, ttlsMs))
+  return values.map((value, index) => value === undefined ? undefined : entryOf(value, versions[index]!, ttlsMs[index]!))
 }
 
 /**

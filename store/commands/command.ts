@@ -18,6 +18,8 @@ export interface CommandReadOptions {
 export interface CommandPutOptions extends CommandReadOptions {
   /** Time to live, as for a client's `put`. @default the key is never deleted */
   readonly ttlMs?: number | undefined
+  /** An existing key keeps its TTL, and `ttlMs` applies only if the put creates the key. @default false */
+  readonly keepTtl?: boolean | undefined
 }
 
 /** Names one encoding, from which the type of the values follows. */

@@ -26,7 +26,7 @@ export interface RunPlace {
 /** A value that was read. The versions are what the command rests on. */
 interface Read { readonly key: Uint8Array, readonly value: Uint8Array | null, readonly version: number }
 
-const NAMES = Object.freeze(['valueEncoding', 'ttlMs'])
+const NAMES = Object.freeze(['valueEncoding', 'ttlMs', 'keepTtl'])
 const ENCODINGS: readonly unknown[] = Object.freeze(['utf8', 'json', 'view', 'buffer'])
 
 export class CommandRun implements Omit<CommandStore, 'signal'> {
@@ -97,7 +97,12 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
     const encoding = this.#encoding(options)
     const ttlMs = options?.ttlMs
     const expiring = ttlMs === undefined ? {} : { ttlMs: optionChecks.integer(ttlMs, 'ttlMs', 1, WIRE_LIMITS.ttlMsMax) }
-    this.#write({ kind: 'put', key: this.#key(key), value: encode(value, encoding), ...expiring })
+    const put = { kind: 'put', key: this.#key(key), value: encode(value, encoding) } as const
+    if (!optionChecks.boolean(options?.keepTtl ?? false, 'keepTtl')) { this.#write({ ...put, ...expiring }); return }
+    // Only the last write of a key is logged, so it takes over what an earlier one said about the TTL.
+    const earlier = this.#writes.get(keyText(put.key))
+    if (earlier === undefined) this.#write({ ...put, ...expiring, keepTtl: true })
+    else this.#write(earlier.kind === 'put' ? { ...earlier, ...put } : { ...put, ...expiring })
   }
 
   del (key: string | Uint8Array): void {

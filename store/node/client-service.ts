@@ -69,7 +69,9 @@ const POLLS_MAX = 100_000
 /** The two most frequent kinds are built field by field: copying all fields would cost as much as encoding the answer. */
 function responseTo (request: number, cluster: number, answer: Answer): NodeResponse {
   switch (answer.kind) {
-    case 'values': return { kind: 'values', values: answer.values, versions: answer.versions, seq: answer.seq, request, cluster }
+    case 'values':
+      if (answer.ttlsMs !== undefined) return { request, cluster, ...answer }
+      return { kind: 'values', values: answer.values, versions: answer.versions, seq: answer.seq, request, cluster }
     case 'written': return { kind: 'written', seq: answer.seq, request, cluster }
     default: return { request, cluster, ...answer }
   }

@@ -89,6 +89,9 @@ function isOnlyRead ({ kind }: ReplicaInput, effects: readonly Effect[]): boolea
 
 const isEntry = ({ kind }: StoreWrite): boolean => kind === 'entry'
 
+/** True while a replica hands its leadership over, or writes the partition's time so that TTLs continue after a restart. */
+const delaysClose = ({ movesLead, leader }: Replica): boolean => movesLead || leader?.expiry.isLoggingTime === true
+
 export class PartitionHost {
   /** Decides which copies this store sends, and how fast. */
   readonly schedule: TransferSchedule
@@ -433,7 +436,7 @@ export class PartitionHost {
         resolve()
       }
       const cancel = clock.setTimer(limitMs, end)
-      this.#handingOver = () => { if (this.#stopped || ![...this.#replicas.values()].some(({ movesLead }) => movesLead)) end() }
+      this.#handingOver = () => { if (this.#stopped || ![...this.#replicas.values()].some(delaysClose)) end() }
       this.#handingOver()
     })
     // What was sent in this turn leaves at its end. A transport that is closed earlier may lose it.

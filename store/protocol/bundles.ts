@@ -41,7 +41,7 @@ function bundledBytes (request: ClientRequest): number {
   if (request.kind !== 'write' || request.relay !== undefined) return Infinity
   let bytes = WRITE_NUMBERS_BYTES
   for (const operation of request.operations) {
-    if (operation.ifVersion !== undefined) return Infinity
+    if (operation.ifVersion !== undefined || (operation.kind === 'put' && operation.keepTtl === true)) return Infinity
     bytes += OPERATION_NUMBERS_BYTES + operationBytes(operation)
   }
   return bytes

@@ -29,14 +29,15 @@ const key = (value: unknown): Uint8Array => bytes(value, 'a key', WIRE_LIMITS.ke
 /** @throws {StoreError} STORE_INVALID_MESSAGE */
 export function validateOperation (value: unknown): Operation {
   if (!isRecord(value)) return fail('an operation')
-  if (value.kind === 'put' && value.ifVersion === undefined && value.ttlMs === undefined) {
+  if (value.kind === 'put' && value.ifVersion === undefined && value.ttlMs === undefined && value.keepTtl === undefined) {
     return { kind: 'put', key: key(value.key), value: bytes(value.value, 'a value', WIRE_LIMITS.valueBytesMax) }
   }
   const condition = value.ifVersion === undefined ? {} : { ifVersion: natural(value.ifVersion, 'a version') }
   if (value.kind === 'put') {
     const ttl = value.ttlMs === undefined ? {} : { ttlMs: natural(value.ttlMs, 'a time to live', WIRE_LIMITS.ttlMsMax) }
     if (ttl.ttlMs === 0) return fail('no time to live')
-    return { kind: 'put', key: key(value.key), value: bytes(value.value, 'a value', WIRE_LIMITS.valueBytesMax), ...condition, ...ttl }
+    const keep = value.keepTtl === undefined ? {} : value.keepTtl === true ? { keepTtl: true } as const : fail('keepTtl')
+    return { kind: 'put', key: key(value.key), value: bytes(value.value, 'a value', WIRE_LIMITS.valueBytesMax), ...condition, ...ttl, ...keep }
   }
   if (value.kind === 'del') return { kind: 'del', key: key(value.key), ...condition }
   return fail('the kind of an operation')
@@ -245,7 +246,10 @@ export function validateNodeResponse (value: unknown): NodeResponse {
       const values = list(value.values, 'values', WIRE_LIMITS.keysPerReadMax, item => item === null ? null : bytes(item, 'a value', WIRE_LIMITS.valueBytesMax))
       const versions = list(value.versions, 'versions', WIRE_LIMITS.keysPerReadMax, item => natural(item, 'a version'))
       if (versions.length !== values.length) return fail('values and versions of different lengths')
-      return { kind: 'values', request, cluster, values, versions, seq: natural(value.seq, 'a sequence number') }
+      const seq = natural(value.seq, 'a sequence number')
+      if (value.ttlsMs === undefined) return { kind: 'values', request, cluster, values, versions, seq }
+      const ttlsMs = list(value.ttlsMs, 'TTLs', values.length, ttl => natural(ttl, 'a TTL', WIRE_LIMITS.ttlMsMax))
+      return { kind: 'values', request, cluster, values, versions, ttlsMs, seq }
     }
     case 'error': {
       const code = STORE_ERROR_CODES.find(known => known === value.code) ?? fail('an error code')

@@ -70,7 +70,8 @@ interface Condition { readonly ifVersion?: number }
  * hold on the state before it.
  */
 export type Operation = Condition & (
-  | { readonly kind: 'put', readonly key: Uint8Array, readonly value: Uint8Array, readonly ttlMs?: number }
+  /** With `keepTtl`, a key that has a value keeps its expiry time, and `ttlMs` applies only if it has no value. */
+  | { readonly kind: 'put', readonly key: Uint8Array, readonly value: Uint8Array, readonly ttlMs?: number, readonly keepTtl?: true }
   | { readonly kind: 'del', readonly key: Uint8Array })
 
 /** Bytes of an operation's key and value. */
@@ -210,7 +211,15 @@ export type NodeResponse = OfCluster & (
    * For each key its value or null, and its version: the log position of the write, or 0 if there is no value. The answer has all keys, or only the
    * first ones (at least one) if their values reach `readBytesMax`. `seq` is the log position of the partition.
    */
-  | { readonly kind: 'values', readonly request: number, readonly values: readonly (Uint8Array | null)[], readonly versions: readonly number[], readonly seq: number }
+  | {
+    readonly kind: 'values'
+    readonly request: number
+    readonly values: readonly (Uint8Array | null)[]
+    readonly versions: readonly number[]
+    /** The remaining TTL of each value, 0 for none. Absent if no value expires. */
+    readonly ttlsMs?: readonly number[]
+    readonly seq: number
+  }
   /** The write is committed at the log position `seq`, which is also the version of its keys. */
   | { readonly kind: 'written', readonly request: number, readonly seq: number }
   /** What a command answered (command-outcome.ts). Its changes are committed at the log position `seq`. */

@@ -4,7 +4,7 @@
  *
  *     [1, request, cluster, partition, key]                                get
  *     [2, request, cluster, partition, key, value, client, number, base]   put
- *     [3, request, cluster, seq, value or null, version]                   answer to a get
+ *     [3, request, cluster, seq, value or null, version]                   answer to a get; a remaining TTL may follow
  *     [4, request, cluster, seq]                                           answer to a put
  *
  * Nobody has to use them. A node answers in a short form only if it was asked in one.
@@ -26,7 +26,7 @@ export function shortRequest (message: ClientRequest): unknown {
   } else if (message.kind === 'write' && message.operations.length === 1) {
     const { request, cluster, partition, id, operations, relay } = message
     const put = operations[0]!
-    if (put.kind === 'put' && (put.ifVersion ?? put.ttlMs ?? relay) === undefined) {
+    if (put.kind === 'put' && (put.ifVersion ?? put.ttlMs ?? put.keepTtl ?? relay) === undefined) {
       return [PUT, request, cluster, partition, put.key, put.value, id.client, id.number, id.base]
     }
   }
@@ -37,8 +37,10 @@ export function shortRequest (message: ClientRequest): unknown {
 export function shortResponse (message: NodeResponse): unknown {
   const { request, cluster } = message
   if (message.kind === 'written') return [WRITTEN, request, cluster, message.seq]
-  if (message.kind === 'values' && message.values.length === 1) return [VALUE, request, cluster, message.seq, message.values[0], message.versions[0]]
-  return message
+  if (message.kind !== 'values' || message.values.length !== 1) return message
+  const short = [VALUE, request, cluster, message.seq, message.values[0], message.versions[0]]
+  if (message.ttlsMs !== undefined) short.push(message.ttlsMs[0])
+  return short
 }
 
 /** Gives the values of a short form their names, without checking them. Anything else is returned as it is. */
@@ -53,7 +55,9 @@ export function longForm (message: unknown): unknown {
       const id = { client: list[6], number: list[7], base: list[8] }
       return { kind: 'write', request, cluster, partition: list[3], id, operations: [{ kind: 'put', key: list[4], value: list[5] }] }
     }
-    case VALUE: return { kind: 'values', request, cluster, seq: list[3], values: [list[4]], versions: [list[5]] }
+    case VALUE:
+      if (list.length > 6) return { kind: 'values', request, cluster, seq: list[3], values: [list[4]], versions: [list[5]], ttlsMs: [list[6]] }
+      return { kind: 'values', request, cluster, seq: list[3], values: [list[4]], versions: [list[5]] }
     case WRITTEN: return { kind: 'written', request, cluster, seq: list[3] }
     default: return message
   }

@@ -40,7 +40,7 @@ export async function types (): Promise<void> {
   expectTypeOf(text.sublevel<string, User>('s', { valueEncoding: 'json' }).watch('').next()).resolves
     .toEqualTypeOf<Awaited<ReturnType<ReturnType<Client<string, User>['watch']>['next']>>>()
   expectTypeOf(sublevel.sublevel('t', { keyEncoding: 'buffer' }).getEntry(Buffer.from('k'))).resolves
-    .toEqualTypeOf<{ readonly value: string, readonly version: number } | undefined>()
+    .toEqualTypeOf<{ readonly value: string, readonly version: number, readonly ttlMs?: number } | undefined>()
   await text.get('a', { consistency: 'stale' })
   await text.getMany(['a'], { consistency: 'session' })
   await text.has('a', { consistency: 'stale', deadlineMs: 5 })

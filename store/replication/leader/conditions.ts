@@ -23,15 +23,23 @@ import type { Term } from '../state/term.ts'
 /** Maximum number of keys, besides those of one request, whose versions are known between two ticks. */
 const KNOWN_MAX = 1000
 
-/** A key that may have a condition. */
-type Conditional = Pick<Operation, 'key' | 'ifVersion'>
+/** A key that may have a condition, or keep its TTL. */
+type Conditional = Pick<Operation, 'key' | 'ifVersion'> & { readonly keepTtl?: true }
 
 /** A key whose version is being read. Invariant: `readers >= 1`. */
 interface Reading {
   readers: number
   /** The version at the end of the log, once known: from the disk, or from an entry that was logged since. */
   version: number | undefined
+  /** When that version expires, in the partition's time. */
+  expires: number | undefined
 }
+
+/** A key at the end of the log. `version` is 0 if it has no value. */
+export interface KeyState { readonly version: number, readonly expires: number | undefined }
+
+const itemOf = (value: Uint8Array, seq: number, expires: number | undefined): Found[number] =>
+  expires === undefined ? { value, seq } : { value, seq, expires }
 
 export class Conditions {
   readonly #term: Term
@@ -45,7 +53,7 @@ export class Conditions {
    * The versions that were read lately, kept up to date. What a command has read need not be read again when it ends, and the next command finds what
    * this one has logged.
    */
-  readonly #known = new Map<string, number>()
+  readonly #known = new Map<string, KeyState>()
   /** False only while `#reading` and `#known` are empty. Then writes need not look at them. */
   #hasVersions = false
 
@@ -60,11 +68,11 @@ export class Conditions {
     const uncommitted = this.#uncommitted.get(keyText(key))
     if (uncommitted !== undefined) {
       const { seq, change } = uncommitted
-      return change.kind === 'put' ? { value: change.value, seq } : null
+      return change.kind === 'put' ? itemOf(change.value, seq, change.expires) : null
     }
     const pending = this.#term.copy.pending(key)
     if (pending === undefined) return undefined
-    return pending.value === null ? null : { value: pending.value, seq: pending.seq }
+    return pending.value === null ? null : itemOf(pending.value, pending.seq, pending.expires)
   }
 
   #index (): void {
@@ -78,15 +86,21 @@ export class Conditions {
 
   /** The version of a key at the end of the log, 0 where it has no value; undefined where the disk must be asked. */
   #version (key: Uint8Array): number | undefined {
-    const latest = this.latest(key)
-    if (latest !== undefined) return latest?.seq ?? 0
-    const text = keyText(key)
-    return this.#reading.get(text)?.version ?? this.#known.get(text)
+    return this.stateOf(key)?.version
   }
 
-  /** The keys whose versions must be read before `failed` can decide. */
+  /** The version and expiry time of a key at the end of the log; undefined where the disk must be asked. */
+  stateOf (key: Uint8Array): KeyState | undefined {
+    const latest = this.latest(key)
+    if (latest !== undefined) return { version: latest?.seq ?? 0, expires: latest?.expires }
+    const text = keyText(key)
+    const { version, expires } = this.#reading.get(text) ?? {}
+    return version === undefined ? this.#known.get(text) : { version, expires }
+  }
+
+  /** The keys that must be read before `failed` can decide, and before `stateOf` knows the TTLs to keep. */
   unknown (operations: readonly Conditional[]): Uint8Array[] {
-    return operations.filter(({ key, ifVersion }) => ifVersion !== undefined && this.#version(key) === undefined).map(({ key }) => key)
+    return operations.filter(({ key, ifVersion, keepTtl }) => (ifVersion ?? keepTtl) !== undefined && this.#version(key) === undefined).map(({ key }) => key)
   }
 
   /** The first condition that does not hold at the end of the log, as it is at this moment. */
@@ -109,7 +123,7 @@ export class Conditions {
       const text = keyText(key)
       const reading = this.#reading.get(text)
       // A version that is in memory now may be gone from there when the disk answers, and the disk may be read before it has that version.
-      if (reading === undefined) this.#reading.set(text, { readers: 1, version: this.#version(key) })
+      if (reading === undefined) this.#reading.set(text, { readers: 1, version: undefined, expires: undefined, ...this.stateOf(key) })
       else reading.readers++
     }
     const token = this.#out.token()
@@ -130,12 +144,16 @@ export class Conditions {
     if (fetch === undefined) return false
     this.#fetches.delete(token)
     const readings = fetch.keys.map(key => this.#reading.get(keyText(key))!)
-    readings.forEach((reading, index) => { reading.version ??= found[index]?.seq ?? 0 })
+    readings.forEach((reading, index) => {
+      if (reading.version !== undefined) return
+      reading.version = found[index]?.seq ?? 0
+      reading.expires = found[index]?.expires
+    })
     fetch.then(found)
     if (this.#known.size > KNOWN_MAX) this.#known.clear()
     fetch.keys.forEach((key, index) => {
-      const { version } = readings[index]!
-      this.#known.set(keyText(key), version!)
+      const { version, expires } = readings[index]!
+      this.#known.set(keyText(key), { version: version!, expires })
       if (--readings[index]!.readers === 0) this.#reading.delete(keyText(key))
     })
     return true
@@ -148,9 +166,11 @@ export class Conditions {
     for (const change of body.operations!) {
       const text = keyText(change.key)
       const version = change.kind === 'put' ? entry.seq : 0
+      const expires = change.kind === 'put' ? change.expires : undefined
       const reading = this.#reading.get(text)
       if (reading !== undefined) reading.version = version
-      if (this.#known.has(text)) this.#known.set(text, version)
+      if (reading !== undefined) reading.expires = expires
+      if (this.#known.has(text)) this.#known.set(text, { version, expires })
     }
     return entry
   }

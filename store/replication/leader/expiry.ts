@@ -5,21 +5,23 @@
  * carries it. During one term it runs with the leader's monotonic clock; the next leader goes on from the last time in the history. So the
  * times of any two entries differ by no more than what really passed between them, whichever leaders logged them, and whatever wall clocks
  * say. A value may be removed later than it should be, never earlier. The time without a leader, and since the last entry that carries the
- * time, does not count. So while values wait to expire, a leader logs the time now and then.
+ * time, does not count. So while values wait to expire, a leader logs the time now and then, and before it hands over or closes.
  *
  * An expired value is there until an entry removes it, and gone when that is committed, as with any deletion (rule S10). No clock is looked
  * at to answer a read. The leader finds the expired values in an index on its disk (see ../../storage/reader.ts), whose records may
  * be out of date. So an entry removes only versions that are still the last ones at the end of the log. No value is missed: the index is
  * searched up to `time` once the data has everything that was logged until then, and whatever is logged later expires after `time`.
+ * That also holds for a put that keeps its key's TTL, because a value whose time has come is removed before such a put is logged.
  *
  * Pure.
  */
+import { keyText } from '../../log/copy.ts'
 import type { EffectQueue, Expiring } from '../../log/effects.ts'
 import { type Change, CHANGED_KEYS_BYTES_MAX, ownOperation } from '../../log/entries.ts'
 import { type Operation, WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import type { Term } from '../state/term.ts'
-import type { Conditions } from './conditions.ts'
+import type { Conditions, KeyState } from './conditions.ts'
 
 /**
  * Expiry times are rounded up, so that a key which is written again and again does not leave a record in the index each time: the records
@@ -50,6 +52,8 @@ export class Expiry {
   #logged = 0
   /** The last entry that was logged only to carry the time. */
   #stamp = 0
+  /** True once the time was logged because this store closes. */
+  #hasClosed = false
   /** Nothing expires before this time. */
   #earliest = Infinity
   /** The same for the values that were logged since the present search began. */
@@ -80,24 +84,42 @@ export class Expiry {
     return this.#base + Math.floor(now - this.#since)
   }
 
-  /** The remaining TTL of a value that expires at this partition time. It is at least 1 ms: a value exists until an entry removes it. */
+  /** The remaining TTL of a value that expires at this partition time. */
   remainingMs (expires: number): number {
-    return Math.max(1, Math.min(WIRE_LIMITS.ttlMsMax, expires - this.#time(this.#state.now)))
+    return remainingMs(expires, this.#time(this.#state.now))
+  }
+
+  /** Logs the removal of the expired values whose TTL these operations would keep. Call it before their conditions are checked. */
+  removeExpired (operations: readonly Operation[]): void {
+    if (!operations.some(keepsTtl)) return
+    const time = this.#time(this.#state.now)
+    const expired = operations.filter(operation => keepsTtl(operation) && (this.#conditions.stateOf(operation.key)!.expires ?? Infinity) <= time)
+    if (expired.length > 0) this.#remove(expired.map(({ key }) => key), 0)
   }
 
   /** The changes of operations that are logged now, with the times at which values expire. */
   changes (operations: readonly Operation[]): { readonly operations: readonly Change[], readonly time?: number } {
     let time: number | undefined
-    const changes = operations.map((operation): Change => {
+    /** By key, what the earlier operations of this write have left. */
+    const written = operations.some(keepsTtl) ? new Map<string, KeyState>() : undefined
+    const changeOf = (operation: Operation): Change => {
       const { key } = operation
       if (operation.kind === 'del') return { kind: 'del', key }
-      const { value } = operation
-      if (operation.ttlMs === undefined) return { kind: 'put', key, value }
+      const { value, ttlMs, keepTtl } = operation
+      const before = keepTtl === true ? written!.get(keyText(key)) ?? this.#conditions.stateOf(key)! : undefined
+      const kept = before !== undefined && before.version > 0 ? before : undefined
+      if ((kept === undefined ? ttlMs : kept.expires) === undefined) return { kind: 'put', key, value }
       time ??= this.#takeTime(this.#state.now)
-      const expires = expiryOf(time, operation.ttlMs)
+      // A TTL that later writes keep leaves one record in the index, so it needs no rounding.
+      const expires = kept?.expires ?? (keepTtl === true ? time + ttlMs! : expiryOf(time, ttlMs!))
       this.#earliest = Math.min(this.#earliest, expires)
       this.#earliestLater = Math.min(this.#earliestLater, expires)
       return { kind: 'put', key, value, expires }
+    }
+    const changes = operations.map(operation => {
+      const change = changeOf(operation)
+      written?.set(keyText(change.key), change.kind === 'put' ? { version: this.#term.copy.last + 1, expires: change.expires } : { version: 0, expires: undefined })
+      return change
     })
     return time === undefined ? { operations: changes } : { operations: changes, time }
   }
@@ -126,12 +148,21 @@ export class Expiry {
       this.#out.push({ kind: 'expiring', token, copy: copy.number, after: this.#after, limit: options.expiryBatchMax + 1 })
       this.#search = { kind: 'reading', token, time: this.#search.time }
     }
+    const closes = !this.#hasClosed && this.#state.closing.stores.has(this.#state.self)
+    if (closes) this.#hasClosed = true
     // Only one such entry at a time, in case nothing gets committed.
-    if (this.#earliest < Infinity && time - this.#logged >= options.expiryStampMs && copy.commit >= this.#stamp) {
-      this.#stamp = this.#term.append({ kind: 'noop', time: this.#takeTime(now) }).seq
-      this.#term.flush(now)
-    }
+    if (closes || (time - this.#logged >= options.expiryStampMs && copy.commit >= this.#stamp)) this.logTime(now)
   }
+
+  /** Logs the partition's time if values wait to expire, so that the next leader continues from here. */
+  logTime (now: number): void {
+    if (this.idle || this.#time(now) === this.#logged) return
+    this.#stamp = this.#term.append({ kind: 'noop', time: this.#takeTime(now) }).seq
+    this.#term.flush(now)
+  }
+
+  /** True until this store's disk has the last entry that carries only the time. */
+  get isLoggingTime (): boolean { return this.#term.members.holds(this.#state.self) < this.#stamp }
 
   /** The index was read. */
   found (token: number, records: readonly Expiring[]): void {
@@ -146,6 +177,7 @@ export class Expiry {
     this.#conditions.holding(due.map(({ key, seq }) => ({ kind: 'del', key, ifVersion: seq })), holding => {
       if (this.#term.phase !== 'serving') { this.clear(); return }
       this.#remove(holding.map(({ key }) => key), Math.min(search.time, next - 1))
+      this.#search = { kind: 'removing', seq: this.#term.copy.last }
       this.#after = due.at(-1)!
     })
   }
@@ -168,7 +200,6 @@ export class Expiry {
       bytes += key.length
     }
     log(swept)
-    this.#search = { kind: 'removing', seq: copy.last }
   }
 
   /** Gives up the present search. Another one begins with the next tick. */
@@ -178,6 +209,11 @@ export class Expiry {
     this.#earliest = 0
   }
 }
+
+const keepsTtl = (operation: Operation): boolean => operation.kind === 'put' && operation.keepTtl === true
+
+/** The remaining TTL at the partition's time `time`. It is at least 1 ms: a value exists until an entry removes it. */
+export const remainingMs = (expires: number, time: number): number => Math.max(1, Math.min(WIRE_LIMITS.ttlMsMax, expires - time))
 
 /** The partition's time at which a value expires that is logged at `time`. */
 export function expiryOf (time: number, ttlMs: number): number {

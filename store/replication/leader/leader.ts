@@ -92,7 +92,7 @@ export class Leader implements Term {
     this.handover = new Handover(state, this, out, seat)
     this.#check = new LeadershipCheck(state, this, out, this.#retryTimer)
     this.lease = new ReadLease(state, this)
-    this.reads = new Reads(this, out, this.lease)
+    this.reads = new Reads(this, out, this.lease, expires => this.expiry.remainingMs(expires))
     this.scans = new Scans(this, out, expires => this.expiry.remainingMs(expires))
     this.#conditions = new Conditions(this, out)
     this.expiry = new Expiry(state, this, out, this.#conditions)
@@ -230,6 +230,7 @@ export class Leader implements Term {
   }
 
   pause (): void {
+    this.expiry.logTime(this.#state.now)
     this.#phase = 'pausing'
   }
 

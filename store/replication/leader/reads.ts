@@ -19,6 +19,7 @@ import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import type { ReadRequest } from '../state/host.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import type { Term } from '../state/term.ts'
+import { remainingMs } from './expiry.ts'
 import type { ReadLease } from './read-lease.ts'
 
 /**
@@ -36,7 +37,9 @@ export class Lookup {
     this.copy = copy
     this.#values = request.keys.map(key => {
       const pending = copy.pending(key)
-      return pending === undefined ? undefined : pending.value === null ? null : { key, value: pending.value, seq: pending.seq }
+      if (pending === undefined) return undefined
+      const { value, seq, expires } = pending
+      return value === null ? null : expires === undefined ? { key, value, seq } : { key, value, seq, expires }
     })
   }
 
@@ -62,17 +65,22 @@ export class Lookup {
   /**
    * The answer names the present commit index: the disk may have been read after more was committed, and a client that has seen that must
    * not go back.
+   * @param ttlOf the remaining TTL of a value. By default it counts from the last time in the log, which is all that a follower knows.
    */
-  answer (): Answer {
+  answer (ttlOf = (expires: number): number => remainingMs(expires, this.copy.time)): Answer {
     const [values, versions]: [(Uint8Array | null)[], number[]] = [[], []]
     let bytes = 0
+    let expire = false
     for (const item of this.#values) {
       if (item === undefined || bytes >= WIRE_LIMITS.readBytesMax) break
       values.push(item?.value ?? null)
       versions.push(item?.seq ?? 0)
       bytes += item?.value.length ?? 0
+      expire ||= item?.expires !== undefined
     }
-    return { kind: 'values', values, versions, seq: this.copy.commit }
+    if (!expire) return { kind: 'values', values, versions, seq: this.copy.commit }
+    const ttlsMs = this.#values.slice(0, values.length).map(item => item?.expires === undefined ? 0 : ttlOf(item.expires))
+    return { kind: 'values', values, versions, ttlsMs, seq: this.copy.commit }
   }
 }
 
@@ -84,16 +92,18 @@ export class Reads {
   readonly #term: Term
   readonly #out: EffectQueue
   readonly #lease: ReadLease
+  readonly #ttlOf: (expires: number) => number
   /** Reads that wait for a confirmation of the ballot. */
   readonly #unconfirmed = new Set<ReadRequest>()
   readonly #fetches = new Map<number, Fetch>()
   /** Number of answers given under a lease. */
   leased = 0
 
-  constructor (term: Term, out: EffectQueue, lease: ReadLease) {
+  constructor (term: Term, out: EffectQueue, lease: ReadLease, ttlOf: (expires: number) => number) {
     this.#term = term
     this.#out = out
     this.#lease = lease
+    this.#ttlOf = ttlOf
   }
 
   /** Number of reads that were not answered yet. */
@@ -133,7 +143,7 @@ export class Reads {
 
   #answer ({ lookup, leased }: Fetch): void {
     if (leased) this.leased++
-    this.#out.respond(lookup.request.ticket, lookup.answer())
+    this.#out.respond(lookup.request.ticket, lookup.answer(this.#ttlOf))
   }
 
   /** The term is over. The disk may return values of a copy that is not in use any more: reads that wait for them get `answer`. */

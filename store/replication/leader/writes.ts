@@ -83,7 +83,8 @@ export class Writes {
       this.#reading.add(request)
       this.#latest.read(request, () => { this.#reading.delete(request) })
     } else {
-      const unknown = this.#conditions.unknown(request.command?.reads ?? request.operations)
+      const { command, operations } = request
+      const unknown = this.#conditions.unknown(command === undefined ? operations : [...command.reads, ...operations])
       if (unknown.length === 0) this.#log(request)
       else this.#read(request, unknown)
     }
@@ -119,6 +120,7 @@ export class Writes {
   }
 
   #log ({ ticket, id, operations, command }: WriteRequest): void {
+    this.#expiry.removeExpired(operations)
     if (command !== undefined) { this.#logCommand(ticket, id, operations, command); return }
     const failed = this.#conditions.failed(operations)
     if (!this.#admit(ticket, failed === undefined ? operations : [])) return

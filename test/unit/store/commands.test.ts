@@ -45,6 +45,13 @@ const commands: Commands = {
   returns: (_store, kind: string) => kind === 'nothing' ? undefined : kind === 'long' ? 'x'.repeat(64 * 1024) : new URL('http://a.test'),
   echo: (_store, input: unknown) => input,
   writes: (store, [key, value]: [string, string]) => { store.put(key, value) },
+  keeping: store => {
+    store.put('{k}old', 'b', { keepTtl: true, ttlMs: 1 })
+    store.put('{k}twice', 'a', { ttlMs: 60_000 })
+    store.put('{k}twice', 'b', { keepTtl: true })
+    store.del('{k}anew')
+    store.put('{k}anew', 'b', { keepTtl: true })
+  },
   expiring: store => { store.put('e', 'short', { ttlMs: 50 }) }
 }
 
@@ -105,10 +112,17 @@ describe('a command', () => {
     expect(await db.run('echo', value, { tag: 'e' })).toStrictEqual(value)
   })
 
+  test('can keep the TTL of a key, also one that it has just set or removed', async () => {
+    await db.batch(['{k}old', '{k}anew'].map(key => ({ type: 'put', key, value: 'a' })), { ttlMs: 60_000 })
+    await db.run('keeping', null, { tag: 'k' })
+    const entries = await db.getEntries(['{k}old', '{k}twice', '{k}anew'])
+    expect(entries.map(entry => [entry?.value, entry?.ttlMs === undefined ? 'permanent' : entry.ttlMs > 1])).toEqual([['b', true], ['b', true], ['b', 'permanent']])
+  })
+
   test('gives its keys the version that the client is told, and a time to live', async () => {
     const { value, version } = await db.runEntry('expiring', null, { tag: 'e' })
     expect(value).toBeNull()
-    expect(await db.getEntry('e')).toEqual({ value: 'short', version })
+    expect(await db.getEntry('e')).toMatchObject({ value: 'short', version })
     await expect.poll(() => db.get('e'), { timeout: 5000 }).toBeUndefined()
   })
 })

@@ -9,7 +9,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { expiryOf } from '../../../store/replication/leader/expiry.ts'
-import { of, ReplicaNet } from './replica-harness.ts'
+import { bytes, id, of, ReplicaNet } from './replica-harness.ts'
 
 function formed (stores = 'ABC', options = {}): ReplicaNet {
   const net = new ReplicaNet(stores, options)
@@ -172,6 +172,87 @@ test('the first leader of a generation goes on from there, too', () => {
   expect([net.leader, net.data('D').x]).toEqual(['D', '1'])
   net.pass(5000)
   expect(net.data('D')).toEqual({})
+})
+
+let tickets = 1000
+
+/** Puts a value at A with `keepTtl`. */
+function keep (net: ReplicaNet, key: string, value: string, ttlMs?: number): void {
+  const operation = { kind: 'put', key: bytes(key), value: bytes(value), keepTtl: true, ...ttlMs === undefined ? {} : { ttlMs } } as const
+  net.input('A', { kind: 'write', ticket: ++tickets, id: net.operation(net.replica('A').copy!.commit), operations: [operation] })
+}
+
+function ttlOf (net: ReplicaNet, key: string, store = 'A'): number | undefined {
+  const ticket = net.read(store, key)
+  net.settle()
+  const answer = net.answers.get(ticket)!
+  if (answer.kind !== 'values') throw new Error(net.answer(ticket))
+  return answer.ttlsMs?.[0]
+}
+
+test('keepTtl keeps the expiry time, whether the value is uncommitted, in memory or on the disk', () => {
+  const net = formed()
+  keep(net, 'x', '1', 3000)
+  keep(net, 'x', '2', 9000)
+  net.settle()
+  keep(net, 'x', '3')
+  net.pass(2000)
+  keep(net, 'x', '4', 9000)
+  net.settle()
+  expect([read(net, 'A', 'x'), ttlOf(net, 'x')]).toEqual(['value 4', 1000])
+  net.pass(1200)
+  expect(read(net, 'A', 'x')).toBe('none')
+  net.pass(1000)
+  for (const store of 'ABC') expect(net.data(store)).toEqual({})
+})
+
+test('keepTtl leaves a permanent key permanent', () => {
+  const net = formed()
+  net.write('A', 'x', '1')
+  keep(net, 'x', '2', 100)
+  keep(net, 'y', '1')
+  net.pass(1000)
+  expect([net.data('B'), ttlOf(net, 'x')]).toEqual([{ x: '2', y: '1' }, undefined])
+})
+
+test('a key that is rewritten with keepTtl all the time expires on time, and starts a new TTL', () => {
+  const net = formed()
+  keep(net, 'x', '1', 500)
+  net.settle()
+  // No tick, so the leader has not looked for expired values.
+  net.now += 500
+  keep(net, 'x', '2', 500)
+  expect([expiries(net), ttlOf(net, 'x')]).toEqual([['x='], 500])
+  net.pass(1000)
+  expect(net.data('B')).toEqual({})
+})
+
+test.each(['A', 'ABC'])('an orderly restart of all of %s loses none of the time that has passed', stores => {
+  const net = formed(stores, { expiryStampMs: 1_000_000 })
+  keep(net, 'x', '1', 5000)
+  net.pass(3000)
+  net.closing.changeView(new Map([...stores].map(store => [id(store), 0])))
+  for (const store of stores) net.closing.add(id(store), 0)
+  net.tick(0)
+  expect(net.replica('A').leader!.expiry.isLoggingTime).toBe(true)
+  net.settle()
+  expect(net.replica('A').leader!.expiry.isLoggingTime).toBe(false)
+  for (const store of stores) net.crash(store)
+  net.closing.changeView(new Map())
+  for (const store of stores) net.restart(store)
+  net.view(2, stores, stores)
+  net.pass(500)
+  expect(ttlOf(net, 'x')).toBeLessThanOrEqual(2000)
+})
+
+test.each([['another leader', 'BAC'], ['another group', 'DBC']])('a handover to %s loses none of the time that has passed', (_, seats) => {
+  const net = formed('ABC', { expiryStampMs: 1_000_000 })
+  keep(net, 'x', '1', 9000)
+  net.pass(4000)
+  net.view(2, 'ABCD', seats)
+  net.pass(2000)
+  expect(net.leader).toBe(seats[0])
+  expect(ttlOf(net, 'x', seats[0])).toBeLessThanOrEqual(3200)
 })
 
 test('so many at a time, also where all are due at once', () => {
