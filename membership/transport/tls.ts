@@ -4,6 +4,7 @@
  * The processes of a cluster are servers and clients of each other, so usually one certificate and one authority are used for both. With
  * `requestCert`, a process without a certificate of that authority is refused.
  */
+import { createPrivateKey, X509Certificate } from 'node:crypto'
 import { type ConnectionOptions, createSecureContext, type SecureContextOptions, type Server, type TlsOptions } from 'node:tls'
 import type { Log } from '../environment/environment.ts'
 import { type Checks, shown } from '../environment/checks.ts'
@@ -33,6 +34,26 @@ export function refuseMisspeltTls (given: object, prefix = '', { fail }: Checks 
   if (problem !== undefined) fail(problem)
 }
 
+/**
+ * Checks that a secure context can be made of the options, and that each certificate has its key. OpenSSL keeps one pair for each type of key, so
+ * it accepts an EC key beside an RSA certificate, and then fails every handshake.
+ * @throws {Error} with the reason
+ */
+export function tryTls (options: TransportTls): void {
+  createSecureContext(options)
+  const { cert, key, passphrase } = options
+  if (!cert || !key) return
+  const keys = [key].flat().map(one => {
+    const given = typeof one === 'object' && 'pem' in one ? one : { pem: one, passphrase }
+    return createPrivateKey({ key: given.pem, passphrase: given.passphrase ?? passphrase })
+  })
+  for (const certificate of [cert].flat().map(chain => new X509Certificate(chain))) {
+    if (keys.some(one => certificate.checkPrivateKey(one))) continue
+    const types = keys.map(one => one.asymmetricKeyType).join(', ')
+    throw new Error(`the key (${types}) does not belong to the certificate (${certificate.publicKey.asymmetricKeyType})`)
+  }
+}
+
 /** Refuses options with which no connection could be made. */
 function checkTls (options: TransportTls, checks: Checks): void {
   const form: unknown = options
@@ -41,7 +62,7 @@ function checkTls (options: TransportTls, checks: Checks): void {
   }
   refuseMisspeltTls(options, 'tls.', checks)
   try {
-    createSecureContext(options)
+    tryTls(options)
   } catch (cause) {
     checks.fail(`tls cannot be used: ${(cause as Error).message}`, cause)
   }
@@ -71,6 +92,7 @@ export function latestTls (source: TlsSource, log: Log, checks = optionChecks): 
       if (next === latest || next === refused) return latest!
       refused = next
       checkTls(next, checks)
+      if (latest?.cert && latest.key && !next.cert !== !next.key) checks.fail(`tls cannot be used: its ${next.key ? 'cert' : 'key'} is missing`)
       refused = undefined
       if (latest !== undefined) log.info({}, 'new connections use the new certificates')
       latest = next

@@ -3,8 +3,7 @@
  *
  * Owns nothing.
  */
-import { createSecureContext } from 'node:tls'
-import type { TransportTls } from '../../membership/transport/tls.ts'
+import { type TransportTls, tryTls } from '../../membership/transport/tls.ts'
 import { tlsFromFiles } from '../../membership/transport/tls-files.ts'
 import { type Arguments, CLIENT_OPTIONS, type OptionSpecs, UsageError } from './command.ts'
 
@@ -38,7 +37,7 @@ export function tlsOf (given: Arguments): (() => TransportTls) | undefined {
   const files = { ca, cert, key, ...servername === undefined ? {} : { servername }, ...requestCert ? { requestCert } : {} }
   const tls = tlsFromFiles(files)
   try {
-    createSecureContext(tls())
+    tryTls(tls())
   } catch (cause) {
     const names = Object.entries({ ca, cert, key }).flatMap(([name, path]) => path === undefined ? [] : [`--tls-${name}`])
     throw new UsageError(`${names.join(', ')}: ${(cause as Error).message}`, 'give the paths of PEM files that this process may read, with the key of this certificate')

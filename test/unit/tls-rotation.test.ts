@@ -5,13 +5,14 @@
  * or is reported with every connection; connections that end when the files change.
  */
 import { execFileSync } from 'node:child_process'
+import { createPrivateKey, generateKeyPairSync } from 'node:crypto'
 import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { connect as connectTls } from 'node:tls'
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest'
 import { silentLog } from '../../membership/index.ts'
-import { latestTls } from '../../membership/transport/tls.ts'
+import { latestTls, type TransportTls } from '../../membership/transport/tls.ts'
 import { type Client, connect, type KillableNode, startNode, tlsFromFiles } from '../../store/index.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'coterie-rotation-'))
@@ -114,6 +115,29 @@ test('a function of the user: an error at the start is passed on, a later one ke
   expect(latest()).toBe(good)
   expect(latest()).toBe(good)
   expect(errors).toEqual([{ reason: 'no vault' }])
+})
+
+test('a key of another type than its certificate, or none, is refused at the start and in a rotation', () => {
+  const good = readPair('first')
+  const other = generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' })
+  expect(() => latestTls({ ...good, key: other }, silentLog)).toThrow('the key (ed25519) does not belong to the certificate (ec)')
+  for (const wrong of [{ ...good, key: other }, { ...good, key: [{ pem: other }] }, { ...good, key: '' }, { key: good.key }]) {
+    const errors: unknown[] = []
+    let given: TransportTls = good
+    const latest = latestTls(() => given, { ...silentLog, error: fields => { errors.push(fields) } })
+    latest()
+    given = wrong
+    expect([latest(), latest()]).toEqual([good, good])
+    expect(errors).toHaveLength(1)
+  }
+})
+
+test('encrypted keys, several keys, and one file with both key and certificate are accepted', () => {
+  const { cert, key } = readPair('first')
+  const pem = createPrivateKey(key).export({ type: 'pkcs8', format: 'pem', cipher: 'aes-128-cbc', passphrase: 'secret' })
+  const both = Buffer.concat([key, cert])
+  const forms = [{ cert, key: pem, passphrase: 'secret' }, { cert: [cert], key: [{ pem, passphrase: 'secret' }] }, { cert: both, key: both }]
+  for (const options of forms) expect(latestTls(options, silentLog)()).toBe(options)
 })
 
 test('files that cannot be read, or have no certificate, are named', () => {
