@@ -69,7 +69,8 @@ class LmdbLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   async _del (key: Buffer, options: object): Promise<void> { await this._batch([{ type: 'del', key }], options) }
 
   async _batch (operations: readonly Operation[], { sync = false }: { readonly sync?: boolean }): Promise<void> {
-    await this.lmdb.transaction(() => {
+    // A child transaction is rolled back if an operation throws. A plain one would commit the operations before it.
+    await this.lmdb.childTransaction(() => {
       for (const operation of operations) {
         if (operation.type === 'put') this.lmdb.putSync(operation.key, operation.value)
         else this.lmdb.removeSync(operation.key)
@@ -80,7 +81,7 @@ class LmdbLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   }
 
   async _clear (range: Range): Promise<void> {
-    await this.lmdb.transaction(() => {
+    await this.lmdb.childTransaction(() => {
       for (const key of [...this.lmdb.getKeys(rangeOf(range))]) this.lmdb.removeSync(key)
     })
   }

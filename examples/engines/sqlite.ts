@@ -64,6 +64,8 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   async _open (): Promise<void> {
     mkdirSync(dirname(this.#file), { recursive: true })
     this.#writer = new Sqlite(this.#file)
+    // On macOS, only F_FULLFSYNC flushes the drive's cache.
+    this.#writer.exec('PRAGMA fullfsync = ON')
     this.#writer.exec('PRAGMA journal_mode = WAL; CREATE TABLE IF NOT EXISTS entries (key BLOB PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID')
   }
 

@@ -29,6 +29,8 @@ export interface StorageSetting extends Filled<StorageExpectations> {
 const BYTES = Object.freeze({ keyEncoding: 'view', valueEncoding: 'view' } as const)
 const STEPS = 400
 const LONG_BYTES = 4 * 1024 * 1024
+/** Too long for engines that limit their keys, which is the one way to make a batch fail from outside. */
+const HUGE_KEY_BYTES = 70_000
 const REOPENINGS = 5
 
 type Entries = readonly (readonly [Uint8Array, Uint8Array | undefined])[]
@@ -130,6 +132,20 @@ export const STORAGE_CHECKS: readonly Check<StorageSetting>[] = [
         written.push(...texts([[bytes(`key ${time}`), bytes('value')]]))
         await database.close()
       }
+    })
+  },
+  {
+    name: 'a batch that fails writes nothing',
+    run: setting => withDatabases(setting, async open => {
+      const database = await open('failing')
+      await database.put(bytes('old'), bytes('value'), BYTES)
+      const before = await all(database)
+      const batch = database.batch().del(bytes('old'), BYTES)
+      for (const key of [bytes('first'), Buffer.alloc(HUGE_KEY_BYTES, 'k'), bytes('last')]) batch.put(key, bytes('value'), BYTES)
+      const [outcome] = await Promise.allSettled([batch.write({ sync: true } as object)])
+      if (outcome.status === 'rejected') expect(await all(database), 'the entries after a batch with a key that is too long').toEqual(before)
+      else expect((await all(database)).length, 'number of entries after a batch with a very long key').toBe(before.length + 2)
+      await database.clear()
     })
   },
   {

@@ -56,6 +56,13 @@ const FLAWS: readonly (readonly [what: string, rejectedBy: RegExp, storage: Stor
       }
     }
   })],
+  ['keeps the operations before the one that fails', /batch that fails/, remembering(class extends Memory {
+    override async _batch (...[operations, options]: Parameters<Hooks['_batch']>): Promise<void> {
+      const failing = operations.findIndex(({ key }) => key.length > 5000)
+      await super._batch(failing < 0 ? operations : operations.slice(0, failing), options)
+      if (failing >= 0) throw new Error('key too long')
+    }
+  })],
   ['forgets every tenth deletion', /in any mixture/, remembering(class extends Memory {
     #deletions = 0
     override _batch (...[operations, options]: Parameters<Hooks['_batch']>): Promise<void> {
@@ -107,6 +114,6 @@ describe('the suite rejects what is broken', () => {
   test('and nothing of the memory of which they are made', async () => { await checkStorage(remembering(Memory)) })
 
   test('and says in a sentence what is wrong', async () => {
-    await expect(checkStorage(() => one)).rejects.toThrow(/^the storage breaks \d of 7 rules:\n(- .*\n)*- two directories have nothing in common. But the entries of the other directory: \[.*\], where \[\] is right/)
+    await expect(checkStorage(() => one)).rejects.toThrow(/^the storage breaks \d of 8 rules:\n(- .*\n)*- two directories have nothing in common. But the entries of the other directory: \[.*\], where \[\] is right/)
   })
 })
