@@ -3,7 +3,6 @@
  *
  * A node owns its transport and its database, and closes them with itself.
  */
-import { existsSync, renameSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import { resolve } from 'node:path'
 import { StandIn } from '../membership/detection/stand-in/stand-in.ts'
@@ -32,6 +31,7 @@ import { ownAddress } from './node/own-address.ts'
 import { type NodeParts, PART_NAMES, resolveParts, type StartParts } from './node/parts.ts'
 
 export { levelStorage }
+export { setAside } from './storage/set-aside.ts'
 
 export interface KillableNode extends StoreNode {
   /**
@@ -193,27 +193,6 @@ function completed (node: StoreNode, { side, transport, tls, log, isOwn }: Surro
       await node.close()
     }
   })
-}
-
-/**
- * Renames a damaged data directory, so that the node can start as a new store at the same path.
- *
- * A store that lost what it promised or acknowledged must not return under the same id, because other stores rely on that. As a new store it
- * gets new seats and copies its data from the remaining replicas; its former seats count as lost.
- * @returns the new path of the damaged directory
- * @throws {StoreError} STORE_DIRECTORY_INVALID when it cannot be moved
- */
-export function setAside (path: string): string {
-  const directory = resolve(path)
-  let number = 1
-  while (existsSync(`${directory}.damaged-${number}`)) number++
-  const aside = `${directory}.damaged-${number}`
-  try {
-    renameSync(directory, aside)
-  } catch (cause) {
-    throw new StoreError('STORE_DIRECTORY_INVALID', `cannot move the damaged ${directory} to ${aside}: ${(cause as Error).message}`, { cause })
-  }
-  return aside
 }
 
 /** Makes a node and starts it. @throws what `createNode` and `StoreNode.start` throw */

@@ -6,7 +6,7 @@
  * The package was last built in 2022. Later versions of Node.js than 20 end when they load its compiled code, so another process tries first.
  */
 import { spawnSync } from 'node:child_process'
-import { mkdirSync } from 'node:fs'
+import { mkdirSync, readdirSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { promisify } from 'node:util'
 import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel } from 'abstract-level'
@@ -85,6 +85,11 @@ class RocksLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
 
   async _open (): Promise<void> {
     mkdirSync(this.#directory, { recursive: true })
+    // RocksDB would convert the files of LevelDB, which cannot read them afterwards. It writes IDENTITY before its first log.
+    const names = readdirSync(this.#directory)
+    if (names.includes('CURRENT') && names.some(name => /^\d+\.log$/.test(name)) && !names.includes('IDENTITY')) {
+      throw new Error('it was written by another storage engine, LevelDB: start the node with the storage that wrote it')
+    }
     await promisify(this.#rocks.open).call(this.#rocks, {})
   }
 

@@ -40,7 +40,7 @@ const STEPS: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCode | Tran
   STORE_CLOSED: ({ node }) => `the node at ${node} is starting or ending: try again in a few seconds, or ask another node with --node`,
   STORE_DIRECTORY_LOCKED: 'a node already runs with this directory, or a copy of it: end it first, or give this node an empty --directory',
   STORE_DIRECTORY_INVALID: 'remove the reason that the message names, and start the node again with this directory; with another --directory it is a new store, without this data',
-  STORE_DIRECTORY_DAMAGED: 'start the node with --repair and --seed host:port: it moves the directory aside, and gets its data again from other nodes',
+  STORE_DIRECTORY_DAMAGED: 'start the node with --repair and --seed host:port: it moves the damaged files aside, and gets its data again from other nodes',
   // The node may run, but not be a member yet.
   STORE_NO_SEED: ({ node }) =>
     `coterie status --node ${node} shows whether a node runs there, and what it waits for; ${TLS}; name another one with --node host:port; coterie start runs a node`,

@@ -221,7 +221,7 @@ export const startCommand: Command = {
     tag: { type: 'string', multiple: true, value: 'name=value', help: 'metadata of your own; repeatable' },
     commands: { type: 'string', value: 'file', help: 'module with functions that clients run as one atomic step, with db.run or coterie run; the same for all nodes. Each export is a command, or the default export is an object with all of them' },
     'command-timeout': { type: 'string', value: 'time', time: 'seconds', help: 'how long a command may run (default 1s)' },
-    repair: { type: 'boolean', help: 'if the directory is damaged, move it aside and start with an empty one; the data is copied from other nodes' },
+    repair: { type: 'boolean', help: 'if the directory is damaged, move its files aside and start as a new store; the data is copied from other nodes' },
     'rereplicate-after': { type: 'string', value: 'time', time: 'seconds', help: 'when a node is missing for this long, copy its data to other nodes, such as 10m (default 60s)' },
     'rereplicate-after-ms': { type: 'string', value: 'time', time: 'milliseconds', help: 'the same' },
     'join-timeout': { type: 'string', value: 'time', time: 'seconds', help: 'give up joining after this time, such as 90s (default 60s)' },

@@ -16,8 +16,9 @@ import { join } from 'node:path'
 import { StoreError } from '../errors.ts'
 import { damaged } from './checksum.ts'
 import { diskMessage, diskErrorIn } from './disk-errors.ts'
-import { readManifest } from './level-manifest.ts'
-import { parseSegmentName } from './segment-store.ts'
+import { findForeignFiles, type ForeignFile } from './foreign-files.ts'
+import { type Manifest, readManifest } from './level-manifest.ts'
+import { segmentOfFile } from './segment-files.ts'
 
 /** Maximum bytes read from the end of LOG, LevelDB's notes. */
 const NOTES_BYTES_MAX = 64 * 1024
@@ -33,7 +34,7 @@ const NOTE_OF_START = /Delete type=3 /
 const NOTE_OF_TABLE = /Level-0 table #(\d+): (started)?/g
 
 const SOLUTION = 'Nothing in it was changed. Restore the missing files in their latest state, or start with --repair, ' +
-  'which renames the directory and starts a new store that copies its data from the other nodes'
+  'which moves the files aside and starts a new store that copies its data from the other nodes'
 
 interface Names {
   readonly all: readonly string[]
@@ -68,10 +69,9 @@ function numbersIn (names: readonly string[], pattern: RegExp): ReadonlySet<numb
 }
 
 /** Undefined if the directory does not exist. @throws {StoreError} STORE_DIRECTORY_INVALID when it is no directory, or cannot be read */
-async function namesIn (directory: string): Promise<Names | undefined> {
-  let all: string[]
+async function list (directory: string): Promise<string[] | undefined> {
   try {
-    all = await readdir(directory)
+    return await readdir(directory)
   } catch (error) {
     if (isMissing(error)) {
       const target = await readlink(directory).catch(() => undefined)
@@ -81,6 +81,9 @@ async function namesIn (directory: string): Promise<Names | undefined> {
     if ((error as NodeJS.ErrnoException).code === 'ENOTDIR') throw invalid(`cannot open ${directory}: it, or a directory above it, is a file`, error)
     throw invalid(`cannot open ${directory}: ${diskMessage(error as Error)}`, error)
   }
+}
+
+function classify (all: readonly string[]): Names {
   return {
     all,
     tables: numbersIn(all, /^(\d+)\.(?:ldb|sst)$/),
@@ -114,7 +117,7 @@ async function withoutCurrent (directory: string, { all, tables, logs, manifests
   const misnamed = all.find(name => name.toUpperCase() === 'CURRENT')
   const hint = misnamed === undefined ? '' : ` (there is '${misnamed}': the case of names matters)`
   // A process that was killed while it created the database leaves only the first manifest of these files.
-  const hasSegments = all.some(name => parseSegmentName(name) !== undefined)
+  const hasSegments = all.some(name => segmentOfFile(directory, name) !== undefined)
   if (misnamed !== undefined || hasSegments || tables.size > 0 || logs.size > 0 || [...manifests].some(number => number > 1)) {
     return { what: `CURRENT is missing${hint}, and other files of the database are there`, byNotes: false }
   }
@@ -183,24 +186,37 @@ async function wasNeverUsed (directory: string, { tables, logs }: Names): Promis
   return true
 }
 
-async function damageOf (directory: string): Promise<Damage | undefined> {
-  const names = await namesIn(directory)
-  if (names === undefined) return undefined
+/** What is wrong with a directory, and the files in it that LevelDB must not get hold of. */
+interface Findings {
+  readonly damage: Damage | undefined
+  readonly foreign: readonly ForeignFile[]
+}
+
+async function examine (directory: string): Promise<Findings> {
+  const all = await list(directory)
+  if (all === undefined) return { damage: undefined, foreign: [] }
   const current = await readFile(join(directory, 'CURRENT'), 'latin1').catch((error: unknown) => {
     if (isMissing(error)) return undefined
     throw error
   })
-  if (current === undefined) return await withoutCurrent(directory, names)
-  const pointer = /^MANIFEST-(\d+)\n$/.exec(current)
-  if (pointer === null) return { what: current === '' ? 'CURRENT is empty' : 'CURRENT does not name a manifest', byNotes: false }
-  const number = Number(pointer[1])
+  const pointer = /^MANIFEST-(\d+)\n$/.exec(current ?? '')
+  const name = pointer === null ? undefined : manifestName(Number(pointer[1]))
+  const manifest = name !== undefined && all.includes(name) ? readManifest(await readFile(join(directory, name))) : undefined
+  const foreign = findForeignFiles(directory, all, name === undefined ? undefined : { name, manifest })
+  const names = classify(all.filter(file => !foreign.some(other => other.name === file)))
+  if (current === undefined) return { damage: await withoutCurrent(directory, names), foreign }
+  if (pointer === null) return { damage: { what: current === '' ? 'CURRENT is empty' : 'CURRENT does not name a manifest', byNotes: false }, foreign }
+  return { damage: await withCurrent(directory, names, Number(pointer[1]), manifest), foreign }
+}
+
+/** What a directory lacks whose CURRENT names the manifest of that number. */
+async function withCurrent (directory: string, names: Names, number: number, manifest: Manifest | undefined): Promise<Damage | undefined> {
   const name = manifestName(number)
   if (!names.manifests.has(number)) {
     const { tables, logs, manifests, others } = names
     if (tables.size + logs.size + manifests.size > 0 || others) return { what: `${name} is missing, which CURRENT names`, byNotes: false }
     throw invalid(`cannot open ${directory}: it has a file CURRENT that names ${name}, and nothing else of a database: give the node a directory of its own`)
   }
-  const manifest = readManifest(await readFile(join(directory, name)))
   if (manifest === undefined) {
     if (number === 1 && await wasNeverUsed(directory, names)) await unlink(join(directory, 'CURRENT'))
     // Otherwise LevelDB reports what is wrong with it, and changes nothing.
@@ -220,23 +236,34 @@ async function damageOf (directory: string): Promise<Damage | undefined> {
 /**
  * Resolves if LevelDB may open the directory: it is complete, or new.
  * @param isLocked true if a process has the directory open. Then files appear and disappear during the check, and LevelDB will report the lock
- * @throws {StoreError} STORE_DIRECTORY_DAMAGED with what is missing; STORE_DIRECTORY_INVALID when it cannot be read, or is no directory
+ * @returns the foreign files that must be hidden while LevelDB opens
+ * @throws {StoreError} STORE_DIRECTORY_DAMAGED with what is missing; STORE_DIRECTORY_INVALID when it cannot be read, is no directory, or has
+ *   foreign files that LevelDB would delete
  */
-export async function checkLevelDirectory (directory: string, isLocked: () => Promise<boolean>): Promise<void> {
-  const look = async (): Promise<Damage | undefined> => {
+export async function checkLevelDirectory (directory: string, isLocked: () => Promise<boolean>): Promise<string[]> {
+  const look = async (): Promise<Findings> => {
     try {
-      return await damageOf(directory)
+      return await examine(directory)
     } catch (error) {
       if (error instanceof StoreError) throw error
       // A file disappeared during the check: a process has the directory open.
-      if (isMissing(error)) return { what: (error as Error).message, byNotes: false }
+      if (isMissing(error)) return { damage: { what: (error as Error).message, byNotes: false }, foreign: [] }
       if (diskErrorIn(error) === undefined) throw damaged(`${directory} cannot be read: ${(error as Error).message}`, error)
       throw invalid(`cannot open ${directory}: ${diskMessage(error as Error)}`, error)
     }
   }
-  const first = await look()
-  if (first === undefined || (!first.byNotes && await isLocked())) return
-  // A process that had it open may have closed it meanwhile.
-  const damage = await look()
+  let findings = await look()
+  if (findings.damage !== undefined) {
+    if (!findings.damage.byNotes && await isLocked()) return []
+    // A process that had it open may have closed it meanwhile.
+    findings = await look()
+  }
+  const { damage, foreign } = findings
   if (damage !== undefined) throw damaged(`${directory}: ${damage.what}. ${SOLUTION}`)
+  const endangered = foreign.filter(({ canHide }) => !canHide).map(({ name }) => name)
+  if (endangered.length > 0) {
+    throw invalid(`cannot open ${directory}: LevelDB did not write ${endangered.slice(0, NAMES_MAX).join(', ')}, but would take such a file for its ` +
+      'own and delete it: rename it, or move it out of the directory')
+  }
+  return foreign.map(({ name }) => name)
 }

@@ -14,6 +14,8 @@
 export interface Manifest {
   /** The number of the oldest log that is not in tables yet; 0 for a database that has never been opened. This log always exists, later ones may. */
   readonly log: number
+  /** The number of the next file at the time of the latest change. */
+  readonly nextFile: number
   /** The length in bytes of each table, by its number. */
   readonly tables: ReadonlyMap<number, number>
 }
@@ -82,6 +84,7 @@ class RecordReader {
 export function readManifest (bytes: Buffer): Manifest | undefined {
   const tables = new Map<number, number>()
   let log: number | undefined
+  let nextFile = 0
   try {
     for (const record of recordsOf(bytes)) {
       const reader = new RecordReader(record)
@@ -90,7 +93,7 @@ export function readManifest (bytes: Buffer): Manifest | undefined {
         switch (change) {
           case CHANGE.comparator: reader.skipString(); break
           case CHANGE.log: log = reader.number(); break
-          case CHANGE.nextFile:
+          case CHANGE.nextFile: nextFile = reader.number(); break
           case CHANGE.lastSequence:
           case CHANGE.previousLog: reader.number(); break
           case CHANGE.compactPointer:
@@ -117,5 +120,5 @@ export function readManifest (bytes: Buffer): Manifest | undefined {
     if (error instanceof RangeError) return undefined
     throw error
   }
-  return log === undefined ? undefined : { log, tables }
+  return log === undefined ? undefined : { log, nextFile, tables }
 }

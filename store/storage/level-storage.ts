@@ -18,6 +18,7 @@ import { createSystemClock } from '../../membership/environment/system.ts'
 import { StoreError } from '../errors.ts'
 import { LOG_BYTES } from './batch-chain.ts'
 import { diskMessage, retryTransient } from './disk-errors.ts'
+import { whileHidden } from './foreign-files.ts'
 import { checkLevelDirectory } from './level-directory.ts'
 
 /**
@@ -126,10 +127,10 @@ class StoreLevel extends HookedLevel {
   readonly #clock = createSystemClock()
 
   override async _open (options: object): Promise<void> {
-    await checkLevelDirectory(this.location, () => isLocked(this.location))
+    const foreign = await checkLevelDirectory(this.location, () => isLocked(this.location))
     mkdirSync(this.location, { recursive: true })
     checkFreeDescriptors(this.location)
-    await super._open(options)
+    await whileHidden(this.location, foreign, () => super._open(options))
   }
 
   override _put (key: unknown, value: unknown, options: object): Promise<void> {

@@ -29,13 +29,17 @@ export function readBootId (): string | undefined {
 /** Resolves when everything that was written to the logs before the call is durable. */
 export async function syncLevelLogs (directory: string): Promise<void> {
   for (const name of await readdir(directory)) {
-    if (!name.endsWith('.log')) continue
+    if (!/^\d{6,}\.log$/.test(name)) continue
     let file
     try {
-      file = await open(join(directory, name), 'r')
+      // Windows syncs only a handle that may write.
+      file = await open(join(directory, name), 'r+')
     } catch (error) {
+      const { code } = error as NodeJS.ErrnoException
       // It has become a table, which is synced before the log is deleted.
-      if ((error as NodeJS.ErrnoException).code === 'ENOENT') continue
+      if (code === 'ENOENT') continue
+      // It is somebody else's: LevelDB creates its logs as files that this process may write.
+      if (code === 'EACCES' || code === 'EISDIR') continue
       throw error
     }
     try {

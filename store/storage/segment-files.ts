@@ -8,12 +8,16 @@ import { type FileHandle, open, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { socketsMax } from '../../membership/transport/descriptor-limit.ts'
+import { beginsWithText } from './foreign-files.ts'
 import { parseSegmentName, type SegmentAppender, segmentName, type SegmentStore } from './segment-store.ts'
 
 /** Below this size, the extra read that a pointer costs outweighs what LevelDB saves in compactions. */
 const VALUE_BYTES_MIN = 256
 /** Limits of the number of cached file descriptors. In between it is a share of the sockets allowed, which fits into what the transport leaves. */
 const READERS = Object.freeze({ min: 16, max: 1024, share: 1 / 16 })
+
+/** What file systems answer that cannot sync a directory, such as network shares and folders that a Windows host shares with a container. */
+const NO_DIRECTORY_SYNC: readonly unknown[] = Object.freeze(['EINVAL', 'ENOTSUP', 'EBADF', 'EPERM'])
 
 const readAsync = promisify(read)
 
@@ -29,9 +33,17 @@ async function syncDirectory (directory: string): Promise<void> {
   const handle = await open(directory, 'r')
   try {
     await handle.sync()
+  } catch (error) {
+    if (!NO_DIRECTORY_SYNC.includes((error as NodeJS.ErrnoException).code)) throw error
   } finally {
     await handle.close()
   }
+}
+
+/** The segment that a file holds; undefined for other files. A user's text file that is named by its date has the name of a segment, too. */
+export function segmentOfFile (directory: string, name: string): number | undefined {
+  const segment = parseSegmentName(name)
+  return segment !== undefined && !name.startsWith('0') && beginsWithText(join(directory, name)) ? undefined : segment
 }
 
 async function writeFully (file: FileHandle, offset: number, bytes: Uint8Array): Promise<void> {
@@ -52,7 +64,7 @@ export class SegmentFiles implements SegmentStore {
   #path (segment: number): string { return join(this.#directory, segmentName(segment)) }
 
   async list (): Promise<Map<number, number>> {
-    const segments = (await readdir(this.#directory)).flatMap(name => parseSegmentName(name) ?? [])
+    const segments = (await readdir(this.#directory)).flatMap(name => segmentOfFile(this.#directory, name) ?? [])
     return new Map(await Promise.all(segments.map(async segment => [segment, (await stat(this.#path(segment))).size] as const)))
   }
 

@@ -226,6 +226,39 @@ describe('directories that are not damaged', () => {
   })
 })
 
+describe('foreign files with names like those of LevelDB', () => {
+  const NOTES = 'notes of that day\n'
+  const DATED = { '20260301.log': NOTES, '202603.log': '', '20260302.log': '\xff\xfen\0o\0t\0e\0', '1772323200000.log': NOTES }
+
+  test.each([['a database', () => true], ['a new directory', () => false]])('logs that are named by their date stay in %s', async (_name, keep) => {
+    await only(keep)
+    for (const [name, text] of Object.entries(DATED)) await writeFile(join(directory, name), text, 'latin1')
+    const database = await write(directory, [1])
+    // A compaction deletes whatever LevelDB takes for obsolete.
+    await (database as unknown as { compactRange (from: Buffer, to: Buffer): Promise<void> }).compactRange(key(1), key(1))
+    await database.close()
+    await expectWhole(directory, [1])
+    for (const [name, text] of Object.entries(DATED)) expect(await readFile(join(directory, name), 'latin1')).toBe(text)
+  })
+
+  test('a log that was hidden when a start was killed comes back', async () => {
+    await writeFile(join(directory, '20260301.log.hidden-from-leveldb'), NOTES)
+    await expectWhole(directory, [])
+    expect(await readFile(join(directory, '20260301.log'), 'utf8')).toBe(NOTES)
+  })
+
+  test('those that a running LevelDB would delete are refused by name', async () => {
+    for (const name of ['1.log', '2026.log', '000001.log', '000900.log', '20260301.ldb', '20260301.sst', '7.dbtmp', 'MANIFEST-1']) {
+      await writeFile(join(directory, name), NOTES)
+      await expectRefusal(new RegExp(`LevelDB did not write ${name}`), 'STORE_DIRECTORY_INVALID')
+      await rm(join(directory, name))
+    }
+    await only(() => false)
+    await writeFile(join(directory, 'LOG'), NOTES)
+    await expectRefusal(/LevelDB did not write LOG/, 'STORE_DIRECTORY_INVALID')
+  })
+})
+
 test('an open directory is reported as locked, whatever files are missing, and under any of its names', async () => {
   const link = `${directory}-link`
   await symlink(directory, link)
