@@ -22,15 +22,19 @@ export async function startCounters (node: KillableNode, db: Client): Promise<Se
   return await createService<Counters, AddMessage, number>(node, {
     name: 'counters',
 
-    // This process owns the partition from now on. `state` is what the last owner returned from `release`, unless it crashed.
-    acquire: (_partition, { state }) => new Map(state as [string, Counter][] | undefined),
+    // One call at a time for each key. Otherwise a slow read could put an old count into memory after a later write has finished.
+    serial: true,
 
-    // Somebody else will own the partition, and gets this.
-    release: (_partition, { held }) => [...held],
+    // This process owns the partition from now on. `state` is what the last owner returned from `release`, unless it crashed.
+    acquire: (_partition, { state }) => state as Counters | undefined ?? new Map<string, Counter>(),
+
+    // Another process will own the partition, and gets this.
+    release: (_partition, { held }) => held,
 
     // Runs at the owner of the key, wherever `service.call` was called.
-    call: async ({ add }, { key, held }) => {
+    call: async ({ add }, { key, held, signal }) => {
       for (;;) {
+        signal.throwIfAborted()
         const { count, version } = held.get(key) ?? await load(key)
         if (add === 0) {
           held.set(key, { count, version })

@@ -29,6 +29,11 @@ export interface Metadata {
   readonly tags: Readonly<Record<string, string>>
 }
 
+/** A member has at most 64 tags of the user's. Tags of this package, such as one for each service, begin with `coterie.` and do not count. */
+export function hasTooManyTags (names: readonly string[]): boolean {
+  return names.length > 1024 || names.filter(name => !name.startsWith('coterie.')).length > 64
+}
+
 /**
  * Whether a member votes on the next configuration (rule M13). An agent does not, but monitors others and is monitored like any member.
  * The role is fixed for one run of a process: to change it, the process joins again.

@@ -12,7 +12,7 @@ import type { Checks, Optional } from '../environment/checks.ts'
 import { optionChecks } from '../environment/option-checks.ts'
 import { unknownName } from '../environment/option-names.ts'
 import { faultOfSeeds, type Seeds } from '../environment/seeds.ts'
-import type { ClusterId, Metadata, Role, Settings, StoreId } from './configuration.ts'
+import { type ClusterId, hasTooManyTags, type Metadata, type Role, type Settings, type StoreId } from './configuration.ts'
 
 /** How the protocol is tuned. Every field has a default; times are in milliseconds. */
 export interface MembershipTuning {
@@ -325,7 +325,7 @@ export function checkMetadata (metadata: Optional<Metadata>): Partial<Metadata> 
   check(weight === undefined || (Number.isInteger(weight) && weight >= 0 && weight <= 1000), 'metadata.weight must be an integer from 0 to 1000')
   if (tags !== undefined) record(tags, 'metadata.tags')
   const entries = Object.entries(tags ?? {})
-  check(entries.length <= 64, 'metadata.tags may hold at most 64 entries')
+  check(!hasTooManyTags(entries.map(([name]) => name)), 'metadata.tags may hold at most 64 entries')
   for (const [name, value] of entries) {
     check(name.length <= 128 && typeof value === 'string' && value.length <= 512, `metadata.tags.${name} must be a string of at most 512 characters`)
   }

@@ -13,7 +13,8 @@ import { MembershipError } from '../environment/errors.ts'
 import { countBits, type Bitmap } from '../model/bitmap.ts'
 import {
   type ClusterId, compareMembers, compareUpdates, type Configuration, type ConfigurationId, type Cut, type CutDigest, isVoter, type Member,
-  type MemberId, type Metadata, type RecordDigest, type Settings, type Update
+  type MemberId, type Metadata, type RecordDigest, type Settings, type Update,
+  hasTooManyTags
 } from '../model/configuration.ts'
 import type { Position, Sender } from '../model/position.ts'
 import type { Report } from './alerts.ts'
@@ -40,7 +41,7 @@ const SNAPSHOT_BYTES_MAX = 256 * 1024 * 1024
 const OBSERVERS_MASK_MAX = 2 ** 32 - 1
 /** Maximum length of an id in characters. */
 const ID_LENGTH_MAX = 64
-/** Maximum number of settings, and of tags. */
+/** Maximum number of settings. */
 const ENTRIES_MAX = 64
 
 /**
@@ -400,7 +401,7 @@ function address (value: unknown, what: string): Address {
 function metadata (value: unknown): Metadata {
   const { zone, weight, tags } = fields(value, 'metadata')
   const entries = Object.entries(fields(tags, 'the tags of metadata'))
-  if (entries.length > ENTRIES_MAX) return invalid('the tags of metadata have too many entries')
+  if (hasTooManyTags(entries.map(([name]) => name))) return invalid('the tags of metadata have too many entries')
   return {
     zone: text(zone, 'the zone of metadata', 128),
     weight: natural(weight, 'the weight of metadata', 1000),

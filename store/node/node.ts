@@ -37,6 +37,7 @@ import { inventoryOf } from './inventory.ts'
 import { isStillNeeded, partitionCounts } from './partition-counts.ts'
 import { PartitionHost } from '../partitions/host.ts'
 import { ServiceDoor, type ServicePort, type ServiceReceiver } from './service-door.ts'
+import { ServiceTags, withoutServiceTags } from './service-tags.ts'
 import { partitionsConcerning, partitionView } from '../partitions/view.ts'
 import { NO_TRANSFERS, ProgressReporter } from '../operations/rebalance-progress.ts'
 import type { StorageEngine } from '../storage/engine.ts'
@@ -172,6 +173,11 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     return this.#services.open(name, receiver)
   }
 
+  /** @internal Ends the services of this node without a handover, as a crash would. `kill` uses it. */
+  endServices (): void {
+    this.#services.close()
+  }
+
   /** Where others reach this node: `host:port`. With port 0 it is known once the node listens. */
   get address (): string { return this.#environment.transport.address ?? this.#options.listen }
   /** The identity of the data directory, the same after each restart. Empty until the directory is open. */
@@ -293,12 +299,17 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     }, joinOptions)
     membership.on('view-change', change => { this.#changeView(change) })
     membership.on('halted', error => { this.#fail(error) })
-    this.#drain = new Drain({
+    const drain = this.#drain = new Drain({
       membership, clock: environment.clock, self: this.storeId, replicas: host.replicas, stopped: () => this.#state === 'failed' || this.#state === 'closed'
     })
     this.#leaving = new Leaving({
       membership,
-      drain: this.#drain,
+      drain: {
+        beforeLeaving: async options => {
+          await drain.beforeLeaving(options)
+          await this.#services.closeServices(false)
+        }
+      },
       clock: environment.clock,
       log: environment.log,
       left: () => { this.emit('left') },
@@ -475,11 +486,13 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   async update (metadata: Optional<Metadata>, options: { signal?: AbortSignal | undefined } = {}): Promise<void> {
     refuseUnknownNames(options, SIGNAL_ALONE)
     const drain = this.#started()
-    const { weight, tags, ...rest } = checkMetadata(metadata)
+    const { weight, tags: given, ...rest } = checkMetadata(metadata)
+    const tags = given === undefined ? undefined : withoutServiceTags(given)
     refuseReservedTags(tags)
     const weigh = weight !== undefined && !drain.keep(weight)
-    const change = { ...rest, ...weigh ? { weight } : {}, ...tags === undefined ? {} : { tags: this.#tags(tags) } }
-    if (Object.keys(change).length > 0) await this.membership.update(change, options)
+    const change = { ...rest, ...weigh ? { weight } : {} }
+    if (tags !== undefined) await ServiceTags.of(this.membership).update({ ...change, tags: this.#tags(tags) }, options)
+    else if (Object.keys(change).length > 0) await this.membership.update(change, options)
   }
 
   /**
@@ -537,8 +550,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   }
 
   /**
-   * Hands the partitions that this node leads to others, if these can take them over at once, and releases everything. A later start with the same
-   * directory returns to the cluster.
+   * Closes the services of this node, hands the partitions that it leads to others if these can take them over at once, and releases everything. A
+   * later start with the same directory returns to the cluster.
    */
   close (): Promise<void> {
     return this.#closing ??= this.#close()
@@ -552,6 +565,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     this.#formation.stop()
     if (this.#isSound) {
       this.#handsOver = true
+      if (this.#services.isInUse) await this.#services.closeServices(true)
       await this.#host?.handOver(HANDOVER_MS_MAX)
       this.#handsOver = false
       this.#state = 'closed'

@@ -10,10 +10,13 @@ import { CHANNELS } from '../../membership/environment/environment.ts'
 import { optionChecks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { type ServiceMessage, validateServiceMessage } from '../protocol/service-messages.ts'
+import { nothingHeld } from '../protocol/tenure-messages.ts'
 
 export interface ServiceReceiver {
   /** Takes a message of the same service in another process. */
   receive (message: ServiceMessage, remote: Remote): void
+  /** The node is about to leave or close. Resolves when the states have been handed over. @param isUrgent the node waits a few seconds at most */
+  closing? (isUrgent: boolean): Promise<void>
   /** The node closes: nothing can be sent any more. */
   closed (): void
 }
@@ -25,6 +28,10 @@ export interface ServicePort {
   readonly log: Log
   /** @param stream messages of other streams may overtake this one */
   send (to: Address, message: ServiceMessage, stream: number): void
+  /** True while a long message of this stream is being sent. */
+  isBusy (to: Address, stream: number): boolean
+  /** A number for a call. A late answer for an earlier instance of a service matches no call of a later one. */
+  nextCall (): number
   /** Opens a connection to an address if there is none. */
   connect (to: Address): void
   /** Adds a listener of link events. Returns a function that removes it. */
@@ -39,9 +46,13 @@ export function serviceOf (message: unknown): string | undefined {
   return typeof service === 'string' ? service : undefined
 }
 
+/** A node that closes waits no longer than this for its services to hand their states over, in milliseconds. */
+const CLOSE_MS_MAX = 5000
+
 export class ServiceDoor {
   readonly #environment: Pick<Environment, 'transport' | 'log' | 'clock' | 'random'>
   readonly #receivers = new Map<string, ServiceReceiver>()
+  #calls = 0
   #isClosed = false
 
   constructor (environment: Pick<Environment, 'transport' | 'log' | 'clock' | 'random'>) {
@@ -59,12 +70,28 @@ export class ServiceDoor {
       random,
       log,
       send: (to, message, stream) => { transport.send(to, CHANNELS.client, message, stream) },
+      isBusy: (to, stream) => transport.isBusy(to, CHANNELS.client, stream),
+      nextCall: () => ++this.#calls,
       connect: to => { transport.connect(to) },
       onLink: listener => transport.onLink(listener),
       close: () => { if (this.#receivers.get(name) === receiver) this.#receivers.delete(name) }
     }
   }
 
+  /** True if a service runs here. */
+  get isInUse (): boolean {
+    return this.#receivers.size > 0
+  }
+
+  /** Closes all services in order, so that their states are handed over, and opens no more. @param isUrgent waits a few seconds at most */
+  async closeServices (isUrgent: boolean): Promise<void> {
+    this.#isClosed = true
+    const cancel = isUrgent ? this.#environment.clock.setTimer(CLOSE_MS_MAX, () => { this.close() }) : undefined
+    await Promise.allSettled(Array.from(this.#receivers.values(), async receiver => { await receiver.closing?.(isUrgent) }))
+    cancel?.()
+  }
+
+  /** Ends all services at once. */
   close (): void {
     this.#isClosed = true
     for (const receiver of [...this.#receivers.values()]) receiver.closed()
@@ -79,8 +106,12 @@ export class ServiceDoor {
       this.#environment.log.warn({ from: remote.connectionId, reason: error.message }, 'refused an invalid message of a service')
       return
     }
-    const receiver = this.#receivers.get(message.service)
+    const { service } = message
+    const receiver = this.#receivers.get(service)
     if (receiver !== undefined) receiver.receive(message, remote)
-    else if (message.kind === 'call') remote.reply({ service: message.service, kind: 'elsewhere', call: message.call, owner: null } satisfies ServiceMessage, message.call)
+    else if (message.kind === 'call') remote.reply({ service, kind: 'elsewhere', call: message.call, owner: null } satisfies ServiceMessage, message.call)
+    else if (message.kind === 'tenure' && message.message.kind === 'ask-handover') {
+      remote.reply({ service, kind: 'tenure', message: nothingHeld(message.message) } satisfies ServiceMessage)
+    }
   }
 }

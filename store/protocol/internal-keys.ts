@@ -8,7 +8,7 @@
  * Pure.
  */
 
-/** `.wanted` keys and service records are no longer written, but existing data directories have them. */
+/** `.wanted` keys and the sessions of services are no longer written, but existing data directories have them. */
 const INTERNAL_KEY = new RegExp(`^(?:${[
   /coterie\.(?:lock|elect)\/\{[^{}]+\}(?:\.queue|\.wake\/[^{}]+|\.wanted)?/,
   /coterie\.once\/\{[^{}]+\}/,

@@ -1,4 +1,4 @@
-/** Limits of services of the user's own: what their options allow, and so what their messages and records can contain. */
+/** Limits of services of the user's own: what their options allow, and so what their messages can contain. */
 export const SERVICE_LIMITS = Object.freeze({
   /** Maximum bytes of the state that a partition hands over. */
   stateBytesMax: 4 * 1024 * 1024,
@@ -9,6 +9,6 @@ export const SERVICE_LIMITS = Object.freeze({
   leaseMsMax: 60_000,
   /** Maximum number of calls that one process carries out, or has waiting, for a service. Further ones fail, without effect. */
   callsMax: 10_000,
-  /** Maximum length of the id of a store, a member or a session, in characters. */
-  idLengthMax: 256
+  /** Maximum length of the id of a store or a server, in characters. */
+  idLengthMax: 512
 })

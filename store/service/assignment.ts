@@ -1,8 +1,5 @@
 /**
- * Who should own which partition of a service: as evenly as the weights say, with as few moves as that takes.
- *
- * It is a wish, on which nothing depends but balance. Processes that know different owners may compute different wishes; the store decides
- * who owns a partition, and what they know becomes the same.
+ * Spreads the partitions of a service over its servers by their weights: rendezvous hashing, with a quota for each server.
  *
  * Pure: the same arguments give the same result, whatever the order of the participants.
  */
@@ -10,11 +7,11 @@ import type { StoreId } from '../../membership/model/configuration.ts'
 
 export interface Participant {
   readonly storeId: StoreId
-  /** Its share relative to others. Those with 0 get nothing, unless all have 0. */
+  /** Its share relative to others. A participant with 0 gets nothing, unless all have 0. */
   readonly weight: number
 }
 
-/** A number that says how well a store and a partition fit, so that free partitions do not all go to the same store. */
+/** The rendezvous hash of a store and a partition. */
 function affinity (storeId: StoreId, partition: number): number {
   let hash = Math.imul(partition + 1, 0x9e37_79b1)
   for (let index = 0; index < storeId.length; index++) hash = Math.imul(hash ^ storeId.charCodeAt(index), 0x85eb_ca77)
@@ -22,49 +19,31 @@ function affinity (storeId: StoreId, partition: number): number {
   return (hash ^ hash >>> 13) >>> 0
 }
 
-/** The number of partitions for each participant: its share rounded down, and one more for those with the most so far. */
-function quotas (partitions: number, participants: readonly Participant[], counts: ReadonlyMap<StoreId, number>): Map<StoreId, number> {
+/** The number of partitions for each participant: its share rounded down, and one more for the largest remainders. */
+function quotas (partitions: number, participants: readonly Participant[]): Map<StoreId, number> {
   const total = participants.reduce((sum, { weight }) => sum + weight, 0)
   const shares = participants.map(({ storeId, weight }) => {
     const exact = total === 0 ? partitions / participants.length : partitions * weight / total
-    return { storeId, floor: Math.floor(exact), rest: exact - Math.floor(exact), count: counts.get(storeId) ?? 0 }
+    return { storeId, floor: Math.floor(exact), rest: exact - Math.floor(exact) }
   })
   const left = partitions - shares.reduce((sum, { floor }) => sum + floor, 0)
-  const first = (a: typeof shares[number], b: typeof shares[number]): number =>
-    Number(b.count > b.floor) - Number(a.count > a.floor) || b.rest - a.rest || (a.storeId < b.storeId ? -1 : 1)
-  const result = new Map(shares.map(({ storeId, floor }) => [storeId, floor]))
-  // A share without a rest is exact. There are at least as many with one as partitions left.
-  const entitled = shares.filter(({ rest }) => rest > 0).sort(first)
-  for (const { storeId, floor } of entitled.slice(0, left)) result.set(storeId, floor + 1)
-  return result
+  shares.sort((a, b) => b.rest - a.rest || (a.storeId < b.storeId ? -1 : 1))
+  return new Map(shares.map(({ storeId, floor }, index) => [storeId, index < left ? floor + 1 : floor]))
 }
 
-/**
- * @param owners the present owner of each partition; undefined if it has none, or none that participates
- * @returns the owner that each partition should have; undefined without participants
- */
-export function assign (owners: readonly (StoreId | undefined)[], participants: readonly Participant[]): (StoreId | undefined)[] {
-  const room = new Map<StoreId, number>()
-  const counts = new Map<StoreId, number>()
-  for (const owner of owners) if (owner !== undefined) counts.set(owner, (counts.get(owner) ?? 0) + 1)
-  for (const [storeId, quota] of quotas(owners.length, participants, counts)) room.set(storeId, quota)
-  const result = owners.map(owner => {
-    const left = owner === undefined ? undefined : room.get(owner)
-    if (left === undefined || left === 0) return undefined
-    room.set(owner!, left - 1)
-    return owner
-  })
-  for (const [partition, owner] of result.entries()) {
-    if (owner !== undefined) continue
+/** @returns the owner of each partition; undefined without participants */
+export function assign (partitions: number, participants: readonly Participant[]): (StoreId | undefined)[] {
+  const room = quotas(partitions, participants)
+  return Array.from({ length: partitions }, (_, partition) => {
     let best: StoreId | undefined
+    let highest = -1
     for (const [storeId, left] of room) {
-      if (left === 0) continue
-      const difference = best === undefined ? 1 : affinity(storeId, partition) - affinity(best, partition)
-      if (difference > 0 || (difference === 0 && storeId < best!)) best = storeId
+      const score = left === 0 ? -1 : affinity(storeId, partition)
+      if (score <= highest) continue
+      best = storeId
+      highest = score
     }
-    if (best === undefined) continue
-    room.set(best, room.get(best)! - 1)
-    result[partition] = best
-  }
-  return result
+    if (best !== undefined) room.set(best, room.get(best)! - 1)
+    return best
+  })
 }

@@ -10,13 +10,10 @@ import type { StoreId } from '../../membership/model/configuration.ts'
 import type { Address, LinkEvent } from '../../membership/environment/environment.ts'
 import { backoff, jitter } from '../../membership/environment/backoff.ts'
 import { whenAborted } from '../../membership/environment/when-aborted.ts'
-import { checkLength, decodeMessage, encodeMessage } from '../../membership/transport/message-codec.ts'
 import { StoreError } from '../errors.ts'
 import type { ServicePort } from '../node/service-door.ts'
-import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
-import type { CallMessage, ServiceMessage } from '../protocol/service-messages.ts'
-
-export type Outcome = ServiceMessage & { readonly kind: 'done' | 'failed' | 'elsewhere' }
+import type { AnswerMessage, CallMessage, CallResult } from '../protocol/service-messages.ts'
+import { failure } from './call-failure.ts'
 
 export interface CallsComponents {
   readonly port: ServicePort
@@ -27,9 +24,7 @@ export interface CallsComponents {
   /** Where a member is; undefined if it is none. */
   readonly addressOf: (storeId: StoreId) => Address | undefined
   /** Carries out a call here, if this process owns the partition. */
-  readonly carryOut: (partition: number, call: CallMessage) => Promise<Outcome>
-  /** The owner of a partition is not where it was thought to be. */
-  readonly lookAgain: (partition: number) => void
+  readonly carryOut: (partition: number, call: CallMessage) => Promise<CallResult>
 }
 
 export interface CallLimits {
@@ -39,7 +34,7 @@ export interface CallLimits {
 
 interface Waiting {
   readonly to: Address | undefined
-  readonly settle: (outcome: Outcome | Error) => void
+  readonly settle: (outcome: CallResult | Error) => void
 }
 
 const PAUSE_FIRST_MS = 2
@@ -49,7 +44,6 @@ export class Calls {
   readonly #components: CallsComponents
   readonly #waiting = new Map<number, Waiting>()
   readonly #unlisten: () => void
-  #calls = 0
   #closed = false
 
   constructor (components: CallsComponents) {
@@ -58,25 +52,24 @@ export class Calls {
   }
 
   /**
-   * @returns what the owner's code returned
+   * @returns what the owner's code returned, encoded
    * @throws {StoreError} SERVICE_CALL_FAILED; STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_CLOSED
    */
-  async call (partition: number, key: string, message: unknown, { deadlineMs, signal }: CallLimits): Promise<unknown> {
-    const { port: { clock, random }, ownerOf, lookAgain } = this.#components
+  async call (partition: number, key: string, message: Uint8Array, { deadlineMs, signal }: CallLimits): Promise<Uint8Array> {
+    const { port: { clock, random }, ownerOf } = this.#components
     const deadline = clock.now() + deadlineMs
     let hint: StoreId | null = null
     for (let attempt = 0; ; attempt++) {
       const leftMs = deadline - clock.now()
       if (leftMs <= 0) throw new StoreError('STORE_DEADLINE_EXCEEDED', `no process of the service '${this.#components.service}' owned partition ${partition} in time`)
       const owner: StoreId | undefined = hint ?? ownerOf(partition)
-      const outcome: Outcome | undefined = owner === undefined ? undefined : await this.#ask(owner, partition, key, message, leftMs, signal)
+      const outcome: CallResult | undefined = owner === undefined ? undefined : await this.#ask(owner, partition, key, message, leftMs, signal)
       if (outcome?.kind === 'done') return outcome.answer
-      if (outcome?.kind === 'failed') throw new StoreError('SERVICE_CALL_FAILED', outcome.message, { definite: outcome.definite })
+      if (outcome?.kind === 'failed') throw callFailed(outcome)
       // The first process that is asked may know better. After that it is a handover, which takes a moment.
       const next: StoreId | null = outcome?.owner ?? null
       hint = next === owner ? null : next
       if (attempt === 0 && hint !== null) continue
-      lookAgain(partition)
       const pauseMs = backoff(attempt, PAUSE_FIRST_MS, PAUSE_MAX_MS, jitter(random.next(), 0.75))
       await this.#pause(Math.min(pauseMs, Math.max(0, deadline - clock.now())), signal)
     }
@@ -88,8 +81,8 @@ export class Calls {
 
   /** Asks one process to carry out the call. */
   async #ask (
-    owner: StoreId, partition: number, key: string, message: unknown, leftMs: number, signal: AbortSignal | undefined
-  ): Promise<Outcome | undefined> {
+    owner: StoreId, partition: number, key: string, message: Uint8Array, leftMs: number, signal: AbortSignal | undefined
+  ): Promise<CallResult | undefined> {
     const { port, service, self, addressOf, carryOut } = this.#components
     const to = owner === self ? undefined : addressOf(owner)
     if (to === undefined && owner !== self) return undefined
@@ -97,11 +90,7 @@ export class Calls {
     return await this.#wait(to, leftMs, signal, late, (call, settle) => {
       const request: CallMessage = { service, kind: 'call', call, key, waitMs: Math.ceil(leftMs), message }
       if (to === undefined) {
-        carryOut(partition, asSent(request))
-          .then(outcome => { settle(asSent(outcome)) })
-          .catch((error: unknown) => {
-            settle({ service, kind: 'failed', call, message: `the answer cannot be sent: ${(error as Error).message}`, definite: false })
-          })
+        carryOut(partition, request).then(settle, settle)
         return
       }
       // While the transport pauses after a failed attempt to connect, it would drop the message silently.
@@ -117,20 +106,20 @@ export class Calls {
    */
   #wait <Late> (
     to: Address | undefined, ms: number, signal: AbortSignal | undefined, late: () => Late,
-    begin: (call: number, settle: (outcome: Outcome | Error) => void) => void, definite: boolean
-  ): Promise<Outcome | Exclude<Late, Error>> {
+    begin: (call: number, settle: (outcome: CallResult | Error) => void) => void, definite: boolean
+  ): Promise<CallResult | Exclude<Late, Error>> {
     return new Promise((resolve, reject) => {
-      const call = ++this.#calls
+      const call = this.#components.port.nextCall()
       const aborted = (isDefinite: boolean): Error =>
         new StoreError('STORE_ABORTED', 'the call was aborted by its signal', { definite: isDefinite, cause: signal?.reason })
       if (this.#closed) { reject(closedError(true)); return }
       if (signal?.aborted === true) { reject(aborted(true)); return }
-      const settle = (outcome: Outcome | Late | Error): void => {
+      const settle = (outcome: CallResult | Late | Error): void => {
         if (!this.#waiting.delete(call)) return
         cancel()
         unlisten?.()
         if (outcome instanceof Error) reject(outcome)
-        else resolve(outcome as Outcome | Exclude<Late, Error>)
+        else resolve(outcome as CallResult | Exclude<Late, Error>)
       }
       const cancel = this.#components.port.clock.setTimer(ms, () => { settle(late()) })
       const unlisten = signal === undefined ? undefined : whenAborted(signal, () => { settle(aborted(definite)) })
@@ -146,7 +135,7 @@ export class Calls {
   }
 
   /** Takes an answer. It may come too late, or from a process that was not asked. */
-  answered (outcome: Outcome, from: Address | undefined): void {
+  answered (outcome: AnswerMessage, from: Address | undefined): void {
     const waiting = this.#waiting.get(outcome.call)
     if (waiting !== undefined && waiting.to !== undefined && waiting.to === from) waiting.settle(outcome)
   }
@@ -161,12 +150,9 @@ export class Calls {
   }
 
   #lost (address: Address, mayHaveArrived: boolean): void {
-    const { service } = this.#components
-    for (const [call, { to, settle }] of [...this.#waiting]) {
+    for (const { to, settle } of [...this.#waiting.values()]) {
       if (to !== address) continue
-      settle(mayHaveArrived
-        ? { service, kind: 'failed', call, message: `the connection to ${address} ended before it answered`, definite: false }
-        : { service, kind: 'elsewhere', call, owner: null })
+      settle(mayHaveArrived ? failure(`the connection to ${address} ended before it answered`, false) : { kind: 'elsewhere', owner: null })
     }
   }
 
@@ -177,14 +163,9 @@ export class Calls {
   }
 }
 
-/**
- * Returns what another process would get, so that a call means the same from everywhere.
- * @throws {TypeError} @throws {RangeError} if it could not be sent there
- */
-function asSent<Sent extends ServiceMessage> (message: Sent): Sent {
-  const bytes = encodeMessage(message)
-  checkLength(bytes, SERVICE_LIMITS.callBytesMax)
-  return decodeMessage(bytes) as Sent
+/** The `cause` has the code of the error that the user's code threw, if it had one. */
+function callFailed ({ message, code, definite }: CallResult & { readonly kind: 'failed' }): StoreError {
+  return new StoreError('SERVICE_CALL_FAILED', message, { definite, cause: code === null ? undefined : Object.assign(new Error(message), { code }) })
 }
 
 /** Ends all waits. Each says by itself whether something may have happened. */

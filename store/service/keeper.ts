@@ -1,67 +1,58 @@
 /**
- * Gives other processes of a service the time in which they may own partitions, and says when it is over.
+ * Grants leases to the servers of a service, and reports when a server's last lease has expired.
  *
- * A majority of the voters has confirmed the configuration to this process (rule M16). That is a proof for one lease: as long as it lasts, nobody
- * else can have known of a later configuration for longer. The keeper passes short parts of it on (rule T3), so that not every process has to ask all
- * voters.
+ * When a majority of the voters confirms the configuration (rule M16), no process can have learned of a later one before the question was asked. That
+ * proof covers a server for its `leaseMs`. The keeper grants short parts of it (rule T3), so that not every server has to ask all voters.
  *
  * Pure.
  */
-import type { MemberId } from '../../membership/model/configuration.ts'
-import { type Lease, leaseFrom, leasesEnd, type Moment, timeLeft } from './lease.ts'
+import type { Server } from './division.ts'
+import { leaseFrom, leasesEnd, type Moment, shareOf, timeLeft } from './lease.ts'
 
-/** Time that a server was given for one epoch. */
+/** A lease that a server was granted for one epoch. */
 interface Grant {
   readonly epoch: number
   readonly untilMs: number
 }
 
 export class Keeper {
-  readonly #leaseMs: number
-  /** The longest time that it gives at once. */
-  readonly #shareMs: number
-  /** Before this, an earlier keeper of the same process may have given time that this one does not know of. */
-  readonly #completeMs: number
-  #proof: Lease | undefined
-  /** By server, those that are not over yet. */
-  readonly #grants = new Map<MemberId, readonly Grant[]>()
-
-  constructor (now: number, leaseMs: number, shareMs: number) {
-    this.#leaseMs = leaseMs
-    this.#shareMs = shareMs
-    this.#completeMs = leasesEnd(now, shareMs)
-  }
+  /** When the voters were asked for the latest confirmation. */
+  #asked: Moment | undefined
+  /** By server, the leases that may not have expired. */
+  readonly #grants = new Map<string, readonly Grant[]>()
 
   /** A majority confirmed the present configuration. @param asked when it was asked */
   confirmed (asked: Moment): void {
-    const proof = leaseFrom(asked, this.#leaseMs)
-    if (this.#proof === undefined || proof.until > this.#proof.until) this.#proof = proof
+    if (this.#asked === undefined || asked.now > this.#asked.now) this.#asked = asked
   }
 
-  /** How long others can be given time without a new proof, in milliseconds. */
-  timeLeft (at: Moment): number {
-    return this.#proof === undefined ? 0 : timeLeft(this.#proof, at)
+  /** For how many more milliseconds the proof covers a server with this `leaseMs`. */
+  timeLeft (at: Moment, leaseMs: number): number {
+    return this.#asked === undefined ? 0 : timeLeft(leaseFrom(this.#asked, leaseMs), at)
   }
 
-  /** Gives a server time for an epoch. Returns the milliseconds, or 0 if there is none to give. */
-  grant (at: Moment, to: MemberId, epoch: number): number {
-    const forMs = Math.floor(Math.min(this.#shareMs, this.timeLeft(at)))
+  /**
+   * Grants a server a lease for an epoch. Returns its length in milliseconds, or 0 if the proof has expired.
+   * @param isSelf a server that is its own keeper gets the whole proof: after its crash no keeper could report an earlier end
+   */
+  grant (at: Moment, { id, leaseMs }: Pick<Server, 'id' | 'leaseMs'>, epoch: number, isSelf = false): number {
+    const forMs = Math.floor(Math.min(isSelf ? leaseMs : shareOf(leaseMs), this.timeLeft(at, leaseMs)))
     if (forMs <= 0) return 0
-    const grants = this.#grants.get(to) ?? []
+    const grants = this.#grants.get(id) ?? []
     const before = grants.find(grant => grant.epoch === epoch)?.untilMs ?? 0
     const others = grants.filter(grant => grant.epoch !== epoch && grant.untilMs > at.now)
-    this.#grants.set(to, [...others, { epoch, untilMs: Math.max(before, leasesEnd(at.now, forMs)) }])
+    this.#grants.set(id, [...others, { epoch, untilMs: Math.max(before, leasesEnd(at.now, forMs)) }])
     return forMs
   }
 
-  /** In how many milliseconds all time is over that a server was given for the epochs before this one. */
-  endsIn (now: number, server: MemberId, epoch: number): number {
+  /** In how many milliseconds all leases expire that a server was granted for the epochs before this one. */
+  endsIn (now: number, server: string, epoch: number): number {
     const ends = (this.#grants.get(server) ?? []).flatMap(grant => grant.epoch < epoch ? [grant.untilMs] : [])
-    return Math.max(0, Math.ceil(Math.max(this.#completeMs, ...ends) - now))
+    return Math.ceil(Math.max(now, ...ends) - now)
   }
 
-  /** Forgets servers whose time is over. */
+  /** Forgets servers whose leases have expired. */
   prune (now: number): void {
-    for (const [to, grants] of this.#grants) if (grants.every(({ untilMs }) => untilMs <= now)) this.#grants.delete(to)
+    for (const [id, grants] of this.#grants) if (grants.every(({ untilMs }) => untilMs <= now)) this.#grants.delete(id)
   }
 }

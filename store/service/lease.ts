@@ -1,8 +1,8 @@
 /**
  * The lease under which a process acts as the owner of a partition: until when it may, by its own clocks.
  *
- * The owner counts from when it *asked* the store whether the partition is still its own, and takes off the bound on how far clocks drift apart. A
- * successor counts the full time, and that bound more, from when the store has confirmed that the partition is no longer the other's.
+ * The owner counts from when it *asked* for the lease, and subtracts the bound on clock drift. Every other process counts from when it granted the
+ * lease or learned of the next configuration, and adds that bound (rule T7).
  *
  * The monotonic clock of a suspended machine may stand still. So a lease also ends when the wall clock says that its time is over. A wall clock that
  * jumps forward ends a lease early, one that jumps back changes nothing.
@@ -20,6 +20,9 @@ export interface Moment {
 
 /** The bound on how much faster one process's monotonic clock runs than another's, in per cent. */
 export const DRIFT_PERCENT = 5
+
+/** The longest lease that a keeper grants at once: a third of `leaseMs`, about as long as the cluster takes to remove a crashed process. */
+export const shareOf = (leaseMs: number): number => Math.floor(leaseMs / 3)
 
 export interface Lease {
   /** By the monotonic clock. */

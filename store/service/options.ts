@@ -52,54 +52,61 @@ export interface ServiceOptions<Held = unknown, Message = any, Answer = unknown>
    */
   readonly name: string
   /**
-   * Number of partitions: a power of two from 1 to 1024. The first process that runs the service fixes it; others with another number are refused.
+   * Number of partitions: a power of two from 1 to 1024. A process is refused if the service runs, or has saved states, with another number.
    * @default 64
    */
   readonly partitions?: number | undefined
   /**
-   * Milliseconds for which an owner may act without hearing from the store. If the store is away for longer, owners stop until it is back. The
-   * partitions of a process that crashes have no owner for at least half of that, and for all of it and more if nobody else can say that it is gone.
-   * On a membership without a node an owner may act for a third of it without hearing from other processes, and all must have the same. From 500 to
-   * 60000. @default 2000
+   * Milliseconds for which this process may go on as an owner without a majority of the cluster; a third of it without an answer of other processes.
+   * A longer lease rides out longer pauses, and makes failover slower. The processes of a service may differ in it. From 500 to 60000. @default 2000
    */
   readonly leaseMs?: number | undefined
-  /** Milliseconds until a call fails if it has no answer by then, and `createService` if the cluster has not agreed. Up to 2^31-1. @default 10000 */
+  /**
+   * Milliseconds until a call fails if it has no answer by then, and `createService` if the cluster has not agreed (on a node: at least 10000). Up to
+   * 2^31-1. @default 10000
+   */
   readonly deadlineMs?: number | undefined
   /**
-   * Records the owners. It must be connected to the node's cluster, and stay open as long as the service. Only for services on a node. @default a
-   * client of the service's own
+   * True: the calls of one key run one at a time, in the order in which they reach the owner. Calls of different keys still overlap. A call that
+   * waits for another call of its own key times out. @default false
+   */
+  readonly serial?: boolean | undefined
+  /**
+   * Saves the states while no process runs the service. It must be connected to the node's cluster, and stay open as long as the service. Only for
+   * services on a node. @default a client of the service's own
    */
   readonly client?: AnyClient | undefined
   /**
-   * This process now owns the partition, and nobody else acts. What it returns is given to the other functions as `held`. Calls wait until then. If
-   * it fails it is called again after a pause.
+   * This process now owns the partition, and no other process acts. What it returns is given to the other functions as `held`. Calls wait until then.
    *
-   * A partition that is to go elsewhere waits for this function, for calls that run, and for `release`. Once nobody waits for the answers of those
-   * calls any more, and `deadlineMs` have passed, `signal` is aborted, so that they end. What still runs 30 leases later is left behind. Then its
-   * state is lost.
+   * If it throws, it is called again after a pause; from the eighth failure on also without `state`, in case that is the cause. If it takes longer
+   * than 30 leases and `deadlineMs`, `signal` is aborted, and it is called again under a new token with twice the time.
    */
   acquire (partition: number, acquisition: Acquisition): Held | Promise<Held>
   /**
-   * This process gives the partition up: no call runs any more. What it returns is handed to the next owner: anything that a message may be, up to 4
-   * MiB. It is called once for each `acquire` that succeeded. After an interruption (`signal` is aborted) the state is handed over only if nobody
-   * else has become the owner meanwhile.
+   * This process gives the partition up. No call runs any more, except for calls that ignored `signal` and were left behind. What it returns is
+   * handed to the next owner: anything that a message may be, up to 4 MiB. It is called once for each `acquire` that succeeded. After an interruption
+   * (`signal` is aborted) the state is handed over only if no other process has begun without it.
    */
   release? (partition: number, parting: Parting<Held>): unknown
-  /** Answers a call. What it throws fails the call; with `definite: true` on the error if the call had no effect. */
+  /**
+   * Answers a call. What it throws fails the call. Set `definite: true` on an error of your own if the call had no effect. That property is ignored
+   * on the errors of this package, where it describes a single operation.
+   */
   call? (message: Message, call: ServiceCall<Held>): Answer | Promise<Answer>
 }
 
 export const SERVICE_DEFAULTS = Object.freeze({ partitions: 64, leaseMs: 2000, deadlineMs: 10_000 })
 
-const NAMES = Object.freeze(['name', 'partitions', 'leaseMs', 'deadlineMs', 'client', 'acquire', 'release', 'call'])
+const NAMES = Object.freeze(['name', 'partitions', 'leaseMs', 'deadlineMs', 'serial', 'client', 'acquire', 'release', 'call'])
 
 export type ResolvedServiceOptions<Held> =
-  ServiceOptions<Held> & { readonly partitions: number, readonly leaseMs: number, readonly deadlineMs: number }
+  ServiceOptions<Held> & { readonly partitions: number, readonly leaseMs: number, readonly deadlineMs: number, readonly serial: boolean }
 
 /** Fills in defaults, then checks. The options may be an object with a class of its own. @throws {StoreError} STORE_INVALID_OPTIONS */
 export function resolveServiceOptions<Held> (options: Partial<ServiceOptions<Held>> = {}): ResolvedServiceOptions<Held> {
   refuseUnknownNames(options, NAMES)
-  const { fail, integer } = optionChecks
+  const { boolean, fail, integer } = optionChecks
   const { name, client, acquire, release, call } = options
   if (typeof name !== 'string' || !/^[\w.-]{1,64}$/.test(name)) return fail('name must be 1 to 64 letters, digits, \'_\', \'.\' or \'-\'')
   if (typeof acquire !== 'function') return fail('acquire must be a function: it begins to own a partition')
@@ -115,6 +122,7 @@ export function resolveServiceOptions<Held> (options: Partial<ServiceOptions<Hel
     ...release === undefined ? {} : { release: release.bind(options) },
     ...call === undefined ? {} : { call: call.bind(options) },
     partitions,
+    serial: boolean(options.serial ?? false, 'serial'),
     leaseMs: integer(options.leaseMs ?? SERVICE_DEFAULTS.leaseMs, 'leaseMs', 500, SERVICE_LIMITS.leaseMsMax),
     deadlineMs: integer(options.deadlineMs ?? SERVICE_DEFAULTS.deadlineMs, 'deadlineMs', 1, 2 ** 31 - 1)
   }

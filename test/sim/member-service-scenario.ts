@@ -8,7 +8,8 @@
 import { MembershipError } from '../../membership/environment/errors.ts'
 import { StoreError } from '../../store/errors.ts'
 import type { ServiceOptions } from '../../store/service/options.ts'
-import { createService, type Service } from '../../store/service/service.ts'
+import { createService } from '../../store/service/create-service.ts'
+import type { Service } from '../../store/service/service.ts'
 import { addressOf, MembershipCluster } from './membership-harness.ts'
 import { OwnerWatch } from './owner-watch.ts'
 

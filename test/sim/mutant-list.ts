@@ -7,8 +7,8 @@
 export interface Mutant {
   readonly name: string
   /**
-   * The rule that it breaks, by its number in store/docs/protocol.md, store/docs/service.md or membership/docs/protocol.md; 'wire': each message
-   * once and in order; 'space': a nearly full disk is not filled further.
+   * The rule that it breaks, by its number in store/docs/protocol.md, store/docs/service-protocol.md or membership/docs/protocol.md; 'wire': each
+   * message once and in order; 'space': a nearly full disk is not filled further.
    */
   readonly rule: string
   readonly file: string
@@ -26,9 +26,9 @@ const ENCODED_LOG = 'test/unit/store/encoded-log.test.ts'
 const COORDINATION = 'test/unit/store/coordination.test.ts'
 const FOUNDING = 'test/sim/membership-founding.test.ts'
 const LEASES = 'test/unit/store/service-leases.test.ts'
-const OWNERSHIP = 'test/sim/ownership.test.ts'
 const TENURES = 'test/sim/tenures.test.ts'
-const MEMBER_SERVICES = 'test/sim/member-service.test.ts'
+const HANDOVER = 'test/sim/service-handover.test.ts'
+const SERVICES = 'test/sim/service.test.ts'
 const CONSENSUS = 'test/unit/membership/consensus-safety.test.ts'
 const SPACE = 'test/sim/store-space.test.ts'
 const ENGINE_CRASHES = 'test/unit/store/engine-crashes.test.ts'
@@ -789,102 +789,29 @@ export const MUTANTS: readonly Mutant[] = [
     find: 'if (result === undefined) this.#again(job)', replace: 'if (failed) this.#finish(job, { kind: \'ran\', outcome, seq: 0 })\n      else if (result === undefined) this.#again(job)'
   },
   {
-    name: 'a process that joined again goes on with its old session', rule: 'O6', file: 'store/service/ownership.ts', test: 'test/sim/service.test.ts',
-    find: 'isFormer(this.#witnesses.session, own.incarnation)', replace: 'false'
-  },
-  {
-    name: 'a store that came back without the service keeps its partitions', rule: 'O6', file: 'store/service/ownership.ts', test: 'test/sim/service.test.ts',
-    find: 'return isAlive(record) && !isFormer(record.id, incarnation)', replace: 'return isAlive(record)'
-  },
-  {
-    name: 'a lease begins when the answer arrives', rule: 'O1', file: 'store/service/ownership.ts', test: LEASES,
-    find: 'this.#renew(seat, asked)',
-    replace: 'this.#renew(seat, at)'
-  },
-  {
-    name: 'a successor waits from when it asked', rule: 'O2', file: 'store/service/ownership.ts', test: OWNERSHIP,
-    find: 'const until = waitMs === 0 ? at.now : leasesEnd(at.now, waitMs)',
-    replace: 'const until = waitMs === 0 ? at.now : leasesEnd(asked.now, waitMs)'
-  },
-  {
-    name: 'a successor waits for the lease of its own, not for longer ones', rule: 'O2', file: 'store/service/ownership.ts', test: LEASES,
-    find: 'leaseMs: Math.max(leaseMs, waitMs), over }',
-    replace: 'leaseMs, over }'
-  },
-  {
-    name: 'a record with a fraction of a millisecond cannot be read', rule: 'O2', file: 'store/service/record.ts', test: OWNERSHIP,
-    find: 'number(fields[\'leaseMs\'], \'leaseMs\', 0, Number.MAX_SAFE_INTEGER)',
-    replace: 'natural(fields[\'leaseMs\'], \'leaseMs\')'
-  },
-  {
-    name: 'nobody waits where the records were deleted', rule: 'O2', file: 'store/service/ownership.ts', test: OWNERSHIP,
-    find: 'let waitMs = isFree ? 0 : Math.max(leaseMs, record?.leaseMs ?? 0)',
-    replace: 'let waitMs = isFree || record === undefined ? 0 : Math.max(leaseMs, record.leaseMs)'
-  },
-  {
-    name: 'a partition counts as free before the code of its owner has ended', rule: 'O3', file: 'store/service/ownership.ts', test: OWNERSHIP,
-    find: '    this.#effects.push({ kind: \'release\', partition, to: this.#wishes[partition] })',
-    replace: '    this.#effects.push({ kind: \'release\', partition, to: this.#wishes[partition] })\n    this.#effects.push({ kind: \'free\', partition, token: seat.token, record: { kind: \'free\', from: this.#options.self, next: this.#wishes[partition] ?? null, state: false }, state: undefined })'
-  },
-  {
-    name: 'clocks are taken to run at the same rate', rule: 'O4', file: 'store/service/lease.ts', test: LEASES,
-    find: 'export const DRIFT_PERCENT = 5',
-    replace: 'export const DRIFT_PERCENT = 0'
-  },
-  {
-    name: 'the time for which a machine was suspended does not count', rule: 'O5', file: 'store/service/lease.ts', test: OWNERSHIP,
-    find: 'lease.until - now - Math.max(0, wall - now - lease.offset)',
-    replace: 'lease.until - now'
-  },
-  {
-    name: 'an owner goes on without its witnesses', rule: 'O6', file: 'store/service/ownership.ts', test: OWNERSHIP,
-    find: 'isValid(seat.lease, at) && this.#isCovered(at)',
-    replace: 'isValid(seat.lease, at)'
-  },
-  {
-    name: 'a witness strikes itself off before its lease is over', rule: 'O6', file: 'store/service/witnesses.ts', test: OWNERSHIP,
-    find: 'grant.strikeAtMs = grant.untilMs',
-    replace: 'grant.strikeAtMs = at.now'
-  },
-  {
-    name: 'a witness grants a lease while it strikes itself off', rule: 'O6', file: 'store/service/witnesses.ts', test: OWNERSHIP,
-    find: 'known.striking || ',
-    replace: ''
-  },
-  {
-    name: 'a witness grants a lease to those who do not know that it was struck off', rule: 'O6', file: 'store/service/witnesses.ts', test: LEASES,
-    find: ' || version < known.struckVersion',
-    replace: ''
-  },
-  {
-    name: 'while witnesses change, those of the new list are enough', rule: 'O6', file: 'store/service/witnesses.ts', test: LEASES,
-    find: '[this.#listed.witnesses, this.#proposed]',
-    replace: '[this.#proposed]'
-  },
-  {
-    name: 'those before an owner that is over are forgotten', rule: 'O6', file: 'store/service/ownership.ts', test: LEASES,
-    find: 'waitMs = Math.max(0, leasesEnd(firstMs, waitMs) - now)',
-    replace: 'waitMs = 0'
-  },
-  {
     name: 'a process that missed configurations goes on as the owner', rule: 'T1', file: 'store/service/tenures.ts', test: TENURES,
     find: 'if (!follows || !isSame) this.#forget()',
     replace: 'if (!isSame) this.#forget()'
   },
   {
-    name: 'the proof of a keeper begins when it is answered', rule: 'T2', file: 'store/service/tenures.ts', test: TENURES,
-    find: 'this.#keeper?.confirmed(input.asked)',
-    replace: 'this.#keeper?.confirmed(at)'
+    name: 'a tenure ends when the last server closes', rule: 'T1', file: 'store/service/tenures.ts', test: HANDOVER,
+    find: 'next === undefined ? division.isForeign : next.id !== self.id',
+    replace: 'next?.id !== self.id'
   },
   {
-    name: 'a keeper gives time beyond its proof', rule: 'T3', file: 'store/service/keeper.ts', test: TENURES,
-    find: 'Math.min(this.#shareMs, this.timeLeft(at))',
-    replace: '(this.#proof === undefined ? 0 : this.#shareMs)'
+    name: 'the proof of a keeper begins when it is answered', rule: 'T2', file: 'store/service/tenures.ts', test: TENURES,
+    find: 'this.#keeper.confirmed(input.asked)',
+    replace: 'this.#keeper.confirmed(at)'
+  },
+  {
+    name: 'a keeper gives time beyond its proof', rule: 'T3', file: 'store/service/keeper.ts', test: LEASES,
+    find: 'shareOf(leaseMs), this.timeLeft(at, leaseMs))',
+    replace: 'shareOf(leaseMs), this.#asked === undefined ? 0 : Infinity)'
   },
   {
     name: 'a keeper gives time to those who have not heard of the latest configuration', rule: 'T3', file: 'store/service/tenures.ts', test: TENURES,
-    find: 'epoch < this.#division.epoch ? 0 : this.#keeper',
-    replace: 'this.#keeper'
+    find: 'epoch < division.epoch ? undefined : division',
+    replace: 'division'
   },
   {
     name: 'time for later configurations counts for a tenure that is over', rule: 'T3', file: 'store/service/tenures.ts', test: TENURES,
@@ -893,8 +820,13 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: 'a successor does not wait for the time of the last owner', rule: 'T4', file: 'store/service/tenures.ts', test: TENURES,
-    find: 'if (at.now >= leasesEnd(sinceMs, this.#leaseMs)) return true',
-    replace: 'if (at.now >= sinceMs) return true'
+    find: 'if (at.now >= clearMs) return true',
+    replace: 'if (at.now >= 0) return true'
+  },
+  {
+    name: 'a successor forgets the longer lease of a server that has left', rule: 'T4', file: 'store/service/history.ts', test: LEASES,
+    find: 'Math.max(before.clearMs, leasesEnd(now, before.division.longestLeaseMs))',
+    replace: 'leasesEnd(now, before.division.longestLeaseMs)'
   },
   {
     name: 'one keeper speaks for all', rule: 'T4', file: 'store/service/tenures.ts', test: TENURES,
@@ -913,13 +845,38 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: 'a tenure hands over before the one before it has ended', rule: 'T6', file: 'store/service/tenures.ts', test: TENURES,
-    find: 'tenure.isClear ||= this.#isClear(at, tenure)',
-    replace: 'tenure.isClear ||= tenure.last !== undefined || this.#isClear(at, tenure)'
+    find: 'if (!tenure.isSettled) return',
+    replace: 'if (!tenure.isSettled && tenure.last === undefined) return'
   },
   {
-    name: 'a process ends while states are on their way to it', rule: 'T6', file: 'store/service/tenures.ts', test: MEMBER_SERVICES,
-    find: 'if (this.#present.size === 0) return true',
-    replace: 'if (this.#past.size === 0) return true'
+    name: 'clocks are taken to run at the same rate', rule: 'T7', file: 'store/service/lease.ts', test: LEASES,
+    find: 'export const DRIFT_PERCENT = 5',
+    replace: 'export const DRIFT_PERCENT = 0'
+  },
+  {
+    name: 'the time for which a machine was suspended does not count', rule: 'T7', file: 'store/service/lease.ts', test: LEASES,
+    find: 'lease.until - now - Math.max(0, wall - now - lease.offset)',
+    replace: 'lease.until - now'
+  },
+  {
+    name: 'a successor does not wait for the state', rule: 'T8', file: 'store/service/tenures.ts', test: HANDOVER,
+    find: 'if (left.length === 0) return false',
+    replace: 'if (left.length >= 0) return false'
+  },
+  {
+    name: 'a process ends while states are on their way to it', rule: 'T8', file: 'store/service/participant.ts', test: HANDOVER,
+    find: 'await this.#until(() => this.#core.isIdle)',
+    replace: 'await this.#until(() => this.#core.held.length === 0)'
+  },
+  {
+    name: 'a state that was sent is saved too', rule: 'T9', file: 'store/service/tenures.ts', test: TENURES,
+    find: 'if (tenure.sends === 0) {\n      tenure.phase',
+    replace: 'if (tenure.sends >= 0) {\n      tenure.phase'
+  },
+  {
+    name: 'a saved state stays in the store when it is taken', rule: 'T9', file: 'store/service/state-store.ts', test: SERVICES,
+    find: 'await this.#write(partition, record, { kind: \'owned\', epoch: since }, undefined)',
+    replace: ''
   },
   {
     name: 'storage: a checkpoint does not sync the log', rule: 'S8', file: 'store/storage/store-index.ts', test: ENGINE_CRASHES,

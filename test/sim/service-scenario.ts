@@ -1,6 +1,6 @@
 /**
  * One random life of a service whose partitions have one live owner each, from one seed: processes hang, are suspended, cut off, crash, join and
- * leave, and somebody deletes every record of the service.
+ * leave.
  *
  * The user's code here acts all the time, and says so. A referee who knows the true time throws as soon as a partition has two owners, or an owner
  * acts after the next one has begun. Each partition has a counter, which is kept in the store as the example `own-data-store` does it. At the end it
@@ -8,20 +8,14 @@
  */
 import type { Client } from '../../store/client/client.ts'
 import { StoreError } from '../../store/errors.ts'
-import { createService, type Service } from '../../store/service/service.ts'
+import { createService } from '../../store/service/create-service.ts'
+import type { Service } from '../../store/service/service.ts'
 import { OwnerWatch } from './owner-watch.ts'
+import { keysOf } from './service-hosts.ts'
 import { StoreCluster } from './store-cluster.ts'
 
-export const SERVICE_PARTITIONS = 8
+const SERVICE_PARTITIONS = 8
 const LEASE_MS = 2000
-
-/** Keys of the service, one in each partition. */
-export function keysOf (service: Pick<Service, 'partitionOf'>): string[] {
-  const keys: string[] = []
-  const isMissing = (): boolean => Array.from({ length: SERVICE_PARTITIONS }, (_, partition) => keys[partition]).includes(undefined)
-  for (let number = 0; isMissing(); number++) keys[service.partitionOf(`key ${number}`)] ??= `key ${number}`
-  return keys
-}
 
 /** What the user's code holds for a partition. */
 interface Counter { count: number, version: number, certain: boolean }
@@ -47,16 +41,14 @@ export interface ServiceResult {
   readonly longestGapMs: number
 }
 
-export class ServiceCluster {
+class ServiceCluster {
   readonly cluster: StoreCluster
   readonly runs = new Map<number, Run>()
   readonly watch: OwnerWatch
-  /** Number of states that new owners were given. */
-  states = 0
   #clients = 0
 
-  constructor (seed: number, size = 3 + seed % 3) {
-    this.cluster = new StoreCluster({ seed, size, partitions: 4, driftPercent: 4 })
+  constructor (seed: number) {
+    this.cluster = new StoreCluster({ seed, size: 3 + seed % 3, partitions: 4, driftPercent: 4 })
     this.watch = new OwnerWatch(this.cluster.simulation, SERVICE_PARTITIONS, () => this.runs.values())
   }
 
@@ -108,9 +100,9 @@ export class ServiceCluster {
       partitions: SERVICE_PARTITIONS,
       leaseMs: LEASE_MS,
       client: run.client,
+      serial: true,
       acquire: async (partition, acquisition) => {
         this.watch.actAs(clock, partition, acquisition)
-        if (acquisition.state !== undefined) this.states++
         return acquisition.state as Counter | undefined ?? await load(partition)
       },
       release: (_partition, { held }) => held.certain ? held : undefined,
@@ -155,7 +147,7 @@ export async function runServiceScenario (seed: number, durationMs = 20_000): Pr
   const { simulation } = cluster
   const { random, network: { faults } } = simulation
   await world.form()
-  const keys = keysOf([...runs.values()][0]!.service!)
+  const keys = keysOf([...runs.values()][0]!.service!, SERVICE_PARTITIONS)
   const counts: Record<string, number> = {}
   const added = keys.map(() => ({ least: 0, most: 0 }))
   let [acknowledged, failedDefinite, failedIndefinite] = [0, 0, 0]
@@ -193,7 +185,7 @@ export async function runServiceScenario (seed: number, durationMs = 20_000): Pr
   let joined = cluster.options.size
   while (simulation.nowMs < end) {
     await simulation.runFor(random.between(200, 2500))
-    const choice = random.below(10)
+    const choice = random.below(9)
     const up = [...runs.values()].filter(({ service, host }) => service !== undefined && !simulation.host(host).paused)
     if (up.length === 0) continue
     const victim = random.pick(up)
@@ -234,11 +226,6 @@ export async function runServiceScenario (seed: number, durationMs = 20_000): Pr
       const service = victim.service!
       victim.service = undefined
       service.close().then(() => world.serveAgain(victim)).catch(withoutService)
-    } else if (choice === 9 && random.chance(0.3)) {
-      note('records deleted')
-      victim.client.clear({ gte: '{coterie.service', lt: '{coterie.servicf' }).catch((error: unknown) => {
-        simulation.trace('test', `not deleted: ${String(error)}`)
-      })
     }
   }
   faults.heal()

@@ -1,15 +1,13 @@
 /**
- * What the owners of partitions do in the simulated lives of the cores of services (ownership-scenario.ts, tenures-scenario.ts), and whether that is
+ * What the owners of partitions do in the simulated lives of the ownership protocol (tenures-scenario.ts), and whether that is
  * right: only the latest owner acts, and it begins with what the last one left.
  */
 import type { Clock } from '../../membership/environment/environment.ts'
 import type { SeededRandom } from '../../membership/environment/seeded-random.ts'
-import type { CoreEffect, CoreInput } from '../../store/service/core.ts'
+import type { TenuresEffect, TenuresInput } from '../../store/service/tenures.ts'
 
 export interface Runner {
   readonly host: { readonly name: string, readonly running: boolean, readonly paused: boolean }
-  /** True once the core has closed. */
-  readonly closed: boolean
   owns (partition: number): boolean
 }
 
@@ -17,7 +15,7 @@ export interface Runner {
 export class Acts {
   /** Number of times that anybody acted as an owner. */
   count = 0
-  /** Number of owners that began with the state of the last one, and without any. */
+  /** Number of owners that began with the state of the last one, and without it although there was a last one. */
   handedOver = 0
   lost = 0
   readonly #partitions: readonly { token: number, acts: number }[]
@@ -41,8 +39,8 @@ export class Acts {
     if (token <= last.token) throw new Error(`partition ${partition} begins with token ${token} after ${last.token}`)
     const [acts] = new Float64Array((state ?? new Uint8Array(0)).slice().buffer)
     if (acts !== undefined && acts !== last.acts) throw new Error(`partition ${partition} begins with a state of ${acts} acts, and there were ${last.acts}`)
-    if (acts === undefined) this.lost++
-    else this.handedOver++
+    if (acts !== undefined) this.handedOver++
+    else if (last.acts > 0) this.lost++
     this.act(partition, token)
   }
 
@@ -54,7 +52,7 @@ export class Acts {
 
   /** @throws if a partition has two owners */
   check (): void {
-    const running = [...this.#runners()].filter(({ host, closed }) => host.running && !host.paused && !closed)
+    const running = [...this.#runners()].filter(({ host }) => host.running && !host.paused)
     for (const partition of this.#partitions.keys()) {
       const owners = running.filter(runner => runner.owns(partition))
       if (owners.length > 1) throw new Error(`two owners: ${owners.map(({ host }) => host.name).join(' and ')} own partition ${partition}`)
@@ -67,18 +65,18 @@ export class Acts {
   }
 }
 
-/** The user's code in one process: it takes a while to begin and to end. */
+/** The user's code in one process: it takes a while to end. */
 export class OwnerCode {
   readonly #acts: Acts
   readonly #clock: Clock
   readonly #random: SeededRandom
   /** The longest time that it takes to end. */
   readonly #endingMsMax: number
-  readonly #apply: (input: CoreInput) => void
+  readonly #apply: (input: TenuresInput) => void
   readonly #tokens = new Map<number, number>()
   readonly #ending = new Set<number>()
 
-  constructor (acts: Acts, clock: Clock, random: SeededRandom, endingMsMax: number, apply: (input: CoreInput) => void) {
+  constructor (acts: Acts, clock: Clock, random: SeededRandom, endingMsMax: number, apply: (input: TenuresInput) => void) {
     this.#acts = acts
     this.#clock = clock
     this.#random = random
@@ -91,10 +89,9 @@ export class OwnerCode {
     for (const [partition, token] of this.#tokens) if (owns(partition)) this.#acts.act(partition, token)
   }
 
-  begin ({ partition, token, state }: CoreEffect & { readonly kind: 'acquire' }): void {
+  begin ({ partition, token, state }: TenuresEffect & { readonly kind: 'acquire' }): void {
     this.#acts.begin(partition, token, state)
     this.#tokens.set(partition, token)
-    this.#clock.setTimer(this.#random.between(0, 50), () => { this.#apply({ kind: 'acquired', partition }) })
   }
 
   end (partition: number): void {

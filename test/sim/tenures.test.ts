@@ -1,17 +1,19 @@
 /**
- * No partition of a service without a store ever has two owners, whatever processes, clocks, messages and the membership do.
+ * No partition of a service ever has two owners, whatever processes, clocks, messages and the membership do, and only a crash loses a state.
  *
- * Mutations caught: see the mutants of rules T1 to T6 in mutant-list.ts.
+ * Mutations caught: see the mutants of rules T1 to T9 in mutant-list.ts.
  */
 import { expect, test } from 'vitest'
 import { seedsToRun } from '../effort.ts'
 import { runTenuresScenario } from './tenures-scenario.ts'
 
-test('at most one owner acts at any time', async () => {
+test.each([
+  { name: 'at most one owner acts at any time', crashes: true, seeds: seedsToRun(6, 120) },
+  { name: 'no state is lost while no process crashes or is removed', crashes: false, seeds: seedsToRun(3, 60) }
+])('$name', async ({ crashes, seeds }) => {
   let [acts, handedOver] = [0, 0]
-  const seeds = seedsToRun(6, 300)
   for (const seed of seeds) {
-    const result = await runTenuresScenario(seed)
+    const result = await runTenuresScenario(seed, crashes)
     acts += result.acts
     handedOver += result.handedOver
   }

@@ -1,5 +1,5 @@
 /**
- * What services without a store say to each other is hostile until it is validated.
+ * What the servers of a service say to each other is hostile until it is validated.
  *
  * Mutations caught: a field is passed on as it came; a partition or a state has no bound.
  */
@@ -12,11 +12,13 @@ const asked = { now: 1000, wall: 1_750_000_000_000 }
 const valid: readonly Record<string, unknown>[] = [
   { ...common, kind: 'ask-time', ...asked },
   { ...common, kind: 'time', forMs: 600, ...asked },
-  { ...common, kind: 'ask-end', member: 'c' },
-  { ...common, kind: 'end', member: 'c', afterMs: 12 },
-  { ...common, kind: 'ask-loan', partition: 3, through: 8, ...asked },
+  { ...common, kind: 'ask-end', server: 'c' },
+  { ...common, kind: 'end', server: 'c', afterMs: 12 },
+  { ...common, kind: 'ask-loan', partition: 3, ...asked },
   { ...common, kind: 'loan', partition: 3, forMs: 600, ...asked },
-  { ...common, kind: 'handover', partition: 3, through: 8, from: 'c', state: new Uint8Array([1]) },
+  { ...common, kind: 'handover', partition: 3, from: 'c', state: new Uint8Array([1]) },
+  { ...common, kind: 'ask-handover', partition: 3 },
+  { ...common, kind: 'holding', partition: 3, isHolding: true },
   { ...common, kind: 'taken', partition: 3 }
 ]
 

@@ -1,0 +1,40 @@
+/**
+ * Describes what the user's code threw, for the caller. It can be any value, also one whose getters throw.
+ *
+ * Pure.
+ */
+import { shown } from '../../membership/environment/checks.ts'
+import { STORE_ERROR_CODES } from '../errors.ts'
+import type { CallResult } from '../protocol/service-messages.ts'
+
+const LIBRARY_CODE = /^(?:MEMBERSHIP|TRANSPORT|LEVEL)_/
+/** Longer messages are cut, so that the answer always fits into a frame. */
+const MESSAGE_LENGTH_MAX = 1_000_000
+
+export const failure = (message: string, definite: boolean, code: string | null = null): CallResult => ({ kind: 'failed', message, code, definite })
+
+/** Whether an error comes from a client, a node, a membership or another service, rather than from the user's own logic. */
+export function isLibraryError (error: unknown): boolean {
+  const code = read(error, 'code')
+  return typeof code === 'string' && (LIBRARY_CODE.test(code) || (STORE_ERROR_CODES as readonly string[]).includes(code))
+}
+
+/** The `definite` of a library error is about one operation. It says nothing of what the call did before that operation. */
+export function failureOf (error: unknown): CallResult {
+  const [message, code] = [read(error, 'message') ?? error, read(error, 'code')]
+  return failure(
+    typeof message === 'string' ? message.slice(0, MESSAGE_LENGTH_MAX) : describe(message),
+    read(error, 'definite') === true && !isLibraryError(error),
+    typeof code === 'string' ? code.slice(0, MESSAGE_LENGTH_MAX) : null
+  )
+}
+
+const describe = (value: unknown): string => typeof value === 'object' && value !== null ? 'an object' : shown(value)
+
+function read (error: unknown, name: string): unknown {
+  try {
+    return (error as Record<string, unknown> | null | undefined)?.[name]
+  } catch {
+    return undefined
+  }
+}
