@@ -82,6 +82,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   readonly #broadcaster: BroadcasterFactory | undefined
   readonly #bootId: string | undefined
   readonly #checkStorage: NodeComponents['checkStorage']
+  readonly #guardDirectory: NodeComponents['guardDirectory']
   readonly #lockStore: NodeComponents['lockStore']
   readonly #diskGauge: NodeComponents['diskGauge']
   #unlock: Unlock | undefined
@@ -115,12 +116,12 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   constructor (components: NodeComponents, options: NodeOptions) {
     super()
     refuseUnknownNames(components ?? null, COMPONENT_NAMES, 'component')
-    const { environment, bootId, syncEarlier, checkStorage, lockStore, diskGauge } = components
+    const { environment, bootId, syncEarlier, checkStorage, guardDirectory, lockStore, diskGauge } = components
     checkNodeEnvironment(environment)
     const { detector, broadcaster, fold = createAgreedStateFold(), commands = {} } = resolveParts({
       detector: components.detector, broadcaster: components.broadcaster, fold: components.fold, commands: components.commands
     } as NodeParts)
-    for (const [name, given] of Object.entries({ syncEarlier, checkStorage, lockStore, diskGauge })) {
+    for (const [name, given] of Object.entries({ syncEarlier, checkStorage, guardDirectory, lockStore, diskGauge })) {
       if (given !== undefined) optionChecks.callable(given, name, 'gets the directory')
     }
     this.#environment = environment
@@ -131,6 +132,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     this.#bootId = bootId
     this.#segmentFiles = components.segmentFiles
     this.#checkStorage = checkStorage
+    this.#guardDirectory = guardDirectory
     this.#lockStore = lockStore
     this.#diskGauge = diskGauge
     this.#syncEarlier = syncEarlier === undefined ? undefined : () => syncEarlier(this.#options.directory)
@@ -240,6 +242,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     const { directory, clusterName, durability } = this.#options
     const environment = this.#environment
     const openedAtMs = environment.clock.wallNow()
+    // An abstract-level database begins to open as soon as it is created.
+    const guard = this.#guardDirectory === undefined ? undefined : await this.#guardDirectory(directory)
     const database = environment.storage(directory)
     checkDatabase(database, directory)
     claimDatabase(database, directory)
@@ -249,6 +253,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     this.#unlock = await this.#lockStore?.(database, directory)
     const traits = this.#checkStorage === undefined ? undefined : await explainingReads(directory, () => this.#checkStorage!(database, directory))
     if (traits !== undefined) this.#keyBytesMax = traits.keyBytesMax
+    if (guard !== undefined) await explainingReads(directory, () => guard.check(database))
     const { clock, random, log } = environment
     const aloneSince = clock.now()
     const { identity, engine, partitions } = await openStore(
@@ -258,6 +263,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     this.#engine = engine
     this.#identity = new IdentityKeeper(database, identity, error => { this.#fail(error) })
     this.#unlock ??= await this.#lockStore?.(database, directory)
+    if (guard !== undefined) await guard.mark()
     await explainingReads(directory, async () => {
       for await (const [key, value] of database.iterator<Uint8Array, Uint8Array>({ ...ranges.ledgers, ...BINARY })) {
         this.#ledger.restore(epochOfLedger(key), decodeNumbers(key, value))

@@ -17,6 +17,7 @@ import type { Commands } from '../commands/command.ts'
 import type { TransfersStatus } from '../operations/rebalance-progress.ts'
 import type { DiskGauge } from '../partitions/space-guard.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
+import type { EngineGuard } from '../storage/engine-guard.ts'
 import type { SegmentFilesAccess } from '../storage/open.ts'
 import type { StorageTraits } from '../storage/storage-check.ts'
 import type { Unlock } from '../storage/store-lock.ts'
@@ -95,6 +96,8 @@ export interface NodeComponents extends MembershipParts {
    * @default the storage is not tried out, and keeps the longest keys
    */
   readonly checkStorage?: (database: Database, directory: string) => Promise<StorageTraits | void>
+  /** Looks at a directory before its storage is opened, to refuse one that another engine wrote. @default no directory is refused */
+  readonly guardDirectory?: (directory: string) => Promise<EngineGuard>
   /**
    * Takes the lock of the store in an open database; undefined if there is no store in it yet. It is called before anything is written, and again
    * once there is a store. @default the storage takes a lock itself
@@ -111,8 +114,10 @@ export interface NodeComponents extends MembershipParts {
   readonly commands?: Commands
 }
 
-export const COMPONENT_NAMES: readonly (keyof NodeComponents)[] =
-  Object.freeze(['environment', 'detector', 'broadcaster', 'fold', 'bootId', 'syncEarlier', 'checkStorage', 'lockStore', 'diskGauge', 'segmentFiles', 'commands'])
+export const COMPONENT_NAMES: readonly (keyof NodeComponents)[] = Object.freeze([
+  'environment', 'detector', 'broadcaster', 'fold', 'bootId', 'syncEarlier', 'checkStorage', 'guardDirectory', 'lockStore', 'diskGauge',
+  'segmentFiles', 'commands'
+])
 
 interface PartForm {
   /** What the part must be, in words. */
