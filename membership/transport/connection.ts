@@ -12,8 +12,10 @@ import type { DialEvents } from './dial.ts'
 import { onNextTurn } from '../environment/system.ts'
 import type { AnswerClock } from './answer-clock.ts'
 import { AnswerWatch } from './answer-watch.ts'
+import type { InboundBudget, OutboundBudget } from './client-memory.ts'
 import { FrameDecoder, FrameEncoder } from './frame-codec.ts'
 import { CONFIRMATION_BYTES, FrameLedger } from './frame-ledger.ts'
+import type { FrameMeter } from './frame-meter.ts'
 import { decodeHello, decodeMove, encodeHello, encodeMove, type Hello, type Move, OtherVersionError } from './hello.ts'
 import { checkLength, encodeMessage } from './message-codec.ts'
 import { SendQueue } from './send-queue.ts'
@@ -38,6 +40,8 @@ export interface ConnectionOwner {
   readonly queueBytesMax: number
   /** Maximum length of a message, in pieces or not. */
   readonly frameBytesMax: number
+  readonly inbound: InboundBudget
+  readonly outbound: OutboundBudget
   readonly sent: TrafficCounter
   readonly received: TrafficCounter
   /** The hello that this side sends on a connection. */
@@ -100,6 +104,10 @@ export class Connection {
   dirty = false
   /** Undefined before the TCP connection is open. */
   #socket: WebSocket | undefined
+  /** Defined for a WebSocket that this side accepted. */
+  #meter: FrameMeter | undefined
+  /** True if the current chunk of data has completed a message, as `InboundBudget.received` counts them. */
+  #hasCompleted = false
   #giveUp: () => void = () => {}
   readonly #owner: ConnectionOwner
   readonly #encoder = new FrameEncoder()
@@ -157,15 +165,17 @@ export class Connection {
   }
 
   /** Sets the WebSocket, which may be open already or still in its handshake. */
-  attach (socket: WebSocket): void {
-    this.#listen(socket)
+  attach (socket: WebSocket, meter?: FrameMeter): void {
+    this.#listen(socket, meter)
     // Until it is open, a dialled WebSocket has a time limit of its own.
     if (socket.readyState === socket.OPEN) this.#awaitHello()
     else socket.once('open', () => this.#awaitHello())
   }
 
-  #listen (socket: WebSocket): void {
+  #listen (socket: WebSocket, meter: FrameMeter | undefined): void {
     this.#socket = socket
+    this.#meter = meter
+    if (meter !== undefined) meter.onChunk = bytes => { this.#account(meter, bytes) }
     const onMessage = (data: RawData, isBinary: boolean): void => this.#receive(data, isBinary)
     const onPing = (): void => this.#heard()
     const onPong = (payload: Buffer): void => {
@@ -185,8 +195,29 @@ export class Connection {
     }
     socket.on('message', onMessage).on('ping', onPing).on('pong', onPong).on('error', onError).on('close', onClose)
     this.#unlisten = () => {
+      if (meter !== undefined) meter.onChunk = () => {}
       socket.on('error', () => {}).off('message', onMessage).off('ping', onPing).off('pong', onPong).off('error', onError).off('close', onClose)
     }
+  }
+
+  /** True unless the other side is known to be a member. */
+  get #isClient (): boolean {
+    return this.dialled === undefined && this.hello?.address === undefined
+  }
+
+  #account (meter: FrameMeter, receivedBytes: number): void {
+    const heldBytes = this.#isClient && this.#state !== 'closed' ? meter.heldBytes + this.#decoder.allocatedBytes : 0
+    this.#owner.inbound.received(this, heldBytes, receivedBytes, this.#hasCompleted)
+    this.#hasCompleted = false
+  }
+
+  /** Stops reading from the socket. */
+  pause (): void {
+    this.#socket?.pause()
+  }
+
+  resume (): void {
+    this.#socket?.resume()
   }
 
   #heard (): void {
@@ -244,6 +275,7 @@ export class Connection {
   /** @returns false if the send queue is full and the message is lost */
   send (channel: Channel, bytes: Uint8Array, stream: number): boolean {
     if (!this.queue.push(channel, bytes, stream)) return false
+    if (this.#isClient) this.#owner.outbound.queued(bytes.length)
     if (this.#state === 'open' && !this.dirty) this.#owner.scheduleFlush(this)
     return true
   }
@@ -284,6 +316,11 @@ export class Connection {
 
   get queuedBytes (): number {
     return this.queue.bytes + (this.#socket?.bufferedAmount ?? 0)
+  }
+
+  /** The memory of all outgoing messages: those that are queued, and the frames that are kept until the other side confirms them. */
+  get backlogBytes (): number {
+    return this.#state === 'open' ? this.queue.heldBytes + this.#ledger.unconfirmedBytes : 0
   }
 
   /** What the other side has not read, as far as is known. It falls while that reads. */
@@ -347,7 +384,8 @@ export class Connection {
     attempt.#state = 'closed'
     attempt.#cancelHello()
     attempt.#unlisten()
-    this.#listen(socket)
+    this.#owner.inbound.forget(attempt)
+    this.#listen(socket, attempt.#meter)
     this.#cut = false
     this.#knowsHello = false
     this.#silent = false
@@ -394,7 +432,8 @@ export class Connection {
           checkLength(bytes, this.#owner.frameBytesMax)
           if (this.#state === 'open' && !this.send(channel, bytes, stream)) this.#owner.lost(this, bytes.length)
         },
-        queuedBytes: () => this.#state === 'open' ? this.queuedBytes : 0
+        // A client that reads promptly may leave this much unconfirmed.
+        queuedBytes: () => this.#state === 'open' ? Math.max(this.queuedBytes, this.backlogBytes - BYTES_PER_QUESTION) : 0
       }
       this.#remotes.set(channel, remote)
     }
@@ -429,7 +468,9 @@ export class Connection {
       const frame = this.#ledger.receive(data as Buffer)
       if (frame === undefined) return
       if (frame.confirms) this.#answered()
+      const { reassembled } = this.#decoder
       values = this.#decoder.decode(frame.content)
+      this.#hasCompleted ||= this.#decoder.reassembled > reassembled || this.#decoder.unfinishedBytes === 0
     } catch (error) {
       if (error instanceof OtherVersionError) this.#failVersion(error)
       else this.fail((error as Error).message)
@@ -488,5 +529,10 @@ export class Connection {
     this.#state = 'closed'
     this.#cancelHello()
     this.#owner.onEnd(this, { code: this.#code, reason: this.#reason, isOtherVersion: this.#isOtherVersion })
+    // Requests in progress may refer to this connection for a long time.
+    this.queue.clear()
+    this.#ledger.clear()
+    this.#decoder.clear()
+    this.#owner.inbound.forget(this)
   }
 }

@@ -147,6 +147,8 @@ export class FrameEncoder {
 
 /** Decodes the frames that one connection receives. After an error no further frame can be decoded. */
 export class FrameDecoder {
+  /** Number of messages that were completed from pieces. */
+  reassembled = 0
   readonly #memory = new Memory()
   readonly #messageBytesMax: number
   /** By channel. Created with the first piece. */
@@ -160,6 +162,16 @@ export class FrameDecoder {
   /** The total length of all unfinished messages, including the bytes that are still missing. */
   get unfinishedBytes (): number {
     return this.#assemblies.reduce((sum, assembly) => sum + (assembly?.bytes ?? 0), 0)
+  }
+
+  /** The memory that unfinished messages take now. */
+  get allocatedBytes (): number {
+    return this.#assemblies.reduce((sum, assembly) => sum + (assembly?.allocatedBytes ?? 0), 0)
+  }
+
+  /** Drops the unfinished messages. */
+  clear (): void {
+    this.#assemblies.length = 0
   }
 
   /**
@@ -203,6 +215,7 @@ export class FrameDecoder {
       if (end !== frame.length) throw new TypeError('a part after the last piece of a message')
       if (!isMessage(message)) throw new TypeError('not a message')
       values.push(channel, unpackOwned(message))
+      this.reassembled++
     }
     return end
   }

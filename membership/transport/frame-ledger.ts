@@ -111,6 +111,11 @@ export class FrameLedger {
     return confirmed > 0
   }
 
+  /** Drops the kept frames of a connection that has ended. */
+  clear (): void {
+    this.#confirm(this.#sent)
+  }
+
   /** Number of confirmed frames. Later ones are repeated when the connection moves to another WebSocket. */
   get confirmed (): number {
     return (this.#sent - this.#keptCount) >>> 0

@@ -15,6 +15,7 @@ import { type WebSocket, WebSocketServer } from 'ws'
 import type { CancelTimer, Clock, Log } from '../environment/environment.ts'
 import { TransportError } from '../environment/errors.ts'
 import { socketsMax } from './descriptor-limit.ts'
+import { Pipelines, requestsUpgradingAt } from './http-requests.ts'
 import { listenError } from './listen-error.ts'
 import { whileRead } from './parting.ts'
 import { type Refusal, RequestGuard } from './request-guard.ts'
@@ -43,7 +44,8 @@ const REQUEST_WITHIN_MS = 300_000
 /** A socket without any traffic for this time is closed while it serves a request. */
 const REQUEST_IDLE_MS = 120_000
 
-const NO_PROXY: Refusal = Object.freeze({ status: 405, reason: 'This is no proxy, so it does not answer CONNECT.' })
+const NO_PROXY: Refusal = Object.freeze({ status: 405, reason: 'This is no proxy, so it does not answer CONNECT.', headers: { allow: '' } })
+const TWO_HOSTS: Refusal = Object.freeze({ status: 400, reason: 'The request has more than one Host header.' })
 const TOO_SLOW: Refusal = Object.freeze({ status: 408, reason: 'The request took too long.' })
 /** Answers to requests that could not be read, by the code of the error. All others get 400. */
 const INVALID_REQUESTS: Readonly<Record<string, Refusal>> = Object.freeze({
@@ -82,13 +84,19 @@ interface Queueing { readonly _handle?: { readonly writeQueueSize?: number } | n
 const unreadOf = (socket: Socket | undefined): number =>
   socket === undefined ? 0 : socket.writableLength + ((socket as Queueing)._handle?.writeQueueSize ?? 0)
 
+/** A measure of progress. A response that is written in chunks has the same amount unread after each of them. */
+const progressOf = (socket: Socket | undefined): number => (socket?.bytesWritten ?? 0) - unreadOf(socket)
+
+const hostHeaders = ({ rawHeaders }: IncomingMessage): number =>
+  rawHeaders.filter((text, index) => index % 2 === 0 && text.length === 4 && text.toLowerCase() === 'host').length
+
 /** The address and port of the other end of a socket. No two open sockets have the same. */
 const nameOf = (socket: Duplex): string => `${(socket as Socket).remoteAddress} ${(socket as Socket).remotePort}`
 
 export class Listener {
   readonly #options: ListenerOptions
   readonly #log: Log
-  readonly #onSocket: (socket: WebSocket) => void
+  readonly #onSocket: (socket: WebSocket, raw: Duplex) => void
   readonly #server: Server
   readonly #sockets: WebSocketServer
   readonly #guard: RequestGuard
@@ -102,7 +110,7 @@ export class Listener {
   /** Plain requests that are being answered. */
   readonly #responses = new Set<ServerResponse>()
 
-  constructor (log: Log, onSocket: (socket: WebSocket) => void, options: ListenerOptions) {
+  constructor (log: Log, onSocket: (socket: WebSocket, raw: Duplex) => void, options: ListenerOptions) {
     this.#options = options
     this.#log = log
     this.#onSocket = onSocket
@@ -112,8 +120,13 @@ export class Listener {
     this.#admission = new SocketAdmission(() => Math.min(options.connectionsMax, room()))
     // `#awaitRequest` limits the time for the handshake and the headers, and ends no connection whose data has arrived and is not read yet.
     const requestTimeout = Math.max(REQUEST_WITHIN_MS, Math.ceil(options.helloTimeoutMs))
-    const http = { headersTimeout: 0, requestTimeout, connectionsCheckingInterval: CHECKING_INTERVAL_MS, noDelay: true }
-    const answer = (request: IncomingMessage, response: ServerResponse): void => { this.#answer(request, response) }
+    const http = {
+      headersTimeout: 0, requestTimeout, connectionsCheckingInterval: CHECKING_INTERVAL_MS, noDelay: true, IncomingMessage: requestsUpgradingAt(TRANSPORT_PATH)
+    }
+    const pipelines = new Pipelines()
+    const answer = (request: IncomingMessage, response: ServerResponse): void => {
+      pipelines.inOrder(request, response, () => { this.#answer(request, response) })
+    }
     if (options.tls === undefined) this.#server = createServer(http, answer)
     else {
       const server = createSecureServer({ ...http, ...options.tls() }, answer)
@@ -140,7 +153,7 @@ export class Listener {
     this.#server.on('tlsClientError', (error: Error) => { log.debug({ error }, 'closed a connection that failed its TLS handshake') })
     this.#sockets.on('wsClientError', (error, socket) => {
       log.debug({ error }, 'closed a connection that does not speak WebSocket')
-      socket.destroy()
+      refuse(socket, { status: 400, reason: `Invalid WebSocket handshake: ${error.message}.`, headers: { 'sec-websocket-version': '13' } })
     })
     this.#server.on('connect', (_request, socket) => { refuse(socket, NO_PROXY) })
     this.#server.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head))
@@ -220,16 +233,20 @@ export class Listener {
   #full (): Refusal {
     const isLimit = this.#admission.size >= this.#options.connectionsMax
     const remedy = isLimit ? 'raise connectionsMax' : 'raise the limit of open files (ulimit -n)'
-    return { status: 503, reason: `This node has ${this.#admission.size} connections, and no room for more: ${remedy}, or use another node.` }
+    const reason = `This node has ${this.#admission.size} connections, and no room for more: ${remedy}, or use another node.`
+    return { status: 503, reason, headers: { 'retry-after': '1' } }
   }
 
   /** Answers a plain request, unless it has to be refused. */
   #answer (request: IncomingMessage, response: ServerResponse): void {
     const arrival = this.#arrivals.get(nameOf(request.socket))
-    const refusal = this.#guard.refusal(request, false) ?? (this.#admission.hasRoomForClients ? undefined : this.#full())
+    for (const [name, value] of Object.entries(this.#guard.corsHeaders(request))) response.setHeader(name, value)
+    const refusal = hostHeaders(request) > 1
+      ? TWO_HOSTS
+      : this.#guard.refusal(request, false) ?? (this.#admission.hasRoomForClients ? undefined : this.#full())
     if (refusal !== undefined) {
       if (refusal.status === 503) this.#tellFull()
-      response.writeHead(refusal.status, { 'content-type': 'text/plain', connection: 'close' }).end(`${refusal.reason}\n`)
+      response.writeHead(refusal.status, { ...refusal.headers, 'content-type': 'text/plain', connection: 'close' }).end(`${refusal.reason}\n`)
       return
     }
     if (arrival !== undefined) {
@@ -259,9 +276,7 @@ export class Listener {
     }
     const role = request.headers[ROLE_HEADER]
     const isClient = role !== 'member' && role !== 'renewal'
-    const refusal = request.url !== TRANSPORT_PATH
-      ? { status: 404, reason: `WebSockets are accepted only at ${TRANSPORT_PATH}.` }
-      : this.#guard.refusal(request, true) ?? (isClient && !this.#admission.hasRoomForClients ? this.#full() : undefined)
+    const refusal = this.#guard.refusal(request, true) ?? (isClient && !this.#admission.hasRoomForClients ? this.#full() : undefined)
     if (refusal !== undefined) {
       if (refusal.status === 503) this.#tellFull()
       else this.#log.debug({ reason: refusal.reason }, 'refused a WebSocket')
@@ -276,7 +291,7 @@ export class Listener {
         this.#tellFull()
         this.#arrivals.get(givesWay)?.socket.destroy()
       }
-      this.#onSocket(webSocket)
+      this.#onSocket(webSocket, socket)
     })
   }
 
@@ -310,9 +325,9 @@ export class Listener {
     const ended = Promise.all([...this.#responses].map(response => new Promise(resolve => { response.once('close', resolve) })))
     // With TLS, only the socket below shows how far an answer is.
     const socketOf = ({ socket }: ServerResponse): Socket | undefined => socket === null ? undefined : this.#arrivals.get(nameOf(socket))?.socket
-    const unread = (): number => [...this.#responses].reduce((sum, response) => sum + unreadOf(socketOf(response)), 0)
+    const progress = (): number => [...this.#responses].reduce((sum, response) => sum + progressOf(socketOf(response)), 0)
     let cancel: CancelTimer = () => {}
-    await Promise.race([ended, new Promise<void>(resolve => { cancel = whileRead(this.#options.clock, unread, resolve) })])
+    await Promise.race([ended, new Promise<void>(resolve => { cancel = whileRead(this.#options.clock, progress, resolve) })])
     cancel()
   }
 
@@ -322,10 +337,11 @@ export class Listener {
 }
 
 /** Writes a refusal to a socket without a response object, and closes it. */
-function refuse (socket: Duplex, { status, reason }: Refusal): void {
+function refuse (socket: Duplex, { status, reason, headers = {} }: Refusal): void {
   const text = `${reason}\n`
   socket.on('error', () => {})
   socket.end([
-    `HTTP/1.1 ${status} ${STATUS_CODES[status]}`, 'Connection: close', 'Content-Type: text/plain', `Content-Length: ${Buffer.byteLength(text)}`, '', text
+    `HTTP/1.1 ${status} ${STATUS_CODES[status]}`, ...Object.entries(headers).map(([name, value]) => `${name}: ${value}`),
+    'Connection: close', 'Content-Type: text/plain', `Content-Length: ${Buffer.byteLength(text)}`, '', text
   ].join('\r\n'), () => { socket.destroy() })
 }

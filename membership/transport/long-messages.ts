@@ -45,6 +45,11 @@ export class LongMessages {
     return this.#streams.size > 0
   }
 
+  /** Bytes that were sent of incomplete messages. They stay in memory with the rest. */
+  get sentBytes (): number {
+    return this.#underWay.reduce((sum, { sent }) => sum + sent, 0)
+  }
+
   /** True while a long message of a stream was announced and not sent completely. */
   has (stream: number): boolean {
     return this.#streams.has(stream)

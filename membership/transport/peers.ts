@@ -11,11 +11,13 @@ import { onNextTurn } from '../environment/system.ts'
 import { isAddress } from '../environment/address.ts'
 import { AnswerClock } from './answer-clock.ts'
 import { ASK_TICKS, TICKS_PER_ANSWER } from './answer-watch.ts'
+import { InboundBudget, OutboundBudget } from './client-memory.ts'
 import { Connection, type ConnectionEnd, type ConnectionOrigin, type ConnectionOwner } from './connection.ts'
 import { dial, type DialOptions } from './dial.ts'
 import { dialFailure } from './dial-failure.ts'
 import { DialPolicy } from './dial-policy.ts'
 import { FlushSchedule } from './flush-schedule.ts'
+import type { FrameMeter } from './frame-meter.ts'
 import type { Hello, Move } from './hello.ts'
 import { type Link, LinkTable } from './link-table.ts'
 import { whileRead } from './parting.ts'
@@ -52,6 +54,8 @@ export class Peers implements ConnectionOwner {
   readonly helloTimeoutMs: number
   readonly queueBytesMax: number
   readonly frameBytesMax: number
+  readonly inbound: InboundBudget
+  readonly outbound: OutboundBudget
   readonly sent = new TrafficCounter()
   readonly received = new TrafficCounter()
   readonly #settings: WebSocketSettings
@@ -82,6 +86,8 @@ export class Peers implements ConnectionOwner {
     this.helloTimeoutMs = settings.helloTimeoutMs
     this.queueBytesMax = settings.queueBytesMax
     this.frameBytesMax = settings.frameBytesMax
+    this.inbound = new InboundBudget(settings.clock, settings.inboundBytesMax, settings.frameBytesMax)
+    this.outbound = new OutboundBudget(this.#clients, settings.outboundBytesMax)
     this.#dials = new DialPolicy(settings.dialsMax, settings.redialDelayMs)
     this.#run = settings.random.id()
     this.#renewals = new Renewals({
@@ -120,8 +126,8 @@ export class Peers implements ConnectionOwner {
   }
 
   /** Adds a WebSocket that this side accepted. */
-  accept (socket: WebSocket): void {
-    this.#track({}).attach(socket)
+  accept (socket: WebSocket, meter: FrameMeter): void {
+    this.#track({}).attach(socket, meter)
   }
 
   #track (origin: ConnectionOrigin): Connection {

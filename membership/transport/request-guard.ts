@@ -7,8 +7,10 @@
  * requested by an address or by one of the node's own names.
  *
  * Browsers send no origin when a page reads from its own site, which may be such a name. So a request of a browser for a name that the node does not
- * know is refused. Other programs may use any name, since a node cannot know all names that a network has for it; but over the loopback interface
- * nobody needs another one.
+ * know is refused. Other programs may use any name, since a node cannot know all names that a network or a proxy has for it.
+ *
+ * A reverse proxy may replace `Host`, so that the origin of the node's own page no longer matches it. The browser then vouches for the page with
+ * `Sec-Fetch-Site: same-origin`. Browsers send that header only to HTTPS sites and to localhost, and DNS rebinding works with neither.
  *
  * Pure.
  */
@@ -27,10 +29,14 @@ export interface RequestGuardOptions {
 export interface Refusal {
   readonly status: number
   readonly reason: string
+  readonly headers?: Readonly<Record<string, string>>
 }
 
 /** The parts of a request that are checked. */
 export type GuardedRequest = Pick<IncomingMessage, 'headers'> & { readonly socket: Pick<IncomingMessage['socket'], 'remoteAddress'> }
+
+/** Response headers that scripts of allowed origins may read, besides those that CORS always exposes. */
+const EXPOSED_HEADERS = 'etag, retry-after, accept-ranges, content-range, allow'
 
 /** Returns an error message for an invalid list of origins, else undefined. */
 export function faultOfOrigins (origins: unknown): string | undefined {
@@ -56,8 +62,9 @@ export class RequestGuard {
     if (this.#allowed.has('*')) return undefined
     const { origin, host } = headers
     if (origin !== undefined) {
-      const isOwnPage = host !== undefined && this.#isOwnName(host) && (originOf(origin) === originOf(`http://${host}`) || originOf(origin) === originOf(`https://${host}`))
-      if (this.#allowed.has(origin) || isOwnPage) return undefined
+      const isSameOrigin = headers['sec-fetch-site'] === 'same-origin' ||
+        ['http', 'https'].some(scheme => originOf(origin) === originOf(`${scheme}://${host}`))
+      if (this.#allowed.has(origin) || (host !== undefined && this.#isOwnName(host) && isSameOrigin)) return undefined
       return { status: 403, reason: `Pages of ${printable(origin)} may not use this node. The option allowedOrigins lists those that may.` }
     }
     if (isUpgrade) return undefined
@@ -65,8 +72,19 @@ export class RequestGuard {
     if ((site === 'cross-site' || site === 'same-site') && headers['sec-fetch-mode'] !== 'navigate') {
       return { status: 403, reason: 'Pages of other sites may not use this node. The option allowedOrigins lists those that may.' }
     }
-    if (host === undefined || this.#isOwnName(host) || !(isLoopback(socket.remoteAddress) || isBrowser(headers))) return undefined
+    if (host === undefined || this.#isOwnName(host) || !isBrowser(headers, socket.remoteAddress)) return undefined
     return { status: 403, reason: `${printable(host)} is not a name of this node. The option allowedOrigins adds names, as in http://${printable(host)}.` }
+  }
+
+  /** The CORS headers for the response to a request (Fetch Standard, §3.3). */
+  corsHeaders ({ headers: { origin } }: GuardedRequest): Readonly<Record<string, string>> {
+    if (this.#allowed.size === 0) return {}
+    const exposed = { vary: 'origin', 'access-control-expose-headers': EXPOSED_HEADERS }
+    // Credentials are client certificates, or what a proxy asks for. Only origins that are listed by name may use them.
+    if (origin !== undefined && this.#allowed.has(origin)) {
+      return { ...exposed, 'access-control-allow-origin': origin, 'access-control-allow-credentials': 'true' }
+    }
+    return this.#allowed.has('*') ? { ...exposed, 'access-control-allow-origin': '*' } : { vary: 'origin' }
   }
 
   #isOwnName (host: string): boolean {
@@ -88,9 +106,11 @@ function originOf (text: string): string | undefined {
 /**
  * Whether a browser sent this. Every browser says which languages it wants, and no page can prevent that. So does `fetch` of Node.js and Deno, but
  * with `sec-fetch-mode` alone, which pages cannot set, and browsers send only together with `sec-fetch-site`.
+ * Over the loopback interface, where a browser is most likely, the user agent counts too.
  */
-const isBrowser = (headers: GuardedRequest['headers']): boolean =>
-  headers['accept-language'] !== undefined && (headers['sec-fetch-mode'] === undefined || headers['sec-fetch-site'] !== undefined)
+const isBrowser = (headers: GuardedRequest['headers'], address: string | undefined): boolean =>
+  (headers['accept-language'] !== undefined && (headers['sec-fetch-mode'] === undefined || headers['sec-fetch-site'] !== undefined)) ||
+  (isLoopback(address) && headers['user-agent']?.startsWith('Mozilla/') === true)
 
 const isLoopback = (address: string | undefined): boolean => address !== undefined && (/^(::ffff:)?127\./.test(address) || address === '::1')
 

@@ -69,6 +69,11 @@ export class SendQueue {
     return this.#bytes
   }
 
+  /** Like `bytes`, but a long message counts in full until its last piece is sent. */
+  get heldBytes (): number {
+    return this.#long.reduce((sum, long) => long.any ? sum + long.sentBytes : sum, this.#bytes)
+  }
+
   /** @returns false if the queue is full and the message is lost */
   push (channel: Channel, bytes: Uint8Array, stream: number): boolean {
     if (this.#bytes + bytes.length + 1 > this.#bytesMax || bytes.length > this.#longBytesMax) return false
@@ -150,12 +155,21 @@ export class SendQueue {
 
   /** Moves all messages to another connection to the same peer. Messages that were sent in part are sent there as a whole. */
   drainInto (other: SendQueue): void {
+    this.#drain(({ channel, bytes, stream }) => { other.push(channel, bytes, stream) })
+  }
+
+  /** Drops all messages. */
+  clear (): void {
+    this.#drain(() => {})
+  }
+
+  #drain (take: (message: QueuedMessage) => void): void {
     for (const channel of CHANNEL_ORDER) {
       // Messages that have left the queue come before the rest of their stream.
-      for (const message of this.#long[channel]!.drain()) other.push(channel, message.bytes, message.stream)
+      for (const message of this.#long[channel]!.drain()) take(message)
       this.#long[channel] = new LongMessages(this.#longBytesMax)
       const queue = this.#queues[channel]!
-      for (let message = queue.shift(); message !== undefined; message = queue.shift()) other.push(channel, message.bytes, message.stream)
+      for (let message = queue.shift(); message !== undefined; message = queue.shift()) take(message)
     }
     this.#bytes = 0
   }

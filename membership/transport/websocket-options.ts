@@ -21,6 +21,13 @@ export interface WebSocketTransportOptions {
   readonly frameBytesMax?: number | undefined
   /** Maximum total length of the messages that wait for one peer, in bytes. Further messages are lost. @default 64 MiB */
   readonly queueBytesMax?: number | undefined
+  /**
+   * Memory for the incomplete messages of all clients together, in bytes. Above it, clients with large messages take turns, and those that stall
+   * are disconnected. It is exceeded by at most twice `frameBytesMax`. @default 64 MiB
+   */
+  readonly inboundBytesMax?: number | undefined
+  /** Memory for the replies to all clients together, in bytes. Above it, the clients with the longest backlog are disconnected. @default 384 MiB */
+  readonly outboundBytesMax?: number | undefined
   /** Maximum number of simultaneous attempts to connect. Further ones wait, except for membership messages. @default 4 */
   readonly dialsMax?: number | undefined
   /** Time limit for the first message of the other side on a new connection, in milliseconds. @default 10_000 */
@@ -62,6 +69,8 @@ export interface WebSocketTransportOptions {
 const DEFAULTS = Object.freeze({
   frameBytesMax: 32 * 1024 * 1024,
   queueBytesMax: 64 * 1024 * 1024,
+  inboundBytesMax: 64 * 1024 * 1024,
+  outboundBytesMax: 384 * 1024 * 1024,
   dialsMax: 4,
   helloTimeoutMs: 10_000,
   connectTimeoutMs: 5000,
@@ -124,7 +133,7 @@ export function resolveWebSocketOptions (options: WebSocketTransportOptions): We
     throw new TransportError('TRANSPORT_ADDRESS_INVALID', `Listening on every interface ('${listen.host}') needs \`advertise\`: the address others dial`)
   }
   const { frameBytesMax = DEFAULTS.frameBytesMax } = options
-  const limit = (name: 'queueBytesMax' | 'dialsMax' | 'connectionsMax'): number =>
+  const limit = (name: 'queueBytesMax' | 'inboundBytesMax' | 'outboundBytesMax' | 'dialsMax' | 'connectionsMax'): number =>
     options[name] === undefined ? DEFAULTS[name] : optionChecks.limit(options[name], name, 1)
   const time = (name: keyof typeof DEFAULTS & `${string}Ms`, minimum = 1): number =>
     options[name] === undefined ? DEFAULTS[name] : Math.min(optionChecks.number(options[name], name, minimum), TIME_MAX_MS)
@@ -134,6 +143,8 @@ export function resolveWebSocketOptions (options: WebSocketTransportOptions): We
     ...onHttpRequest === undefined ? {} : { onHttpRequest },
     frameBytesMax: optionChecks.integer(frameBytesMax, 'frameBytesMax', 1, FRAME_BYTES_MAX),
     queueBytesMax: limit('queueBytesMax'),
+    inboundBytesMax: limit('inboundBytesMax'),
+    outboundBytesMax: limit('outboundBytesMax'),
     dialsMax: limit('dialsMax'),
     connectionsMax: limit('connectionsMax'),
     helloTimeoutMs: time('helloTimeoutMs'),

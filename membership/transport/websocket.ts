@@ -10,6 +10,7 @@ import { onNextTurn } from '../environment/system.ts'
 import { TransportError } from '../environment/errors.ts'
 import { formatAddress, parseAddress } from '../environment/address.ts'
 import { checkChannel, checkLinkListener, checkReceiver, checkTargets } from './call-checks.ts'
+import { FrameMeter } from './frame-meter.ts'
 import { Listener } from './listener.ts'
 import { checkLength, decodeMessage, encodeMessage } from './message-codec.ts'
 import { Peers, SWEEPS_PER_SILENCE } from './peers.ts'
@@ -97,7 +98,7 @@ class WebSocketNode implements WebSocketTransport {
 
   async #listen ({ host, port }: { readonly host: string, readonly port: number }): Promise<void> {
     const { advertise, clock, frameBytesMax, helloTimeoutMs, connectionsMax, allowedOrigins, onHttpRequest, tls } = this.#settings
-    const listener = new Listener(this.#settings.log, socket => { this.#peers.accept(socket) }, {
+    const listener = new Listener(this.#settings.log, (socket, raw) => { this.#peers.accept(socket, new FrameMeter(socket, raw)) }, {
       host,
       port,
       clock,

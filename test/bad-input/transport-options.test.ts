@@ -71,6 +71,7 @@ describe('the options of a transport', () => {
 
   test('undefined stands for the default, and Infinity for no limit', async () => {
     const names = ['advertise', 'onHttpRequest', 'frameBytesMax', 'queueBytesMax', 'dialsMax', 'helloTimeoutMs', 'connectTimeoutMs', 'redialDelayMs', 'silenceTimeoutMs',
+      'inboundBytesMax', 'outboundBytesMax',
       'answerTimeoutMs', 'connectionsMax', 'allowedOrigins', 'tls', 'clock', 'random', 'log']
     const never = Object.fromEntries(['helloTimeoutMs', 'silenceTimeoutMs', 'answerTimeoutMs'].map(name => [name, Infinity]))
     const [a, b] = [

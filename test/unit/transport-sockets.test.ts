@@ -249,15 +249,15 @@ describe('web pages', () => {
     expect(await status({ origin: 'https://evil.example' })).toBe(403)
     expect(await status({ 'sec-fetch-site': 'cross-site', 'sec-fetch-mode': 'no-cors' })).toBe(403)
     expect(await status({ 'sec-fetch-site': 'cross-site', 'sec-fetch-mode': 'navigate' })).toBe(200)
-    expect(await status({ host: `evil.example:${port}` })).toBe(403)
+    expect(await status({ host: `evil.example:${port}`, 'accept-language': 'en' })).toBe(403)
     expect(await status({ host: `localhost:${port}` })).toBe(200)
   })
 
-  test('a node is known by many names on a network, and by its own and those of allowed sites on its machine', () => {
+  test('a program may use any name of a node, and a browser its own names and those of allowed sites', () => {
     const guard = new RequestGuard({ allowedOrigins: ['http://proxy.example'], ownHost: 'db-1.internal' })
-    const refused = (host: string, remoteAddress: string): boolean =>
-      guard.refusal({ headers: { host }, socket: { remoteAddress } }, false) !== undefined
-    expect(refused('metrics.monitoring.svc:7000', '10.0.0.7')).toBe(false)
+    const refused = (host: string, remoteAddress: string, agent = 'Mozilla/5.0'): boolean =>
+      guard.refusal({ headers: { host, 'user-agent': agent }, socket: { remoteAddress } }, false) !== undefined
+    for (const from of ['10.0.0.7', '127.0.0.1']) expect(refused('metrics.monitoring.svc:7000', from, 'Prometheus/2.42.0')).toBe(false)
     const own = ['db-1.internal:7000', 'DB-1.internal', 'proxy.example', '127.0.0.1:7000', '[::1]:7000', 'app.localhost']
     const local = ['metrics.monitoring.svc:7000', ...own, 'not a host']
     expect(local.filter(host => refused(host, '::ffff:127.0.0.1'))).toEqual(['metrics.monitoring.svc:7000', 'not a host'])

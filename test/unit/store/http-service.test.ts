@@ -251,7 +251,7 @@ describe('pages of other sites', () => {
     for (const path of ['/', '/kv/a', '/status', '/metrics', '/changes']) expect(await ask('GET', path, foreign)).toMatchObject({ status: 403 })
     expect(await ask('PUT', '/kv/a', { ...foreign, ...write }, 'x')).toMatchObject({ status: 403 })
     expect(await ask('OPTIONS', '/kv/a', { ...foreign, 'access-control-request-method': 'PUT' })).toMatchObject({ status: 403 })
-    expect(await ask('GET', '/status', { host: 'rebound.example' })).toMatchObject({ status: 403 })
+    expect(await ask('GET', '/status', { host: 'rebound.example', 'accept-language': 'en' })).toMatchObject({ status: 403 })
   })
 
   test('cannot have a browser run what users stored', async () => {
