@@ -50,6 +50,9 @@ export interface KillableNode extends StoreNode {
 /** Options for the transport and the stand-in that a node makes itself. */
 const TRANSPORT_OPTIONS = Object.freeze(['listen', 'advertise', 'connectionsMax', 'allowedOrigins', 'standIn', 'http'] as const)
 
+/** Room beyond `answerBytesMax` for replies that it does not count, such as errors and status reports, and for a single larger one. */
+const OUTBOUND_MARGIN_BYTES = 128 * 1024 * 1024
+
 /** Transports that nodes of this process were given. */
 const givenTransports = new WeakSet<Transport>()
 
@@ -85,6 +88,7 @@ function placeOf (address: string): { readonly host: string, readonly port: numb
 export function createNode (options: NodeOptions, parts: NodeParts = {}): KillableNode {
   const given = resolveParts(parts)
   const { listen, directory, connectionsMax, allowedOrigins, standIn, http, ...resolved } = resolveNodeOptions(options)
+  const { bytesInFlightMax, answerBytesMax } = resolveNodeOptions(withMemoryDefaults(options))
   const { storage = levelStorage, log = createJsonLog({ level: 'warn' }), detector, broadcaster, placement, commands } = given
   const fold = given.fold ?? foldOf(placement)
   if (given.transport !== undefined) takeTransport(given.transport, options, given)
@@ -105,6 +109,8 @@ export function createNode (options: NodeOptions, parts: NodeParts = {}): Killab
     ...tls === undefined ? {} : { tls },
     connectionsMax,
     allowedOrigins,
+    inboundBytesMax: bytesInFlightMax,
+    outboundBytesMax: answerBytesMax + OUTBOUND_MARGIN_BYTES,
     ...http === true ? { onHttpRequest: (request, response) => { side?.answer(request, response) } } : {},
     clock,
     random,
@@ -135,7 +141,7 @@ export function createNode (options: NodeOptions, parts: NodeParts = {}): Killab
   }))
   if (http !== false && own !== undefined) {
     side = new HttpSide({ node, transport: own, clock, log, tls }, {
-      listen: http === true ? undefined : placeOf(http), ownHost, connectionsMax, allowedOrigins
+      listen: http === true ? undefined : placeOf(http), ownHost, connectionsMax, allowedOrigins, bytesInFlightMax, answerBytesMax
     })
   }
   return completed(node, { side, transport, tls, log, isOwn: own !== undefined })

@@ -25,6 +25,8 @@ export interface HttpSideOptions {
   /** The name or address under which others reach this machine. */
   readonly ownHost: string
   readonly connectionsMax: number
+  readonly bytesInFlightMax: number
+  readonly answerBytesMax: number
   readonly allowedOrigins: readonly string[]
 }
 

@@ -17,6 +17,7 @@ import { checks } from '../checks.ts'
 import { type FailedCondition, StoreError, STORE_ERROR_CODES } from '../errors.ts'
 import { validateOrder } from './force-order.ts'
 import { isBelow, type Page, type ScanSpec } from './key-range.ts'
+import { PREFIX_LIST_BYTES_MAX } from './prefix-list.ts'
 
 const check = checks(problem => new StoreError('STORE_INVALID_MESSAGE', `not a valid client message: ${problem}`))
 const { fail, natural, bytes, list } = check
@@ -90,8 +91,15 @@ function validateWatch (value: unknown): WatchSpec {
     prefix: key(value.prefix),
     after: value.after === -1 ? -1 : natural(value.after, 'a position'),
     waitMs: natural(value.waitMs, 'a time to wait', WIRE_LIMITS.watchWaitMsMax),
-    bytesMax: natural(value.bytesMax, 'a limit of bytes', WIRE_LIMITS.scanBytesMax)
+    bytesMax: natural(value.bytesMax, 'a limit of bytes', WIRE_LIMITS.scanBytesMax),
+    ...value.bare === true ? { bare: true } : {},
+    ...value.shared === undefined ? {} : { shared: validateShared(value.shared) }
   }
+}
+
+function validateShared (value: unknown): NonNullable<WatchSpec['shared']> {
+  if (!isRecord(value)) return fail('a shared poll')
+  return { id: check.text(value.id, 'the id of a shared poll', 64), prefixes: bytes(value.prefixes, 'a list of prefixes', PREFIX_LIST_BYTES_MAX) }
 }
 
 function validateChange (value: unknown): ChangedEntry['changes'][number] {

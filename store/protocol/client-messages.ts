@@ -93,10 +93,17 @@ export interface WatchSpec {
   readonly prefix: Uint8Array
   /** The log position after which changes are wanted. -1 asks for the present position only. */
   readonly after: number
-  /** How long to wait for a change, in milliseconds. */
+  /** How long to wait for a change, in milliseconds. With 0, an answer without entries means that nothing committed concerns the poll. */
   readonly waitMs: number
   /** The answer ends when its keys and values have this many bytes. It has at least one entry if there are changes. */
   readonly bytesMax: number
+  /** Asks for the changed keys only: their values are replaced by empty ones. */
+  readonly bare?: true
+  /**
+   * For a poll on behalf of many watchers. Keys must also begin with one of the `prefixes` (prefix-list.ts). A waiting poll with the same `id` is
+   * answered at once, since this one replaces it.
+   */
+  readonly shared?: { readonly id: string, readonly prefixes: Uint8Array }
 }
 
 /** The changes that one committed write made to watched keys. Each key is named once, with its final value; null means deleted. */
