@@ -23,15 +23,15 @@ import { checkEnvironment } from '../../membership/environment/option-checks.ts'
 import { latestTls, type TlsSource } from '../../membership/transport/tls.ts'
 import { createWebSocketTransport } from '../../membership/transport/websocket.ts'
 import { checkAddress } from '../protocol/address.ts'
-import { BUILT_IN, type IncrementInput, type LockRecord, type TouchInput } from '../protocol/built-in-inputs.ts'
+import { BUILT_IN, type IncrementInput, type TouchInput } from '../protocol/built-in-inputs.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { type ClearOptions, clearRange } from './clear.ts'
 import { type CommandEntry, runCommand, type RunOptions } from './commands.ts'
-import {
-  type CoordinationComponents, type Lock, type LockOptions, type OnceOptions, readHolder, runOnce, takeLock, type Turn
-} from './coordination.ts'
+import type { CoordinationComponents, Lock, LockOptions, OnceOptions, Turn } from './coordination.ts'
+import { readLeader, takeLock } from './lock.ts'
+import { runOnce } from './once-per.ts'
 import {
   CALL_NAMES, callDeadlineMs, type CallOptions, type ClientBatchOperation, type ClientChainedBatch, type DelConditions, type EncodingOptions,
   type FilledSessionOptions, fillSessionOptions, foreignOptions, type GivenEncoding, notSupported, type PageOptions, type PutOptions,
@@ -44,7 +44,8 @@ import { Runner } from './runner.ts'
 import { ClientIterator, type IteratorOptions, type MergedScan, type ScanComponents, scanRange } from './scan.ts'
 import { type BytesWatch, bytesWatch, type ClientSublevel, SUBLEVEL_METHODS, type SublevelEncodings, WatchableSublevel } from './sublevel.ts'
 import { lengthOf, readEntries, readEntry, type VersionedEntry, writeEntries } from './versions.ts'
-import { type Watcher, type WatchOptions, watchPrefix } from './watch.ts'
+import type { WaiterGroups } from './waiter-group.ts'
+import { pollChanges, type Watcher, type WatchOptions, watchPrefix } from './watch.ts'
 
 export interface ClientComponents {
   /**
@@ -115,6 +116,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
   #runner: Runner | undefined
   /** Calls that began when the client began to close, and that it waits for: those that give locks back. */
   readonly #lastCalls = new Set<Promise<unknown>>()
+  readonly #waiters: WaiterGroups = new Map()
   /** By partition: the highest log position that any answer named, for session reads. It is kept while the client is closed. */
   readonly #seen = new Map<number, number>()
   /** The cluster that these positions belong to. */
@@ -467,12 +469,12 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
   // Coordination of processes
 
   /**
-   * Waits for a lock, and takes it. One process at a time has it; `signal` of the lock is aborted before another one can. See coordination.md for
-   * what that means for a process that was suspended.
-   * @throws {StoreError} STORE_DEADLINE_EXCEEDED if others had it for `waitMs`; STORE_ABORTED; STORE_INVALID_OPTIONS; and as `run`
+   * Waits for a lock, and takes it. Callers are served in order, and keep waiting through outages. The lock's `signal` is aborted before another
+   * caller can get it; see coordination.md for what that means for a process that was suspended.
+   * @throws {StoreError} STORE_ABORTED; STORE_CLOSED; STORE_INVALID_OPTIONS; after `waitMs`, STORE_DEADLINE_EXCEEDED or as `run`
    */
   async lock (name: string, options?: LockOptions): Promise<Lock> {
-    return await takeLock(this.#coordination(), 'lock', name, options)
+    return await takeLock(this.#coordination(), this.#waiters, 'lock', name, options)
   }
 
   /**
@@ -480,7 +482,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
    * @throws as `lock`
    */
   async elect (name: string, options?: LockOptions): Promise<Lock> {
-    return await takeLock(this.#coordination(), 'elect', name, options)
+    return await takeLock(this.#coordination(), this.#waiters, 'elect', name, options)
   }
 
   /**
@@ -489,15 +491,13 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
    * @throws as `get`
    */
   async elected (name: string, options?: CallOptions): Promise<string | undefined> {
-    const read = (key: string): Promise<LockRecord | undefined> =>
-      super.get<string, LockRecord>(key, { ...options, keyEncoding: 'utf8', valueEncoding: 'json' })
-    return await readHolder(read, 'elect', name)
+    return await readLeader(this.#coordination(), name, options)
   }
 
   /**
    * Runs a job in each period, in one of all processes that call this with the same name. Returns when the signal is aborted.
    * @param periodMs from 100; periods are counted from 1970, by the clocks of the processes
-   * @throws what the job throws; {StoreError} STORE_CLOSED; STORE_INVALID_OPTIONS; and as `run`
+   * @throws what the job throws; {StoreError} STORE_CLOSED; STORE_INVALID_OPTIONS
    */
   async oncePer (name: string, periodMs: number, job: (turn: Turn) => unknown, options?: OnceOptions): Promise<void> {
     await runOnce(this.#coordination(), name, periodMs, job, options)
@@ -514,10 +514,9 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
       deadlineMs,
       attemptTimeoutMs,
       run: (name, input, options) => closing.aborted ? this.#runLast(name, input, options) : this.runEntry(name, input, options),
-      watch: (key, signal) => {
-        const raw = (bytes: Buffer): Buffer => bytes
-        return this.#watchBytes({ prefix: Buffer.from(key), decodeKey: raw, decodeValue: raw }, { signal })
-      }
+      read: (keys, options) => super.getMany<string, string>([...keys], { ...options, keyEncoding: 'utf8', valueEncoding: 'utf8' }),
+      poll: (watch, signal) => pollChanges(this.#open(), this.#open().router.partitionOf(watch.prefix), watch, { signal }),
+      warn: message => { this.#warn(message) }
     }
   }
 
@@ -608,8 +607,11 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
   #heedObjects (key: Bytes, value: Bytes): void {
     if (this.#hasWarned || !(isObjectText(value) || isObjectText(key))) return
     this.#hasWarned = true
+    this.#warn(`an object was stored as the text '${OBJECT_TEXT.toString()}', without its content: give the encoding 'json' to the client or to the call`)
+  }
+
+  #warn (message: string): void {
     const { log } = this.#components
-    const message = `an object was stored as the text '${OBJECT_TEXT.toString()}', without its content: give the encoding 'json' to the client or to the call`
     if (log === silentLog) process.emitWarning(message, 'StoreWarning')
     else log.warn({}, message)
   }

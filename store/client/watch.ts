@@ -307,6 +307,13 @@ export interface WatchComponents<K, V> {
   readonly decodeValue: (value: Buffer) => V
 }
 
+/** Sends one poll. @throws {StoreError} as `Watcher.next` */
+export async function pollChanges (runner: Runner, partition: number, watch: WatchSpec, options: CallOptions): Promise<Changes> {
+  const response = await runner.perform({ kind: 'watch', watch }, partition, 0, options)
+  if (response.kind !== 'changes') throw new Error(`a watch was answered by '${response.kind}'`)
+  return response
+}
+
 /** @throws {StoreError} STORE_CLOSED while the client is opening; STORE_INVALID_OPTIONS; STORE_INVALID_KEY */
 export function watchPrefix<K, V> (components: WatchComponents<K, V>, options: WatchOptions): Watcher<K, V> {
   const { runner, closings, prefix, decodeKey, decodeValue } = components
@@ -322,11 +329,7 @@ export function watchPrefix<K, V> (components: WatchComponents<K, V>, options: W
   const watcher = new Watcher<K, V>({
     scope: { clusterId: view.clusterId, prefix, partitions: runner.router.partitionsOfPrefix(prefix) },
     waitMs,
-    poll: async (partition, watch, ended) => {
-      const response = await runner.perform({ kind: 'watch', watch }, partition, 0, { ...call, signal: ended })
-      if (response.kind !== 'changes') throw new Error(`a watch was answered by '${response.kind}'`)
-      return response
-    },
+    poll: (partition, watch, ended) => pollChanges(runner, partition, watch, { ...call, signal: ended }),
     decodeKey: key => decodeKey(asBuffer(key)),
     decodeValue: value => decodeValue(asBuffer(value))
   }, since)

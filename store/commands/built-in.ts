@@ -1,9 +1,11 @@
 /**
- * The commands that every node has: counters, times to live, locks, and jobs that run once. Clients have a method for each (client/coordination.ts).
+ * The commands that every node has: counters, times to live, locks, and jobs that run once. Clients have a method for each.
  */
 import { StoreError } from '../errors.ts'
-import { BUILT_IN, type ClaimInput, type IncrementInput, type LockInput, type LockRecord, type TouchInput } from '../protocol/built-in-inputs.ts'
+import { BUILT_IN, type IncrementInput, type TouchInput } from '../protocol/built-in-inputs.ts'
+import { claim } from './claim.ts'
 import type { Commands, CommandStore } from './command.ts'
+import { lock } from './lock.ts'
 
 const ttlOf = ({ ttlMs }: { readonly ttlMs?: number | null }): { ttlMs?: number } => ttlMs == null ? {} : { ttlMs }
 
@@ -23,36 +25,6 @@ async function touch (store: CommandStore, input: TouchInput): Promise<boolean> 
   const value = await store.get<Uint8Array>(input.key, { valueEncoding: 'view' })
   if (value !== undefined) store.put(input.key, value, ttlOf(input))
   return value !== undefined
-}
-
-/** Milliseconds for which a lock counts as wanted after somebody had to wait. Those who still wait then hear of the end, and ask again. */
-const WANTED_MS = 10_000
-
-/**
- * Takes, renews or releases a lock.
- * @returns true if it is, or was, the holder's; otherwise what the present holder says, or null if there is none
- */
-async function lock (store: CommandStore, { key, holder, act, ttlMs, value, hasWaited }: LockInput): Promise<true | LockRecord | null> {
-  const present = await store.get<LockRecord>(key, { valueEncoding: 'json' })
-  if (act === 'take' && hasWaited !== undefined && (present === undefined ? !hasWaited : present.holder !== holder)) {
-    const wanted = `${key}.wanted`
-    const isWanted = await store.get(wanted) !== undefined
-    if (present === undefined && isWanted) return null
-    if (present !== undefined && !isWanted) store.put(wanted, '', { ttlMs: WANTED_MS })
-  }
-  // A renewal that arrives late must not take the lock again.
-  if (present === undefined ? act !== 'take' : present.holder !== holder) return present ?? null
-  if (act === 'release') store.del(key)
-  else store.put(key, { holder, value } satisfies LockRecord, { valueEncoding: 'json', ttlMs })
-  return true
-}
-
-/** Says yes to one caller for each period, and to none for an earlier one. */
-async function claim (store: CommandStore, { key, period }: ClaimInput): Promise<boolean> {
-  const last = Number(await store.get(key) ?? -1)
-  if (last >= period) return false
-  store.put(key, period)
-  return true
 }
 
 const COMMANDS: Commands = Object.freeze({

@@ -8,7 +8,7 @@ export interface Mutant {
   readonly name: string
   /**
    * The rule that it breaks, by its number in store/docs/protocol.md, store/docs/service-protocol.md or membership/docs/protocol.md; 'wire': each
-   * message once and in order; 'space': a nearly full disk is not filled further.
+   * message once and in order; 'space': a nearly full disk is not filled further; 'queue': locks are served in order, at a constant cost.
    */
   readonly rule: string
   readonly file: string
@@ -23,6 +23,7 @@ const OUTAGES = 'test/sim/membership-outage.test.ts'
 const MOVES = 'test/unit/transport-move.test.ts'
 const COMMAND_ENTRIES = 'test/unit/store/command-entries.test.ts'
 const ENCODED_LOG = 'test/unit/store/encoded-log.test.ts'
+const LOCKS = 'test/sim/locks.test.ts'
 const COORDINATION = 'test/unit/store/coordination.test.ts'
 const FOUNDING = 'test/sim/membership-founding.test.ts'
 const LEASES = 'test/unit/store/service-leases.test.ts'
@@ -309,7 +310,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: 'a watch passes over what has lost its values', rule: 'S10', file: 'store/replication/leader/watches.ts',
-    find: 'const changed = changesOf(entry, prefix)', replace: 'const changed = changesOf(entry, prefix) ?? { seq: entry.seq, changes: [] }'
+    find: 'const changed = changesOf(entry, waiter)', replace: 'const changed = changesOf(entry, waiter) ?? { seq: entry.seq, changes: [] }'
   },
   {
     name: 'a watch is not told of what was committed when the leader stopped', rule: 'S10', file: 'store/replication/leader/watches.ts',
@@ -756,16 +757,40 @@ export const MUTANTS: readonly Mutant[] = [
     find: 'if (timer.dueMs <= now && patient.has(timer))', replace: 'if (patient.has(timer))'
   },
   {
-    name: 'a lock is taken from whoever has it', rule: 'S10', file: 'store/commands/built-in.ts', test: COORDINATION,
-    find: 'present === undefined ? act !== \'take\' : present.holder !== holder', replace: 'present === undefined && act !== \'take\''
+    name: 'a lock is taken from whoever has it', rule: 'S10', file: 'store/commands/lock.ts', test: COORDINATION,
+    find: 'if (!isHeld(record) && (this.#queue[0]', replace: 'if ((this.#queue[0]'
   },
   {
-    name: 'a lock that is held is not renewed', rule: 'S10', file: 'store/client/coordination.ts', test: COORDINATION,
-    find: 'if (value === true) this.#hold(since)', replace: 'if (value === true) return'
+    name: 'a lock that is held is not renewed', rule: 'S10', file: 'store/client/held-lock.ts', test: COORDINATION,
+    find: 'if (value) this.#hold(leftMs)', replace: 'if (value) return'
   },
   {
-    name: 'a job runs in every process', rule: 'S9', file: 'store/commands/built-in.ts', test: COORDINATION,
-    find: 'if (last >= period) return false', replace: 'if (last > period) return false'
+    name: 'a free lock goes to whoever asks first', rule: 'queue', file: 'store/commands/lock.ts', test: LOCKS,
+    find: '(this.#queue[0]?.id ?? holder) === holder', replace: 'true'
+  },
+  {
+    name: 'a waiter that was passed over goes to the back', rule: 'queue', file: 'store/commands/lock.ts', test: LOCKS,
+    find: 'earlierTicket ?? this.#lastTicket + 1', replace: 'this.#lastTicket + 1'
+  },
+  {
+    name: 'every roll call asks all waiters', rule: 'queue', file: 'store/commands/lock.ts', test: LOCKS,
+    find: '!waiter.hasAnswered || groups.has(groupOf(waiter.id))', replace: 'true'
+  },
+  {
+    name: 'a roll call asks only those ahead', rule: 'queue', file: 'store/commands/lock.ts', test: LOCKS,
+    find: 'waiter.isSuspect = !waiter.hasAnswered || ', replace: 'waiter.isSuspect = '
+  },
+  {
+    name: 'a group answers for calls that have ended', rule: 'queue', file: 'store/commands/lock.ts', test: LOCKS,
+    find: 'of this.#queue.slice(index))', replace: 'of this.#queue)'
+  },
+  {
+    name: 'all waiters act at once when a lock expires', rule: 'queue', file: 'store/client/waiter-group.ts', test: LOCKS,
+    find: 'const still = due.groupsAhead > 0 ? await this.#findDue(signal) : due', replace: 'const still = due'
+  },
+  {
+    name: 'a job runs in every process', rule: 'S9', file: 'store/commands/claim.ts', test: COORDINATION,
+    find: 'last?.claimant === claimant', replace: 'last !== undefined'
   },
   {
     name: 'a command is logged although what it has read was changed', rule: 'S10', file: 'store/replication/leader/writes.ts',

@@ -7,10 +7,12 @@
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../membership/environment/seeded-random.ts'
 import { nextTurn } from '../../membership/environment/system.ts'
-import { type CoordinationComponents, runOnce, takeLock } from '../../store/client/coordination.ts'
+import type { CoordinationComponents } from '../../store/client/coordination.ts'
+import { takeLock } from '../../store/client/lock.ts'
+import { runOnce } from '../../store/client/once-per.ts'
 import type { CallOptions } from '../../store/client/options.ts'
 import { StoreError } from '../../store/errors.ts'
-import type { LockInput } from '../../store/protocol/built-in-inputs.ts'
+import type { LockInput } from '../../store/protocol/lock-records.ts'
 import { ManualClock, watch } from './client-fixture.ts'
 
 interface Asked {
@@ -41,12 +43,13 @@ function nodes (): Nodes {
     })
   const never = (): never => { throw new Error('nobody else has the lock') }
   const limits = { deadlineMs: 10_000, attemptTimeoutMs: 1000 }
-  return { clock, asked, components: { clock, random: new SeededRandom(1), run, watch: never, closing: new AbortController().signal, ...limits } }
+  const unused = { read: never, poll: never, warn: never }
+  return { clock, asked, components: { clock, random: new SeededRandom(1), run, closing: new AbortController().signal, ...unused, ...limits } }
 }
 
 test('a lock whose answers always come too late is given up after waitMs', async () => {
   const { clock, components, asked } = nodes()
-  const taken = watch(takeLock(components, 'lock', 'slow', { ttlMs: 100, waitMs: 250 }))
+  const taken = watch(takeLock(components, new Map(), 'lock', 'slow', { ttlMs: 100, waitMs: 250 }))
   const acts: unknown[] = []
   for (let round = 0; round < 10 && taken.state === 'pending'; round++) {
     await clock.advance(95)
@@ -62,7 +65,7 @@ const WAITS = [[0, 1000], [3000, 3000], [60_000, 10_000], [undefined, 10_000]] a
 
 test.each(WAITS)('with a waitMs of %s, nodes have %i ms to answer', async (waitMs, deadlineMs) => {
   const { components, asked } = nodes()
-  const taking = takeLock(components, 'lock', 'l', { waitMs })
+  const taking = takeLock(components, new Map(), 'lock', 'l', { waitMs })
   await nextTurn()
   expect(asked).toMatchObject([{ act: 'take', deadlineMs }])
   asked.shift()!.answer(true)
@@ -72,7 +75,7 @@ test.each(WAITS)('with a waitMs of %s, nodes have %i ms to answer', async (waitM
 test('a lock that may have been taken although the wait was ended is left to others at once', async () => {
   const { components, asked } = nodes()
   const ending = new AbortController()
-  const taken = watch(takeLock(components, 'lock', 'l', { signal: ending.signal }))
+  const taken = watch(takeLock(components, new Map(), 'lock', 'l', { signal: ending.signal }))
   await nextTurn()
   expect(asked.splice(0).map(({ act }) => act)).toEqual(['take'])
   ending.abort()
@@ -84,19 +87,19 @@ test('a lock that may have been taken although the wait was ended is left to oth
 test('a signal that is aborted just after the answer releases the lock', async () => {
   const { components, asked } = nodes()
   const ending = new AbortController()
-  const taking = takeLock(components, 'lock', 'l', { signal: ending.signal })
+  const taking = takeLock(components, new Map(), 'lock', 'l', { signal: ending.signal })
   await nextTurn()
   asked.shift()!.answer(true)
   ending.abort()
   const taken = watch(taking)
   await nextTurn()
-  expect(taken).toMatchObject({ state: 'done', value: { signal: { aborted: true } } })
+  expect(taken).toMatchObject({ state: 'failed', error: { code: 'STORE_ABORTED' } })
   expect(asked.map(({ act }) => act)).toEqual(['release'])
 })
 
 test('a lock that was not renewed in time is left to others at once, since the renewal may have arrived', async () => {
   const { clock, components, asked } = nodes()
-  const taking = takeLock(components, 'lock', 'l', { ttlMs: 300 })
+  const taking = takeLock(components, new Map(), 'lock', 'l', { ttlMs: 300 })
   await nextTurn()
   asked.shift()!.answer(true)
   const lock = await taking
@@ -111,6 +114,21 @@ test('a lock that was not renewed in time is left to others at once, since the r
   renewal.answer(true)
   await clock.advance(1000)
   expect([asked.length, clock.timers]).toEqual([1, 0])
+})
+
+const PAUSES = [['aborted', 'now'], ['reason', 'now'], ['throwIfAborted', 'now'], ['aborted', 'wallNow']] as const
+
+test.each(PAUSES)('%s tells of a lock that expired during a pause, by %s, before any timer fires', async (property, reading) => {
+  const { clock, components, asked } = nodes()
+  const taking = takeLock(components, new Map(), 'lock', 'l', { ttlMs: 300 })
+  asked.shift()!.answer(true)
+  const { signal } = await taking
+  expect([signal.aborted, signal.reason]).toEqual([false, undefined])
+  const later = clock[reading]() + 270
+  clock[reading] = () => later
+  if (property === 'throwIfAborted') expect(() => { signal.throwIfAborted() }).toThrow('not renewed in time')
+  else expect(signal[property]).toBeTruthy()
+  expect([asked.map(({ act }) => act), clock.timers]).toEqual([['release'], 0])
 })
 
 test('a job ends with its signal, also while no node answers', async () => {
@@ -129,7 +147,7 @@ test.each(['the job', 'the client'])('a job that is ended together with its clie
   const [ending, closing] = [new AbortController(), new AbortController()]
   const running = watch(runOnce({ ...components, closing: closing.signal }, 'report', 1000, () => {}, { signal: ending.signal }))
   await nextTurn()
-  asked.shift()!.answer(false)
+  asked.shift()!.answer(0)
   await nextTurn()
   for (const controller of first === 'the job' ? [ending, closing] : [closing, ending]) controller.abort()
   await nextTurn()

@@ -14,6 +14,7 @@ import type { Answer, EffectQueue } from '../../log/effects.ts'
 import { changedBy, type Entry, plainEntry } from '../../log/entries.ts'
 import type { ChangedEntry } from '../../protocol/client-messages.ts'
 import { isInternalKey } from '../../protocol/internal-keys.ts'
+import { lockOfGroup } from '../../protocol/lock-records.ts'
 import type { WatchRequest } from '../state/host.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import type { Term } from '../state/term.ts'
@@ -32,8 +33,15 @@ const SKIPPED_PART = 4
  */
 const CHANGES_MAX = 10_000
 
+/** Watches leave out internal keys, except that a client that waits for a lock sees its wake keys and the expiry of the lock. */
+interface Watched {
+  readonly prefix: Uint8Array
+  /** The key of the lock, if the prefix is that of wake keys. */
+  readonly lock: Uint8Array | undefined
+}
+
 /** A poll that waits. */
-interface Waiter {
+interface Waiter extends Watched {
   readonly request: WatchRequest
   /** No change up to this number concerns it. */
   checkedUpTo: number
@@ -71,11 +79,11 @@ export class Watches {
 
   #begin (request: WatchRequest): void {
     const { commit } = this.#term.copy
-    const { after } = request.watch
+    const { after, prefix } = request.watch
     if (after < 0) this.#answer(request, [], commit)
     else if (after > commit) this.#refuse(request, 'STORE_INVALID_OPTIONS', `the cursor names position ${after} of a partition whose history ends at ${commit}`)
     else {
-      const waiter = { request, checkedUpTo: after, until: Infinity, recalling: false }
+      const waiter = { request, prefix, lock: lockOfGroup(prefix), checkedUpTo: after, until: Infinity, recalling: false }
       this.#waiters.add(waiter)
       this.#check(waiter)
     }
@@ -106,12 +114,12 @@ export class Watches {
   /** Answers a waiter if a change in the entries up to `end` concerns it. */
   #read (waiter: Waiter, entryAt: (seq: number) => Entry, end: number): void {
     const { request } = waiter
-    const { after, prefix, bytesMax } = request.watch
+    const { after, bytesMax } = request.watch
     const found: ChangedEntry[] = []
     let [bytes, changes] = [0, 0]
     while (waiter.checkedUpTo < end && bytes < bytesMax && changes < CHANGES_MAX) {
       const entry = entryAt(waiter.checkedUpTo + 1)
-      const changed = changesOf(entry, prefix)
+      const changed = changesOf(entry, waiter)
       if (changed === undefined) {
         // What was found before this entry is complete, and is answered. The next poll gets WATCH_TOO_OLD.
         if (found.length > 0) break
@@ -180,24 +188,26 @@ export class Watches {
   }
 }
 
-const isWatched = (key: Uint8Array, prefix: Uint8Array): boolean =>
-  key.length >= prefix.length && Buffer.compare(key.subarray(0, prefix.length), prefix) === 0 && (!isInternalKey(key) || isInternalKey(prefix))
+function isWatched (key: Uint8Array, { prefix, lock }: Watched, hasExpired: boolean): boolean {
+  if (lock !== undefined && hasExpired && Buffer.compare(key, lock) === 0) return true
+  return key.length >= prefix.length && Buffer.compare(key.subarray(0, prefix.length), prefix) === 0 && (lock !== undefined || !isInternalKey(key))
+}
 
 /**
- * The changes that an entry makes to keys with a prefix. Of several operations on one key the last counts, in the order of these. Undefined
+ * The changes that an entry makes to watched keys. Of several operations on one key the last counts, in the order of these. Undefined
  * when the entry changes such keys, or may do so, and the log has dropped their values.
  */
-export function changesOf (entry: Entry, prefix: Uint8Array): ChangedEntry | undefined {
+export function changesOf (entry: Entry, watched: Watched): ChangedEntry | undefined {
   const { seq, body } = plainEntry(entry)
   if (body.kind !== 'write') return { seq, changes: [] }
   const expired = body.swept === undefined ? {} : { expired: true } as const
   if (body.operations === null) {
     const changed = changedBy(entry)
-    return changed === undefined || changed.keys.some(key => isWatched(key, prefix)) ? undefined : { seq, changes: [] }
+    return changed === undefined || changed.keys.some(key => isWatched(key, watched, true)) ? undefined : { seq, changes: [] }
   }
   const last = new Map<string, ChangedEntry['changes'][number]>()
   for (const operation of body.operations) {
-    if (!isWatched(operation.key, prefix)) continue
+    if (!isWatched(operation.key, watched, body.swept !== undefined)) continue
     const name = keyText(operation.key)
     last.delete(name)
     last.set(name, { key: operation.key, value: operation.kind === 'put' ? operation.value : null })

@@ -2,7 +2,7 @@
  * Counters, times to live, locks, elections and jobs, between several clients of a real node.
  *
  * Mutations caught: two have a lock at once; a lock that was released, or whose holder is gone, is not free; one that is held is not renewed; a late
- * renewal takes it back; whoever takes it again at once is always the first; a job runs twice in a period.
+ * renewal takes it back; waiters are served out of order; a job runs twice in a period.
  */
 import { MemoryLevel } from 'memory-level'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
@@ -97,20 +97,20 @@ describe('a lock', () => {
     await (await third).release()
   })
 
-  test('is left to those who wait by a process that takes it again at once', async () => {
-    const key = 'coterie.lock/{turns}'
-    const ask = (act: string, holder: string, hasWaited?: boolean): Promise<unknown> =>
-      ada!.run('coterie.lock', { key, act, holder, ttlMs: 10_000, value: holder, ...hasWaited === undefined ? {} : { hasWaited } }, { tag: key })
-    expect(await ask('take', 'greedy', false)).toBe(true)
-    expect(await ask('take', 'patient', false)).toMatchObject({ value: 'greedy' })
-    await ask('release', 'greedy')
-    expect(await ask('take', 'greedy again', false)).toBeNull()
-    expect(await ask('take', 'patient', true)).toBe(true)
-    await ask('release', 'patient')
-    // Nobody waits any more, so who tries once gets it, and who waits gets it the second time.
-    expect(await ask('take', 'brief')).toBe(true)
-    await ask('release', 'brief')
-    await (await ben!.lock('turns', { waitMs: 1 })).release()
+  test('goes to 100 waiters in the order in which they asked, at three log entries each', async () => {
+    const held = await ben!.lock('turns')
+    const from = await ada!.putEntry('{turns}probe', '')
+    const order: number[] = []
+    const turns = Array.from({ length: 100 }, async (_, index) => {
+      const lock = await ada!.lock('turns')
+      order.push(index)
+      await lock.release()
+    })
+    await held.release()
+    await Promise.all(turns)
+    expect(order).toEqual(turns.map((_, index) => index))
+    // The rest allows for renewals, and for offers that expire on a busy machine.
+    expect(await ada!.putEntry('{turns}probe', '') - from).toBeLessThan(4 * turns.length)
   })
 
   test.each([['no name', ''], ['braces', '{a}'], ['a number', 1]])('refuses %s', async (_, name) => {

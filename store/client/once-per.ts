@@ -1,0 +1,73 @@
+/**
+ * Runs a job once in each period, in whichever process claims the period first (../commands/claim.ts).
+ *
+ * Owns: a timer, and listeners on the signals that end it.
+ */
+import { whenAborted } from '../../membership/environment/when-aborted.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../checks.ts'
+import { StoreError } from '../errors.ts'
+import { BUILT_IN, type ClaimInput } from '../protocol/built-in-inputs.ts'
+import { type CoordinationComponents, coordinationKey, isTransient, type OnceOptions, pause, RETRY_MS, type Turn } from './coordination.ts'
+
+/** Timers follow the monotonic clock, which drifts from the wall clock and stops during a suspend. So a long wait checks the time this often. */
+const WAIT_STEP_MS = 60_000
+/** A claim that is further than this in the future is reported. */
+const CLOCK_SKEW_MS_MAX = 60_000
+
+/** Returns when the signal is aborted. @throws as `Client.oncePer` */
+export async function runOnce (
+  components: CoordinationComponents, name: string, periodMs: number, job: (turn: Turn) => unknown, options: OnceOptions = {}
+): Promise<void> {
+  const { clock, random, run, closing, warn } = components
+  refuseUnknownNames(options, ['signal'])
+  const key = coordinationKey('once', name)
+  optionChecks.integer(periodMs, 'periodMs', 100, Number.MAX_SAFE_INTEGER)
+  if (typeof job !== 'function') optionChecks.fail('the job must be a function')
+  const given = callSignal(options)
+  const isEnded = (): boolean => given?.aborted === true
+  if (isEnded()) return
+  const ending = new AbortController()
+  const { signal } = ending
+  const id = random.id()
+  let hasWarned = false
+
+  /** Claims the current period, and retries through outages. */
+  const claim = async (): Promise<{ readonly period: number, readonly isOurs: boolean } | undefined> => {
+    while (!signal.aborted) {
+      const nowMs = clock.wallNow()
+      const period = Math.floor(nowMs / periodMs)
+      try {
+        const input: ClaimInput = { key, claimant: `${id}.${period}`, periodMs, nowMs }
+        const { value } = await run<true | number>(`${BUILT_IN}claim`, input, { tag: key, signal })
+        if (value !== true && value > clock.wallNow() + CLOCK_SKEW_MS_MAX && !hasWarned) {
+          hasWarned = true
+          warn(`the job '${name}' was last claimed ${Math.round((value - nowMs) / 1000)} s in the future, and will not run here until then: check the clocks`)
+        }
+        return { period, isOurs: value === true }
+      } catch (error) {
+        if (!signal.aborted && !isTransient(error)) throw error
+        await pause(clock, RETRY_MS, signal)
+      }
+    }
+    return undefined
+  }
+
+  const unlisten = [whenAborted(closing, () => { ending.abort(new StoreError('STORE_CLOSED', 'the client was closed')) })]
+  if (given !== undefined) unlisten.push(whenAborted(given, () => { ending.abort(given.reason) }))
+  try {
+    // The store grants a period to its claimant again, so this must not run one twice when the wall clock steps back.
+    let lastPeriod = -1
+    for (let turn = await claim(); turn !== undefined && !signal.aborted; turn = await claim()) {
+      if (turn.isOurs && turn.period > lastPeriod) {
+        lastPeriod = turn.period
+        await job({ period: turn.period, signal })
+      }
+      const nextMs = (turn.period + 1) * periodMs
+      while (!signal.aborted && clock.wallNow() < nextMs) await pause(clock, Math.min(WAIT_STEP_MS, nextMs - clock.wallNow()), signal)
+    }
+  } finally {
+    for (const stop of unlisten) stop()
+  }
+  // A program that ends its job together with its client has asked for that end, so it is no error.
+  if (!isEnded()) throw signal.reason as StoreError
+}

@@ -1,0 +1,87 @@
+/**
+ * The records of a lock or an election, and the inputs and results of the command that changes them. The protocol is described in
+ * ../commands/lock.ts.
+ *
+ * Pure.
+ */
+import { isInternalKey } from './internal-keys.ts'
+
+export const LOCK_TTL_MS_MAX = 3_600_000
+
+/** `holder` identifies one call of `lock` or `elect`. It is made by `waiterId`. */
+interface LockCall { readonly key: string, readonly holder: string }
+
+export interface TakeInput extends LockCall {
+  readonly act: 'take'
+  readonly ttlMs: number
+  /** What others can read of the holder. */
+  readonly value: string
+  /** True to join the queue if the lock is not free. */
+  readonly wait: boolean
+  /** The ticket from an earlier answer. A waiter that was dropped from the queue regains its place with it. */
+  readonly ticket: number | null
+}
+
+export type LockInput = TakeInput | LockCall & { readonly act: 'renew' | 'release' }
+
+/** The result of a `take` that did not get the lock. */
+export interface LockRefusal {
+  /** Null if the caller is not in the queue: it did not ask to wait, or the queue is full. */
+  readonly ticket: number | null
+  /** The `value` of the holder; empty if there is none. */
+  readonly value: string
+}
+
+/** The value of the lock's key. It always has a TTL. Records of earlier versions have only `holder` and `value`. */
+export interface LockRecord {
+  /** Absent while the lock is held. */
+  readonly phase?: 'offer' | 'roll-call'
+  /** Who holds the lock or is offered it. Empty during a roll call. */
+  readonly holder: string
+  readonly value: string
+  readonly ttlMs?: number
+  /** The highest ticket when the record was written. It keeps tickets rising while the queue is empty. */
+  readonly lastTicket?: number
+}
+
+export interface QueuedWaiter {
+  readonly id: string
+  /** Invariant: tickets do not fall along the queue. */
+  readonly ticket: number
+  /** True once the waiter has answered a roll call. */
+  hasAnswered: boolean
+  /** True if the waiter must answer the current roll call, and has not yet. */
+  isSuspect: boolean
+}
+
+/** The waiters of one client for one lock share a group id. They live and die together, and share one watch. */
+export const waiterId = (group: string, number: number): string => `${group}.${number}`
+export const groupOf = (id: string): string => id.slice(0, id.indexOf('.'))
+
+export const queueKey = (key: string): string => `${key}.queue`
+/** Deleting this key, which never has a value, wakes the waiter with that id. */
+export const wakeKey = (key: string, id: string): string => `${key}.wake/${id}`
+/**
+ * The common prefix of the wake keys of a group. Deleting the prefix itself makes the group read the records again. A watch of it also reports the
+ * expiry of the lock's key.
+ */
+export const groupWakeKey = (key: string, group: string): string => wakeKey(key, `${group}.`)
+
+/** The key of the lock, if these bytes are a `groupWakeKey`. */
+export function lockOfGroup (prefix: Uint8Array): Uint8Array | undefined {
+  const suffix = isInternalKey(prefix) ? /\.wake\/[^{}.]+\.$/.exec(Buffer.from(prefix).toString('latin1')) : null
+  return suffix === null ? undefined : prefix.subarray(0, suffix.index)
+}
+
+const [ANSWERED, SUSPECT] = [1, 2]
+
+export const encodeQueue = (queue: readonly QueuedWaiter[]): string =>
+  JSON.stringify(queue.map(({ id, ticket, hasAnswered, isSuspect }) => [id, ticket, (hasAnswered ? ANSWERED : 0) | (isSuspect ? SUSPECT : 0)]))
+
+export const decodeQueue = (text = '[]'): QueuedWaiter[] => (JSON.parse(text) as [string, number, number][])
+  .map(([id, ticket, flags]) => ({ id, ticket, hasAnswered: (flags & ANSWERED) !== 0, isSuspect: (flags & SUSPECT) !== 0 }))
+
+export const decodeLock = (text: string | undefined): LockRecord | undefined => text === undefined ? undefined : JSON.parse(text) as LockRecord
+
+export const isHeld = (record: LockRecord | undefined): record is LockRecord & { readonly phase?: never } =>
+  record !== undefined && record.phase === undefined
