@@ -40,6 +40,9 @@ export interface Attempt {
   abandoned: boolean
 }
 
+/** A larger write asks for its base without its operations, which the node would only discard. */
+const BASELESS_BYTES_MAX = 16 * 1024
+
 export class Call {
   readonly payload: CallPayload
   /** -1 for a status request, which is about a node. */
@@ -131,7 +134,8 @@ export class Call {
       }
       case 'write': {
         const id = { client: clientId, number: this.number!, base: this.base }
-        return { kind: 'write', request, cluster, partition, id, operations: payload.operations, ...relaying }
+        const operations = this.base < 0 && this.bytes > BASELESS_BYTES_MAX ? [] : payload.operations
+        return { kind: 'write', request, cluster, partition, id, operations, ...relaying }
       }
       case 'run': {
         const id = { client: clientId, number: this.number!, base: this.base }

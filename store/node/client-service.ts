@@ -89,7 +89,10 @@ const withoutValues = (answer: Answer): Answer =>
 /** Bytes of the keys and values in a request. For a batch, the overhead of each operation counts too, since small operations consist mostly of it. */
 function bytesOf (request: Serving): number {
   switch (request.kind) {
-    case 'write': return request.operations.reduce((sum, operation) => sum + operationBytes(operation), (request.operations.length - 1) * OPERATION_BYTES)
+    case 'write': {
+      const overhead = Math.max(0, request.operations.length - 1) * OPERATION_BYTES
+      return request.operations.reduce((sum, operation) => sum + operationBytes(operation), overhead)
+    }
     case 'read': return request.keys.reduce((sum, key) => sum + key.length, 0)
     case 'run': return request.tag.length + request.input.length
     default: return 0

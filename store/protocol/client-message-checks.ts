@@ -198,8 +198,9 @@ export function validateClientRequest (value: unknown): ClientRequest {
     }
     case 'write': {
       const operations = list(value.operations, 'operations', WIRE_LIMITS.operationsPerWriteMax, validateOperation)
-      if (operations.length === 0) return fail('an empty write')
       const id = clientOperation(value.id)
+      // Without a base, a write only asks for one.
+      if (operations.length === 0 && id.base >= 0) return fail('an empty write')
       const partition = natural(value.partition, 'a partition', 65535)
       // V8 builds an object without a spread several times faster.
       if (value.relay === undefined) return { kind: 'write', request, partition, id, operations, cluster: oneCluster(value) }

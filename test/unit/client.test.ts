@@ -227,6 +227,19 @@ describe('routing', () => {
 })
 
 describe('writes happen once (rule S9)', () => {
+  test('a large value is sent only once its base is known', async () => {
+    const fixture = await Fixture.open()
+    const value = 'v'.repeat(20_000)
+    const put = fixture.client.put('k', value)
+    const probe = await fixture.one('write')
+    expect(write(probe)).toMatchObject({ id: { base: -1 }, operations: [] })
+    fixture.refuse(probe, 'BASE_REQUIRED', { seq: 41 })
+    const sent = await fixture.one('write')
+    expect(write(sent)).toMatchObject({ id: { base: 41 }, operations: [{ value: bytes(value) }] })
+    fixture.answer(sent, written(42))
+    await put
+  })
+
   test('the first write of a partition learns its base, and keeps its number', async () => {
     const fixture = await Fixture.open()
     const put = fixture.client.put('k', 'v')
