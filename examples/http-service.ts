@@ -12,6 +12,7 @@
  */
 import { connect, startNode, StoreError } from 'coterie'
 import { mkdtemp, rm } from 'node:fs/promises'
+import { setMaxListeners } from 'node:events'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -34,6 +35,8 @@ const db = await connect(seeds)
 
 /** Aborted at the end, which ends the streams of changes. */
 const ending = new AbortController()
+// Every event stream listens to it.
+setMaxListeners(0, ending.signal)
 
 /** The HTTP status for each error that is expected. Any other error is a bug in this program. */
 const STATUSES: Readonly<Record<string, number>> = {
@@ -81,9 +84,12 @@ async function serveNote (key: string, query: URLSearchParams, request: Incoming
 
 /** Sends an event for each change of a note (server-sent events), until the reader disconnects or this service ends. */
 async function serveChanges (response: ServerResponse): Promise<void> {
-  const gone = new AbortController()
-  response.on('close', () => { gone.abort() })
-  const signal = AbortSignal.any([gone.signal, ending.signal])
+  const stream = new AbortController()
+  const { signal } = stream
+  const end = (): void => { stream.abort() }
+  response.on('close', end)
+  ending.signal.addEventListener('abort', end, { signal })
+  if (ending.signal.aborted) end()
   try {
     const watch = await db.watch('note:', { signal }).ready()
     response.writeHead(200, { 'content-type': 'text/event-stream', 'cache-control': 'no-store' }).flushHeaders()

@@ -45,6 +45,7 @@ import { ClientIterator, type IteratorOptions, type MergedScan, type ScanCompone
 import { type BytesWatch, bytesWatch, type ClientSublevel, SUBLEVEL_METHODS, type SublevelEncodings, WatchableSublevel } from './sublevel.ts'
 import { lengthOf, readEntries, readEntry, type VersionedEntry, writeEntries } from './versions.ts'
 import type { WaiterGroups } from './waiter-group.ts'
+import { CHANGE_SOURCE, changeSource, type ChangeSource } from './change-source.ts'
 import { pollChanges, type Watcher, type WatchOptions, watchPrefix } from './watch.ts'
 
 export interface ClientComponents {
@@ -207,6 +208,10 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
     // Checked first, so that a closed client says so whatever the prefix is.
     this.#open()
     return this.#watchBytes(bytesWatch<K, V>(this, prefix), options)
+  }
+
+  [CHANGE_SOURCE] (): ChangeSource {
+    return changeSource(this.#open(), this.#components.random.id())
   }
 
   #watchBytes<K2, V2> ({ closing, ...watch }: BytesWatch<K2, V2>, options: WatchOptions | null | undefined): Watcher<K2, V2> {

@@ -14,6 +14,8 @@ const HEADERS = Object.freeze({
   'x-content-type-options': 'nosniff'
 })
 
+export const JSON_TYPE = 'application/json; charset=utf-8'
+
 /** The HTTP status for each code that a request can fail with. Every other error is a fault of the node: 500. */
 const STATUS_OF: Partial<Record<StoreErrorCode, number>> = Object.freeze({
   STORE_INVALID_OPTIONS: 400,
@@ -47,10 +49,15 @@ export class HttpRefusal extends Error {
   }
 }
 
-/** @throws {HttpRefusal} 405 for all methods but GET and HEAD */
-export function requireReading (method: string | undefined): void {
-  if (method !== 'GET' && method !== 'HEAD') throw new HttpRefusal(405, 'METHOD_NOT_ALLOWED', 'Use GET.', { allow: 'GET, HEAD' })
+/** The bytes of a percent-encoded text. @throws {HttpRefusal} 400 */
+export function percentDecoded (encoded: string, what: string): Buffer {
+  if (/%(?![0-9a-f]{2})/i.test(encoded)) throw new HttpRefusal(400, 'STORE_INVALID_KEY', `The ${what} has a % that two hexadecimal digits do not follow: write %25 for %.`)
+  return Buffer.from(encoded.replace(/%(..)/g, (_whole, digits: string) => String.fromCharCode(Number.parseInt(digits, 16))), 'latin1')
 }
+
+/** True for an error after which the same request may succeed. */
+export const isTransient = (error: unknown): boolean =>
+  [503, 504].includes(error instanceof HttpRefusal ? error.status : error instanceof StoreError ? STATUS_OF[error.code] ?? 500 : 500)
 
 /**
  * Refuses parameters that are not known or are given twice, since they would have no effect without notice.
@@ -63,8 +70,13 @@ export function requireParameters (query: URLSearchParams, known: readonly strin
   if (problem !== undefined) throw new HttpRefusal(400, 'STORE_INVALID_OPTIONS', `${problem}${hint}`)
 }
 
+export function writeHead (response: ServerResponse, status: number, headers: Readonly<Record<string, string | number>>): void {
+  response.writeHead(status, { ...HEADERS, ...headers })
+}
+
+/** Sends a response with a short body, or none. Longer ones need a budget (byte-budget.ts). */
 export function answer (response: ServerResponse, status: number, headers: Readonly<Record<string, string>>, body?: string | Uint8Array): void {
-  response.writeHead(status, { ...HEADERS, ...headers, ...body === undefined ? {} : { 'content-length': Buffer.byteLength(body) } })
+  writeHead(response, status, { ...headers, ...body === undefined ? {} : { 'content-length': Buffer.byteLength(body) } })
   response.end(body)
 }
 
@@ -72,8 +84,8 @@ export function answerText (response: ServerResponse, status: number, text: stri
   answer(response, status, { 'content-type': 'text/plain; charset=utf-8' }, `${text}\n`)
 }
 
-export function answerJson (response: ServerResponse, status: number, value: unknown, headers: Readonly<Record<string, string>> = {}): void {
-  answer(response, status, { ...headers, 'content-type': 'application/json; charset=utf-8' }, `${JSON.stringify(value)}\n`)
+function answerJson (response: ServerResponse, status: number, value: unknown, headers: Readonly<Record<string, string>> = {}): void {
+  answer(response, status, { ...headers, 'content-type': JSON_TYPE }, `${JSON.stringify(value)}\n`)
 }
 
 /**

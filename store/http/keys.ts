@@ -1,236 +1,162 @@
 /**
- * Keys over HTTP: `/kv/<key>` reads, writes and deletes one key, `/changes` streams the changes of all keys with a prefix.
+ * Keys over HTTP: `/kv/<key>` reads, writes and deletes one key.
  *
- * Any node answers for any key: a client inside this process finds the leader. Versions are the entity tags of HTTP, so conditional requests
- * work as HTTP defines them. A key is all that follows `/kv/`, slashes included; other bytes are percent-encoded.
+ * Any node answers for any key: a client inside this process finds the leader. Versions are the entity tags of HTTP (conditions.ts). A key is all
+ * that follows `/kv/`, slashes included; other bytes are percent-encoded.
  *
- * Owns nothing: streams of changes end with their readers, and with the client.
+ * Owns: the budgets for the values in requests and in responses.
  */
-import type { IncomingMessage, ServerResponse } from 'node:http'
-import type { CancelTimer, Clock } from '../../membership/environment/environment.ts'
+import type { IncomingMessage } from 'node:http'
+import type { Clock } from '../../membership/environment/environment.ts'
 import { whenAborted } from '../../membership/environment/when-aborted.ts'
 import type { Client } from '../client/client.ts'
-import type { Watcher, WatchEvent } from '../client/watch.ts'
 import { StoreError } from '../errors.ts'
-import { WIRE_LIMITS } from '../protocol/client-messages.ts'
-import { jsonField, millisecondsOf } from '../text-forms.ts'
-import { answer, HttpRefusal, requireParameters } from './answers.ts'
+import { millisecondsOf } from '../text-forms.ts'
+import { answer, HttpRefusal, percentDecoded, requireParameters, writeHead } from './answers.ts'
+import { ByteBudget } from './byte-budget.ts'
+import { entityTag, Preconditions, requestedRange } from './conditions.ts'
+import type { Transfer } from './transfer.ts'
 
-/** Requests that change something must carry this header. Forms cannot send it, and pages of other sites only after asking, which is refused. */
+export const KEY_METHODS = Object.freeze(['GET', 'HEAD', 'PUT', 'DELETE'])
+/** Requests that change something must carry this header. Forms cannot send it, and pages of other sites need a CORS preflight for it. */
 export const WRITE_HEADER = 'coterie-write'
-/** Maximum number of bytes of request bodies that are held at once, of all requests together. */
-const BODY_BYTES_MAX = 64 * 1024 * 1024
-/** Maximum number of streams of changes that are open at once. Each keeps a question waiting at each partition's leader. */
-const STREAMS_MAX = 64
-/**
- * Milliseconds that a question for changes waits at a leader. Longer than for other clients, since streams are many and mostly idle. Where a leader
- * ends, or is removed, the next one is asked at once.
- */
-const WAIT_MS = 30_000
-/** Milliseconds after which the next stream may begin although the one before it has not. */
-const TURN_MS = 1000
-/** Milliseconds between two signs of life in a stream without changes, so that proxies do not end it. */
-const SIGN_OF_LIFE_MS = 15_000
-/** Milliseconds between two cursors in a stream. A cursor is long in a cluster of many partitions, and what came after the last one comes again. */
-const CURSOR_EVERY_MS = 1000
+/** Maximum number of attempts of a write whose conditions allow several versions, while other writers keep changing the key. */
+const WRITE_ATTEMPTS_MAX = 100
 
 export type ByteClient = Client<Buffer, Buffer>
 
-/** The bytes of a percent-encoded text. */
-function bytesOf (encoded: string, what: string): Buffer {
-  if (/%(?![0-9a-f]{2})/i.test(encoded)) throw new HttpRefusal(400, 'STORE_INVALID_KEY', `The ${what} has a % that two hexadecimal digits do not follow: write %25 for %.`)
-  return Buffer.from(encoded.replace(/%(..)/g, (_whole, digits: string) => String.fromCharCode(Number.parseInt(digits, 16))), 'latin1')
+export interface KeyRoutesComponents {
+  /** Returns a client of this node's cluster, the same one each time. */
+  readonly connect: () => Promise<ByteClient>
+  readonly clock: Clock
+  /** Aborted when the node closes. */
+  readonly closing: AbortSignal
 }
 
-/** The bytes of `?prefix=`. `URLSearchParams` would replace those that are no UTF-8. */
-function prefixOf (url = ''): Buffer {
-  const [, encoded = ''] = /[?&]prefix=([^&]*)/.exec(url) ?? []
-  return bytesOf(encoded.replaceAll('+', ' '), 'prefix')
+/** A response to a read, before it is sent. */
+interface Representation {
+  readonly status: number
+  readonly headers: Readonly<Record<string, string>>
+  readonly body?: Buffer
 }
 
-/** The version in `"7"`, the entity tag that an earlier answer had. */
-function versionIn (tag: string): number {
-  const [, digits] = /^"([1-9]\d{0,15})"$/.exec(tag.trim()) ?? []
-  if (digits === undefined) throw new HttpRefusal(400, 'STORE_INVALID_OPTIONS', 'if-match must be one entity tag as an earlier answer had it, such as "7".')
-  return Number(digits)
-}
+const sizeOf = ({ body }: Representation): number => body?.length ?? 0
 
-/** Whether a reader has this version already. It may name several, and a proxy that compresses answers marks them as weak. */
-const isKnown = (tags: string | undefined, version: number): boolean =>
-  tags?.split(',').some(tag => ['*', `"${version}"`, `W/"${version}"`].includes(tag.trim())) === true
-
-/** What a conditional write depends on. */
-function conditionOf ({ headers }: IncomingMessage): { ifVersion?: number, ifAbsent?: true } {
-  const match = headers['if-match']
-  const none = headers['if-none-match']
-  if (match !== undefined && none !== undefined) throw new HttpRefusal(400, 'STORE_INVALID_OPTIONS', 'Give either if-match or if-none-match.')
-  if (match !== undefined) return { ifVersion: versionIn(match) }
-  if (none === undefined) return {}
-  if (none.trim() !== '*') throw new HttpRefusal(400, 'STORE_INVALID_OPTIONS', 'A write takes if-none-match: * alone, which writes only where the key has no value.')
-  return { ifAbsent: true }
-}
-
-const tagOf = (version: number): { readonly etag: string } => ({ etag: `"${version}"` })
+const conditionFailed = (version: number): StoreError =>
+  new StoreError('CONDITION_FAILED', `the condition did not hold: the key ${version === 0 ? 'had no value' : `had version ${version}`}`, {
+    definite: true, failed: { operation: 0, version }
+  })
 
 export class KeyRoutes {
-  readonly #connect: () => Promise<ByteClient>
-  readonly #clock: Clock
+  readonly #connect: KeyRoutesComponents['connect']
   readonly #closing: AbortSignal
-  #bodyBytes = 0
-  #streams = 0
-  /** Resolves when the next stream may begin. */
-  #turn = Promise.resolve()
+  readonly #uploads: ByteBudget
+  readonly #downloads: ByteBudget
 
-  /**
-   * @param connect gives a client of this node's cluster, the same one each time
-   * @param closing ends bodies that are not complete
-   */
-  constructor (connect: () => Promise<ByteClient>, clock: Clock, closing: AbortSignal) {
+  constructor ({ connect, clock, closing }: KeyRoutesComponents, limits: { readonly uploadBytesMax: number, readonly downloadBytesMax: number }) {
     this.#connect = connect
-    this.#clock = clock
     this.#closing = closing
+    this.#uploads = new ByteBudget(clock, limits.uploadBytesMax)
+    this.#downloads = new ByteBudget(clock, limits.downloadBytesMax)
   }
 
-  /** @param encoded what follows `/kv/` */
-  async key (encoded: string, query: URLSearchParams, request: IncomingMessage, response: ServerResponse): Promise<void> {
-    const key = bytesOf(encoded, 'key')
+  /** Answers a request with one of the `KEY_METHODS`. @param encoded what follows `/kv/` */
+  async serve (encoded: string, query: URLSearchParams, transfer: Transfer): Promise<void> {
+    const { method } = transfer.request
+    const key = percentDecoded(encoded, 'key')
     if (key.length === 0) throw new HttpRefusal(400, 'STORE_INVALID_KEY', 'Name a key: /kv/<key>.')
     requireParameters(query, ['ttl'], { hint: '. Write %3F for a ? that belongs to the key.' })
-    if (query.has('ttl') && request.method !== 'PUT') throw new HttpRefusal(400, 'STORE_INVALID_OPTIONS', 'ttl is for PUT: it limits how long the new value lives.')
-    const signal = goneSignal(response)
-    switch (request.method) {
-      case 'GET':
-      case 'HEAD': return await this.#read(key, request, response, signal)
-      case 'PUT': return await this.#write(key, query, request, response, signal)
-      case 'DELETE': {
-        requireWriteHeader(request)
-        const { ifAbsent, ...condition } = conditionOf(request)
-        if (ifAbsent === true) throw new HttpRefusal(400, 'STORE_INVALID_OPTIONS', 'A deletion takes if-match alone.')
-        await (await this.#connect()).del(key, { ...condition, signal })
-        answer(response, 204, {})
-        return
-      }
-      default: throw new HttpRefusal(405, 'METHOD_NOT_ALLOWED', 'Use GET, HEAD, PUT or DELETE.', { allow: 'GET, HEAD, PUT, DELETE' })
-    }
+    if (query.has('ttl') && method !== 'PUT') throw new HttpRefusal(400, 'STORE_INVALID_OPTIONS', 'ttl is for PUT: it limits how long the new value lives.')
+    if (method === 'PUT') await this.#put(key, query, transfer)
+    else if (method === 'DELETE') await this.#delete(key, transfer)
+    else await this.#get(key, transfer)
   }
 
-  async #read (key: Buffer, { method, headers }: IncomingMessage, response: ServerResponse, signal: AbortSignal): Promise<void> {
+  async #get (key: Buffer, transfer: Transfer): Promise<void> {
+    await this.#downloads.withLoaded(transfer, () => this.#read(key, transfer), sizeOf, async ({ status, headers, body }) => {
+      writeHead(transfer.response, status, headers)
+      if (body === undefined) transfer.response.end()
+      else await transfer.end(body)
+    })
+  }
+
+  async #read (key: Buffer, { request: { method, headers }, signal }: Transfer): Promise<Representation> {
     const entry = await (await this.#connect()).getEntry(key, { signal })
     if (entry === undefined) throw new HttpRefusal(404, 'NOT_FOUND', 'The key has no value.')
     const { value, version } = entry
-    if (isKnown(headers['if-none-match'], version)) answer(response, 304, tagOf(version))
-    else if (method === 'HEAD') answer(response, 200, { ...tagOf(version), 'content-type': 'application/octet-stream', 'content-length': String(value.length) })
-    else answer(response, 200, { ...tagOf(version), 'content-type': 'application/octet-stream' }, value)
+    const etag = entityTag(version)
+    const failure = new Preconditions(headers, 'read').failure(version)
+    if (failure === 'if-match') throw conditionFailed(version)
+    if (failure === 'if-none-match') return { status: 304, headers: { etag } }
+    const whole = { etag, 'content-type': 'application/octet-stream', 'accept-ranges': 'bytes', 'content-length': String(value.length) }
+    if (method === 'HEAD') return { status: 200, headers: whole }
+    const range = requestedRange(headers, version, value.length)
+    if (range === undefined) return { status: 200, headers: whole, body: value }
+    const { start, end } = range
+    const part = { ...whole, 'content-length': String(end - start), 'content-range': `bytes ${start}-${end - 1}/${value.length}` }
+    // A view would keep the whole value in memory.
+    return { status: 206, headers: part, body: Buffer.from(value.subarray(start, end)) }
   }
 
-  async #write (key: Buffer, query: URLSearchParams, request: IncomingMessage, response: ServerResponse, signal: AbortSignal): Promise<void> {
+  async #put (key: Buffer, query: URLSearchParams, transfer: Transfer): Promise<void> {
+    const { request, response, signal } = transfer
     requireWriteHeader(request)
-    const condition = conditionOf(request)
+    requireWholeValue(request)
+    const preconditions = new Preconditions(request.headers, 'write')
     const ttl = query.get('ttl')
     const ttlMs = ttl === null ? undefined : millisecondsOf(ttl, 'seconds')
     if (ttl !== null && ttlMs === undefined) {
       throw new HttpRefusal(400, 'STORE_INVALID_OPTIONS', 'ttl must be a time with its unit, such as 500ms, 30s, 10m, 12h or 7d, or a number of seconds.')
     }
-    await this.#withBody(request, async value => {
-      const version = await (await this.#connect()).putEntry(key, value, { ...condition, ...ttlMs === undefined ? {} : { ttlMs }, signal })
-      answer(response, 204, tagOf(version))
+    if (this.#closing.aborted) throw new StoreError('STORE_CLOSED', 'the node is closed')
+    const unlisten = whenAborted(this.#closing, () => { transfer.disconnect() })
+    try {
+      const version = await transfer.withBody(this.#uploads, async value => {
+        unlisten()
+        return await this.#conditionally(key, preconditions, signal, (client, expected) => {
+          const condition = expected === undefined ? {} : expected === 0 ? { ifAbsent: true } : { ifVersion: expected }
+          return client.putEntry(key, value, { ...condition, ...ttlMs === undefined ? {} : { ttlMs }, signal })
+        })
+      })
+      answer(response, 204, { etag: entityTag(version) })
+    } finally {
+      unlisten()
+    }
+  }
+
+  async #delete (key: Buffer, { request, response, signal }: Transfer): Promise<void> {
+    requireWriteHeader(request)
+    await this.#conditionally(key, new Preconditions(request.headers, 'write'), signal, async (client, expected) => {
+      if (expected !== 0) return await client.del(key, { ifVersion: expected, signal })
+      // There is nothing to delete, provided that the key really has no value.
+      const entry = await client.getEntry(key, { signal })
+      if (entry !== undefined) throw conditionFailed(entry.version)
     })
-  }
-
-  /** Hands the whole body to `use`. Bodies that are too long are refused as soon as that shows. */
-  async #withBody (request: IncomingMessage, use: (body: Buffer) => Promise<void>): Promise<void> {
-    const bytesMax = WIRE_LIMITS.valueBytesMax
-    const refuseAbove = (bytes: number): void => {
-      if (bytes > bytesMax) throw new HttpRefusal(413, 'STORE_INVALID_VALUE', `A value has at most ${bytesMax} bytes.`, { connection: 'close' })
-    }
-    refuseAbove(Number(request.headers['content-length'] ?? 0))
-    const closed = new StoreError('STORE_CLOSED', 'the node is closed')
-    if (this.#closing.aborted) throw closed
-    const unlisten = whenAborted(this.#closing, () => { request.destroy(closed) })
-    const chunks: Buffer[] = []
-    let bytes = 0
-    try {
-      for await (const chunk of request as AsyncIterable<Buffer>) {
-        bytes += chunk.length
-        this.#bodyBytes += chunk.length
-        refuseAbove(bytes)
-        if (this.#bodyBytes > BODY_BYTES_MAX) {
-          throw new HttpRefusal(503, 'STORE_OVERLOADED', 'This node is taking in as many bytes as it may: try again.', { connection: 'close', 'retry-after': '1' })
-        }
-        chunks.push(chunk)
-      }
-      unlisten()
-      await use(Buffer.concat(chunks, bytes))
-    } finally {
-      unlisten()
-      this.#bodyBytes -= bytes
-    }
+    answer(response, 204, {})
   }
 
   /**
-   * Begins a watch, after those that came before it. Each asks all partitions, so that many at once would keep the nodes too busy to answer any of
-   * them in time.
+   * Writes atomically with the check of the preconditions. The store compares one version only, so conditions that allow several are checked here,
+   * and the write is repeated if the version has changed in between.
+   * @param write fails with CONDITION_FAILED unless the key has the expected version, where 0 means no value
    */
-  async #begin (watch: Watcher<Buffer, Buffer>): Promise<void> {
-    const before = this.#turn
-    let end = (): void => {}
-    this.#turn = new Promise(resolve => { end = resolve })
-    await before
-    const cancel = this.#clock.setTimer(TURN_MS, end)
-    try {
-      await watch.ready()
-    } finally {
-      cancel()
-      end()
-    }
-  }
-
-  /**
-   * Server-sent events: one with each change, as `{ type, key, value, version }`, and now and then the cursor after which a browser, or whoever
-   * sends `last-event-id` or `?since=`, goes on. What came after the last cursor comes again then.
-   */
-  async changes (query: URLSearchParams, request: IncomingMessage, response: ServerResponse): Promise<void> {
-    if (request.method !== 'GET') throw new HttpRefusal(405, 'METHOD_NOT_ALLOWED', 'Use GET.', { allow: 'GET' })
-    if (this.#streams >= STREAMS_MAX) throw new HttpRefusal(503, 'STORE_OVERLOADED', `This node has ${STREAMS_MAX} streams of changes already: use another one.`)
-    requireParameters(query, ['prefix', 'since'], { hint: '. Write %26 for a & that belongs to the prefix.' })
-    const prefix = prefixOf(request.url)
-    const signal = goneSignal(response)
-    const since = query.get('since') ?? request.headers['last-event-id']
-    this.#streams++
-    let cancel: CancelTimer = () => {}
-    try {
-      const client = await this.#connect()
-      const watch = client.watch(prefix, { signal, waitMs: WAIT_MS, ...typeof since === 'string' && since !== '' ? { since } : {} })
-      await this.#begin(watch)
-      response.writeHead(200, { 'content-type': 'text/event-stream; charset=utf-8', 'cache-control': 'no-store', 'x-content-type-options': 'nosniff' })
-      response.write(`id: ${watch.cursor}\n\n`)
-      let toldAtMs = this.#clock.now()
-      const beat = (): void => {
-        response.write(':\n\n')
-        cancel = this.#clock.setTimer(SIGN_OF_LIFE_MS, beat)
+  async #conditionally<T> (
+    key: Buffer, preconditions: Preconditions, signal: AbortSignal, write: (client: ByteClient, expected: number | undefined) => Promise<T>
+  ): Promise<T> {
+    const client = await this.#connect()
+    if (preconditions.isEmpty) return await write(client, undefined)
+    let version = preconditions.onlyVersion ?? (await client.getEntry(key, { signal }))?.version ?? 0
+    for (let attempt = 0; attempt < WRITE_ATTEMPTS_MAX; attempt++) {
+      if (preconditions.failure(version) !== undefined) throw conditionFailed(version)
+      try {
+        return await write(client, version)
+      } catch (error) {
+        if (!(error instanceof StoreError && error.code === 'CONDITION_FAILED') || error.version === undefined) throw error
+        version = error.version
       }
-      cancel = this.#clock.setTimer(SIGN_OF_LIFE_MS, beat)
-      for await (const event of watch) {
-        const now = this.#clock.now()
-        const isDue = now >= toldAtMs + CURSOR_EVERY_MS
-        if (isDue) toldAtMs = now
-        if (!response.write(`${isDue ? `id: ${event.cursor}\n` : ''}data: ${JSON.stringify(plain(event))}\n\n`)) await drained(response, signal)
-      }
-      response.end()
-    } catch (error) {
-      // The node closes, or the reader has gone: in both cases the stream just ends.
-      const isEnd = signal.aborted || (error instanceof StoreError && error.code === 'STORE_CLOSED' && response.headersSent)
-      if (!isEnd) throw error
-      response.end()
-    } finally {
-      cancel()
-      this.#streams--
     }
+    throw new StoreError('STORE_OVERLOADED', `other writers changed the key ${WRITE_ATTEMPTS_MAX} times during this conditional write: try again`)
   }
-}
-
-function plain ({ type, key, value, reason, version }: WatchEvent<Buffer, Buffer>): object {
-  return { type, ...jsonField('key', key), ...value === undefined ? { reason } : jsonField('value', value), version }
 }
 
 function requireWriteHeader ({ headers }: IncomingMessage): void {
@@ -239,22 +165,10 @@ function requireWriteHeader ({ headers }: IncomingMessage): void {
   }
 }
 
-/** Aborted when whoever asked has gone. */
-function goneSignal (response: ServerResponse): AbortSignal {
-  const gone = new AbortController()
-  response.once('close', () => { gone.abort() })
-  return gone.signal
-}
-
-/** Resolves when the reader has taken what was written, or the stream ends. */
-function drained (response: ServerResponse, signal: AbortSignal): Promise<void> {
-  return new Promise(resolve => {
-    const done = (): void => {
-      response.off('drain', done)
-      signal.removeEventListener('abort', done)
-      resolve()
-    }
-    response.once('drain', done)
-    signal.addEventListener('abort', done, { once: true })
-  })
+/** Refuses a body that is not the value itself (RFC 9110, §14.5; RFC 9112, §6.1). */
+function requireWholeValue ({ headers }: IncomingMessage): void {
+  if (headers['content-range'] !== undefined) throw new HttpRefusal(400, 'STORE_INVALID_OPTIONS', 'PUT replaces the whole value: leave out content-range.')
+  if (!/^chunked$/i.test(headers['transfer-encoding'] ?? 'chunked')) {
+    throw new HttpRefusal(501, 'STORE_NOT_SUPPORTED', 'The only supported transfer coding is chunked.')
+  }
 }

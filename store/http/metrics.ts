@@ -132,6 +132,12 @@ const FAMILIES: readonly Family[] = [
   }
 ]
 
+/**
+ * prom-client has three gauges whose names end in `_total`, which Prometheus reserves for counters. Dashboards use these names, so the metrics stay,
+ * without a type.
+ */
+const MISNAMED_GAUGE_TYPE = /^# TYPE nodejs_\w+_total gauge\n/gm
+
 export class NodeMetrics {
   readonly #registry = new Registry()
   #sources: Sources | undefined
@@ -153,7 +159,7 @@ export class NodeMetrics {
   /** All metrics in the text format of Prometheus. */
   async text (sources: Sources): Promise<string> {
     this.#sources = sources
-    const own = await this.#registry.metrics()
+    const own = (await this.#registry.metrics()).replace(MISNAMED_GAUGE_TYPE, '')
     const { status: { membershipMetrics }, transport: { traffic } } = sources
     return membershipMetrics === undefined ? own : `${own}\n${formatMetrics(membershipMetrics, { traffic })}`
   }

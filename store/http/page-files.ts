@@ -4,10 +4,9 @@
  * Owns: the files in memory, read when somebody first asks for the page.
  */
 import { readdir, readFile } from 'node:fs/promises'
-import type { IncomingMessage, ServerResponse } from 'node:http'
+import type { ServerResponse } from 'node:http'
 import { extname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { requireReading } from './answers.ts'
 
 /** The same from the sources as from the build. */
 const FOLDER = fileURLToPath(new URL(import.meta.url.endsWith('.ts') ? '../../dist/store/page/' : '../page/', import.meta.url))
@@ -22,19 +21,27 @@ const POLICY = 'default-src \'none\'; script-src \'self\'; style-src \'self\' \'
 
 let files: Promise<ReadonlyMap<string, Buffer>> | undefined
 
-async function load (): Promise<ReadonlyMap<string, Buffer>> {
-  const names = await readdir(FOLDER, { recursive: true, withFileTypes: true })
-  const paths = names.filter(entry => entry.isFile() && TYPES[extname(entry.name)] !== undefined).map(entry => join(entry.parentPath, entry.name))
-  return new Map(await Promise.all(paths.map(async path => [`/${path.slice(FOLDER.length).replaceAll('\\', '/')}`, await readFile(path)] as const)))
+/** Lists the files itself: `readdir` has no option `recursive` before Node.js 20.1, and its entries no `parentPath` before 20.12. */
+async function load (folder = '/'): Promise<(readonly [string, Buffer])[]> {
+  const entries = await readdir(join(FOLDER, folder), { withFileTypes: true })
+  const loaded = await Promise.all(entries.map(async entry => {
+    const name = folder + entry.name
+    if (entry.isDirectory()) return await load(`${name}/`)
+    return TYPES[extname(name)] === undefined ? [] : [[name, await readFile(join(FOLDER, name))] as const]
+  }))
+  return loaded.flat()
 }
 
-/** @returns false where the page has no such file */
-export async function answerPage (path: string, { method }: IncomingMessage, response: ServerResponse): Promise<boolean> {
+/** Returns a function that sends the file at a path; undefined if the page has no such file. */
+export async function findPageFile (path: string): Promise<((response: ServerResponse) => void) | undefined> {
   const name = path === '/' ? '/index.html' : path
-  files ??= load()
+  files ??= load().then(loaded => new Map(loaded))
   const file = (await files.catch((error: unknown) => { files = undefined; throw error })).get(name)
-  if (file === undefined) return false
-  requireReading(method)
+  return file === undefined ? undefined : response => { send(response, name, file) }
+}
+
+/** All responses share the buffer of a file, so they need no memory budget. */
+function send (response: ServerResponse, name: string, file: Buffer): void {
   response.writeHead(200, {
     'content-type': TYPES[extname(name)]!,
     'content-length': file.length,
@@ -44,6 +51,5 @@ export async function answerPage (path: string, { method }: IncomingMessage, res
     'x-content-type-options': 'nosniff',
     'referrer-policy': 'no-referrer'
   })
-  response.end(method === 'HEAD' ? undefined : file)
-  return true
+  response.end(file)
 }

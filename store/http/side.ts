@@ -8,7 +8,7 @@ import type { Clock, Log } from '../../membership/environment/environment.ts'
 import { Listener } from '../../membership/transport/listener.ts'
 import type { TransportTls } from '../../membership/transport/tls.ts'
 import type { StoreNode } from '../node/node.ts'
-import { HttpService, type HttpServiceComponents } from './service.ts'
+import { type HttpLimits, HttpService, type HttpServiceComponents } from './service.ts'
 
 export interface HttpSideComponents {
   readonly node: StoreNode
@@ -19,14 +19,12 @@ export interface HttpSideComponents {
   readonly tls: (() => TransportTls) | undefined
 }
 
-export interface HttpSideOptions {
+export interface HttpSideOptions extends HttpLimits {
   /** Where to listen: undefined for the port of the node, whose transport hands the requests over. */
   readonly listen: { readonly host: string, readonly port: number } | undefined
   /** The name or address under which others reach this machine. */
   readonly ownHost: string
   readonly connectionsMax: number
-  readonly bytesInFlightMax: number
-  readonly answerBytesMax: number
   readonly allowedOrigins: readonly string[]
 }
 
@@ -37,7 +35,8 @@ export class HttpSide {
   readonly #service: HttpService
   readonly #listener: Listener | undefined
 
-  constructor ({ node, transport, clock, log, tls }: HttpSideComponents, { listen, ownHost, connectionsMax, allowedOrigins }: HttpSideOptions) {
+  constructor ({ node, transport, clock, log, tls }: HttpSideComponents, options: HttpSideOptions) {
+    const { listen, ownHost, connectionsMax, allowedOrigins } = options
     this.#service = new HttpService({
       node,
       transport,
@@ -49,8 +48,9 @@ export class HttpSide {
         return await connect<Buffer, Buffer>([node.address], {
           keyEncoding: 'buffer', valueEncoding: 'buffer', log, signal, ...tls === undefined ? {} : { tls }
         })
-      }
-    })
+      },
+      changeSource: async client => client[(await import('../client/change-source.ts')).CHANGE_SOURCE]()
+    }, options)
     if (listen === undefined) return
     this.#listener = new Listener(log, socket => { socket.terminate() }, {
       ...listen,

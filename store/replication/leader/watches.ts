@@ -15,6 +15,7 @@ import { changedBy, type Entry, plainEntry } from '../../log/entries.ts'
 import type { ChangedEntry } from '../../protocol/client-messages.ts'
 import { isInternalKey } from '../../protocol/internal-keys.ts'
 import { lockOfGroup } from '../../protocol/lock-records.ts'
+import { startsWith, startsWithAny } from '../../protocol/prefix-list.ts'
 import type { WatchRequest } from '../state/host.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import type { Term } from '../state/term.ts'
@@ -38,6 +39,8 @@ interface Watched {
   readonly prefix: Uint8Array
   /** The key of the lock, if the prefix is that of wake keys. */
   readonly lock: Uint8Array | undefined
+  /** For a shared poll: packed prefixes, of which a key must have one as well. */
+  readonly among?: Uint8Array | undefined
 }
 
 /** A poll that waits. */
@@ -79,13 +82,23 @@ export class Watches {
 
   #begin (request: WatchRequest): void {
     const { commit } = this.#term.copy
-    const { after, prefix } = request.watch
+    const { after, prefix, shared } = request.watch
+    if (shared !== undefined) this.#endShared(shared.id)
     if (after < 0) this.#answer(request, [], commit)
     else if (after > commit) this.#refuse(request, 'STORE_INVALID_OPTIONS', `the cursor names position ${after} of a partition whose history ends at ${commit}`)
     else {
-      const waiter = { request, prefix, lock: lockOfGroup(prefix), checkedUpTo: after, until: Infinity, recalling: false }
+      const waiter = { request, prefix, lock: lockOfGroup(prefix), among: shared?.prefixes, checkedUpTo: after, until: Infinity, recalling: false }
       this.#waiters.add(waiter)
       this.#check(waiter)
+    }
+  }
+
+  /** Answers the waiting poll that a later one with the same id replaces. */
+  #endShared (id: string): void {
+    for (const waiter of this.#waiters) {
+      if (waiter.request.watch.shared?.id !== id) continue
+      this.#waiters.delete(waiter)
+      this.#answer(waiter.request, [], waiter.checkedUpTo)
     }
   }
 
@@ -114,7 +127,7 @@ export class Watches {
   /** Answers a waiter if a change in the entries up to `end` concerns it. */
   #read (waiter: Waiter, entryAt: (seq: number) => Entry, end: number): void {
     const { request } = waiter
-    const { after, bytesMax } = request.watch
+    const { after, bytesMax, waitMs, bare } = request.watch
     const found: ChangedEntry[] = []
     let [bytes, changes] = [0, 0]
     while (waiter.checkedUpTo < end && bytes < bytesMax && changes < CHANGES_MAX) {
@@ -128,11 +141,13 @@ export class Watches {
       }
       waiter.checkedUpTo++
       if (changed.changes.length === 0) continue
-      found.push(changed)
+      found.push(bare === true ? withoutValues(changed) : changed)
       changes += changed.changes.length
       for (const { key, value } of changed.changes) bytes += key.length + (value?.length ?? 0)
     }
-    if (found.length === 0 && waiter.checkedUpTo - after < this.#state.options.logEntriesMax / SKIPPED_PART) return
+    const { checkedUpTo } = waiter
+    const isDue = waitMs === 0 ? checkedUpTo >= this.#term.copy.commit : checkedUpTo - after >= this.#state.options.logEntriesMax / SKIPPED_PART
+    if (found.length === 0 && !isDue) return
     this.#waiters.delete(waiter)
     this.#answer(request, found, waiter.checkedUpTo)
   }
@@ -188,9 +203,14 @@ export class Watches {
   }
 }
 
-function isWatched (key: Uint8Array, { prefix, lock }: Watched, hasExpired: boolean): boolean {
+const NO_VALUE = new Uint8Array(0)
+
+const withoutValues = (entry: ChangedEntry): ChangedEntry =>
+  ({ ...entry, changes: entry.changes.map(({ key, value }) => ({ key, value: value === null ? null : NO_VALUE })) })
+
+function isWatched (key: Uint8Array, { prefix, lock, among }: Watched, hasExpired: boolean): boolean {
   if (lock !== undefined && hasExpired && Buffer.compare(key, lock) === 0) return true
-  return key.length >= prefix.length && Buffer.compare(key.subarray(0, prefix.length), prefix) === 0 && (lock !== undefined || !isInternalKey(key))
+  return startsWith(key, prefix) && (among === undefined || startsWithAny(key, among)) && (lock !== undefined || !isInternalKey(key))
 }
 
 /**

@@ -96,7 +96,7 @@ describe('probes and reports', () => {
     const text = (await ask('GET', '/metrics')).body.toString()
     const typed = [...text.matchAll(/^# TYPE (\S+) /gm)].map(([, name]) => name!)
     const helped = [...text.matchAll(/^# HELP (\S+) \S/gm)].map(([, name]) => name!)
-    expect(helped).toEqual(typed)
+    expect(helped.filter(name => !/^nodejs_active_\w+_total$/.test(name))).toEqual(typed)
     const page = await readFile(new URL('../../../store/docs/metrics.md', import.meta.url), 'utf8')
     const table = page.split('\n## Prometheus\n')[1]!.split('\nWhat to be told of:\n')[0]!
     const documented = [...table.matchAll(/^\| (`coterie.*?) \|/gm)].flatMap(([, names]) => [...names!.matchAll(/`(\w+)`/g)].map(([, name]) => name!))
@@ -163,7 +163,7 @@ describe('keys', () => {
     expect(second.status).toBe(204)
     expect(errorOf(await ask('DELETE', '/kv/a', { ...write, 'if-match': first.headers.etag! }))).toMatchObject({ status: 412 })
     expect((await ask('GET', '/kv/a')).body.toString()).toBe('3')
-    expect(errorOf(await ask('PUT', '/kv/a', { ...write, 'if-match': '*' }, '4'))).toMatchObject({ status: 400, code: 'STORE_INVALID_OPTIONS' })
+    expect(errorOf(await ask('PUT', '/kv/a', { ...write, 'if-match': '7' }, '4'))).toMatchObject({ status: 400, code: 'STORE_INVALID_OPTIONS' })
   })
 
   test('are written by many requests at once, without a warning of Node.js', async () => {

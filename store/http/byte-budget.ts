@@ -1,0 +1,185 @@
+/**
+ * Limits the memory that HTTP transfers of one kind hold together, however many connections there are.
+ *
+ * A transfer reserves its bytes before it holds them. Large reservations wait in FIFO order and may use seven eighths of the limit, so that small
+ * ones still fit. While any reservation waits, transfers whose clients have stalled are disconnected. Without that pressure a client may be slow.
+ *
+ * Owns: the waiting reservations, and a timer while there are any.
+ */
+import type { CancelTimer, Clock } from '../../membership/environment/environment.ts'
+import { whenAborted } from '../../membership/environment/when-aborted.ts'
+import { StoreError } from '../errors.ts'
+import { LoadGate } from './load-gate.ts'
+
+/** Reservations up to this size are small. */
+export const SMALL_BYTES = 64 * 1024
+const LARGE_SHARE = 7 / 8
+/** A transfer has stalled when it has been blocked on its client for this long. */
+export const STALLED_MS = 5000
+/** Maximum time that a reservation waits. */
+export const WAIT_MS_MAX = 10_000
+/** Maximum number of waiting reservations. Node.js buffers about 64 KiB of the request of each. */
+export const WAITING_MAX = 256
+const CHECK_MS = 250
+/** Maximum number of loads of something that keeps growing while its transfer waits for room. */
+const LOADS_MAX = 4
+
+export interface Holder {
+  /** Since when the transfer has been blocked on its client; Infinity while it is not. */
+  readonly blockedSinceMs: number
+  /** Aborted when the connection has closed. */
+  readonly signal: AbortSignal
+  /** Closes the connection. The holder then releases its reservations. */
+  disconnect (): void
+}
+
+export interface Reservation {
+  readonly bytes: number
+  /** Idempotent. */
+  release (): void
+}
+
+interface Waiter {
+  readonly bytes: number
+  readonly holder: Holder
+  readonly sinceMs: number
+  readonly settle: (outcome: Reservation | StoreError) => void
+}
+
+export const overloaded = (): StoreError => new StoreError('STORE_OVERLOADED', 'this node has no memory left for HTTP transfers of this size: try again')
+
+export class ByteBudget {
+  readonly #clock: Clock
+  readonly #bytesMax: number
+  readonly #gate: LoadGate
+  readonly #holders = new Map<Reservation, Holder>()
+  readonly #waiters = new Set<Waiter>()
+  /** Invariant: the bytes of all reservations. They exceed the limit by at most one large and one small reservation. */
+  readonly #used = { small: 0, large: 0 }
+  #cancelCheck: CancelTimer | undefined
+
+  constructor (clock: Clock, bytesMax: number) {
+    this.#clock = clock
+    this.#bytesMax = bytesMax
+    this.#gate = new LoadGate(clock)
+  }
+
+  /** Reserves bytes if that is possible without waiting. */
+  tryReserve (bytes: number, holder: Holder): Reservation | undefined {
+    const isOvertaking = bytes > SMALL_BYTES && this.#waiters.size > 0
+    if (!isOvertaking && this.#fits(bytes)) return this.#grant(bytes, holder)
+    this.#disconnectStalled()
+    return undefined
+  }
+
+  /** Reserves bytes, and waits for room if necessary. @throws {StoreError} STORE_OVERLOADED; STORE_ABORTED if the connection closes */
+  async reserve (bytes: number, holder: Holder): Promise<Reservation> {
+    const aborted = (): StoreError => new StoreError('STORE_ABORTED', 'the connection was closed')
+    const reservation = this.tryReserve(bytes, holder)
+    if (reservation !== undefined) return reservation
+    if (holder.signal.aborted) throw aborted()
+    if (this.#waiters.size >= WAITING_MAX) throw overloaded()
+    return await new Promise((resolve, reject) => {
+      const settle = (outcome: Reservation | StoreError): void => {
+        unlisten()
+        this.#waiters.delete(waiter)
+        if (outcome instanceof StoreError) reject(outcome)
+        else resolve(outcome)
+      }
+      const waiter = { bytes, holder, sinceMs: this.#clock.now(), settle }
+      const unlisten = whenAborted(holder.signal, () => {
+        settle(aborted())
+        this.#admit()
+      })
+      this.#waiters.add(waiter)
+      this.#admit()
+    })
+  }
+
+  /**
+   * Loads something of unknown size, and uses it within the budget. If there is no room, the result is dropped and loaded again once there is, so
+   * that a waiting transfer holds no memory.
+   * @throws as `reserve`, `load` and `use`
+   */
+  async withLoaded<T, Result> (holder: Holder, load: () => Promise<T>, bytesOf: (loaded: T) => number, use: (loaded: T) => Promise<Result>): Promise<Result> {
+    let reservation: Reservation | undefined
+    // A function of its own, so that no variable refers to the result during the wait.
+    const attempt = async (): Promise<{ readonly result: Result } | number> => {
+      const isGated = reservation === undefined
+      if (isGated && !await this.#gate.enter()) throw overloaded()
+      let loaded: T
+      let bytes = 0
+      try {
+        loaded = await load()
+        bytes = bytesOf(loaded)
+      } finally {
+        if (isGated) this.#gate.leave(bytes)
+      }
+      if (bytes > (reservation?.bytes ?? 0)) {
+        reservation?.release()
+        reservation = this.tryReserve(bytes, holder)
+        if (reservation === undefined) return bytes
+      }
+      return { result: await use(loaded) }
+    }
+    try {
+      for (let attempts = 1; ; attempts++) {
+        const outcome = await attempt()
+        if (typeof outcome !== 'number') return outcome.result
+        if (attempts === LOADS_MAX) throw overloaded()
+        reservation = await this.reserve(outcome, holder)
+      }
+    } finally {
+      reservation?.release()
+    }
+  }
+
+  #fits (bytes: number): boolean {
+    const { small, large } = this.#used
+    if (bytes <= SMALL_BYTES) return small === 0 || small + large + bytes <= this.#bytesMax
+    return large === 0 || small + large + bytes <= this.#bytesMax * LARGE_SHARE
+  }
+
+  #grant (bytes: number, holder: Holder): Reservation {
+    const kind = bytes <= SMALL_BYTES ? 'small' : 'large'
+    const reservation = {
+      bytes,
+      release: () => {
+        if (!this.#holders.delete(reservation)) return
+        this.#used[kind] -= bytes
+        this.#admit()
+      }
+    }
+    this.#used[kind] += bytes
+    this.#holders.set(reservation, holder)
+    return reservation
+  }
+
+  /** Grants the waiting reservations that fit, and keeps the timer running while others remain. */
+  #admit (): void {
+    let isLargeBlocked = false
+    for (const { bytes, holder, settle } of this.#waiters) {
+      const isLarge = bytes > SMALL_BYTES
+      if (!(isLarge && isLargeBlocked) && this.#fits(bytes)) settle(this.#grant(bytes, holder))
+      else if (isLarge) isLargeBlocked = true
+    }
+    if (this.#waiters.size > 0) this.#cancelCheck ??= this.#clock.setTimer(CHECK_MS, () => { this.#check() })
+    else {
+      this.#cancelCheck?.()
+      this.#cancelCheck = undefined
+    }
+  }
+
+  #check (): void {
+    this.#cancelCheck = undefined
+    this.#disconnectStalled()
+    const now = this.#clock.now()
+    for (const { sinceMs, settle } of this.#waiters) if (now - sinceMs >= WAIT_MS_MAX) settle(overloaded())
+    this.#admit()
+  }
+
+  #disconnectStalled (): void {
+    const now = this.#clock.now()
+    for (const holder of this.#holders.values()) if (now - holder.blockedSinceMs >= STALLED_MS) holder.disconnect()
+  }
+}

@@ -1,0 +1,80 @@
+/**
+ * Limits how many reads of unknown size run at a time. Any of them may return 8 MiB, so a burst of requests would otherwise take memory before a
+ * byte budget can count it.
+ *
+ * A fixed limit would let reads of an unavailable partition block all others. So the limit doubles while reads have to wait and none of them turns
+ * out to be large, and it shrinks again with the number of running reads.
+ *
+ * Owns: the waiting reads, and a timer while there are any.
+ */
+import type { CancelTimer, Clock } from '../../membership/environment/environment.ts'
+
+export const LOADS_MIN = 6
+/** A result of this size resets the limit, and keeps it from growing for LARGE_MS. */
+const LARGE_BYTES = 1024 * 1024
+export const LARGE_MS = 2000
+export const GROWTH_MS = 500
+/** Maximum time that a read waits. */
+const WAIT_MS_MAX = 10_000
+
+interface Waiter {
+  readonly sinceMs: number
+  readonly settle: (isAdmitted: boolean) => void
+}
+
+export class LoadGate {
+  readonly #clock: Clock
+  readonly #waiters = new Set<Waiter>()
+  #running = 0
+  #limit = LOADS_MIN
+  #largeAtMs = -Infinity
+  #cancelGrowth: CancelTimer | undefined
+
+  constructor (clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Waits until a read may begin, which must then end with `leave`. @returns false if that took too long */
+  enter (): Promise<boolean> {
+    return new Promise(settle => {
+      this.#waiters.add({ sinceMs: this.#clock.now(), settle })
+      this.#admit()
+    })
+  }
+
+  /** @param bytes the size of the result */
+  leave (bytes: number): void {
+    this.#running--
+    if (bytes >= LARGE_BYTES) {
+      this.#largeAtMs = this.#clock.now()
+      this.#limit = LOADS_MIN
+    } else this.#limit = Math.min(this.#limit, LOADS_MIN + 2 * (this.#running + this.#waiters.size))
+    this.#admit()
+  }
+
+  #admit (): void {
+    for (const waiter of this.#waiters) {
+      if (this.#running >= this.#limit) break
+      this.#waiters.delete(waiter)
+      this.#running++
+      waiter.settle(true)
+    }
+    if (this.#waiters.size > 0) this.#cancelGrowth ??= this.#clock.setTimer(GROWTH_MS, () => { this.#grow() })
+    else {
+      this.#cancelGrowth?.()
+      this.#cancelGrowth = undefined
+    }
+  }
+
+  #grow (): void {
+    this.#cancelGrowth = undefined
+    const now = this.#clock.now()
+    if (now >= this.#largeAtMs + LARGE_MS) this.#limit *= 2
+    for (const waiter of this.#waiters) {
+      if (now < waiter.sinceMs + WAIT_MS_MAX) break
+      this.#waiters.delete(waiter)
+      waiter.settle(false)
+    }
+    this.#admit()
+  }
+}

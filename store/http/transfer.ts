@@ -1,0 +1,114 @@
+/**
+ * Moves the bodies of one request and its response in chunks, and records how long the client blocks them (byte-budget.ts).
+ *
+ * Owns: the listeners on the request and the response.
+ */
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import type { Clock } from '../../membership/environment/environment.ts'
+import { whenAborted } from '../../membership/environment/when-aborted.ts'
+import { StoreError } from '../errors.ts'
+import { WIRE_LIMITS } from '../protocol/client-messages.ts'
+import { HttpRefusal } from './answers.ts'
+import { type ByteBudget, type Holder, SMALL_BYTES } from './byte-budget.ts'
+
+/** A client makes progress whenever it has sent or received this many bytes. */
+export const CHUNK_BYTES = 64 * 1024
+
+const disconnected = (): StoreError => new StoreError('STORE_ABORTED', 'the connection was closed')
+
+export class Transfer implements Holder {
+  readonly request: IncomingMessage
+  readonly response: ServerResponse
+  readonly signal: AbortSignal
+  readonly #clock: Clock
+  #blockedSinceMs = Infinity
+
+  constructor (request: IncomingMessage, response: ServerResponse, clock: Clock) {
+    this.request = request
+    this.response = response
+    this.#clock = clock
+    const closed = new AbortController()
+    // The default reason is a DOMException, whose stack trace would cost every request some microseconds.
+    response.once('close', () => { closed.abort('closed') })
+    this.signal = closed.signal
+  }
+
+  get blockedSinceMs (): number {
+    return this.#blockedSinceMs
+  }
+
+  disconnect (): void {
+    this.response.destroy()
+  }
+
+  /** Sends a part of the response body. Resolves when the operating system has it. @throws {StoreError} STORE_ABORTED if the connection closes */
+  async write (chunk: string | Uint8Array): Promise<void> {
+    await this.#blocked(done => { this.response.write(chunk, () => { done() }) })
+    if (this.signal.aborted) throw disconnected()
+  }
+
+  /** Sends the response body and ends the response. Resolves when the body is no longer in memory. @throws as `write` */
+  async end (body: Uint8Array): Promise<void> {
+    let offset = 0
+    for (; body.length - offset > CHUNK_BYTES; offset += CHUNK_BYTES) await this.write(body.subarray(offset, offset + CHUNK_BYTES))
+    await this.#blocked(() => { this.response.end(body.subarray(offset)) })
+  }
+
+  /** Waits until `begin` calls `done`, or until the response is complete or its connection has closed. */
+  async #blocked (begin: (done: () => void) => void): Promise<void> {
+    if (this.signal.aborted) throw disconnected()
+    this.#blockedSinceMs = this.#clock.now()
+    await new Promise<void>(resolve => {
+      const unlisten = whenAborted(this.signal, resolve)
+      begin(() => {
+        unlisten()
+        resolve()
+      })
+    })
+    this.#blockedSinceMs = Infinity
+  }
+
+  /**
+   * Reads the request body within a budget, and passes it to `use`. Nothing is read before there is room. The chunks are copied into one buffer,
+   * since a small chunk takes far more memory than its bytes.
+   * @throws {HttpRefusal} 413
+   * @throws {StoreError} STORE_OVERLOADED; STORE_ABORTED
+   */
+  async withBody<T> (budget: ByteBudget, use: (body: Buffer) => Promise<T>): Promise<T> {
+    const { valueBytesMax } = WIRE_LIMITS
+    const tooLarge = (): HttpRefusal => new HttpRefusal(413, 'STORE_INVALID_VALUE', `A value has at most ${valueBytesMax} bytes.`)
+    const announced = Number(this.request.headers['content-length'] ?? SMALL_BYTES)
+    if (announced > valueBytesMax) throw tooLarge()
+    let reservation = await budget.reserve(announced, this)
+    try {
+      let body = Buffer.allocUnsafe(announced)
+      let length = 0
+      this.#blockedSinceMs = this.#clock.now()
+      // The request must survive an error here, so that the error can be answered.
+      for await (const chunk of this.request.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
+        const end = length + chunk.length
+        if (end > valueBytesMax) throw tooLarge()
+        if (end > reservation.bytes) {
+          // The body has no announced length. Reserving in steps would let such requests block each other.
+          this.#blockedSinceMs = Infinity
+          const whole = await budget.reserve(valueBytesMax, this)
+          reservation.release()
+          reservation = whole
+          this.#blockedSinceMs = this.#clock.now()
+        }
+        if (end > body.length) {
+          const received = body.subarray(0, length)
+          body = Buffer.allocUnsafe(Math.min(valueBytesMax, 4 * end))
+          body.set(received)
+        }
+        body.set(chunk, length)
+        if (Math.floor(end / CHUNK_BYTES) > Math.floor(length / CHUNK_BYTES)) this.#blockedSinceMs = this.#clock.now()
+        length = end
+      }
+      this.#blockedSinceMs = Infinity
+      return await use(body.subarray(0, length))
+    } finally {
+      reservation.release()
+    }
+  }
+}
