@@ -196,6 +196,7 @@ function completed (node: StoreNode, { side, transport, tls, log, isOwn }: Surro
     },
     kill: async (): Promise<void> => {
       (transport as { readonly kill?: () => void }).kill?.()
+      node.endServices()
       await node.close()
     }
   })

@@ -214,7 +214,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
       clock,
       user: this.#options,
       mayAct: () => participant.owns(partition),
-      acquired: () => { this.#wakeCalls() },
+      acquired: () => { for (const waiting of this.#waiting) if (waiting.partition === partition) waiting.wake() },
       failed: (error, message) => { log.error({ service: this.#options.name, error }, message) }
     }, { partition, token, self: participant.self, from, state, timeouts })
     this.#activations.set(partition, activation)

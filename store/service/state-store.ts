@@ -31,7 +31,7 @@ interface OwnerRecord {
 
 const TEXT = Object.freeze({ keyEncoding: 'utf8', valueEncoding: 'utf8', deadlineMs: 10_000 })
 /** Maximum number of partitions that are read or written at once. Each may have a state of 4 MiB. */
-const CONCURRENCY = 8
+const CONCURRENCY = 16
 const RETRY_FIRST_MS = 20
 const RETRY_MAX_MS = 1000
 /** Errors after which another attempt cannot succeed. */

@@ -41,6 +41,8 @@ export class Tenure {
   readonly clearMs: number
   /** Until then an earlier owner may hold a lease that this process lent it. */
   lentMs = -Infinity
+  /** True once an earlier owner has asked for a loan. Then a tenure that is over asks its own successor in turn. */
+  isLender = false
   /** True once no earlier owner can act any more. */
   isClear = false
   /** True once `state` is the one to begin with. Invariant: isSettled implies isClear. */

@@ -77,6 +77,8 @@ const RESEND_BYTES_PER_MS = 4096
 const RESEND_MAX_MS = 2000
 /** Maximum bytes of unacknowledged states for one successor. It keeps the queue of the transport from overflowing. */
 const WINDOW_BYTES = 8 * 1024 * 1024
+/** A handover counts at least this much, so that a busy successor is not flooded with repetitions of short ones. */
+const HANDOVER_BYTES_MIN = WINDOW_BYTES / 64
 /** A handover is given up when the other side, although a member, has been silent for this many leases; for fewer if this server is closing. */
 const SILENT_LEASES = 30
 const SILENT_LEASES_CLOSING = 5
@@ -290,7 +292,7 @@ export class Tenures {
         else this.#due(at.now + left)
       }
       if (tenure.phase === 'ended') ended.push(tenure)
-      else if (tenure.phase === 'acting' ? !tenure.isStopped : !tenure.isClear) this.#askForLoan(at, tenure)
+      else if (tenure.phase === 'acting' ? !tenure.isStopped : tenure.isLender && !tenure.isClear) this.#askForLoan(at, tenure)
       isWaiting ||= !tenure.isClear
     }
     if (ended.length > 0) this.#handOver(at.now, ended)
@@ -509,7 +511,6 @@ export class Tenures {
   /** Rule T6: tells each successor that no earlier owner can act, and sends it the state until it acknowledges that. */
   #handOver (now: number, ended: readonly Tenure[]): void {
     const unacknowledged = new Map<string, number>()
-    const count = (id: string, { state }: Tenure): void => { unacknowledged.set(id, (unacknowledged.get(id) ?? 0) + (state?.length ?? 0)) }
     const silentMsMax = this.#silentMsMax
     // What was sent comes first, since it fills the window.
     for (const tenure of [...ended.filter(({ sends }) => sends > 0), ...ended.filter(({ sends }) => sends === 0)]) {
@@ -520,8 +521,9 @@ export class Tenures {
       }
       const { partition, last, from, state } = tenure
       const bytes = state?.length ?? 0
-      if (tenure.sends === 0 && (unacknowledged.get(next.id) ?? 0) + bytes > WINDOW_BYTES) continue
-      count(next.id, tenure)
+      const filled = (unacknowledged.get(next.id) ?? 0) + Math.max(bytes, HANDOVER_BYTES_MIN)
+      if (tenure.sends === 0 && filled > WINDOW_BYTES) continue
+      unacknowledged.set(next.id, filled)
       const pauseMs = (): number => backoff(Math.floor(tenure.sends / 2), REPEAT_MS + bytes / RESEND_BYTES_PER_MS, RESEND_MAX_MS)
       if (now >= tenure.toldMs + pauseMs()) {
         tenure.toldMs = now
@@ -589,6 +591,7 @@ export class Tenures {
       case 'ask-loan': {
         const tenure = this.#tenureFor(message)
         if (tenure === undefined || tenure.isClear) return
+        tenure.isLender = true
         const forMs = Math.floor(Math.min(shareOf(this.#leaseMs), this.#timeLeft(at, tenure)))
         if (forMs <= 0) return
         tenure.lentMs = Math.max(tenure.lentMs, leasesEnd(at.now, forMs))

@@ -64,6 +64,22 @@ test('the last process lets its calls finish when it closes, and hands over to o
   expect(await simulation.settle(Promise.all([first.call('a', 7000), next(), first.close()]))).toEqual([2, 3, undefined])
 })
 
+test('a long call is not interrupted while its partition moves on twice', async () => {
+  const hosts = await ServiceHosts.form(7, 4)
+  const { simulation } = hosts
+  const call: ServiceOptions<Count, number, number>['call'] = async (ms, { held }) => { await hosts.sleep(ms); return ++held.count }
+  const services = await hosts.openAll(4, { ...counting(1), call })
+  const [first, second, , last] = services
+  await simulation.settle(last!.call('a', 0))
+  const slow = last!.call('a', 5000)
+  await simulation.runFor(50)
+  // The server with the lowest store id owns the only partition.
+  expect(first!.owns('a')).toBe(true)
+  await simulation.settle(Promise.all([first!.close(), hosts.sleep(1000).then(() => second!.close())]))
+  expect(await simulation.settle(Promise.all([slow, last!.call('a', 0)]))).toEqual([2, 3])
+  expect(hosts.log).toEqual([])
+})
+
 test('a crash, and the end of the last process without a store, are logged as losses', async () => {
   const hosts = await ServiceHosts.form(5, 3)
   const { cluster, simulation, log } = hosts

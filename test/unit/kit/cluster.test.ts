@@ -31,6 +31,16 @@ test('a cluster in memory has as many nodes as wanted, clients with other encodi
   await cluster.close()
 })
 
+test('a node that is killed ends its services at once, as a crash would', async () => {
+  await using cluster = await startTestCluster()
+  const node = cluster.nodes[0]!
+  const service = await startCounters(node, cluster.db)
+  await service.call('visits', { add: 1 })
+  const killed = node.kill()
+  expect(service.owns('visits')).toBe(false)
+  await killed
+})
+
 test('wrong options are named', async () => {
   await expect(startTestCluster({ nodes: 0 })).rejects.toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
   await expect(startTestCluster({ node: 1 } as object)).rejects.toThrow(/node/)
