@@ -57,6 +57,8 @@ export type StorageFactory = (directory: string) => Database
 export interface Remote {
   /** The address that the other side listens on; undefined for a client, which does not listen. */
   readonly address: Address | undefined
+  /** The IP address and port from which the connection came, for logs. Absent if this side opened it, or if the transport does not know. */
+  readonly origin?: string | undefined
   /** Identifies the connection within this transport. A client that reconnects gets a new one. */
   readonly connectionId: number
   /** Queues an answer on the connection of the message, in a stream like `send`. If the connection is closed, the answer is lost without an error. */

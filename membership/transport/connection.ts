@@ -79,12 +79,15 @@ export interface ConnectionOrigin {
   readonly key?: string
   /** Set for an attempt to renew a silent connection. */
   readonly renews?: Connection
+  /** On the side that accepts: the IP address and port of the other side. */
+  readonly acceptedFrom?: string | undefined
 }
 
 export class Connection {
   readonly id: number
   /** The address this side dialled; undefined on the side that accepted. */
   readonly dialled: Address | undefined
+  readonly #acceptedFrom: string | undefined
   readonly queue: SendQueue
   /** The hello of the other side; undefined before it has arrived. */
   hello: Hello | undefined
@@ -138,9 +141,10 @@ export class Connection {
   /** True if the WebSocket is to be closed when everything has been sent. */
   #isParting = false
 
-  constructor (id: number, owner: ConnectionOwner, { dialled, key, renews }: ConnectionOrigin = {}) {
+  constructor (id: number, owner: ConnectionOwner, { dialled, key, renews, acceptedFrom }: ConnectionOrigin = {}) {
     this.id = id
     this.dialled = dialled
+    this.#acceptedFrom = acceptedFrom
     this.key = key
     this.renews = renews
     this.queue = new SendQueue(owner.queueBytesMax, owner.frameBytesMax)
@@ -425,6 +429,7 @@ export class Connection {
     if (remote === undefined) {
       remote = {
         address: this.hello?.address,
+        origin: this.#acceptedFrom,
         connectionId: this.id,
         reply: (message, stream = 0) => {
           this.#hasReplied = true

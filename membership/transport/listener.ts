@@ -90,6 +90,12 @@ const progressOf = (socket: Socket | undefined): number => (socket?.bytesWritten
 const hostHeaders = ({ rawHeaders }: IncomingMessage): number =>
   rawHeaders.filter((text, index) => index % 2 === 0 && text.length === 4 && text.toLowerCase() === 'host').length
 
+/** The other end of a socket as `host:port`; undefined once the socket is closed. */
+export function originOf (socket: Duplex): string | undefined {
+  const { remoteAddress: host, remotePort: port } = socket as Socket
+  return host === undefined ? undefined : `${host.includes(':') ? `[${host}]` : host}:${port}`
+}
+
 /** The address and port of the other end of a socket. No two open sockets have the same. */
 const nameOf = (socket: Duplex): string => `${(socket as Socket).remoteAddress} ${(socket as Socket).remotePort}`
 

@@ -126,8 +126,8 @@ export class Peers implements ConnectionOwner {
   }
 
   /** Adds a WebSocket that this side accepted. */
-  accept (socket: WebSocket, meter: FrameMeter): void {
-    this.#track({}).attach(socket, meter)
+  accept (socket: WebSocket, meter: FrameMeter, acceptedFrom?: string): void {
+    this.#track({ acceptedFrom }).attach(socket, meter)
   }
 
   #track (origin: ConnectionOrigin): Connection {

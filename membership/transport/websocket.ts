@@ -11,7 +11,7 @@ import { TransportError } from '../environment/errors.ts'
 import { formatAddress, parseAddress } from '../environment/address.ts'
 import { checkChannel, checkLinkListener, checkReceiver, checkTargets } from './call-checks.ts'
 import { FrameMeter } from './frame-meter.ts'
-import { Listener } from './listener.ts'
+import { Listener, originOf } from './listener.ts'
 import { checkLength, decodeMessage, encodeMessage } from './message-codec.ts'
 import { Peers, SWEEPS_PER_SILENCE } from './peers.ts'
 import type { TransportTraffic } from './traffic.ts'
@@ -98,7 +98,7 @@ class WebSocketNode implements WebSocketTransport {
 
   async #listen ({ host, port }: { readonly host: string, readonly port: number }): Promise<void> {
     const { advertise, clock, frameBytesMax, helloTimeoutMs, connectionsMax, allowedOrigins, onHttpRequest, tls } = this.#settings
-    const listener = new Listener(this.#settings.log, (socket, raw) => { this.#peers.accept(socket, new FrameMeter(socket, raw)) }, {
+    const listener = new Listener(this.#settings.log, (socket, raw) => { this.#peers.accept(socket, new FrameMeter(socket, raw), originOf(raw)) }, {
       host,
       port,
       clock,

@@ -26,19 +26,34 @@ const CAME: Partial<Record<ViewChange<unknown>['reason']['learned'], string>> = 
   founded: 'this node founded the cluster', resumed: 'this node is back', joined: 'this node joined'
 })
 
-/** Who came, went, or was started again. */
-function whatChanged ({ previous, joined, removed, updated, reason }: ViewChange<unknown>): string {
+/**
+ * Who came, went, was restarted or is being drained, and which stores were given up.
+ * @param earlier the state before the change
+ */
+function whatChanged ({ previous, joined, removed, updated, reason, state }: ViewChange<AgreedState>, earlier: AgreedState | undefined): string {
   if (previous === undefined && reason.learned === 'founded' && joined.length > 1) return `${count(joined.length, 'node')} founded the cluster together`
   if (previous === undefined) return CAME[reason.learned] ?? 'this node joined'
   const before = new Set(removed.map(({ storeId }) => storeId))
   const after = new Set(joined.map(({ storeId }) => storeId))
+  const gone = removed.filter(({ storeId }) => !after.has(storeId))
+  const hasWeight = ({ metadata }: Member): boolean => metadata.weight > 0
+  const hadWeight = ({ id }: Member): boolean => previous.members.some(member => member.id === id && hasWeight(member))
+  const forced = [...state.forced].filter(([partition, { epoch }]) => epoch !== earlier?.forced.get(partition)?.epoch).length
+  const givenUp = state.abandoned.filter(store => earlier?.abandoned.includes(store) !== true)
   const groups: readonly (readonly [readonly Member[], string])[] = [
     [joined.filter(({ storeId }) => !before.has(storeId)), 'joined'],
     [joined.filter(({ storeId }) => before.has(storeId)), 'started again'],
-    [removed.filter(({ storeId }) => !after.has(storeId)), 'left or crashed'],
-    [updated, 'changed weight, zone or tags']
+    [gone.filter(hasWeight), 'left or crashed'],
+    [gone.filter(member => !hasWeight(member)), 'left after a drain'],
+    [updated.filter(member => hadWeight(member) && !hasWeight(member)), 'began to drain'],
+    [updated.filter(member => !hadWeight(member) && hasWeight(member)), 'stopped draining'],
+    // An order to force travels as a tag.
+    [updated.filter(member => hadWeight(member) === hasWeight(member) && forced + givenUp.length === 0), 'changed weight, zone or tags']
   ]
-  return groups.filter(([members]) => members.length > 0).map(([members, did]) => `${list(members.map(({ address }) => address))} ${did}`).join('; ')
+  const changes = groups.filter(([members]) => members.length > 0).map(([members, did]) => `${list(members.map(({ address }) => address))} ${did}`)
+  if (givenUp.length > 0) changes.push(`force gave up on the stores ${list(givenUp)}`)
+  if (forced > 0) changes.push(`${count(forced, 'partition')} forced to continue from one store`)
+  return changes.join('; ')
 }
 
 export class NodeLog {
@@ -84,9 +99,10 @@ export class NodeLog {
   }
 
   readonly #changed = (change: ViewChange<AgreedState>): void => {
+    const earlier = this.#change?.state
     this.#change = change
     // The rebalance that follows from it is told in the same turn.
-    queueMicrotask(() => { this.#tellChange(change) })
+    queueMicrotask(() => { this.#tellChange(change, earlier) })
   }
 
   readonly #rebalances = ({ plan }: Rebalance): void => {
@@ -98,12 +114,12 @@ export class NodeLog {
     this.#arm()
   }
 
-  #tellChange (change: ViewChange<AgreedState>): void {
+  #tellChange (change: ViewChange<AgreedState>, earlier: AgreedState | undefined): void {
     const { configuration: { epoch, members }, joined, removed, updated } = change
     const copies = this.#rebalance?.plan.epoch === epoch ? this.#rebalance.plan.moves.length : 0
     this.#log.info({
       epoch, members: members.length, joined: joined.length, removed: removed.length, updated: updated.length, copies,
-      summary: `epoch ${epoch}: ${whatChanged(change)}; ${count(members.length, 'member')}${copies === 0 ? '' : `; ${count(copies, 'copy', 'copies')} to make`}`
+      summary: `epoch ${epoch}: ${whatChanged(change, earlier)}; ${count(members.length, 'member')}${copies === 0 ? '' : `; ${count(copies, 'copy', 'copies')} to make`}`
     }, 'view change')
   }
 
@@ -127,7 +143,9 @@ export class NodeLog {
     const addresses = Object.fromEntries(members.map(({ storeId, address }) => [storeId, address]))
     const report = { node: status.address, status: { ...status, inventory: inventoryOf(this.#node.replicas) } }
     const { findings } = judgeHealth([report], { addresses, expect, placement, abandoned })
-    const troubles = new Map(findings.filter(({ kind, severity }) => severity === 'problem' && TROUBLES.has(kind)).map(finding => [`${finding.kind} ${finding.nodes.join()}`, finding]))
+    // Followers elsewhere are behind for a moment after every handover, and log it themselves if it lasts.
+    const isOwn = ({ kind }: Finding): boolean => TROUBLES.has(kind) && (kind !== 'incomplete' || status.partitions.incomplete > 0)
+    const troubles = new Map(findings.filter(finding => finding.severity === 'problem' && isOwn(finding)).map(finding => [`${finding.kind} ${finding.nodes.join()}`, finding]))
     for (const [about, { kind, nodes, message, next }] of troubles) {
       if (!this.#seen.has(about) || this.#told.has(about)) continue
       this.#told.set(about, message)

@@ -57,6 +57,7 @@ function stateOf (status: NodeStatus): string {
   if (membership === 'isolated') return 'isolated'
   if (drain !== undefined && drain.state !== 'none') return drain.state
   if (space.full) return 'disk full'
+  if (status.slow?.state === 'slow') return 'slow'
   if (epoch > 0 && isCatchingUp(status)) return 'catching up'
   return state === 'waiting' ? 'waiting for nodes' : epoch === 0 ? 'joining' : state
 }

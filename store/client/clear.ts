@@ -8,7 +8,7 @@
  * Owns nothing: the runner makes the calls.
  */
 import { StoreError } from '../errors.ts'
-import { type KeyRange, type Page, rest } from '../protocol/key-range.ts'
+import { type KeyRange, type Page, rest, type ScanSpec } from '../protocol/key-range.ts'
 import type { CallOptions } from './options.ts'
 import { PAGES_BYTES, pagesOf, type RangeBounds, type RangePages, type ScanComponents, scanRange } from './scan.ts'
 
@@ -64,16 +64,22 @@ class Clearing {
     else await this.#byPartition()
   }
 
+  /** What the node that logs this clear is told. */
+  get #scope (): 'all' | 'range' {
+    const { gt, gte, lt, lte } = this.#options
+    return (gt ?? gte ?? lt ?? lte) === undefined ? 'all' : 'range'
+  }
+
   async #byPartition (): Promise<void> {
     const { range, partitions, fetch } = this.#pages
     const { reverse } = this.#options
     const all = partitions()
     const bytesMax = Math.max(PAGE_BYTES_MIN, Math.min(PAGE_BYTES_MAX, Math.floor(PAGES_BYTES / 2 / all.length)))
-    const read = (partition: number, { from, to }: KeyRange): Promise<Page> =>
-      fetch(partition, { from, to, reverse, values: false, limit: KEYS_MAX, bytesMax })
+    const read = (partition: number, { from, to }: KeyRange, notice: Pick<ScanSpec, 'clears'> = {}): Promise<Page> =>
+      fetch(partition, { from, to, reverse, values: false, limit: KEYS_MAX, bytesMax, ...notice })
     const found: { readonly partition: number, page: Page }[] = []
     this.#end(await forEach(all, async partition => {
-      const page = await read(partition, range)
+      const page = await read(partition, range, partition === all[0] ? { clears: this.#scope } : {})
       if (page.keys.length > 0 || page.next !== null) found.push({ partition, page })
     }))
     this.#end(await forEach(found, async source => {
@@ -92,6 +98,12 @@ class Clearing {
 
   async #inOrder (limit: number): Promise<void> {
     const { runner: { router } } = this.#components
+    const { range, partitions, fetch } = this.#pages
+    const [first] = partitions()
+    // Only so that a node logs the clear.
+    if (first !== undefined && limit > 0) {
+      await this.#ending(fetch(first, { ...range, reverse: false, values: false, limit: 1, bytesMax: PAGE_BYTES_MIN, clears: 'range' }))
+    }
     const scan = scanRange(this.#components, { ...this.#options, values: false })
     for (let [left, ended] = [limit, false]; left > 0 && !ended;) {
       const groups = new Map<number, Uint8Array[][]>()

@@ -36,6 +36,7 @@ export interface NodeOverview {
     readonly membership: string
     readonly draining: boolean
     readonly catchingUp: boolean
+    readonly slow: boolean
     readonly handoversLeft: number
     readonly bytesPerSecond: number
     readonly logBytes: number
@@ -146,6 +147,7 @@ function nodeOf (storeId: string, address: string, placement: Placement | undefi
       membership,
       draining: drain !== undefined && drain.state !== 'none',
       catchingUp: isCatchingUp(report.status),
+      slow: report.status.slow?.state === 'slow',
       handoversLeft: transfers.handoversLeft,
       bytesPerSecond: transfers.bytesPerSecond,
       logBytes: memory.logBytes,

@@ -24,6 +24,7 @@ import type { Commands } from '../commands/command.ts'
 import { CommandRunner } from '../commands/runner.ts'
 import type { Answer, Looked, Ticket } from '../log/effects.ts'
 import type { NodeExplanation } from './status.ts'
+import { callerOf, logChange, logClear } from '../operations/admin-log.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import { type ServiceDoor, serviceOf } from './service-door.ts'
 import type { Request } from '../replication/state/host.ts'
@@ -336,7 +337,10 @@ export class ClientService {
   async #change ({ request, survey, ...change }: ClientRequest & { kind: 'status' }, remote: Remote): Promise<void> {
     let answer: Answer
     try {
-      if (survey !== true) await this.#components.change(change)
+      if (survey !== true) {
+        logChange(this.#components.environment.log, callerOf(remote), change)
+        await this.#components.change(change)
+      }
       answer = { kind: 'status', status: survey === true ? this.#components.survey() : this.#components.status() }
     } catch (cause) {
       const { message } = cause as Error
@@ -409,7 +413,12 @@ export class ClientService {
     }
     switch (request.kind) {
       case 'read': this.#host!.apply(partition, { kind: 'read', ticket, keys: request.keys, ...request.after === undefined ? {} : { after: request.after } }); return
-      case 'scan': this.#host!.apply(partition, { kind: 'scan', ticket, scan: shortRange(request.scan, this.#state!.keyBytesMax) }); return
+      case 'scan':
+        if (request.scan.clears !== undefined && this.#host!.replica(partition)!.isLeading) {
+          logClear(this.#components.environment.log, callerOf(remote), request.scan.clears)
+        }
+        this.#host!.apply(partition, { kind: 'scan', ticket, scan: shortRange(request.scan, this.#state!.keyBytesMax) })
+        return
       case 'watch': this.#host!.apply(partition, { kind: 'watch', ticket, watch: request.watch }); return
       case 'write': this.#host!.apply(partition, { kind: 'write', ticket, id: request.id, operations: request.operations }); return
       case 'run': this.#commands.run(ticket, request, { partition, partitions, keyBytesMax })

@@ -47,6 +47,7 @@ export interface Finding {
     | 'incomplete' /** Nodes are back, and do not know yet what they missed, or do not have it. */
     | 'stalled' /** Nodes run, but do not acknowledge writes. */
     | 'under-replicated' /** Replicas that were lost have not been rebuilt yet. */
+    | 'slow' /** A node is, or lately was, much slower than its peers, and avoids leading. */
     | 'disk-full' /** Nodes are nearly out of disk space, and refuse new data. */
     | 'few-copies' /** There are fewer copies than configured. */
     | 'standstill' /** Data should move, but does not. */
@@ -290,6 +291,20 @@ function fullDisks (answers: readonly Answer[]): Finding[] {
   }]
 }
 
+function slowNodes (answers: readonly Answer[]): Finding[] {
+  return answers.flatMap(({ node, status: { slow } }): Finding[] => {
+    if (slow === undefined) return []
+    if (slow.state === 'probation') {
+      return [{ kind: 'slow', severity: 'note', nodes: [node], message: `${node} was slow, and takes its leaderships back in ${duration(slow.probationLeftMs)}` }]
+    }
+    return [{
+      kind: 'slow', severity: 'problem', nodes: [node],
+      message: `${node} is slow: its event loop runs ${number(slow.delayMs)} ms late, that of its peers ${number(slow.peersDelayMs)} ms`,
+      next: 'check its CPU limit, and what else runs on its machine; other nodes lead its partitions meanwhile'
+    }]
+  })
+}
+
 function missed (missing: readonly Missing[], answers: readonly Answer[], present: number, cluster: KnownCluster): Finding[] {
   if (missing.length === 0) return []
   const placement = cluster.placement!
@@ -435,6 +450,7 @@ function judgeServing (cluster: KnownCluster, serving: Serving): Health {
     ...serving.findings,
     ...missed(missing, answers, members, cluster),
     ...fullDisks(answers),
+    ...slowNodes(answers),
     ...copies(cluster, census, seed, missing.length > 0),
     ...incompleteReplicas(census, cluster),
     ...movements(answers, cluster.addresses)

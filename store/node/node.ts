@@ -23,6 +23,7 @@ import { startable, type StartableDetector } from './detector.ts'
 import { checkedBroadcasters, checkedDetectors } from './factories.ts'
 import { Leaving, Drain, type DrainOptions } from '../operations/leaving.ts'
 import { StoreError } from '../errors.ts'
+import { logChange, THIS_PROCESS } from '../operations/admin-log.ts'
 import { FormationNotice } from '../operations/formation-notice.ts'
 import { carryOutForce, type Survey, surveyRows } from '../operations/force.ts'
 import type { ForceOrder } from '../protocol/force-order.ts'
@@ -154,9 +155,9 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       change: async ({ drain, update, force, leave }) => {
         if (leave !== undefined) this.#leaving!.request(leave)
         else if (update !== undefined) await this.update(update)
-        else if (force !== undefined) await this.force(force)
+        else if (force !== undefined) await carryOutForce(this.membership, force, undefined)
         else if (drain === true) await this.#started().begin()
-        else await this.undrain()
+        else await this.#started().undo()
       }
     }, this.#options)
   }
@@ -418,6 +419,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       partitions: partitionCounts(placement, this.replicas, this.#host?.deletions ?? 0),
       ...(configuration === undefined ? {} : { drain: this.#drain!.status() }),
       ...(this.#leaving?.status === undefined ? {} : { leaving: this.#leaving.status }),
+      ...(this.#host?.slow.status === undefined ? {} : { slow: this.#host.slow.status }),
       operationsInFlight: this.#service.inFlight,
       operations: this.#service.meter.status(this.#environment.clock.wallNow()),
       memory: {
@@ -465,6 +467,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   async drain (options: DrainOptions = {}): Promise<void> {
     refuseUnknownNames(options, SIGNAL_ALONE)
     const drain = this.#started()
+    logChange(this.#environment.log, THIS_PROCESS, { drain: true })
     await drain.begin(options)
     await drain.end(options)
   }
@@ -476,7 +479,9 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    */
   async undrain (options: DrainOptions = {}): Promise<void> {
     refuseUnknownNames(options, SIGNAL_ALONE)
-    await this.#started().undo(options)
+    const drain = this.#started()
+    logChange(this.#environment.log, THIS_PROCESS, { drain: false })
+    await drain.undo(options)
   }
 
   /**
@@ -529,6 +534,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     list(abandoned, 'order.abandoned', Infinity, store => store)
     list(survivors, 'order.survivors', Infinity, survivor => record(survivor, 'a survivor'))
     this.#started()
+    logChange(this.#environment.log, THIS_PROCESS, { force: order })
     await carryOutForce(this.membership, order, callSignal(options))
   }
 
@@ -552,6 +558,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     const { drain = true, ...options } = given
     const mode = drain && this.#change !== undefined && this.#state !== 'closed' ? 'drained' : 'now'
     if (this.#leaving === undefined) throw new StoreError('STORE_CLOSED', 'the node has not been started')
+    logChange(this.#environment.log, THIS_PROCESS, { leave: mode })
     await this.#leaving.leave(mode, options)
   }
 

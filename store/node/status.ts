@@ -11,6 +11,7 @@ import type { MemberId } from '../../membership/model/configuration.ts'
 import type { FormerMembers, MissingStore } from '../operations/former-members.ts'
 import type { LeavingStatus, DrainStatus } from '../operations/leaving.ts'
 import type { TransfersStatus } from '../operations/rebalance-progress.ts'
+import type { SlowStatus } from '../partitions/slow-watch.ts'
 import type { DiskSpace } from '../partitions/space-guard.ts'
 import type { TransferLedger, LedgerPage } from '../partitions/transfer-ledger.ts'
 import type { DiskTimes } from '../storage/writer.ts'
@@ -75,6 +76,8 @@ export interface NodeStatus {
   readonly drain?: DrainStatus
   /** The progress of this node's leaving; absent while nobody has asked for that. */
   readonly leaving?: LeavingStatus
+  /** Present while this node avoids leading because it is, or lately was, much slower than its peers. */
+  readonly slow?: SlowStatus
   readonly operationsInFlight: number
   /** Requests of clients that this node answered: how many, how long they took, and which partitions are slow. */
   readonly operations: OperationStatus

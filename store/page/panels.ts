@@ -128,6 +128,7 @@ function stateOf ({ status }: NodeOverview): { readonly text: string, readonly i
   if (status.state === 'failed') return { text: 'stopped', isBad: true }
   if (status.membership === 'isolated') return { text: 'isolated', isBad: true }
   if (status.space.full) return { text: 'disk full', isBad: true }
+  if (status.slow) return { text: 'slow', isBad: true }
   if (status.draining) return { text: 'being drained', isBad: false }
   if (status.catchingUp) return { text: 'catching up', isBad: false }
   return { text: status.state, isBad: false }

@@ -32,6 +32,7 @@ import { ledgerKey } from '../storage/layout.ts'
 import type { StoredPartition } from '../storage/stored-copies.ts'
 import { type DiskTimes, StoreWriter } from '../storage/writer.ts'
 import { PartitionSet } from './partition-set.ts'
+import { SlowWatch } from './slow-watch.ts'
 import type { DiskGauge } from './space-guard.ts'
 import { StoreSpace } from './store-space.ts'
 import { TickSchedule } from './tick-schedule.ts'
@@ -97,6 +98,8 @@ export class PartitionHost {
   readonly schedule: TransferSchedule
   /** Keeps this store and its peers from running out of disk space. */
   readonly space: StoreSpace
+  /** Keeps slow stores from leading. */
+  readonly slow: SlowWatch
   readonly #components: PartitionHostComponents
   readonly #options: PartitionHostOptions & ReplicaOptions
   readonly #logMemory: LogMemory
@@ -132,6 +135,8 @@ export class PartitionHost {
   readonly #waker: TransferWaker
   /** Additional ticks that replicas asked for: at the end of a lease, a pause or a grace period. A partition asks for few of them. */
   readonly #wakes = new Set<CancelTimer>()
+  /** Number of answers to clients. */
+  #answered = 0
   #stopped = false
 
   constructor (components: PartitionHostComponents, options: PartitionHostOptions) {
@@ -153,7 +158,17 @@ export class PartitionHost {
       onMessage: (partition, from, message) => { this.#receive(partition, from, message) },
       onLease: (from, message) => { this.#receiveLease(from, message) },
       onClosing: (from, incarnation) => { this.#peerCloses(from, incarnation) },
-      onRoom: (from, roomBytes) => { this.space.peerReported(from, roomBytes) }
+      onRoom: (from, roomBytes) => { this.space.peerReported(from, roomBytes) },
+      onDelay: (from, message) => { this.slow.receive(from, message) }
+    })
+    this.slow = new SlowWatch({
+      environment,
+      self,
+      peers: () => [...this.#groupPeers()].filter(store => this.#peers.addressOf(store) !== undefined),
+      answered: () => this.#answered,
+      isCopying: () => [...this.#replicas.values()].some(({ isSending, receiver }) => isSending || receiver.active),
+      send: (to, message) => { this.#peers.sendDelay(to, message) },
+      changed: () => { this.#resumeLeaders() }
     })
     this.space = new StoreSpace({
       environment,
@@ -161,7 +176,7 @@ export class PartitionHost {
       gauge: components.gauge,
       host: this,
       tellPeers: roomBytes => { this.#peers.sendRoom(roomBytes) },
-      fullStoresChanged: () => { for (const [partition, { isLeading }] of this.#replicas) if (isLeading) this.#resume(partition) }
+      fullStoresChanged: () => { this.#resumeLeaders() }
     })
     this.#crashes = new CrashWatch({
       transport: environment.transport,
@@ -204,6 +219,7 @@ export class PartitionHost {
     })
     this.#peers.start()
     this.#crashes.start()
+    this.slow.start()
     this.#ticker.start()
   }
 
@@ -248,6 +264,7 @@ export class PartitionHost {
     this.#leases.changeView(this.#components.environment.clock.now(), new Set(addresses.keys()))
     for (const partition of concerned) if (!this.#replicas.has(partition)) this.#create(partition)
     for (const partition of this.#replicas.keys()) this.apply(partition, { kind: 'view', view: viewOf(partition) })
+    this.slow.changeView(live)
   }
 
   /** Gives an input to the replica of a partition. Does nothing if there is no replica. */
@@ -282,7 +299,7 @@ export class PartitionHost {
     const nonce = Math.floor(this.#components.environment.random.next() * 2 ** 48)
     const { self, durability } = this.#components
     const { room } = this.space
-    const components = { self, transfers, nonce, leases: this.#leases, slowness: this.#pace, closing: this.#closing, room, durability }
+    const components = { self, transfers, nonce, leases: this.#leases, slowness: this.#pace, closing: this.#closing, slow: this.slow, room, durability }
     const replica = new Replica(durable === undefined ? components : { ...components, durable }, this.#options)
     this.#replicas.set(partition, replica)
     this.#byPartition[partition] = replica
@@ -294,6 +311,17 @@ export class PartitionHost {
     this.apply(partition, { kind: 'tick' })
     this.#touched.add(partition)
     this.#schedule()
+  }
+
+  #resumeLeaders (): void {
+    for (const [partition, { isLeading }] of this.#replicas) if (isLeading) this.#resume(partition)
+  }
+
+  /** The other members of the groups that this store is in. */
+  #groupPeers (): Set<StoreId> {
+    const peers = new Set([...this.#replicas.values()].flatMap(({ isMember, group }) => isMember ? group!.members : []))
+    peers.delete(this.#components.self)
+    return peers
   }
 
   #receive (partition: number, from: StoreId, message: GroupMessage): void {
@@ -327,7 +355,10 @@ export class PartitionHost {
         if (effect.writes.some(isEntry)) this.#ticks.written(partition)
         this.#writer.persist(partition, effect.writes, () => { this.#persisted(partition, effect) }, effect.synced)
         return
-      case 'respond': this.#components.answer(effect.ticket, partition, this.#withAddresses(effect.answer)); return
+      case 'respond':
+        this.#answered++
+        this.#components.answer(effect.ticket, partition, this.#withAddresses(effect.answer))
+        return
       case 'looked': this.#components.looked(effect.ticket, effect.looked); return
       case 'fetch': case 'scan': case 'range': case 'recall': case 'expiring': case 'forgetExpired': case 'deleteCopy':
         this.#diskWork.perform(partition, effect)
@@ -426,8 +457,7 @@ export class PartitionHost {
     this.#closing.add(self, this.#incarnation)
     // Nothing can be handed over to a store without a connection. It counts as closing, too, whichever process it is.
     for (const store of this.#crashes.closed) this.#closing.add(store, Infinity)
-    const peers = new Set([...this.#replicas.values()].flatMap(({ isMember, group }) => isMember ? group!.members : []))
-    for (const peer of peers) if (peer !== self) this.#peers.sendClosing(peer, this.#incarnation)
+    for (const peer of this.#groupPeers()) this.#peers.sendClosing(peer, this.#incarnation)
     this.#reconsiderLeads()
     await new Promise<void>(resolve => {
       const end = (): void => {
@@ -457,6 +487,7 @@ export class PartitionHost {
     this.#ticker.stop()
     this.#waker.stop()
     this.#crashes.stop()
+    this.slow.stop()
     this.space.stop()
     this.#handingOver?.()
     for (const cancel of this.#wakes) cancel()

@@ -2,8 +2,8 @@
  * The envelope of the messages between the stores of a cluster.
  *
  * An envelope names the cluster (`c`), the sender (`f`) and the receiver (`t`), and carries a packet of messages between replicas (`m`), a
- * message about leases (`l`), the news that the sender is about to close (`e`: the incarnation of its process), or the bytes of room on its
- * disk (`r`).
+ * message about leases (`l`), the news that the sender is about to close (`e`: the incarnation of its process), the bytes of room on its
+ * disk (`r`), or a message about event-loop delays (`d`).
  *
  * Addresses are reused: a message for the store that had this address before must not reach this one, which may be a member of the same groups and
  * have an incarnation with the same number. So only messages that name this store and this cluster are accepted.
@@ -16,6 +16,7 @@ import type { BodyBytes } from '../log/body-bytes.ts'
 import { integer, validateStoreId } from '../log/message-checks.ts'
 import type { GroupMessage } from '../log/messages.ts'
 import { type LeaseMessage, validateLeaseMessage } from '../log/lease-messages.ts'
+import { type DelayMessage, validateDelayMessage } from './delay-messages.ts'
 import { type Addressed, type Packet, unpack } from './packets.ts'
 import { PeerOutbox } from './outbox.ts'
 
@@ -30,6 +31,7 @@ export interface PeerChannelComponents {
   readonly onClosing: (from: StoreId, incarnation: number) => void
   /** Another store reports the room on its disk: see ../replication/state/room.ts. */
   readonly onRoom: (from: StoreId, roomBytes: number) => void
+  readonly onDelay: (from: StoreId, message: DelayMessage) => void
 }
 
 /** The content of an envelope. */
@@ -39,6 +41,7 @@ interface Received {
   readonly lease?: LeaseMessage
   readonly closing?: number
   readonly roomBytes?: number
+  readonly delay?: DelayMessage
 }
 
 export class PeerChannel {
@@ -102,16 +105,22 @@ export class PeerChannel {
   }
 
   sendLease (to: StoreId, message: LeaseMessage): void {
-    const address = this.#addresses.get(to)
-    if (address === undefined) return
-    this.#components.environment.transport.send(address, CHANNELS.store, { c: this.#clusterId, f: this.#components.self, t: to, l: message })
+    this.#sendNow(to, { l: message })
+  }
+
+  sendDelay (to: StoreId, message: DelayMessage): void {
+    this.#sendNow(to, { d: message })
   }
 
   /** Tells another store that this process is about to close. What is sent to it later arrives later. */
   sendClosing (to: StoreId, incarnation: number): void {
+    this.#sendNow(to, { e: incarnation })
+  }
+
+  #sendNow (to: StoreId, content: object): void {
     const address = this.#addresses.get(to)
     if (address === undefined) return
-    this.#components.environment.transport.send(address, CHANNELS.store, { c: this.#clusterId, f: this.#components.self, t: to, e: incarnation })
+    this.#components.environment.transport.send(address, CHANNELS.store, { c: this.#clusterId, f: this.#components.self, t: to, ...content })
   }
 
   /** Tells all other stores how much room the disk of this one has. */
@@ -139,18 +148,20 @@ export class PeerChannel {
     if (received.lease !== undefined) this.#components.onLease(received.from, received.lease)
     if (received.closing !== undefined) this.#components.onClosing(received.from, received.closing)
     if (received.roomBytes !== undefined) this.#components.onRoom(received.from, received.roomBytes)
+    if (received.delay !== undefined) this.#components.onDelay(received.from, received.delay)
     for (const { partition, message } of received.messages) this.#components.onMessage(partition, received.from, message)
   }
 
   /** @throws if it is not a message of another store of this cluster to this one */
   #open (raw: unknown): Received {
-    const envelope = raw as { c: unknown, f: unknown, t: unknown, m?: unknown, l?: unknown, e?: unknown, r?: unknown } | null
+    const envelope = raw as { c: unknown, f: unknown, t: unknown, m?: unknown, l?: unknown, e?: unknown, r?: unknown, d?: unknown } | null
     if (envelope?.c !== this.#clusterId) throw new TypeError('it is for another cluster')
     if (envelope.t !== this.#components.self) throw new TypeError('it is for another store')
     const from = validateStoreId(envelope.f)
     if (envelope.l !== undefined) return { from, messages: [], lease: validateLeaseMessage(envelope.l) }
     if (envelope.e !== undefined) return { from, messages: [], closing: integer(envelope.e, 'an incarnation') }
     if (envelope.r !== undefined) return { from, messages: [], roomBytes: integer(envelope.r, 'the room on a disk') }
+    if (envelope.d !== undefined) return { from, messages: [], delay: validateDelayMessage(envelope.d) }
     const messages = unpack(envelope.m, this.#components.bodies, this.#partitions)
     return { from, messages }
   }

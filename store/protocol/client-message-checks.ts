@@ -82,7 +82,8 @@ function validateScan (value: unknown): ScanSpec {
   if (limit === 0) return fail('a limit of no items')
   const bounded = value.valueBytesMax === undefined ? {} : { valueBytesMax: natural(value.valueBytesMax, 'the length of a value', WIRE_LIMITS.valueBytesMax) }
   const ttls = value.ttls === true ? { ttls: true } as const : {}
-  return { from, to, reverse: value.reverse === true, limit, bytesMax, values: value.values === true, ...bounded, ...ttls }
+  const clears = value.clears === 'all' || value.clears === 'range' ? { clears: value.clears } as const : {}
+  return { from, to, reverse: value.reverse === true, limit, bytesMax, values: value.values === true, ...bounded, ...ttls, ...clears }
 }
 
 function validateWatch (value: unknown): WatchSpec {

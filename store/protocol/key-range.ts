@@ -30,6 +30,8 @@ export interface ScanSpec extends KeyRange {
   readonly valueBytesMax?: number
   /** True if the page should include the remaining TTL of each key. */
   readonly ttls?: true
+  /** Set on the first page that a `clear` reads, so that the node can log it. Otherwise a clear is only scans and deletes. */
+  readonly clears?: 'all' | 'range'
 }
 
 export interface Page {

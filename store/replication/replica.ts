@@ -26,7 +26,7 @@ import { ReplicaDisk } from './state/disk.ts'
 import type { ReplicaHost, ReplicaInput, Request } from './state/host.ts'
 import { NO_LEASES, type ReplicaLeases } from './state/leases.ts'
 import { redirect } from './state/refusals.ts'
-import { type PartitionView, type ReplicaOptions, ReplicaState, type StoredReplica, type Transfers } from './state/replica-state.ts'
+import { type PartitionView, type ReplicaOptions, ReplicaState, type SlowStores, type StoredReplica, type Transfers } from './state/replica-state.ts'
 import { NOT_SLOW, type Slowness } from './state/retry-timer.ts'
 import { type Room, UNLIMITED_ROOM } from './state/room.ts'
 import { UnneededCopy } from './transfer/copy-release.ts'
@@ -46,6 +46,8 @@ export interface ReplicaComponents {
   readonly slowness?: Slowness
   /** The stores that are about to close. @default none */
   readonly closing?: ClosingStores
+  /** The stores that should not lead because they are slow. @default none */
+  readonly slow?: SlowStores
   /** The room on the disks of the stores. @default unlimited */
   readonly room?: Room
   /** When a write counts as durable. @default 'sync' */
@@ -67,9 +69,9 @@ export class Replica implements ReplicaHost {
 
   constructor (components: ReplicaComponents, options: ReplicaOptions) {
     const { self, durable, transfers, nonce, leases = NO_LEASES, slowness = NOT_SLOW, closing = NOBODY_CLOSES, durability = 'sync' } = components
-    const { room = UNLIMITED_ROOM } = components
+    const { slow, room = UNLIMITED_ROOM } = components
     const { out } = this
-    const state = this.state = new ReplicaState({ self, options, transfers, leases, slowness, closing, room }, durable)
+    const state = this.state = new ReplicaState({ self, options, transfers, leases, slowness, closing, slow, room }, durable)
     const disk = this.disk = new ReplicaDisk(state, out, this, durability, durable?.state)
     this.#seat = new SeatRecord(state, disk, out)
     this.#unneededCopy = new UnneededCopy(state, disk, nonce)

@@ -103,6 +103,12 @@ export interface StoredReplica {
   readonly archive?: ArchivedLog
 }
 
+/** The stores that are much slower than their peers, and should lead only where no other store can: see ../../partitions/slow-watch.ts. */
+export interface SlowStores {
+  /** A change makes another set. */
+  readonly stores: ReadonlySet<StoreId>
+}
+
 /** What does not change while the process runs. */
 export interface ReplicaSurroundings {
   readonly self: StoreId
@@ -114,11 +120,14 @@ export interface ReplicaSurroundings {
   readonly slowness: Slowness
   /** The stores that are about to close. They should lead nothing. */
   readonly closing: ClosingStores
+  /** @default none */
+  readonly slow?: SlowStores | undefined
   /** The room on the disks of the stores. */
   readonly room: Room
 }
 
 const NOBODY: ReadonlySet<StoreId> = new Set()
+const NOBODY_SLOW: SlowStores = Object.freeze({ stores: NOBODY })
 
 export class ReplicaState implements ReplicaSurroundings {
   readonly self: StoreId
@@ -127,6 +136,7 @@ export class ReplicaState implements ReplicaSurroundings {
   readonly leases: ReplicaLeases
   readonly slowness: Slowness
   readonly closing: ClosingStores
+  readonly slow: SlowStores
   readonly room: Room
   /** The leaders that this store promised to obey earlier in this generation, and how long they may still answer reads. */
   readonly earlierLeaders: EarlierLeaders
@@ -144,13 +154,14 @@ export class ReplicaState implements ReplicaSurroundings {
   #placementEpoch = 0
   #crashed = NOBODY
 
-  constructor ({ self, options, transfers, leases, slowness, closing, room }: ReplicaSurroundings, stored?: StoredReplica) {
+  constructor ({ self, options, transfers, leases, slowness, closing, slow = NOBODY_SLOW, room }: ReplicaSurroundings, stored?: StoredReplica) {
     this.self = self
     this.options = options
     this.transfers = transfers
     this.leases = leases
     this.slowness = slowness
     this.closing = closing
+    this.slow = slow
     this.room = room
     this.earlierLeaders = new EarlierLeaders(self, leases, stored?.state.promised ?? NO_BALLOT)
     if (stored === undefined) return
@@ -226,6 +237,13 @@ export class ReplicaState implements ReplicaSurroundings {
   get firstInOrder (): StoreId | undefined {
     const { stores } = this.closing
     return this.#group?.members.find(member => this.#view!.live.has(member) && !stores.has(member))
+  }
+
+  /** The store to which a leader hands over: the first in order, passing over slow stores if there is another one. */
+  get preferredLeader (): StoreId | undefined {
+    const { closing, slow } = this
+    const isFit = (member: StoreId): boolean => this.#view!.live.has(member) && !closing.stores.has(member) && !slow.stores.has(member)
+    return this.#group?.members.find(isFit) ?? this.firstInOrder
   }
 
   /** The members of the group that are not in the configuration, if they are so many that no majority is left; else undefined. */

@@ -39,11 +39,12 @@ export type HandoverState = 'grace' | 'majority' | 'space' | SenderState
 
 const NOBODY: ReadonlySet<StoreId> = new Set()
 
-/** What follows from a configuration, a group, and who is about to close. */
+/** What follows from a configuration, a group, and which stores are slow or about to close. */
 interface Aim {
   readonly view: PartitionView
   readonly group: Group
   readonly closing: ReadonlyMap<StoreId, number>
+  readonly slow: ReadonlySet<StoreId>
   /** The group is the one that the placement wants. */
   readonly inPlace: boolean
   /** The store that should lead the group. */
@@ -92,13 +93,15 @@ export class Handover {
     const view = this.#state.view!
     const group = this.#state.group!
     const closing = this.#state.closing.stores
-    if (this.#lastAim?.view !== view || this.#lastAim.group !== group || this.#lastAim.closing !== closing) {
+    const slow = this.#state.slow.stores
+    if (this.#lastAim?.view !== view || this.#lastAim.group !== group || this.#lastAim.closing !== closing || this.#lastAim.slow !== slow) {
       this.#lastAim = {
         view,
         group,
         closing,
+        slow,
         inPlace: view.epoch >= group.epoch && sameMembers(view.seats, group.members),
-        preferred: this.#state.firstInOrder
+        preferred: this.#state.preferredLeader
       }
     }
     return this.#lastAim

@@ -51,7 +51,8 @@ class Stores {
       onMessage: (partition, from, message) => { this.heard.push(`${name} < ${from} ${message.kind} ${partition}`) },
       onLease: (from, message) => { this.heard.push(`${name} < ${from} ${message.kind}`) },
       onClosing: (from, incarnation) => { this.heard.push(`${name} < ${from} closing ${incarnation}`) },
-      onRoom: (from, roomBytes) => { this.heard.push(`${name} < ${from} room ${roomBytes}`) }
+      onRoom: (from, roomBytes) => { this.heard.push(`${name} < ${from} room ${roomBytes}`) },
+      onDelay: (from, message) => { this.heard.push(`${name} < ${from} ${message.kind}`) }
     })
     channel.start()
     return channel
@@ -77,6 +78,14 @@ test('a message arrives at the store that it is for', () => {
   a.sendClosing('B' as StoreId, 4)
   expect(stores.heard).toEqual(['B < A seal 7', 'B < A ask', 'B < A closing 4'])
   expect(stores.dropped).toEqual([])
+})
+
+test('a malformed message about delays is dropped', () => {
+  const stores = new Stores()
+  const [a, b] = [stores.add('A', 1), stores.add('B', 2)]
+  for (const channel of [a, b]) view(channel, { A: 1, B: 2 })
+  for (const message of [{ kind: 'delay', delayMs: 3, perSecond: 0 }, { kind: 'delay', delayMs: '3' }, { kind: 'fast' }, null]) a.sendDelay('B' as StoreId, message as never)
+  expect([stores.heard, stores.dropped.length]).toEqual([['B < A delay'], 3])
 })
 
 test('a packet that cannot be sent is logged and lost, and nothing else of its turn is', () => {
