@@ -60,6 +60,8 @@ function predecessorsOf (self: StoreId, placement: Placement): StoreId[] {
  */
 export class ReadinessProbe {
   readonly #census: () => Promise<readonly PartitionState[]>
+  /** Concurrent probes share one census. */
+  #asking: Promise<readonly PartitionState[]> | undefined
   #placement: Placement | undefined
   /** Departed stores whose replicas have all been rebuilt, so that the cluster need not be asked again. */
   readonly #rebuilt = new Set<StoreId>()
@@ -81,7 +83,7 @@ export class ReadinessProbe {
     if (predecessors.length === 0) return own
     let census: readonly PartitionState[]
     try {
-      census = await this.#census()
+      census = await (this.#asking ??= this.#census().finally(() => { this.#asking = undefined }))
     } catch (error) {
       if (!(error instanceof StoreError)) throw error
       return { ok: false, reason: `The node cannot tell whether lost replicas have been rebuilt: ${error.message}` }

@@ -16,6 +16,8 @@ import type { ChangeLog } from './change-log.ts'
 /** What the metrics are read from. */
 export interface Sources {
   readonly status: NodeStatus
+  /** What `/readyz` answers. */
+  readonly ready: boolean
   /** Of the node's port. */
   readonly transport: Pick<WebSocketTransport, 'connections' | 'traffic'>
   readonly changes: Pick<ChangeLog, 'durations'>
@@ -60,19 +62,19 @@ function histogram (own: Readonly<Record<string, string>>, { buckets, totalMs, c
 }
 
 const FAMILIES: readonly Family[] = [
+  { name: 'coterie_ready', type: 'gauge', help: '1 while /readyz answers 200, otherwise 0.', read: (_status, { ready }) => one(Number(ready)) },
   {
-    name: 'coterie_ready', type: 'gauge',
-    help: '1 while the node is a member of a cluster that has a placement, and reaches more than half of the members, otherwise 0.',
-    // Without a majority no configuration is decided, so the counts of partitions stay as they were.
-    read: ({ state, membership }) => one(state === 'ready' && membership === 'member' ? 1 : 0)
+    name: 'coterie_slow', type: 'gauge', help: '1 while the node is much slower than its peers and avoids leading, otherwise 0.',
+    read: ({ slow }) => one(Number(slow?.state === 'slow'))
   },
   {
     name: 'coterie_partitions', type: 'gauge',
-    help: 'Partitions at this node by state. seats: its copies by the placement. leading: those that it serves. settled: those of them with nothing left ' +
-      'to move. leftover: copies that nobody needs. unavailable: those without a majority of their replicas. incomplete: ' +
-      'those that count on this node while their data is still on its way here. busy: those with work under way.',
-    read: ({ partitions: { seats, leading, settled, leftovers, unavailable, incomplete, busy } }) =>
-      by('state', { seats, leading, settled, leftover: leftovers, unavailable, incomplete, busy })
+    help: 'Partitions at this node by state. seats: assigned by the placement. replica: complete here. awaited: assigned on joining and not received ' +
+      'yet. leading: led here. settled: led here, with nothing left to move. under_replicated: led here, with too few complete replicas. ' +
+      'leftover: replicas that nobody needs. unavailable: without a majority. incomplete: catching up here. busy: with work under way.',
+    read: ({ partitions: { seats, replicas, awaited, leading, settled, underReplicated, leftovers, unavailable, incomplete, busy } }) => by('state', {
+      seats, replica: replicas, awaited, leading, settled, under_replicated: underReplicated, leftover: leftovers, unavailable, incomplete, busy
+    })
   },
   {
     name: 'coterie_operations_total', type: 'counter', help: 'Requests of clients that this node answered, by kind and result.',
@@ -127,7 +129,7 @@ const FAMILIES: readonly Family[] = [
   { name: 'coterie_copies_duplicate_total', type: 'counter', help: 'Times that this node was asked for a copy that was complete: 0, or a fault.', read: total('duplicates') },
   { name: 'coterie_copied_bytes_total', type: 'counter', help: 'Bytes that came to this node with its copies.', read: total('bytes') },
   {
-    name: 'coterie_stores_missing', type: 'gauge', help: 'Former members that went without being emptied and have not returned.',
+    name: 'coterie_stores_missing', type: 'gauge', help: 'Stores that left without a drain, and have neither returned nor been replaced.',
     read: ({ missing }) => one(missing.length)
   }
 ]

@@ -4,7 +4,7 @@
  * | path | answer |
  * | --- | --- |
  * | `/healthz` | 200 while the process serves, else 503 |
- * | `/readyz` | 200 while it can answer for keys, else 503 with the reason |
+ * | `/readyz` | 200 while it can answer for keys and has its replicas, else 503 with the reason |
  * | `/status` | the health of the cluster and the status of each member, as JSON |
  * | `/metrics` | metrics for Prometheus |
  * | `/kv/<key>` | GET, HEAD, PUT and DELETE of one key (keys.ts) |
@@ -24,12 +24,13 @@ import { StoreError } from '../errors.ts'
 import type { ViewChange } from '../../membership/index.ts'
 import { type ClusterReport, plainReport, reportCluster, reportNewcomer } from '../node/cluster-report.ts'
 import type { StoreNode } from '../node/node.ts'
+import type { AgreedState } from '../protocol/agreed-state.ts'
 import { answer, answerError, answerText, HttpRefusal, JSON_TYPE, writeHead } from './answers.ts'
 import { ByteBudget, overloaded } from './byte-budget.ts'
 import { ChangeLog } from './change-log.ts'
 import { ChangeRoutes } from './changes.ts'
 import { forecast } from './forecast.ts'
-import { liveness, type ProbeAnswer, readiness } from './health.ts'
+import { liveness, type ProbeAnswer, ReadinessProbe } from './health.ts'
 import { type ByteClient, KEY_METHODS, KeyRoutes } from './keys.ts'
 import { askMembers } from './members.ts'
 import type { NodeMetrics, Sources } from './metrics.ts'
@@ -84,6 +85,7 @@ export class HttpService {
   readonly #reports = new Set<Promise<Buffer>>()
   readonly #changes = new ChangeLog()
   readonly #overviews: Overviews
+  readonly #readiness = new ReadinessProbe(async () => (await this.#report()).census)
   #client: Promise<ByteClient> | undefined
   #metrics: Promise<NodeMetrics> | undefined
   readonly #closing = new AbortController()
@@ -100,7 +102,10 @@ export class HttpService {
     parts.node.on('view-change', this.#changed)
   }
 
-  readonly #changed = (change: ViewChange<unknown>): void => { this.#changes.add(this.#parts.clock.wallNow(), change) }
+  readonly #changed = (change: ViewChange<AgreedState>): void => {
+    this.#changes.add(this.#parts.clock.wallNow(), change)
+    this.#readiness.changeView(change.state.placement)
+  }
 
   /** Answers a request, whatever it is. */
   readonly listener = (request: IncomingMessage, response: ServerResponse): void => {
@@ -143,7 +148,7 @@ export class HttpService {
   /** What is at each path, for GET and HEAD. */
   readonly #pages = new Map<string, Handler>([
     ['/healthz', ({ response }) => { answerProbe(response, liveness(this.#parts.node.status())) }],
-    ['/readyz', ({ response }) => { answerProbe(response, readiness(this.#parts.node.status())) }],
+    ['/readyz', async ({ response }) => { answerProbe(response, await this.#readiness.check(this.#parts.node.status())) }],
     ['/changes', (transfer, query) => this.#streams.serve(query, transfer)],
     ['/status', async transfer => { await this.#send(transfer, JSON_TYPE, await this.#status()) }],
     ['/overview', async transfer => { await this.#send(transfer, JSON_TYPE, jsonBody(await this.#overviews.get())) }],
@@ -155,7 +160,9 @@ export class HttpService {
     }],
     ['/metrics', async transfer => {
       const metrics = await (this.#metrics ??= import('./metrics.ts').then(({ NodeMetrics }) => new NodeMetrics()))
-      const text = await metrics.text({ status: this.#parts.node.status(), transport: this.#parts.transport, changes: this.#changes })
+      const status = this.#parts.node.status()
+      const { ok: ready } = await this.#readiness.check(status)
+      const text = await metrics.text({ status, ready, transport: this.#parts.transport, changes: this.#changes })
       await this.#send(transfer, metrics.contentType, Buffer.from(text))
     }]
   ])

@@ -8,8 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { silentLog } from '../../../membership/environment/system.ts'
-import { ChangeLog } from '../../../store/http/change-log.ts'
-import { NodeMetrics } from '../../../store/http/metrics.ts'
+import { readiness } from '../../../store/http/health.ts'
 import { createNode, type KillableNode, startNode } from '../../../store/start.ts'
 import { WIRE_LIMITS } from '../../../store/protocol/client-messages.ts'
 
@@ -81,15 +80,27 @@ describe('probes and reports', () => {
     expect(valueOf('coterie_transport_messages_total\\{direction="received"\\}')).toBeGreaterThan(0)
   })
 
-  test('a node that cannot reach more than half of the members is not ready in its metrics either', async () => {
-    const { membershipMetrics: _none, ...status } = node.status()
-    const metrics = new NodeMetrics()
-    const none = { messages: 0, frames: 0, bytes: 0 }
-    const transport = { connections: { open: 0, max: 1 }, traffic: { sent: none, received: none } }
-    const ready = async (membership: string): Promise<string | undefined> =>
-      /^coterie_ready .+$/m.exec(await metrics.text({ status: { ...status, membership }, transport, changes: new ChangeLog() }))?.[0]
-    expect([await ready('member'), await ready('isolated')]).toEqual(['coterie_ready 1', 'coterie_ready 0'])
-    metrics.close()
+  test('a node that cannot reach more than half of the members is not ready', () => {
+    expect(['member', 'isolated'].map(membership => readiness({ ...node.status(), membership }).ok)).toEqual([true, false])
+  })
+
+  test('a new node that waits for its replicas is not ready, and its metrics, the status and the page agree', async () => {
+    // The first node sends one replica, and then waits for far longer than this test takes.
+    const replication = { transferBytesPerSecondMax: 1, transfersMax: 1 }
+    const first = await startNode({ directory: join(directory, 'first'), found: true, partitions: 4, replicas: 2, replication }, { log: silentLog })
+    const at = (to: KillableNode, path: string, body?: string): Promise<Answer> =>
+      ask(body === undefined ? 'GET' : 'PUT', path, {}, body, Number(to.address.split(':')[1]))
+    for (let key = 0; key < 16; key++) await at(first, `/kv/${key}`, 'x'.repeat(10_000))
+    const second = await startNode({ directory: join(directory, 'second'), seeds: [first.address] }, { log: silentLog })
+    try {
+      expect([(await at(first, '/readyz')).status, (await at(second, '/readyz')).status]).toEqual([200, 503])
+      expect(String((await at(second, '/metrics')).body)).toMatch(/^coterie_ready 0$[^]*^coterie_partitions\{state="awaited"\} [1-4]$/m)
+      expect(String((await at(first, '/metrics')).body)).toMatch(/^coterie_ready 1$[^]*^coterie_partitions\{state="under_replicated"\} [1-4]$/m)
+      const health = { state: 'degraded', findings: expect.arrayContaining([expect.objectContaining({ kind: 'under-replicated' })]) as unknown }
+      for (const path of ['/status', '/overview']) expect(JSON.parse(String((await at(second, path)).body)), path).toMatchObject({ health })
+    } finally {
+      await Promise.all([first.close(), second.close()])
+    }
   })
 
   test('every metric has a help text, and the document lists those of the store and no others', async () => {
