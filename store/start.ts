@@ -14,6 +14,7 @@ import { createWebSocketTransport } from '../membership/transport/websocket.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from './checks.ts'
 import { StoreError } from './errors.ts'
 import { withMemoryDefaults } from './node/machine-memory.ts'
+import { guardLevelDirectory, guardPluginDirectory } from './storage/engine-guard.ts'
 import { readBootId, syncLevelLogs } from './storage/power-loss.ts'
 import { levelStorage } from './storage/level-storage.ts'
 import { SegmentFiles } from './storage/segment-files.ts'
@@ -131,6 +132,7 @@ export function createNode (options: NodeOptions, parts: NodeParts = {}): Killab
     // No other process can open a database in memory, so a node that uses neither the network nor the disk needs no socket as a lock.
     lockStore: async (database, path) => own === undefined && database.supports.permanence === false ? undefined : await lockStore(database, path),
     segmentFiles: { open: path => new SegmentFiles(resolve(path)), isPreferred: onLevel },
+    guardDirectory: onLevel ? guardLevelDirectory : guardPluginDirectory,
     diskGauge: onLevel ? openDiskGauge : openPluginDiskGauge,
     ...onLevel ? { syncEarlier: syncLevelLogs } : { checkStorage }
   }, withMemoryDefaults({
