@@ -28,7 +28,7 @@ export function guardedLog (log: Log): Log {
     if (hasWarned) return
     hasWarned = true
     const message = `the log threw an error, so log lines are being lost${cause instanceof Error ? `: ${cause.message}` : ''}`
-    process.emitWarning(message, 'CoterieWarning')
+    process.emitWarning(message, 'LogWarning')
   }
   const at = (level: keyof Log): Log['debug'] => (fields, message) => { attempt(() => log[level](fields, message), failed) }
   const safe = { debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error') }

@@ -2,6 +2,7 @@
 import type { RequestListener } from 'node:http'
 import type { Address, Clock, Log, Random } from '../environment/environment.ts'
 import { withSystem } from '../environment/system.ts'
+import { guardedLog } from '../environment/user-callbacks.ts'
 import { TransportError } from '../environment/errors.ts'
 import { type Filled, shown } from '../environment/checks.ts'
 import { checkEnvironment, optionChecks } from '../environment/option-checks.ts'
@@ -121,13 +122,14 @@ function checkListen (listen: unknown): void {
 export function resolveWebSocketOptions (options: WebSocketTransportOptions): WebSocketSettings {
   optionChecks.names(options, NAMES)
   const { listen, advertise, onHttpRequest, allowedOrigins = DEFAULTS.allowedOrigins, tls } = options
-  const { clock, random, log } = withSystem(options)
+  const { clock, random, log: givenLog } = withSystem(options)
   if (listen !== undefined) checkListen(listen)
   if (advertise !== undefined) parseAddress(advertise)
   if (onHttpRequest !== undefined) optionChecks.callable(onHttpRequest, 'onHttpRequest', 'answers HTTP requests')
   const originFault = faultOfOrigins(allowedOrigins)
   if (originFault !== undefined) throw new TransportError('TRANSPORT_ORIGIN_INVALID', originFault)
-  checkEnvironment({ clock, random, log })
+  checkEnvironment({ clock, random, log: givenLog })
+  const log = guardedLog(givenLog)
   const anyHost = listen !== undefined && ['', '0.0.0.0', '::'].includes(listen.host)
   if (anyHost && advertise === undefined) {
     throw new TransportError('TRANSPORT_ADDRESS_INVALID', `Listening on every interface ('${listen.host}') needs \`advertise\`: the address others dial`)

@@ -19,6 +19,7 @@ import {
 import type { Address, Clock, HostLookup, Log, Random, Transport } from '../../membership/environment/environment.ts'
 import { createRealClock, createSystemRandom, silentLog } from '../../membership/environment/system.ts'
 import type { Seeds } from '../../membership/environment/seeds.ts'
+import { guardedLog } from '../../membership/environment/user-callbacks.ts'
 import { checkEnvironment } from '../../membership/environment/option-checks.ts'
 import { latestTls, type TlsSource } from '../../membership/transport/tls.ts'
 import { createWebSocketTransport } from '../../membership/transport/websocket.ts'
@@ -27,6 +28,7 @@ import { BUILT_IN, type IncrementInput, type TouchInput } from '../protocol/buil
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../checks.ts'
 import { StoreError } from '../errors.ts'
+import { batchOptions, ChainedBatch } from './chained-batch.ts'
 import { type ClearOptions, clearRange } from './clear.ts'
 import { type CommandEntry, runCommand, type RunOptions } from './commands.ts'
 import type { CoordinationComponents, Lock, LockOptions, OnceOptions, Turn } from './coordination.ts'
@@ -81,6 +83,7 @@ export interface ConnectOptions<K = string, V = string> extends ClientOptions<K,
 
 /** The names in the options of a call that gives a key a time to live. */
 const TTL_NAMES = Object.freeze([...CALL_NAMES, 'ttlMs'])
+const INCREMENT_NAMES = Object.freeze([...TTL_NAMES, 'keepTtl'])
 
 /** What `String()` makes of most objects. */
 const OBJECT_TEXT = Buffer.from('[object Object]')
@@ -109,6 +112,7 @@ function checkComponents (components: ClientComponents): void {
 /** The data of a cluster as an `abstract-level` database. `connect` makes one. */
 export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8Array, K, V> {
   readonly #components: ClientComponents
+  readonly #log: Log
   readonly #options: FilledSessionOptions
   #transport: Transport | undefined
   /** Aborted when the client begins to close. */
@@ -156,6 +160,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
     this.on('closing', () => { this.#closing.abort() })
     this.on('opening', () => { this.#closing = new AbortController() })
     this.#components = components
+    this.#log = guardedLog(components.log)
     this.#options = filled
   }
 
@@ -429,7 +434,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
 
   /**
    * Runs a command that the nodes were started with, on the keys of one partition, as one atomic step. However often it has to be sent, it takes
-   * effect once. Input and result are made of plain objects, arrays, strings, numbers, booleans, null and bytes.
+   * effect once. Input and result arrive unchanged; class instances and functions in them are refused (see commands.md).
    * @returns what the command returned; null where that was undefined
    * @throws {StoreError} COMMAND_FAILED if it threw, with that error as `cause`: then it had no effect; COMMAND_UNKNOWN; STORE_INVALID_VALUE for an
    * input that cannot be sent; STORE_INVALID_KEY for a long tag; and, with `definite`, as `put`
@@ -449,13 +454,14 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
 
   /**
    * Adds to a number that is stored as text, which begins at 0. However often this has to be sent, it is added once.
+   * `ttlMs` and `keepTtl` work as for `put`: with both, the key gets its TTL when it is created, and keeps it.
    * @returns the sum
    * @throws {StoreError} COMMAND_FAILED if the value is no integer, or the sum would be above 2^53; and as `run`
    */
-  async increment (key: K, by = 1, options: CallOptions & Pick<PutOptions, 'ttlMs'> = {}): Promise<number> {
-    refuseUnknownNames(options ?? null, TTL_NAMES)
-    const { ttlMs, ...call } = options
-    const input: IncrementInput = { key: this.#bytesOf(key), by: optionChecks.integer(by, 'by', -Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER), ...ttlOf('put', { ttlMs }) }
+  async increment (key: K, by = 1, options: CallOptions & Pick<PutOptions, 'ttlMs' | 'keepTtl'> = {}): Promise<number> {
+    refuseUnknownNames(options ?? null, INCREMENT_NAMES)
+    const { ttlMs, keepTtl, ...call } = options
+    const input: IncrementInput = { key: this.#bytesOf(key), by: optionChecks.integer(by, 'by', -Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER), ...ttlOf('put', { ttlMs, keepTtl }) }
     return await this.run<number>(`${BUILT_IN}increment`, input, { ...call, tag: input.key })
   }
 
@@ -541,7 +547,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
   // The methods that abstract-level calls, with keys and values as bytes
 
   async _open (): Promise<void> {
-    const { transport: given, clock, random, log, lookup, signal } = this.#components
+    const { transport: given, clock, random, lookup, signal } = this.#components
     if (typeof given !== 'function' && this.#transport !== undefined) {
       throw new StoreError('STORE_CLOSED', 'this client was closed with its transport: make a new one')
     }
@@ -556,7 +562,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
     try {
       await transport.start()
       if (signal?.aborted === true) throw signal.reason as Error
-      this.#runner = new Runner({ transport, clock, random, log, lookup, seen: this.#seen }, this.#options)
+      this.#runner = new Runner({ transport, clock, random, log: this.#log, lookup, seen: this.#seen }, this.#options)
       const { clusterId } = await this.#runner.refresh(this.#options.deadlineMs)
       if (clusterId !== this.#clusterId) this.#seen.clear()
       this.#clusterId = clusterId
@@ -602,7 +608,11 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
 
   _batch (entries: readonly BatchEntry[], options?: ByteWriteOptions): Promise<void> {
     for (const entry of entries) if (entry.type === 'put') this.#heedObjects(entry.key, entry.value)
-    return writeBatch(this.#open(), entries, options)
+    return writeBatch(this.#open(), entries, batchOptions(options ?? {}))
+  }
+
+  _chainedBatch (): ChainedBatch<this, K, V> {
+    return new ChainedBatch(this)
   }
 
   /**
@@ -616,7 +626,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
   }
 
   #warn (message: string): void {
-    const { log } = this.#components
+    const log = this.#log
     if (log === silentLog) process.emitWarning(message, 'StoreWarning')
     else log.warn({}, message)
   }
@@ -671,11 +681,11 @@ export async function connect<K = string, V = string> (seeds: Seeds, options?: C
 export async function connect<K, V> (seeds: Seeds, options: ConnectOptions<K, V> = {}): Promise<Client<K, V>> {
   refuseUnknownOptions(options)
   const { tls, transport: own, signal: _, log: given, ...rest } = options
-  const log = given ?? silentLog
   if (own !== undefined) checkTransport(own)
   if (own !== undefined && tls !== undefined) optionChecks.fail('tls has no effect with a transport of your own')
   const signal = callSignal(options)
-  checkEnvironment({ log }, '', optionChecks)
+  checkEnvironment({ log: given ?? silentLog }, '', optionChecks)
+  const log = guardedLog(given ?? silentLog)
   const certificates = tls === undefined ? {} : { tls: latestTls(tls, log, optionChecks) }
   const clock = createRealClock()
   const random = createSystemRandom()

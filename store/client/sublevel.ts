@@ -14,6 +14,7 @@ import {
 } from 'abstract-level'
 import { openDespiteFakeTimers } from '../../membership/environment/system.ts'
 import { StoreError } from '../errors.ts'
+import { batchOptions, ChainedBatch } from './chained-batch.ts'
 import {
   type CallOptions, type ClientBatchOperation, type ClientChainedBatch, type DelConditions, type EncodingOptions, type GivenEncoding,
   type PageOptions, type PutOptions, type ReadOptions, refuseMisspeltRange, type TypeOfEncoding
@@ -209,6 +210,15 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
 
   async batchEntries (operations: Array<ClientBatchOperation<this, K, V>>, options?: AbstractBatchOptions<K, V>): Promise<number[]> {
     return await writeEntries(given => this.batch(operations, given), lengthOf(operations), options)
+  }
+
+  /** The parent would copy the options into every operation, including those that a hook of this sublevel added. */
+  async _batch (operations: readonly object[], options: object): Promise<void> {
+    await (this.parent as { batch (operations: readonly object[], options: object): Promise<void> }).batch(operations, batchOptions(options))
+  }
+
+  _chainedBatch (): ChainedBatch<this, K, V> {
+    return new ChainedBatch(this)
   }
 
   /** Called by abstract-level to make a sublevel. */

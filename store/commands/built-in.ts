@@ -16,7 +16,7 @@ async function increment (store: CommandStore, input: IncrementInput): Promise<n
   if (value.trim() === '' || !Number.isSafeInteger(Number(value)) || !Number.isSafeInteger(sum)) {
     throw new StoreError('STORE_INVALID_VALUE', `the key has the value '${value.slice(0, 50)}': ${input.by} cannot be added, since only integers up to 2^53 can be counted`)
   }
-  store.put(input.key, sum, ttlOf(input))
+  store.put(input.key, sum, { ...ttlOf(input), keepTtl: input.keepTtl })
   return sum
 }
 

@@ -7,7 +7,7 @@
 /** Names that begin with this belong to the store. */
 export const BUILT_IN = 'coterie.'
 
-export interface IncrementInput { readonly key: Uint8Array, readonly by: number, readonly ttlMs?: number }
+export interface IncrementInput { readonly key: Uint8Array, readonly by: number, readonly ttlMs?: number, readonly keepTtl?: true }
 
 /** Without `ttlMs`, the key is never deleted any more. */
 export interface TouchInput { readonly key: Uint8Array, readonly ttlMs?: number }

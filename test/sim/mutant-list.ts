@@ -329,6 +329,18 @@ export const MUTANTS: readonly Mutant[] = [
     find: ' && copy.applied >= this.#search.seq', replace: ''
   },
   {
+    name: 'a put keeps a TTL that has run out', rule: 'S10', file: 'store/replication/leader/writes.ts', test: 'test/unit/store/expiry.test.ts',
+    find: 'this.#expiry.removeExpired(operations)', replace: ''
+  },
+  {
+    name: 'a handover loses the time since the last entry', rule: 'S10', file: 'store/replication/leader/leader.ts', test: 'test/unit/store/expiry.test.ts',
+    find: 'this.expiry.logTime(this.#state.now)', replace: ''
+  },
+  {
+    name: 'a force ignores how far the partition has got', rule: 'S12', file: 'store/protocol/force-order.ts', test: 'test/unit/store/force.test.ts',
+    find: 'Math.max(before, order.era)', replace: 'before'
+  },
+  {
     name: 'more is said to be swept than was', rule: 'S10', file: 'store/replication/leader/expiry.ts',
     find: 'Math.min(search.time, next - 1)', replace: 'search.time + 1000'
   },

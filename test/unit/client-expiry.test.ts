@@ -56,10 +56,62 @@ test('a write without a time to live takes it away, and a condition goes with it
   expect(await db.get('b')).toBe('2')
 })
 
+test('keepTtl keeps the TTL in every kind of write, and getEntry reports it', async () => {
+  const hour = 3_600_000
+  const keep = { ttlMs: 2 * hour, keepTtl: true }
+  const keys = ['k1', 'k2', 'k3', 'k4', 'k5']
+  await db.batch(keys.map(key => ({ type: 'put', key, value: '1' })), { ttlMs: hour, keepTtl: true })
+  await db.put('k1', '2', { keepTtl: true })
+  await db.batch([{ type: 'put', key: 'k2', value: '2', ...keep }, { type: 'put', key: 'k3', value: '2', ...keep }])
+  await db.batch().put('k4', '2').write(keep)
+  expect([await db.increment('k5', 1, keep), await db.increment('k6', 2, { ttlMs: hour, keepTtl: true })]).toEqual([2, 2])
+  for (const entry of [await db.getEntry('k1'), ...await db.getEntries([...keys, 'k6'])]) {
+    expect(entry!.value).toBe('2')
+    expect(entry!.ttlMs).toBeGreaterThan(hour / 2)
+    expect(entry!.ttlMs).toBeLessThanOrEqual(hour)
+  }
+  await db.increment('k5')
+  expect(await db.getEntry('k5')).not.toHaveProperty('ttlMs')
+})
+
+test('a counter that is incremented without a pause starts again with each window', async () => {
+  const next = (): Promise<number> => db.increment('window', 1, { ttlMs: 50, keepTtl: true })
+  let last = await next()
+  for (let count = await next(); count !== 1; count = await next()) expect(count).toBe(++last)
+})
+
+test.each(['client', 'sublevel'])('operations that a hook of a %s adds inherit no condition and no TTL', async kind => {
+  const client = await connect([nodes[0]!.address])
+  const hooked = kind === 'client' ? client : client.sublevel('s') as unknown as Client
+  const [key, index] = [`{${kind}}order`, `{${kind}}index`]
+  hooked.hooks.prewrite.add((operation, batch) => {
+    batch.add({ type: 'put', key: index, value: operation.type })
+    batch.add({ type: 'del', key: `${index} old` })
+  })
+  const ttl = { ttlMs: 3_600_000, keepTtl: true }
+  const current = async (): Promise<{ ifVersion: number }> => ({ ifVersion: (await hooked.getEntry(key))!.version })
+  const writes = [
+    () => hooked.put(key, '1', { ifAbsent: true, ...ttl }),
+    async () => { await hooked.put(key, '2', { ...await current(), ...ttl }) },
+    async () => { await hooked.batch([{ type: 'put', key, value: '3' }], { ...await current(), ...ttl }) },
+    async () => { await hooked.batch().put(key, '4').write({ ...await current(), ...ttl }) }
+  ]
+  for (const write of writes) {
+    await write()
+    expect((await hooked.getEntries([key, index])).map(entry => entry!.ttlMs !== undefined)).toEqual([true, false])
+  }
+  await expect(hooked.batch().put(key, '5').write({ ifAbsent: true })).rejects.toMatchObject({ code: 'CONDITION_FAILED' })
+  await hooked.del(key, await current())
+  expect(await hooked.getMany([key, index])).toEqual([undefined, 'del'])
+  await client.close()
+})
+
 test('what is no time to live is refused', async () => {
   const refused = { code: 'STORE_INVALID_OPTIONS', definite: true }
   for (const ttlMs of [0, -1, 1.5, NaN, Infinity, '5', 10 ** 15]) await expect(db.put('c', '1', { ttlMs: ttlMs as number })).rejects.toMatchObject(refused)
   await expect(db.put('c', '1', { ttl: 1000 } as object)).rejects.toMatchObject(refused)
+  for (const options of [{ keepTTL: true }, { keepTtl: 'yes' }]) await expect(db.put('c', '1', options as object)).rejects.toMatchObject(refused)
+  await expect(db.del('c', { keepTtl: true } as object)).rejects.toMatchObject(refused)
   await expect(db.del('c', { ttlMs: 1000 } as object)).rejects.toMatchObject(refused)
   await expect(db.batch([{ type: 'del', key: 'c', ttlMs: 1000 }])).rejects.toMatchObject(refused)
   expect(await db.get('c')).toBeUndefined()
