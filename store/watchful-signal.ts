@@ -12,11 +12,11 @@ export const wasAborted = (signal: AbortSignal): boolean => nativeAborted.call(s
 
 /**
  * Makes `aborted`, `reason` and `throwIfAborted` of a signal check a lease first.
- * @param expire must abort the signal; called when `isValid` returns false
+ * @param check aborts the signal if the lease has expired
  */
-export function watchfulSignal (signal: AbortSignal, isValid: () => boolean, expire: () => void): AbortSignal {
+export function watchfulSignal (signal: AbortSignal, check: () => void): AbortSignal {
   const aborted = (): boolean => {
-    if (!wasAborted(signal) && !isValid()) expire()
+    if (!wasAborted(signal)) check()
     return wasAborted(signal)
   }
   return Object.defineProperties(signal, {

@@ -40,7 +40,8 @@ import {
   type ReadOptions, refuseMisspeltRange, refuseUnknownOptions, type SessionOptions, ttlOf, type TypeOfEncoding
 } from './options.ts'
 import {
-  BARE, type BatchEntry, type ByteReadOptions, type Bytes, type ByteWriteOptions, delOf, putOf, readMany, readOne, writeBatch, writeOne
+  BARE, type BatchEntry, type ByteReadOptions, type Bytes, type ByteWriteOptions, delOf, INTERNAL, putOf, readMany, readOne, writeBatch,
+  writeOne
 } from './requests.ts'
 import { Runner } from './runner.ts'
 import { ClientIterator, type IteratorOptions, type MergedScan, type ScanComponents, scanRange } from './scan.ts'
@@ -84,6 +85,9 @@ export interface ConnectOptions<K = string, V = string> extends ClientOptions<K,
 /** The names in the options of a call that gives a key a time to live. */
 const TTL_NAMES = Object.freeze([...CALL_NAMES, 'ttlMs'])
 const INCREMENT_NAMES = Object.freeze([...TTL_NAMES, 'keepTtl'])
+
+/** The options of a read of internal keys. */
+const INTERNAL_TEXT = Object.freeze({ keyEncoding: 'utf8', valueEncoding: 'utf8', [INTERNAL]: true })
 
 /** What `String()` makes of most objects. */
 const OBJECT_TEXT = Buffer.from('[object Object]')
@@ -525,7 +529,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
       deadlineMs,
       attemptTimeoutMs,
       run: (name, input, options) => closing.aborted ? this.#runLast(name, input, options) : this.runEntry(name, input, options),
-      read: (keys, options) => super.getMany<string, string>([...keys], { ...options, keyEncoding: 'utf8', valueEncoding: 'utf8' }),
+      read: (keys, options) => super.getMany<string, string>([...keys], { ...options, ...INTERNAL_TEXT }),
       poll: (watch, signal) => pollChanges(this.#open(), this.#open().router.partitionOf(watch.prefix), watch, { signal }),
       warn: message => { this.#warn(message) }
     }

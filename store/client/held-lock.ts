@@ -64,7 +64,7 @@ export class HeldLock implements Lock {
     this.#grant = grant
     this.#leftMs = grant.leftMs
     this.token = grant.token
-    this.signal = watchfulSignal(this.#ending.signal, () => this.#leftMs() > 0, () => { this.#abandon(NOT_RENEWED) })
+    this.signal = watchfulSignal(this.#ending.signal, () => { if (this.#leftMs() <= 0) this.#abandon(NOT_RENEWED) })
     this.#unlisten = signals.map(signal => whenAborted(signal, () => { this.#abandon('the lock was released') }))
     this.#hold(grant.leftMs)
   }

@@ -5,6 +5,7 @@
  * Owns nothing: the runner makes the calls.
  */
 import { type Operation, operationBytes, WIRE_LIMITS } from '../protocol/client-messages.ts'
+import { isInternalKey, refuseInternalKey } from '../protocol/internal-keys.ts'
 import { StoreError } from '../errors.ts'
 import type { CallPayload, SuccessResponse } from './call.ts'
 import {
@@ -19,8 +20,13 @@ export type BatchEntry = PutOptions & ({ readonly type: 'put', readonly key: Byt
 /** With this option a read only tells which keys have a value: an empty value stands for each. */
 export const BARE = Symbol('bare')
 
-export type ByteReadOptions = ReadOptions & Versioned & { readonly snapshot?: unknown, readonly [BARE]?: true }
-export type ByteWriteOptions = PutOptions & CallOptions & Versioned
+/** With this option a call may use internal keys. Without it they are read as absent, and cannot be written. */
+export const INTERNAL = Symbol('internal')
+
+interface Internal { readonly [INTERNAL]?: true }
+
+export type ByteReadOptions = ReadOptions & Versioned & Internal & { readonly snapshot?: unknown, readonly [BARE]?: true }
+export type ByteWriteOptions = PutOptions & CallOptions & Versioned & Internal
 
 /** The keys or operations of one call. */
 interface Group<Item> {
@@ -43,9 +49,12 @@ export function checkKey (key: Uint8Array): void {
   throw new StoreError('STORE_INVALID_KEY', `a key has at most ${WIRE_LIMITS.keyBytesMax} bytes, this one ${key.length}`)
 }
 
+const isHidden = (key: Uint8Array, options: Internal | undefined): boolean => isInternalKey(key) && options?.[INTERNAL] !== true
+
 /** @throws {StoreError} STORE_INVALID_KEY; STORE_INVALID_VALUE */
-function checkOperation (operation: Operation): void {
+function checkOperation (operation: Operation, options: Internal | undefined): void {
   checkKey(operation.key)
+  if (options?.[INTERNAL] !== true) refuseInternalKey(operation.key)
   if (operation.kind === 'del' || operation.value.length <= WIRE_LIMITS.valueBytesMax) return
   throw new StoreError('STORE_INVALID_VALUE', `a value has at most ${WIRE_LIMITS.valueBytesMax} bytes, this one ${operation.value.length}`)
 }
@@ -69,11 +78,12 @@ export function delOf (key: Bytes, options?: PutOptions): Operation {
 // Groups
 
 /** Groups keys by partition. A partition has several groups if it has more keys than one request may have. @throws {StoreError} STORE_INVALID_KEY */
-function groupReads (keys: readonly Bytes[], partitionOf: (key: Uint8Array) => number): Group<Bytes>[] {
+function groupReads (keys: readonly Bytes[], partitionOf: (key: Uint8Array) => number, options: Internal | undefined): Group<Bytes>[] {
   const open = new Map<number, Group<Bytes>>()
   const groups: Group<Bytes>[] = []
   keys.forEach((key, place) => {
     checkKey(key)
+    if (isHidden(key, options)) return
     const partition = partitionOf(key)
     let group = open.get(partition)
     if (group === undefined || group.items.length >= CLIENT_LIMITS.keysPerRequestMax) {
@@ -93,10 +103,10 @@ function groupReads (keys: readonly Bytes[], partitionOf: (key: Uint8Array) => n
  * @throws {StoreError} STORE_INVALID_KEY; STORE_INVALID_VALUE, also for too much in one partition; STORE_INVALID_OPTIONS for conditions
  * in several partitions
  */
-function groupWrites (operations: readonly Operation[], partitionOf: (key: Uint8Array) => number): Group<Operation>[] {
+function groupWrites (operations: readonly Operation[], partitionOf: (key: Uint8Array) => number, options: Internal | undefined): Group<Operation>[] {
   const groups = new Map<number, Group<Operation>>()
   for (const [place, operation] of operations.entries()) {
-    checkOperation(operation)
+    checkOperation(operation, options)
     const partition = partitionOf(operation.key)
     let group = groups.get(partition)
     if (group === undefined) groups.set(partition, group = { partition, items: [], places: [], bytes: 0 })
@@ -140,6 +150,7 @@ function readOf (keys: readonly Bytes[], options: ByteReadOptions | undefined): 
 export async function readOne (runner: Runner, key: Bytes, options?: ByteReadOptions): Promise<Buffer | undefined> {
   const read = readOf([key], options)
   checkKey(key)
+  if (isHidden(key, options)) return undefined
   const { values: [value], versions: [version], ttlsMs } = await ask(runner, 'values', read, runner.router.partitionOf(key), key.length, options)
   options?.[VERSIONS]?.push(version!)
   options?.[TTLS]?.push(ttlsMs?.[0] ?? 0)
@@ -152,7 +163,7 @@ export async function readMany (runner: Runner, keys: readonly Bytes[], options?
   const values = new Array<Buffer | undefined>(keys.length).fill(undefined)
   const versions = options?.[VERSIONS]
   const ttlsMs = options?.[TTLS]
-  const groups = groupReads(keys, key => runner.router.partitionOf(key))
+  const groups = groupReads(keys, key => runner.router.partitionOf(key), options)
   const remainingMs = runner.countdown(options)
   await Promise.all(groups.map(async ({ partition, items, places, bytes }) => {
     // An answer has as many values as fit, and at least one. The rest is asked for again.
@@ -171,8 +182,8 @@ export async function readMany (runner: Runner, keys: readonly Bytes[], options?
   return values
 }
 
-export async function writeOne (runner: Runner, operation: Operation, options?: CallOptions & Versioned): Promise<void> {
-  checkOperation(operation)
+export async function writeOne (runner: Runner, operation: Operation, options?: CallOptions & Versioned & Internal): Promise<void> {
+  checkOperation(operation, options)
   const partition = runner.router.partitionOf(operation.key)
   const { seq } = await ask(runner, 'written', { kind: 'write', operations: [operation] }, partition, operationBytes(operation), options)
   options?.[VERSIONS]?.push(seq)
@@ -188,7 +199,7 @@ export async function writeBatch (runner: Runner, entries: readonly BatchEntry[]
     const entry = shared === undefined ? given : { ifVersion, ifAbsent, ttlMs, keepTtl, ...given }
     return entry.type === 'put' ? putOf(entry.key, entry.value, entry) : delOf(entry.key, entry)
   })
-  const groups = groupWrites(operations, key => runner.router.partitionOf(key))
+  const groups = groupWrites(operations, key => runner.router.partitionOf(key), options)
   if (groups.length === 0) return
   // All partitions are waited for, so that nothing is under way any more when the caller is told.
   const versions = options?.[VERSIONS]

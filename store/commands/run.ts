@@ -13,6 +13,7 @@ import { keyText } from '../log/copy.ts'
 import { type Ballot, compareBallots, NO_BALLOT } from '../log/entries.ts'
 import type { Looked } from '../log/effects.ts'
 import { type Operation, operationBytes, WIRE_LIMITS } from '../protocol/client-messages.ts'
+import { refuseInternalKey } from '../protocol/internal-keys.ts'
 import type { CommandResult } from '../replication/state/host.ts'
 import type { CommandEncoding, CommandPutOptions, CommandReadOptions, CommandStore } from './command.ts'
 
@@ -32,6 +33,7 @@ const ENCODINGS: readonly unknown[] = Object.freeze(['utf8', 'json', 'view', 'bu
 export class CommandRun implements Omit<CommandStore, 'signal'> {
   readonly #place: RunPlace
   readonly #look: (keys: readonly Uint8Array[]) => Promise<Looked>
+  readonly #hasInternalKeys: boolean
   readonly #reads = new Map<string, Read>()
   readonly #writes = new Map<string, Operation>()
   /** The bytes of all writes. */
@@ -40,9 +42,13 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
   /** True if it has read in two terms of leaders: then its reads do not fit together. */
   #torn = false
 
-  /** @param look reads keys; fails when this node cannot go on with the command */
-  constructor (place: RunPlace, look: (keys: readonly Uint8Array[]) => Promise<Looked>) {
+  /**
+   * @param hasInternalKeys true for the commands of locks and jobs; all others are refused internal keys
+   * @param look reads keys; fails when this node cannot go on with the command
+   */
+  constructor (place: RunPlace, hasInternalKeys: boolean, look: (keys: readonly Uint8Array[]) => Promise<Looked>) {
     this.#place = place
+    this.#hasInternalKeys = hasInternalKeys
     this.#look = look
   }
 
@@ -130,6 +136,7 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
     const key = typeof given === 'string' ? new Uint8Array(Buffer.from(given)) : new Uint8Array(given)
     const { partition, partitions, keyBytesMax } = this.#place
     if (key.length > keyBytesMax) throw new StoreError('STORE_INVALID_KEY', `a key has at most ${keyBytesMax} bytes, this one ${key.length}`)
+    if (!this.#hasInternalKeys) refuseInternalKey(key)
     if (partitionOf(key, partitions) === partition) return key
     throw new StoreError('STORE_INVALID_KEY', `the key ${JSON.stringify(Buffer.from(key).toString().slice(0, 100))} is in another partition than the tag of the command: give both the same {tag}`)
   }

@@ -46,6 +46,8 @@ export interface CommandRunnerOptions {
   readonly bytesInFlightMax: number
 }
 
+/** The commands that may use internal keys. */
+const INTERNAL_COMMANDS: readonly string[] = Object.freeze([`${BUILT_IN}lock`, `${BUILT_IN}claim`])
 /** How long after its latest request a command is run again after conflicts, in milliseconds. */
 const RERUN_MS = 500
 /** The late bugs of one command are logged at most once in this many milliseconds. */
@@ -184,7 +186,7 @@ export class CommandRunner {
    * @throws {Interruption} as `#look`, as soon as a read of the function meets it
    */
   async #execute (job: Job, command: Command): Promise<Outcome & { readonly run: CommandRun }> {
-    const run = new CommandRun(job.place, async keys => {
+    const run = new CommandRun(job.place, INTERNAL_COMMANDS.includes(job.command), async keys => {
       try {
         return await uncontained(() => this.#look(job, keys))
       } catch (error) {

@@ -3,7 +3,7 @@
  *
  * Owns nothing.
  */
-const nativeAborted = Object.getOwnPropertyDescriptor(AbortSignal.prototype, 'aborted')!.get!
+import { watchfulSignal } from '../watchful-signal.ts'
 
 type Listener = Parameters<AbortSignal['addEventListener']>[1]
 
@@ -12,10 +12,6 @@ type Listener = Parameters<AbortSignal['addEventListener']>[1]
  * any timer fires. And an error of a listener goes to `failed`, where Node.js would end the process.
  */
 export function ownershipSignal (signal: AbortSignal, check: () => void, failed: (error: unknown) => void): AbortSignal {
-  const aborted = (): boolean => {
-    if (nativeAborted.call(signal) !== true) check()
-    return nativeAborted.call(signal) as boolean
-  }
   const guards = new WeakMap<Listener, Listener>()
   const guarded = (listener: Listener): Listener => {
     if (Object(listener) !== listener) return listener
@@ -29,9 +25,7 @@ export function ownershipSignal (signal: AbortSignal, check: () => void, failed:
   const forward = (method: 'addEventListener' | 'removeEventListener') => (type: string, listener: Listener, options?: never): void => {
     EventTarget.prototype[method].call(signal, type, guarded(listener), options)
   }
-  return Object.defineProperties(signal, {
-    aborted: { get: aborted, configurable: true },
-    throwIfAborted: { value: () => { if (aborted()) throw signal.reason as Error }, configurable: true },
+  return Object.defineProperties(watchfulSignal(signal, check), {
     addEventListener: { value: forward('addEventListener'), configurable: true, writable: true },
     removeEventListener: { value: forward('removeEventListener'), configurable: true, writable: true }
   })

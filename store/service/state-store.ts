@@ -12,6 +12,7 @@ import { backoff } from '../../membership/environment/backoff.ts'
 import type { Clock } from '../../membership/environment/environment.ts'
 import type { StoreId } from '../../membership/model/configuration.ts'
 import { optionChecks } from '../checks.ts'
+import { INTERNAL } from '../client/requests.ts'
 import { StoreError } from '../errors.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
 import type { AnyClient } from './options.ts'
@@ -29,7 +30,7 @@ interface OwnerRecord {
   readonly version: number
 }
 
-const TEXT = Object.freeze({ keyEncoding: 'utf8', valueEncoding: 'utf8', deadlineMs: 10_000 })
+const TEXT = Object.freeze({ keyEncoding: 'utf8', valueEncoding: 'utf8', deadlineMs: 10_000, [INTERNAL]: true })
 /** Maximum number of partitions that are read or written at once. Each may have a state of 4 MiB. */
 const CONCURRENCY = 16
 const RETRY_FIRST_MS = 20

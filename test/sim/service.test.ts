@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest'
 import { encodeMessage } from '../../membership/transport/message-codec.ts'
 import { partitionOf, type PartitionIndex } from '../../ring/index.ts'
 import type { Client } from '../../store/client/client.ts'
+import { INTERNAL } from '../../store/client/requests.ts'
 import { createService } from '../../store/service/create-service.ts'
 import type { ServiceOptions } from '../../store/service/options.ts'
 import type { Simulation } from '../kit/world/simulation.ts'
@@ -108,7 +109,7 @@ describe('the store keeps the states', () => {
       { type: 'put', key: `${PREFIX}state/0`, value: Buffer.from(encodeMessage({ count: 7 })) as never, valueEncoding: 'buffer' },
       { type: 'put', key: `${PREFIX}owner/1`, value: JSON.stringify({ kind: 'owned', owner: 'old', session: '1-a', leaseMs: 2000, over: 0 }) },
       { type: 'put', key: `${PREFIX}owner/2`, value: 'no JSON' }
-    ]))
+    ], { [INTERNAL]: true } as object))
     const tokens: number[] = []
     const acquire: ServiceOptions<Count>['acquire'] = (partition, acquisition) => {
       tokens.push(acquisition.token)

@@ -7,7 +7,7 @@ import { MemoryLevel } from 'memory-level'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { silentLog } from '../../../membership/environment/system.ts'
 import type { Database } from '../../../membership/index.ts'
-import { type Client, connect, type KillableNode, startNode } from '../../../store/index.ts'
+import { type Client, type CommandStore, connect, type KillableNode, startNode } from '../../../store/index.ts'
 import { isInternalKey } from '../../../store/protocol/internal-keys.ts'
 
 const USER_KEYS = [
@@ -15,12 +15,14 @@ const USER_KEYS = [
   'my.coterie.lock/{held}', '{coterie.service.rooms}', '{coterie.service.rooms}owner/me', '{held}data'
 ].sort()
 
+const commands = { remove: (store: CommandStore, key: string): void => { store.del(key) } }
+
 let node: KillableNode
 let db: Client<string, unknown>
 
 beforeAll(async () => {
   const storage = (): Database => new MemoryLevel({ storeEncoding: 'view', keyEncoding: 'view', valueEncoding: 'view' }) as unknown as Database
-  node = await startNode({ directory: 'memory', found: true, partitions: 2, replicas: 1 }, { storage, log: silentLog })
+  node = await startNode({ directory: 'memory', found: true, partitions: 2, replicas: 1 }, { commands, storage, log: silentLog })
   db = await connect<string, unknown>([node.address], { valueEncoding: 'json' })
 })
 
@@ -58,4 +60,26 @@ test('ranges, watches and clear see all of the user\'s keys, and no others', asy
   expect(await db.elected('boss')).toBe('')
   await Promise.all(locks.map(lock => lock.release()))
   await (await waiting).release()
+})
+
+test('an internal key is read as absent and cannot be written, by a client, a command or HTTP', async () => {
+  const lock = await db.lock('guarded')
+  const key = 'coterie.lock/{guarded}'
+  const version = await db.putEntry('mine', 1)
+  expect([await db.get(key), await db.has(key), await db.getEntries([key, 'mine'])]).toMatchObject([undefined, false, [undefined, { version }]])
+  for (const write of [() => db.put(key, 1), () => db.del(key), () => db.batch([{ type: 'del', key: 'mine' }, { type: 'del', key }])]) {
+    await expect(write()).rejects.toMatchObject({ code: 'STORE_INVALID_KEY', definite: true })
+  }
+  for (const run of [() => db.touch(key), () => db.increment(key), () => db.run('remove', key, { tag: key })]) {
+    await expect(run()).rejects.toMatchObject({ code: 'COMMAND_FAILED', cause: { code: 'STORE_INVALID_KEY' } })
+  }
+  const statusOf = async (method: string): Promise<number> => {
+    const response = await fetch(`http://${node.address}/kv/${encodeURIComponent(key)}`, { method, headers: { 'coterie-write': '1' } })
+    await response.text()
+    return response.status
+  }
+  expect([await statusOf('GET'), await statusOf('PUT'), await statusOf('DELETE')]).toEqual([404, 400, 400])
+  expect(await db.get('mine')).toBe(1)
+  await expect(db.lock('guarded', { waitMs: 0 })).rejects.toMatchObject({ code: 'STORE_DEADLINE_EXCEEDED' })
+  await lock.release()
 })
