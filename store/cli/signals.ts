@@ -31,7 +31,8 @@ export function catchSignals (): AbortSignal {
       process.exit(EXIT.failed)
     }
   }
-  for (const name of ['SIGINT', 'SIGTERM'] as const) process.on(name, () => { end(name) })
+  // Windows has no SIGTERM: its service wrappers send Ctrl-C or Ctrl-Break. Elsewhere SIGBREAK never arrives.
+  for (const name of ['SIGINT', 'SIGTERM', 'SIGBREAK'] as const) process.on(name, () => { end(name) })
   if (!ignoresHangup) process.on('SIGHUP', () => { end('SIGHUP') })
   return controller.signal
 }

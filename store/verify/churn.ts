@@ -79,12 +79,14 @@ export class Churn {
         progress(`kill node ${victim} and start it again later`)
         await this.#restart(victim, random.next() * ABSENCE_MS_MAX)
         break
-      case 'pause':
+      case 'pause': {
         progress(`pause node ${victim}, and let it continue`)
-        cluster.node(victim).signal('SIGSTOP')
-        await pause(random.next() * PAUSE_MS_MAX)
-        cluster.node(victim).signal('SIGCONT')
+        const ms = random.next() * PAUSE_MS_MAX
+        const resume = await cluster.node(victim).pause(ms)
+        await pause(ms)
+        resume()
         break
+      }
       case 'join':
         progress('one more node joins')
         this.#alive.push(cluster.size)

@@ -19,7 +19,7 @@ const clock = createSystemClock()
 const ERROR_LINES_MAX = 200
 
 export interface NodeEvent {
-  readonly event: 'joined' | 'ready' | 'left' | 'closed'
+  readonly event: 'joined' | 'ready' | 'left' | 'closed' | 'paused'
   readonly address: string
   readonly storeId: string
   readonly epoch: number
@@ -35,8 +35,14 @@ export interface CliResult extends Exit {
   readonly stderr: string
 }
 
-/** A module that ends a process when its standard input is closed, and so when the process at the other end has ended in any way. */
-const END_WITH_PARENT = 'data:text/javascript,process.stdin.on("end", () => process.exit(9)).resume().unref()'
+/**
+ * A module through which a node obeys its standard input. The node ends when the input is closed, and so when its parent has ended in any way. A
+ * number blocks the main thread for that many milliseconds.
+ */
+const OBEY_PARENT = `data:text/javascript,${encodeURIComponent(`
+  process.stdin.on('end', () => process.exit(9)).on('data', ms => {
+    process.stdout.write('{"event":"paused"}\\n', () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Number(ms)))
+  }).unref()`)}`
 
 /**
  * The variable by which a node knows that `nohup` started it. When the shell that began a process group ends, the system sends SIGHUP to those
@@ -46,7 +52,9 @@ const WITHOUT_HANGUP = Object.freeze({ _: 'nohup' })
 
 function launch (nodeArgs: readonly string[], args: readonly string[], variables: NodeJS.ProcessEnv = {}): ChildProcess {
   if (!existsSync(CLI)) throw new Error(`${CLI} is missing: run npm run build first`)
-  return spawn(process.execPath, [...nodeArgs, CLI, ...args], { stdio: ['pipe', 'pipe', 'pipe'], env: { ...process.env, ...variables } })
+  // The variables of a real node, as in its container, would make these nodes join that node's cluster.
+  const inherited = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^COTERIE_/i.test(name)))
+  return spawn(process.execPath, [...nodeArgs, CLI, ...args], { stdio: ['pipe', 'pipe', 'pipe'], env: { ...inherited, ...variables } })
 }
 
 /** Runs a command until it ends. After `timeoutMs` it is killed, and the result's `signal` is SIGKILL. */
@@ -79,7 +87,9 @@ export class NodeProcess {
    * @param nodeArgs options of Node.js
    */
   constructor (args: readonly string[], nodeArgs: readonly string[] = []) {
-    const child = this.#child = launch([...nodeArgs, '--import', END_WITH_PARENT], ['start', '--json', ...args], WITHOUT_HANGUP)
+    const child = this.#child = launch([...nodeArgs, '--import', OBEY_PARENT], ['start', '--json', ...args], WITHOUT_HANGUP)
+    // Writing to a process that has just ended fails. Its end is reported below.
+    child.stdin!.on('error', () => {})
     createInterface({ input: child.stdout! }).on('line', line => {
       this.#events.push(JSON.parse(line) as NodeEvent)
       this.#notify()
@@ -119,6 +129,28 @@ export class NodeProcess {
   /** Sends a signal to this process. */
   signal (signal: NodeJS.Signals): void {
     if (!this.#ended) this.#child.kill(signal)
+  }
+
+  /**
+   * Pauses the process. Windows has no SIGSTOP, so there the node is asked to block its main thread instead, which cannot be ended early.
+   * @param ms after this time the caller kills the process or calls the result
+   * @returns a function that lets the process continue
+   */
+  async pause (ms: number): Promise<() => void> {
+    try {
+      this.signal('SIGSTOP')
+      return () => { this.signal('SIGCONT') }
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'ERR_UNKNOWN_SIGNAL') throw error
+    }
+    this.#child.stdin!.write(`${ms}\n`)
+    try {
+      this.#events.splice(this.#events.indexOf(await this.event('paused')), 1)
+    } catch (error) {
+      // As with the signal, a process that has ended needs no pause.
+      if (!this.#ended) throw error
+    }
+    return () => {}
   }
 
   /** Waits until the process has ended. @throws {Error} at the timeout */

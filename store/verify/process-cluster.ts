@@ -149,14 +149,19 @@ export class ProcessCluster {
 
   /** Kills all processes. They are paused first, so that none sees another one end and reacts to that. */
   async killAll (): Promise<void> {
-    for (const node of this.#nodes.values()) node.signal('SIGSTOP')
-    await Promise.all([...this.#nodes.values()].map(node => node.kill()))
+    const nodes = [...this.#nodes.values()]
+    try {
+      await Promise.all(nodes.map(node => node.pause(PATIENCE_MS)))
+    } finally {
+      await Promise.all(nodes.map(node => node.kill()))
+    }
   }
 
   /** Kills all processes, and removes the directories. */
   async close (): Promise<void> {
     await this.killAll()
-    await rm(this.root, { recursive: true, force: true })
+    // Windows may keep the files of a killed process locked for a moment.
+    await rm(this.root, { recursive: true, force: true, maxRetries: 5 })
   }
 }
 

@@ -8,15 +8,17 @@
  * and then; (of the disks) a value is replaced on one of them, checksum included; old copies are not deleted, under churn.
  * What each check can find is shown in test/unit/store/verify-workload.test.ts and verify-disks.test.ts.
  */
+import { ChildProcess } from 'node:child_process'
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, expect, test } from 'vitest'
+import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
 import { checkHistory } from '../../store/verify/checker.ts'
 import { PATIENCE_MS } from '../../store/verify/eventually.ts'
 import type { HistoryOperation } from '../../store/verify/history.ts'
 import { checkVersions } from '../../store/verify/versions.ts'
 import { runCli } from '../../store/verify/node-process.ts'
+import { ProcessCluster } from '../../store/verify/process-cluster.ts'
 import type { VerifyReport } from '../../store/verify/report.ts'
 import { isLong } from '../effort.ts'
 
@@ -108,6 +110,26 @@ test.runIf(isLong)('a cluster is verified while a node leaves, and while others 
   const history = (await readFile(path, 'utf8')).trim().split('\n').map(line => operationOf(JSON.parse(line) as Line))
   expect(history.length).toBeGreaterThanOrEqual(report.operations)
   expect(checkHistory(history)).toEqual({ ok: true })
+})
+
+test('its nodes ignore the variables of a real node, and are paused and ended without SIGSTOP, as on Windows', async () => {
+  const { kill } = ChildProcess.prototype
+  const windows = vi.spyOn(ChildProcess.prototype, 'kill').mockImplementation(function (this: ChildProcess, signal) {
+    if (signal === 'SIGSTOP' || signal === 'SIGCONT') throw Object.assign(new TypeError(`Unknown signal: ${signal}`), { code: 'ERR_UNKNOWN_SIGNAL' })
+    return kill.call(this, signal)
+  })
+  vi.stubEnv('COTERIE_CONFIG', '/nowhere/node.json')
+  onTestFinished(() => { windows.mockRestore(); vi.unstubAllEnvs() })
+  const cluster = await ProcessCluster.form({ nodes: 1, partitions: 2, replicas: 1 })
+  try {
+    const beganMs = performance.now()
+    await cluster.node(0).pause(300)
+    expect((await fetch(`http://${cluster.address(0)}/healthz`)).status).toBe(200)
+    expect(performance.now() - beganMs, 'a paused node does not answer').toBeGreaterThanOrEqual(300)
+  } finally {
+    await cluster.close()
+  }
+  expect(await cluster.node(0).exit()).toEqual({ code: null, signal: 'SIGKILL' })
 })
 
 test('what it cannot do it says before it starts anything', async () => {
