@@ -5,9 +5,8 @@ name: coterie
 
 x-node: &node
   image: coterie
-  build:
-    context: ../..
-    dockerfile: examples/deploy/Dockerfile
+  # The image is built by node-1. A registry's image of this name would be somebody else's.
+  pull_policy: never
   command: ["start", "--expect", "3", "--seed", "dns:coterie:7000"]
   # One name for all nodes, which leads to the addresses of those that run.
   networks:
@@ -22,6 +21,10 @@ x-node: &node
 services:
   node-1:
     <<: *node
+    build:
+      context: ../..
+      dockerfile: examples/deploy/Dockerfile
+    pull_policy: build
     volumes: ["node-1:/var/lib/coterie"]
     ports: ["127.0.0.1:7001:7000"]
   node-2:

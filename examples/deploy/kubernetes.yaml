@@ -33,6 +33,8 @@ metadata:
   labels: { app: coterie }
 spec:
   serviceName: coterie
+  # Scale by changing this number and applying the file, so that the two always agree: a lower number stops all surplus pods at once.
+  # Lower it by one at a time, after draining the last pod (see README.md).
   replicas: 3
   # All start at once. Updates still go one by one, each when the last node is ready.
   podManagementPolicy: Parallel
@@ -44,7 +46,7 @@ spec:
     metadata:
       labels: { app: coterie }
     spec:
-      # The variables that Kubernetes makes for services would look like options of Coterie.
+      # The nodes find each other by DNS, and need no variables for services.
       enableServiceLinks: false
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 30

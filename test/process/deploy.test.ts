@@ -13,6 +13,8 @@ import { type IService, Service } from 'kubernetes-models/v1'
 import { afterAll, describe, expect, test } from 'vitest'
 import { parse, parseAllDocuments } from 'yaml'
 import { freePorts } from '../../examples/hundred-nodes/ports.ts'
+import { PRESETS } from '../../membership/model/options.ts'
+import { EXIT } from '../../store/cli/command.ts'
 import { PATIENCE_MS } from '../../store/verify/eventually.ts'
 import { CLI, NodeProcess } from '../../store/verify/node-process.ts'
 
@@ -22,7 +24,13 @@ afterAll(() => { rmSync(folder, { recursive: true }) })
 const read = (name: string): string => readFileSync(fileURLToPath(new URL(`../../examples/deploy/${name}`, import.meta.url)), 'utf8')
 const dockerfile = read('Dockerfile')
 const unit = read('coterie.service')
-interface ComposeService { readonly command: readonly string[], readonly networks: { readonly default: { readonly aliases: readonly string[] } } }
+interface ComposeService {
+  readonly command: readonly string[]
+  readonly networks: { readonly default: { readonly aliases: readonly string[] } }
+  readonly image: string
+  readonly build?: object
+  readonly pull_policy: string
+}
 const compose = parse(read('compose.yaml'), { merge: true }) as { readonly services: Readonly<Record<string, ComposeService>> }
 
 const documents = parseAllDocuments(read('kubernetes.yaml')).map(document => document.toJS() as object)
@@ -52,6 +60,16 @@ test('all files start nodes with the same command, and give the nodes the name t
   expect(dockerfile).toContain('COTERIE_LISTEN=0.0.0.0:7000')
 })
 
+test('compose builds the image once, and never pulls it', () => {
+  expect(Object.values(compose.services).map(({ image, build, pull_policy: policy }) => [image, build !== undefined, policy]))
+    .toEqual([['coterie', true, 'build'], ['coterie', false, 'never'], ['coterie', false, 'never']])
+})
+
+test('the README scales Kubernetes through the file, so that applying it never stops pods by surprise', () => {
+  expect(read('README.md')).not.toMatch(/kubectl (scale|patch|edit)/)
+  expect(read('README.md')).toContain(`kubectl delete pvc ${nodes.spec!.volumeClaimTemplates![0]!.metadata!.name!}-${nodes.metadata!.name!}-4`)
+})
+
 test('three nodes with that command found a cluster, answer all probes, and end in time', async () => {
   const addresses = (await freePorts(3)).map(port => `127.0.0.1:${port}`)
   const seeds = join(folder, 'seeds')
@@ -79,6 +97,14 @@ describe('the unit of systemd', () => {
     const { status, stdout, stderr } = spawnSync(process.execPath, [CLI, 'config', '--config', file], { encoding: 'utf8' })
     expect(status, stderr).toBe(0)
     expect(stdout).toContain('10.0.0.3:7000')
+  })
+
+  test('stops restarting after a configuration error or repeated quick failures, but not while the seeds are down', () => {
+    const setting = (name: string): number => Number(new RegExp(`^${name}=(\\d+)$`, 'm').exec(unit)?.[1])
+    const burstSeconds = (runSeconds: number): number => setting('StartLimitBurst') * (runSeconds + setting('RestartSec'))
+    expect(setting('RestartPreventExitStatus')).toBe(EXIT.usage)
+    expect(burstSeconds(10)).toBeLessThan(setting('StartLimitIntervalSec'))
+    expect(burstSeconds(PRESETS.lan.joinTimeoutMs / 1000)).toBeGreaterThan(setting('StartLimitIntervalSec'))
   })
 
   test.skipIf(spawnSync('systemd-analyze', ['--version']).status !== 0)('is a valid one, as far as systemd-analyze is there to say so', () => {
