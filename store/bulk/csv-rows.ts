@@ -20,13 +20,16 @@ export interface CsvOptions {
   readonly delimiter: string | undefined
   /** Columns that the header is expected to have. */
   readonly names: readonly string[]
+  /** True if a file without those columns is valid, too. */
+  readonly isOptional: boolean
   readonly note: (text: string) => void
 }
 
 interface Cells { readonly line: number, readonly cells: readonly string[] }
 
 /** Yields all rows before a malformed one, and then throws. @throws {InputError} */
-export async function* csvRows (texts: AsyncIterable<string>, { sample, delimiter, names, note }: CsvOptions): AsyncGenerator<Row> {
+export async function* csvRows (texts: AsyncIterable<string>, options: CsvOptions): AsyncGenerator<Row> {
+  const { sample, delimiter, names, isOptional, note } = options
   const layout = layoutOf(sample, delimiter, names) ?? { delimiter: delimiter ?? ',', line: 1, padded: false, title: undefined }
   if (layout.title !== undefined) note(`the header is on line ${layout.line}; skipped the text above it: ${quoted(layout.title)}`)
   let header: readonly string[] | undefined
@@ -37,8 +40,10 @@ export async function* csvRows (texts: AsyncIterable<string>, { sample, delimite
     if (cells.every(cell => cell.trim() === '' || cell === '\x1a')) continue
     if (header === undefined) {
       header = headerOf(row)
-      const isConfirmed = names.length > 0 && names.every(name => cells.includes(name))
+      const isConfirmed = names.length > 0 && names.every(name => cells.some(cell => cell.trim().toLowerCase() === name.toLowerCase()))
       if (!isConfirmed && header.some(isNumber)) note(`line ${line} is used as the header, although it looks like data: ${quotedList(header)}`)
+      // Nothing else would show that a file without a header has lost its first record.
+      else if (names.length === 0) note(`line ${line} is used as the header: ${quotedList(header)}`)
     } else if (header.length > 1 && header.every((name, index) => cells[index]?.trim() === name)) {
       if (!hasRepeated) note(`skipped line ${line} and any later line that repeats the header`)
       hasRepeated = true
@@ -46,6 +51,12 @@ export async function* csvRows (texts: AsyncIterable<string>, { sample, delimite
       last = row
       yield rowOf(row, header, layout.delimiter)
     }
+  }
+  // No row has been checked against the header, which may be an error message that was saved in place of the data.
+  if (last === undefined && header !== undefined && !isOptional) {
+    const columns = header.map(name => name.toLowerCase())
+    const missing = names.find(name => !columns.includes(name.toLowerCase()))
+    if (missing !== undefined) throw new InputError(layout.line, `the input has no records, and no column ${quoted(missing)}; it has only ${quotedList(header)}`)
   }
   // It may as well be a company named Total, so it is kept.
   if (last !== undefined && /^(grand )?(totals?|sum):?$/i.test(last.cells[0]!.trim())) {

@@ -22,8 +22,9 @@ export class KeyTemplate {
       throw new StoreError('STORE_INVALID_OPTIONS', `the key template '${template}' has a \${ without a field name and a closing }`)
     }
     if (this.#parts.length === 1) {
+      const [, field = 'id'] = /^[${]*(\w+)\}*$/.exec(template) ?? []
       throw new StoreError('STORE_INVALID_OPTIONS',
-        `the key template '${template}' names no field; write it in single quotes, so that the shell does not expand it: --key '\${id}'`)
+        `the key template '${template}' names no field; write \${...} around a field, in single quotes so that the shell does not expand it: --key '\${${field}}'`)
     }
   }
 
@@ -53,25 +54,32 @@ export function wrapperHint (fields: Row['fields']): string {
   return name === undefined ? '' : `. If the records are in ${quoted(name)}, extract them first, as in: jq -c '.[${quoted(name)}][]' FILE`
 }
 
-/** The only name that differs from `name` in case alone, as `ID` does from `id`. */
-function sameButForCase (names: readonly string[], name: string): string | undefined {
-  const similar = names.filter(other => other.toLowerCase() === name.toLowerCase())
+const isObject = (value: unknown): value is Row['fields'] => typeof value === 'object' && value !== null && !Array.isArray(value)
+
+/** The member with this name, or else the only one that differs from it in case alone, as `ID` does from `id`. */
+function memberNamed (object: Row['fields'], name: string): string | undefined {
+  if (Object.hasOwn(object, name)) return name
+  const similar = Object.keys(object).filter(other => other.toLowerCase() === name.toLowerCase())
   return similar.length === 1 ? similar[0] : undefined
 }
 
 /** A string as it is, and a number or boolean as it is spelled in the file. `a.b` is a nested field unless a field has that name. */
 export function fieldText ({ line, json, fields }: Row, name: string): string {
-  const own = Object.hasOwn(fields, name) ? name : sameButForCase(Object.keys(fields), name)
-  const path = own === undefined ? name.split('.') : [own]
+  const path: string[] = []
   let value: unknown = fields
-  for (const step of path) {
-    if (typeof value !== 'object' || value === null || Array.isArray(value) || !Object.hasOwn(value, step)) {
-      throw new InputError(line, `the key needs the field ${quoted(name)}, but the record has ${quotedList(Object.keys(fields)) || 'no fields'}${wrapperHint(fields)}`)
+  for (const step of memberNamed(fields, name) === undefined ? name.split('.') : [name]) {
+    const member = isObject(value) ? memberNamed(value, step) : undefined
+    if (member === undefined) {
+      const [holder, object] = path.length > 0 && isObject(value) ? [quoted(path.join('.')), value] : ['the record', fields]
+      throw new InputError(line, `the key needs the field ${quoted(name)}, but ${holder} has ${quotedList(Object.keys(object)) || 'no fields'}${wrapperHint(fields)}`)
     }
-    value = (value as Row['fields'])[step]
+    path.push(member)
+    value = (value as Row['fields'])[member]
   }
   if (typeof value === 'string') return value
   if (typeof value !== 'object') return path.reduce((text, step) => memberText(text, step)!, json)
   const kind = value === null ? 'null' : Array.isArray(value) ? 'an array' : 'an object'
-  throw new InputError(line, `the field ${quoted(name)} is ${kind}, but a key needs a string, a number or a boolean`)
+  const [inner] = isObject(value) ? Object.keys(value) : []
+  const hint = inner === undefined ? '' : `; a template can name a nested field, such as ${quoted(`\${${name}.${inner}}`)}`
+  throw new InputError(line, `the field ${quoted(name)} is ${kind}, but a key needs a string, a number or a boolean${hint}`)
 }

@@ -4,10 +4,12 @@
  * Owns nothing: the caller opens and closes the source.
  */
 import { StoreError } from '../errors.ts'
+import { isInternalKey } from '../protocol/internal-keys.ts'
+import { count } from '../words.ts'
 import { decode, encodingNamed, encodingOf, withUnixLines } from './decoding.ts'
 import { jsonRows } from './json-rows.ts'
-import { KeyTemplate } from './key-template.ts'
-import { checkSize, type InputRecord, isNative, keyedRecord, nativeRecord } from './records.ts'
+import { KeyTemplate, wrapperHint } from './key-template.ts'
+import { checkSize, type InputRecord, isNative, keyedRecord, nativeRecord, withNativeNames } from './records.ts'
 import type { Row } from './row.ts'
 
 /** Number of bytes from which the encoding, the format, the delimiter and the header are detected. */
@@ -49,23 +51,31 @@ export function readRecords (source: AsyncIterable<Uint8Array>, options: InputOp
   const encoding = options.encoding === undefined ? undefined : encodingNamed(options.encoding)
   const [template, fallback] = [options.key, options.defaultKey].map(text => text === undefined ? undefined : new KeyTemplate(text))
   const rows = rowsOf(source, { ...options, encoding }, template?.names ?? ['key', 'value'])
-  return recordsOf(rows, Buffer.from(options.prefix ?? ''), template, fallback)
+  return recordsOf(rows, Buffer.from(options.prefix ?? ''), template, fallback, options.note ?? (() => {}))
 }
 
 async function* recordsOf (
-  rows: AsyncIterable<Row>, prefix: Buffer, template: KeyTemplate | undefined, fallback: KeyTemplate | undefined
+  rows: AsyncIterable<Row>, prefix: Buffer, template: KeyTemplate | undefined, fallback: KeyTemplate | undefined, note: (text: string) => void
 ): AsyncGenerator<InputRecord> {
-  let count = 0
-  for await (const row of rows) {
-    if (count === 0 && !isNative(row)) template ??= fallback
+  let number = 0
+  let internal = 0
+  let firstHint = ''
+  for await (const given of rows) {
+    const row = template === undefined ? withNativeNames(given) : given
+    if (number === 0 && !isNative(row)) template ??= fallback
     // The last line of `coterie scan --json`.
-    if (template === undefined && row.fields.count === count && Object.keys(row.fields).length === 1) continue
-    count++
-    const plain = template === undefined ? nativeRecord(row, count === 1) : keyedRecord(row, template.keyOf(row, count))
+    if (template === undefined && row.fields.count === number && Object.keys(row.fields).length === 1) continue
+    if (++number === 1 && template !== undefined) firstHint = wrapperHint(row.fields)
+    const plain = template === undefined ? nativeRecord(row, number === 1) : keyedRecord(row, template.keyOf(row, number))
     const record = prefix.length === 0 ? plain : { ...plain, key: Buffer.concat([prefix, plain.key]) }
     checkSize(record)
-    yield record
+    // Scans of earlier versions list these. Written back without its TTL, a lock would be held for ever.
+    if (isInternalKey(record.key)) internal++
+    else yield record
   }
+  if (internal > 0) note(`skipped ${count(internal, 'internal record')} of locks, elections, jobs or services`)
+  if (number === 0) note('the input has no records')
+  if (number === 1 && firstHint !== '') note(`the whole input is one record${firstHint}`)
 }
 
 async function* rowsOf (source: AsyncIterable<Uint8Array>, options: InputOptions, names: readonly string[]): AsyncGenerator<Row> {
@@ -89,7 +99,7 @@ async function* rowsOf (source: AsyncIterable<Uint8Array>, options: InputOptions
       : sample
     // Loaded on demand, so that nodes and clients do not load the CSV parser.
     const { csvRows } = await import('./csv-rows.ts')
-    yield* csvRows(decode(all, { encoding, fallBack }), { sample: legible, delimiter, names, note })
+    yield* csvRows(decode(all, { encoding, fallBack }), { sample: legible, delimiter, names, isOptional: options.key === undefined && options.defaultKey !== undefined, note })
   } finally {
     await chunks.return(undefined)
   }

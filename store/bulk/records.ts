@@ -28,6 +28,17 @@ export const nativeFields = (key: Buffer, value: Buffer, ttlMs: number | undefin
 export const isNative = ({ fields }: Row): boolean =>
   fields.key !== undefined && fields.value !== undefined && Object.keys(fields).every(name => NATIVE_FIELDS.includes(name))
 
+/** Renames fields such as "Key" and "VALUE", if that puts the row in the native format. */
+export function withNativeNames (row: Row): Row {
+  if (isNative(row)) return row
+  const given = Object.keys(row.fields)
+  const names = given.map(name => NATIVE_FIELDS.find(native => native.toLowerCase() === name.toLowerCase()))
+  if (names.includes(undefined) || new Set(names).size < names.length) return row
+  const json = `{${given.map((name, index) => `"${names[index]!}":${memberText(row.json, name)!}`).join(',')}}`
+  const renamed = { line: row.line, json, fields: JSON.parse(json) as Row['fields'] }
+  return isNative(renamed) ? renamed : row
+}
+
 /** @param isFirst true if no record came before, so that the file may have another format @throws {InputError} */
 export function nativeRecord (row: Row, isFirst: boolean): InputRecord {
   const { line, json, fields } = row

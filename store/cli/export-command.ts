@@ -4,6 +4,7 @@
  * Owns: the output file, for the time of the command.
  */
 import { open, realpath, rename, rm, stat } from 'node:fs/promises'
+import { sep } from 'node:path'
 import { Exporter } from '../bulk/exporter.ts'
 import { nativeFields } from '../bulk/records.ts'
 import { count, duration, size } from '../words.ts'
@@ -39,6 +40,9 @@ export const exportCommand: Command = {
     const [path = '-'] = given.positionals
     // These names may lead to a file to which the shell appends, and which must not be replaced.
     const file = path === '/dev/stdout' || path === '/dev/fd/1' ? '-' : path
+    if (file === '' || file.endsWith('/') || file.endsWith(sep)) {
+      throw new UsageError(`'${visible(file)}' is not the name of a file`, 'give a name such as backup.jsonl, or - for standard output')
+    }
     if (OTHER_FORMATS.test(file)) {
       throw new UsageError(`an export is uncompressed JSON Lines, which '${visible(file)}' would not suggest`, 'name it *.jsonl, or pipe it, as in: coterie export | gzip > backup.jsonl.gz')
     }

@@ -51,7 +51,8 @@ export const importCommand: Command = {
     try {
       const records = readRecords(counting(input.stream, (chunk: Buffer) => { read.fileBytes += chunk.length }), {
         name: file,
-        key: given.text('key'),
+        // cmd.exe passes single quotes on, and they would become part of every key.
+        key: given.text('key')?.replace(/^'([^']*)'$/, '$1'),
         prefix: given.text('prefix'),
         format: given.text('format')?.toLowerCase(),
         delimiter: delimiter === 'tab' || delimiter === '\\t' ? '\t' : delimiter,

@@ -116,3 +116,9 @@ test('an export refuses a file name that promises another format, and a missing 
   expect(await run(['export', 'all.csv'])).toMatchObject({ code: 2, stderr: expect.stringContaining('JSON Lines') as string })
   expect(await run(['import', 'absent.jsonl'])).toMatchObject({ code: 1, stderr: expect.stringMatching(/^ENOENT: no such file/) as string })
 })
+
+test('the single quotes that cmd.exe passes on are not part of the keys, and an export to an empty name fails before it starts', async () => {
+  expect(await run(['import', '--key', '\'${id}\''], 'id,name\n7,Ada\n')).toMatchObject({ code: 0 })
+  expect((await db.keys().all()).map(String)).toEqual(['7'])
+  expect(await run(['export', ''])).toMatchObject({ code: 2, stderr: expect.stringContaining('is not the name of a file') as string })
+})

@@ -165,3 +165,33 @@ test.each([['[', '{"id":1},'], ['id,a\n', '1,x\n']])('streams an endless file th
   for await (const { key } of readRecords(endless(), { key: '${#}' })) if (key.toString() === '10000') break
   expect(chunks).toBeLessThan(8)
 })
+
+describe('mistakes that would go unnoticed', () => {
+  test('the native fields may have any letter case', async () => {
+    expect((await read('Key,VALUE,TtlMs\na,1,5\n')).records).toMatchObject([{ key: Buffer.from('a'), value: Buffer.from('1'), ttlMs: 5 }])
+    expect((await read('{"Key":"a","Value":1.10}')).pairs).toEqual([['a', '1.10']])
+    expect((await read('{"key":"a","Key":"b","Value":1}')).error?.code).toBe('STORE_INVALID_INPUT')
+  })
+
+  test('an error message that was saved in place of the data is refused, and an input without records gets a note', async () => {
+    for (const options of [{}, ID]) expect((await read('404: Not Found', options)).error?.message).toMatch(/^line 1: the input has no records.*"404: Not Found"/)
+    for (const file of ['', 'ID,name\n']) expect(await read(file, ID)).toMatchObject({ error: undefined, notes: ['the input has no records'] })
+  })
+
+  test('with numbered keys, notes show a missing header and a wrapped array', async () => {
+    expect((await read('ada,London\nbob,Paris\n', { key: '${#}' })).notes).toEqual(['line 1 is used as the header: "ada" and "London"'])
+    expect((await read('{"data":[{"id":1},{"id":2}]}', { key: '${#}' })).notes).toEqual([expect.stringMatching(/one record\. If the records are in "data"/)])
+  })
+
+  test('the record of a lock in an old scan is skipped', async () => {
+    expect(await read('{"key":"coterie.lock/{a}","value":"x"}\n{"key":"b","value":"y"}\n{"count":2}\n'))
+      .toMatchObject({ pairs: [['b', 'y']], error: undefined, notes: [expect.stringContaining('skipped 1 internal record')] })
+  })
+
+  test('nested fields match in any letter case, and errors lead to them', async () => {
+    const file = '{"_id":{"$oid":"65a"},"Address":{"Zip":1.0}}'
+    expect((await read(file, { key: '${_id.$oid}/${address.zip}' })).pairs[0]![0]).toBe('65a/1.0')
+    expect((await read(file, { key: '${_id}' })).error?.message).toContain('such as "${_id.$oid}"')
+    expect((await read(file, { key: '${address.city}' })).error?.message).toContain('but "Address" has "Zip"')
+  })
+})
