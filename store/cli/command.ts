@@ -72,12 +72,16 @@ export interface Setting {
   readonly name: string
   /** One text for each time that the option is given; none for a switch. */
   readonly values: readonly string[]
+  /** True for a switch that is set to false. @default false */
+  readonly isOff?: boolean
   readonly source: Source
+  /** The variable, or the key and its file, for messages. Absent for the command line. */
+  readonly origin?: string
 }
 
 /** Settings as arguments of a command line. */
-export const asArguments = (settings: readonly Setting[]): string[] =>
-  settings.flatMap(({ name, values }) => values.length === 0 ? [`--${name}`] : values.map(value => `--${name}=${value}`))
+const asArguments = (settings: readonly Setting[]): string[] =>
+  settings.flatMap(({ name, values, isOff }) => isOff === true ? [] : values.length === 0 ? [`--${name}`] : values.map(value => `--${name}=${value}`))
 
 export interface Command {
   readonly name: string
@@ -115,12 +119,15 @@ export class Arguments {
   readonly positionals: readonly string[]
   /** What was given, and where. */
   readonly settings: readonly Setting[]
+  /** About settings that are ignored, or probably not what was meant. */
+  readonly warnings: readonly string[]
   readonly #command: Command
   readonly #values: Readonly<Record<string, unknown>>
 
-  /** @param settings from other places than the command line @throws {UsageError} */
-  constructor (command: Command, args: readonly string[], settings: readonly Setting[] = []) {
+  /** @param settings options in addition to those in `args` @throws {UsageError} */
+  constructor (command: Command, args: readonly string[], settings: readonly Setting[] = [], warnings: readonly string[] = []) {
     this.#command = command
+    this.warnings = warnings
     const specs: OptionSpecs = { ...command.options, ...COMMON }
     const options = Object.fromEntries(Object.entries(specs)
       .map(([name, { type, multiple = false }]) => [name, { type, multiple, ...name === 'help' ? { short: 'h' } : {} }]))
@@ -130,21 +137,25 @@ export class Arguments {
     this.#values = values
     this.positionals = positionals
     const typed = Object.entries(values).filter(([name]) => settings.every(setting => setting.name !== name))
-    const textsOf = (value: unknown): string[] => value === true ? [] : [value].flat().map(String)
-    this.settings = [...typed.map(([name, value]): Setting => ({ name, values: textsOf(value), source: 'command line' })), ...settings]
+    const settingOf = ([name, value]: [string, unknown]): Setting => specs[name]?.type === 'boolean'
+      ? { name, values: [], isOff: !this.flag(name), source: 'command line' }
+      : { name, values: [value].flat().map(String), source: 'command line' }
+    this.settings = [...typed.map(settingOf), ...settings]
     if (this.flag('help')) return
     for (const token of tokens) if (token.kind === 'option') checkOption(command, specs, token)
     const [minimum, maximum] = command.positionals
     if (positionals.length >= minimum && positionals.length <= maximum) return
     const given = positionals.length === 1 ? '1 argument was given' : `${positionals.length} arguments were given`
     const [example] = command.examples ?? []
-    const next = maximum > 0 && positionals.length > maximum ? 'put quotation marks around a key or value that has spaces'
+    const tooMany = command.usage === '[file]' ? 'give one file at a time, in quotation marks if its path has spaces'
+      : 'put quotation marks around a key or value that has spaces'
+    const next = maximum > 0 && positionals.length > maximum ? tooMany
       : example === undefined ? undefined : `for example: ${example}`
     throw new UsageError(`expected: coterie ${command.name} ${command.usage}`.trimEnd() + `; ${given}`, next)
   }
 
   flag (name: string): boolean {
-    return this.#values[name] === true
+    return this.#values[name] === true || this.#values[name] === 'true'
   }
 
   text (name: string): string | undefined {
@@ -192,8 +203,8 @@ function checkOption (command: Command, specs: OptionSpecs, { name, rawName, val
       `coterie ${command.name} --help lists its options${key}`)
   }
   if (spec.type === 'boolean') {
-    if (value !== undefined) throw new UsageError(`${rawName} takes no value, and was given '${value}'`, `give ${rawName} without a value, or leave it out`)
-    return
+    if (value === undefined || value === 'true' || value === 'false') return
+    throw new UsageError(`${rawName} takes no value, and was given '${value}'`, `give ${rawName} without a value, or as ${rawName}=true or ${rawName}=false`)
   }
   const example = `--${name} <${spec.value ?? 'value'}>`
   if (value === undefined) throw new UsageError(`${rawName} needs a value`, `give it as ${example}`)

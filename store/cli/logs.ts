@@ -70,7 +70,8 @@ export function logOf (given: Arguments, terminal: Pick<Terminal, 'error' | 'int
   const format = choice(given, 'log', FORMATS) ?? (given.flag('json-log') ? 'json' : terminal.interactiveErrors === true ? 'text' : undefined)
   const write = (line: string): void => { terminal.error(line) }
   if (format === 'off') return { log: silentLog, narrates: false }
-  if (format === undefined && level === undefined && given.settings.every(({ source }) => source === 'command line')) return { log: createLineLog({ level: 'warn', write }), narrates: false }
+  const isConfigured = given.settings.some(({ name, source, isOff }) => source !== 'command line' && name !== 'config' && isOff !== true)
+  if (format === undefined && level === undefined && !isConfigured) return { log: createLineLog({ level: 'warn', write }), narrates: false }
   const create = format === 'text' ? createReadableLog : createJsonLog
   return { log: withNextSteps(create({ level: level ?? 'info', write })), narrates: true }
 }

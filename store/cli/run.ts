@@ -126,6 +126,8 @@ export async function run (args: readonly string[], terminal: Terminal): Promise
     return EXIT.usage
   }
   let command: Command | undefined
+  // The command line itself may be wrong, so the plain arguments count until they are parsed.
+  let json = rest.slice(0, rest.includes('--') ? rest.indexOf('--') : undefined).some(arg => arg === '--json' || arg === '--json=true')
   try {
     if (name === '--version' || name === '-v' || name === '-V' || name === 'version') {
       terminal.out(version())
@@ -142,25 +144,27 @@ export async function run (args: readonly string[], terminal: Terminal): Promise
       terminal.out(commandHelp(command, terminal.columns))
       return EXIT.ok
     }
+    json = given.flag('json')
+    // A node writes its warnings to its log.
+    if (command !== startCommand) for (const warning of given.warnings) terminal.error(`warning: ${warning}`)
     return await command.run(given, terminal)
   } catch (error) {
-    report(error, command, rest, terminal)
+    report(error, command, rest, json, terminal)
     return exitCodeOf(error)
   }
 }
 
 /**
  * Prints an error and what to do about it, on standard error. With `--json` also as the last line of standard output, where scripts look for the
- * answer. The command line itself may be wrong, so `--node` and `--json` are looked for in the plain arguments.
+ * answer. The command line itself may be wrong, so `--node` is looked for in the plain arguments.
  */
-function report (error: unknown, command: Command | undefined, args: readonly string[], terminal: Terminal): void {
+function report (error: unknown, command: Command | undefined, args: readonly string[], json: boolean, terminal: Terminal): void {
   const node = args.flatMap((arg, index) => arg === '--node' ? args.slice(index + 1, index + 2) : arg.startsWith('--node=') ? [arg.slice(7)] : [])[0]
   const next = nextStep(error, { command: command?.name ?? '<command>', node: visible(node ?? DEFAULT_ADDRESS) })
   const where = command === undefined ? 'coterie' : `coterie ${command.name}`
   terminal.error(visibleLines(error instanceof UsageError ? `${where}: ${error.message}` : describe(error)))
   terminal.error(visibleLines(`next: ${next}`))
-  const end = args.indexOf('--')
-  if (!(end < 0 ? args : args.slice(0, end)).includes('--json')) return
+  if (!json) return
   const { definite, waitingFor, version: found } = error as { definite?: unknown, waitingFor?: readonly unknown[], version?: unknown }
   // Fields that a command adds to its errors, such as how much it has imported.
   const { details } = error as { details?: object }

@@ -13,64 +13,11 @@ import type { KillableNode } from '../start.ts'
 import type { NodeOptions } from '../node/options.ts'
 import type { Commands } from '../commands/command.ts'
 import { list } from '../words.ts'
-import { type Arguments, codeOf, type Command, DEFAULT_ADDRESS, describe, EXIT, type Terminal, UsageError } from './command.ts'
+import { type Arguments, codeOf, type Command, DEFAULT_ADDRESS, describe, EXIT, type Terminal } from './command.ts'
 import { loadCommands } from './commands-file.ts'
+import { addressWarnings, checkRepair, directoryOf, namingOrigin, startOptions } from './start-options.ts'
 import { jsonLine } from './text.ts'
 import { NODE_TLS_OPTIONS, tlsOf } from './tls-options.ts'
-
-/** Reads tags from their command-line form `name=value`. @throws {UsageError} */
-export function parseTags (tags: readonly string[]): Record<string, string> {
-  return Object.fromEntries(tags.map(tag => {
-    const equals = tag.indexOf('=')
-    if (equals < 1) throw new UsageError(`--tag must be name=value, not '${tag}'`, 'give it as --tag rack=12')
-    return [tag.slice(0, equals), tag.slice(equals + 1)]
-  }))
-}
-
-/** Leaves out options that were not given, so that the node's own defaults apply. */
-const present = <T extends object>(values: { [Name in keyof T]: T[Name] | undefined }): Partial<T> =>
-  Object.fromEntries(Object.entries(values).filter(([, value]) => value !== undefined)) as Partial<T>
-
-function standIn (given: Arguments): NonNullable<NodeOptions['standIn']> {
-  const port = given.integer('stand-in-port')
-  return port === undefined ? given.flag('stand-in') : { port }
-}
-
-function nodeOptions (given: Arguments): NodeOptions {
-  const directory = given.text('directory')
-  if (directory === undefined) {
-    throw new UsageError('--directory is required: the directory where this node keeps its data',
-      'start a cluster of one node with coterie start --directory data --found; coterie start --help has examples with more nodes')
-  }
-  return {
-    listen: given.text('listen') ?? DEFAULT_ADDRESS,
-    directory,
-    seeds: given.texts('seed'),
-    found: given.flag('found'),
-    tags: parseTags(given.texts('tag')),
-    standIn: standIn(given),
-    allowedOrigins: given.texts('allow-origin'),
-    http: given.text('http') === 'off' ? false : given.text('http') === 'on' ? true : given.text('http') ?? true,
-    replication: present<NonNullable<NodeOptions['replication']>>({ rereplicateAfterMs: given.time('rereplicate-after', 'rereplicate-after-ms') }),
-    membership: present<NonNullable<NodeOptions['membership']>>({
-      preset: given.text('preset') as 'lan' | undefined,
-      joinTimeoutMs: given.time('join-timeout', 'join-timeout-ms')
-    }),
-    ...present<Pick<NodeOptions, 'advertise' | 'clusterName' | 'expect' | 'partitions' | 'replicas' | 'zone' | 'weight' | 'role' | 'durability' | 'commandTimeoutMs' | 'connectionsMax'>>({
-      advertise: given.text('advertise'),
-      clusterName: given.text('cluster'),
-      expect: given.integer('expect'),
-      partitions: given.integer('partitions'),
-      replicas: given.integer('replicas'),
-      zone: given.text('zone'),
-      weight: given.integer('weight'),
-      role: given.text('role') as 'voter' | undefined,
-      durability: given.text('durability') as 'sync' | undefined,
-      commandTimeoutMs: given.time('command-timeout'),
-      connectionsMax: given.integer('connections-max')
-    })
-  }
-}
 
 /**
  * Prints one line for each event of the node. Programs read these lines, so their text stays as it is: whatever else there is to say goes to the log.
@@ -136,18 +83,18 @@ class Reporter {
 const loadNode = async () => await import('../start.ts')
 
 async function start (given: Arguments, terminal: Terminal): Promise<number> {
-  const options = nodeOptions(given)
-  const repair = given.flag('repair')
-  // With an empty directory, a founder would found another cluster.
-  if (repair && (options.found === true || given.texts('seed').length === 0)) {
-    throw new UsageError('--repair needs a --seed, and no --found', 'name a member of the cluster with --seed host:port: the node gets its data again from the others')
-  }
+  const { log } = namingOrigin(given, () => logOf(given, terminal))
+  // An ignored variable may be the reason for one of the errors below.
+  for (const warning of given.warnings) log.warn({}, warning)
+  const options = { directory: directoryOf(given), ...startOptions(given) }
+  for (const warning of addressWarnings(options)) log.warn({}, warning)
+  checkRepair(given)
   const file = given.text('commands')
   const commands = file === undefined ? {} : await loadCommands(file)
   try {
     return await run(given, options, commands, terminal)
   } catch (error) {
-    if (!repair || codeOf(error) !== 'STORE_DIRECTORY_DAMAGED') throw error
+    if (!given.flag('repair') || codeOf(error) !== 'STORE_DIRECTORY_DAMAGED') throw error
     terminal.error(`${describe(error)}; moved to ${(await loadNode()).setAside(options.directory)}, starting as a new store`)
     return await run(given, options, commands, terminal)
   }

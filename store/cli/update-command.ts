@@ -7,7 +7,7 @@ import type { Metadata } from '../../membership/model/configuration.ts'
 import { checkMetadata } from '../../membership/model/options.ts'
 import { type Arguments, CLIENT_OPTIONS, type Command, EXIT, UsageError } from './command.ts'
 import { askNodes, reach } from './connection.ts'
-import { parseTags } from './start-command.ts'
+import { parseTags } from './start-options.ts'
 import { jsonLine } from './text.ts'
 
 /** Reads the changes from the command line. @throws {UsageError}; {MembershipError} MEMBERSHIP_INVALID_OPTIONS */
