@@ -39,7 +39,8 @@ export async function runFoundingScenario (seed: number): Promise<FoundingResult
   const late = size > 1 && random.chance(0.6) ? 1 + random.below(8) : 0
   const everybody = range(size + late)
   // The order of addresses is that of store ids, which decides who proposes. Seeds and late processes may be anywhere in it.
-  const addresses = everybody.map(index => ({ address: addressOf(index), rank: random.next() })).sort((a, b) => a.rank - b.rank).map(({ address }) => address)
+  const addresses = everybody.map(index => ({ address: addressOf(index), rank: random.next() }))
+    .sort((a, b) => a.rank - b.rank).map(({ address }) => address)
   // With a single seed nobody could tell that one of the cluster, when its disk is lost.
   const listed = addresses.slice(0, random.chance(0.3) ? size : Math.min(size, 2 + random.below(3)))
   if (size > 2 && random.chance(0.2)) listed.push(NOWHERE)
