@@ -19,7 +19,7 @@ import type { Database, Environment, Transport } from './environment/environment
 import { MembershipError } from './environment/errors.ts'
 import { checkEnvironment, optionChecks } from './environment/option-checks.ts'
 import { openDespiteFakeTimers, withSystem } from './environment/system.ts'
-import { emitGuarded, guardedLog } from './environment/user-callbacks.ts'
+import { emitGuarded, withGuardedLog } from './environment/user-callbacks.ts'
 import { whenAborted } from './environment/when-aborted.ts'
 import { factoryChecks } from './factories.ts'
 import { leaveTimeout } from './leaving/leaving.ts'
@@ -71,9 +71,8 @@ function resolveComponents<State> (components: MembershipComponents<State>): Res
   record(components.environment, 'environment')
   const given = withSystem(components.environment)
   checkEnvironment(given, 'environment.')
-  const { clock, random, transport, lookup } = given
-  const log = guardedLog(given.log)
-  const environment = log === given.log ? given : { ...given, clock, random, transport, log, lookup }
+  const environment = withGuardedLog(given)
+  const { transport, lookup } = environment
   object<Transport>(transport, 'environment.transport', 'a transport, such as createWebSocketTransport() returns', ['send', 'sendToAll', 'receive', 'onLink'])
   if (lookup != null) callable(lookup, 'environment.lookup', 'looks up the addresses of a host')
   if (storage != null) object<Database>(storage, 'storage', 'an abstract-level database', ['get', 'getMany', 'batch'])

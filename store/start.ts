@@ -8,6 +8,7 @@ import { resolve } from 'node:path'
 import { StandIn } from '../membership/detection/stand-in/stand-in.ts'
 import type { Log, Transport } from '../membership/environment/environment.ts'
 import { createJsonLog, createRealClock, createSystemRandom } from '../membership/environment/system.ts'
+import { guardedLog } from '../membership/environment/user-callbacks.ts'
 import { parseAddress } from '../membership/environment/address.ts'
 import { latestTls } from '../membership/transport/tls.ts'
 import { createWebSocketTransport } from '../membership/transport/websocket.ts'
@@ -90,7 +91,8 @@ export function createNode (options: NodeOptions, parts: NodeParts = {}): Killab
   const given = resolveParts(parts)
   const { listen, directory, connectionsMax, allowedOrigins, standIn, http, ...resolved } = resolveNodeOptions(options)
   const { bytesInFlightMax, answerBytesMax } = resolveNodeOptions(withMemoryDefaults(options))
-  const { storage = levelStorage, log = createJsonLog({ level: 'warn' }), detector, broadcaster, placement, commands } = given
+  const { storage = levelStorage, detector, broadcaster, placement, commands } = given
+  const log = guardedLog(given.log ?? createJsonLog({ level: 'warn' }))
   const fold = given.fold ?? foldOf(placement)
   if (given.transport !== undefined) takeTransport(given.transport, options, given)
   tryFactories(given)

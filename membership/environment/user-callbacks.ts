@@ -1,15 +1,15 @@
 /**
- * Calls the application's log and event listeners so that their errors cannot interrupt a protocol step or end the process. All nodes of a cluster
+ * Calls the application's log, listeners and handlers so that their errors cannot interrupt a protocol step or end the process. All nodes of a cluster
  * run the same code and see the same events, so one bug would otherwise end them together.
  *
  * Owns nothing.
  */
 import type { EventEmitter } from 'node:events'
-import type { Log } from './environment.ts'
+import type { Environment, Log } from './environment.ts'
 import { silentLog } from './system.ts'
 
 /** Calls a function, which may be async, and passes its error to `failed`. */
-function attempt (call: () => unknown, failed: (error: unknown) => void): void {
+export function attempt (call: () => unknown, failed: (error: unknown) => void): void {
   try {
     const result = call()
     if (typeof (result as PromiseLike<unknown> | undefined)?.then === 'function') (result as PromiseLike<unknown>).then(undefined, failed)
@@ -36,9 +36,18 @@ export function guardedLog (log: Log): Log {
   return safe
 }
 
+/** Returns the environment with a log that never throws. */
+export function withGuardedLog<Given extends Pick<Environment, 'log'> & Partial<Environment>> (given: Given): Given {
+  const log = guardedLog(given.log)
+  if (log === given.log) return given
+  // The environment may be an instance of a class, whose getters and methods a spread would lose.
+  const { clock, random, transport, lookup } = given
+  return { ...given, clock, random, transport, log, storage: given.storage?.bind(given), lookup }
+}
+
 /** Like `emitter.emit`, but a listener that throws or rejects is logged, and the other listeners still run. */
-export function emitGuarded (emitter: Pick<EventEmitter, 'rawListeners'>, event: string | symbol, values: readonly unknown[], log: Log): boolean {
-  const listeners = emitter.rawListeners(event)
-  for (const listener of listeners) attempt(() => Reflect.apply(listener, emitter, values), error => { log.error({ error, event }, 'a listener failed') })
-  return listeners.length > 0
+export function emitGuarded (emitter: Pick<EventEmitter, 'rawListeners'>, event: string, values: readonly unknown[], log: Log): void {
+  for (const listener of emitter.rawListeners(event)) {
+    attempt(() => Reflect.apply(listener, emitter, values), error => { log.error({ error, event }, 'a listener failed') })
+  }
 }

@@ -13,6 +13,7 @@ import type { AddressInfo, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { type WebSocket, WebSocketServer } from 'ws'
 import type { CancelTimer, Clock, Log } from '../environment/environment.ts'
+import { attempt } from '../environment/user-callbacks.ts'
 import { TransportError } from '../environment/errors.ts'
 import { socketsMax } from './descriptor-limit.ts'
 import { Pipelines, requestsUpgradingAt } from './http-requests.ts'
@@ -267,8 +268,13 @@ export class Listener {
     }
     this.#responses.add(response)
     response.once('close', () => { this.#responses.delete(response) })
-    if (this.#options.onHttpRequest === undefined) response.writeHead(404).end()
-    else this.#options.onHttpRequest(request, response)
+    const { onHttpRequest } = this.#options
+    if (onHttpRequest === undefined) { response.writeHead(404).end(); return }
+    attempt(() => onHttpRequest(request, response), error => {
+      this.#log.error({ error }, 'the handler of an HTTP request failed')
+      if (response.headersSent) response.destroy()
+      else response.writeHead(500).end()
+    })
   }
 
   #upgrade (request: IncomingMessage, socket: Duplex, head: Buffer): void {

@@ -28,7 +28,7 @@ import { BUILT_IN, type IncrementInput, type TouchInput } from '../protocol/buil
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../checks.ts'
 import { StoreError } from '../errors.ts'
-import { batchOptions, ChainedBatch } from './chained-batch.ts'
+import { ChainedBatch } from './chained-batch.ts'
 import { type ClearOptions, clearRange } from './clear.ts'
 import { type CommandEntry, runCommand, type RunOptions } from './commands.ts'
 import type { CoordinationComponents, Lock, LockOptions, OnceOptions, Turn } from './coordination.ts'
@@ -612,7 +612,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
 
   _batch (entries: readonly BatchEntry[], options?: ByteWriteOptions): Promise<void> {
     for (const entry of entries) if (entry.type === 'put') this.#heedObjects(entry.key, entry.value)
-    return writeBatch(this.#open(), entries, batchOptions(options ?? {}))
+    return writeBatch(this.#open(), entries, options)
   }
 
   _chainedBatch (): ChainedBatch<this, K, V> {

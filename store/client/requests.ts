@@ -192,13 +192,8 @@ export async function writeOne (runner: Runner, operation: Operation, options?: 
 /** Writes a batch, atomically within each partition. @throws one error for all partitions, definite only if nothing was written in any of them */
 export async function writeBatch (runner: Runner, entries: readonly BatchEntry[], options?: ByteWriteOptions): Promise<void> {
   refuseMisspelt(options)
-  // abstract-level copies the options of a batch into each of its operations, but not those of a chained batch's `write()`.
-  const { ifVersion, ifAbsent, ttlMs, keepTtl } = options ?? {}
-  const shared = ifVersion ?? ifAbsent ?? ttlMs ?? keepTtl
-  const operations = entries.map(given => {
-    const entry = shared === undefined ? given : { ifVersion, ifAbsent, ttlMs, keepTtl, ...given }
-    return entry.type === 'put' ? putOf(entry.key, entry.value, entry) : delOf(entry.key, entry)
-  })
+  // The caller's operations already have the conditions and TTL of the batch. Those that a hook added must not get them (chained-batch.ts).
+  const operations = entries.map(entry => entry.type === 'put' ? putOf(entry.key, entry.value, entry) : delOf(entry.key, entry))
   const groups = groupWrites(operations, key => runner.router.partitionOf(key), options)
   if (groups.length === 0) return
   // All partitions are waited for, so that nothing is under way any more when the caller is told.

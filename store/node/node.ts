@@ -9,6 +9,7 @@
  */
 import { EventEmitter } from 'node:events'
 import type { Optional } from '../../membership/environment/checks.ts'
+import { emitGuarded, withGuardedLog } from '../../membership/environment/user-callbacks.ts'
 import type { ClusterId, Configuration, Metadata, StoreId } from '../../membership/model/configuration.ts'
 import { type BroadcasterFactory, type Database, type Environment, type Fold, Membership, MembershipError, phiAccrual, type ViewChange } from '../../membership/index.ts'
 import { checkMetadata } from '../../membership/model/options.ts'
@@ -117,8 +118,9 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   constructor (components: NodeComponents, options: NodeOptions) {
     super()
     refuseUnknownNames(components ?? null, COMPONENT_NAMES, 'component')
-    const { environment, bootId, syncEarlier, checkStorage, guardDirectory, lockStore, diskGauge } = components
-    checkNodeEnvironment(environment)
+    const { bootId, syncEarlier, checkStorage, guardDirectory, lockStore, diskGauge } = components
+    checkNodeEnvironment(components.environment)
+    const environment = withGuardedLog(components.environment)
     const { detector, broadcaster, fold = createAgreedStateFold(), commands = {} } = resolveParts({
       detector: components.detector, broadcaster: components.broadcaster, fold: components.fold, commands: components.commands
     } as NodeParts)
@@ -160,6 +162,11 @@ export class StoreNode extends EventEmitter<NodeEvents> {
         else await this.#started().undo()
       }
     }, this.#options)
+  }
+
+  /** Emits an event. A listener that throws or rejects is logged, and interrupts neither the node nor the other listeners. */
+  #emit<Name extends keyof NodeEvents> (name: Name, ...values: NodeEvents[Name]): void {
+    emitGuarded(this as EventEmitter, name, values, this.#environment.log)
   }
 
   /** @throws {StoreError} STORE_CLOSED before start() */
@@ -212,7 +219,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       this.#opening = this.#open(throwIfEnded)
       await this.#opening.finally(() => { this.#opening = undefined })
       throwIfEnded()
-      this.emit('opened')
+      this.#emit('opened')
       await this.#startMembership(ending)
       if (this.#foreign !== undefined) throw this.#foreign
     } catch (error) {
@@ -319,12 +326,12 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       },
       clock: environment.clock,
       log: environment.log,
-      left: () => { this.emit('left') },
+      left: () => { this.#emit('left') },
       close: () => this.close(),
-      failed: error => { this.emit('failed', error) }
+      failed: error => { this.#emit('failed', error) }
     })
     host.start()
-    this.#progress = new ProgressReporter(environment.clock, host, status => { this.emit('progress', status) })
+    this.#progress = new ProgressReporter(environment.clock, host, status => { this.#emit('progress', status) })
     this.#progress.start()
     const { clusterId } = identity
     this.#service.start(host, clusterId === undefined ? undefined : { clusterId: clusterId as ClusterId, clusterName })
@@ -357,7 +364,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     void this.#identity!.update({ clusterId: configuration.clusterId, addresses: addresses.slice(0, 128) })
     this.#service.changeView(configuration, state)
     this.#applyPlacement(configuration, state, before)
-    this.emit('view-change', change)
+    this.#emit('view-change', change)
     if (state.placement === undefined) {
       this.#state = 'waiting'
       this.#formation.waits(configuration, state.expect)
@@ -368,11 +375,11 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       const moves = plan(before, state.placement)
       this.#plans.set(configuration.epoch, { moves: moves.moves.length, lowerBound: moves.lowerBound })
       for (const epoch of this.#plans.keys()) if (this.#plans.size > PLANS_MAX) this.#plans.delete(epoch)
-      this.emit('rebalance', { configuration, plan: moves })
+      this.#emit('rebalance', { configuration, plan: moves })
     }
     if (this.#state !== 'ready') {
       this.#state = 'ready'
-      this.emit('ready')
+      this.#emit('ready')
     }
   }
 
@@ -451,7 +458,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     this.#formation.stop()
     void this.#host?.stop()
     void this.#membership?.close()
-    this.emit('failed', error)
+    this.#emit('failed', error)
   }
 
   /**
