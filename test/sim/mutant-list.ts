@@ -826,7 +826,7 @@ export const MUTANTS: readonly Mutant[] = [
     find: 'if (result === undefined) this.#again(job)', replace: 'if (failed) this.#finish(job, { kind: \'ran\', outcome, seq: 0 })\n      else if (result === undefined) this.#again(job)'
   },
   {
-    name: 'a process that missed configurations goes on as the owner', rule: 'T1', file: 'store/service/tenures.ts', test: TENURES,
+    name: 'a process that missed configurations goes on as the owner', rule: 'T1', file: 'store/service/tenures.ts', test: LEASES,
     find: 'if (!follows || !isSame) this.#forget()',
     replace: 'if (!isSame) this.#forget()'
   },
@@ -836,7 +836,7 @@ export const MUTANTS: readonly Mutant[] = [
     replace: 'next?.id !== self.id'
   },
   {
-    name: 'the proof of a keeper begins when it is answered', rule: 'T2', file: 'store/service/tenures.ts', test: TENURES,
+    name: 'the proof of a keeper begins when it is answered', rule: 'T2', file: 'store/service/tenures.ts', test: LEASES,
     find: 'this.#keeper.confirmed(input.asked)',
     replace: 'this.#keeper.confirmed(at)'
   },
@@ -846,7 +846,7 @@ export const MUTANTS: readonly Mutant[] = [
     replace: 'shareOf(leaseMs), this.#asked === undefined ? 0 : Infinity)'
   },
   {
-    name: 'a keeper gives time to those who have not heard of the latest configuration', rule: 'T3', file: 'store/service/tenures.ts', test: TENURES,
+    name: 'a keeper gives time to those who have not heard of the latest configuration', rule: 'T3', file: 'store/service/tenures.ts', test: LEASES,
     find: 'epoch < division.epoch ? undefined : division',
     replace: 'division'
   },

@@ -81,6 +81,7 @@ describe('the store keeps the states', () => {
     await simulation.settle(first.close())
     expect(await nodes.add(nodes.open(1), 1)).toEqual([2])
     cluster.crash(1)
+    await simulation.run({ untilMs: simulation.nowMs + 30_000, until: () => cluster.nodes.get(2)!.status().members === 2, everyMs: 100 })
     expect(await nodes.add(nodes.open(2), 0)).toEqual([0])
     expect(lossesIn(nodes.log)).not.toEqual([])
   })
