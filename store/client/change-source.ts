@@ -4,20 +4,17 @@
  * Owns nothing.
  */
 import { StoreError } from '../errors.ts'
-import type { ChangedEntry, WatchSpec } from '../protocol/client-messages.ts'
+import type { WatchSpec } from '../protocol/client-messages.ts'
 import { checkKey } from './requests.ts'
 import type { Runner } from './runner.ts'
+import { pollChanges } from './watch.ts'
 import type { WatchScope } from './watch-cursor.ts'
 
 /** The name of the client's method that returns its `ChangeSource`. */
 export const CHANGE_SOURCE = Symbol('changeSource')
 
-/** The changes up to the position `upTo`. `seq` is the commit index of the partition. */
-export interface Changes {
-  readonly entries: readonly ChangedEntry[]
-  readonly upTo: number
-  readonly seq: number
-}
+/** `seq` is the commit index of the partition. */
+export type Changes = Awaited<ReturnType<typeof pollChanges>>
 
 export interface ChangeSource {
   /** A random id for shared polls. */
@@ -37,10 +34,6 @@ export function changeSource (runner: Runner, id: string): ChangeSource {
       checkKey(prefix)
       return { clusterId: router.view.clusterId, prefix, partitions: router.partitionsOfPrefix(prefix) }
     },
-    poll: async (partition, watch, signal) => {
-      const response = await runner.perform({ kind: 'watch', watch }, partition, 0, { signal })
-      if (response.kind !== 'changes') throw new Error(`a watch was answered by '${response.kind}'`)
-      return response
-    }
+    poll: (partition, watch, signal) => pollChanges(runner, partition, watch, { signal })
   }
 }

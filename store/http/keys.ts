@@ -10,11 +10,13 @@ import type { IncomingMessage } from 'node:http'
 import type { Clock } from '../../membership/environment/environment.ts'
 import { whenAborted } from '../../membership/environment/when-aborted.ts'
 import type { Client } from '../client/client.ts'
+import type { VersionedEntry } from '../client/versions.ts'
 import { StoreError } from '../errors.ts'
 import { millisecondsOf } from '../text-forms.ts'
 import { answer, HttpRefusal, percentDecoded, requireParameters, writeHead } from './answers.ts'
 import { ByteBudget } from './byte-budget.ts'
 import { entityTag, Preconditions, requestedRange } from './conditions.ts'
+import { SharedReads } from './shared-reads.ts'
 import type { Transfer } from './transfer.ts'
 
 export const KEY_METHODS = Object.freeze(['GET', 'HEAD', 'PUT', 'DELETE'])
@@ -52,6 +54,7 @@ export class KeyRoutes {
   readonly #closing: AbortSignal
   readonly #uploads: ByteBudget
   readonly #downloads: ByteBudget
+  readonly #reads = new SharedReads<VersionedEntry<Buffer> | undefined>()
 
   constructor ({ connect, clock, closing }: KeyRoutesComponents, limits: { readonly uploadBytesMax: number, readonly downloadBytesMax: number }) {
     this.#connect = connect
@@ -81,7 +84,9 @@ export class KeyRoutes {
   }
 
   async #read (key: Buffer, { request: { method, headers }, signal }: Transfer): Promise<Representation> {
-    const entry = await (await this.#connect()).getEntry(key, { signal })
+    if (signal.aborted) throw new StoreError('STORE_ABORTED', 'the connection was closed')
+    const client = await this.#connect()
+    const entry = await this.#reads.read(key.toString('latin1'), () => client.getEntry(key))
     if (entry === undefined) throw new HttpRefusal(404, 'NOT_FOUND', 'The key has no value.')
     const { value, version } = entry
     const etag = entityTag(version)

@@ -81,6 +81,9 @@ function responseTo (request: number, cluster: number, answer: Answer): NodeResp
 /** Approximate bytes of memory that each operation of a batch takes besides its key and value. The first one is part of the request. */
 const OPERATION_BYTES = 450
 
+/** Ranges and prefixes count only beyond this length. Short ones are covered by the limits on the number of requests. */
+const FREE_BYTES = 256
+
 const NO_VALUE = new Uint8Array(0)
 
 /** Replaces values by empty ones: the client only wants to know which keys have one. */
@@ -96,7 +99,8 @@ function bytesOf (request: Serving): number {
     }
     case 'read': return request.keys.reduce((sum, key) => sum + key.length, 0)
     case 'run': return request.tag.length + request.input.length
-    default: return 0
+    case 'scan': return Math.max(0, request.scan.from.length + (request.scan.to?.length ?? 0) - FREE_BYTES)
+    case 'watch': return Math.max(0, request.watch.prefix.length + (request.watch.shared?.prefixes.length ?? 0) - FREE_BYTES)
   }
 }
 

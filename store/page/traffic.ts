@@ -41,7 +41,7 @@ export class TrafficCharts {
 
   constructor (rates: HTMLElement, times: HTMLElement) {
     this.#rates = chart(rates, 'per second', rate, [['reads', '--read'], ['writes', '--write'], ['errors', '--bad']])
-    this.#times = chart(times, 'slowest node', duration, [['half take up to', '--read'], ['99 % take up to', '--write']])
+    this.#times = chart(times, 'slowest node', duration, [['p50', '--read'], ['p99', '--write']])
     const resize = (): void => {
       this.#rates.setSize({ width: rates.clientWidth, height: HEIGHT_PX })
       this.#times.setSize({ width: times.clientWidth, height: HEIGHT_PX })

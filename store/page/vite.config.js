@@ -6,5 +6,18 @@ export default defineConfig({
   root: fileURLToPath(new URL('.', import.meta.url)),
   base: './',
   logLevel: 'warn',
-  build: { outDir: '../../dist/store/page', emptyOutDir: true, assetsInlineLimit: 0, modulePreload: false, target: 'es2022' }
+  // Browsers send an Origin header for module scripts and for `crossorigin`. A node would refuse it behind a proxy that replaces the Host header.
+  plugins: [{
+    name: 'classic-script',
+    transformIndexHtml: { order: 'post', handler: html => html.replaceAll(' crossorigin', '').replaceAll('type="module"', 'defer') }
+  }],
+  build: {
+    outDir: '../../dist/store/page',
+    emptyOutDir: true,
+    assetsInlineLimit: 0,
+    modulePreload: false,
+    cssCodeSplit: false,
+    target: 'es2022',
+    rollupOptions: { output: { format: 'iife' } }
+  }
 })

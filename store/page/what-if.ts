@@ -35,7 +35,7 @@ export class WhatIf {
           <label>crash <select name="remove">${options}</select></label>
           <label>drain <select name="drain">${options}</select></label>
           <label>double the weight of <select name="double">${options}</select></label>
-          <button>Work it out</button>
+          <button>Preview</button>
         </form>
         <div aria-live="polite">${this.#result()}</div>
       </div>`

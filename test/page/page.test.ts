@@ -56,6 +56,14 @@ describe.skipIf(CHROMIUM === undefined)('the page', () => {
     expect(await page.locator('#members tbody tr').count()).toBe(3)
   })
 
+  test('shows the live data, used disk space and free disk space of each member', async () => {
+    const cells = async (selector: string): Promise<string[]> => (await page.locator(selector).allTextContents()).map(cell => cell.trim())
+    const first = (await cells('#members thead th')).indexOf('live data')
+    expect((await cells('#members thead th')).slice(first, first + 3)).toEqual(['live data', 'disk used', 'disk free'])
+    await expect.poll(async () => (await cells('#members tbody tr:first-child > *')).slice(first, first + 3), PATIENCE)
+      .toEqual(new Array(3).fill(expect.stringMatching(/^[\d.,]+ (bytes|B|[KMGT]iB)$/)))
+  })
+
   test('tells with the arrow keys who holds a partition', async () => {
     await page.focus('#ring')
     await page.keyboard.press('ArrowRight')

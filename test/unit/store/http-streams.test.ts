@@ -7,6 +7,7 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest'
+import { CHANNELS } from '../../../membership/environment/environment.ts'
 import { silentLog } from '../../../membership/environment/system.ts'
 import { type Client, connect } from '../../../store/client/client.ts'
 import { CHANGE_SOURCE, type ChangeSource } from '../../../store/client/change-source.ts'
@@ -17,8 +18,10 @@ import { ChangeRoutes, STREAMS_MAX } from '../../../store/http/changes.ts'
 import { HEARTBEAT_MS, ID_EVERY_MS } from '../../../store/http/event-stream.ts'
 import { Transfer } from '../../../store/http/transfer.ts'
 import type { WatchSpec } from '../../../store/protocol/client-messages.ts'
+import { clusterNumber } from '../../../store/protocol/cluster-number.ts'
 import { packPrefixes } from '../../../store/protocol/prefix-list.ts'
 import { type KillableNode, startNode } from '../../../store/start.ts'
+import { frame, Stranger } from '../../bad-input/stranger.ts'
 import { ManualClock } from '../client-fixture.ts'
 
 const PARTITIONS = 8
@@ -110,14 +113,16 @@ async function open (query: string, headers: Record<string, string> = {}): Promi
   return reader
 }
 
-/** Writes one partition until its log has dropped its beginning. */
+/** Writes a key until the log has dropped what follows a cursor, slowly enough for the shared poll to keep up. */
 async function outrun (key: string, cursor: string, prefix: string): Promise<void> {
-  await expect.poll(async () => {
-    await Promise.all(Array.from({ length: 2 * LOG_ENTRIES }, () => db.put(key, 'x')))
-    await db.put(`${prefix}mark`, 'x')
+  for (;;) {
+    const versions = await Promise.all(Array.from({ length: LOG_ENTRIES / 4 }, () => db.putEntry(key, 'x')))
+    const least = Math.max(...versions) - LOG_ENTRIES / 4
+    await expect.poll(() => [...polls].some(({ shared, after }) => shared !== undefined && after >= least), SOON).toBe(true)
     const watch = db.watch(prefix, { since: cursor })
-    return await watch.next().then(() => watch.return(), (error: StoreError) => error.code)
-  }, SOON).toBe('WATCH_TOO_OLD')
+    const outcome = await watch.next().then(() => watch.return(), (error: StoreError) => error.code)
+    if (typeof outcome === 'string') return expect(outcome).toBe('WATCH_TOO_OLD')
+  }
 }
 
 test('all streams share one waiting poll per partition, and each gets its own changes once and in order', async () => {
@@ -154,6 +159,23 @@ test('a leader keeps one shared poll per id, and sends it no values', async () =
   }
 })
 
+test('waiting polls with long prefixes count against the memory limit of their node', async () => {
+  const small = await startNode({ directory: `${directory}-small`, found: true, partitions: 1, bytesInFlightMax: 10_000 }, { log: silentLog })
+  const stranger = await Stranger.connect(small.address)
+  const client = await connect([small.address])
+  try {
+    await client.put('key', 'x')
+    const watch = { prefix: Buffer.alloc(4000, 'p'), after: 0, waitMs: 60_000, bytesMax: 1000 }
+    stranger.send(frame(CHANNELS.client, ...[1, 2, 3].map(request => ({ kind: 'watch', request, cluster: clusterNumber(client.view!.clusterId), partition: 0, watch }))))
+    expect(await stranger.answer(3)).toMatchObject({ code: 'STORE_OVERLOADED' })
+  } finally {
+    stranger.close()
+    await client.close()
+    await small.close()
+    await rm(`${directory}-small`, { recursive: true })
+  }
+})
+
 test('an id follows the last event, and Last-Event-ID wins over ?since=', async () => {
   const query = `prefix=job&since=${(await open('prefix=job')).ids[0]}`
   const first = await open(query)
@@ -179,6 +201,8 @@ test('a cursor of a watch resumes in the middle of a batch', async () => {
 test('a cursor that is too old gets 410, and the heartbeat of a quiet stream has one that is not', async () => {
   const quiet = await open('prefix=%7Bq%7Dquiet')
   const [old] = quiet.ids
+  await db.put('{q}quiet-mark', 'x')
+  await expect.poll(() => quiet.keys, SOON).toHaveLength(1)
   await outrun('{q}busy', old!, '{q}quiet')
   expect((await request('prefix=%7Bq%7Dquiet', { 'last-event-id': old!, accept: 'text/event-stream' })).response.statusCode).toBe(410)
   for (const _beat of [1, 2]) {
