@@ -9,6 +9,7 @@ export interface Mutant {
   /**
    * The rule that it breaks, by its number in store/docs/protocol.md, store/docs/service-protocol.md or membership/docs/protocol.md; 'wire': each
    * message once and in order; 'space': a nearly full disk is not filled further; 'queue': locks are served in order, at a constant cost.
+   * 'health': health and readiness are true, and slow stores do not lead.
    */
   readonly rule: string
   readonly file: string
@@ -422,6 +423,38 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: 'a store that has moved stays crashed', rule: 'S4', file: 'store/partitions/crash-watch.ts', test: 'test/unit/store/crashed-leader.test.ts',
     find: 'if (live.get(store) !== this.#live.get(store))', replace: 'if (!live.has(store))'
+  },
+  {
+    name: 'health: lost replicas count as rebuilt', rule: 'health', file: 'store/node/census.ts', test: 'test/sim/store-health.test.ts',
+    find: 'present(group.members) < present(seats)', replace: 'false'
+  },
+  {
+    name: 'health: an answer counts for its address', rule: 'health', file: 'store/node/cluster-health.ts', test: 'test/unit/store/cluster-health.test.ts',
+    find: ' || report.status.storeId !== store', replace: ''
+  },
+  {
+    name: 'health: a new store waits out the grace period', rule: 'health', file: 'store/replication/transfer/return-grace.ts', test: 'test/sim/store-health.test.ts',
+    find: 'if (hasNewStore) {', replace: 'if (false) {'
+  },
+  {
+    name: 'health: a replacement is ready with its own replicas alone', rule: 'health', file: 'store/http/health.ts', test: 'test/sim/store-health.test.ts',
+    find: 'if (lacking > 0) {', replace: 'if (false) {'
+  },
+  {
+    name: 'health: a restarted follower is complete with its first append', rule: 'health', file: 'store/replication/follower.ts', test: 'test/sim/store-health.test.ts',
+    find: 'if (seq >= message.commit) this.mayBeBehind', replace: 'this.mayBeBehind'
+  },
+  {
+    name: 'health: a leader hands over to a slow store', rule: 'health', file: 'store/replication/state/replica-state.ts', test: 'test/sim/store-slow-node.test.ts',
+    find: ' && !slow.stores.has(member)', replace: ''
+  },
+  {
+    name: 'health: a store is slow although its peers are as late', rule: 'health', file: 'store/partitions/slow-watch.ts', test: 'test/unit/store/slow-watch.test.ts',
+    find: ' || Math.min(...this.#lateMs) < SLOW_RATIO * peers.delayMs', replace: ''
+  },
+  {
+    name: 'health: a relapse does not lengthen the probation', rule: 'health', file: 'store/partitions/slow-watch.ts', test: 'test/unit/store/slow-watch.test.ts',
+    find: '4 * this.#probationMs', replace: 'this.#probationMs'
   },
   {
     name: 'a store takes the lead although it is about to close', rule: 'S4', file: 'store/replication/election.ts', test: 'test/unit/store/closing.test.ts',
