@@ -437,7 +437,7 @@ export const MUTANTS: readonly Mutant[] = [
     find: 'if (hasNewStore) {', replace: 'if (false) {'
   },
   {
-    name: 'health: a replacement is ready with its own replicas alone', rule: 'health', file: 'store/http/health.ts', test: 'test/sim/store-health.test.ts',
+    name: 'health: a replacement is ready with its own replicas alone', rule: 'health', file: 'store/http/health.ts', test: 'test/unit/store/cluster-health.test.ts',
     find: 'if (lacking > 0) {', replace: 'if (false) {'
   },
   {

@@ -1,8 +1,7 @@
 /**
  * Health and readiness while replicas are lost and rebuilt, compared with the true state of the cluster (health-check.ts).
  *
- * Mutations caught: replicas are counted by the placement; an answer counts for its address; a partition with no replica left is not counted; a new
- * store waits out the grace period; a missing store is reported after it was replaced; a follower that acknowledges nothing counts as complete.
+ * Mutations caught: lost replicas count as rebuilt; a new store waits out the grace period; a restarted follower is complete with its first append.
  */
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../ring/index.ts'

@@ -4,8 +4,8 @@
 import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../membership/model/configuration.ts'
 import { foldPlacement, type FoldState, type PartitionIndex, type Placement, type Roster } from '../../../ring/index.ts'
-import { readiness } from '../../../store/http/health.ts'
-import { judgeHealth, type KnownCluster, type NodeReport } from '../../../store/node/cluster-health.ts'
+import { readiness, ReadinessProbe } from '../../../store/http/health.ts'
+import { censusOf, judgeHealth, type KnownCluster, type NodeReport } from '../../../store/node/cluster-health.ts'
 import { plainReport, reportCluster } from '../../../store/node/cluster-report.ts'
 import type { Inventory, InventoryEntry } from '../../../store/node/inventory.ts'
 import type { NodeStatus } from '../../../store/node/status.ts'
@@ -139,6 +139,7 @@ describe('a node that is gone', () => {
 
   test.each([
     ['another store answers at its address', { storeId: 'new', epoch: 0, state: 'joining', membership: 'joining' }],
+    ['another store has joined at its address since this view', { storeId: 'new', epoch: 2 }],
     ['it has restarted, and has not joined yet', { epoch: 0, state: 'joining', membership: 'joining' }],
     ['it was removed, and has not joined again', { membership: 'joining' }],
     ['it is closing', { state: 'closed' }]
@@ -217,6 +218,25 @@ test('a node that is back lacks what it missed: the others are needed until it h
     findings: [{ kind: 'incomplete', next: 'wait until that is done before you restart another node' }]
   })
   expect(readiness(late.status)).toEqual({ ok: false, reason: expect.stringMatching(/^This node may still lack data of 5 partitions/) as string })
+})
+
+test('the replacement of a lost store is ready when all lost replicas are rebuilt; the other nodes stay ready', async () => {
+  const placement = placed(3, 'abcde', 'abcd', 'abcdf')
+  let reports = all('abcdf', { groups: 'abcde' })
+  let asked = 0
+  const probeOf = (): ReadinessProbe => {
+    const probe = new ReadinessProbe(() => {
+      asked++
+      return Promise.resolve(censusOf(reports, cluster(placement, 'abcdf')))
+    })
+    probe.changeView(placement)
+    return probe
+  }
+  expect([(await probeOf().check(up('a', 'abcdf').status)).ok, asked]).toEqual([true, 0])
+  const [probe, { status }] = [probeOf(), up('f', 'abcdf')]
+  expect(await probe.check(status)).toEqual({ ok: false, reason: expect.stringMatching(/^Lost replicas of \d+ partitions have not been rebuilt/) as string })
+  reports = all('abcdf')
+  expect([(await probe.check(status)).ok, (await probe.check(status)).ok, asked]).toEqual([true, true, 2])
 })
 
 test('a majority that may have lost entries in a power failure cannot elect a leader', () => {
