@@ -1,6 +1,6 @@
 /**
- * Calls the application's log, listeners and handlers so that their errors cannot interrupt a protocol step or end the process. All nodes of a cluster
- * run the same code and see the same events, so one bug would otherwise end them together.
+ * Calls the application's log, listeners and handlers so that their errors cannot interrupt a protocol step or end the process. All nodes of a
+ * cluster run the same code and see the same events, so one bug would otherwise end them together.
  *
  * Owns nothing.
  */

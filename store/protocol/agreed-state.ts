@@ -118,7 +118,9 @@ function givenUp ({ abandoned, forced, placement, partitions }: State & { readon
   const all = [...new Set([...abandoned, ...order.abandoned])].sort()
   if (all.length > ABANDONED_MAX) return { abandoned, forced }
   const next = new Map(forced)
-  for (const { partition, store, empty } of order.survivors) next.set(partition, { epoch, era: eraAfter(order, forced.get(partition)?.era ?? 0), store, empty })
+  for (const { partition, store, empty } of order.survivors) {
+    next.set(partition, { epoch, era: eraAfter(order, forced.get(partition)?.era ?? 0), store, empty })
+  }
   return { abandoned: all, forced: next }
 }
 

@@ -18,12 +18,12 @@ function recipe (name: string): Recipe {
 function forgetfulClient (): unknown {
   let data = [['a:gone', '1'], ['b', 'other']]
   const watches = [
-    (function * () {
+    (function* () {
       yield { key: 'a:seen', value: '1' }
       data = [['a:missed', '2'], ['a:seen', '1'], ['b', 'other']]
       throw new StoreError('WATCH_TOO_OLD', 'too old')
     })(),
-    (function * () { yield { key: 'a:later', value: '3' } })()
+    (function* () { yield { key: 'a:later', value: '3' } })()
   ]
   return { watch: () => ({ ready: () => watches.shift() }), iterator: () => data }
 }

@@ -100,7 +100,9 @@ export class Conditions {
 
   /** The keys that must be read before `failed` can decide, and before `stateOf` knows the TTLs to keep. */
   unknown (operations: readonly Conditional[]): Uint8Array[] {
-    return operations.filter(({ key, ifVersion, keepTtl }) => (ifVersion ?? keepTtl) !== undefined && this.#version(key) === undefined).map(({ key }) => key)
+    return operations
+      .filter(({ key, ifVersion, keepTtl }) => (ifVersion ?? keepTtl) !== undefined && this.#version(key) === undefined)
+      .map(({ key }) => key)
   }
 
   /** The first condition that does not hold at the end of the log, as it is at this moment. */
