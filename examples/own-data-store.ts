@@ -59,9 +59,11 @@ class NodeProcess {
     })
   }
 
-  async end (signal: NodeJS.Signals): Promise<void> {
+  /** A node is asked to leave by a message, because SIGTERM kills a process on Windows. */
+  async end (how: 'leave' | 'SIGKILL'): Promise<void> {
     if (this.child.exitCode !== null || this.child.signalCode !== null) return
-    this.child.kill(signal)
+    if (how === 'leave') this.child.send(how)
+    else this.child.kill(how)
     await once(this.child, 'exit')
   }
 }
@@ -112,15 +114,19 @@ async function main (): Promise<void> {
   asked = [a, b, c, d]
   await show('d has joined')
 
-  asked = [a, c, d]
-  b.child.kill('SIGSTOP')
-  await show('b hangs')
-  b.child.kill('SIGCONT')
-  asked = [a, b, c, d]
-  await show('b goes on')
+  if (process.platform === 'win32') {
+    console.log('b does not hang: Windows has no signal that pauses a process')
+  } else {
+    asked = [a, c, d]
+    b.child.kill('SIGSTOP')
+    await show('b hangs')
+    b.child.kill('SIGCONT')
+    asked = [a, b, c, d]
+    await show('b goes on')
+  }
 
   asked = [a, b, c]
-  await d.end('SIGTERM')
+  await d.end('leave')
   await show('d has left')
 
   asked = [a, b]

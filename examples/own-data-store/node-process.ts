@@ -33,10 +33,15 @@ async function answer ({ id, key, add = 0 }: Request): Promise<void> {
   }
 }
 
-process.on('message', request => { void answer(request as Request) })
-process.on('disconnect', () => { process.exit() })
-process.on('SIGTERM', () => {
+function leave (): void {
   // In this order, so that others get the partitions at once.
   void service.close().then(() => db.close()).then(() => node.leave()).then(() => { process.exit() })
+}
+
+process.on('message', request => {
+  if (request === 'leave') leave()
+  else void answer(request as Request)
 })
+process.on('disconnect', () => { process.exit() })
+process.on('SIGTERM', leave)
 reply({ id: 0, address: node.address })

@@ -99,7 +99,8 @@ async function* rowsOf (source: AsyncIterable<Uint8Array>, options: InputOptions
       : sample
     // Loaded on demand, so that nodes and clients do not load the CSV parser.
     const { csvRows } = await import('./csv-rows.ts')
-    yield* csvRows(decode(all, { encoding, fallBack }), { sample: legible, delimiter, names, isOptional: options.key === undefined && options.defaultKey !== undefined, note })
+    const isOptional = options.key === undefined && options.defaultKey !== undefined
+    yield* csvRows(decode(all, { encoding, fallBack }), { sample: legible, delimiter, names, isOptional, note })
   } finally {
     await chunks.return(undefined)
   }

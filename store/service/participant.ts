@@ -5,6 +5,7 @@
  * Owns: one timer for the protocol, the confirmations under way, and the state store.
  */
 import type { Address, CancelTimer, Remote } from '../../membership/environment/environment.ts'
+import { inMicrotask } from '../../membership/environment/system.ts'
 import type { Membership, ViewChange } from '../../membership/index.ts'
 import type { ConfigurationId, StoreId } from '../../membership/model/configuration.ts'
 import { optionChecks } from '../checks.ts'
@@ -324,7 +325,7 @@ export class Participant {
     }
     const fields = { partitions: [partition], error }
     this.#losses.set(loss, fields)
-    queueMicrotask(() => {
+    inMicrotask(() => {
       this.#losses.delete(loss)
       const certainty = loss === 'successor-lost' ? 'may have lost' : 'lost'
       this.#components.port.log.warn(fields, `the service '${name}' ${certainty} the states of partitions: ${LOSSES[loss]}`)
