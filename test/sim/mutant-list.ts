@@ -21,6 +21,7 @@ export interface Mutant {
 }
 
 const OUTAGES = 'test/sim/membership-outage.test.ts'
+const STREAMS = 'test/unit/store/http-streams.test.ts'
 const MOVES = 'test/unit/transport-move.test.ts'
 const COMMAND_ENTRIES = 'test/unit/store/command-entries.test.ts'
 const ENCODED_LOG = 'test/unit/store/encoded-log.test.ts'
@@ -702,6 +703,14 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: 'questions of watches have the deadline of an operation', rule: 'S10', file: 'store/client/runner.ts', test: 'test/unit/client-deadlines.test.ts',
     find: 'payload.kind === \'watch\' && payload.watch.after >= 0 ? Infinity', replace: 'payload.kind === \'watch\' && payload.watch.after >= Infinity ? Infinity'
+  },
+  {
+    name: 'shared polls: a replaced one keeps waiting', rule: 'S10', file: 'store/replication/leader/watches.ts', test: STREAMS,
+    find: 'if (shared !== undefined) this.#endShared(shared.id)', replace: 'if (shared?.id === \'\') this.#endShared(shared.id)'
+  },
+  {
+    name: 'shared polls: a new prefix counts as covered', rule: 'S10', file: 'store/http/change-feed.ts', test: STREAMS,
+    find: '!poll.filter.names.has(subscription.name) || ', replace: ''
   },
   {
     name: 'frames that arrived are delivered again when their connection moves', rule: 'wire', file: 'membership/transport/frame-ledger.ts', test: MOVES,
