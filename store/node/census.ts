@@ -110,7 +110,9 @@ export function takeCensus (placement: CensusPlacement, attendance: Attendance):
     const absent = [...new Set([...seats, ...placement.formerHolders(partition as PartitionIndex)])].filter(store => !inventories.has(store))
     // With all of them running, the partition has just been created or forced.
     const state = absent.length === 0 ? 'recovering' : 'unavailable'
-    census.push({ partition, state, generation: -1, members: absent, leader: undefined, complete: [], behind: [], stalled: [], absent, rebuilding: false })
+    census.push({
+      partition, state, generation: -1, members: absent, leader: undefined, complete: [], behind: [], stalled: [], absent, rebuilding: false
+    })
   }
   return census
 }

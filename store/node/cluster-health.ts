@@ -369,7 +369,8 @@ function noAnswer (reports: readonly NodeReport[]): { readonly message: string, 
  * @param census of these reports
  */
 export function judgeHealth (
-  reports: readonly NodeReport[], cluster: KnownCluster | undefined, census: readonly PartitionState[] = cluster === undefined ? [] : censusOf(reports, cluster)
+  reports: readonly NodeReport[], cluster: KnownCluster | undefined,
+  census: readonly PartitionState[] = cluster === undefined ? [] : censusOf(reports, cluster)
 ): Health {
   const answers = reports.filter((report): report is Answer => 'status' in report)
   const asked = reports.map(({ node }) => node)
@@ -435,7 +436,8 @@ function effectOf (total: number, unavailable: number, recovering: number, isDis
 
 /** What to do about unavailable partitions. */
 function remedy (unavailable: readonly PartitionState[], { addresses, abandoned = [] }: KnownCluster, { answers, members, down }: Serving): string {
-  const lost = [...new Set(unavailable.flatMap(({ absent }) => absent))].filter(store => !Object.hasOwn(addresses, store) && !abandoned.includes(store))
+  const lost = [...new Set(unavailable.flatMap(({ absent }) => absent))]
+    .filter(store => !Object.hasOwn(addresses, store) && !abandoned.includes(store))
   if (lost.length + down.size === 0) return 'check the network between the nodes, and their disks'
   const restart = 'start the nodes that are gone again, each on its directory'
   // `coterie force` needs more than half of the members.

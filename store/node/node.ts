@@ -389,7 +389,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     const addresses = new Map(configuration.members.map(member => [member.storeId, member.address]))
     const live = new Map(configuration.members.map(member => [member.storeId, member.incarnation]))
     const { epoch } = configuration
-    const hasNewStore = before !== undefined && placement.stores.some(store => before.incarnationOf(store) === undefined && placement.weightOf(store) > 0)
+    const hasNewStore = before !== undefined &&
+      placement.stores.some(store => before.incarnationOf(store) === undefined && placement.weightOf(store) > 0)
     const departed = this.#departed = this.#absences.changeView(this.#environment.clock.now(), epoch, placement.departures, hasNewStore)
     const viewOf = (partition: number): PartitionView => partitionView(state, placement, partition as PartitionIndex, { epoch, live, departed })
     const concerned = partitionsConcerning(this.storeId, state, placement)
@@ -402,7 +403,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     const placement = this.#change?.state.placement
     if (placement === undefined) return
     const graceBegan = this.#environment.clock.now() - this.#options.replication.rereplicateAfterMs
-    this.#former.forgetReplaced(store => (this.#departed.get(store)?.since ?? -Infinity) > graceBegan || isStillNeeded(store, placement, this.replicas))
+    this.#former.forgetReplaced(store =>
+      (this.#departed.get(store)?.since ?? -Infinity) > graceBegan || isStillNeeded(store, placement, this.replicas))
   }
 
   /** What this node knows of itself and its cluster at the moment. */

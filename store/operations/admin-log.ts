@@ -22,7 +22,9 @@ export function logChange (log: Log, caller: string, { leave, update, force, dra
     log[severe]({ action: 'leave', caller }, `asked to leave the cluster ${leave === 'now' ? 'at once, without moving data' : 'after a drain'}`)
   } else if (update !== undefined) {
     const { weight, zone, tags } = update
-    const fields = { ...weight === undefined ? {} : { weight }, ...zone === undefined ? {} : { zone }, ...tags === undefined ? {} : { tags: Object.keys(tags) } }
+    const fields = {
+      ...weight === undefined ? {} : { weight }, ...zone === undefined ? {} : { zone }, ...tags === undefined ? {} : { tags: Object.keys(tags) }
+    }
     log.info({ action: 'update', caller, ...fields }, 'asked to update the metadata of this node')
   } else if (force !== undefined) {
     const { abandoned: stores, survivors } = force

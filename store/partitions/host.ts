@@ -299,7 +299,9 @@ export class PartitionHost {
     const nonce = Math.floor(this.#components.environment.random.next() * 2 ** 48)
     const { self, durability } = this.#components
     const { room } = this.space
-    const components = { self, transfers, nonce, leases: this.#leases, slowness: this.#pace, closing: this.#closing, slow: this.slow, room, durability }
+    const components = {
+      self, transfers, nonce, leases: this.#leases, slowness: this.#pace, closing: this.#closing, slow: this.slow, room, durability
+    }
     const replica = new Replica(durable === undefined ? components : { ...components, durable }, this.#options)
     this.#replicas.set(partition, replica)
     this.#byPartition[partition] = replica

@@ -74,7 +74,8 @@ test.each([[3, 2], [5, 2], [5, 5]])('of %i nodes one is replaced by an empty one
   await until(cluster, async () => (await probe.check(node.status())).ok)
   expect(node.status().partitions).toMatchObject({ awaited: 0, replicas: node.status().partitions.seats })
   for (let partition = 0; partition < PARTITIONS; partition++) {
-    expect([...cluster.nodes.values()].map(({ storeId }) => storeId)).toEqual(expect.arrayContaining([...cluster.oracle.latestGroup(partition)!.members]))
+    expect([...cluster.nodes.values()].map(({ storeId }) => storeId))
+      .toEqual(expect.arrayContaining([...cluster.oracle.latestGroup(partition)!.members]))
   }
   await expectHealthy(cluster)
   await remove(cluster, 1)

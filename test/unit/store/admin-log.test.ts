@@ -31,7 +31,8 @@ test('clear, drain, update, force and leave are logged with their caller, and th
     await Promise.all([db.close(), first.close(), second.close()])
     rmSync(folder, { recursive: true })
   })
-  const ask = (change: Parameters<typeof askStatus>[2]): Promise<unknown> => askStatus([address], { nodes: [address], deadlineMs: PATIENCE_MS }, change)
+  const ask = (change: Parameters<typeof askStatus>[2]): Promise<unknown> =>
+    askStatus([address], { nodes: [address], deadlineMs: PATIENCE_MS }, change)
 
   await db.put('secret', 'value')
   await db.clear({ gte: 'secret' })

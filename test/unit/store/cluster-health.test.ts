@@ -32,7 +32,9 @@ const cluster = (placement: FoldState | undefined, names: string, expected = 3):
   ({ addresses: Object.fromEntries(names.split('').map(name => [name, addressOf(name)])), expect: expected, placement })
 
 /** The inventory of a store whose groups are the seats of a placement. The first member that is among `running` leads. */
-function inventory (name: string, groups: Placement, running: readonly string[], change: (partition: number) => Partial<InventoryEntry> = () => ({})): Inventory {
+function inventory (
+  name: string, groups: Placement, running: readonly string[], change: (partition: number) => Partial<InventoryEntry> = () => ({})
+): Inventory {
   const { stores } = groups
   const entries = groups.partitionsOf(name as StoreId).map((partition): InventoryEntry => {
     const seats = groups.seats(partition)
