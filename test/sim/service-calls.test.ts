@@ -180,7 +180,9 @@ describe('a bug in the functions of a service', () => {
 
   test('an acquire that never returns is called again, with the state and a higher token', async () => {
     const tokens: number[] = []
-    const { count } = await handOver(11, {}, () => ({ acquire: (_partition, { state, token }) => tokens.push(token) === 1 ? never() : state as Count }))
+    const { count } = await handOver(11, {}, () => ({
+      acquire: (_partition, { state, token }) => tokens.push(token) === 1 ? never() : state as Count
+    }))
     expect(count).toBe(1)
     expect(tokens[1]).toBeGreaterThan(tokens[0]!)
   })

@@ -109,7 +109,7 @@ const within = (folder: string) => (path: string): boolean => path.startsWith(`$
 const FOR_ALL: Readonly<Record<string, readonly string[]>> = {
   membership: ['membership/environment'],
   ring: ['membership/'],
-  store: ['membership/', 'ring', 'store/errors.ts', 'store/checks.ts', 'store/durations.ts', 'store/joint-signal.ts', 'store/text-forms.ts', 'store/words.ts']
+  store: ['membership/', 'ring', 'store/errors.ts', 'store/checks.ts', 'store/durations.ts', 'store/joint-signal.ts', 'store/watchful-signal.ts', 'store/text-forms.ts', 'store/words.ts']
 }
 
 /**
