@@ -2,7 +2,7 @@
  * Limits the memory of all client connections together: the messages that they have begun to send, and the replies that they have not confirmed.
  *
  * Inbound: above the limit, connections with large incomplete messages are paused and take turns to complete them, so TCP slows their clients down.
- * Those that are not paused and make no progress are closed. If memory still grows by two messages of the maximum length, the largest ones are closed.
+ * Those that are not paused and make no progress are closed. If memory still grows by two maximum messages, the largest ones are closed.
  *
  * Outbound: above the limit, the connections with the longest backlog are closed. Applications should refuse large replies well before that.
  *

@@ -128,7 +128,11 @@ export class Listener {
     // `#awaitRequest` limits the time for the handshake and the headers, and ends no connection whose data has arrived and is not read yet.
     const requestTimeout = Math.max(REQUEST_WITHIN_MS, Math.ceil(options.helloTimeoutMs))
     const http = {
-      headersTimeout: 0, requestTimeout, connectionsCheckingInterval: CHECKING_INTERVAL_MS, noDelay: true, IncomingMessage: requestsUpgradingAt(TRANSPORT_PATH)
+      headersTimeout: 0,
+      requestTimeout,
+      connectionsCheckingInterval: CHECKING_INTERVAL_MS,
+      noDelay: true,
+      IncomingMessage: requestsUpgradingAt(TRANSPORT_PATH)
     }
     const pipelines = new Pipelines()
     const answer = (request: IncomingMessage, response: ServerResponse): void => {

@@ -308,7 +308,9 @@ export interface WatchComponents<K, V> {
 }
 
 /** Sends one poll. @throws {StoreError} as `Watcher.next` */
-export async function pollChanges (runner: Runner, partition: number, watch: WatchSpec, options: CallOptions): Promise<Changes & { readonly seq: number }> {
+export async function pollChanges (
+  runner: Runner, partition: number, watch: WatchSpec, options: CallOptions
+): Promise<Changes & { readonly seq: number }> {
   const response = await runner.perform({ kind: 'watch', watch }, partition, 0, options)
   if (response.kind !== 'changes') throw new Error(`a watch was answered by '${response.kind}'`)
   return response

@@ -101,7 +101,9 @@ export class ByteBudget {
    * that a waiting transfer holds no memory.
    * @throws as `reserve`, `load` and `use`
    */
-  async withLoaded<T, Result> (holder: Holder, load: () => Promise<T>, bytesOf: (loaded: T) => number, use: (loaded: T) => Promise<Result>): Promise<Result> {
+  async withLoaded<T, Result> (
+    holder: Holder, load: () => Promise<T>, bytesOf: (loaded: T) => number, use: (loaded: T) => Promise<Result>
+  ): Promise<Result> {
     let reservation: Reservation | undefined
     // A function of its own, so that no variable refers to the result during the wait.
     const attempt = async (): Promise<{ readonly result: Result } | number> => {

@@ -96,7 +96,8 @@ export class HttpService {
     this.#keys = new KeyRoutes({ ...shared, connect: () => this.#connected() }, {
       uploadBytesMax: bytesInFlightMax, downloadBytesMax: answerBytesMax * SHARES.values
     })
-    this.#streams = new ChangeRoutes({ ...shared, connect: async () => await parts.changeSource(await this.#connected()) }, answerBytesMax * SHARES.changes)
+    const connect = async (): Promise<ChangeSource> => await parts.changeSource(await this.#connected())
+    this.#streams = new ChangeRoutes({ ...shared, connect }, answerBytesMax * SHARES.changes)
     this.#reportBudget = new ByteBudget(parts.clock, answerBytesMax * SHARES.reports)
     this.#overviews = new Overviews(() => this.#connected(), parts.clock, () => this.#changes.entries, () => parts.node.status())
     parts.node.on('view-change', this.#changed)

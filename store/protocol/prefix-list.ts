@@ -13,7 +13,8 @@ export const PREFIX_LIST_BYTES_MAX = 64 * (SHARED_PREFIX_BYTES + 1)
 export const startsWith = (key: Uint8Array, prefix: Uint8Array): boolean =>
   key.length >= prefix.length && Buffer.compare(key.subarray(0, prefix.length), prefix) === 0
 
-export const packPrefixes = (prefixes: readonly Uint8Array[]): Uint8Array => Buffer.concat(prefixes.flatMap(prefix => [Buffer.of(prefix.length), prefix]))
+export const packPrefixes = (prefixes: readonly Uint8Array[]): Uint8Array =>
+  Buffer.concat(prefixes.flatMap(prefix => [Buffer.of(prefix.length), prefix]))
 
 /** True if a key begins with one of the packed prefixes. */
 export function startsWithAny (key: Uint8Array, packed: Uint8Array): boolean {
