@@ -14,7 +14,7 @@ import { closeSync, existsSync, mkdirSync, openSync, realpathSync } from 'node:f
 import { basename, dirname, join, resolve } from 'node:path'
 import { Level } from 'level'
 import type { Database, StorageFactory } from '../../membership/environment/environment.ts'
-import { createSystemClock } from '../../membership/environment/system.ts'
+import { createRealClock } from '../../membership/environment/system.ts'
 import { StoreError } from '../errors.ts'
 import { LOG_BYTES } from './batch-chain.ts'
 import { diskMessage, retryTransient } from './disk-errors.ts'
@@ -124,7 +124,7 @@ async function isLocked (directory: string): Promise<boolean> {
 }
 
 class StoreLevel extends HookedLevel {
-  readonly #clock = createSystemClock()
+  readonly #clock = createRealClock()
 
   override async _open (options: object): Promise<void> {
     const foreign = await checkLevelDirectory(this.location, () => isLocked(this.location))

@@ -151,7 +151,7 @@ export const MUTANTS: readonly Mutant[] = [
     find: 'if (before !== undefined) { this.#await(before, ticket); return }', replace: ''
   },
   {
-    name: 'operations are forgotten with their values, at restarts and handovers', rule: 'S9', file: 'store/log/operation-memory.ts',
+    name: 'operations are forgotten with their values, after a delta', rule: 'S9', file: 'store/log/operation-memory.ts', test: 'test/unit/store/delta.test.ts',
     find: 'if (body.kind === \'write\' && ', replace: 'if (body.kind === \'write\' && body.operations !== null && '
   },
   {

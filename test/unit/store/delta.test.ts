@@ -138,6 +138,23 @@ describe('a delta', () => {
     expect(net.answer(ticket)).toMatch(/^written/)
   })
 
+  test('carries the operation ids, so that its receiver recognizes a retry once it leads', () => {
+    const write = (net: ReplicaNet, leader: string): number => net.write(leader, 'once', 'value', { client: 'retrying', number: 1, base: 5 })
+    let first = ''
+    const net = missing(net => {
+      const ticket = write(net, 'A')
+      writeSome(net)
+      first = net.answer(ticket)
+    })
+    returned(net)
+    expect(transfers(net)).toEqual(['A>B delta'])
+    net.view(4, 'BC', 'BC')
+    net.pass(2000)
+    const retried = write(net, 'B')
+    net.pass(500)
+    expect([first, net.answer(retried)]).toEqual(['written 32', 'written 32'])
+  })
+
   test('is not read before the disk has it', () => {
     const net = missing(writeSome)
     net.restart('B')
