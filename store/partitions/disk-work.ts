@@ -101,7 +101,9 @@ export class DiskWork {
 
   async #fetch (fetches: readonly Fetch[]): Promise<void> {
     const found = await this.#reader.fetch(fetches)
-    fetches.forEach((fetch, index) => { this.#found(fetch, found[index]!) })
+    found.forEach((values, index) => { this.#found(fetches[index]!, values) })
+    const rest = fetches.slice(found.length)
+    if (rest.length > 0 && !this.#stopped) this.#run(() => this.#fetch(rest))
   }
 
   async #fetchInParts (fetch: Fetch): Promise<void> {

@@ -8,7 +8,7 @@
  */
 import type { Database } from '../../membership/environment/environment.ts'
 import type { Found } from '../log/effects.ts'
-import { BINARY, dataKey, decodeValue } from './layout.ts'
+import { BINARY, dataKey, decodeValue, isPointer, type StoredValue } from './layout.ts'
 import type { SegmentReader } from './segment-reader.ts'
 import { Semaphore } from './semaphore.ts'
 import type { StoreIndex } from './store-index.ts'
@@ -25,6 +25,8 @@ export interface KeysWanted {
 export const KEYS_PER_REQUEST_MAX = 16
 /** Maximum number of requests to the disk at a time. Further ones wait. */
 export const REQUESTS_AT_ONCE_MAX = 4
+/** A request takes no further list once it has this many bytes to load from segments. */
+export const REQUEST_BYTES = 4 * 1024 * 1024
 
 /** True for a list that is read in parts. */
 export const isLongRead = ({ keys, bytesMax }: KeysWanted): boolean => keys.length > KEYS_PER_REQUEST_MAX && bytesMax !== undefined
@@ -78,28 +80,37 @@ export class KeyReader {
     return values
   }
 
-  /** Reads the values of all keys of some lists, in their order, in one request. @throws {Error} if `stop` was called first */
-  read (lists: readonly KeysWanted[]): Promise<Found> {
+  /**
+   * Reads some lists in one request. Stops after the list with which the large values reach `REQUEST_BYTES`; the caller asks again for the others.
+   * @returns the values of the first lists, at least of one
+   * @throws {Error} if `stop` was called first
+   */
+  read (lists: readonly KeysWanted[]): Promise<Found[]> {
     return this.#requests.use(() => this.#segments.protect(() => this.#read(lists)))
   }
 
-  async #read (lists: readonly KeysWanted[]): Promise<Found> {
+  async #read (lists: readonly KeysWanted[]): Promise<Found[]> {
     const wanted = lists.flatMap(({ partition, copy, keys }) => keys.map(key => dataKey(partition, copy, key)))
     const buffered = wanted.map(key => this.#index.buffered(key))
     const found = await this.#database.getMany(wanted, BINARY) as (Uint8Array | undefined)[]
-    return await this.#segments.load(wanted.map((key, index) => {
+    const stored = wanted.map((key, index) => {
       const record = buffered[index] === undefined ? found[index] : buffered[index][1]
       return record == null ? null : decodeValue(key, record)
-    }))
+    })
+    const chosen = withinLimits(lists, stored)
+    const loaded = await this.#segments.load(chosen.flat())
+    let from = 0
+    return chosen.map(({ length }) => loaded.slice(from, from += length))
   }
 
   /** Reads the values of the first keys of a list, until they have `bytesMax` bytes. */
   async readInParts ({ partition, copy, keys, bytesMax = Infinity }: KeysWanted): Promise<Found> {
     const values: Found[number][] = []
     for (let bytes = 0; values.length < keys.length && bytes < bytesMax;) {
-      const found = await this.read([{ partition, copy, keys: keys.slice(values.length, values.length + KEYS_PER_REQUEST_MAX) }])
-      values.push(...found)
-      for (const item of found) bytes += item?.value.length ?? 0
+      const part = keys.slice(values.length, values.length + KEYS_PER_REQUEST_MAX)
+      const [found] = await this.read([{ partition, copy, keys: part, bytesMax: bytesMax - bytes }])
+      values.push(...found!)
+      for (const item of found!) bytes += item?.value.length ?? 0
     }
     return values
   }
@@ -108,4 +119,23 @@ export class KeyReader {
   stop (): void {
     this.#requests.stop()
   }
+}
+
+/** Splits the records of a request into its lists, and leaves out those whose values would exceed the limit of their list or of the request. */
+function withinLimits (lists: readonly KeysWanted[], records: readonly (StoredValue | null)[]): (StoredValue | null)[][] {
+  const chosen: (StoredValue | null)[][] = []
+  let [from, requestBytes] = [0, 0]
+  for (const { keys, bytesMax = Infinity } of lists) {
+    if (requestBytes >= REQUEST_BYTES) break
+    let [count, bytes] = [0, 0]
+    while (count < keys.length && (count === 0 || bytes < bytesMax)) {
+      const record = records[from + count++]
+      // Other values came with their records, and are in memory already.
+      if (record != null && isPointer(record.value)) bytes += record.value.length
+    }
+    chosen.push(records.slice(from, from + count))
+    from += keys.length
+    requestBytes += bytes
+  }
+  return chosen
 }

@@ -59,11 +59,9 @@ export class StoreReader {
     return this.#keys.readSync(wanted)
   }
 
-  /** Reads the values of keys of any copies in one request. Returns one list per element of `wanted`. */
-  async fetch (wanted: readonly KeysWanted[]): Promise<Found[]> {
-    const found = await this.#keys.read(wanted)
-    let from = 0
-    return wanted.map(({ keys: { length } }) => found.slice(from, from += length))
+  /** Reads the values of keys of any copies in one request. With large values it answers only the first lists; see `KeyReader.read`. */
+  fetch (wanted: readonly KeysWanted[]): Promise<Found[]> {
+    return this.#keys.read(wanted)
   }
 
   /** Reads the values of the first keys of a long list (`isLongRead`), until they have `bytesMax` bytes. */

@@ -13,8 +13,13 @@ import { WIRE_LIMITS } from '../../../store/protocol/client-messages.ts'
 import { Copy } from '../../../store/log/copy.ts'
 import { EffectQueue } from '../../../store/log/effects.ts'
 import { Lookup } from '../../../store/replication/leader/reads.ts'
-import { isLongRead, KeyReader, KEYS_PER_REQUEST_MAX, REQUESTS_AT_ONCE_MAX, requestsOf } from '../../../store/storage/key-reader.ts'
+import { isLongRead, KeyReader, KEYS_PER_REQUEST_MAX, REQUEST_BYTES, REQUESTS_AT_ONCE_MAX, requestsOf } from '../../../store/storage/key-reader.ts'
 import { dataKey, encodeValue } from '../../../store/storage/layout.ts'
+import { DiskWork } from '../../../store/partitions/disk-work.ts'
+import type { Deleter } from '../../../store/storage/deleter.ts'
+import { StoreReader } from '../../../store/storage/reader.ts'
+import type { SegmentReader } from '../../../store/storage/segment-reader.ts'
+import type { StoreIndex } from '../../../store/storage/store-index.ts'
 import { segmentReaderOf } from './store-harness.ts'
 
 const LIMIT = WIRE_LIMITS.readBytesMax
@@ -98,7 +103,7 @@ describe('reading from the disk', () => {
     const { reader: disk, asked } = await reader(10)
     const lists = [{ partition: 3, copy: 1, keys: keys(KEYS_PER_REQUEST_MAX), bytesMax: 1 }, { partition: 3, copy: 1, keys: keys(COUNT) }]
     expect(lists.map(isLongRead)).toEqual([false, false])
-    expect(await disk.read(lists)).toHaveLength(KEYS_PER_REQUEST_MAX + COUNT)
+    expect((await disk.read(lists)).map(({ length }) => length)).toEqual([KEYS_PER_REQUEST_MAX, COUNT])
     expect(asked).toEqual([KEYS_PER_REQUEST_MAX + COUNT])
   })
 })
@@ -126,12 +131,52 @@ describe('many reads of few keys', () => {
     const results = Promise.allSettled(reads)
     expect(asked).toBe(REQUESTS_AT_ONCE_MAX)
     ends.shift()!()
-    expect(await reads[0]).toEqual([null])
+    expect(await reads[0]).toEqual([[null]])
     await nextTurn()
     expect(asked).toBe(REQUESTS_AT_ONCE_MAX + 1)
     disk.stop()
     for (const end of ends.splice(0)) end()
     expect((await results).map(({ status }) => status)).toEqual([...reads.slice(1).map(() => 'fulfilled'), 'rejected'])
     expect(asked).toBe(REQUESTS_AT_ONCE_MAX + 1)
+  })
+})
+
+describe('reads of large values', () => {
+  /** Every key points to a value of half of `REQUEST_BYTES`. `loads` has the number of values that each request loaded. */
+  function largeValues (): { reader: StoreReader, loads: number[] } {
+    const pointer = { segment: 1, offset: 0, length: REQUEST_BYTES / 2, checksum: 0 }
+    const value = new Uint8Array(pointer.length)
+    const database = { supports: {}, getMany: (wanted: Uint8Array[]) => Promise.resolve(wanted.map(key => encodeValue(key, 7, pointer))) }
+    const loads: number[] = []
+    const segments = {
+      protect: (work: () => unknown) => work(),
+      load: (records: unknown[]) => {
+        loads.push(records.length)
+        return Promise.resolve(records.map(() => ({ value, seq: 7 })))
+      }
+    }
+    const index = { buffered: () => undefined }
+    return { reader: new StoreReader(database as unknown as Database, index as unknown as StoreIndex, segments as unknown as SegmentReader), loads }
+  }
+
+  test('are loaded a few at a time, and all answered', async () => {
+    const { reader, loads } = largeValues()
+    const answered: number[] = []
+    const clock = { now: () => 0, wallNow: () => 0, setTimer: () => () => {} }
+    const work = new DiskWork({ reader, deleter: {} as Deleter }, clock, {
+      found: partition => { answered.push(partition) },
+      failed: cause => { throw cause as Error }
+    })
+    for (let partition = 0; partition < 5; partition++) work.perform(partition, { kind: 'fetch', token: 1, copy: 1, keys: keys(1) })
+    work.flush()
+    await expect.poll(() => answered).toEqual([0, 1, 2, 3, 4])
+    expect(loads).toEqual([2, 2, 1])
+  })
+
+  test('end at the limit of their list, and a list without one is complete', async () => {
+    const { reader, loads } = largeValues()
+    expect(await reader.fetchFirst({ partition: 3, copy: 1, keys: keys(100), bytesMax: REQUEST_BYTES + 1 })).toHaveLength(3)
+    expect((await reader.fetch([{ partition: 3, copy: 1, keys: keys(5) }]))[0]).toHaveLength(5)
+    expect(loads).toEqual([3, 5])
   })
 })
