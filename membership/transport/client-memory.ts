@@ -20,6 +20,8 @@ const READ_AHEAD_BYTES = 64 * 1024
 /** A connection has stalled if, for this long, it neither completes a message nor sends PROGRESS_BYTES. */
 export const STALLED_MS = 2000
 const PROGRESS_BYTES = 256 * 1024
+/** This is enough for a connection that holds little, or that no paused one waits for. Its link may just be slow. */
+const SLOW_PROGRESS_BYTES = 2 * 1024
 /**
  * A sender interleaves its messages, so completing one may leave several that are nearly complete. Its turn therefore lasts until it holds little
  * more than before, or has completed this many messages.
@@ -133,8 +135,9 @@ export class InboundBudget {
 
   #check (): void {
     this.#cancelCheck = undefined
-    for (const [sender, { progress }] of this.#accounts) {
-      if (progress < PROGRESS_BYTES && !this.#paused.has(sender)) this.#close(sender, 'stalled in the middle of a message while others need the memory')
+    for (const [sender, { bytes, progress }] of this.#accounts) {
+      const required = bytes > SMALL_BYTES && this.#paused.size > 0 ? PROGRESS_BYTES : SLOW_PROGRESS_BYTES
+      if (progress < required && !this.#paused.has(sender)) this.#close(sender, 'stalled in the middle of a message while others need the memory')
     }
     // Where one has stalled, those that came with it probably have too. A later client should not wait for each of them.
     this.#balance('newest')

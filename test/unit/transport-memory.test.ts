@@ -54,6 +54,16 @@ describe('the inbound budget', () => {
     expect([states(), clock.timers]).toEqual(['closed closed reading', 0])
   })
 
+  test.each([
+    ['a large message that nobody waits for', [9], 0, 9 * MIB, 'reading'],
+    ['a small message', [1 / 128, 9, 2], 0, 8 * KIB, 'reading closed reading']
+  ])('a client on a slow link may complete %s', async (_name, heldMib, index, heldBytes, expected) => {
+    const { clock, budget, clients, states } = setUp(...heldMib)
+    budget.received(clients[index]!, heldBytes + 16 * KIB, 16 * KIB, false)
+    await clock.advance(STALLED_MS)
+    expect(states()).toBe(expected)
+  })
+
   test('at the hard limit the largest is closed, but not the one whose turn it is', () => {
     expect(setUp(7, 8, 4, 6).states()).toBe('closed reading paused paused')
   })
