@@ -6,7 +6,7 @@
 import { IncomingMessage, type ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 
-/** Maximum number of pipelined requests that wait, on all connections together. A connection that sends another one is closed. */
+/** Maximum number of pipelined requests that wait, on all connections together. Beyond it, the connection with the most is closed. */
 export const PIPELINED_MAX = 4096
 
 const OFFERS_UPGRADE = Symbol('offersUpgrade')
@@ -34,26 +34,32 @@ export function requestsUpgradingAt (path: string): typeof IncomingMessage {
  * the write before it, and each response would be held in memory until those before it are sent.
  */
 export class Pipelines {
-  /** The number of waiting requests of each connection that has had any. */
-  readonly #waiting = new WeakMap<Socket, number>()
+  /** The number of waiting requests of each open connection that has had any. */
+  readonly #waiting = new Map<Socket, number>()
   #total = 0
 
   /** Calls `handle` when all earlier responses of the connection have been sent, and never if it closes before. */
   inOrder ({ socket }: IncomingMessage, response: ServerResponse, handle: () => void): void {
     if (socket.destroyed) return
     if (response.socket !== null) return handle()
-    if (this.#total >= PIPELINED_MAX) {
-      socket.destroy()
-      return
-    }
-    if (!this.#waiting.has(socket)) socket.once('close', () => { this.#count(socket, -this.#waiting.get(socket)!) })
+    if (!this.#waiting.has(socket)) socket.once('close', () => { this.#forget(socket) })
     this.#count(socket, 1)
+    if (this.#total > PIPELINED_MAX) {
+      const [longest] = [...this.#waiting].reduce((most, other) => other[1] > most[1] ? other : most)
+      this.#forget(longest)
+      longest.destroy()
+    }
     // The listeners for the end of the previous response have not all run yet.
     response.once('socket', () => process.nextTick(() => {
       if (socket.destroyed) return
       this.#count(socket, -1)
       handle()
     }))
+  }
+
+  #forget (socket: Socket): void {
+    this.#total -= this.#waiting.get(socket) ?? 0
+    this.#waiting.delete(socket)
   }
 
   #count (socket: Socket, change: number): void {

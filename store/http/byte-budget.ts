@@ -99,10 +99,12 @@ export class ByteBudget {
   /**
    * Loads something of unknown size, and uses it within the budget. If there is no room, the result is dropped and loaded again once there is, so
    * that a waiting transfer holds no memory.
+   * @param keeps returns false if `use` will drop a result of this size at once, so that it needs no room
    * @throws as `reserve`, `load` and `use`
    */
   async withLoaded<T, Result> (
-    holder: Holder, load: () => Promise<T>, bytesOf: (loaded: T) => number, use: (loaded: T) => Promise<Result>
+    holder: Holder, load: () => Promise<T>, bytesOf: (loaded: T) => number, use: (loaded: T) => Promise<Result>,
+    keeps: (bytes: number) => boolean = () => true
   ): Promise<Result> {
     let reservation: Reservation | undefined
     // A function of its own, so that no variable refers to the result during the wait.
@@ -117,7 +119,7 @@ export class ByteBudget {
       } finally {
         if (isGated) this.#gate.leave(bytes)
       }
-      if (bytes > (reservation?.bytes ?? 0)) {
+      if (keeps(bytes) && bytes > (reservation?.bytes ?? 0)) {
         reservation?.release()
         reservation = this.tryReserve(bytes, holder)
         if (reservation === undefined) return bytes

@@ -11,6 +11,7 @@ import { StringDecoder } from 'node:string_decoder'
 import type { CancelTimer, Clock } from '../../membership/environment/environment.ts'
 import { whenAborted } from '../../membership/environment/when-aborted.ts'
 import type { Changes } from '../client/change-source.ts'
+import { pause } from '../client/coordination.ts'
 import { StoreError } from '../errors.ts'
 import type { ChangedEntry } from '../protocol/client-messages.ts'
 import { jsonField } from '../text-forms.ts'
@@ -24,6 +25,10 @@ export const HEARTBEAT_MS = 15_000
 export const ID_EVERY_MS = 1000
 /** Maximum number of partitions that one stream reads at a time. */
 const READS_MAX = 16
+/** A stream holds only one read larger than this at a time. A single slow client could otherwise take the budget of all streams. */
+const LARGE_BYTES = 1024 * 1024
+/** Time before a read is repeated for which there was no room. */
+export const RETRY_MS = 1000
 /** Values are encoded in slices of this size, since JSON may take six times the space. A multiple of 3, so that base64 slices can be joined. */
 const SLICE_BYTES = 48 * 1024
 /** Approximate memory of a change besides its key and value. */
@@ -68,6 +73,9 @@ export class EventStream implements SubscriptionListener {
   /** Defined while the stream runs. */
   #subscription: Subscription | undefined
   #reads = 0
+  /** The partition that may hold a large read, and those that wait for their turn to repeat one. */
+  #large: number | undefined
+  readonly #deferred: { readonly partition: number, readonly resume: () => void }[] = []
   /** Resolves when everything before has been written. Invariant: between two writes, the cursor is right behind the last event written. */
   #written: Promise<unknown> = Promise.resolve()
   #idSentAtMs = -Infinity
@@ -124,17 +132,32 @@ export class EventStream implements SubscriptionListener {
 
   /** Reads the next changes of a partition and writes them. @returns whether the partition has more */
   async #forward (subscription: Subscription, partition: number): Promise<boolean> {
-    const { feed, transfer, budget } = this.#parts
+    const { feed, transfer, budget, clock } = this.#parts
+    let isDeferred = false
+    const keeps = (bytes: number): boolean => {
+      isDeferred = bytes > LARGE_BYTES && (this.#large ??= partition) !== partition
+      return !isDeferred
+    }
     try {
-      return await budget.withLoaded(transfer, () => feed.read(subscription, partition, transfer.signal), bytesOf, async changes => {
-        if (changes === undefined) return false
+      const hasMore = await budget.withLoaded(transfer, () => feed.read(subscription, partition, transfer.signal), bytesOf, async changes => {
+        if (changes === undefined || isDeferred) return false
         await this.#inTurn(() => this.#write(subscription, partition, changes))
         return changes.upTo < changes.seq
-      })
+      }, keeps)
+      if (!isDeferred) return hasMore
+      if ((this.#large ??= partition) !== partition) await new Promise<void>(resume => { this.#deferred.push({ partition, resume }) })
+      return await this.#forward(subscription, partition)
     } catch (error) {
+      if (!(error instanceof StoreError && error.code === 'STORE_OVERLOADED')) throw error
       // The changes stay in the log until there is room.
-      if (error instanceof StoreError && error.code === 'STORE_OVERLOADED') return false
-      throw error
+      await pause(clock, RETRY_MS, transfer.signal)
+      return false
+    } finally {
+      if (this.#large === partition) {
+        const next = this.#deferred.shift()
+        this.#large = next?.partition
+        next?.resume()
+      }
     }
   }
 
