@@ -184,8 +184,9 @@ export class Activation<Held> {
     if (this.isServing) acquired()
     if (await this.#unlessLeft(this.#serve()) === LEFT_BEHIND) {
       failed(undefined, `${this.#running.size} calls of partition ${partition} did not return after their signal was aborted, and are left behind`)
-      this.#limit()
     }
+    // `release` has its own time, however much the calls have used.
+    if (this.#isStopped) this.#limit()
     const released = await this.#unlessLeft(this.#release(this.#held.value))
     if (released !== LEFT_BEHIND) return released
     failed(undefined, `the state of partition ${partition} is lost: release did not return after its signal was aborted`)

@@ -34,7 +34,7 @@ export interface ParticipantComponents {
   /** Undefined without a node. */
   readonly states: StateStore | undefined
   readonly carryOut: (effect: CodeEffect) => void
-  /** The owners have changed. */
+  /** The owners have changed, or a lease was renewed. */
   readonly changed: () => void
   /** A member has left the cluster. */
   readonly left: (address: Address) => void
@@ -210,7 +210,10 @@ export class Participant {
   }
 
   receive (message: TenureMessage, { address }: Remote): void {
-    if (address !== undefined) this.#apply({ kind: 'message', from: address, message })
+    if (address === undefined) return
+    this.#apply({ kind: 'message', from: address, message })
+    // After a pause, a lease can be renewed before the timer has noticed that it expired.
+    if (message.kind === 'time') this.#components.changed()
   }
 
   #enter (follows: boolean): void {

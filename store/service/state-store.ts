@@ -87,11 +87,17 @@ export class StateStore {
    */
   async take (partition: number, since: number): Promise<Loaded> {
     let found: Loaded = 'none'
+    let foundVersion: number | undefined
     return await this.#retry(async () => {
       const record = await this.#read(partition)
       // An earlier attempt took effect, or a later tenure has begun.
       if (record.epoch >= since) return record.epoch === since ? found : 'unsaved'
-      found = record.kind === 'free' ? { from: record.from, state: await this.#readState(partition, record) } : record.kind === 'owned' ? 'unsaved' : 'none'
+      // The state is read once for each version: the write of an earlier attempt may delete it at any moment.
+      if (record.version !== foundVersion) {
+        if (record.kind === 'free') found = { from: record.from, state: await this.#readState(partition, record) }
+        else found = record.kind === 'owned' ? 'unsaved' : 'none'
+        foundVersion = record.version
+      }
       await this.#write(partition, record, { kind: 'owned', epoch: since }, undefined)
       return found
     })

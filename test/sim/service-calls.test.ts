@@ -1,7 +1,8 @@
 /** The calls of services, and the user's code when it throws or never returns. */
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { StoreError } from '../../store/errors.ts'
 import type { ServiceOptions } from '../../store/service/options.ts'
+import { addressOf } from './membership-harness.ts'
 import { addToAll, type Count, counting, keysOf, lossesIn, ServiceHosts } from './service-hosts.ts'
 
 const never = (): Promise<never> => new Promise(() => {})
@@ -73,6 +74,31 @@ describe('a call', () => {
     await simulation.settle(first!.close())
     const second = await simulation.settle(hosts.open(0, options))
     expect(await simulation.settle(Promise.all([abandoned, second.call(key, 5000)]))).toEqual(['closed', 5000])
+  })
+
+  test('that arrives between the end of a lease and its renewal runs as soon as the lease is renewed', async () => {
+    const hosts = await ServiceHosts.form(14, 2)
+    const { simulation } = hosts
+    const services = await hosts.openAll(2, counting(1))
+    await addToAll(simulation, services[0]!, 1, 1)
+    await simulation.runFor(1000)
+    const index = services.findIndex(service => service.owns('a'))
+    const owner = simulation.host(addressOf(index))
+    const { transport } = hosts.cluster.processes.get(addressOf(index))!.membership.environment
+    const send = transport.send.bind(transport)
+    // The owner hangs right after it asked for a renewal, until its last lease is over and the new one is not.
+    const answer = new Promise<number>(resolve => {
+      const spy = vi.spyOn(transport, 'send').mockImplementation((...args) => {
+        send(...args)
+        if ((args[2] as { message?: { kind?: string } }).message?.kind !== 'ask-time') return
+        spy.mockRestore()
+        owner.pause()
+        simulation.clock.setTimer(580, () => { owner.resume() })
+        resolve(services[1 - index]!.call('a', 1))
+      })
+    })
+    expect(await simulation.settle(answer)).toBe(2)
+    expect(hosts.log).toEqual([])
   })
 
   test('the options may be an object of a class', async () => {
@@ -161,6 +187,21 @@ describe('a bug in the functions of a service', () => {
   ])('a release that %s loses its state, which is logged', async (_what, first) => {
     const { count, log } = await handOver(8, first)
     expect([count, lossesIn(log).length]).toEqual([0, 1])
+  })
+
+  test('a call that ends late during close() does not use up the time of release', async () => {
+    const hosts = await ServiceHosts.form(15, 2)
+    const { simulation } = hosts
+    const options: ServiceOptions<Count, number, number> = { ...counting(1), leaseMs: 500 }
+    const first = await simulation.settle(hosts.open<Count, number, number>(0, {
+      ...options,
+      call: async (ms, { held }) => { await hosts.sleep(ms); return ++held.count },
+      release: async (_partition, { held }) => { await hosts.sleep(200); return held }
+    }))
+    await simulation.settle(first.call('a', 0))
+    const slow = first.call('a', 2400)
+    const [second] = await simulation.settle(Promise.all([hosts.open(1, options), hosts.sleep(1).then(() => first.close()), slow]))
+    expect([await simulation.settle(second.call('a', 0)), lossesIn(hosts.log)]).toEqual([2, []])
   })
 
   test('an acquire that fails for a while keeps the state', async () => {
