@@ -317,7 +317,13 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       membership, clock: environment.clock, self: this.storeId, replicas: host.replicas, stopped: () => this.#state === 'failed' || this.#state === 'closed'
     })
     this.#leaving = new Leaving({
-      membership,
+      membership: {
+        leave: async options => {
+          // Without a drain the services are still open, and only a member can hand their states over.
+          if (this.#services.isInUse) await this.#services.closeServices(true)
+          await membership.leave(options)
+        }
+      },
       drain: {
         beforeLeaving: async options => {
           await drain.beforeLeaving(options)
@@ -556,7 +562,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    * Leaves the cluster and stops. It drains the store first, however long that takes, so that nothing is interrupted and nothing has to be copied
    * afterwards. If the others are too few to hold all replicas, at least the leadership moves first, and the partitions continue with one replica
    * fewer. If the drain fails, the node keeps running; an error after that, or with `drain: false`, stops it.
-   * @param options.drain false: leaves at once, which the others treat like a crash, only without having to detect it. @default true
+   * @param options.drain false: leaves at once, which the others treat like a crash, only without having to detect it. Open services
+   *   first hand their states over, as in `close`. @default true
    * @param options.deadlineMs maximum time of the leaving itself, after the drain
    * @throws {StoreError} what `drain` throws; STORE_TOO_FEW_STORES if partitions would stop without this store; STORE_CLOSED when it is already
    *   leaving (then `drain: false` ends the drain early)

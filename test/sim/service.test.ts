@@ -163,6 +163,17 @@ describe('a service on nodes', () => {
     expect(lossesIn(nodes.log)).toEqual([])
   })
 
+  test('hands over when its node leaves without a drain', async () => {
+    const nodes = await Nodes.form(10, 4)
+    const { cluster, simulation } = nodes
+    const release: ServiceOptions<Count>['release'] = (_partition, { held }) =>
+      new Promise(resolve => { simulation.clock.setTimer(300, () => { resolve(held) }) })
+    const [service] = await simulation.settle(Promise.all([nodes.open(0), nodes.open(3, { release })]))
+    await nodes.add(service, 1)
+    await simulation.settle(cluster.nodes.get(3)!.leave({ drain: false }))
+    expect([await nodes.add(service, 0), lossesIn(nodes.log)]).toEqual([[1], []])
+  })
+
   test('neither disturbs the tags of its node nor is disturbed by them', async () => {
     const nodes = await Nodes.form(8)
     const { cluster, simulation } = nodes
