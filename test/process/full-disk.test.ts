@@ -105,6 +105,14 @@ test('nodes whose disks are nearly full refuse new data, keep serving reads and 
   for (let first = 0; first < WRITES_MAX && refused === 0; first += TOGETHER) refused = await putMany(client, acknowledged, first, TOGETHER)
   expect(refused).toBeGreaterThan(0)
   expect(acknowledged.size * VALUE_BYTES).toBeGreaterThan(DISK_MIB * 2 ** 20 / 8)
+  // A burst may be refused early. Deleting the values must free enough to get from the 28 MiB below to the 40 MiB at which a node recovers.
+  let next = 2 * Math.ceil(WRITES_MAX)
+  await eventually(PATIENCE_MS, async () => {
+    while (acknowledged.size * VALUE_BYTES < DISK_MIB * 2 ** 20 / 4) {
+      if (await putMany(client, acknowledged, next += 16, 16) > 0) return 'the disks are full before a quarter of them is used'
+    }
+    return undefined
+  })
   // The nodes may be just above or below the limit, and their files still change. Another program takes enough to keep all of them full.
   await cluster.settled(client, undefined, PATIENCE_MS, statuses => statuses.every(({ partitions }) => partitions.busy === 0) ? undefined : 'nodes are busy')
   for (const disk of disks) {
