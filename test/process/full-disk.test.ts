@@ -26,6 +26,8 @@ const run = promisify(execFile)
 const VICTIM = 2
 /** Half of it is the reserve, which leaves room for a few segments. */
 const DISK_MIB = 64
+/** The free space at which a node accepts new data again. */
+const RECOVERY_MIB = 40
 const VALUE_BYTES = 40_000
 /** More than the disk can hold: it must be full before. */
 const WRITES_MAX = 2 * DISK_MIB * 1024 * 1024 / VALUE_BYTES
@@ -49,6 +51,11 @@ async function smallDisk (): Promise<string | undefined> {
   }
   cleanups.push(() => run('umount', [path]))
   return path
+}
+
+async function freeBytes (disk: string): Promise<number> {
+  const { bavail, bsize } = await statfs(disk)
+  return bavail * bsize
 }
 
 /** Sends puts all at once. Those that are acknowledged go into `acknowledged`; the others must be refused for lack of space. Returns their number. */
@@ -101,24 +108,19 @@ test('nodes whose disks are nearly full refuse new data, keep serving reads and 
   const http = (path: string, init?: RequestInit): Promise<Response> => fetch(`http://${cluster.address(0)}${path}`, init)
   const acknowledged = new Map<string, string>()
 
-  let refused = 0
-  for (let first = 0; first < WRITES_MAX && refused === 0; first += TOGETHER) refused = await putMany(client, acknowledged, first, TOGETHER)
+  let [next, refused] = [0, 0]
+  for (; next < WRITES_MAX && refused === 0; next += TOGETHER) refused = await putMany(client, acknowledged, next, TOGETHER)
   expect(refused).toBeGreaterThan(0)
-  expect(acknowledged.size * VALUE_BYTES).toBeGreaterThan(DISK_MIB * 2 ** 20 / 8)
-  // A burst may be refused early. Deleting the values must free enough to get from the 28 MiB below to the 40 MiB at which a node recovers.
-  let next = 2 * Math.ceil(WRITES_MAX)
+  // A burst may be refused while the disks still have room. The nodes can only recover later if there is enough to delete.
   await eventually(PATIENCE_MS, async () => {
-    while (acknowledged.size * VALUE_BYTES < DISK_MIB * 2 ** 20 / 4) {
-      if (await putMany(client, acknowledged, next += 16, 16) > 0) return 'the disks are full before a quarter of them is used'
-    }
-    return undefined
+    const free = Math.min(...await Promise.all(disks.map(freeBytes)))
+    if (free <= RECOVERY_MIB * 2 ** 20) return undefined
+    await putMany(client, acknowledged, next += 32, 32)
+    return `${free} bytes are free, and the nodes do not fill them`
   })
   // The nodes may be just above or below the limit, and their files still change. Another program takes enough to keep all of them full.
   await cluster.settled(client, undefined, PATIENCE_MS, statuses => statuses.every(({ partitions }) => partitions.busy === 0) ? undefined : 'nodes are busy')
-  for (const disk of disks) {
-    const { bavail, bsize } = await statfs(disk)
-    await writeFile(join(disk, 'foreign'), Buffer.alloc(Math.max(0, bavail * bsize - 28 * 2 ** 20)))
-  }
+  for (const disk of disks) await writeFile(join(disk, 'foreign'), Buffer.alloc(Math.max(0, await freeBytes(disk) - 28 * 2 ** 20)))
   await cluster.settled(client, undefined, PATIENCE_MS, statuses => statuses.every(({ space }) => space.full && space.usedBytes! > 2 ** 23) ? undefined : 'not all are full')
 
   expect(await coterie('put', 'key', 'value')).toMatchObject({ code: 1, stderr: expect.stringMatching(/^STORE_DISK_FULL: .*\n\s*next: delete keys/) as unknown })
