@@ -19,6 +19,8 @@ test('large values are sent once over a slow link', async () => {
   await simulation.settle(client.open())
   for (let key = 0; key < KEYS; key++) await simulation.settle(client.put(`key ${key}`, VALUE))
   await cluster.rest()
+  // A value that is not applied yet would travel as a log entry, whose header only the sender counts.
+  await simulation.runFor(2000)
   const late = cluster.start(3)
   simulation.network.faults.setIngress(late.address, { bandwidthBytesPerMs: BYTES_PER_MS })
   await cluster.rest()
