@@ -85,6 +85,7 @@ function objectToWire (value: object, walk: Walk): unknown {
   // Classes are compared by name, because test runners such as Jest give the application its own Object, Array and Map.
   const prototype = Object.getPrototypeOf(value) as object | null
   const type = prototype === null ? null : Object.hasOwn(prototype, 'constructor') ? prototype.constructor.name : ''
+  if (type === 'Promise') throw new TypeError('it contains a Promise: await it first')
   if (Object.getOwnPropertySymbols(value).some(symbol => Object.prototype.propertyIsEnumerable.call(value, symbol))) {
     throw new TypeError('a property is named by a symbol')
   }
@@ -109,7 +110,6 @@ function objectToWire (value: object, walk: Walk): unknown {
     if (type === 'ArrayBuffer' && types.isArrayBuffer(value)) return tagged(type, new Uint8Array(value))
     if (TYPED_ARRAYS.has(type) && types.isTypedArray(value)) return tagged(type, bytesOf(value))
   }
-  if (type === 'Promise') throw new TypeError('it contains a Promise: await it first')
   throw new TypeError(`an instance of ${type === '' ? 'an anonymous class' : type} would lose its class or properties: convert it to a plain object`)
 }
 
