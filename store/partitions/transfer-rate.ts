@@ -6,8 +6,8 @@
  *
  * The limit follows the mean latency of client writes. The mean, unlike a high percentile, can be estimated from the few writes that a saturated
  * node completes in a second. The normal latency is learned while nothing is sent. When the latency exceeds `LATENCY_FACTOR` times that, the limit
- * drops to half of the rate that was achieved: the CPU or the disk often caps a transfer far below its limit, and halving an unused limit would change
- * nothing. Otherwise the limit grows.
+ * drops to half of the rate that was achieved: the CPU or the disk often caps a transfer far below its limit, and halving an unused limit would
+ * change nothing. Otherwise the limit grows.
  *
  * Pure: no clock, no I/O.
  */

@@ -447,7 +447,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: 'health: a leader hands over to a slow store', rule: 'health', file: 'store/replication/state/replica-state.ts', test: 'test/sim/store-slow-node.test.ts',
-    find: ' && !slow.stores.has(member)', replace: ''
+    find: ' && !avoided.has(member)', replace: ''
   },
   {
     name: 'health: a store is slow although its peers are as late', rule: 'health', file: 'store/partitions/slow-watch.ts', test: 'test/unit/store/slow-watch.test.ts',

@@ -235,15 +235,17 @@ export class ReplicaState implements ReplicaSurroundings {
 
   /** The first store in the order of the group that is in the configuration and not about to close: it should lead (rule S4). */
   get firstInOrder (): StoreId | undefined {
-    const { stores } = this.closing
-    return this.#group?.members.find(member => this.#view!.live.has(member) && !stores.has(member))
+    return this.#firstExcept(NOBODY)
   }
 
   /** The store to which a leader hands over: the first in order, passing over slow stores if there is another one. */
   get preferredLeader (): StoreId | undefined {
-    const { closing, slow } = this
-    const isFit = (member: StoreId): boolean => this.#view!.live.has(member) && !closing.stores.has(member) && !slow.stores.has(member)
-    return this.#group?.members.find(isFit) ?? this.firstInOrder
+    return this.#firstExcept(this.slow.stores) ?? this.firstInOrder
+  }
+
+  #firstExcept (avoided: ReadonlySet<StoreId>): StoreId | undefined {
+    const { stores } = this.closing
+    return this.#group?.members.find(member => this.#view!.live.has(member) && !stores.has(member) && !avoided.has(member))
   }
 
   /** The members of the group that are not in the configuration, if they are so many that no majority is left; else undefined. */
