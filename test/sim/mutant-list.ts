@@ -486,7 +486,7 @@ export const MUTANTS: readonly Mutant[] = [
     find: ' || this.#isEarly(now)', replace: ''
   },
   {
-    name: 'a store that was started again waits until its leaders send again', rule: 'S4', file: 'store/replication/replica.ts', test: 'test/sim/store-restart.test.ts',
+    name: 'a store that was started again waits until its leaders send again', rule: 'S4', file: 'store/replication/replica.ts', test: 'test/unit/store/returning.test.ts',
     find: 'const returns = state.view === undefined && state.isMember', replace: 'const returns = false'
   },
   {

@@ -28,6 +28,15 @@ describe('a member that returns', () => {
     expect(net.replica('B').copy!.commit).toBe(3)
   })
 
+  test('asks for its leader, whose first message may have arrived before the configuration did', () => {
+    const net = formed()
+    net.crash('B')
+    net.sent.length = 0
+    net.restart('B')
+    net.settle()
+    expect(net.sent.filter(of('nominate', 'B', 'A'))).toHaveLength(1)
+  })
+
   test('catches up wherever the leader\'s log begins, also right behind what the member has', () => {
     for (let missed = 1; missed <= 40; missed++) {
       const net = formed()
