@@ -311,7 +311,7 @@ export const MUTANTS: readonly Mutant[] = [
     find: 'entryAt, copy.commit)', replace: 'entryAt, copy.last)'
   },
   {
-    name: 'a watch passes over what has lost its values', rule: 'S10', file: 'store/replication/leader/watches.ts',
+    name: 'a watch passes over what has lost its values', rule: 'S10', file: 'store/replication/leader/watches.ts', test: 'test/unit/store/feed.test.ts',
     find: 'const changed = changesOf(entry, waiter)', replace: 'const changed = changesOf(entry, waiter) ?? { seq: entry.seq, changes: [] }'
   },
   {
