@@ -38,7 +38,7 @@ export default defineConfig(({ mode }) => ({
     expect: { poll: { timeout: 120_000 } },
     // One more than the cores of the machines it is meant for: some files wait for processes of their own.
     maxWorkers: 3,
-    // Loading the sources anew for each file takes as long as most files do. The long run has fewer and heavier files, and isolates them.
+    // Reloading the modules takes as long as most test files do, so only the long run, with fewer and heavier files, isolates them.
     isolate: isLong,
     sequence: { sequencer: WaitingFirst }
   }

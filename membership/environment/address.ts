@@ -50,7 +50,7 @@ export function formatAddress ({ host, port }: HostPort): Address {
 export type SeedGroup = readonly Address[]
 
 /**
- * Splits a group into its IPv4 and its IPv6 addresses, and returns the families in which somebody answers, or all if nobody does. Processes often
+ * Splits a group into its IPv4 and its IPv6 addresses, and returns the families with a responsive address, or all if none has one. Processes often
  * listen on only one of the families that their name has.
  */
 export function answeringFamilies (group: SeedGroup, answers: (address: Address) => boolean): Address[][] {

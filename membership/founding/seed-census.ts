@@ -2,7 +2,7 @@
  * Counts the processes that the seeds stand for. Addresses are not processes: a DNS name may list each process under an IPv4 and an IPv6 address.
  *
  * Nothing tells which two addresses belong together unless both answer. So each address family of a name is taken for a list of the same processes,
- * and the longest list counts. A family in which nobody answers is ignored if somebody answers in the other one.
+ * and the longest list counts. An address family that does not respond is ignored if the other one does.
  *
  * Pure.
  */

@@ -6,7 +6,7 @@
  * clusters, the process does not start. If at least one belongs to its own cluster or does not answer, it continues, because that seed may be right,
  * and an address that another process has taken over must not keep this one from returning. A warning in the log names the wrong seeds.
  *
- * A name may have addresses of a family on which nobody listens. They are ignored once a process has answered in the other family.
+ * A name may have addresses of a family that has no listener. They are ignored once a process has answered in the other family.
  *
  * A seed on a busy machine may answer late, and a probe may be lost. So silent seeds are asked several times before the process continues.
  *

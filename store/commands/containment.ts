@@ -1,7 +1,7 @@
 /**
  * Keeps the bugs of user commands from ending or blocking the process.
  *
- * A command can start tasks that nobody awaits: an async callback, a timer, a listener. Node.js ends the process when one of them throws. The
+ * A command can start unawaited tasks: an async callback, a timer, a listener. Node.js ends the process when one of them throws. The
  * asynchronous context tells which command started the task, so its error goes to that command instead.
  *
  * This wraps `process.emit`, because a listener would not do: it would keep the process alive after the application's own uncaught errors, and the

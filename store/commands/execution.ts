@@ -4,7 +4,7 @@
  * - `running`: the function has not returned. Calls of the store work until the time limit.
  * - `draining`: it returned while reads were pending. They are completed; a write that follows them shows a missing `await`, and fails the command.
  * - `ended`: the outcome is decided. If the function is still running, the store throws, so that the function unwinds. If it has returned, the
- *   caller is a task that nobody awaits: writes are ignored, and reads never resolve.
+ *   caller is an unawaited task: writes are ignored, and reads never resolve.
  *
  * Owns: the timers of the call.
  */

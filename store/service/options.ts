@@ -57,7 +57,7 @@ export interface ServiceOptions<Held = unknown, Message = any, Answer = unknown>
    */
   readonly partitions?: number | undefined
   /**
-   * Milliseconds for which this process may go on as an owner without a majority of the cluster; a third of it without an answer of other processes.
+   * Milliseconds for which this process may remain an owner without a majority of the cluster; a third of it without an answer of other processes.
    * A longer lease rides out longer pauses, and makes failover slower. The processes of a service may differ in it. From 500 to 60000. @default 2000
    */
   readonly leaseMs?: number | undefined

@@ -456,7 +456,7 @@ export class Tenures {
     this.#due(this.#askMs)
   }
 
-  /** Rule T2: a keeper has the configuration confirmed again and again. */
+  /** Rule T2: a keeper periodically has the voters confirm the configuration. */
   #prove (at: Moment, { keepers, shortestLeaseMs }: Division): void {
     if (this.#confirming || !keepers.some(({ id }) => id === this.#self)) return
     const restMs = this.#keeper.timeLeft(at, shortestLeaseMs) - shortestLeaseMs * (1 - PROOF_FRACTION)

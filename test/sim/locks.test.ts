@@ -117,7 +117,7 @@ test('a holder that asks again at once goes to the back, and one that does not w
   expect(world.served).toEqual([0, 1, 'again'])
 })
 
-test('waiters that time out, abort or close delay nobody', async () => {
+test('waiters that time out, abort or close do not delay the others', async () => {
   const world = await World.form()
   const held = await world.hold()
   const ending = new AbortController()

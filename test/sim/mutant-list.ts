@@ -868,7 +868,7 @@ export const MUTANTS: readonly Mutant[] = [
     find: 'if (result === undefined) this.#again(job)', replace: 'if (failed) this.#finish(job, { kind: \'ran\', outcome, seq: 0 })\n      else if (result === undefined) this.#again(job)'
   },
   {
-    name: 'a process that missed configurations goes on as the owner', rule: 'T1', file: 'store/service/tenures.ts', test: LEASES,
+    name: 'a process that missed configurations remains the owner', rule: 'T1', file: 'store/service/tenures.ts', test: LEASES,
     find: 'if (!follows || !isSame) this.#forget()',
     replace: 'if (!isSame) this.#forget()'
   },
