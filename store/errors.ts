@@ -52,6 +52,8 @@ export const STORE_ERROR_CODES = Object.freeze([
    * A forced recovery was refused, because the cluster has changed since the plan or does not meet the preconditions.
    */
   'STORE_FORCE_REFUSED',
+  /** The state of the cluster does not allow a change to its settings. */
+  'STORE_CHANGE_REFUSED',
   /** The node has stopped serving after a failed disk write, a damaged record or an internal error. */
   'STORE_FAILED',
   /**

@@ -20,6 +20,7 @@ export {
   decodeAgreedState,
   type StoreSettings
 } from './protocol/agreed-state.ts'
+export type { ClusterChange, Controls } from './protocol/cluster-change.ts'
 export { Client, type ClientOptions } from './client/client.ts'
 export { type ClientComponents } from './client/components.ts'
 export { connect, type ConnectOptions } from './client/connect.ts'

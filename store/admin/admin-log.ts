@@ -16,7 +16,7 @@ export const THIS_PROCESS = 'this process'
 export const callerOf = ({ address, origin, connectionId }: Remote): string =>
   address ?? origin ?? `client#${connectionId}`
 
-export function logChange(log: Log, caller: string, { leave, update, force, drain }: NodeChange): void {
+export function logChange(log: Log, caller: string, { leave, update, force, drain, configure }: NodeChange): void {
   // A program does not need a warning about its own calls.
   const level = caller === THIS_PROCESS ? 'info' : 'warn'
   if (leave !== undefined) {
@@ -38,6 +38,9 @@ export function logChange(log: Log, caller: string, { leave, update, force, drai
       { action: 'force', caller, stores },
       `asked to force ${count(survivors.length, 'partition')} and give up on the lost stores ${list(stores)}`
     )
+  } else if (configure !== undefined) {
+    const { kind, ...fields } = configure
+    log[level]({ ...fields, action: kind, caller }, 'asked to change a setting of the cluster')
   } else if (drain === true) log[level]({ action: 'drain', caller }, 'asked to drain this node')
   else log.info({ action: 'undrain', caller }, 'asked to cancel the drain of this node')
 }

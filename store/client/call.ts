@@ -271,11 +271,12 @@ export class Call {
         return { kind: 'read', request, cluster, partition, keys: [], ...relaying }
       case 'status': {
         const { change, explain, survey } = payload
-        const { drain, update, force, leave } = change ?? {}
+        const { drain, update, force, leave, configure } = change ?? {}
         if (drain !== undefined) return { kind: 'drain', request, cluster, drain }
         if (update !== undefined) return { kind: 'update', request, cluster, update }
         if (force !== undefined) return { kind: 'force', request, cluster, force }
         if (leave !== undefined) return { kind: 'leave', request, cluster, leave }
+        if (configure !== undefined) return { kind: 'configure', request, cluster, change: configure }
         if (explain !== undefined) return { kind: 'explain', request, cluster, epoch: explain }
         return { kind: survey === true ? 'survey' : 'status', request, cluster }
       }

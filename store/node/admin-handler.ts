@@ -6,6 +6,7 @@ import type { Survey } from '../admin/force.ts'
 import type { NodeExplanation, NodeStatus } from '../admin/status.ts'
 import { StoreError } from '../errors.ts'
 import type { ClientRequest, LeaveMode, NodeChange } from '../protocol/client-messages.ts'
+import type { ClusterChange } from '../protocol/cluster-change.ts'
 import type { ForceOrder } from '../protocol/force-order.ts'
 import type { ReplicaResponse } from '../replication/protocol/effects.ts'
 import type { Responder } from './responder.ts'
@@ -23,6 +24,7 @@ export interface AdminActions {
   undrain(): Promise<void>
   update(metadata: Partial<Metadata>): Promise<void>
   force(order: ForceOrder): Promise<void>
+  configure(change: ClusterChange): Promise<void>
   /** Starts to leave. The status shows the progress. */
   leave(mode: LeaveMode): void
 }
@@ -68,6 +70,10 @@ export class AdminHandler {
 
   force({ request, force }: RequestOf<'force'>, remote: Remote): void {
     void this.#change(request, remote, { force }, () => this.#actions.force(force))
+  }
+
+  configure({ request, change }: RequestOf<'configure'>, remote: Remote): void {
+    void this.#change(request, remote, { configure: change }, () => this.#actions.configure(change))
   }
 
   leave({ request, leave }: RequestOf<'leave'>, remote: Remote): void {

@@ -90,6 +90,7 @@ export class ClientHandler {
       drain: this.#ifMember(admin.drain.bind(admin)),
       update: this.#ifMember(admin.update.bind(admin)),
       force: this.#ifMember(admin.force.bind(admin)),
+      configure: this.#ifMember(admin.configure.bind(admin)),
       leave: this.#ifMember(admin.leave.bind(admin))
     }
   }

@@ -8,7 +8,7 @@
  * Owns the transport, the detector and the directory, from `start()` to `close()`.
  */
 import { EventEmitter } from 'node:events'
-import type { Optional } from '../../membership/base/index.ts'
+import { type Optional, wire } from '../../membership/base/index.ts'
 import { emitGuarded, withGuardedLog } from '../../membership/environment/index.ts'
 import { type Environment, type Membership, MembershipError, type ViewChange } from '../../membership/index.ts'
 import type { Metadata, StoreId } from '../../membership/model/index.ts'
@@ -22,6 +22,7 @@ import { checkCommands } from '../commands/command.ts'
 import { StoreError } from '../errors.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import { type AgreedState, createAgreedStateFold, placementIdOf } from '../protocol/agreed-state.ts'
+import { ClusterChange } from '../protocol/cluster-change.ts'
 import type { ForceOrder } from '../protocol/force-order.ts'
 import { membershipStorageError } from '../storage/open.ts'
 import { type DataDirectory, openDataDirectory, recordDamage } from './data-directory.ts'
@@ -34,6 +35,11 @@ import { type NodeOwner, type ResolvedPlugins, RunningNode } from './running-nod
 import { type ServicePort, type ServiceReceiver, ServiceRouter } from './service-router.ts'
 
 const SIGNAL_ONLY = Object.freeze(['signal'])
+
+const { decode: checkChange } = wire.codec(
+  ClusterChange,
+  problem => new StoreError('STORE_INVALID_OPTIONS', `invalid cluster change: ${problem}`)
+)
 
 /** How long a closing node waits for other nodes to take over the partitions that it leads. */
 const HANDOVER_MS_MAX = 1000
@@ -236,6 +242,20 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   async update(metadata: Optional<Metadata>, options: { signal?: AbortSignal | undefined } = {}): Promise<void> {
     refuseUnknownNames(options, SIGNAL_ONLY)
     await this.#requireMember().update(metadata, options)
+  }
+
+  /**
+   * Changes a setting of the whole cluster in one view change. Resolves when the cluster has agreed. The change is
+   * durable and idempotent.
+   * @throws {StoreError} STORE_INVALID_OPTIONS; STORE_CHANGE_REFUSED if the state of the cluster does not allow the
+   * change; NOT_READY if the cluster is still forming or this node is not currently a member; STORE_CLOSED
+   * @throws {MembershipError} the same codes as `update`
+   */
+  async configure(change: ClusterChange): Promise<void> {
+    const configure = checkChange(change)
+    const running = this.#requireMember()
+    logChange(this.#environment.log, THIS_PROCESS, { configure })
+    await running.configure(configure)
   }
 
   /**

@@ -18,6 +18,7 @@ import {
   type ViewChange
 } from '../../membership/index.ts'
 import { checkMetadata, type ClusterId, type Metadata } from '../../membership/model/index.ts'
+import { configureCluster } from '../admin/configure.ts'
 import { applyForceOrder, type Survey, surveyRows } from '../admin/force.ts'
 import { FormationNotice } from '../admin/formation-notice.ts'
 import { summarizeReplicas } from '../admin/replica-summary.ts'
@@ -29,6 +30,7 @@ import type { Commands } from '../commands/command.ts'
 import { StoreError } from '../errors.ts'
 import { PartitionHost } from '../partitions/host.ts'
 import { type AgreedState, placementIdOf } from '../protocol/agreed-state.ts'
+import { CHANGE_TAG, type ClusterChange } from '../protocol/cluster-change.ts'
 import { keyLimitTags } from '../protocol/key-limit.ts'
 import type { AdminActions } from './admin-handler.ts'
 import { ClientHandler } from './client-handler.ts'
@@ -184,6 +186,12 @@ export class RunningNode {
     }
   }
 
+  /** See `StoreNode.configure`. */
+  async configure(change: ClusterChange): Promise<void> {
+    const { membership } = this
+    await configureCluster(membership, change, tag => ServiceTags.of(membership).set(CHANGE_TAG, tag))
+  }
+
   /** See `StoreNode.survey`. */
   survey(): Survey {
     const { view } = this.placement
@@ -257,6 +265,7 @@ export class RunningNode {
       undrain: () => this.drain.cancel(),
       update: metadata => this.update(metadata),
       force: order => applyForceOrder(this.membership, order),
+      configure: change => this.configure(change),
       leave: mode => {
         this.leaving.request(mode)
       }

@@ -1,5 +1,5 @@
 /**
- * Maintains the tags in which a member announces its services (rule T1).
+ * Maintains the tags in which a member announces its services (rule T1) and proposes cluster changes (rule C1).
  *
  * Other members assign partitions to any member with such a tag, so a tag must not outlive its service. A single update
  * cannot guarantee that: each update replaces all of a member's tags, several services and the user's code all make
@@ -10,6 +10,7 @@
  */
 import { type Membership, MembershipError } from '../../membership/index.ts'
 import type { Metadata } from '../../membership/model/index.ts'
+import { CHANGE_TAG } from '../protocol/cluster-change.ts'
 import { RESERVED_TAGS } from '../protocol/force-order.ts'
 
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- its state may be anything
@@ -19,9 +20,11 @@ type Tags = Metadata['tags']
 /** On a node, a service's tag is this prefix followed by the service's name. */
 export const NODE_SERVICE_TAGS = `${RESERVED_TAGS}service.`
 
-/** Removes the service tags, so that a program can pass a node's current tags back to `update`. */
+/** Removes the tags that `ServiceTags` maintains, so that a program can pass a node's current tags back to `update`. */
 export const withoutServiceTags = (tags: Tags): Tags =>
-  Object.fromEntries(Object.entries(tags).filter(([name]) => !name.startsWith(NODE_SERVICE_TAGS)))
+  Object.fromEntries(
+    Object.entries(tags).filter(([name]) => !name.startsWith(NODE_SERVICE_TAGS) && name !== CHANGE_TAG)
+  )
 
 const known = new WeakMap<TaggedMembership, ServiceTags>()
 

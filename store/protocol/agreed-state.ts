@@ -1,6 +1,6 @@
 /**
- * The state that all nodes and clients derive from the sequence of configurations: the placement of partitions, and the
- * stores that were abandoned by a forced recovery.
+ * The state that all nodes and clients derive from the sequence of configurations: the placement of partitions, the
+ * stores that were abandoned by a forced recovery, and the controls that operators have set.
  *
  * It is a fold (membership/model/fold.ts), so it is identical in every process, and a joining node receives it with the
  * configuration. Genesis is the first epoch with the expected number of members. Generation 0 of every partition is the
@@ -10,6 +10,7 @@
  * Pure.
  */
 import { Packr } from 'msgpackr'
+import { wire } from '../../membership/base/index.ts'
 import type { Configuration, Fold, StoreId } from '../../membership/model/index.ts'
 import {
   decodeTable,
@@ -23,6 +24,7 @@ import {
 import { checks, type Checks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { WIRE_LIMITS } from './client-messages.ts'
+import { Controls, INITIAL_CONTROLS, nextControls } from './cluster-change.ts'
 import { eraAfter, ordersOf } from './force-order.ts'
 import { keyLimitOf } from './key-limit.ts'
 import { FORMAT_VERSIONS } from './versions.ts'
@@ -63,6 +65,8 @@ export interface AgreedState extends StoreSettings {
   readonly forced: ReadonlyMap<number, ForcedRecovery>
   /** Maximum bytes of a key. It never rises, because a store with a lower limit may return (key-limit.ts). */
   readonly keyBytesMax: number
+  /** The settings that operators have changed in the running cluster (cluster-change.ts). */
+  readonly controls: Controls
 }
 
 interface FullState extends AgreedState {
@@ -79,6 +83,7 @@ const VERSION = FORMAT_VERSIONS.agreedState
 /** Maximum number of stores that a cluster can ever abandon. */
 const ABANDONED_MAX = 4096
 const packr = new Packr({ useRecords: false })
+const controlsCodec = wire.codec(Controls, problem => new TypeError(problem))
 
 type ForceResults = Pick<FullState, 'abandoned' | 'forced'>
 
@@ -89,9 +94,11 @@ function stateOf(
   genesis: PlacementTable | undefined,
   placement: PlacementTable | undefined,
   keyBytesMax: number,
-  { abandoned, forced }: ForceResults = NO_FORCES
+  { abandoned, forced }: ForceResults = NO_FORCES,
+  controls: Controls = INITIAL_CONTROLS
 ): FullState {
   return {
+    controls,
     keyBytesMax,
     abandoned,
     forced,
@@ -206,7 +213,8 @@ export function createAgreedStateFold(strategy: PlacementStrategy<PlacementTable
         const { placement } = before
         const keyBytesMax = Math.min(before.keyBytesMax, keyLimitOf(configuration.members))
         const forces = applyForceOrder({ ...before, placement }, configuration)
-        return stateOf(before, before.genesis, strategy.next(placement, configuration), keyBytesMax, forces)
+        const controls = nextControls(before, configuration)
+        return stateOf(before, before.genesis, strategy.next(placement, configuration), keyBytesMax, forces, controls)
       }),
     // Rule R3: a store whose directory was copied, or restored from an older state, starts with an incarnation that the
     // cluster has already seen.
@@ -266,8 +274,6 @@ export function encodeAgreedState(state: AgreedState): Uint8Array {
   const recoveries = [...forced]
     .sort(([a], [b]) => a - b)
     .map(([partition, { epoch, era, store, empty }]) => [partition, epoch, era, store, empty])
-  // Omitted if it has the default value, as in all states of earlier releases.
-  const limit = keyBytesMax < WIRE_LIMITS.keyBytesMax ? [keyBytesMax] : []
   return packr.pack([
     VERSION,
     partitions,
@@ -277,7 +283,8 @@ export function encodeAgreedState(state: AgreedState): Uint8Array {
     encode(placement),
     abandoned,
     recoveries,
-    ...limit
+    keyBytesMax,
+    controlsCodec.encode(state.controls)
   ])
 }
 
@@ -313,11 +320,12 @@ export function decodeAgreedState(bytes: Uint8Array): AgreedState {
       placement: Uint8Array | null,
       abandoned: unknown,
       recoveries: unknown,
-      keyBytesMax?: unknown
+      // The states that earlier releases stored may end here.
+      keyBytesMax?: unknown,
+      controls?: unknown
     ]
-    const [version, partitions, replicas, expect, first, placement, abandoned, recoveries, limit] = packr.unpack(
-      bytes
-    ) as Fields
+    const [version, partitions, replicas, expect, first, placement, abandoned, recoveries, limit, stored] =
+      packr.unpack(bytes) as Fields
     if (version !== VERSION) throw new Error(`unknown version ${version}`)
     const settings = checkSettings({ partitions, replicas, expect }, encodedChecks)
     const decode = (part: Uint8Array | null): PlacementTable | undefined =>
@@ -326,7 +334,15 @@ export function decodeAgreedState(bytes: Uint8Array): AgreedState {
       limit === undefined
         ? WIRE_LIMITS.keyBytesMax
         : encodedChecks.integer(limit, 'the key limit', 1, WIRE_LIMITS.keyBytesMax)
-    return stateOf(settings, decode(first), decode(placement), keyBytesMax, decodeForces(abandoned, recoveries))
+    const controls = stored === undefined ? INITIAL_CONTROLS : controlsCodec.decode(stored)
+    return stateOf(
+      settings,
+      decode(first),
+      decode(placement),
+      keyBytesMax,
+      decodeForces(abandoned, recoveries),
+      controls
+    )
   } catch (cause) {
     throw new StoreError('STORE_INVALID_MESSAGE', 'the agreed state is invalid, or from another version of Coterie', {
       cause

@@ -16,6 +16,7 @@
 import { MembershipError, wire } from '../../membership/base/index.ts'
 import { checkMetadata, type Metadata, type StoreId } from '../../membership/model/index.ts'
 import { STORE_ERROR_CODES } from '../errors.ts'
+import { ClusterChange } from './cluster-change.ts'
 import { NO_CLUSTER } from './cluster-number.ts'
 import { ForceOrder } from './force-order.ts'
 import { FORMAT_VERSIONS } from './versions.ts'
@@ -161,12 +162,13 @@ export const commandOutcome = bytes(WIRE_LIMITS.commandOutcomeBytesMax)
  */
 export type LeaveMode = 'drained' | 'now'
 
-/** The argument of a `drain`, `update`, `force` or `leave` request. At most one field is set. */
+/** The argument of a `drain`, `update`, `force`, `leave` or `configure` request. At most one field is set. */
 export interface NodeChange {
   readonly drain?: boolean
   readonly update?: Partial<Metadata>
   readonly force?: ForceOrder
   readonly leave?: LeaveMode
+  readonly configure?: ClusterChange
 }
 
 /** The fields of `Metadata` are public names, so they do not change. */
@@ -311,6 +313,8 @@ export const ClientRequest = union({
   update: object({ ...inCluster, update: metadataUpdate }),
   /** Gives up on stores that are permanently lost. The node responds once the cluster has agreed. */
   force: object({ ...inCluster, force: ForceOrder }),
+  /** Changes a setting of the whole cluster. The node responds once the cluster has agreed. */
+  configure: object({ ...inCluster, change: ClusterChange }),
   /** Makes the node leave the cluster and exit. It responds once leaving has started; its status shows the progress. */
   leave: object({ ...inCluster, leave: oneOf<LeaveMode>(['drained', 'now']) })
 })

@@ -3,6 +3,14 @@ import type { Mutant } from './mutant.ts'
 
 export const NODE_MUTANTS: readonly Mutant[] = [
   {
+    name: 'a cluster change is applied again from a stale tag',
+    rule: 'C1',
+    file: 'store/protocol/cluster-change.ts',
+    find: 'if (proposal?.revision !== revision) continue',
+    replace: 'if (proposal === undefined) continue',
+    test: 'test/sim/store/configure.test.ts'
+  },
+  {
     name: 'the short form of a put loses its condition',
     rule: 'S10',
     file: 'store/protocol/client-codec.ts',

@@ -1,0 +1,105 @@
+/**
+ * The changes that an operator makes to a running cluster, and the controls that result from them.
+ *
+ * Rule C1. A member proposes a change in a reserved metadata tag, so every process sees the proposal in the same
+ * configuration and applies it in the fold of the agreed state (agreed-state.ts). A change costs one view change, and
+ * needs a quorum of members but no partition.
+ *
+ * A proposal names the revision of the controls that it is for. Each configuration consumes at most one proposal and
+ * raises the revision, even if the change is refused. A tag that stays behind therefore never takes effect later.
+ *
+ * Every change must be idempotent, because its proposer repeats it until the controls reflect it (admin/configure.ts).
+ *
+ * Pure.
+ */
+import { wire } from '../../membership/base/index.ts'
+import type { Configuration } from '../../membership/model/index.ts'
+import type { PlacementTable } from '../../ring/index.ts'
+import { RESERVED_TAGS } from './force-order.ts'
+
+/** The tag that holds a member's latest proposal, as JSON. Membership limits a tag to 512 characters. */
+export const CHANGE_TAG = `${RESERVED_TAGS}change`
+
+/** Maximum number of token names that are revoked at the same time. */
+const REVOKED_MAX = 1024
+
+const tokenName = wire.text(64, 1)
+
+/** The wire form of a change. */
+export const ClusterChange = wire.union({
+  /** Refuses all tokens with this name. */
+  revoke: wire.object({ name: tokenName }),
+  /** Accepts tokens with this name again. */
+  unrevoke: wire.object({ name: tokenName })
+})
+/** A change to the settings of a running cluster: the argument of `node.configure()`. */
+export type ClusterChange = wire.Infer<typeof ClusterChange>
+
+/** The stored form of the controls. Clients decode it too, and ignore fields that they do not know. */
+export const Controls = wire.object({
+  /** The number of proposals that the cluster has consumed. */
+  revision: wire.natural(),
+  /** The names of revoked tokens, sorted. */
+  revoked: wire.list(tokenName, REVOKED_MAX)
+})
+/** The settings of a cluster that `node.configure()` changes. */
+export type Controls = wire.Infer<typeof Controls>
+
+export const INITIAL_CONTROLS: Controls = Object.freeze({ revision: 0, revoked: Object.freeze([]) })
+
+/** The part of the agreed state that decides whether a change is allowed. */
+export interface ControlledState {
+  readonly controls: Controls
+  readonly placement: PlacementTable | undefined
+}
+
+/**
+ * Returns the controls after a change, with their revision unchanged, or the reason why the change is refused. If the
+ * change is already in effect, the result equals `state.controls`.
+ */
+export function controlsAfter(
+  change: ClusterChange,
+  state: ControlledState,
+  _configuration: Configuration
+): Controls | string {
+  const { controls } = state
+  switch (change.kind) {
+    case 'revoke':
+      if (controls.revoked.includes(change.name)) return controls
+      if (controls.revoked.length === REVOKED_MAX) return `${REVOKED_MAX} names are revoked already: rotate the secret`
+      return { ...controls, revoked: [...controls.revoked, change.name].sort() }
+    case 'unrevoke':
+      return { ...controls, revoked: controls.revoked.filter(name => name !== change.name) }
+  }
+}
+
+const Proposal = wire.object({ revision: wire.natural(), change: ClusterChange })
+type Proposal = wire.Infer<typeof Proposal>
+
+const proposals = wire.codec(Proposal, problem => new SyntaxError(problem))
+
+/** Returns the value of {@link CHANGE_TAG} for a proposal. */
+export const encodeProposal = (proposal: Proposal): string => JSON.stringify(proposals.encode(proposal))
+
+/** Returns undefined for an absent or invalid tag, because all processes must get the same result from any tags. */
+function decodeProposal(text: string | undefined): Proposal | undefined {
+  if (text === undefined) return undefined
+  try {
+    return proposals.decode(JSON.parse(text))
+  } catch (error) {
+    if (error instanceof SyntaxError) return undefined
+    throw error
+  }
+}
+
+/** Returns the controls of a configuration, given the state of the previous configuration. */
+export function nextControls(before: ControlledState, configuration: Configuration): Controls {
+  const { revision } = before.controls
+  for (const { metadata } of configuration.members) {
+    const proposal = decodeProposal(metadata.tags[CHANGE_TAG])
+    if (proposal?.revision !== revision) continue
+    const result = controlsAfter(proposal.change, before, configuration)
+    return { ...(typeof result === 'string' ? before.controls : result), revision: revision + 1 }
+  }
+  return before.controls
+}
