@@ -1,18 +1,28 @@
 /**
- * The versions of the protocols below the store. store/protocol/versions.ts extends this table with the store's own
- * versions.
+ * The version of this release, and the versions of the protocols below the store. store/protocol/versions.ts extends
+ * the table with the store's own versions.
  *
- * Two processes work together only if their wire versions are equal. Raise a version once per release in which its
- * messages change; test/unit/wire-format.test.ts detects such changes.
+ * The wire versions are final (rule U1): every release from 0.2.0 on states the same numbers, so that any two of them
+ * can connect. New messages are introduced by a cluster level instead (store/protocol/levels.ts).
  */
+
+/** The `version` in package.json. It is repeated here because a bundled program has no package.json to read. */
+export const RELEASE_VERSION = '0.2.0'
+
 export const WIRE_VERSIONS = Object.freeze({
-  /**
-   * Exchanged in the hello of every WebSocket connection. It covers all channels, so raise it whenever any wire format
-   * changes. The other versions are not enough: members that restart together from disk never state them.
-   */
-  connection: 7,
+  /** Exchanged in the hello of every WebSocket connection. It covers all channels. */
+  connection: 8,
   /** Stated by joiners and in bootstrap votes, so that mismatched processes refuse each other on any transport. */
-  membership: 9,
+  membership: 10,
   /** The first byte of a stand-in's datagrams. */
-  standIn: 2
+  standIn: 3
 })
+
+/**
+ * Describes a peer with another connection version, as the rest of a sentence that starts with its address. All builds
+ * with a lower version called themselves 0.1.0.
+ */
+export function describeOtherVersion(connection: number): string {
+  const release = connection < WIRE_VERSIONS.connection ? 'Coterie 0.1.0' : 'an unknown release of Coterie'
+  return `runs ${release} (wire version ${connection}), but this process runs ${RELEASE_VERSION} (wire version ${WIRE_VERSIONS.connection})`
+}

@@ -15,6 +15,7 @@ import type { TransfersStatus } from './rebalance-progress.ts'
 import type { SlowStatus } from '../partitions/slow-node-detector.ts'
 import type { DiskSpace } from '../partitions/disk-monitor.ts'
 import type { RebalanceStats, RebalanceCounts } from '../partitions/rebalance-stats.ts'
+import type { LevelRange } from '../protocol/levels.ts'
 import type { DiskTimes } from '../storage/writer.ts'
 
 /** One node's share of one rebalance. */
@@ -60,6 +61,14 @@ export interface NodeStatus {
   readonly storeId: string
   /** The node's advertised `host:port`. */
   readonly address: string
+  /** The release of Coterie that the node runs, such as `0.2.0`. */
+  readonly version: string
+  /** The cluster levels that this release supports. */
+  readonly levels: LevelRange
+  /** The cluster's level, which decides the features that may be used; 0 until the node has joined. */
+  readonly level: number
+  /** The level that `coterie upgrade` has ordered. It is present until every member has recorded it on disk. */
+  readonly nextLevel?: number
   /** `waiting` means that the node has joined a cluster that has not reached its expected size yet. */
   readonly state: 'joining' | 'ready' | 'waiting' | 'failed' | 'closed'
   /** The status of the node's membership, such as `member` or `isolated`. */

@@ -4,7 +4,7 @@
  *
  * All I/O goes through the `Terminal`.
  */
-import { createRequire } from 'node:module'
+import { RELEASE_VERSION } from '../../membership/base/index.ts'
 import type { CommandError } from '../protocol/command-outcome.ts'
 import {
   type CliCommand,
@@ -145,11 +145,6 @@ export function commandHelp({ name, usage, summary, options, examples = [] }: Cl
   ].join('\n')
 }
 
-function version(): string {
-  // A package can import itself by name, which finds package.json from both the sources and the build.
-  return (createRequire(import.meta.url)('coterie/package.json') as { version: string }).version
-}
-
 /** @throws {UsageError} */
 function commandOf(name: string): CliCommand {
   const command = COMMANDS.find(known => known.name === name)
@@ -191,7 +186,7 @@ export async function run(args: readonly string[], terminal: Terminal): Promise<
     .some(arg => arg === '--json' || arg === '--json=true')
   try {
     if (name === '--version' || name === '-v' || name === '-V' || name === 'version') {
-      terminal.out(version())
+      terminal.out(RELEASE_VERSION)
       return EXIT.ok
     }
     if (name === '--help' || name === '-h' || name === 'help') {

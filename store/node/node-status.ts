@@ -1,9 +1,11 @@
 /** Collects the `NodeStatus` of a node, at any point from its creation to after it has closed. */
+import { RELEASE_VERSION } from '../../membership/base/index.ts'
 import type { Clock } from '../../membership/index.ts'
 import { OperationMeter } from '../admin/operation-meter.ts'
 import { NO_TRANSFERS } from '../admin/rebalance-progress.ts'
 import { type NodeStatus, rebalanceStatus } from '../admin/status.ts'
 import { RebalanceStats } from '../partitions/rebalance-stats.ts'
+import { FIRST_LEVEL, LEVELS } from '../protocol/levels.ts'
 import type { DataDirectory } from './data-directory.ts'
 import { partitionCounts } from './partition-counts.ts'
 import type { RunningNode } from './running-node.ts'
@@ -26,6 +28,9 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
   return {
     storeId,
     address,
+    version: RELEASE_VERSION,
+    levels: LEVELS,
+    level: view === undefined ? 0 : FIRST_LEVEL,
     state,
     membership: membership?.status ?? 'idle',
     ...(waitsFor === undefined ? {} : { waitsFor }),

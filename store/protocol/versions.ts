@@ -11,7 +11,7 @@ export const FORMAT_VERSIONS = Object.freeze({
   /** `connection` also covers the messages between replicas and between service instances. */
   ...WIRE_VERSIONS,
   /** Wire: stated in a client's `view` request (client-messages.ts). */
-  client: 5,
+  client: 6,
   /** Stored, and sent in views and snapshots: the encoded agreed state (agreed-state.ts). */
   agreedState: 2,
   /** Stored: the layout of a data directory (../storage/layout.ts). */

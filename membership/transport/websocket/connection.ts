@@ -432,7 +432,7 @@ export class Connection {
     this.#end.isFailure = true
     this.#markClosed()
     this.sendHello()
-    this.#socket?.close(PROTOCOL_ERROR, message)
+    this.#socket?.close(PROTOCOL_ERROR, 'another wire version')
   }
 
   /**

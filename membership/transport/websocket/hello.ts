@@ -6,14 +6,15 @@
  * received, and the dialling side completes the exchange with a third frame, the move. The old WebSocket stays in use
  * until the move arrives.
  *
- * The version check must work between any two releases, so the field `coterie` must never change.
+ * The version check must work between any two releases, so the field `coterie` must never change, and is checked before
+ * anything else. Unknown fields are ignored, so that a later release can add some.
  *
  * Pure.
  */
 import type { Address } from '../../environment/environment.ts'
 import { isAddress } from '../../environment/address.ts'
 import { decodeMessage, encodeMessage } from '../framing/message-codec.ts'
-import { WIRE_VERSIONS } from '../../base/versions.ts'
+import { describeOtherVersion, WIRE_VERSIONS } from '../../base/versions.ts'
 
 /** The peer speaks another version of this protocol. */
 export class OtherVersionError extends TypeError {}
@@ -66,8 +67,7 @@ export function decodeHello(bytes: Uint8Array): Hello {
     throw new TypeError('the first frame is not a hello')
   const { coterie, address, run, connection, received } = message as Record<string, unknown>
   if (!isCount(coterie)) throw new TypeError('the hello has an invalid version')
-  if (coterie !== WIRE_VERSIONS.connection)
-    throw new OtherVersionError(`speaks version ${coterie} of the connection protocol, not ${WIRE_VERSIONS.connection}`)
+  if (coterie !== WIRE_VERSIONS.connection) throw new OtherVersionError(describeOtherVersion(coterie))
   if (address !== null && !isAddress(address)) throw new TypeError('the hello has an invalid address')
   if (!isId(run)) throw new TypeError('the hello has an invalid run ID')
   if (connection !== undefined && !isId(connection)) throw new TypeError('the hello has an invalid connection key')

@@ -366,7 +366,7 @@ describe('WebSocket transport: invalid peers and limits', () => {
     expect(replies).toMatchObject([{ coterie: WIRE_VERSIONS.connection, address: server.address }])
     await until(() => server.warnings.length > 0)
     expect(server.warnings).toEqual([
-      `closed a connection speaks version ${WIRE_VERSIONS.connection + 1} of the connection protocol, not ${WIRE_VERSIONS.connection}`
+      expect.stringMatching(/^closed a connection runs .*\(wire version 9\), but this process runs .*version 8\)$/)
     ])
     expect(server.links).toEqual([])
     const successor = new WebSocketServer({ port: 0, host: '127.0.0.1' })
