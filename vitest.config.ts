@@ -27,6 +27,7 @@ export default defineConfig(({ mode }) => ({
   resolve: {
     alias: [
       { find: /^coterie\/membership$/, replacement: path('./membership/index.ts') },
+      { find: /^coterie\/client$/, replacement: path('./store/client/index.ts') },
       { find: /^coterie\/ring$/, replacement: path('./ring/index.ts') },
       { find: /^coterie\/engines\/(\w+)$/, replacement: path('./store/engines/$1.ts') },
       { find: /^coterie\/testing$/, replacement: path('./store/testing/index.ts') },

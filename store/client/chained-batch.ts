@@ -2,7 +2,7 @@
  * The chained batch of a client and its sublevels. Conditions and TTLs in a batch's options apply to the caller's
  * operations, but never to operations that a prewrite hook adds.
  */
-import { AbstractChainedBatch } from 'abstract-level'
+import { AbstractChainedBatch } from '#abstract-level'
 import { type BatchCheck, CHECKS, encodeCheck } from './batch-checks.ts'
 import { type PutOptions, WRITE_NAMES } from './options.ts'
 

@@ -29,7 +29,7 @@ import {
   type AbstractSublevelOptions,
   type AbstractValueIterator,
   type AbstractValueIteratorOptions
-} from 'abstract-level'
+} from '#abstract-level'
 import { type Address, guardedLog, type Log, silentLog, type Transport } from '../../membership/environment/index.ts'
 import { checkAddress } from '../protocol/address.ts'
 import { BUILT_IN, type IncrementInput, type TouchInput } from '../protocol/built-in-inputs.ts'

@@ -9,7 +9,7 @@ import {
   silentLog,
   type Transport
 } from '../../membership/environment/index.ts'
-import { createWebSocketTransport, reloadingTls, type TlsSource } from '../../membership/transport/index.ts'
+import { createDialingTransport, reloadingTls, type TlsSource } from '../../membership/transport/client.ts'
 import { callSignal, optionChecks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { Client, type ClientOptions } from './client.ts'
@@ -66,7 +66,7 @@ export async function connect<K, V>(seeds: Seeds, options: ConnectOptions<K, V> 
   const certificates = tls === undefined ? {} : { tls: reloadingTls(tls, log, optionChecks) }
   const clock = createRealClock()
   const random = createSystemRandom()
-  const transport = own ?? ((): Transport => createWebSocketTransport({ clock, log, ...certificates }))
+  const transport = own ?? ((): Transport => createDialingTransport({ clock, log, ...certificates }))
   const client = new Client<K, V>({ transport, clock, random, log, signal }, { ...rest, seeds })
   try {
     await client.open()

@@ -5,7 +5,7 @@
  * Each page is linearizable for the partitions that it covers, but an iterator is not a snapshot. It may or may not see
  * a write that is acknowledged while it is open, and it may see the later of two such writes without the earlier one.
  */
-import { AbstractIterator } from 'abstract-level'
+import { AbstractIterator } from '#abstract-level'
 import { StoreError } from '../errors.ts'
 import { type FetchOptions, PageFetcher, type ScanComponents } from './page-fetcher.ts'
 import { MergedScan } from './scan.ts'

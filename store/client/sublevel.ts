@@ -24,7 +24,7 @@ import {
   type AbstractSublevelOptions,
   type AbstractValueIterator,
   type AbstractValueIteratorOptions
-} from 'abstract-level'
+} from '#abstract-level'
 import { openDespiteFakeTimers } from '../../membership/environment/index.ts'
 import { optionChecks } from '../checks.ts'
 import { StoreError } from '../errors.ts'

@@ -9,9 +9,8 @@ import { extname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
 /** Resolves to the same folder whether this module runs from source or from the build. */
-const FOLDER = fileURLToPath(
-  new URL(import.meta.url.endsWith('.ts') ? '../../dist/store/http/page/' : './page/', import.meta.url)
-)
+const pageFolder = (): string =>
+  fileURLToPath(new URL(import.meta.url.endsWith('.ts') ? '../../dist/store/http/page/' : './page/', import.meta.url))
 
 const TYPES: Readonly<Record<string, string>> = Object.freeze({
   '.html': 'text/html; charset=utf-8',
@@ -28,12 +27,12 @@ let files: Promise<ReadonlyMap<string, Buffer>> | undefined
 
 /** Recurses manually, because `readdir` lacks `recursive` before Node.js 20.1 and `parentPath` before 20.12. */
 async function load(folder = '/'): Promise<(readonly [string, Buffer])[]> {
-  const entries = await readdir(join(FOLDER, folder), { withFileTypes: true })
+  const entries = await readdir(join(pageFolder(), folder), { withFileTypes: true })
   const loaded = await Promise.all(
     entries.map(async entry => {
       const name = folder + entry.name
       if (entry.isDirectory()) return await load(`${name}/`)
-      return TYPES[extname(name)] === undefined ? [] : [[name, await readFile(join(FOLDER, name))] as const]
+      return TYPES[extname(name)] === undefined ? [] : [[name, await readFile(join(pageFolder(), name))] as const]
     })
   )
   return loaded.flat()

@@ -9,7 +9,7 @@
  *
  * Pure.
  */
-import { Packr } from 'msgpackr'
+import { Packr } from 'msgpackr/pack'
 import { wire } from '../../membership/base/index.ts'
 import type { Configuration, Fold, StoreId } from '../../membership/model/index.ts'
 import {

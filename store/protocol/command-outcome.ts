@@ -5,7 +5,7 @@
  *
  * Pure.
  */
-import { decodeMessage, encodeMessage } from '../../membership/transport/index.ts'
+import { decodeMessage, encodeMessage } from '../../membership/transport/client.ts'
 import { StoreError } from '../errors.ts'
 import { WIRE_LIMITS } from './client-messages.ts'
 import { decodeUserValue, encodeUserValue } from './user-values.ts'

@@ -19,7 +19,7 @@
  *
  * Pure.
  */
-import { Packr } from 'msgpackr'
+import { Packr } from 'msgpackr/pack'
 import type { TransactionStep } from './client-messages.ts'
 import { isInternalKey } from './internal-keys.ts'
 

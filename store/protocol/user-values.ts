@@ -11,7 +11,7 @@
  * Pure.
  */
 import { types } from 'node:util'
-import { decodeMessage, encodeMessage, VALUES_MAX } from '../../membership/transport/index.ts'
+import { decodeMessage, encodeMessage, VALUES_MAX } from '../../membership/transport/client.ts'
 import { StoreError } from '../errors.ts'
 
 const TAG = '\0'

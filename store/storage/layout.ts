@@ -24,6 +24,7 @@
  *
  * Pure.
  */
+// Unlike 'msgpackr/pack', this entry point also loads the native string decoder, which all decoders then use.
 import { Packr } from 'msgpackr'
 import { checks } from '../checks.ts'
 import { StoreError } from '../errors.ts'

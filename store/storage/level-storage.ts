@@ -14,7 +14,8 @@
  */
 import { closeSync, existsSync, mkdirSync, openSync, realpathSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
-import { Level } from 'level'
+import { createRequire } from 'node:module'
+import type { Level } from 'level'
 import { createRealClock, type Database, type StorageFactory } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
 import { LOG_BYTES } from './batch-chain.ts'
@@ -57,10 +58,12 @@ interface LevelHooks {
   _iterator(options: RangeOptions): IteratorHooks
 }
 
-type Bytes = Level<Uint8Array, Uint8Array>
-const HookedLevel = Level as unknown as new (
+type HookedLevel = new (
   ...parameters: ConstructorParameters<typeof Level<Uint8Array, Uint8Array>>
-) => Bytes & LevelHooks
+) => Level<Uint8Array, Uint8Array> & LevelHooks
+
+/** Loads LevelDB on first use, so that a program that only connects needs no native code. */
+const loadLevel = (): HookedLevel => (createRequire(import.meta.url)('level') as { Level: HookedLevel }).Level
 
 const EMPTY = Buffer.alloc(0)
 /** Sorts after every key in the database. */
@@ -126,7 +129,7 @@ function checkFreeDescriptors(directory: string): void {
  */
 async function isLocked(directory: string): Promise<boolean> {
   if (!existsSync(join(directory, 'LOCK'))) return false
-  const database = new Level(directory, { createIfMissing: false, errorIfExists: true })
+  const database = new (loadLevel())(directory, { createIfMissing: false, errorIfExists: true })
   try {
     await database.open()
   } catch (error) {
@@ -136,39 +139,42 @@ async function isLocked(directory: string): Promise<boolean> {
   return false
 }
 
-class StoreLevel extends HookedLevel {
-  readonly #clock = createRealClock()
+const defineStoreLevel = (): HookedLevel =>
+  class StoreLevel extends loadLevel() {
+    readonly #clock = createRealClock()
 
-  override async _open(options: object): Promise<void> {
-    const foreign = await checkLevelDirectory(this.location, () => isLocked(this.location))
-    mkdirSync(this.location, { recursive: true })
-    checkFreeDescriptors(this.location)
-    await whileHidden(this.location, foreign, () => super._open(options))
+    override async _open(options: object): Promise<void> {
+      const foreign = await checkLevelDirectory(this.location, () => isLocked(this.location))
+      mkdirSync(this.location, { recursive: true })
+      checkFreeDescriptors(this.location)
+      await whileHidden(this.location, foreign, () => super._open(options))
+    }
+
+    override _put(key: unknown, value: unknown, options: object): Promise<void> {
+      return retryTransient(this.#clock, () => super._put(key, value, options))
+    }
+
+    override _del(key: unknown, options: object): Promise<void> {
+      return retryTransient(this.#clock, () => super._del(key, options))
+    }
+
+    override _batch(operations: unknown[], options: object): Promise<void> {
+      return retryTransient(this.#clock, () => super._batch(operations, options))
+    }
+
+    override _chainedBatch(): { _write: Write<object> } {
+      const batch = super._chainedBatch()
+      const write = batch._write.bind(batch)
+      batch._write = options => retryTransient(this.#clock, () => write(options))
+      return batch
+    }
+
+    override _iterator(options: RangeOptions): IteratorHooks {
+      return reportingSkips(super._iterator(options), options, () => this.status === 'open')
+    }
   }
 
-  override _put(key: unknown, value: unknown, options: object): Promise<void> {
-    return retryTransient(this.#clock, () => super._put(key, value, options))
-  }
-
-  override _del(key: unknown, options: object): Promise<void> {
-    return retryTransient(this.#clock, () => super._del(key, options))
-  }
-
-  override _batch(operations: unknown[], options: object): Promise<void> {
-    return retryTransient(this.#clock, () => super._batch(operations, options))
-  }
-
-  override _chainedBatch(): { _write: Write<object> } {
-    const batch = super._chainedBatch()
-    const write = batch._write.bind(batch)
-    batch._write = options => retryTransient(this.#clock, () => write(options))
-    return batch
-  }
-
-  override _iterator(options: RangeOptions): IteratorHooks {
-    return reportingSkips(super._iterator(options), options, () => this.status === 'open')
-  }
-}
+let StoreLevel: HookedLevel | undefined
 
 /**
  * Resolves a directory to its real path, which stays valid if the working directory changes. LevelDB detects a second
@@ -189,6 +195,7 @@ function realPathOf(directory: string): string {
  * @throws {StoreError} STORE_DIRECTORY_INVALID if the directory cannot be created
  */
 export const levelStorage: StorageFactory = directory => {
+  StoreLevel ??= defineStoreLevel()
   try {
     mkdirSync(dirname(resolve(directory)), { recursive: true })
     return new StoreLevel(realPathOf(directory), {

@@ -101,7 +101,8 @@ const MEMBERSHIP_ENTRIES = [
   'base/index',
   'environment/index',
   'model/index',
-  'transport/index'
+  'transport/index',
+  'transport/client'
 ].map(name => `membership/${name}.ts`)
 
 /** What every folder of a layer may import. */
@@ -284,6 +285,54 @@ describe('imports', () => {
     expect(imports.filter(({ to }) => to.includes('/') && to.endsWith('.ts') && !existsSync(join(ROOT, to)))).toEqual(
       []
     )
+  })
+})
+
+describe('coterie/client', () => {
+  const ENTRY = 'store/client/index.ts'
+  const loads = imports.filter(({ typesOnly }) => !typesOnly)
+
+  /** Every import that loading `entry` executes, directly or not. */
+  function loadedBy(entry: string): Import[] {
+    const reached = new Set([entry])
+    for (const path of reached) for (const { from, to } of loads) if (from === path) reached.add(to)
+    return loads.filter(({ from }) => reached.has(from))
+  }
+
+  /**
+   * Packages that bundle without native code, banners or warnings. `#ws` and `#abstract-level` are explained in
+   * scripts/prebundle.js.
+   */
+  const PACKAGES = ['#abstract-level', '#ws', 'msgpackr/pack', 'xxhash-wasm']
+  const FOLDERS =
+    /^(?:ring|membership\/(?:base|environment|model|transport)|store\/(?:client|protocol))\/|^store\/[^/]+$/
+  const SERVER =
+    /^node:(?:https?|cluster|worker_threads|child_process|module|vm)$|\/listener\.ts$|^store\/(?:start|index)\.ts$/
+
+  test('loads no server and no native code', () => {
+    const wrong = loadedBy(ENTRY).filter(
+      ({ to }) => SERVER.test(to) || !(to.startsWith('node:') || FOLDERS.test(to) || PACKAGES.includes(to))
+    )
+    expect(wrong.map(({ from, to }) => `${from} imports ${to}`)).toEqual([])
+  })
+
+  test('does not use import.meta, which CommonJS bundles lack', () => {
+    const files = new Set(loadedBy(ENTRY).map(({ from }) => from))
+    expect([...files].filter(path => read(path).includes('import.meta'))).toEqual([])
+  })
+
+  test('exports everything that coterie exports from the client', () => {
+    const namesIn = (path: string, folder: string): string[] =>
+      parsed
+        .get(path)!
+        .statements.filter(ts.isExportDeclaration)
+        .filter(({ moduleSpecifier }) => (moduleSpecifier as ts.StringLiteral).text.startsWith(folder))
+        .flatMap(({ exportClause }) => (exportClause as ts.NamedExports).elements.map(({ name }) => name.text))
+    expect(namesIn(ENTRY, './').sort()).toEqual(namesIn('store/index.ts', './client/').sort())
+  })
+
+  test('coterie itself imports no database', () => {
+    expect(loadedBy('store/index.ts').filter(({ to }) => /^(?:(?:classic-)?level|libsql|lmdb)$/.test(to))).toEqual([])
   })
 })
 

@@ -7,7 +7,7 @@
  *
  * Pure.
  */
-import { Packr } from 'msgpackr'
+import { Packr } from 'msgpackr/pack'
 import type { TransportErrorCode } from '../../base/errors.ts'
 
 /** Maximum nesting depth of arrays and objects. */

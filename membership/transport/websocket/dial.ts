@@ -12,11 +12,11 @@
  */
 import { connect, isIP, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
-import { WebSocket } from 'ws'
+import { WebSocket } from '#ws'
 import type { Address, Clock } from '../../environment/environment.ts'
 import { parseAddress } from '../../environment/address.ts'
 import { HTTP_REFUSAL } from './dial-failure.ts'
-import { type DialRole, ROLE_HEADER, TRANSPORT_PATH } from './listener.ts'
+import { type DialRole, ROLE_HEADER, TRANSPORT_PATH } from './upgrade-request.ts'
 import type { TransportTls } from '../tls/options.ts'
 import { setIoTimeout } from './io-timeout.ts'
 import { WEBSOCKET_LIMITS } from './limits.ts'

@@ -19,7 +19,7 @@ import {
 import { createServer as createSecureServer } from 'node:https'
 import type { AddressInfo, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { type WebSocket, WebSocketServer } from 'ws'
+import { type WebSocket, WebSocketServer } from '#ws'
 import type { CancelTimer, Clock, Log } from '../../environment/environment.ts'
 import { callGuarded } from '../../environment/user-callbacks.ts'
 import { TransportError } from '../../base/errors.ts'
@@ -32,15 +32,7 @@ import { SocketAdmission } from './socket-admission.ts'
 import { reloadTlsOnConnection, type TransportTls } from '../tls/options.ts'
 import { setIoTimeout } from './io-timeout.ts'
 import { WEBSOCKET_LIMITS } from './limits.ts'
-
-/** The only path at which WebSockets are accepted. */
-export const TRANSPORT_PATH = '/transport'
-/**
- * The header that identifies the dialler as a member, a client, or a client that migrates its connection. Near the
- * connection limit, it decides which sockets are accepted. A dialler without the header counts as a client.
- */
-export const ROLE_HEADER = 'coterie-role'
-export type DialRole = 'member' | 'client' | 'migration'
+import { ROLE_HEADER, TRANSPORT_PATH } from './upgrade-request.ts'
 
 /**
  * Maximum number of connections that the kernel queues while this process is busy. A whole cluster may dial at once.
@@ -118,12 +110,6 @@ const progressOf = (socket: Socket | undefined): number => (socket?.bytesWritten
 
 const hostHeaders = ({ rawHeaders }: IncomingMessage): number =>
   rawHeaders.filter((text, index) => index % 2 === 0 && text.length === 4 && text.toLowerCase() === 'host').length
-
-/** The other end of a socket as `host:port`; undefined once the socket is closed. */
-export function remoteAddressOf(socket: Duplex): string | undefined {
-  const { remoteAddress: host, remotePort: port } = socket as Socket
-  return host === undefined ? undefined : `${host.includes(':') ? `[${host}]` : host}:${port}`
-}
 
 /** The remote address and port of a socket, which are unique among open sockets. */
 const keyOf = (socket: Duplex): string => `${(socket as Socket).remoteAddress} ${(socket as Socket).remotePort}`

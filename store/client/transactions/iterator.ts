@@ -7,7 +7,7 @@
  *
  * Owns nothing: the runner makes the calls.
  */
-import { AbstractIterator } from 'abstract-level'
+import { AbstractIterator } from '#abstract-level'
 import { routingKey } from '../../../ring/index.ts'
 import { StoreError } from '../../errors.ts'
 import {

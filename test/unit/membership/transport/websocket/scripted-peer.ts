@@ -14,7 +14,7 @@ import {
   type Hello,
   type MoveFrame
 } from '../../../../../membership/transport/websocket/hello.ts'
-import { ROLE_HEADER } from '../../../../../membership/transport/websocket/listener.ts'
+import { ROLE_HEADER } from '../../../../../membership/transport/websocket/upgrade-request.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../../store/testing/verify/eventually.ts'
 
 export const until = (condition: () => boolean, what = 'the condition does not hold'): Promise<void> =>

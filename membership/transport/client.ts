@@ -1,0 +1,5 @@
+/** The part of index.ts that a client needs. It loads no listener. */
+export { decodeMessage, encodeMessage, VALUES_MAX } from './framing/message-codec.ts'
+export { tlsFromFiles } from './tls/files.ts'
+export { reloadingTls, type TlsSource } from './tls/options.ts'
+export { createDialingTransport } from './websocket/endpoint.ts'

@@ -1,0 +1,264 @@
+/**
+ * One process's end of the WebSocket transport (transport.ts).
+ *
+ * All messages that are sent to a peer in one event loop turn share a frame.
+ *
+ * Owns the listener, the connections (peers.ts), and the timers that check them.
+ */
+import type { Socket } from 'node:net'
+import type { Duplex } from 'node:stream'
+import { ADVICE } from '../../base/advice.ts'
+import type { Address, CancelTimer, Channel, LinkEvent, Remote, Transport } from '../../environment/environment.ts'
+import { onNextTurn } from '../../environment/system.ts'
+import { TransportError } from '../../base/errors.ts'
+import { formatAddress, parseAddress } from '../../environment/address.ts'
+import { checkChannel, checkLinkListener, checkReceiver, checkTargets } from '../call-checks.ts'
+import { FrameMeter } from './frame-meter.ts'
+import type { Listener } from './listener.ts'
+import { checkLength, decodeMessage, encodeMessage } from '../framing/message-codec.ts'
+import { Peers, SWEEPS_PER_SILENCE } from './peers.ts'
+import type { TransportTraffic } from './traffic.ts'
+import { resolveWebSocketOptions, type WebSocketSettings, type WebSocketTransportOptions } from './options.ts'
+
+/** The slack of a sweep as a fraction of its interval, so that it can be coalesced with another timer. */
+const SWEEP_SLACK = 0.1
+
+/** A transport over WebSockets. {@link createWebSocketTransport} creates it. */
+export interface WebSocketTransport extends Transport {
+  /** Synchronously destroys every socket and stops listening, as if the process had been killed. */
+  kill(): void
+  /** The messages, frames and bytes sent and received so far. */
+  readonly traffic: TransportTraffic
+  /**
+   * The number of open accepted connections, and the current limit. Both are 0 for a transport that does not listen.
+   */
+  readonly connections: { readonly open: number; readonly max: number }
+}
+
+/** Creates the listener. It is passed in, so that a program that only dials does not load an HTTP server. */
+export type CreateListener = (...parameters: ConstructorParameters<typeof Listener>) => Listener
+
+/** Creates a transport that only dials, as clients do. */
+export function createDialingTransport(options: Omit<WebSocketTransportOptions, 'listen'>): WebSocketTransport {
+  return new WebSocketEndpoint(resolveWebSocketOptions(options))
+}
+
+/** The remote address of a socket as `host:port`, or undefined if the socket is closed. */
+function remoteAddressOf(socket: Duplex): string | undefined {
+  const { remoteAddress: host, remotePort: port } = socket as Socket
+  return host === undefined ? undefined : formatAddress({ host, port: port! })
+}
+
+export class WebSocketEndpoint implements WebSocketTransport {
+  readonly #settings: WebSocketSettings
+  readonly #createListener: CreateListener | undefined
+  readonly #peers: Peers
+  readonly #receivers = new Map<Channel, (message: unknown, from: Remote) => void>()
+  readonly #listeners = new Set<(event: LinkEvent) => void>()
+  #state: 'new' | 'starting' | 'started' | 'closed' = 'new'
+  #address: Address | undefined
+  #listener: Listener | undefined
+  #cancelSweep: CancelTimer = () => {}
+
+  /** @param createListener required if `settings.listen` is set */
+  constructor(settings: WebSocketSettings, createListener?: CreateListener) {
+    this.#createListener = createListener
+    this.#settings = settings
+    this.#address = settings.listen === undefined ? undefined : settings.advertise
+    this.#peers = new Peers(settings, {
+      address: () => this.#address,
+      emit: event => {
+        this.#emit(event)
+      },
+      message: (connection, channel, message) => {
+        this.#receive(channel, message, connection.remote(channel))
+      }
+    })
+  }
+
+  get address(): Address | undefined {
+    return this.#address
+  }
+
+  get traffic(): TransportTraffic {
+    const { sent, received } = this.#peers
+    return { sent: { ...sent }, received: { ...received } }
+  }
+
+  get connections(): WebSocketTransport['connections'] {
+    return this.#listener?.connections ?? { open: 0, max: 0 }
+  }
+
+  async start(): Promise<void> {
+    if (this.#state === 'closed') throw new TransportError('TRANSPORT_CLOSED', 'A closed transport cannot be started')
+    if (this.#state !== 'new') return
+    this.#state = 'starting'
+    try {
+      if (this.#settings.listen !== undefined) await this.#listen(this.#settings.listen)
+    } catch (error) {
+      if (this.#state === 'starting') this.#state = 'new'
+      throw error
+    }
+    this.#state = 'started'
+    this.#sweep()
+    this.#peers.stallClock.start(() => this.#peers.checkStalls())
+  }
+
+  /** Periodically pings idle connections, and closes connections that stay silent. */
+  #sweep(): void {
+    const periodMs = this.#settings.silenceTimeoutMs / SWEEPS_PER_SILENCE
+    const slackMs = periodMs * SWEEP_SLACK
+    this.#cancelSweep = this.#settings.clock.setTimer(
+      periodMs - slackMs,
+      () => {
+        this.#peers.sweep()
+        if (this.#state !== 'closed') this.#sweep()
+      },
+      slackMs
+    )
+  }
+
+  async #listen({ host, port }: { readonly host: string; readonly port: number }): Promise<void> {
+    const { advertise, clock, frameBytesMax, helloTimeoutMs, connectionsMax, allowedOrigins, onHttpRequest, tls } =
+      this.#settings
+    const listener = this.#createListener!(
+      this.#settings.log,
+      (socket, raw) => {
+        this.#peers.accept(socket, new FrameMeter(socket, raw), remoteAddressOf(raw))
+      },
+      {
+        host,
+        port,
+        clock,
+        frameBytesMax,
+        helloTimeoutMs,
+        connectionsMax,
+        allowedOrigins,
+        ownHost: advertise === undefined ? host : parseAddress(advertise).host,
+        onHttpRequest,
+        tls,
+        otherSockets: () => this.#peers.dialledSockets
+      }
+    )
+    this.#listener = listener
+    const listeningPort = await listener.listen()
+    this.#address ??= formatAddress({ host, port: listeningPort })
+  }
+
+  receive(channel: Channel, receiver: (message: unknown, from: Remote) => void): void {
+    checkReceiver(channel, receiver)
+    this.#receivers.set(channel, receiver)
+  }
+
+  receives(channel: Channel): boolean {
+    return this.#receivers.has(channel)
+  }
+
+  onLink(listener: (event: LinkEvent) => void): () => void {
+    checkLinkListener(listener)
+    this.#listeners.add(listener)
+    return () => {
+      this.#listeners.delete(listener)
+    }
+  }
+
+  #emit(event: LinkEvent): void {
+    for (const listener of [...this.#listeners]) {
+      try {
+        listener(event)
+      } catch (error) {
+        this.#settings.log.error({ error, event, next: ADVICE.reportBug }, 'a link event listener failed')
+      }
+    }
+  }
+
+  queuedBytes(to: Address): number {
+    return this.#peers.queuedBytes(to)
+  }
+
+  isBusy(to: Address, channel: Channel, stream: number): boolean {
+    return this.#peers.isBusy(to, channel, stream)
+  }
+
+  send(to: Address, channel: Channel, message: unknown, stream = 0): void {
+    checkChannel(channel)
+    if (this.#state !== 'closed') this.#queue(to, channel, this.#encode(message), stream)
+  }
+
+  sendToAll(to: readonly Address[], channel: Channel, message: unknown): void {
+    checkTargets(to)
+    checkChannel(channel)
+    if (this.#state === 'closed' || to.length === 0) return
+    const bytes = this.#encode(message)
+    for (const address of to) this.#queue(address, channel, bytes, 0)
+  }
+
+  #encode(message: unknown): Uint8Array {
+    const bytes = encodeMessage(message)
+    checkLength(bytes, this.#settings.frameBytesMax)
+    return bytes
+  }
+
+  #queue(to: Address, channel: Channel, bytes: Uint8Array, stream: number): void {
+    if (to === this.#address) onNextTurn(() => this.#deliverToSelf(channel, bytes))
+    else if (!this.#peers.send(to, channel, bytes, stream)) {
+      this.#settings.log.warn(
+        { to, queuedBytes: this.queuedBytes(to), next: ADVICE.overloaded },
+        'dropped a message: too many bytes are queued for this peer'
+      )
+    }
+  }
+
+  #deliverToSelf(channel: Channel, bytes: Uint8Array): void {
+    if (this.#state === 'closed') return
+    this.#receive(channel, decodeMessage(bytes), {
+      address: this.#address,
+      connectionId: 0,
+      reply: message => {
+        const bytes = encodeMessage(message)
+        onNextTurn(() => this.#deliverToSelf(channel, bytes))
+      },
+      queuedBytes: () => 0
+    })
+  }
+
+  connect(to: Address): void {
+    if (this.#state !== 'closed' && to !== this.#address) this.#peers.connect(to)
+  }
+
+  #receive(channel: Channel, message: unknown, from: Remote): void {
+    const receiver = this.#state === 'closed' ? undefined : this.#receivers.get(channel)
+    if (receiver === undefined) return
+    try {
+      receiver(message, from)
+    } catch (error) {
+      this.#settings.log.error(
+        { error, channel, from: from.address ?? from.connectionId, next: ADVICE.reportBug },
+        'a message receiver failed'
+      )
+    }
+  }
+
+  kill(): void {
+    this.#markClosed()
+    this.#peers.close()
+    this.#listener?.destroy()
+  }
+
+  async close(): Promise<void> {
+    if (!this.#markClosed()) return
+    const closed = this.#peers.closeGracefully()
+    await this.#listener?.close(closed)
+    await closed
+  }
+
+  /** @returns false if this transport was already closed */
+  #markClosed(): boolean {
+    if (this.#state === 'closed') return false
+    this.#state = 'closed'
+    this.#cancelSweep()
+    this.#peers.stallClock.stop()
+    this.#listeners.clear()
+    return true
+  }
+}

@@ -1,0 +1,48 @@
+/** `coterie/client`: the client alone. It loads no native code and no server, so it can be bundled. */
+/// <reference types="node" preserve="true" />
+export { tlsFromFiles } from '../../membership/transport/client.ts'
+export { Client, type ClientOptions } from './client.ts'
+export { type ClientComponents } from './components.ts'
+export { connect, type ConnectOptions } from './connect.ts'
+export { type ClientSublevel, type SublevelMethods } from './sublevel.ts'
+export { type CommandEntry, type RunOptions } from './commands.ts'
+export { type Lock, type LockOptions, type OnceOptions, type JobContext, type Turn } from './coordination.ts'
+export type {
+  AnySublevel,
+  Transaction,
+  TransactionCallOptions,
+  TransactionIterator,
+  TransactionRangeOptions
+} from './transactions/transaction.ts'
+export { type VersionedEntry } from './versions.ts'
+export {
+  type BatchOptions,
+  type CallOptions,
+  type CheckOptions,
+  type ClientBatchOperation,
+  type ClientChainedBatch,
+  type Consistency,
+  type DelConditions,
+  type CountOptions,
+  type IncrementOptions,
+  type PageOptions,
+  type TouchOptions,
+  type PutConditions,
+  type PutOptions,
+  type ReadOptions
+} from './options.ts'
+export type {
+  ChangeEvent,
+  DelEvent,
+  PutEvent,
+  ResetEvent,
+  SyncChangeEvent,
+  SyncedEvent,
+  SyncEvent,
+  SyncWatchOptions,
+  WatchEvent,
+  WatchOptions
+} from './watch/events.ts'
+export type { Watcher } from './watch/watcher.ts'
+export { type ClusterView, type Operation, type OperationId, WIRE_LIMITS } from '../protocol/client-messages.ts'
+export { STORE_ERROR_CODES, StoreError, type StoreErrorCode } from '../errors.ts'
