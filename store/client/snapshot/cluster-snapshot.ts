@@ -3,23 +3,13 @@
  *
  * Pure: types.
  */
+import type { BackupFilter, BackupPage } from '../../protocol/backup-page.ts'
 
-/** One key of a snapshot. `key` and `value` are views of a response, so copy them to keep only a few. */
-export interface SnapshotItem {
-  readonly key: Buffer
-  /** Empty if values were not requested. */
-  readonly value: Buffer
-  /** In snapshots of one cluster, the same key with the same version has the same value and expiry time. */
-  readonly version: number
-  /** The TTL that remained at `ClusterSnapshot.takenAt`, at least 1. It is 0 if the key does not expire. */
-  readonly ttlMs: number
-  /** True for the records of locks, jobs and services. The records of transactions are never returned. */
-  readonly isInternal: boolean
-}
-
-export interface PartitionReadOptions {
-  /** @default true */
-  readonly values?: boolean
+/** The items of one partition from a requested key up to `next`. */
+export interface SnapshotPage {
+  readonly page: BackupPage
+  /** The `from` of the next page. Null at the end of the partition. */
+  readonly next: Uint8Array | null
 }
 
 export interface ClusterSnapshotOptions {
@@ -49,16 +39,13 @@ export interface ClusterSnapshot {
   readonly highestVersion: number
   /** The partitions, grouped by the node that serves them. Read from all groups at once for the best throughput. */
   readonly groups: readonly (readonly number[])[]
+  /** Indexed by partition: the partition time at the snapshot, to which the expiry times of its items refer. */
+  readonly times: readonly number[]
   /**
-   * Reads a partition in key order, in pages of up to about 1 MiB. No page is empty.
+   * Reads about 1 MiB of a partition, in key order and starting at `from`. Items that the filter leaves out count too.
    * @throws {StoreError} SNAPSHOT_LOST; STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_CLOSED
    */
-  readPartition(partition: number, options?: PartitionReadOptions): AsyncIterable<SnapshotItem[]>
-  /**
-   * Reads keys of one partition, in the given order and in pages of up to about 1 MiB. Missing keys are left out.
-   * @throws as `readPartition`
-   */
-  readKeys(partition: number, keys: readonly Uint8Array[]): AsyncIterable<SnapshotItem[]>
+  readPage(partition: number, from: Uint8Array, filter: BackupFilter): Promise<SnapshotPage>
   /** Releases the snapshot on the nodes. It never rejects, because a node releases an unused snapshot by itself. */
   close(): Promise<void>
 }
