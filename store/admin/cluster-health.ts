@@ -8,7 +8,7 @@
  * Pure.
  */
 import { count, list, number } from '../../membership/base/index.ts'
-import type { PartitionState } from './partition-states.ts'
+import { isUnderReplicated, type PartitionState } from './partition-states.ts'
 import {
   departingNodes,
   type Finding,
@@ -181,9 +181,7 @@ function summarize(formed: FormedCluster, findings: Finding[]): Health {
   const state = unavailable.length > 0 ? 'unavailable' : findings[0]?.severity === 'problem' ? 'degraded' : 'healthy'
   const size = `${number(nodes.present)} of ${count(nodes.total, 'node')}, ${count(placement.partitions, 'partition')} on ${count(placement.replicas, 'replica')}`
   const moving = findings.some(({ kind }) => kind === 'moving') ? ', data is moving' : ''
-  const underReplicated = partitions.filter(
-    partition => partition.state !== 'unavailable' && partition.complete.length < placement.replicas
-  ).length
+  const underReplicated = partitions.filter(partition => isUnderReplicated(partition, placement.replicas)).length
   return {
     state,
     summary:

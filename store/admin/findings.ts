@@ -16,7 +16,7 @@ import type {
   NodeReport,
   StatusReport
 } from './member-states.ts'
-import type { NodeStatus } from './status.ts'
+import { hasStalled, movementOf } from './movement.ts'
 
 export interface Finding {
   readonly kind: /** None of the queried nodes responded. */
@@ -88,8 +88,6 @@ const note = (kind: Finding['kind'], nodes: readonly string[], message: string):
 const are = (value: number): string => (value === 1 ? 'is' : 'are')
 const have = (value: number): string => (value === 1 ? 'has' : 'have')
 const addressesOf = (reports: readonly NodeReport[]): string[] => reports.map(({ node }) => node)
-const sum = (statuses: readonly StatusReport[], of: (status: NodeStatus) => number): number =>
-  statuses.reduce((total, { status }) => total + of(status), 0)
 
 const restartAdvice = (nodes: number): string =>
   nodes === 1 ? 'restart it with its data directory' : 'restart them, each with its data directory'
@@ -301,34 +299,29 @@ const STALL_REASONS: Readonly<Record<string, string>> = Object.freeze({
 
 /** A rebalance that is in progress or stalled. */
 export function rebalanceProgress(statuses: readonly StatusReport[], { addresses }: KnownCluster): Finding[] {
-  const left = sum(statuses, ({ transfers }) => transfers.handoversLeft)
-  const stalled = statuses.filter(
-    ({ status: { transfers } }) => transfers.standsStill !== undefined && transfers.standsStill.state !== 'majority'
-  )
-  const stall = stalled[0]?.status.transfers.standsStill
-  if (stall !== undefined) {
+  const { moving, stalled, transfers, leftMs } = movementOf(statuses.map(({ status }) => status))
+  const findings: Finding[] = []
+  if (stalled.length > 0) {
+    const leaders = statuses.filter(({ status }) => hasStalled(status))
+    const stall = leaders[0]!.status.transfers.standsStill!
     const involved = stall.stores.map(store => addresses[store] ?? `store ${store}`)
-    const message = `${count(left, 'partition')} should move to other nodes, but nothing has moved for ${duration(stall.forMs)}: ${STALL_REASONS[stall.state] ?? stall.state}${involved.length === 0 ? '' : ` (${list(involved)})`}`
+    const message = `${count(stalled.length, 'partition')} should move to other nodes, but ${have(stalled.length)} made no progress for ${duration(stall.forMs)}: ${STALL_REASONS[stall.state] ?? stall.state}${involved.length === 0 ? '' : ` (${list(involved)})`}`
     const next =
       stall.state === 'space'
         ? 'free or add disk space there, or lower the weight of that node with coterie update; the handovers resume automatically'
         : involved.length === 0
           ? 'check the logs of the nodes, and whether their disks are busy'
           : `check that ${list(involved)} can be reached, and read the log there`
-    return [problem('standstill', addressesOf(stalled), message, next)]
+    findings.push(problem('standstill', addressesOf(leaders), message, next))
   }
-  if (
-    statuses.some(({ status: { transfers } }) => transfers.handoversLeft > 0 && transfers.standsStill === undefined)
-  ) {
-    const leftMs = Math.max(...statuses.map(({ status }) => status.transfers.leftMs ?? 0))
+  if (moving.length > 0) {
     const estimate = leftMs > 0 ? `, for about ${duration(leftMs)} more` : ''
-    return [note('moving', [], `${count(left, 'partition')} ${are(left)} moving to other nodes${estimate}`)]
+    const message = `${count(moving.length, 'partition')} ${are(moving.length)} moving to other nodes${estimate}`
+    findings.push(note('moving', [], message))
+  } else if (stalled.length === 0 && transfers > 0) {
+    findings.push(note('moving', [], `${count(transfers, 'replica')} ${are(transfers)} still being built`))
   }
-  // A partition can be handed over before all of its new replicas are complete.
-  const transfers = sum(statuses, ({ transfers: { running, waiting } }) => running + waiting)
-  return transfers === 0
-    ? []
-    : [note('moving', [], `${count(transfers, 'replica')} ${are(transfers)} still being built`)]
+  return findings
 }
 
 /** Nodes that are draining, drained or leaving. */

@@ -1,6 +1,6 @@
 /**
  * Remembers the members that this process saw leave the cluster. Their addresses are used to explain view changes, and
- * their departure times to report missing stores.
+ * their departure times to report missing and dead stores.
  *
  * Pure: time is an argument.
  */
@@ -10,6 +10,8 @@ import type { ViewChange } from '../../membership/index.ts'
 
 /** Only this many of the most recent former members, and missing stores, are kept. */
 const REMEMBERED_MAX = 256
+/** How long a dead store is reported after it left, if it has been replaced. */
+export const DEAD_MS = 24 * 3600 * 1000
 
 /** A store that left the cluster without being drained: its node crashed, was cut off, or left immediately. */
 export interface MissingStore {
@@ -19,27 +21,42 @@ export interface MissingStore {
   readonly forMs: number
 }
 
+interface Departure {
+  readonly address: Address
+  readonly at: number
+  /** True once nothing depends on the store any more. */
+  isReplaced: boolean
+  /** True once another store has joined at the same address. */
+  isAddressReused: boolean
+}
+
 export class FormerMembers {
   /** By member ID, in order of departure. Invariant: size <= REMEMBERED_MAX. */
   readonly #addresses = new Map<MemberId, Address>()
   /** By store ID, in order of departure. Invariant: no store in this map is a member, and size <= REMEMBERED_MAX. */
-  readonly #missing = new Map<StoreId, { readonly address: Address; readonly at: number }>()
+  readonly #departures = new Map<StoreId, Departure>()
 
   changeView(now: number, { configuration, removed }: Pick<ViewChange<unknown>, 'configuration' | 'removed'>): void {
     for (const { id, storeId, address, metadata } of removed) {
       this.#addresses.set(id, address)
-      this.#missing.delete(storeId)
+      this.#departures.delete(storeId)
       // A store with weight 0 was drained, so it does not count as missing.
-      if (metadata.weight > 0) this.#missing.set(storeId, { address, at: now })
+      if (metadata.weight > 0)
+        this.#departures.set(storeId, { address, at: now, isReplaced: false, isAddressReused: false })
     }
-    for (const { storeId } of configuration.members) this.#missing.delete(storeId)
+    for (const { storeId } of configuration.members) this.#departures.delete(storeId)
+    const inUse = new Set(configuration.members.map(({ address }) => address))
+    for (const departure of this.#departures.values()) departure.isAddressReused ||= inUse.has(departure.address)
     forget(this.#addresses)
-    forget(this.#missing)
+    // Replaced stores make room first, so that they never displace a missing store.
+    for (const [store, { isReplaced }] of this.#departures)
+      if (isReplaced && this.#departures.size > REMEMBERED_MAX) this.#departures.delete(store)
+    forget(this.#departures)
   }
 
-  /** Forgets the missing stores that nothing depends on any more. */
+  /** Stops reporting stores as missing if nothing depends on them any more. */
   forgetReplaced(isNeeded: (store: StoreId) => boolean): void {
-    for (const store of this.#missing.keys()) if (!isNeeded(store)) this.#missing.delete(store)
+    for (const [store, departure] of this.#departures) departure.isReplaced ||= !isNeeded(store)
   }
 
   /** The addresses of former members, by member ID. */
@@ -49,8 +66,21 @@ export class FormerMembers {
 
   /** @param abandoned the stores that an operator has given up on, which are not reported */
   missing(now: number, abandoned: readonly StoreId[] = []): MissingStore[] {
-    return [...this.#missing]
-      .filter(([storeId]) => !abandoned.includes(storeId))
+    return this.#list(now, abandoned, ({ isReplaced }) => !isReplaced)
+  }
+
+  /** The stores that are missing or left within `DEAD_MS`, unless another store has taken over their address. */
+  dead(now: number, abandoned: readonly StoreId[] = []): MissingStore[] {
+    return this.#list(
+      now,
+      abandoned,
+      ({ at, isReplaced, isAddressReused }) => !isAddressReused && (!isReplaced || now - at < DEAD_MS)
+    )
+  }
+
+  #list(now: number, abandoned: readonly StoreId[], isListed: (departure: Departure) => boolean): MissingStore[] {
+    return [...this.#departures]
+      .filter(([storeId, departure]) => isListed(departure) && !abandoned.includes(storeId))
       .map(([storeId, { address, at }]) => ({ storeId, address, forMs: Math.round(now - at) }))
   }
 }

@@ -1,5 +1,6 @@
 /**
- * Measures the client requests that a node serves: throughput, errors, latency, and the slowest partitions.
+ * Measures the client requests that a node serves: throughput, errors, latency, and the slowest and busiest
+ * partitions.
  *
  * Recording a request costs a few array additions. Recent figures are kept in 5-second windows that are aligned to the
  * wall clock, so that the figures of different nodes can be added up.
@@ -16,6 +17,8 @@ export const WINDOW_MS = 5000
 export const WINDOWS_MAX = 60
 /** The number of slow partitions that are reported. */
 const SLOWEST_MAX = 5
+/** The number of busy partitions that are reported. */
+export const HOTTEST_MAX = 10
 
 /** The totals for one kind of request since the node started. */
 export interface OperationTotals {
@@ -46,11 +49,20 @@ export interface SlowPartition {
   readonly longestMs: number
 }
 
+export interface HotPartition {
+  readonly partition: number
+  readonly reads: number
+  readonly writes: number
+  readonly meanMs: number
+}
+
 export interface OperationStatus {
   readonly totals: Readonly<Record<OperationKind, OperationTotals>>
   readonly recent: RecentOperations
   /** The partitions with the highest mean latency over the last one to two minutes. */
   readonly slowest: readonly SlowPartition[]
+  /** The partitions with the most reads and writes in the same time. Scans span partitions, and are not counted. */
+  readonly hottest: readonly HotPartition[]
 }
 
 interface Window {
@@ -66,14 +78,16 @@ class Totals {
   readonly times = new Histogram()
 }
 
-interface PartitionLatency {
+interface PartitionCounts {
   answered: number
+  reads: number
+  writes: number
   totalMs: number
   longestMs: number
 }
 
-/** Partition latencies are kept for the current and the previous period of this length. */
-const PARTITIONS_MS = 60_000
+/** The counts by partition and by key are kept for the current and the previous period of this length. */
+export const PERIOD_MS = 60_000
 
 const rounded = (ms: number): number => Math.round(ms * 100) / 100
 
@@ -85,9 +99,9 @@ export class OperationMeter {
   }
   /** Oldest first. Windows without requests are omitted. */
   #windows: Window[] = []
-  /** The latencies by partition, for the current and the previous minute. */
-  #partitions = new Map<number, PartitionLatency>()
-  #partitionsBefore = new Map<number, PartitionLatency>()
+  /** The counts by partition, for the current and the previous minute. */
+  #partitions = new Map<number, PartitionCounts>()
+  #partitionsBefore = new Map<number, PartitionCounts>()
   #minute = 0
 
   /**
@@ -106,13 +120,14 @@ export class OperationMeter {
       window.failed++
     }
     this.#rotatePartitions(wallNow)
-    const times = this.#partitions.get(partition)
-    if (times === undefined) this.#partitions.set(partition, { answered: 1, totalMs: ms, longestMs: ms })
-    else {
-      times.answered++
-      times.totalMs += ms
-      if (ms > times.longestMs) times.longestMs = ms
-    }
+    let counts = this.#partitions.get(partition)
+    if (counts === undefined)
+      this.#partitions.set(partition, (counts = { answered: 0, reads: 0, writes: 0, totalMs: 0, longestMs: 0 }))
+    counts.answered++
+    if (kind === 'read') counts.reads++
+    else if (kind === 'write') counts.writes++
+    counts.totalMs += ms
+    if (ms > counts.longestMs) counts.longestMs = ms
   }
 
   #window(number: number): Window {
@@ -127,31 +142,38 @@ export class OperationMeter {
   }
 
   #rotatePartitions(wallNow: number): void {
-    const minute = Math.floor(wallNow / PARTITIONS_MS)
+    const minute = Math.floor(wallNow / PERIOD_MS)
     if (minute <= this.#minute) return
     this.#partitionsBefore = minute === this.#minute + 1 ? this.#partitions : new Map()
     this.#partitions = new Map()
     this.#minute = minute
   }
 
-  #slowest(): SlowPartition[] {
+  #rankPartitions(): Pick<OperationStatus, 'slowest' | 'hottest'> {
     const partitions = new Set([...this.#partitions.keys(), ...this.#partitionsBefore.keys()])
-    return [...partitions]
-      .map(partition => {
-        const times = [this.#partitions.get(partition), this.#partitionsBefore.get(partition)].filter(
-          known => known !== undefined
-        )
-        const answered = times.reduce((sum, known) => sum + known.answered, 0)
-        const totalMs = times.reduce((sum, known) => sum + known.totalMs, 0)
-        return {
-          partition,
-          answered,
-          meanMs: rounded(totalMs / answered),
-          longestMs: rounded(Math.max(...times.map(known => known.longestMs)))
-        }
-      })
-      .sort((a, b) => b.meanMs - a.meanMs)
-      .slice(0, SLOWEST_MAX)
+    const all = [...partitions].map(partition => {
+      const [now, before] = [this.#partitions.get(partition), this.#partitionsBefore.get(partition)]
+      const sum = (field: keyof PartitionCounts): number => (now?.[field] ?? 0) + (before?.[field] ?? 0)
+      return {
+        partition,
+        answered: sum('answered'),
+        reads: sum('reads'),
+        writes: sum('writes'),
+        meanMs: rounded(sum('totalMs') / sum('answered')),
+        longestMs: rounded(Math.max(now?.longestMs ?? 0, before?.longestMs ?? 0))
+      }
+    })
+    return {
+      slowest: all
+        .sort((a, b) => b.meanMs - a.meanMs)
+        .slice(0, SLOWEST_MAX)
+        .map(({ partition, answered, meanMs, longestMs }) => ({ partition, answered, meanMs, longestMs })),
+      hottest: all
+        .filter(({ reads, writes }) => reads + writes > 0)
+        .sort((a, b) => b.reads + b.writes - a.reads - a.writes)
+        .slice(0, HOTTEST_MAX)
+        .map(({ partition, reads, writes, meanMs }) => ({ partition, reads, writes, meanMs }))
+    }
   }
 
   status(wallNow: number): OperationStatus {
@@ -181,7 +203,7 @@ export class OperationMeter {
         p50Ms: each(({ buckets }) => rounded(percentile(buckets, 0.5))),
         p99Ms: each(({ buckets }) => rounded(percentile(buckets, 0.99)))
       },
-      slowest: this.#slowest()
+      ...this.#rankPartitions()
     }
   }
 }

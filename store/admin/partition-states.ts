@@ -171,6 +171,10 @@ export function computePartitionStates(placement: PlacementSlots, collected: Col
   return partitionStates
 }
 
+/** True if the partition has a quorum, but fewer than `replicas` complete replicas. */
+export const isUnderReplicated = ({ state, complete }: PartitionState, replicas: number): boolean =>
+  state !== 'unavailable' && complete.length < replicas
+
 /** True if the partition's state is one that also occurs briefly during a leader change or a handover. */
 export const isInTransition = ({ state, behind }: PartitionState): boolean =>
   state === 'recovering' || (state === 'serving' && behind.length > 0)

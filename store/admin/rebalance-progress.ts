@@ -22,6 +22,8 @@ export interface PendingHandovers {
    * for.
    */
   readonly pending: Readonly<Record<HandoverState, number>>
+  /** The partitions among them that wait neither for an absent store nor for a quorum. */
+  readonly handovers: readonly number[]
   /** The stores that these handovers are waiting for or copying to; at most 16. */
   readonly stores: readonly StoreId[]
   /**
@@ -47,16 +49,19 @@ export function pendingHandovers(now: number, replicas: Iterable<Replica>): Pend
     ending: 0
   }
   const stores = new Set<StoreId>()
+  const handovers: number[] = []
   let graceEnds = Infinity
-  for (const { leader } of replicas) {
+  for (const { leader, view } of replicas) {
     const waits = leader?.handover.waitsFor(now)
     if (waits === undefined) continue
     pending[waits.state]++
+    if (waits.state !== 'grace' && waits.state !== 'majority') handovers.push(view!.partition)
     for (const store of waits.stores) if (stores.size < STORES_MAX) stores.add(store)
     if (waits.until !== undefined) graceEnds = Math.min(graceEnds, waits.until)
   }
   return {
     pending,
+    handovers,
     stores: [...stores],
     ...(graceEnds === Infinity ? {} : { graceLeftMs: Math.max(0, Math.round(graceEnds - now)) })
   }
@@ -106,7 +111,11 @@ export class ProgressMeter {
   #movedAt = -Infinity
 
   /** @param sentBytes the total bytes that this node has sent in replica transfers */
-  measure(now: number, { pending, stores }: PendingHandovers, sentBytes: number): ProgressStatus {
+  measure(
+    now: number,
+    { pending, stores }: Pick<PendingHandovers, 'pending' | 'stores'>,
+    sentBytes: number
+  ): ProgressStatus {
     const left = Object.values(pending).reduce((sum, count) => sum + count, 0) - pending.grace
     const last = this.#measurements.at(-1)
     if (left === 0 || last === undefined || left !== last.left || sentBytes !== this.#sentBytes) this.#movedAt = now

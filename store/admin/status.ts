@@ -6,7 +6,7 @@
  */
 import type { ReplicaSummary } from './replica-summary.ts'
 import type { OperationStatus } from './operation-meter.ts'
-import type { Explanation, Membership, MembershipMetrics } from '../../membership/index.ts'
+import type { Explanation, Membership, MembershipMetrics, Role } from '../../membership/index.ts'
 import type { MemberId } from '../../membership/model/index.ts'
 import type { FormerMembers, MissingStore } from './former-members.ts'
 import type { DrainStatus } from './drain.ts'
@@ -71,6 +71,10 @@ export interface NodeStatus {
   readonly nextLevel?: number
   /** `waiting` means that the node has joined a cluster that has not reached its expected size yet. */
   readonly state: 'joining' | 'ready' | 'waiting' | 'failed' | 'closed'
+  /** Whether the node votes on view changes; absent until it has joined. */
+  readonly role?: Role
+  /** The time since the node opened its directory and started to listen, in milliseconds; 0 before that. */
+  readonly uptimeMs: number
   /** The status of the node's membership, such as `member` or `isolated`. */
   readonly membership: string
   /** A human-readable description of what the node is waiting for in order to join; absent once it has joined. */
@@ -88,6 +92,11 @@ export interface NodeStatus {
    * returns, or until its grace period is over and every partition on this node has replaced its replica.
    */
   readonly missing: readonly MissingStore[]
+  /**
+   * Like `missing`, but a store also stays listed after it has been replaced, until 24 hours after it left. A store is
+   * not listed once another has joined at its address.
+   */
+  readonly dead: readonly MissingStore[]
   /** A hash of the placement. All nodes in one epoch have the same digest. */
   readonly placementDigest: string
   /** Partition counts, as seen by this node. */

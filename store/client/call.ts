@@ -54,6 +54,7 @@ export type CallPayload =
       readonly change?: NodeChange
       readonly explain?: number
       readonly survey?: boolean
+      readonly hotKeys?: boolean
     }
 
 export type SuccessResponse = Exclude<NodeResponse, { kind: 'error' | 'view' | 'progress' }>
@@ -278,6 +279,7 @@ export class Call {
         if (leave !== undefined) return { kind: 'leave', request, cluster, leave }
         if (configure !== undefined) return { kind: 'configure', request, cluster, change: configure }
         if (explain !== undefined) return { kind: 'explain', request, cluster, epoch: explain }
+        if (payload.hotKeys === true) return { kind: 'hotKeys', request, cluster }
         return { kind: survey === true ? 'survey' : 'status', request, cluster }
       }
     }

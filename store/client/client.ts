@@ -71,6 +71,7 @@ import {
 } from './options.ts'
 import { clearOptions, encodeCountOptions, storedKey, withEncodedPrefix } from './range.ts'
 import {
+  HOT_KEYS,
   KEYS_ONLY,
   type BatchEntry,
   type ByteReadOptions,
@@ -234,6 +235,16 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
     checkAddress('the address of a node', address)
     refuseUnknownNames(options ?? undefined, CALL_NAMES)
     const response = await this.#openRunner().perform({ kind: 'status', address, survey: true }, -1, 0, options)
+    return response.kind === 'status' ? response.status : undefined
+  }
+
+  /**
+   * Returns the keys that one node has served most often, for the dashboard.
+   * @throws as `nodeStatus`
+   * @internal
+   */
+  async [HOT_KEYS](address: Address, options?: CallOptions): Promise<unknown> {
+    const response = await this.#openRunner().perform({ kind: 'status', address, hotKeys: true }, -1, 0, options)
     return response.kind === 'status' ? response.status : undefined
   }
 

@@ -36,6 +36,9 @@ export const LOG_INDEXES = Symbol('logIndexes')
 /** With this option a read fails with STORE_INVALID_VALUE instead of transferring more than this many bytes. */
 export const BYTES_MAX = Symbol('bytesMax')
 
+/** The client's method that requests the hot keys of a node. */
+export const HOT_KEYS = Symbol('hotKeys')
+
 interface Internal {
   readonly [INTERNAL]?: true
 }

@@ -6,7 +6,7 @@
 import type { IncomingMessage } from 'node:http'
 import type { Clock } from '../../membership/environment/index.ts'
 import { WATCH_SOURCE, type WatchSource, type WatchSourceOptions } from '../client/watch/source.ts'
-import { respond, HttpError, isTransient, percentDecoded, requireParameters, writeHead } from './responses.ts'
+import { respond, HttpError, isTransient, bytesParameter, requireParameters, writeHead } from './responses.ts'
 import { ByteBudget } from './byte-budget.ts'
 import { EventStream } from './event-stream.ts'
 import type { Transfer } from './transfer.ts'
@@ -30,12 +30,6 @@ export interface ChangeRoutesComponents {
   readonly clock: Clock
   /** Aborted when the node closes. */
   readonly closing: AbortSignal
-}
-
-/** The bytes of `?prefix=`. `URLSearchParams` would replace those that are not UTF-8. */
-function prefixOf(url = ''): Buffer {
-  const [, encoded = ''] = /[?&]prefix=([^&]*)/.exec(url) ?? []
-  return percentDecoded(encoded.replaceAll('+', ' '), 'prefix')
 }
 
 /** @throws {HttpError} 400 */
@@ -69,7 +63,7 @@ export class ChangeRoutes {
     // An EventSource reconnects to its original URL, so its header is newer than the parameter.
     const since = nonEmpty(request.headers['last-event-id']) ?? nonEmpty(query.get('since'))
     try {
-      await this.#stream({ prefix: prefixOf(request.url), since, initial: isInitial(query) }, transfer)
+      await this.#stream({ prefix: bytesParameter(request.url, 'prefix'), since, initial: isInitial(query) }, transfer)
     } catch (error) {
       if (response.headersSent || !isTransient(error) || !isReconnecting(request)) throw error
       // An EventSource gives up for good after any status but 200, and retries after a stream that ends. The ID keeps

@@ -14,6 +14,8 @@ import { HttpError, requireParameters } from './responses.ts'
 const JOIN_MAX = 1000
 
 export interface Forecast {
+  /** The epoch of the view to which the change was applied. */
+  readonly epoch: number
   readonly moves: number
   readonly lowerBound: number
   readonly fewestLiveReplicas: number
@@ -73,6 +75,7 @@ export function forecast(view: ClusterView, query: URLSearchParams, nodes: reado
   const { plan, fewestLiveReplicas, withoutMajority } = whatIf(placement, change, { strategy })
   const { bytes, shortages } = forecastSpace(plan.moves, nodes)
   return {
+    epoch: view.epoch,
     moves: plan.moves.length,
     lowerBound: plan.lowerBound,
     fewestLiveReplicas,

@@ -10,6 +10,8 @@
  * | `/kv/<key>` | GET, HEAD, PUT and DELETE for one key (keys.ts) |
  * | `/batch` | POST for a conditional atomic batch (keys.ts, batch.ts) |
  * | `/changes?prefix=` | changes as server-sent events (changes.ts) |
+ * | `/keys?prefix=`, `/entry?key=` | a page of keys, and one key in detail (key-browser.ts) |
+ * | `/hot-keys` | the most requested keys (hot-keys.ts) |
  * | `/` | the dashboard, which calls `/overview` and `/forecast` |
  *
  * By the time a request arrives here, the transport has rejected disallowed origins and set the CORS headers
@@ -32,10 +34,12 @@ import { ViewChangeLog } from './view-change-log.ts'
 import { ChangeRoutes } from './changes.ts'
 import { forecast } from './forecast.ts'
 import { liveness, type ProbeResult, ReadinessProbe } from './health.ts'
+import { type HotKeyList, hotKeySource } from './hot-keys.ts'
+import { entryKeyOf, keyQueryOf } from './key-browser.ts'
 import { type ByteClient, KEY_METHODS, KeyRoutes } from './keys.ts'
 import { fetchReports } from './members.ts'
 import type { NodeMetrics, Sources } from './metrics.ts'
-import { OverviewCache } from './overview.ts'
+import { type Overview, overviewSource } from './overview.ts'
 import { findPageFile } from './page-files.ts'
 import { Transfer } from './transfer.ts'
 
@@ -65,7 +69,8 @@ const PREFLIGHT_SECONDS = 600
 
 const READ_METHODS = Object.freeze(['GET', 'HEAD'])
 
-const PATHS = '/, /healthz, /readyz, /status, /metrics, /kv/<key>, /batch, /changes?prefix=<prefix>'
+const PATHS =
+  '/, /healthz, /readyz, /status, /metrics, /kv/<key>, /keys, /entry, /hot-keys, /batch, /changes?prefix=<prefix>'
 
 type Handler = (transfer: Transfer, query: URLSearchParams) => void | Promise<void>
 
@@ -83,7 +88,8 @@ export class HttpHandler {
   /** Status reports that are being collected, oldest first. */
   readonly #reports = new Set<Promise<Buffer>>()
   readonly #changes = new ViewChangeLog()
-  readonly #overviews: OverviewCache
+  readonly #overview: () => Promise<Overview>
+  readonly #hotKeys: () => Promise<HotKeyList>
   readonly #readiness = new ReadinessProbe(async () => (await this.#report()).partitionStates)
   #client: Promise<ByteClient> | undefined
   #metrics: Promise<NodeMetrics> | undefined
@@ -101,12 +107,13 @@ export class HttpHandler {
     )
     this.#streams = new ChangeRoutes({ ...shared, connect: () => this.#connected() }, answerBytesMax * SHARES.changes)
     this.#reportBudget = new ByteBudget(parts.clock, answerBytesMax * SHARES.reports)
-    this.#overviews = new OverviewCache(
-      () => this.#connected(),
-      parts.clock,
-      () => this.#changes.entries,
-      () => parts.node.status()
-    )
+    this.#overview = overviewSource({
+      connect: () => this.#connected(),
+      clock: parts.clock,
+      changes: () => this.#changes.entries,
+      ownStatus: () => parts.node.status()
+    })
+    this.#hotKeys = hotKeySource(() => this.#connected(), parts.clock)
     parts.node.on('view-change', this.#onViewChange)
   }
 
@@ -197,14 +204,22 @@ export class HttpHandler {
     [
       '/overview',
       async transfer => {
-        await this.#send(transfer, JSON_TYPE, jsonBody(await this.#overviews.get()))
+        await this.#send(transfer, JSON_TYPE, jsonBody(await this.#overview()))
       }
     ],
+    [
+      '/hot-keys',
+      async transfer => {
+        await this.#send(transfer, JSON_TYPE, jsonBody(await this.#hotKeys()))
+      }
+    ],
+    ['/keys', (transfer, query) => this.#keys.serveList(keyQueryOf(query, transfer.request.url), transfer)],
+    ['/entry', (transfer, query) => this.#keys.serveEntry(entryKeyOf(query, transfer.request.url), transfer)],
     [
       '/forecast',
       async (transfer, query) => {
         const { view } = await this.#connected()
-        const { nodes } = await this.#overviews.get()
+        const { nodes } = await this.#overview()
         const spaces = nodes.flatMap(({ storeId, copies, status }) =>
           status === undefined ? [] : [{ storeId, replicas: copies, space: status.space }]
         )

@@ -1,5 +1,6 @@
 /**
  * The `/kv/<key>` route, which reads, writes and deletes one key, and `/batch`, which writes many keys atomically.
+ * The responses of the key browser (key-browser.ts) are also sent from here, because they share the download budget.
  *
  * Any node serves any key, using an in-process client to reach the leader. Versions are exposed as ETags
  * (conditions.ts). The key is everything after `/kv/`, including slashes, and is percent-decoded.
@@ -25,6 +26,7 @@ import {
 } from './responses.ts'
 import { ByteBudget, SMALL_BYTES } from './byte-budget.ts'
 import { entityTag, Preconditions, requestedRange } from './conditions.ts'
+import { describeKey, type KeyQuery, listKeys } from './key-browser.ts'
 import { SharedReads } from './shared-reads.ts'
 import type { Transfer } from './transfer.ts'
 
@@ -172,6 +174,38 @@ export class KeyRoutes {
       })
     )
     respond(response, 204, { etag: entityTag(version) })
+  }
+
+  /** Serves `GET /keys`. */
+  async serveList(query: KeyQuery, transfer: Transfer): Promise<void> {
+    await this.#sendJson(transfer, async client => ({ json: await listKeys(client, query, transfer.signal), bytes: 0 }))
+  }
+
+  /** Serves `GET /entry`. */
+  async serveEntry(key: Buffer, transfer: Transfer): Promise<void> {
+    await this.#sendJson(transfer, async client => {
+      const json = await describeKey(client, key, transfer.signal)
+      return { json, bytes: json.bytes }
+    })
+  }
+
+  /** Sends JSON within the download budget. `bytes` is the size of the value that was read to produce it. */
+  async #sendJson(
+    transfer: Transfer,
+    load: (client: ByteClient) => Promise<{ readonly json: object; readonly bytes: number }>
+  ): Promise<void> {
+    await this.#downloads.withLoaded(
+      transfer,
+      async () => {
+        const { json, bytes } = await load(await this.#connect())
+        return { body: Buffer.from(`${JSON.stringify(json)}\n`), bytes }
+      },
+      ({ body, bytes }) => Math.max(body.length, bytes),
+      async ({ body }) => {
+        writeHead(transfer.response, 200, { 'content-type': JSON_TYPE, 'content-length': body.length })
+        await transfer.end(body)
+      }
+    )
   }
 
   /** Serves `POST /batch`. */

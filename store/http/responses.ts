@@ -60,6 +60,16 @@ export function percentDecoded(encoded: string, what: string): Buffer {
   )
 }
 
+/**
+ * Returns the bytes of a query parameter, or none if it is absent. `URLSearchParams` would replace bytes that are not
+ * UTF-8.
+ * @throws {HttpError} 400
+ */
+export function bytesParameter(url: string | undefined, name: string): Buffer {
+  const [, encoded = ''] = new RegExp(`[?&]${name}=([^&]*)`).exec(url ?? '') ?? []
+  return percentDecoded(encoded.replaceAll('+', ' '), name)
+}
+
 /** Whether retrying the request may succeed. */
 export const isTransient = (error: unknown): boolean =>
   [503, 504].includes(

@@ -3,6 +3,7 @@ import type { Log, Remote } from '../../membership/environment/index.ts'
 import type { Metadata } from '../../membership/model/index.ts'
 import { callerOf, logChange } from '../admin/admin-log.ts'
 import type { Survey } from '../admin/force.ts'
+import type { HotKey } from '../admin/hot-keys.ts'
 import type { NodeExplanation, NodeStatus } from '../admin/status.ts'
 import { StoreError } from '../errors.ts'
 import type { ClientRequest, LeaveMode, NodeChange } from '../protocol/client-messages.ts'
@@ -20,6 +21,7 @@ export interface AdminActions {
   /** Returns null if the node did not see that epoch, or no longer remembers it. */
   explain(epoch: number): NodeExplanation | null
   survey(): Survey
+  hotKeys(): HotKey[]
   drain(): Promise<void>
   undrain(): Promise<void>
   update(metadata: Partial<Metadata>): Promise<void>
@@ -58,6 +60,10 @@ export class AdminHandler {
       response = this.#toResponse(error)
     }
     this.#responder.send(remote, request, response)
+  }
+
+  hotKeys({ request }: RequestOf<'hotKeys'>, remote: Remote): void {
+    this.#responder.send(remote, request, { kind: 'status', status: this.#actions.hotKeys() })
   }
 
   drain({ request, drain }: RequestOf<'drain'>, remote: Remote): void {

@@ -86,6 +86,7 @@ export class ClientHandler {
       status: admin.status.bind(admin),
       explain: admin.explain.bind(admin),
       survey: this.#ifMember(admin.survey.bind(admin)),
+      hotKeys: this.#ifMember(admin.hotKeys.bind(admin)),
       // Admin changes
       drain: this.#ifMember(admin.drain.bind(admin)),
       update: this.#ifMember(admin.update.bind(admin)),

@@ -14,6 +14,7 @@ import type { Address, Environment, Remote } from '../../membership/environment/
 import type { StoreId } from '../../membership/model/index.ts'
 import { type PartitionIndex, partitionOf } from '../../ring/index.ts'
 import { callerOf, logClear } from '../admin/admin-log.ts'
+import { HotKeySampler, type KeySample } from '../admin/hot-keys.ts'
 import { type OperationKind, OperationMeter } from '../admin/operation-meter.ts'
 import type { Commands } from '../commands/command.ts'
 import { CommandRunner } from '../commands/runner.ts'
@@ -62,6 +63,8 @@ interface PendingRequest {
   readonly isShort: boolean
   /** The whole request, kept only if the client has asked for it to be relayed. */
   readonly relayable: DataRequest | undefined
+  /** Set if the request counts toward the hot keys. */
+  readonly sample: KeySample | undefined
   forwards: number
 }
 
@@ -89,6 +92,7 @@ const METERED_AS = Object.freeze({
 
 export class DataHandler {
   readonly meter = new OperationMeter()
+  readonly hotKeys = new HotKeySampler()
   readonly transactions = new TransactionMeter()
   readonly relay: Relay
   readonly commands: CommandRunner
@@ -174,6 +178,7 @@ export class DataHandler {
       bytesMax: kind === 'read' ? request.bytesMax : undefined,
       isShort,
       relayable: request.relay === undefined ? undefined : request,
+      sample: this.hotKeys.isDue() ? this.hotKeys.sample(keysOf(request)) : undefined,
       forwards: 0
     })
     this.#bytes[kind] += bytes
@@ -364,7 +369,10 @@ export class DataHandler {
       this.transactions.record(response)
     if (response.kind === 'error' && REDIRECTS.has(response.code)) return
     const failed = response.kind === 'error' && response.code !== 'CONDITION_FAILED'
-    this.meter.record(clock.wallNow(), kind, pending.partition, latencyMs, failed)
+    const wallNow = clock.wallNow()
+    this.meter.record(wallNow, kind, pending.partition, latencyMs, failed)
+    // The leader counts the keys of a relayed request.
+    if (pending.forwards === 0) this.hotKeys.record(wallNow, pending.sample, kind === 'write')
   }
 }
 

@@ -1,6 +1,6 @@
 /** Collects the `NodeStatus` of a node, at any point from its creation to after it has closed. */
 import { RELEASE_VERSION } from '../../membership/base/index.ts'
-import type { Clock } from '../../membership/index.ts'
+import { type Clock, roleOf } from '../../membership/index.ts'
 import { OperationMeter } from '../admin/operation-meter.ts'
 import { NO_TRANSFERS } from '../admin/rebalance-progress.ts'
 import { type NodeStatus, rebalanceStatus } from '../admin/status.ts'
@@ -23,6 +23,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
   const { host, membership, clients, leaving, drain } = running ?? {}
   const view = running?.placement.view
   const placement = view?.state.placement
+  const self = view?.configuration.members.find(member => member.storeId === storeId)
   const waitsFor = membership?.waitsFor
   const stats = directory?.rebalanceStats ?? new RebalanceStats()
   return {
@@ -32,6 +33,8 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     levels: LEVELS,
     level: view === undefined ? 0 : FIRST_LEVEL,
     state,
+    ...(self === undefined ? {} : { role: roleOf(self) }),
+    uptimeMs: running === undefined ? 0 : Math.round(clock.now() - running.startedAt),
     membership: membership?.status ?? 'idle',
     ...(waitsFor === undefined ? {} : { waitsFor }),
     clusterId: view?.configuration.clusterId ?? '',
@@ -39,6 +42,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     configurationId: view?.configuration.id ?? '',
     members: view?.configuration.members.length ?? 0,
     missing: running?.placement.missingStores() ?? [],
+    dead: running?.placement.deadStores() ?? [],
     placementDigest: placement?.digest ?? '',
     partitions: partitionCounts(placement, host?.replicas ?? new Map(), host?.deletions ?? 0),
     ...(view === undefined || drain === undefined ? {} : { drain: drain.status() }),

@@ -77,6 +77,10 @@ export class PlacementTracker {
     return this.formerMembers.missing(this.#components.clock.now(), this.#view?.state.abandoned)
   }
 
+  deadStores(): MissingStore[] {
+    return this.formerMembers.dead(this.#components.clock.now(), this.#view?.state.abandoned)
+  }
+
   #updateReplicas(
     { clusterId, epoch, members }: Configuration,
     state: AgreedState,

@@ -81,6 +81,8 @@ export class RunningNode {
   readonly drain: Drain
   readonly leaving: LeaveController
   readonly progress: ProgressReporter
+  /** On the monotonic clock. */
+  readonly startedAt: number
   readonly #formation: FormationNotice
   readonly #components: RunningNodeComponents
   readonly #options: ResolvedNodeOptions
@@ -142,6 +144,7 @@ export class RunningNode {
     this.#components = components
     this.#options = options
     this.host = host
+    this.startedAt = clock.now()
     this.membership = this.#createMembership()
     this.placement = new PlacementTracker({ clock, self, host }, options.replication.rereplicateAfterMs)
     this.clients = this.#createClientHandler()
@@ -261,6 +264,7 @@ export class RunningNode {
       status: () => ({ ...owner.status(), inventory: summarizeReplicas(this.host.replicas) }),
       explain: epoch => nodeExplanation(this.membership, this.placement.formerMembers, environment.clock.now(), epoch),
       survey: () => this.survey(),
+      hotKeys: () => this.clients.data.hotKeys.hottest(environment.clock.wallNow()),
       drain: () => this.drain.start(),
       undrain: () => this.drain.cancel(),
       update: metadata => this.update(metadata),

@@ -307,6 +307,8 @@ export const ClientRequest = union({
   explain: object({ ...header, epoch: natural() }),
   /** Requests what the node knows about each partition, to plan a forced recovery (admin/force.ts). */
   survey: object(header),
+  /** Requests the keys that the node has served most often (admin/hot-keys.ts). */
+  hotKeys: object(inCluster),
   /** Starts or stops moving all data off the node. The node responds once the cluster has agreed. */
   drain: object({ ...inCluster, drain: boolean }),
   /** Changes the node's metadata. Absent fields keep their values. The node responds once the cluster has agreed. */
@@ -381,7 +383,10 @@ export const NodeResponse = union({
   page: object({ ...header, page: Page }),
   /** The response to a check. A request has stalled if the node does not have it, or may have lost its partition. */
   progress: object({ ...header, working: requestNumbers, stalled: requestNumbers }),
-  /** The node's status, an explanation or a survey. The fields inside are public names, as printed by `--json`. */
+  /**
+   * The node's status, an explanation, a survey or hot keys. The fields inside are public names, as printed by
+   * `--json`.
+   */
   status: object({ ...header, status: wire.unknown }),
   error: object({
     ...header,

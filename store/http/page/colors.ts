@@ -3,7 +3,7 @@
  *
  * Colour is never the only cue: everything that is coloured also has a name, position or text.
  */
-import type { NodeOverview } from '../overview.ts'
+import type { NodeOverview } from '../node-overview.ts'
 
 /** The share of a zone's hue range that its members use. The rest separates it from the next zone. */
 const ZONE_SHARE = 0.7

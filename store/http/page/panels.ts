@@ -2,7 +2,9 @@
 import { html, nothing, svg, type TemplateResult } from 'lit-html'
 import { repeat } from 'lit-html/directives/repeat.js'
 import type { ViewChangeEntry } from '../view-change-log.ts'
-import type { NodeOverview, Overview, RebalanceOverview } from '../overview.ts'
+import type { NodeOverview } from '../node-overview.ts'
+import type { Overview } from '../overview.ts'
+import type { RebalanceOverview } from '../rebalance-overview.ts'
 import type { Finding, Health } from '../../admin/cluster-health.ts'
 import { binarySize, count, duration, latency, list, number, rate, timeOfDay, truncatedList } from './format.ts'
 

@@ -111,7 +111,7 @@ function up(
       busy: 0,
       ...partitions
     },
-    transfers: { stores: [], handoversLeft: 0, running: 0, waiting: 0, pending: {}, ...transfers },
+    transfers: { stores: [], handovers: [], handoversLeft: 0, running: 0, waiting: 0, pending: {}, ...transfers },
     space: { liveBytes: 0, full: false },
     inventory: inventory(name, placed(3, groups), of.split('')),
     ...change
@@ -327,16 +327,17 @@ test('reports moving data until all replicas are built, even after the last hand
 
 test('treats a rebalance as a note, and a stalled rebalance as a problem', () => {
   const known = cluster(placed(3, 'abcd'), 'abcd')
-  const moving = assessHealth(all('abcd', { transfers: { handoversLeft: 3, leftMs: 4000 } }), known)
+  const handingOver = (transfers: object): NodeReport[] =>
+    [...'abcd'].map((name, index) =>
+      up(name, 'abcd', { transfers: { handoversLeft: 3, handovers: [index, 10 + index, 20 + index], ...transfers } })
+    )
+  const moving = assessHealth(handingOver({ leftMs: 4000 }), known)
   expect(moving).toMatchObject({
     state: 'healthy',
     summary: 'healthy, 4 of 4 nodes, 64 partitions on 3 replicas, data is moving'
   })
   expect(moving.findings[0]!.message).toBe('12 partitions are moving to other nodes, for about 4 s more')
-  const still = assessHealth(
-    all('abcd', { transfers: { handoversLeft: 3, standsStill: { state: 'silent', stores: ['d'], forMs: 9000 } } }),
-    known
-  )
+  const still = assessHealth(handingOver({ standsStill: { state: 'silent', stores: ['d'], forMs: 9000 } }), known)
   expect(still.state).toBe('degraded')
   expect(still.summary).toMatch(
     /^12 partitions should move .* for 9 s: a node that should receive a replica does not respond \(127\.0\.0\.1:7003\)/

@@ -3,7 +3,7 @@
  */
 import { expect, test } from 'vitest'
 import type { Configuration, Member } from '../../../../membership/model/configuration.ts'
-import { FormerMembers } from '../../../../store/admin/former-members.ts'
+import { DEAD_MS, FormerMembers } from '../../../../store/admin/former-members.ts'
 
 const member = (name: string, weight = 1): Member =>
   ({
@@ -47,4 +47,21 @@ test('remembers only the most recent former members', () => {
   expect(former.missing(1000).map(({ storeId }) => storeId)).toEqual(
     Array.from({ length: 256 }, (_, index) => String(744 + index))
   )
+})
+
+test('lists a replaced store as dead for a day, and a missing store for as long as it is needed', () => {
+  const former = new FormerMembers()
+  former.changeView(0, change([member('a')], [member('b'), member('c'), member('d', 0)]))
+  former.forgetReplaced(store => store === 'c')
+  const ids = (stores: readonly { storeId: string }[]): string[] => stores.map(({ storeId }) => storeId)
+  expect(ids(former.missing(1))).toEqual(['c'])
+  expect(ids(former.dead(1))).toEqual(['b', 'c'])
+  expect(ids(former.dead(DEAD_MS))).toEqual(['c'])
+})
+
+test('stops listing a store as dead when it returns, or another store takes over its address', () => {
+  const former = new FormerMembers()
+  former.changeView(0, change([], [member('b'), member('c')]))
+  former.changeView(1, change([member('b again'), { ...member('c'), storeId: 'new' } as Member], []))
+  expect(former.dead(2)).toEqual([])
 })

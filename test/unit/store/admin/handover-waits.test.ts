@@ -16,7 +16,11 @@ test('reports a partition without a majority as waiting for the missing stores',
   net.settle()
   net.view(2, 'ADE', 'ADE')
   net.pass(1000)
-  expect(waits(net, 'A')).toMatchObject({ pending: { majority: 1, ending: 0, copying: 0 }, stores: ['B', 'C'] })
+  expect(waits(net, 'A')).toMatchObject({
+    pending: { majority: 1, ending: 0, copying: 0 },
+    handovers: [],
+    stores: ['B', 'C']
+  })
   // One store is back, so the group and the handover continue.
   net.view(3, 'ABDE', 'ABD')
   net.pass(10_000)

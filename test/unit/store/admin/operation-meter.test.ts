@@ -70,3 +70,15 @@ test('lists the slowest partitions of the last minutes, slowest first', () => {
   expect(meter.status(NOON + 60_000).slowest).toHaveLength(5)
   expect(meter.status(NOON + 180_000).slowest).toEqual([])
 })
+
+test('ranks partitions by their reads and writes, without scans', () => {
+  const meter = new OperationMeter()
+  for (let partition = 0; partition < 30; partition++)
+    for (let request = 0; request < partition; request++)
+      meter.record(NOON, request < 4 ? 'write' : 'read', partition, 2, false)
+  for (let request = 0; request < 100; request++) meter.record(NOON, 'scan', 0, 1, false)
+  const { hottest } = meter.status(NOON + 60_000)
+  expect(hottest.map(({ partition }) => partition)).toEqual([29, 28, 27, 26, 25, 24, 23, 22, 21, 20])
+  expect(hottest[0]).toEqual({ partition: 29, reads: 25, writes: 4, meanMs: 2 })
+  expect(meter.status(NOON + 120_000).hottest).toEqual([])
+})

@@ -13,6 +13,7 @@ const NOTHING = { grace: 0, majority: 0, space: 0, place: 0, rate: 0, silent: 0,
 const D = 'D' as StoreId
 const waiting = (pending: Partial<PendingHandovers['pending']>, stores: readonly StoreId[] = []): PendingHandovers => ({
   pending: { ...NOTHING, ...pending },
+  handovers: [],
   stores
 })
 
@@ -72,9 +73,10 @@ test('the reporter measures every second during handovers, and rarely when idle 
       return { running: 0, waiting: 0, bytesPerSecond: 0, bytesPerSecondMax: 0, bytesSent: 0 }
     }
   }
-  const host = { schedule, replicas: new Map([[0, { leader: { handover } }]]) } as unknown as ConstructorParameters<
-    typeof ProgressReporter
-  >[1]
+  const host = {
+    schedule,
+    replicas: new Map([[0, { view: { partition: 0 }, leader: { handover } }]])
+  } as unknown as ConstructorParameters<typeof ProgressReporter>[1]
   const reporter = new ProgressReporter(clock, host, () => {
     toldMs.push(clock.now())
   })

@@ -290,6 +290,7 @@ const requests = {
   next: { kind: 'view', protocol: CLIENT_PROTOCOL_VERSION, after: 1 },
   status: { kind: 'status' },
   survey: { kind: 'survey' },
+  hotKeys: { kind: 'hotKeys' },
   explain: { kind: 'explain', epoch: 3 }
 }
 

@@ -1,6 +1,7 @@
 /** Tests which rebalance the dashboard shows, given each member's statistics. */
 import { expect, test } from 'vitest'
-import { rebalanceOf } from '../../../../store/http/overview.ts'
+import type { StoreId } from '../../../../membership/model/index.ts'
+import { keepProgress, movesDoneAt, rebalanceOf } from '../../../../store/http/rebalance-overview.ts'
 import type { RebalanceStatus } from '../../../../store/admin/status.ts'
 import { NO_TRANSFERS } from '../../../../store/admin/rebalance-progress.ts'
 
@@ -49,4 +50,23 @@ test('keeps showing an unfinished rebalance after a view change that moves nothi
 
 test('shows no earlier rebalance once the moves to current members are done', () => {
   expect(shown(3, [stats(2, { ...joined, planned: 4, done: 4 }), stats(3, {})])).toBeUndefined()
+})
+
+test('counts the moves to a member that does not respond, if the replica groups include it', () => {
+  const stores = (names: string): StoreId[] => [...names] as StoreId[]
+  const placement = { seats: () => stores('abd'), seatEpochs: (partition: number) => [1, 1, partition === 3 ? 1 : 2] }
+  const groups = ['abd', 'abd', 'abc', 'abd'].map((names, partition) => ({
+    partition,
+    generation: 1,
+    members: stores(names)
+  }))
+  const statuses = [{ rebalances: [stats(2, joined)], transfers: NO_TRANSFERS, missing: [] }]
+  const rebalance = rebalanceOf(2, statuses, {}, epoch => movesDoneAt(new Set('bd'), epoch, placement, groups))
+  expect(rebalance).toMatchObject({ planned: 10, done: 2 })
+})
+
+test('never lowers the counts of a rebalance, and starts again with the next', () => {
+  const finished = shown(2, [stats(2, { ...joined, done: 9, superseded: 1, bytes: 500 })])!
+  expect(keepProgress(finished, shown(2, [stats(2, joined)])!)).toEqual(finished)
+  expect(keepProgress(finished, shown(3, [stats(3, joined)])!)).toMatchObject({ epoch: 3, done: 0, bytes: 0 })
 })

@@ -1,0 +1,141 @@
+/**
+ * Finds the keys that a node serves most often, from a sample of its requests.
+ *
+ * The first 1,024 requests of each minute are all sampled. The sampling rate then halves after every further 1,024
+ * samples, so a million requests cause about 10,000 samples, and any other request costs one decrement. Samples are
+ * counted with the Space-Saving algorithm (Metwally et al., "Efficient Computation of Frequent and Top-k Elements in
+ * Data Streams", ICDT 2005), which keeps every key that has more than 1/128 of them.
+ *
+ * Key names are user data. They are therefore not part of the node's status, and have a request of their own.
+ *
+ * Pure: time is an argument, and the sample is drawn from a generator with a fixed seed.
+ */
+import { isInternalKey } from '../protocol/internal-keys.ts'
+import { PERIOD_MS } from './operation-meter.ts'
+
+/** The number of keys that are counted per period. With keys of 4 KiB, two periods take 1 MiB. */
+export const COUNTERS_MAX = 128
+const SAMPLES_PER_RATE = 1024
+/** At most this many keys of a request are counted, so the keys of larger batches are undercounted. */
+const KEYS_PER_SAMPLE_MAX = 8
+/** The number of keys that are reported. */
+export const HOT_KEYS_MAX = 20
+
+/** A key with its estimated number of requests in the current and the previous minute. */
+export interface HotKey {
+  readonly key: Uint8Array
+  readonly reads: number
+  readonly writes: number
+}
+
+export interface KeySample {
+  /** Copies of the keys, one character per byte. */
+  readonly keys: readonly string[]
+  /** The number of requests that the sample stands for. */
+  readonly weight: number
+}
+
+interface Counter {
+  /** `reads + writes`, plus the rank of the key that this key has replaced. */
+  rank: number
+  reads: number
+  writes: number
+}
+
+const nameOf = (key: Uint8Array): string => Buffer.from(key.buffer, key.byteOffset, key.length).toString('latin1')
+
+export class HotKeySampler {
+  /** Invariant: size <= COUNTERS_MAX. */
+  #counters = new Map<string, Counter>()
+  #countersBefore = new Map<string, Counter>()
+  #period = 0
+  /** The number of samples in this period. */
+  #samples = 0
+  /** The mean number of requests per sample. */
+  #stride = 1
+  #untilSample = 1
+  #randomState = 1
+
+  /** Call once per request. If it returns true, pass the request's keys to `sample`. */
+  isDue(): boolean {
+    return --this.#untilSample <= 0
+  }
+
+  sample(keys: readonly Uint8Array[]): KeySample {
+    const weight = this.#stride
+    this.#stride = 2 ** Math.floor(++this.#samples / SAMPLES_PER_RATE)
+    // A fixed distance would always hit the same key of a periodic workload.
+    this.#untilSample = 1 + this.#randomBelow(2 * this.#stride - 1)
+    const first = this.#randomBelow(Math.max(1, keys.length - KEYS_PER_SAMPLE_MAX + 1))
+    const chosen = keys.slice(first, first + KEYS_PER_SAMPLE_MAX).filter(key => !isInternalKey(key))
+    return { keys: [...new Set(chosen.map(nameOf))], weight }
+  }
+
+  /** Call for every request that this node has served, with its sample if it has one. */
+  record(wallNow: number, sample: KeySample | undefined, isWrite: boolean): void {
+    this.#rotate(wallNow)
+    if (sample === undefined) return
+    for (const key of sample.keys) {
+      const counter = this.#counters.get(key) ?? this.#addCounter(key)
+      counter.rank += sample.weight
+      counter[isWrite ? 'writes' : 'reads'] += sample.weight
+    }
+  }
+
+  /** The most requested keys, hottest first. */
+  hottest(wallNow: number): HotKey[] {
+    this.#rotate(wallNow)
+    return hottestOf(
+      [...this.#counters, ...this.#countersBefore].map(([key, { reads, writes }]) => ({
+        key: Buffer.from(key, 'latin1'),
+        reads,
+        writes
+      }))
+    )
+  }
+
+  #addCounter(key: string): Counter {
+    let rank = 0
+    if (this.#counters.size >= COUNTERS_MAX) {
+      let coldest = ''
+      rank = Infinity
+      this.#counters.forEach((counter, name) => {
+        if (counter.rank >= rank) return
+        coldest = name
+        rank = counter.rank
+      })
+      this.#counters.delete(coldest)
+    }
+    const counter = { rank, reads: 0, writes: 0 }
+    this.#counters.set(key, counter)
+    return counter
+  }
+
+  #rotate(wallNow: number): void {
+    const period = Math.floor(wallNow / PERIOD_MS)
+    // A wall clock that was set back also starts a period, or the sampling rate would keep falling.
+    if (period === this.#period) return
+    this.#countersBefore = period === this.#period + 1 ? this.#counters : new Map()
+    this.#counters = new Map()
+    this.#period = period
+    this.#samples = 0
+    this.#stride = this.#untilSample = 1
+  }
+
+  /** A linear congruential generator, of which only the high bits are used. */
+  #randomBelow(limit: number): number {
+    this.#randomState = (Math.imul(this.#randomState, 1664525) + 1013904223) >>> 0
+    return Math.floor((this.#randomState / 2 ** 32) * limit)
+  }
+}
+
+/** Adds up the counts of equal keys, and returns the `HOT_KEYS_MAX` hottest. */
+export function hottestOf(keys: readonly HotKey[]): HotKey[] {
+  const sums = new Map<string, HotKey>()
+  for (const { key, reads, writes } of keys) {
+    const name = nameOf(key)
+    const sum = sums.get(name)
+    sums.set(name, { key, reads: reads + (sum?.reads ?? 0), writes: writes + (sum?.writes ?? 0) })
+  }
+  return [...sums.values()].sort((a, b) => b.reads + b.writes - a.reads - a.writes).slice(0, HOT_KEYS_MAX)
+}

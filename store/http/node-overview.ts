@@ -1,0 +1,151 @@
+/**
+ * Describes each node for the dashboard: the members, and the dead nodes that the cluster has removed.
+ *
+ * Pure.
+ */
+import type { StoreId } from '../../membership/model/index.ts'
+import type { Placement } from '../../ring/index.ts'
+import type { Health } from '../admin/cluster-health.ts'
+import type { MemberStates } from '../admin/member-states.ts'
+import type { OperationStatus } from '../admin/operation-meter.ts'
+import type { PartitionState } from '../admin/partition-states.ts'
+import { isCatchingUp, type NodeStatus, type SpaceStatus } from '../admin/status.ts'
+import { type Load, loadOf } from './traffic-history.ts'
+
+/** The first four conditions are those of `classifyMembers`, on which the cluster's health is based. */
+export type NodeCondition =
+  | 'unreachable'
+  | 'failed'
+  | 'rejoining'
+  | 'isolated'
+  | 'disk full'
+  | 'slow'
+  | 'leaving'
+  | 'draining'
+  | 'drained'
+  | 'catching up'
+  | 'waiting'
+  | 'ready'
+
+export interface NodeOverview {
+  readonly storeId: string
+  readonly address: string
+  readonly zone: string
+  readonly weight: number
+  readonly condition: NodeCondition
+  /** Number of complete replicas on the node. */
+  readonly copies: number
+  /** Number of replicas that the placement assigns to the node. */
+  readonly assigned: number
+  readonly leads: number
+  /** Absent if the node did not respond. */
+  readonly status?: Pick<NodeStatus, 'state' | 'membership' | 'version' | 'level' | 'role' | 'uptimeMs'> & {
+    readonly draining: boolean
+    readonly catchingUp: boolean
+    readonly slow: boolean
+    readonly handoversLeft: number
+    readonly bytesPerSecond: number
+    readonly logBytes: number
+    readonly unwrittenBytes: number
+    readonly space: SpaceStatus
+    readonly operationsInFlight: number
+    readonly operations: OperationStatus
+    readonly load: Load
+  }
+}
+
+/** A node that left the cluster without being drained. */
+export interface DeadNode {
+  readonly storeId: string
+  readonly address: string
+  readonly zone: string
+  /** The time since it was removed. */
+  readonly forMs: number
+  /** True if the cluster no longer needs it. The cluster's health counts it only while this is false. */
+  readonly isReplaced: boolean
+  /** The partitions whose groups still include it. */
+  readonly partitions: readonly number[]
+}
+
+function conditionOf(store: StoreId, status: NodeStatus | undefined, states: MemberStates): NodeCondition {
+  if (status === undefined || states.silent.includes(store)) return 'unreachable'
+  if (states.failed.includes(store)) return 'failed'
+  if (states.rejoining.includes(store)) return 'rejoining'
+  if (status.membership === 'isolated') return 'isolated'
+  if (status.space.full) return 'disk full'
+  if (status.slow?.state === 'slow') return 'slow'
+  if (status.leaving !== undefined && status.leaving.state !== 'failed') return 'leaving'
+  if (status.drain !== undefined && status.drain.state !== 'none')
+    return status.drain.state === 'drained' ? 'drained' : 'draining'
+  if (isCatchingUp(status)) return 'catching up'
+  return status.state === 'ready' ? 'ready' : 'waiting'
+}
+
+/** @param status undefined if the member did not respond */
+export function nodeOverview(
+  member: { readonly storeId: StoreId; readonly address: string; readonly leads: number },
+  status: NodeStatus | undefined,
+  states: MemberStates,
+  placement: Placement | undefined
+): NodeOverview {
+  const { storeId } = member
+  const known = {
+    ...member,
+    zone: placement?.zoneOf(storeId) ?? '',
+    weight: placement?.weightOf(storeId) ?? 0,
+    condition: conditionOf(storeId, status, states),
+    copies: status?.partitions.replicas ?? 0,
+    assigned: placement?.partitionsOf(storeId).length ?? 0
+  }
+  if (status === undefined) return known
+  const { state, membership, version, level, role, uptimeMs, drain, transfers, memory, space, operations } = status
+  return {
+    ...known,
+    status: {
+      state,
+      membership,
+      version,
+      level,
+      ...(role === undefined ? {} : { role }),
+      uptimeMs,
+      draining: drain !== undefined && drain.state !== 'none',
+      catchingUp: isCatchingUp(status),
+      slow: status.slow?.state === 'slow',
+      handoversLeft: transfers.handoversLeft,
+      bytesPerSecond: transfers.bytesPerSecond,
+      logBytes: memory.logBytes,
+      unwrittenBytes: memory.unwrittenBytes,
+      space,
+      operationsInFlight: status.operationsInFlight,
+      operations,
+      load: loadOf(operations.recent)
+    }
+  }
+}
+
+/** Lists each node that any member remembers as dead, most recent first. */
+export function deadNodes(
+  statuses: readonly Pick<NodeStatus, 'dead'>[],
+  addresses: Readonly<Record<string, string>>,
+  placement: Placement | undefined,
+  partitions: readonly PartitionState[],
+  { findings }: Health
+): DeadNode[] {
+  const inUse = new Set(Object.values(addresses))
+  const missing = new Set(findings.flatMap(({ kind, nodes }) => (kind === 'missing' ? nodes : [])))
+  const byStore = new Map<StoreId, NodeStatus['dead'][number]>()
+  for (const dead of statuses.flatMap(status => status.dead)) {
+    // A member with an older view may still list a node that is back.
+    if (Object.hasOwn(addresses, dead.storeId) || inUse.has(dead.address)) continue
+    if (dead.forMs > (byStore.get(dead.storeId)?.forMs ?? -1)) byStore.set(dead.storeId, dead)
+  }
+  const withAbsent = partitions.filter(({ absent }) => absent.length > 0)
+  return [...byStore.values()]
+    .sort((a, b) => a.forMs - b.forMs)
+    .map(dead => ({
+      ...dead,
+      zone: placement?.zoneOf(dead.storeId) ?? '',
+      isReplaced: !missing.has(dead.address),
+      partitions: withAbsent.filter(({ absent }) => absent.includes(dead.storeId)).map(({ partition }) => partition)
+    }))
+}

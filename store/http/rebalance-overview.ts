@@ -1,0 +1,121 @@
+/**
+ * Summarizes the latest rebalance for the dashboard.
+ *
+ * Each node counts the replicas that it has received, so a node that stops responding takes its counts with it. Its
+ * finished moves are then read from the replica groups that the other nodes report (`movesDoneAt`). The counts that
+ * cannot be recovered that way are carried over from the previous overview (`keepProgress`).
+ *
+ * Pure.
+ */
+import type { PartitionIndex, Placement } from '../../ring/index.ts'
+import { movementOf } from '../admin/movement.ts'
+import type { PartitionState } from '../admin/partition-states.ts'
+import type { NodeStatus } from '../admin/status.ts'
+
+export interface RebalanceOverview {
+  readonly epoch: number
+  /** Number of replicas that the plan moves. `lowerBound` is the minimum for any placement. */
+  readonly planned: number
+  readonly lowerBound: number
+  readonly done: number
+  /** Moves that a later view change made unnecessary. */
+  readonly superseded: number
+  readonly duplicates: number
+  readonly bytes: number
+  readonly underWay: number
+  readonly waiting: number
+  readonly bytesPerSecond: number
+  readonly leftMs?: number
+  readonly standsStill?: { readonly reason: string; readonly stores: readonly string[]; readonly forMs: number }
+}
+
+type RebalanceEntry = NodeStatus['rebalances'][number]
+
+const sumOf = (stats: readonly RebalanceEntry[], read: (entry: RebalanceEntry) => number): number =>
+  stats.reduce((total, entry) => total + read(entry), 0)
+
+/**
+ * Finds the latest epoch whose rebalance is unfinished. It may be an earlier epoch, because a view change that moves
+ * nothing, such as a tag update, can arrive in the middle of a rebalance. Only moves to current members count.
+ */
+function unfinishedEpoch(stats: readonly RebalanceEntry[]): number | undefined {
+  const isUnfinished = (epoch: number): boolean => {
+    const own = stats.filter(entry => entry.epoch === epoch)
+    return sumOf(own, ({ planned }) => planned) > sumOf(own, ({ done, superseded }) => done + superseded)
+  }
+  return [...new Set(stats.map(({ epoch }) => epoch))].sort((a, b) => b - a).find(isUnfinished)
+}
+
+/**
+ * Summarizes the rebalance of the current epoch or, if that moves nothing, an earlier unfinished rebalance.
+ * @param doneAtSilent counts the finished moves of an epoch to the members that have no status
+ */
+export function rebalanceOf(
+  latest: number,
+  statuses: readonly Pick<NodeStatus, 'rebalances' | 'transfers' | 'missing'>[],
+  addresses: Readonly<Record<string, string>>,
+  doneAtSilent: (epoch: number) => number = () => 0
+): RebalanceOverview | undefined {
+  const all = statuses.flatMap(({ rebalances }) => rebalances)
+  const hasMoves = all.some(({ epoch, moves }) => epoch === latest && moves > 0)
+  const epoch = hasMoves ? latest : unfinishedEpoch(all)
+  if (epoch === undefined) return undefined
+  const stats = all.filter(entry => entry.epoch === epoch)
+  const uncounted = doneAtSilent(epoch)
+  const planned = hasMoves
+    ? Math.max(...stats.map(({ moves }) => moves))
+    : sumOf(stats, entry => entry.planned) + uncounted
+  const sum = (read: (entry: RebalanceEntry) => number): number => sumOf(stats, read)
+  const transfers = statuses.map(status => status.transfers)
+  const total = (read: (status: NodeStatus['transfers']) => number): number =>
+    transfers.reduce((sum, status) => sum + read(status), 0)
+  const { leftMs } = movementOf(statuses)
+  const still = transfers.find(status => status.standsStill !== undefined)?.standsStill
+  const former = new Map<string, string>(
+    statuses.flatMap(({ missing }) => missing.map(({ storeId, address }) => [storeId, address]))
+  )
+  const nameOf = (store: string): string => addresses[store] ?? former.get(store) ?? `store ${store}`
+  return {
+    epoch,
+    planned,
+    lowerBound: Math.max(...stats.map(({ lowerBound }) => lowerBound)),
+    done: Math.min(planned, sum(({ done }) => done) + uncounted),
+    superseded: sum(({ superseded }) => superseded),
+    duplicates: sum(({ duplicates }) => duplicates),
+    bytes: sum(({ bytes }) => bytes),
+    underWay: total(({ running }) => running),
+    waiting: total(({ waiting }) => waiting),
+    bytesPerSecond: total(({ bytesPerSecond }) => bytesPerSecond),
+    ...(leftMs === 0 ? {} : { leftMs }),
+    ...(still === undefined
+      ? {}
+      : { standsStill: { reason: still.state, stores: still.stores.map(nameOf), forMs: still.forMs } })
+  }
+}
+
+/** Counts the replica slots that `stores` got in `epoch`, and that the partition's latest group has filled. */
+export function movesDoneAt(
+  stores: ReadonlySet<string>,
+  epoch: number,
+  placement: Pick<Placement, 'seats' | 'seatEpochs'>,
+  partitions: readonly Pick<PartitionState, 'partition' | 'members' | 'generation'>[]
+): number {
+  let done = 0
+  for (const { partition, members, generation } of stores.size === 0 ? [] : partitions) {
+    // If no running store knows a group, `members` only lists the stores that may have the data.
+    if (generation < 0) continue
+    const epochs = placement.seatEpochs(partition as PartitionIndex)
+    for (const [index, store] of placement.seats(partition as PartitionIndex).entries())
+      if (epochs[index] === epoch && stores.has(store) && members.includes(store)) done++
+  }
+  return done
+}
+
+/** Returns `now`, with no count below the count that `before` had for the same rebalance. */
+export function keepProgress(before: RebalanceOverview | undefined, now: RebalanceOverview): RebalanceOverview {
+  if (before?.epoch !== now.epoch) return now
+  const most = (field: 'done' | 'superseded' | 'duplicates' | 'bytes'): number => Math.max(before[field], now[field])
+  const done = Math.min(now.planned, most('done'))
+  const superseded = Math.min(now.planned - done, most('superseded'))
+  return { ...now, done, superseded, duplicates: most('duplicates'), bytes: most('bytes') }
+}
