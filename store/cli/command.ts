@@ -17,18 +17,22 @@ export const EXIT = Object.freeze({
   /** The command line is invalid or requests an unsupported feature. Retrying will not help. */
   usage: 2,
   /** `get` found no value. */
-  absent: 3
+  absent: 3,
+  /** `status --exit-code`: all keys are available, but the cluster needs attention. */
+  degraded: 4,
+  /** `status --exit-code`: some or all keys are unavailable. */
+  unavailable: 5
 })
 
 /** A command's view of the process: its streams, environment and signals. Tests supply a fake. */
 export interface Terminal {
   /** Environment variables. @default none */
   readonly environment?: NodeJS.ProcessEnv
-  /** Writes a line to standard output. */
+  /** Writes one line to standard output. Newlines in it are escaped, so that user data cannot forge a line. */
   out(line: string): void
   /** Writes raw bytes to standard output. */
   write(bytes: Uint8Array): void
-  /** Writes a line to standard error. */
+  /** Like `out`, for standard error. */
   error(line: string): void
   /** Reads all of standard input. @throws {StoreError} STORE_INVALID_VALUE if it exceeds `bytesMax` */
   input(bytesMax: number): Promise<Uint8Array>
@@ -37,6 +41,8 @@ export interface Terminal {
    * process, so the command can clean up.
    */
   interruption(): AbortSignal
+  /** Asks a yes-or-no question. Only present on a TTY. */
+  readonly confirm?: ((question: string) => Promise<boolean>) | undefined
   /** Width of the terminal in columns; absent for a file or a pipe. */
   readonly columns?: number | undefined
   /** Whether standard output is a TTY, where control characters must be escaped. @default false */
@@ -61,6 +67,8 @@ export interface OptionSpec {
   readonly multiple?: boolean
   /** The placeholder for the option's value in the help text. */
   readonly value?: string
+  /** The values that shell completion offers. */
+  readonly choices?: readonly string[]
   /** For a duration: the unit that applies when the value has none. */
   readonly time?: keyof typeof DEFAULT_UNIT_MS
   readonly help: string
@@ -96,6 +104,8 @@ export interface CliCommand {
   readonly options: OptionSpecs
   /** Whether options are also read from environment variables and the `--config` file. @default false */
   readonly configurable?: boolean
+  /** Whether the command changes every node that `--node` names, instead of using any of them. @default false */
+  readonly changesNodes?: boolean
   /** Complete command lines, for the help text. */
   readonly examples?: readonly string[]
   /** Returns the exit code. Expected failures are thrown as errors with a `code`. */
@@ -278,14 +288,14 @@ export const CLIENT_OPTIONS: OptionSpecs = Object.freeze({
     type: 'string',
     multiple: true,
     value: 'host:port',
-    help: `address of a node to connect to; repeatable (default ${DEFAULT_ADDRESS})`
+    help: `address of a node to connect to; repeatable (default COTERIE_NODE, or ${DEFAULT_ADDRESS})`
   },
   json: { type: 'boolean', help: 'print the result or error as one JSON object on the last line' },
   deadline: {
     type: 'string',
     value: 'time',
     time: 'seconds',
-    help: 'timeout, such as 500ms or 30s (default 10s)'
+    help: 'timeout, such as 500ms or 30s (default 10s). Setting it also waits for a node that is not listening yet'
   },
   'deadline-ms': { type: 'string', value: 'time', time: 'milliseconds', help: 'alias of --deadline' },
   'tls-ca': { type: 'string', value: 'file', help: 'enable TLS and trust node certificates signed by this CA' },

@@ -12,16 +12,19 @@ import type { CallPayload } from '../client/call.ts'
 import { callDeadlineMs, fillSessionOptions } from '../client/options.ts'
 import type { Runner } from '../client/runner.ts'
 import type { NodeChange } from '../protocol/client-messages.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError, type StoreErrorCode } from '../errors.ts'
 import type { Survey } from '../admin/force.ts'
 import type { NodeExplanation, NodeStatus } from '../admin/status.ts'
 import { type Arguments, DEFAULT_ADDRESS } from './command.ts'
 import { parseTls } from './options/tls.ts'
+import { unlessRefused } from './refusal.ts'
 
 /** The nodes to contact and how to connect to them. */
 export interface ClusterTarget {
   readonly nodes: readonly string[]
   readonly deadlineMs: number
+  /** Whether refused connections are retried until the deadline. @default false */
+  readonly waitsForNodes?: boolean
   readonly tls?: TlsSource | undefined
 }
 
@@ -29,58 +32,53 @@ export interface ClusterTarget {
 export function parseTarget(given: Arguments): ClusterTarget {
   const nodes = given.texts('node').length === 0 ? [DEFAULT_ADDRESS] : given.texts('node')
   for (const node of nodes) checkAddress('--node', node)
+  const deadlineMs = given.time('deadline', 'deadline-ms')
   return {
     nodes,
-    deadlineMs: callDeadlineMs({ deadlineMs: given.time('deadline', 'deadline-ms') }, 10_000),
+    deadlineMs: callDeadlineMs({ deadlineMs }, 10_000),
+    waitsForNodes: deadlineMs !== undefined,
     tls: parseTls(given)
   }
 }
 
-/** Loaded lazily so that `coterie start` uses less memory. */
-const loadClient = async () => await import('../client/connect.ts')
-
-/** Connects a client, runs `work` and closes the client. @throws {StoreError} STORE_NO_SEED if no node responds */
-export async function withClient<T>(
-  { nodes, deadlineMs, tls }: ClusterTarget,
-  work: (client: Client<string, Buffer>) => Promise<T>
+/** Runs `attempt`, which connects to `nodes`. Fails early with `code` if they refuse, unless the user chose to wait. */
+function reach<T>(
+  { nodes, waitsForNodes }: ClusterTarget,
+  code: StoreErrorCode,
+  attempt: (signal?: AbortSignal) => Promise<T>
 ): Promise<T> {
-  const { connect } = await loadClient()
-  return await useAndClose(
-    await connect<string, Buffer>(nodes, {
-      deadlineMs,
-      valueEncoding: 'buffer',
-      ...(tls === undefined ? {} : { tls })
-    }),
-    work
-  )
+  return waitsForNodes === true ? attempt() : unlessRefused(nodes, code, attempt)
 }
 
-/** Like `withClient`, but with binary keys. */
-export async function withBytesClient<T>(
-  { nodes, deadlineMs, tls }: ClusterTarget,
-  work: (client: Client<Buffer, Buffer>) => Promise<T>
-): Promise<T> {
-  const { connect } = await loadClient()
-  return await useAndClose(
-    await connect<Buffer, Buffer>(nodes, {
-      deadlineMs,
-      keyEncoding: 'buffer',
-      valueEncoding: 'buffer',
-      ...(tls === undefined ? {} : { tls })
-    }),
-    work
-  )
-}
-
-async function useAndClose<K, T>(
-  client: Client<K, Buffer>,
+async function useClient<K, T>(
+  target: ClusterTarget,
+  keyEncoding: 'utf8' | 'buffer',
   work: (client: Client<K, Buffer>) => Promise<T>
 ): Promise<T> {
+  const { nodes, deadlineMs, tls } = target
+  // Loaded lazily so that `coterie start` uses less memory.
+  const { connect } = await import('../client/connect.ts')
+  const client = await reach(target, 'STORE_NO_SEED', signal =>
+    connect<K, Buffer>(nodes, { deadlineMs, keyEncoding, valueEncoding: 'buffer', tls, signal })
+  )
   try {
     return await work(client)
   } finally {
     await client.close()
   }
+}
+
+/** Connects a client, runs `work` and closes the client. @throws {StoreError} STORE_NO_SEED if no node responds */
+export function withClient<T>(target: ClusterTarget, work: (client: Client<string, Buffer>) => Promise<T>): Promise<T> {
+  return useClient(target, 'utf8', work)
+}
+
+/** Like `withClient`, but with binary keys. */
+export function withBytesClient<T>(
+  target: ClusterTarget,
+  work: (client: Client<Buffer, Buffer>) => Promise<T>
+): Promise<T> {
+  return useClient(target, 'buffer', work)
 }
 
 export type StatusResult = NodeResult<NodeStatus>
@@ -98,11 +96,17 @@ async function queryNodes<T>(
   request: Omit<CallPayload & { kind: 'status' }, 'kind' | 'address'>
 ): Promise<NodeResult<T>[]> {
   return await withRunner(nodes, target, async runner => {
-    if (request.change !== undefined) await runner.refresh(target.deadlineMs)
+    const isChange = request.change !== undefined
+    if (isChange) await reach({ ...target, nodes }, 'STORE_NO_SEED', () => runner.refresh(target.deadlineMs))
     return await Promise.all(
       nodes.map(async (node): Promise<NodeResult<T>> => {
         try {
-          const answer = await runner.perform({ kind: 'status', address: node, ...request }, -1, 0, undefined)
+          const send = (signal?: AbortSignal): Promise<unknown> =>
+            runner.perform({ kind: 'status', address: node, ...request }, -1, 0, { signal })
+          // A change may have taken effect before its node went down, which only the runner can tell.
+          const answer = await (isChange
+            ? send()
+            : reach({ ...target, nodes: [node] }, 'STORE_DEADLINE_EXCEEDED', send))
           return { node, status: (answer as { status?: unknown }).status as T }
         } catch (error) {
           if (!(error instanceof StoreError)) throw error
@@ -123,10 +127,9 @@ export async function fetchExplanation(
   target: ClusterTarget,
   epoch: number
 ): Promise<NodeExplanation | null> {
-  return await withRunner([node], target, async runner => {
-    const answer = await runner.perform({ kind: 'status', address: node, explain: epoch }, -1, 0, undefined)
-    return (answer as { status?: unknown }).status as NodeExplanation | null
-  })
+  const [answer] = await queryNodes<NodeExplanation | null>([node], target, { explain: epoch })
+  if ('error' in answer!) throw answer.error
+  return answer!.status
 }
 
 /** Runs `work` with a new runner, which has not fetched the cluster view yet, and then closes it. */

@@ -9,22 +9,24 @@ import {
 } from '../../membership/environment/index.ts'
 import { type Arguments, type OptionSpecs, type Terminal, UsageError } from './command.ts'
 
+const FORMATS = ['text', 'json', 'off']
+const LEVELS = ['debug', 'info', 'warn', 'error']
+
 export const LOG_OPTIONS = Object.freeze({
   log: {
     type: 'string',
     value: 'format',
+    choices: FORMATS,
     help: 'log format on standard error: text, json or off. Logs every membership change, rebalance and problem (default: text on a terminal; otherwise json if --log-level, an environment variable or a configuration file sets an option; otherwise only warnings, as text)'
   },
   'log-level': {
     type: 'string',
     value: 'level',
+    choices: LEVELS,
     help: 'minimum log level: debug, info, warn or error (default info)'
   },
   'json-log': { type: 'boolean', help: 'alias of --log json' }
 } satisfies OptionSpecs)
-
-const FORMATS = ['text', 'json', 'off']
-const LEVELS = ['debug', 'info', 'warn', 'error']
 
 function text(value: unknown): string {
   if (typeof value === 'string') return value

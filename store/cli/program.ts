@@ -4,12 +4,14 @@
  * Owns: the process's streams and its exit code.
  */
 import { fstatSync } from 'node:fs'
+import { createInterface } from 'node:readline/promises'
+import { isatty } from 'node:tty'
 import { StoreError } from '../errors.ts'
 import { EXIT, type Terminal } from './command.ts'
 import { OutputStream, readerIsGone } from './output.ts'
 import { run } from './run.ts'
 import { catchSignals } from './signals.ts'
-import { printableText } from './text.ts'
+import { printableFields } from './text.ts'
 
 async function readInput(bytesMax: number): Promise<Uint8Array> {
   const chunks: Uint8Array[] = []
@@ -20,6 +22,14 @@ async function readInput(bytesMax: number): Promise<Uint8Array> {
     chunks.push(chunk)
   }
   return Buffer.concat(chunks)
+}
+
+async function confirm(question: string): Promise<boolean> {
+  stderr.write(`${printableFields(question)} [y/N] `)
+  const lines = createInterface({ input: process.stdin, terminal: false })
+  const answer = await lines[Symbol.asyncIterator]().next()
+  lines.close()
+  return answer.done !== true && /^y(es)?$/i.test(answer.value.trim())
 }
 
 const stderr = new OutputStream(process.stderr, () => {
@@ -36,15 +46,17 @@ const stdout = new OutputStream(process.stdout, error => {
 
 const terminal: Terminal = {
   out: line => {
-    stdout.write(`${printableText(line)}\n`)
+    stdout.write(`${printableFields(line)}\n`)
   },
   write: bytes => {
     stdout.write(bytes)
   },
   error: line => {
-    stderr.write(`${printableText(line)}\n`)
+    stderr.write(`${printableFields(line)}\n`)
   },
   input: readInput,
+  // Reading `process.stdin` would open the stream, which most commands do not need.
+  confirm: isatty(0) && process.stderr.isTTY ? confirm : undefined,
   interruption: catchSignals,
   environment: process.env,
   // A terminal of unknown width has 0 columns.

@@ -20,9 +20,12 @@ import {
   UsageError
 } from './command.ts'
 import { membersCommand, ringCommand } from './commands/cluster.ts'
-import { delCommand, getCommand, putCommand } from './commands/data.ts'
+import { completionCommand } from './commands/completion.ts'
+import { getCommand, putCommand } from './commands/data.ts'
+import { delCommand } from './commands/delete.ts'
 import { configCommand } from './commands/config.ts'
 import { configuredArguments } from './options/configuration.ts'
+import { nodesInEnvironment } from './options/variables.ts'
 import { drainCommand } from './commands/drain.ts'
 import { explainCommand } from './commands/explain.ts'
 import { exportCommand } from './commands/export.ts'
@@ -30,13 +33,13 @@ import { importCommand } from './commands/import.ts'
 import { leaveCommand } from './commands/leave.ts'
 import { nextStep } from './advice.ts'
 import { planCommand } from './commands/plan.ts'
-import { scanCommand, watchCommand } from './commands/range.ts'
+import { countCommand, scanCommand, watchCommand } from './commands/range.ts'
 import { runCommand } from './commands/run.ts'
 import { forceCommand } from './commands/force.ts'
 import { startCommand } from './commands/start.ts'
 import { statusCommand } from './commands/status.ts'
 import { definitionList } from './table.ts'
-import { jsonLine, nearest, printableLine, printableText } from './text.ts'
+import { jsonLine, nearest, printableLine } from './text.ts'
 import { updateCommand } from './commands/update.ts'
 import { verifyCommand } from './commands/verify.ts'
 
@@ -54,13 +57,15 @@ export const COMMANDS: readonly CliCommand[] = [
   putCommand,
   delCommand,
   scanCommand,
+  countCommand,
   watchCommand,
   importCommand,
   exportCommand,
   runCommand,
   planCommand,
   verifyCommand,
-  explainCommand
+  explainCommand,
+  completionCommand(() => COMMANDS)
 ]
 
 /** Command names from similar programs, used for "did you mean" suggestions. */
@@ -71,6 +76,7 @@ const OTHER_NAMES: Readonly<Record<string, string>> = Object.freeze({
   delete: 'del',
   remove: 'del',
   rm: 'del',
+  clear: 'del',
   list: 'scan',
   ls: 'scan',
   keys: 'scan',
@@ -145,6 +151,11 @@ export function commandHelp({ name, usage, summary, options, examples = [] }: Cl
   ].join('\n')
 }
 
+function printHelp(command: CliCommand | undefined, terminal: Terminal): void {
+  const help = command === undefined ? generalHelp(terminal.columns) : commandHelp(command, terminal.columns)
+  for (const line of help.split('\n')) terminal.out(line)
+}
+
 /** @throws {UsageError} */
 function commandOf(name: string): CliCommand {
   const command = COMMANDS.find(known => known.name === name)
@@ -176,7 +187,7 @@ function commandOf(name: string): CliCommand {
 export async function run(args: readonly string[], terminal: Terminal): Promise<number> {
   const [name, ...rest] = args
   if (name === undefined) {
-    terminal.error(generalHelp(terminal.columns))
+    for (const line of generalHelp(terminal.columns).split('\n')) terminal.error(line)
     return EXIT.usage
   }
   let command: CliCommand | undefined
@@ -191,15 +202,13 @@ export async function run(args: readonly string[], terminal: Terminal): Promise<
     }
     if (name === '--help' || name === '-h' || name === 'help') {
       const [about] = rest.filter(word => !word.startsWith('-'))
-      terminal.out(
-        about === undefined ? generalHelp(terminal.columns) : commandHelp(commandOf(about), terminal.columns)
-      )
+      printHelp(about === undefined ? undefined : commandOf(about), terminal)
       return EXIT.ok
     }
     command = commandOf(name)
     const given = configuredArguments(command, rest, terminal.environment ?? {})
     if (given.flag('help')) {
-      terminal.out(commandHelp(command, terminal.columns))
+      printHelp(command, terminal)
       return EXIT.ok
     }
     json = given.flag('json')
@@ -226,10 +235,18 @@ function report(
   const node = args.flatMap((arg, index) =>
     arg === '--node' ? args.slice(index + 1, index + 2) : arg.startsWith('--node=') ? [arg.slice(7)] : []
   )[0]
-  const next = nextStep(error, { command: command?.name ?? '<command>', node: printableLine(node ?? DEFAULT_ADDRESS) })
+  const [fromVariable] = nodesInEnvironment(terminal.environment ?? {})
+  const next = nextStep(error, {
+    command: command?.name ?? '<command>',
+    node: printableLine(node ?? fromVariable ?? DEFAULT_ADDRESS)
+  })
   const where = command === undefined ? 'coterie' : `coterie ${command.name}`
-  terminal.error(printableText(error instanceof UsageError ? `${where}: ${error.message}` : formatError(error)))
-  terminal.error(printableText(`next: ${next}`))
+  const text = error instanceof UsageError ? `${where}: ${error.message}` : formatError(error)
+  // Only the frames of a stack trace get lines of their own. A newline in a message may come from a key or a name.
+  for (const line of codeOf(error) === 'UNEXPECTED' ? text.split(/\n(?= {4}at )/) : [text]) {
+    terminal.error(printableLine(line))
+  }
+  terminal.error(printableLine(`next: ${next}`))
   if (!json) return
   const {
     definite,

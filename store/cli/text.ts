@@ -7,8 +7,8 @@ import { editDistance } from '../../membership/base/index.ts'
 
 /** Control characters, bidirectional controls, and line and paragraph separators. */
 const CONTROLS = /[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/gu
-/** `CONTROLS` except newline and tab. */
-const CONTROLS_IN_LINES = /[^\P{Cc}\n\t]|[\p{Bidi_Control}\p{Zl}\p{Zp}]/gu
+/** `CONTROLS` except tab. */
+const CONTROLS_IN_FIELDS = /[^\P{Cc}\t]|[\p{Bidi_Control}\p{Zl}\p{Zp}]/gu
 /** The `CONTROLS` that `JSON.stringify` does not escape. */
 const CONTROLS_IN_JSON = /[\u007f-\u009f\p{Bidi_Control}\p{Zl}\p{Zp}]/gu
 
@@ -51,8 +51,8 @@ export function printableLine(data: Uint8Array | string): string {
   return isText(bytes) ? bytes.toString('utf8').replace(CONTROLS, escapeCharacter) : decode(bytes)
 }
 
-/** Like `printableLine`, but keeps newlines and tabs. */
-export const printableText = (text: string): string => text.replace(CONTROLS_IN_LINES, escapeCharacter)
+/** Like `printableLine`, but keeps the tabs that separate fields. */
+export const printableFields = (text: string): string => text.replace(CONTROLS_IN_FIELDS, escapeCharacter)
 
 /** Serializes a value as one line of JSON that is safe to print on a terminal. */
 export function jsonLine(value: unknown): string {

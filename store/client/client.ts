@@ -529,9 +529,9 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
   async getEntry(key: K): Promise<VersionedEntry<V> | undefined>
   async getEntry<K2 = K, V2 = V>(
     key: K2,
-    options: AbstractGetOptions<K2, V2> & CallOptions
+    options: AbstractGetOptions<K2, V2> & ReadOptions
   ): Promise<VersionedEntry<V2> | undefined>
-  async getEntry(key: K, options?: AbstractGetOptions<K, V> & CallOptions): Promise<VersionedEntry<V> | undefined> {
+  async getEntry(key: K, options?: AbstractGetOptions<K, V> & ReadOptions): Promise<VersionedEntry<V> | undefined> {
     return await readEntry(given => super.get(key, given), options)
   }
 

@@ -89,12 +89,15 @@ export class ViewHandler {
 
   #current(): ClusterView {
     const [configuration, state] = [this.#configuration!, this.#state!]
-    return (this.#view ??= {
+    if (this.#view !== undefined) return this.#view
+    const agents = configuration.members.filter(({ role }) => role === 'agent').map(({ storeId }) => storeId)
+    return (this.#view = {
       clusterId: configuration.clusterId,
       clusterName: configuration.clusterName,
       epoch: configuration.epoch,
       configurationId: configuration.id,
       addresses: Object.fromEntries(configuration.members.map(member => [member.storeId, member.address])),
+      ...(agents.length === 0 ? {} : { agents }),
       state: encodeAgreedState(state)
     })
   }

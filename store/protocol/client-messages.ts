@@ -330,6 +330,8 @@ export const ClusterView = object({
   configurationId: text,
   /** The address of each member, by store ID. */
   addresses: wire.dictionary(text, text),
+  /** The members that do not vote on membership changes. Absent if all members are voters. */
+  agents: optional(list(storeId, 1 << 20)),
   /** The encoded agreed state (agreed-state.ts), which includes the placement. */
   state: bytes(1 << 28)
 })

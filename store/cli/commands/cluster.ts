@@ -32,6 +32,7 @@ export const membersCommand: CliCommand = {
         return {
           storeId,
           address,
+          role: view.agents?.includes(storeId) === true ? 'agent' : 'voter',
           // These fields come from the placement, which does not exist until the expected nodes have joined.
           ...(placement === undefined
             ? {}
@@ -48,16 +49,17 @@ export const membersCommand: CliCommand = {
       return EXIT.ok
     }
     terminal.out(
-      `cluster ${clusterName} (${clusterId}), epoch ${epoch}, configuration ${configurationId}, ${count(members.length, 'member')}`
+      `cluster ${clusterName} (${clusterId}), epoch ${epoch}, configuration ${configurationId}, ${count(members.length, 'member')}, ${count(members.filter(({ role }) => role === 'voter').length, 'voter')}`
     )
-    const rows = members.map(({ storeId, address, zone = '', weight = '', incarnation = '' }) => [
+    const rows = members.map(({ storeId, address, role, zone = '', weight = '', incarnation = '' }) => [
       storeId,
       address,
       zone,
       String(weight),
-      String(incarnation)
+      String(incarnation),
+      role
     ])
-    for (const line of table(['store ID', 'address', 'zone', 'weight', 'incarnation'], rows)) terminal.out(line)
+    for (const line of table(['store ID', 'address', 'zone', 'weight', 'incarnation', 'role'], rows)) terminal.out(line)
     return EXIT.ok
   }
 }

@@ -1,10 +1,11 @@
-/** `coterie get`, `coterie put` and `coterie del`: read, write and delete one key. */
+/** `coterie get` and `coterie put`: read and write one key. */
+import { duration } from '../../../membership/base/index.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
 import { parseTarget, withClient } from '../connection.ts'
 import { jsonLine, printableLine } from '../text.ts'
 
-const IF_VERSION = {
+export const IF_VERSION = {
   'if-version': { type: 'string', value: 'n', help: 'only if the key has this version, as shown by coterie get --json' }
 } as const
 
@@ -26,13 +27,23 @@ export const getCommand: CliCommand = {
     raw: {
       type: 'boolean',
       help: 'print the exact bytes with no trailing newline. By default, control characters are escaped on a terminal, as in \\x1b'
+    },
+    ttl: {
+      type: 'boolean',
+      help: "print the remaining TTL in seconds instead of the value, or 'none' if the key does not expire"
+    },
+    stale: {
+      type: 'boolean',
+      help: 'read from any replica. The value may be out of date, but the read works without a quorum'
     }
   },
   examples: ['coterie get greeting', 'coterie get picture --raw > picture.png'],
   async run(given, terminal) {
     const key = given.positionals[0]!
     const target = parseTarget(given)
-    const entry = await withClient(target, client => client.getEntry(key))
+    const entry = await withClient(target, client =>
+      client.getEntry(key, given.flag('stale') ? { consistency: 'stale' } : {})
+    )
     if (given.flag('json')) {
       const { version, ttlMs } = entry ?? {}
       const found = entry !== undefined
@@ -41,8 +52,11 @@ export const getCommand: CliCommand = {
       )
     } else if (entry === undefined) {
       terminal.error(`no value for '${printableLine(key)}'`)
+    } else if (given.flag('ttl')) {
+      terminal.out(entry.ttlMs === undefined ? 'none' : String(Math.ceil(entry.ttlMs / 1000)))
     } else if (terminal.interactive === true && !given.flag('raw')) {
       terminal.out(printableLine(entry.value))
+      if (entry.ttlMs !== undefined) terminal.error(`expires in ${duration(entry.ttlMs)}`)
     } else {
       terminal.write(entry.value)
       if (!given.flag('raw')) terminal.out('')
@@ -96,21 +110,6 @@ export const putCommand: CliCommand = {
     }
     const version = await withClient(target, client => client.putEntry(key, value, options))
     if (given.flag('json')) terminal.out(jsonLine({ key, bytes: value.length, written: true, version }))
-    return EXIT.ok
-  }
-}
-
-export const delCommand: CliCommand = {
-  name: 'del',
-  usage: '<key>',
-  summary: 'delete a key',
-  positionals: [1, 1],
-  options: { ...CLIENT_OPTIONS, ...IF_VERSION },
-  async run(given, terminal) {
-    const key = given.positionals[0]!
-    const target = parseTarget(given)
-    await withClient(target, client => client.del(key, { ifVersion: given.integer('if-version') }))
-    if (given.flag('json')) terminal.out(jsonLine({ key, deleted: true }))
     return EXIT.ok
   }
 }

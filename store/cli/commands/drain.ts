@@ -21,6 +21,7 @@ export const drainCommand: CliCommand = {
   usage: '',
   summary: 'move all data off a node so that it can be stopped without affecting reads or writes',
   positionals: [0, 0],
+  changesNodes: true,
   options: {
     ...CLIENT_OPTIONS,
     undo: { type: 'boolean', help: 'cancel the drain and let the node hold data again' },
@@ -42,8 +43,9 @@ export const drainCommand: CliCommand = {
             definite: false
           })
       }
-      const lines = statuses.map(progressOf).join('\n')
-      if (!json && lines !== lastProgress) terminal.error((lastProgress = lines))
+      const lines = statuses.map(progressOf)
+      if (!json && lines.join() !== lastProgress) for (const line of lines) terminal.error(line)
+      lastProgress = lines.join()
       await delay(POLL_MS)
       statuses = await requireStatuses(target)
     }

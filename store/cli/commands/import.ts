@@ -120,13 +120,12 @@ export const importCommand: CliCommand = {
         const { progress } = importer
         if (given.flag('json'))
           terminal.out(jsonLine({ ok: true, ...jsonSummary(progress), notes, elapsedMs: bar.elapsedMs }))
-        else
+        else {
           terminal.out(
-            [
-              `imported ${count(progress.records, 'record')} (${size(progress.bytes)} of keys and values) in ${duration(bar.elapsedMs)}`,
-              ...duplicatesText(progress)
-            ].join('\n')
+            `imported ${count(progress.records, 'record')} (${size(progress.bytes)} of keys and values) in ${duration(bar.elapsedMs)}`
           )
+          for (const line of duplicatesText(progress)) terminal.out(line)
+        }
       })
     } finally {
       input.stream.destroy()

@@ -68,6 +68,7 @@ export const leaveCommand: CliCommand = {
   usage: '',
   summary: 'decommission a node: drain it, remove it from the cluster and stop its process',
   positionals: [0, 0],
+  changesNodes: true,
   options: {
     ...CLIENT_OPTIONS,
     now: {
@@ -99,8 +100,9 @@ export const leaveCommand: CliCommand = {
     let silentPolls = 0
     while (nodes.size > 0) {
       for (const status of nodes.values()) checkLeaving(status)
-      const lines = [...nodes.values()].map(describeStep).join('\n')
-      if (!json && lines !== lastProgress) terminal.error((lastProgress = lines))
+      const lines = [...nodes.values()].map(describeStep)
+      if (!json && lines.join() !== lastProgress) for (const line of lines) terminal.error(line)
+      lastProgress = lines.join()
       await delay(POLL_MS)
       const silent: string[] = []
       for (const answer of await fetchStatuses([...nodes.keys()], {

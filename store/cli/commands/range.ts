@@ -1,4 +1,4 @@
-/** `coterie scan` and `coterie watch`: print a range of keys, or the changes to it. */
+/** `coterie scan`, `count` and `watch`: print a range of keys, its size, or the changes to it. */
 import type { Client } from '../../client/client.ts'
 import type { SyncEvent } from '../../client/watch/events.ts'
 import { StoreError } from '../../errors.ts'
@@ -11,6 +11,14 @@ const BOUNDS = ['gt', 'gte', 'lt', 'lte'] as const
 const RAW = {
   type: 'boolean',
   help: 'print keys and values unescaped. By default, control characters, newlines and invalid UTF-8 are escaped as \\x1b, \\n or \\xff'
+} as const
+
+const RANGE_OPTIONS = {
+  prefix: { type: 'string', value: 'text', help: 'only keys with this prefix' },
+  gt: { type: 'string', value: 'key', help: 'only keys greater than this key' },
+  gte: { type: 'string', value: 'key', help: 'only keys greater than or equal to this key' },
+  lt: { type: 'string', value: 'key', help: 'only keys less than this key' },
+  lte: { type: 'string', value: 'key', help: 'only keys less than or equal to this key' }
 } as const
 
 /** Number of entries that `scan` reads per batch. */
@@ -39,11 +47,7 @@ export const scanCommand: CliCommand = {
   options: {
     ...CLIENT_OPTIONS,
     json: { type: 'boolean', help: 'print one JSON object per line; the last line has the key count' },
-    prefix: { type: 'string', value: 'text', help: 'only keys with this prefix' },
-    gt: { type: 'string', value: 'key', help: 'only keys greater than this key' },
-    gte: { type: 'string', value: 'key', help: 'only keys greater than or equal to this key' },
-    lt: { type: 'string', value: 'key', help: 'only keys less than this key' },
-    lte: { type: 'string', value: 'key', help: 'only keys less than or equal to this key' },
+    ...RANGE_OPTIONS,
     limit: { type: 'string', value: 'n', help: 'print at most n keys' },
     reverse: { type: 'boolean', help: 'list keys in descending order' },
     'keys-only': { type: 'boolean', help: 'omit the values' },
@@ -74,6 +78,21 @@ export const scanCommand: CliCommand = {
       await iterator.close()
     })
     if (given.flag('json')) terminal.out(jsonLine({ count }))
+    return EXIT.ok
+  }
+}
+
+export const countCommand: CliCommand = {
+  name: 'count',
+  usage: '',
+  summary: 'print the number of keys in the cluster or in a range',
+  positionals: [0, 0],
+  options: { ...CLIENT_OPTIONS, ...RANGE_OPTIONS },
+  examples: ['coterie count --prefix user:'],
+  async run(given, terminal) {
+    const range = rangeOf(given)
+    const count = await withBytesClient(parseTarget(given), client => client.count(range))
+    terminal.out(given.flag('json') ? jsonLine({ count }) : String(count))
     return EXIT.ok
   }
 }

@@ -1,6 +1,7 @@
 /**
  * `coterie status`: prints the cluster's health, any problems with advice on fixing them, and the state of each node.
  */
+import { setTimeout as delay } from 'node:timers/promises'
 import { createSystemClock } from '../../../membership/environment/index.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { disagreement, type Finding, type Health, type NodeReport } from '../../admin/cluster-health.ts'
@@ -8,7 +9,7 @@ import { STATUS_TIMEOUT_MS, plainReport, reportCluster } from '../../admin/clust
 import { StoreError } from '../../errors.ts'
 import { isCatchingUp, type NodeStatus } from '../../admin/status.ts'
 import { count, duration } from '../../../membership/base/index.ts'
-import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal } from '../command.ts'
+import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError, withAdvice } from '../command.ts'
 import { fetchStatuses, parseTarget, type ClusterTarget, withClient } from '../connection.ts'
 import { SPACE_HEAD, spaceCells } from '../space-columns.ts'
 import { definitionList, table } from '../table.ts'
@@ -16,6 +17,9 @@ import { jsonLine } from '../text.ts'
 
 /** In larger clusters, ready nodes are listed only if `--node` names them or `--all` is set. */
 const LISTED_MAX = 20
+/** The delay between two inspections of `--wait`, and its default timeout. */
+const POLL_MS = 250
+const WAIT_MS = 300_000
 
 /** Fetches the cluster view from the node with the highest epoch. Returns undefined if no member responds. */
 async function viewOf(answers: readonly NodeReport[], target: ClusterTarget): Promise<ClusterView | undefined> {
@@ -51,6 +55,47 @@ async function inspectCluster(target: ClusterTarget): Promise<Inspection> {
   )
   return { named, all: nodes, health }
 }
+
+/** The conditions of `--wait`. Each implies the conditions before it. */
+const GOALS: Readonly<Record<string, (health: Health) => boolean>> = Object.freeze({
+  available: ({ state, findings }) =>
+    (state === 'healthy' || state === 'degraded') && !findings.some(({ kind }) => kind === 'electing'),
+  healthy: ({ state }) => state === 'healthy',
+  balanced: ({ state, findings }) => state === 'healthy' && !findings.some(({ kind }) => kind === 'moving')
+})
+
+/** Inspects the cluster until all named nodes have joined it and its health meets `goal`. */
+async function waitFor(goal: string, target: ClusterTarget, timeoutMs: number): Promise<Inspection> {
+  const isMet = Object.hasOwn(GOALS, goal) ? GOALS[goal] : undefined
+  if (isMet === undefined) {
+    throw new UsageError(`--wait must be available, healthy or balanced, not '${goal}'`, 'for example: --wait healthy')
+  }
+  const endsAt = performance.now() + timeoutMs
+  const polled = { ...target, deadlineMs: Math.min(timeoutMs, STATUS_TIMEOUT_MS), waitsForNodes: false }
+  for (;;) {
+    const found = await inspectCluster(polled)
+    const absent = found.named.find(report => 'error' in report || report.status.state !== 'ready')
+    if (absent === undefined && isMet(found.health)) return found
+    const error = absent !== undefined && 'error' in absent ? absent.error : undefined
+    // Waiting does not cure a refused token or an incompatible version.
+    if (error !== undefined && error.code !== 'STORE_DEADLINE_EXCEEDED') throw error
+    if (performance.now() >= endsAt) {
+      const reason = error?.message ?? (isMet(found.health) ? `${absent!.node} is not ready` : found.health.summary)
+      const timeout = new StoreError('STORE_DEADLINE_EXCEEDED', `not ${goal} after ${duration(timeoutMs)}: ${reason}`)
+      throw withAdvice(timeout, found.health.findings.find(({ next }) => next)?.next ?? 'wait longer with --deadline')
+    }
+    await delay(POLL_MS)
+  }
+}
+
+/** The exit codes of `--exit-code`. */
+const EXIT_BY_STATE: Readonly<Record<Health['state'], number>> = Object.freeze({
+  healthy: EXIT.ok,
+  degraded: EXIT.degraded,
+  unavailable: EXIT.unavailable,
+  waiting: EXIT.unavailable,
+  unknown: EXIT.failed
+})
 
 /** Summarizes a node's state in a word or two. */
 function stateOf(status: NodeStatus): string {
@@ -188,11 +233,23 @@ export const statusCommand: CliCommand = {
       type: 'boolean',
       help: 'list all nodes. By default, ready nodes are omitted in large clusters, and --json lists only the --node addresses'
     },
-    verbose: { type: 'boolean', help: 'show more columns for each node' }
+    verbose: { type: 'boolean', help: 'show more columns for each node' },
+    wait: {
+      type: 'string',
+      value: 'state',
+      choices: Object.keys(GOALS),
+      help: 'first wait until the --node addresses have joined and the cluster is available (every key can be read and written), healthy, or balanced (healthy, and no data is moving). Fails after --deadline (default 5m)'
+    },
+    'exit-code': {
+      type: 'boolean',
+      help: `exit with ${EXIT.ok} if the cluster is healthy, ${EXIT.degraded} if it is degraded, ${EXIT.unavailable} if keys are unavailable, and ${EXIT.failed} if no node responds`
+    }
   },
-  examples: ['coterie status', 'coterie status --node 127.0.0.1:7001 --verbose'],
+  examples: ['coterie status', 'coterie status --node 127.0.0.1:7001 --verbose', 'coterie status --wait healthy'],
   async run(given, terminal) {
-    const found = await inspectCluster(parseTarget(given))
+    const [target, goal] = [parseTarget(given), given.text('wait')]
+    const timeoutMs = given.time('deadline', 'deadline-ms') ?? WAIT_MS
+    const found = await (goal === undefined ? inspectCluster(target) : waitFor(goal, target, timeoutMs))
     const answers = given.flag('all') ? found.all : found.named
     const contradiction = disagreement(answers)
     const report = plainReport(answers, found.health)
@@ -201,6 +258,7 @@ export const statusCommand: CliCommand = {
       if ('error' in answer) terminal.error(`${answer.error.code}: ${answer.node}: ${answer.error.message}`)
     if (contradiction !== undefined) terminal.error(`MEMBERSHIP_CONFLICT: ${contradiction}`)
     if (given.flag('json')) terminal.out(jsonLine(report))
+    if (given.flag('exit-code')) return EXIT_BY_STATE[found.health.state]
     return report.ok ? EXIT.ok : EXIT.failed
   }
 }

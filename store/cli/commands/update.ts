@@ -29,6 +29,7 @@ export const updateCommand: CliCommand = {
   usage: '',
   summary: 'change the weight, zone or tags of a running node until its next restart',
   positionals: [0, 0],
+  changesNodes: true,
   options: {
     ...CLIENT_OPTIONS,
     weight: {

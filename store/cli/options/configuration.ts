@@ -3,13 +3,13 @@
  * of precedence.
  *
  * Lists such as the seeds are not merged: the first source that sets one wins. A flag set to false overrides later
- * sources like any other value. Client commands read only their TLS options from the environment.
+ * sources like any other value. Client commands read only their connection options from the environment.
  *
  * Pure, except for reading the file system.
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { homedir } from 'node:os'
-import { Arguments, type CliCommand, type OptionSpecs, type Setting } from '../command.ts'
+import { Arguments, type CliCommand, type OptionSpecs, type Setting, UsageError } from '../command.ts'
 import { fileSettings } from './file.ts'
 import { cleanSetting, type ValueContext, type Warn } from './values.ts'
 import { clientVariables, nodeVariables } from './variables.ts'
@@ -62,16 +62,13 @@ export function configuredArguments(
   const given = typed.settings.filter(({ name }) => name !== 'help')
   if (command.configurable === true)
     return new Arguments(command, [], nodeSettings(specs, given, environment, context), warnings)
-  const settings = clientVariables(
-    specs,
-    given.map(({ name }) => name),
-    environment,
-    warn
+  const names = given.map(({ name }) => name)
+  const settings = clientVariables(specs, names, environment, warn).map(setting =>
+    cleanSetting(setting, specs[setting.name]!, context)
   )
-  return new Arguments(
-    command,
-    args,
-    settings.map(setting => cleanSetting(setting, specs[setting.name]!, context)),
-    warnings
-  )
+  // The variable usually lists nodes to choose from. `coterie leave` must not take all of them out of the cluster.
+  if (command.changesNodes === true && settings.some(({ name, values }) => name === 'node' && values.length > 1)) {
+    throw new UsageError('COTERIE_NODE lists several nodes', `name the node to ${command.name} with --node`)
+  }
+  return new Arguments(command, args, settings, warnings)
 }

@@ -12,8 +12,8 @@ const PREFIX = 'COTERIE_'
 /** Also matches near misses: lower case, another separator, or a byte order mark left by an environment file. */
 const LOOSE_PREFIX = /^\W*coterie[_.-]/i
 
-/** The options that client commands read from the environment, so that they work inside a node's container. */
-const CLIENT_VARIABLES: readonly string[] = ['tls-ca', 'tls-cert', 'tls-key', 'tls-name']
+/** The options that client commands read from the environment. The TLS variables are shared with nodes. */
+const CLIENT_VARIABLES: readonly string[] = ['node', 'tls-ca', 'tls-cert', 'tls-key', 'tls-name']
 
 const variableOf = (name: string): string => PREFIX + name.toUpperCase().replaceAll('-', '_')
 
@@ -40,6 +40,10 @@ function listOf(text: string): string[] {
   )
   return quoted.length > 0 ? quoted : text.slice(1, -1).split(/[\s,]+/)
 }
+
+/** Returns the addresses in `COTERIE_NODE`. */
+export const nodesInEnvironment = (environment: NodeJS.ProcessEnv): string[] =>
+  listOf(unquote(environment[variableOf('node')] ?? '')).filter(address => address !== '')
 
 /** @throws {UsageError} */
 function settingOf(name: string, specs: OptionSpecs, variable: string, text: string): Setting[] {
@@ -69,6 +73,7 @@ export function nodeVariables(specs: OptionSpecs, environment: NodeJS.ProcessEnv
       return []
     }
     if (name !== undefined) return settingOf(name, specs, variable, text)
+    if (CLIENT_VARIABLES.some(known => variableOf(known) === variable)) return []
     const misspelt = variable.startsWith(PREFIX)
       ? nearest(variable.slice(PREFIX.length).toLowerCase().replaceAll('_', '-'), names)
       : undefined
@@ -87,8 +92,7 @@ export function nodeVariables(specs: OptionSpecs, environment: NodeJS.ProcessEnv
 }
 
 /**
- * Reads a client command's TLS options. Warns about variables that look like attempts to set `--node` or an unset TLS
- * option.
+ * Reads a client command's options. Warns about variables that look like attempts to set an option that is unset.
  * @param given the names of the options on the command line
  */
 export function clientVariables(
@@ -97,20 +101,16 @@ export function clientVariables(
   environment: NodeJS.ProcessEnv,
   warn: Warn
 ): Setting[] {
-  const missing = [...CLIENT_VARIABLES, 'node'].filter(name => Object.hasOwn(specs, name) && !given.includes(name))
-  const settings = missing
-    .filter(name => name !== 'node')
-    .flatMap(name => {
-      const text = environment[variableOf(name)] ?? ''
-      return unquote(text) === '' ? [] : settingOf(name, specs, variableOf(name), text)
-    })
+  const missing = CLIENT_VARIABLES.filter(name => Object.hasOwn(specs, name) && !given.includes(name))
+  const settings = missing.flatMap(name => {
+    const text = environment[variableOf(name)] ?? ''
+    return unquote(text) === '' ? [] : settingOf(name, specs, variableOf(name), text)
+  })
   for (const [variable, text] of ownVariables(environment)) {
     if (unquote(text) === '' || CLIENT_VARIABLES.some(name => variableOf(name) === variable)) continue
-    const meant = suggestOption(variable.replace(LOOSE_PREFIX, ''), [...CLIENT_VARIABLES, 'node'])
+    const meant = suggestOption(variable.replace(LOOSE_PREFIX, ''), CLIENT_VARIABLES)
     if (meant === undefined || !missing.includes(meant) || settings.some(({ name }) => name === meant)) continue
-    warn(
-      `the variable ${variable} is ignored; did you mean ${meant === 'node' ? 'the option --node' : variableOf(meant)}?`
-    )
+    warn(`the variable ${variable} is ignored; did you mean ${variableOf(meant)}?`)
   }
   return settings
 }

@@ -183,7 +183,7 @@ test('prints help for every common way of asking for it', async () => {
     expect(await coterie(...args), args.join(' ')).toMatchObject({ code: 0, lines: help })
   const general = (await coterie('--help')).lines
   for (const args of [['help'], ['-h']]) expect((await coterie(...args)).lines).toEqual(general)
-  for (const { name } of COMMANDS) expect(general[0]).toContain(`  ${name}`)
+  for (const { name } of COMMANDS) expect(general).toContainEqual(expect.stringMatching(`^  ${name} `))
   expect((await coterie('--version')).lines[0]).toMatch(/^\d+\.\d+\.\d+/)
   expect(await coterie()).toMatchObject({ code: 2, lines: [], errors: general })
 })

@@ -237,14 +237,14 @@ describe('warnings', () => {
 
   test('from client commands cover only unset node and TLS options', () => {
     const env = {
-      COTERIE_NODE: 'a:1',
+      COTERIE_NODES: 'a:1',
       COTERIE_TLS_CA_FILE: 'ca.pem',
       COTERIE_SEED: 'a:1',
       COTERIE_LISTEN: 'a:1',
       COTERIE_PORT: 'tcp://10.0.0.1:7000'
     }
     expect(configuredArguments(getCommand, ['key'], env).warnings).toEqual([
-      'the variable COTERIE_NODE is ignored; did you mean the option --node?',
+      'the variable COTERIE_NODES is ignored; did you mean COTERIE_NODE?',
       'the variable COTERIE_TLS_CA_FILE is ignored; did you mean COTERIE_TLS_CA?'
     ])
     expect(

@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { outlivesTerminal } from '../../../../store/cli/hangup.ts'
 import { definitionList, table } from '../../../../store/cli/table.ts'
-import { jsonLine, nearest, printableLine, printableText } from '../../../../store/cli/text.ts'
+import { jsonLine, nearest, printableFields, printableLine } from '../../../../store/cli/text.ts'
 import { count, duration, list } from '../../../../membership/base/words.ts'
 
 const CONTROL_CHARACTERS = /[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/u
@@ -33,7 +33,7 @@ describe('escaping', () => {
     )
     fc.assert(
       fc.property(fc.string({ unit: 'binary' }), text => {
-        expect(printableText(text).replace(/[\n\t]/gu, '')).not.toMatch(CONTROL_CHARACTERS)
+        expect(printableFields(text).replaceAll('\t', '')).not.toMatch(CONTROL_CHARACTERS)
         const line = jsonLine({ text })
         expect(line).not.toMatch(CONTROL_CHARACTERS)
         expect(JSON.parse(line)).toEqual({ text })

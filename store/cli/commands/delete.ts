@@ -1,0 +1,67 @@
+/** `coterie del`: deletes one key, or all keys with a prefix after a confirmation. */
+import { count } from '../../../membership/base/index.ts'
+import { StoreError } from '../../errors.ts'
+import {
+  type Arguments,
+  CLIENT_OPTIONS,
+  type CliCommand,
+  EXIT,
+  type Terminal,
+  UsageError,
+  withAdvice
+} from '../command.ts'
+import { parseTarget, withClient } from '../connection.ts'
+import { jsonLine } from '../text.ts'
+import { IF_VERSION } from './data.ts'
+
+async function deleteKey(given: Arguments, terminal: Terminal, key: string): Promise<void> {
+  await withClient(parseTarget(given), client => client.del(key, { ifVersion: given.integer('if-version') }))
+  if (given.flag('json')) terminal.out(jsonLine({ key, deleted: true }))
+}
+
+async function deletePrefix(given: Arguments, terminal: Terminal, prefix: string): Promise<void> {
+  const confirm = given.flag('yes') ? () => Promise.resolve(true) : terminal.confirm
+  const keys = await withClient(parseTarget(given), async client => {
+    const keys = await client.count({ prefix })
+    if (keys === 0) return keys
+    const what = prefix === '' ? `all ${count(keys, 'key')}` : `${count(keys, 'key')} with the prefix '${prefix}'`
+    if (confirm === undefined) {
+      throw new UsageError(`this would delete ${what}, and there is no terminal to confirm it`, 'add --yes to delete')
+    }
+    if (!(await confirm(`Delete ${what}? This cannot be undone.`))) {
+      throw withAdvice(new StoreError('STORE_ABORTED', 'nothing was deleted'), 'answer y, or add --yes')
+    }
+    await client.clear({ prefix })
+    return keys
+  })
+  terminal.out(given.flag('json') ? jsonLine({ prefix, deleted: true, count: keys }) : `deleted ${count(keys, 'key')}`)
+}
+
+export const delCommand: CliCommand = {
+  name: 'del',
+  usage: '[key]',
+  summary: 'delete a key, or all keys with a prefix',
+  positionals: [0, 1],
+  options: {
+    ...CLIENT_OPTIONS,
+    ...IF_VERSION,
+    prefix: { type: 'string', value: 'text', help: 'count the keys with this prefix, ask, and delete them' },
+    all: { type: 'boolean', help: 'like --prefix, for every key' },
+    yes: { type: 'boolean', help: 'do not ask; required without a terminal' }
+  },
+  examples: ['coterie del greeting', 'coterie del --prefix session:'],
+  async run(given, terminal) {
+    const [key] = given.positionals
+    const prefix = given.text('prefix')
+    if ([key !== undefined, prefix !== undefined, given.flag('all')].filter(Boolean).length !== 1) {
+      throw new UsageError('expected exactly one of a key, --prefix and --all', 'for example: coterie del greeting')
+    }
+    // An unset shell variable must not delete everything.
+    if (prefix === '') throw new UsageError('--prefix is empty', 'to delete every key, use --all')
+    if (key === undefined && given.text('if-version') !== undefined) {
+      throw new UsageError('--if-version applies to a single key', 'omit it, or name one key')
+    }
+    await (key === undefined ? deletePrefix(given, terminal, prefix ?? '') : deleteKey(given, terminal, key))
+    return EXIT.ok
+  }
+}
