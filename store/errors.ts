@@ -26,6 +26,8 @@ export const STORE_ERROR_CODES = Object.freeze([
    * `coterie start --repair` replaces it.
    */
   'STORE_DIRECTORY_DAMAGED',
+  /** The package that a storage engine needs is not installed, or cannot be loaded. */
+  'STORE_ENGINE_MISSING',
   /** None of the seeds responded before the deadline. */
   'STORE_NO_SEED',
   /**

@@ -47,6 +47,7 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
     'fix the problem in the message and restart the node with this directory; with a different --directory it starts as a new, empty node',
   STORE_DIRECTORY_DAMAGED:
     'start the node with --repair and --seed host:port: it moves the damaged files aside and recovers its data from other nodes',
+  STORE_ENGINE_MISSING: 'install the package in the project that has Coterie, or with --global if Coterie is global',
   // The node may be running without having joined yet.
   STORE_NO_SEED: ({ node }) =>
     `check that a node is running and has joined with coterie status --node ${node}; ${TLS}; choose another node with --node host:port, or run one with coterie start`,

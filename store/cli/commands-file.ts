@@ -3,140 +3,14 @@
  *
  * The module's default export (`module.exports` in CommonJS) maps names to commands. If there is no default export,
  * each named export is a command.
- *
- * Owns: a short-lived child process that locates a syntax error.
  */
-import { spawnSync } from 'node:child_process'
-import { readdirSync, readFileSync, statSync } from 'node:fs'
-import { basename, dirname, relative, resolve } from 'node:path'
-import { fileURLToPath, pathToFileURL } from 'node:url'
-import { createSystemClock } from '../../membership/environment/index.ts'
+import { resolve } from 'node:path'
 import { checkCommands, type Commands } from '../commands/command.ts'
 import { messageOf, UsageError } from './command.ts'
-import { nearest } from './text.ts'
-
-/** Timeout for loading the module, whose top-level `await` may never settle. */
-const LOAD_MS_MAX = 60_000
-
-/** Timeout for the child process that locates a syntax error. */
-const CHECK_MS_MAX = 10_000
-
-const FIX_MODULE = 'fix the module and restart the node'
+import { isObject, loadUserModule } from './user-module.ts'
 
 const EXPECTED_EXPORTS =
   'export functions, such as export async function transfer(store, input) { … }, or a default object that contains them'
-
-/** @throws {UsageError} unless `file` is a regular file */
-function checkFile(file: string): void {
-  let problem = 'is not a file'
-  try {
-    if (statSync(file).isFile()) return
-  } catch (error) {
-    const { code, message } = error as NodeJS.ErrnoException
-    problem = code === 'ENOENT' || code === 'ENOTDIR' ? 'does not exist' : `cannot be read: ${message}`
-  }
-  let names: readonly string[] = []
-  try {
-    names = readdirSync(dirname(file))
-  } catch {
-    // The directory is unreadable too, so no similar name can be suggested.
-  }
-  const meant = nearest(
-    basename(file),
-    names.filter(name => /\.[cm]?[jt]s$/.test(name))
-  )
-  throw new UsageError(
-    `the commands module ${problem}: ${file}${meant === undefined ? '' : `; did you mean ${meant}?`}`,
-    `pass --commands a file path, absolute or relative to ${process.cwd()}`
-  )
-}
-
-/**
- * Finds the line of a syntax error in an ES module by running `node --check`, because `import()` does not report it.
- * @returns undefined if the error is in another file
- */
-function lineOf(file: string, { message }: SyntaxError): string | undefined {
-  const { stderr } = spawnSync(process.execPath, ['--check', '--input-type=module', '-'], {
-    input: readFileSync(file),
-    encoding: 'utf8',
-    timeout: CHECK_MS_MAX
-  })
-  return stderr.includes(`SyntaxError: ${message}`) ? /^\[stdin\]:(\d+)$/m.exec(stderr)?.[1] : undefined
-}
-
-/** Returns the topmost stack frame outside Node.js internals, as `file:line`. */
-function locationOf({ stack = '' }: Error): string | undefined {
-  for (const line of stack.split('\n')) {
-    const [, place, number] =
-      /^(\S.*?):(\d+)$/.exec(line) ??
-      /^ +at (?:async )?(?:.*\()?((?:file:\/\/|\/|[A-Za-z]:\\).*?):(\d+):\d+\)?$/.exec(line) ??
-      []
-    if (place !== undefined) return `${place.startsWith('file:') ? fileURLToPath(place) : place}:${number}`
-  }
-  return undefined
-}
-
-/** Turns an import failure into a `UsageError` with advice. */
-function loadError(file: string, error: unknown): UsageError {
-  const message = error instanceof Error ? error.message : String(error)
-  const fail = (problem: string, next: string): UsageError =>
-    new UsageError(`cannot load the commands in ${file}: ${problem}`, next)
-  const [, extension] = /^Unknown file extension "(.*?)"/.exec(message) ?? []
-  if (extension !== undefined) {
-    return /^\.[cm]?ts$/.test(extension)
-      ? fail(
-          `Node.js ${process.versions.node} does not run TypeScript`,
-          'use Node.js 22.18 or later, or compile the module to JavaScript (for example with npx tsc) and pass the output to --commands'
-        )
-      : fail(`Node.js cannot import files that end in '${extension}'`, 'put the commands in a .mjs, .cjs or .js file')
-  }
-  if (!(error instanceof Error)) return fail(`it threw ${message}`, FIX_MODULE)
-  const place = locationOf(error)
-  if (!(error instanceof SyntaxError)) {
-    return fail(place === undefined ? message : `${error.name}: ${message}, at ${place}`, FIX_MODULE)
-  }
-  const line = place === undefined ? lineOf(file, error) : undefined
-  const where = place ?? (line === undefined ? undefined : `${file}:${line}`)
-  return where === undefined
-    ? fail(`${message}, in a file that it imports`, `run node ${relative('', file)} to see the file and line`)
-    : fail(`${message}, at ${where}`, FIX_MODULE)
-}
-
-async function importModule(file: string): Promise<Readonly<Record<string, unknown>>> {
-  let cancel = (): void => {}
-  const late = new Promise<never>((_resolve, reject) => {
-    cancel = createSystemClock().setTimer(LOAD_MS_MAX, () => {
-      reject(
-        new UsageError(
-          `the commands in ${file} did not load within ${LOAD_MS_MAX / 1000} s: a top-level await has not settled`,
-          FIX_MODULE
-        )
-      )
-    })
-  })
-  try {
-    return await Promise.race([import(pathToFileURL(file).href) as Promise<Readonly<Record<string, unknown>>>, late])
-  } catch (error) {
-    throw error instanceof UsageError ? error : loadError(file, error)
-  } finally {
-    cancel()
-  }
-}
-
-const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
-  typeof value === 'object' && value !== null
-
-/**
- * Extracts the commands from a module. An ES module compiled to CommonJS is marked with `__esModule` and has its
- * exports one level deeper.
- */
-function exported(module: Readonly<Record<string, unknown>>): unknown {
-  if (!Object.hasOwn(module, 'default')) return { ...module }
-  const given = module['default']
-  if (!isObject(given) || given['__esModule'] !== true) return given
-  if (Object.hasOwn(given, 'default')) return given['default']
-  return Object.fromEntries(Object.entries(given).filter(([name]) => name !== '__esModule'))
-}
 
 /**
  * Imports the module at `path` and validates its exports.
@@ -144,8 +18,7 @@ function exported(module: Readonly<Record<string, unknown>>): unknown {
  */
 export async function loadCommands(path: string): Promise<Commands> {
   const file = resolve(path)
-  checkFile(file)
-  const commands = exported(await importModule(file))
+  const commands = await loadUserModule(file, { option: 'commands', contents: 'commands' })
   if (!isObject(commands) || Array.isArray(commands)) {
     const kind = Array.isArray(commands)
       ? 'an array'

@@ -6,8 +6,10 @@
  */
 import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel } from 'abstract-level'
 import type { Database, StorageFactory } from '../../membership/index.ts'
-import { open, type RangeOptions, type RootDatabase } from 'lmdb'
+import type { open, RangeOptions, RootDatabase } from 'lmdb'
+import { loadPeer } from './peer.ts'
 
+type Library = { readonly open: typeof open }
 type Entry = [key: Buffer, value: Buffer]
 type Range = AbstractIteratorOptions<Buffer, Buffer>
 type Operation =
@@ -57,16 +59,18 @@ class LmdbIterator extends AbstractIterator<LmdbLevel, Buffer, Buffer> {
 }
 
 class LmdbLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
+  readonly #library: Library
   readonly #directory: string
   lmdb!: RootDatabase<Buffer, Buffer>
 
-  constructor(directory: string) {
+  constructor(library: Library, directory: string) {
     super(MANIFEST, { keyEncoding: 'view', valueEncoding: 'view' })
+    this.#library = library
     this.#directory = directory
   }
 
   async _open(): Promise<void> {
-    this.lmdb = open({
+    this.lmdb = this.#library.open({
       path: `${this.#directory}/data.lmdb`,
       encoding: 'binary',
       keyEncoding: 'binary',
@@ -117,5 +121,9 @@ class LmdbLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   }
 }
 
-/** A `storage` plugin that keeps a node's data in `data.lmdb` in its directory. It needs the package `lmdb`. */
-export const lmdbStorage: StorageFactory = directory => new LmdbLevel(directory) as unknown as Database
+/**
+ * A `storage` plugin that keeps a node's data in `data.lmdb` in its directory. It needs the package `lmdb`.
+ * @throws {StoreError} STORE_ENGINE_MISSING when the node starts, if `lmdb` is not installed
+ */
+export const lmdbStorage: StorageFactory = directory =>
+  new LmdbLevel(loadPeer('LMDB', 'lmdb') as Library, directory) as unknown as Database

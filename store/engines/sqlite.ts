@@ -9,7 +9,8 @@ import { mkdirSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel } from 'abstract-level'
 import type { Database, StorageFactory } from '../../membership/index.ts'
-import Sqlite from 'libsql'
+import type Sqlite from 'libsql'
+import { loadPeer } from './peer.ts'
 
 type Connection = InstanceType<typeof Sqlite>
 type Entry = [key: Buffer, value: Buffer]
@@ -64,18 +65,20 @@ class SqliteIterator extends AbstractIterator<SqliteLevel, Buffer, Buffer> {
 }
 
 class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
+  readonly #Sqlite: typeof Sqlite
   readonly #file: string
   readonly #readers: Connection[] = []
   #writer!: Connection
 
-  constructor(file: string) {
+  constructor(library: typeof Sqlite, file: string) {
     super(MANIFEST, { keyEncoding: 'view', valueEncoding: 'view' })
+    this.#Sqlite = library
     this.#file = file
   }
 
   async _open(): Promise<void> {
     mkdirSync(dirname(this.#file), { recursive: true })
-    this.#writer = new Sqlite(this.#file)
+    this.#writer = new this.#Sqlite(this.#file)
     // On macOS, only F_FULLFSYNC flushes the drive's cache.
     this.#writer.exec('PRAGMA fullfsync = ON')
     this.#writer.exec(
@@ -88,7 +91,7 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   }
 
   takeReader(): Connection {
-    return this.#readers.pop() ?? new Sqlite(this.#file)
+    return this.#readers.pop() ?? new this.#Sqlite(this.#file)
   }
 
   returnReader(reader: Connection): void {
@@ -141,6 +144,9 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   }
 }
 
-/** A `storage` plugin that keeps a node's data in `data.sqlite` in its directory. It needs the package `libsql`. */
+/**
+ * A `storage` plugin that keeps a node's data in `data.sqlite` in its directory. It needs the package `libsql`.
+ * @throws {StoreError} STORE_ENGINE_MISSING when the node starts, if `libsql` is not installed
+ */
 export const sqliteStorage: StorageFactory = directory =>
-  new SqliteLevel(`${directory}/data.sqlite`) as unknown as Database
+  new SqliteLevel(loadPeer('SQLite', 'libsql') as typeof Sqlite, `${directory}/data.sqlite`) as unknown as Database

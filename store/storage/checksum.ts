@@ -21,7 +21,7 @@ export const damaged = (what: string, cause?: unknown): StoreError =>
 export function isCorruption(error: unknown): boolean {
   for (let cause = error; cause instanceof Error; cause = cause.cause) {
     const code = systemCodeOf(cause)
-    if (code === 'LEVEL_CORRUPTION' || code === 'CORRUPT') return true
+    if (code === 'LEVEL_CORRUPTION' || code === 'CORRUPT' || code === 'SQLITE_CORRUPT') return true
   }
   return false
 }

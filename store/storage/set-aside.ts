@@ -23,7 +23,7 @@ function unusedPath(prefix: string): string {
  * Lists the files to move. CURRENT comes first: without it the directory is reported as damaged, so an interrupted move
  * can never open as an older state.
  */
-function filesOfStore(directory: string, names: readonly string[]): string[] {
+function filesOfStore(directory: string, names: readonly string[], engineFiles: readonly string[]): string[] {
   // Foreign files that cannot be hidden are moved too, since the node would refuse to start next to them.
   const foreign = new Set(
     findForeignFiles(directory, names, undefined)
@@ -35,7 +35,8 @@ function filesOfStore(directory: string, names: readonly string[]): string[] {
     name =>
       (isLevel(name) && !foreign.has(name)) || name === ENGINE_MARKER || segmentOfFile(directory, name) !== undefined
   )
-  return own.sort((a, b) => Number(b === 'CURRENT') - Number(a === 'CURRENT'))
+  own.sort((a, b) => Number(b === 'CURRENT') - Number(a === 'CURRENT'))
+  return [...engineFiles.filter(name => names.includes(name)), ...own]
 }
 
 /** Creates `aside` and moves the first file into it. On failure, nothing has changed. */
@@ -53,13 +54,14 @@ function beginMove(directory: string, name: string | undefined, aside: string): 
 /**
  * Moves the node's files to `DIRECTORY.damaged-N`. If that path cannot be created or is on another file system, as with
  * a mounted volume, it uses `DIRECTORY/damaged-N`. The directory itself, its owner and any unrelated files stay.
+ * @param engineFiles the files of an engine other than the default, in the order in which to move them
  * @returns the new location of the files
  * @throws {StoreError} STORE_DIRECTORY_INVALID if they cannot be moved
  */
-export function setAside(path: string): string {
+export function setAside(path: string, engineFiles: readonly string[] = []): string {
   const directory = resolve(path)
   try {
-    const [first, ...others] = filesOfStore(directory, readdirSync(directory))
+    const [first, ...others] = filesOfStore(directory, readdirSync(directory), engineFiles)
     let aside: string
     try {
       aside = beginMove(directory, first, unusedPath(`${directory}.damaged-`))

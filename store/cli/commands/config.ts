@@ -18,6 +18,7 @@ import {
 import { createLog } from '../logs.ts'
 import { startCommand } from './start.ts'
 import { addressWarnings, checkRepair, withOrigin, type StartOptions, startOptions } from '../options/start.ts'
+import { storageModuleOf } from '../storage.ts'
 import { table } from '../table.ts'
 import { jsonLine } from '../text.ts'
 import { parseTls } from '../options/tls.ts'
@@ -29,12 +30,17 @@ import { parseTls } from '../options/tls.ts'
 async function startProblems(given: Arguments, options: StartOptions): Promise<string[]> {
   const { createNode } = await import('../../start.ts')
   const commands = given.text('commands')
+  const storage = storageModuleOf(given.text('storage'))
   const checks = [
     () => {
       checkRepair(given)
     },
     () => parseTls(given),
     () => createNode({ ...options, directory: '.' }, { log: silentLog }),
+    () => {
+      if (storage !== undefined && !existsSync(storage))
+        throw new UsageError(`the storage module does not exist: ${storage}`)
+    },
     () => {
       if (commands !== undefined && !existsSync(commands))
         throw new UsageError(`the commands module does not exist: ${commands}`)

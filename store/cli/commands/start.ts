@@ -11,7 +11,7 @@ import { LOG_OPTIONS, createLog, withoutViewChanges } from '../logs.ts'
 import { NodeLog } from '../node-log.ts'
 import type { CoterieNode } from '../../start.ts'
 import type { NodeOptions } from '../../node/options.ts'
-import type { Commands } from '../../commands/command.ts'
+import type { NodePlugins } from '../../node/plugins.ts'
 import { list } from '../../../membership/base/index.ts'
 import {
   type Arguments,
@@ -24,6 +24,7 @@ import {
 } from '../command.ts'
 import { loadCommands } from '../commands-file.ts'
 import { addressWarnings, checkRepair, directoryOf, withOrigin, startOptions } from '../options/start.ts'
+import { engineFilesOf, loadStorage } from '../storage.ts'
 import { jsonLine } from '../text.ts'
 import { NODE_TLS_OPTIONS, parseTls } from '../options/tls.ts'
 
@@ -111,25 +112,33 @@ async function start(given: Arguments, terminal: Terminal): Promise<number> {
   checkRepair(given)
   const file = given.text('commands')
   const commands = file === undefined ? {} : await loadCommands(file)
+  const engine = given.text('storage')
+  const loaded = { commands, storage: await loadStorage(engine ?? 'level', options.directory) }
   try {
-    return await run(given, options, commands, terminal)
+    return await run(given, options, loaded, terminal)
   } catch (error) {
     if (!given.flag('repair') || codeOf(error) !== 'STORE_DIRECTORY_DAMAGED') throw error
     terminal.error(
-      `${formatError(error)}; moved to ${(await loadNode()).setAside(options.directory)}, starting with an empty directory`
+      `${formatError(error)}; moved to ${(await loadNode()).setAside(options.directory, engineFilesOf(engine))}, starting with an empty directory`
     )
-    return await run(given, options, commands, terminal)
+    return await run(given, options, loaded, terminal)
   }
 }
 
 /** Runs a node until it is interrupted or leaves the cluster. Throws if the node fails. */
-async function run(given: Arguments, options: NodeOptions, commands: Commands, terminal: Terminal): Promise<number> {
+async function run(
+  given: Arguments,
+  options: NodeOptions,
+  { commands = {}, storage }: NodePlugins,
+  terminal: Terminal
+): Promise<number> {
   terminal.outliveReaders?.()
   const { log, logsLifecycle } = createLog(given, terminal)
   const tls = parseTls(given)
   const plugins = {
     log: logsLifecycle ? withoutViewChanges(log) : log,
     commands,
+    storage,
     ...(tls === undefined ? {} : { tls })
   }
   const node = (await loadNode()).createNode(options, plugins)
@@ -194,6 +203,11 @@ export const startCommand: CliCommand = {
       type: 'string',
       value: 'path',
       help: 'data directory of this node, created if missing; required'
+    },
+    storage: {
+      type: 'string',
+      value: 'engine',
+      help: 'storage engine: level, sqlite (needs the package libsql), lmdb (needs the package lmdb), or the path of a module that exports a storage function. A directory cannot change engines (default level)'
     },
     found: {
       type: 'boolean',

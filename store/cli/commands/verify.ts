@@ -1,5 +1,6 @@
 /** `coterie verify`: runs a local cluster of real processes under a random workload and checks every response. */
 import { type CliCommand, EXIT, UsageError } from '../command.ts'
+import { loadStorage } from '../storage.ts'
 import { jsonLine } from '../text.ts'
 
 const MINUTE_MS = 60_000
@@ -22,6 +23,11 @@ export const verifyCommand: CliCommand = {
     },
     churn: { type: 'boolean', help: 'kill, pause, add, remove and permanently lose nodes during the run' },
     seed: { type: 'string', value: 'n', help: 'random seed for the workload and churn (default 1)' },
+    storage: {
+      type: 'string',
+      value: 'engine',
+      help: 'storage engine of the nodes, as for coterie start (default level)'
+    },
     history: {
       type: 'string',
       value: 'file',
@@ -37,6 +43,7 @@ export const verifyCommand: CliCommand = {
       throw new UsageError(`--nodes must be from ${NODES_MIN} to ${NODES_MAX}`, 'for example: --nodes 5')
     if (!(durationMs > 0 && durationMs <= MINUTES_MAX * MINUTE_MS))
       throw new UsageError(`--minutes must be above 0 and at most ${MINUTES_MAX}`, 'for example: --minutes 10')
+    const engine = given.text('storage')
     // Loaded lazily so that the other commands start faster.
     const { verify } = await import('../../testing/verify/verify.ts')
     const report = await verify({
@@ -48,6 +55,7 @@ export const verifyCommand: CliCommand = {
       progress: line => {
         terminal.error(line)
       },
+      ...(engine === undefined ? {} : { storage: { option: engine, factory: await loadStorage(engine) } }),
       ...(history === undefined ? {} : { historyFile: history })
     })
     if (given.flag('json')) {

@@ -26,7 +26,8 @@ const FILLERS: ReadonlySet<string> = new Set([
 
 /** Names of the same options in the library and in similar programs, without fillers, separators or plural endings. */
 const SYNONYMS: Readonly<Record<string, readonly string[]>> = Object.freeze({
-  directory: ['data', 'dir', 'datadir', 'datadirectory', 'storage', 'db'],
+  directory: ['data', 'dir', 'datadir', 'datadirectory', 'db'],
+  storage: ['engine', 'storageengine', 'backend'],
   listen: ['port', 'host', 'bind', 'address', 'addr', 'listenport', 'listenhost'],
   advertise: ['advertised', 'advertisehost', 'advertiseport', 'public', 'external'],
   seed: ['peer', 'join', 'member'],

@@ -6,6 +6,7 @@ import { isAddress, parseAddress, isLoopback } from '../../../membership/environ
 import { resolveOptions } from '../../../membership/model/index.ts'
 import { type NodeOptions, resolveNodeOptions } from '../../node/options.ts'
 import { type Arguments, DEFAULT_ADDRESS, type Setting, UsageError } from '../command.ts'
+import { storageModuleOf } from '../storage.ts'
 
 /** The options of a node, except the directory, which `coterie config` does not require. */
 export type StartOptions = Omit<NodeOptions, 'directory'>
@@ -107,6 +108,7 @@ export function withOrigin<T>(given: Arguments, check: (args: Arguments) => T): 
 export function startOptions(given: Arguments): StartOptions {
   return withOrigin(given, args => {
     const options = read(args)
+    storageModuleOf(args.text('storage'))
     const { clusterName, membership, zone, tags } = resolveNodeOptions({ ...options, directory: '.' })
     resolveOptions({ ...membership, clusterName, found: true, metadata: { zone, tags } })
     return options
@@ -129,6 +131,12 @@ export function directoryOf(given: Arguments): string {
  * @throws {UsageError}
  */
 export function checkRepair(given: Arguments): void {
+  if (given.flag('repair') && storageModuleOf(given.text('storage')) !== undefined) {
+    throw new UsageError(
+      '--repair works only with the built-in storage engines, because it has to know which files to move',
+      'omit --repair; to replace damaged data, delete it and start the node with --seed'
+    )
+  }
   if (given.flag('repair') && (given.flag('found') || given.texts('seed').length === 0)) {
     throw new UsageError(
       '--repair requires --seed and cannot be combined with --found',

@@ -81,7 +81,7 @@ function cleanValue(
 ): string[] {
   const { warn } = context
   const plain = unquote(text)
-  if (spec.value === 'path' || spec.value === 'file') return [pathOf(text, origin, context)]
+  if (spec.value === 'path' || spec.value === 'file' || spec.value === 'engine') return [pathOf(text, origin, context)]
   if (spec.value === 'name=value')
     return [checkedText(source === 'command line' ? text.replace(/\r$/, '') : text, origin, warn)]
   if (name === 'cluster') {

@@ -3,6 +3,7 @@
  *
  * Owns: the databases, which it closes before it returns.
  */
+import type { StorageFactory } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../errors.ts'
 import type { ProcessCluster } from './process-cluster.ts'
 import { type ComparedNode, compareReplicas, type ReplicaComparison } from './replica-comparison.ts'
@@ -12,14 +13,18 @@ import { StoppedDirectory } from './stopped-directory.ts'
 export async function checkDisks(
   cluster: Pick<ProcessCluster, 'directory'>,
   nodes: readonly number[],
-  partitions: number
+  partitions: number,
+  storage?: StorageFactory
 ): Promise<ReplicaComparison> {
   const opened: ComparedNode[] = []
   const problems: string[] = []
   try {
     for (const index of nodes) {
       try {
-        opened.push({ name: `node ${index}`, directory: await StoppedDirectory.open(cluster.directory(index)) })
+        opened.push({
+          name: `node ${index}`,
+          directory: await StoppedDirectory.open(cluster.directory(index), storage)
+        })
       } catch (error) {
         if (!(error instanceof StoreError)) throw error
         problems.push(`node ${index}: ${error.code}: ${error.message}`)

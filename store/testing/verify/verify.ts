@@ -17,7 +17,7 @@
  *
  * Owns: the processes, their directories, the clients and the history file. It releases them all before it returns.
  */
-import { createSystemClock, SeededRandom } from '../../../membership/environment/index.ts'
+import { createSystemClock, SeededRandom, type StorageFactory } from '../../../membership/environment/index.ts'
 import { connect } from '../../client/connect.ts'
 import type { Client } from '../../client/client.ts'
 import { checkHistory } from './checker.ts'
@@ -59,6 +59,8 @@ export interface VerifyOptions {
   readonly seed?: number
   /** A file to which the history is written as JSON Lines. By default no file is written. */
   readonly historyFile?: string
+  /** The nodes' storage engine: its value for `--storage`, and the same engine loaded. By default it is LevelDB. */
+  readonly storage?: { readonly option: string; readonly factory: StorageFactory }
   readonly signal?: AbortSignal
   /** Receives progress messages. */
   readonly progress?: (line: string) => void
@@ -87,7 +89,8 @@ const TTL_MS_MAX = 2000
 /** A round this long has a few thousand operations, which take under a second to check. */
 const ROUND_MS = 10_000
 
-type ResolvedOptions = Required<Omit<VerifyOptions, 'historyFile' | 'signal'>> & Pick<VerifyOptions, 'signal'>
+type ResolvedOptions = Required<Omit<VerifyOptions, 'historyFile' | 'signal' | 'storage'>> &
+  Pick<VerifyOptions, 'signal' | 'storage'>
 
 class Verification {
   readonly #options: ResolvedOptions
@@ -225,7 +228,8 @@ class Verification {
     const disks = await checkDisks(
       this.#cluster,
       [...this.#churn.alive, ...this.#churn.departed],
-      statuses[0]!.partitions.total
+      statuses[0]!.partitions.total,
+      this.#options.storage?.factory
     )
     const rounds = this.#rounds.map(({ result }) => result)
     return reportOf({
@@ -252,7 +256,8 @@ export async function verify(options: VerifyOptions = {}): Promise<VerifyReport>
   const file = options.historyFile === undefined ? undefined : await HistoryFile.create(options.historyFile)
   try {
     resolved.progress(`starting a cluster of ${resolved.nodes} processes`)
-    const cluster = await ProcessCluster.form({ nodes: resolved.nodes })
+    const args = options.storage === undefined ? [] : ['--storage', options.storage.option]
+    const cluster = await ProcessCluster.form({ nodes: resolved.nodes, args })
     const clients: Client[] = []
     try {
       for (let index = 0; index < CLIENTS; index++) clients.push(await connect([...cluster.addresses]))
