@@ -6,6 +6,7 @@
  * classes that drive the cores do.
  */
 import type { AbstractLevel } from 'abstract-level'
+import type { Principal } from './principal.ts'
 
 /** A network address of the form `host:port`, with an IPv6 host in brackets. */
 export type Address = string
@@ -76,6 +77,11 @@ export interface Remote {
    * if the transport does not know.
    */
   readonly origin?: string | undefined
+  /**
+   * Who the sender is, as far as the transport has verified it. If this is absent, the sender is trusted like a node. A
+   * transport that sets it must deliver only the client channel, and no `address`, for a sender that is not so trusted.
+   */
+  readonly principal?: Principal | undefined
   /** Identifies the connection within this transport. A client gets a new ID when it reconnects. */
   readonly connectionId: number
   /**
@@ -105,6 +111,10 @@ export interface LinkEvent {
   readonly reason?: string
   /** Set if the peer speaks another protocol version. Names both versions. */
   readonly otherVersion?: string
+  /**
+   * True if one side did not accept the other's credentials, so that a retry will not help. `reason` has the details.
+   */
+  readonly isDenied?: boolean
   /** True if the address turned out to belong to this process. */
   readonly isSelf?: boolean
 }

@@ -33,3 +33,4 @@ export {
   silentLog
 } from './system.ts'
 export { emitGuarded, guardedLog, withGuardedLog } from './user-callbacks.ts'
+export type { AnonymousAccess, Principal } from './principal.ts'

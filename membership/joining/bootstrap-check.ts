@@ -95,9 +95,9 @@ export class BootstrapCheck {
 
   /**
    * The process at the address may be a member but cannot be asked.
-   * @param text describes its protocol version
+   * @param text describes its protocol version, or why it was not authenticated
    */
-  speaksOtherVersion(address: Address, text: string): BootstrapVerdict | undefined {
+  cannotBeAsked(address: Address, text: string): BootstrapVerdict | undefined {
     if (!this.#open.has(address)) return undefined
     return new MembershipError(
       'MEMBERSHIP_JOIN_REFUSED',

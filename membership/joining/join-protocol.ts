@@ -159,6 +159,18 @@ export class JoinProtocol {
    * @returns an error if no known address has a process of this version
    */
   speaksOtherVersion(address: Address, text: string): MembershipError | undefined {
+    return this.#ruleOut(address, text, 'has a process of this version')
+  }
+
+  /**
+   * @param text describes why this process and the process at the address did not accept each other's credentials
+   * @returns an error if that holds for every known address
+   */
+  denied(address: Address, text: string): MembershipError | undefined {
+    return this.#ruleOut(address, text, 'has the same access control as this process')
+  }
+
+  #ruleOut(address: Address, text: string, wanted: string): MembershipError | undefined {
     const addresses = this.#allAddresses
     if (!addresses.includes(address)) return undefined
     this.#unusable.set(address, text)
@@ -166,10 +178,7 @@ export class JoinProtocol {
     // admitted.
     if (this.#deadlineMs === Infinity || this.#hasRequested || !addresses.every(known => this.#unusable.has(known)))
       return undefined
-    return new MembershipError(
-      'MEMBERSHIP_JOIN_REFUSED',
-      `No known address has a process of this version${this.addressProblem}.`
-    )
+    return new MembershipError('MEMBERSHIP_JOIN_REFUSED', `No known address ${wanted}${this.addressProblem}.`)
   }
 
   /**

@@ -158,21 +158,24 @@ export class PendingMember<State> {
     this.#restart?.seeds(seeds)
   }
 
-  link(now: number, { kind, address, reason, otherVersion, isSelf = false }: LinkEvent): void {
+  link(now: number, { kind, address, reason, otherVersion, isDenied = false, isSelf = false }: LinkEvent): void {
     if (kind === 'opened') this.#joining?.reached(address)
     if (kind !== 'refused' && kind !== 'unreachable') return
     this.#seedCheck?.seeds.refused(address)
     this.#joining?.failed(address, reason)
     if (isSelf && this.#vote !== undefined) this.#vote.isOwnName(now, address)
     else if (isSelf) this.#joining?.isOwnName(address)
-    if (otherVersion === undefined) {
+    const obstacle = isDenied ? reason : otherVersion
+    if (obstacle === undefined) {
       // A timeout may hide a member that is temporarily unreachable.
       if (kind === 'refused' || isSelf) this.#bootstrapCheck?.refused(address)
       else this.#bootstrapCheck?.unreachable(address, reason)
     } else {
-      this.#onBootstrapVerdict(now, this.#bootstrapCheck?.speaksOtherVersion(address, otherVersion), [])
-      const error = this.#joining?.speaksOtherVersion(address, otherVersion)
-      // A vote or a restart keeps waiting, because the other processes may be about to be upgraded.
+      this.#onBootstrapVerdict(now, this.#bootstrapCheck?.cannotBeAsked(address, obstacle), [])
+      const error = isDenied
+        ? this.#joining?.denied(address, obstacle)
+        : this.#joining?.speaksOtherVersion(address, obstacle)
+      // A vote or a restart keeps waiting, because the other processes may be about to be upgraded or reconfigured.
       if (this.#vote === undefined && this.#restart === undefined) this.#fail(error)
     }
   }

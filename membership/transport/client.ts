@@ -3,3 +3,5 @@ export { decodeMessage, encodeMessage, VALUES_MAX } from './framing/message-code
 export { tlsFromFiles } from './tls/files.ts'
 export { reloadingTls, type TlsSource } from './tls/options.ts'
 export { createDialingTransport } from './websocket/endpoint.ts'
+export { checkToken } from './access/options.ts'
+export type { TokenSource } from './access/tokens.ts'

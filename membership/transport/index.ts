@@ -8,5 +8,17 @@ export { socketsMax } from './websocket/descriptor-limit.ts'
 export { Listener } from './websocket/listener.ts'
 export { TRANSPORT_PATH } from './websocket/upgrade-request.ts'
 export { originsProblem } from './websocket/request-guard.ts'
+export { remoteAddressOf, type TransportAccess } from './websocket/endpoint.ts'
 export { createWebSocketTransport } from './websocket/transport.ts'
 export { setIoTimeout } from './websocket/io-timeout.ts'
+export {
+  type Authentication,
+  Authenticator,
+  hasNodeRights,
+  isDenial,
+  tokenNameOf
+} from './access/authenticator.ts'
+export { type AccessOptions, type AccessSettings, checkToken, resolveAccessOptions } from './access/options.ts'
+export { RefusalLog } from './access/refusal-log.ts'
+export { containsCredential, createSecret, Keyring, type SecretSource } from './access/secrets.ts'
+export { isTokenName, signToken, TOKEN_LENGTH_MAX, type TokenSource } from './access/tokens.ts'

@@ -1,5 +1,6 @@
 /**
- * The life cycle of a connection between two transports: the dial, a hello in each direction, messages, and the close.
+ * The life cycle of a connection between two transports: the dial, authentication (../access/handshake.ts), a hello in
+ * each direction, messages, and the close.
  *
  * A connection uses one WebSocket at a time (connection-socket.ts). If that stalls, the connection can move to another
  * WebSocket without losing or duplicating a frame (frame-exchange.ts). migrations.ts decides when to move, and explains
@@ -7,9 +8,35 @@
  *
  * Owns the socket and the hello timeout.
  */
+import type { Duplex } from 'node:stream'
 import type { WebSocket } from 'ws'
-import type { Address, CancelTimer, Channel, Clock, Remote } from '../../environment/environment.ts'
+import {
+  type Address,
+  type CancelTimer,
+  type Channel,
+  CHANNELS,
+  type Clock,
+  type Remote
+} from '../../environment/environment.ts'
 import { onNextTurn } from '../../environment/system.ts'
+import {
+  type Authentication,
+  type Authenticator,
+  type Denial,
+  hasNodeRights,
+  isDenial,
+  tokenNameOf
+} from '../access/authenticator.ts'
+import {
+  AcceptorHandshake,
+  decodeAccessFrame,
+  DiallerHandshake,
+  encodeAccessFrame,
+  HANDSHAKE_BYTES_MAX,
+  type HandshakeSide,
+  type HandshakeStep
+} from '../access/handshake.ts'
+import { readToken, type SplitToken } from '../access/tokens.ts'
 import { checkLength, encodeMessage } from '../framing/message-codec.ts'
 import type { SendQueue } from '../framing/send-queue.ts'
 import type { InboundBudget, OutboundBudget } from './client-memory.ts'
@@ -30,9 +57,18 @@ import { setIoTimeout } from './io-timeout.ts'
 
 /** The WebSocket close code for a protocol error (RFC 6455, §7.4.1). */
 const PROTOCOL_ERROR = 1002
+/** The close code for a refusal. */
+const POLICY_VIOLATION = 1008
+/** The time that a refused peer gets to read the reason and close the WebSocket. */
+const REFUSAL_LINGER_MS = 1000
+
+const TOO_LARGE = `sent more than ${HANDSHAKE_BYTES_MAX} bytes before its hello`
 
 /** The services that a connection needs from its owner, and the events that it reports. */
 export interface ConnectionOwner extends FrameContext {
+  readonly authenticator: Authenticator
+  /** The address that this side listens on. */
+  readonly address: Address | undefined
   readonly clock: Clock
   readonly helloTimeoutMs: number
   readonly inbound: InboundBudget
@@ -71,6 +107,17 @@ export interface ConnectionEnd {
   isFailure: boolean
   /** True if the peer speaks another version of the protocol. */
   isOtherVersion: boolean
+  /** On the dialling side: true if one side did not accept the other's credentials. */
+  isDenied: boolean
+}
+
+/** The socket of a connection that this side accepted. */
+export interface AcceptedFrom {
+  readonly socket: Duplex
+  /** The peer's IP address and port. */
+  readonly from: string | undefined
+  /** Called once the peer is authenticated and has sent its hello. */
+  readonly onAdmitted: (isMember: boolean) => void
 }
 
 /** How a connection was started. */
@@ -81,8 +128,8 @@ export interface ConnectionOrigin {
   readonly key?: string
   /** On the dialling side: the stalled connection, if this is an attempt to migrate it. */
   readonly migrates?: Connection
-  /** On the accepting side: the peer's IP address and port. */
-  readonly acceptedFrom?: string | undefined
+  /** Set on the accepting side. */
+  readonly accepted?: AcceptedFrom
 }
 
 export class Connection {
@@ -91,6 +138,8 @@ export class Connection {
   readonly dialled: Address | undefined
   /** The peer's hello, once it has arrived. */
   hello: Hello | undefined
+  /** Who the peer is. Invariant: set before `hello`. */
+  authentication: Authentication | undefined
 
   // State that the owner maintains
 
@@ -107,16 +156,29 @@ export class Connection {
   isFlushScheduled = false
 
   readonly #owner: ConnectionOwner
-  readonly #acceptedFrom: string | undefined
+  readonly #accepted: AcceptedFrom | undefined
   readonly #frames: FrameExchange
   readonly #remotes = new Map<Channel, Remote>()
-  readonly #end: ConnectionEnd = { code: undefined, reason: undefined, isFailure: false, isOtherVersion: false }
+  readonly #end: ConnectionEnd = {
+    code: undefined,
+    reason: undefined,
+    isFailure: false,
+    isOtherVersion: false,
+    isDenied: false
+  }
   /** Invariant: messages pass only while the connection is open, and a closed connection never opens again. */
   #state: 'handshake' | 'open' | 'closed' = 'handshake'
   /** Undefined until the TCP connection is open. */
   #socket: ConnectionSocket | undefined
   #abortDial: () => void = () => {}
   #cancelHelloTimeout: CancelTimer = () => {}
+  /** Undefined until the WebSocket is open and the token is known. */
+  #handshake: DiallerHandshake | AcceptorHandshake | undefined
+  /** The bytes that a stranger has sent. */
+  #strangerBytes = 0
+  /** False if the peer may use only the client channel. */
+  #hasNodeRights = false
+  #hasSentFrame = false
   #hasSentHello = false
   /** True if the peer's hello was adopted from another WebSocket, so that the original must be skipped. */
   #skipsHello = false
@@ -126,13 +188,13 @@ export class Connection {
   /** True if the WebSocket must be closed once the queue is empty. */
   #isLingering = false
 
-  constructor(id: number, owner: ConnectionOwner, { dialled, key, migrates, acceptedFrom }: ConnectionOrigin = {}) {
+  constructor(id: number, owner: ConnectionOwner, { dialled, key, migrates, accepted }: ConnectionOrigin = {}) {
     this.id = id
     this.dialled = dialled
     this.key = key
     this.migrates = migrates
     this.#owner = owner
-    this.#acceptedFrom = acceptedFrom
+    this.#accepted = accepted
     this.#frames = new FrameExchange(owner, {
       onFlushNeeded: () => owner.scheduleFlush(this),
       onRecovered: () => owner.onRecovered(this),
@@ -142,6 +204,24 @@ export class Connection {
 
   get isOpen(): boolean {
     return this.#state === 'open'
+  }
+
+  get isClosed(): boolean {
+    return this.#state === 'closed'
+  }
+
+  /** True if the peer dialled a process with access control, and has not been admitted. */
+  get isStranger(): boolean {
+    return this.#accepted !== undefined && this.hello === undefined && this.#owner.authenticator.isEnabled
+  }
+
+  /** The peer's address, or else where it connected from, for logs. */
+  get caller(): string | undefined {
+    return this.hello?.address ?? this.dialled ?? this.#accepted?.from
+  }
+
+  get hasSentFrame(): boolean {
+    return this.#hasSentFrame
   }
 
   /** True once the TCP connection has opened. */
@@ -178,22 +258,71 @@ export class Connection {
   /** Sets the first WebSocket, which may be open already or still in its handshake. */
   attach(socket: WebSocket, meter?: FrameMeter): void {
     this.#socket = new ConnectionSocket(socket, meter, this.#socketEvents())
+    let stream = this.#accepted?.socket
+    socket.once('upgrade', response => {
+      stream = response.socket
+    })
     // A dialled WebSocket has its own timeout until it is open.
     this.#socket.whenOpen(() => {
-      const { clock, helloTimeoutMs } = this.#owner
-      if (this.dialled !== undefined) this.sendHello()
+      const { authenticator, address, clock, helloTimeoutMs } = this.#owner
       this.#cancelHelloTimeout = setIoTimeout(clock, helloTimeoutMs, () => {
         if (this.hello === undefined) this.fail(`no hello within ${helloTimeoutMs} ms`)
       })
+      const side = { authenticator, address, socket: stream }
+      if (this.dialled === undefined) this.#handshake = new AcceptorHandshake(side)
+      else void this.#authenticate(side)
     })
   }
 
-  /** The dialling side sends its hello at once, and the accepting side sends its hello in response. */
+  /** Starts the handshake of the dialling side. Without a token, it does so before it returns. */
+  async #authenticate(side: HandshakeSide): Promise<void> {
+    const source = side.authenticator.settings.token
+    let token: SplitToken | undefined
+    try {
+      if (source !== undefined) token = await readToken(source)
+    } catch (error) {
+      const problem = error instanceof Error ? error.message : String(error)
+      return this.#deny({ reason: `was not sent a token, because the token cannot be used: ${problem}` })
+    }
+    if (this.isClosed) return
+    const handshake = (this.#handshake = new DiallerHandshake(side, token))
+    this.#takeStep(handshake.start())
+  }
+
+  #takeStep({ send, result }: HandshakeStep): void {
+    if (send !== undefined) this.#sendHandshakeFrame(encodeAccessFrame(send))
+    if (result === undefined) return
+    if (isDenial(result)) return this.#deny(result)
+    this.authentication = result
+    if (this.dialled !== undefined) this.sendHello()
+  }
+
+  /** Closes the connection because credentials were not accepted. The accepting side first sends the reason. */
+  #deny({ reason, token }: Denial): void {
+    if (this.isClosed) return
+    this.#end.reason = reason
+    if (this.dialled !== undefined) {
+      this.#end.isDenied = true
+      return this.terminate()
+    }
+    const { authenticator, clock } = this.#owner
+    authenticator.refusals.add(token, { caller: this.caller }, `refused a connection: ${reason}`)
+    this.#markClosed()
+    this.#sendHandshakeFrame(encodeAccessFrame({ kind: 'refuse', reason }))
+    this.#socket?.close(POLICY_VIOLATION)
+    this.#cancelHelloTimeout = setIoTimeout(clock, REFUSAL_LINGER_MS, () => this.terminate())
+  }
+
+  /** The dialling side sends its hello once the peer is authenticated, and the accepting side sends it in response. */
   sendHello(): void {
     this.#hasSentHello = true
-    const hello = encodeHello(this.#owner.hello(this))
-    this.#owner.sent.count(0, hello.length)
-    this.#socket?.send(hello)
+    this.#sendHandshakeFrame(encodeHello(this.#owner.hello(this)))
+  }
+
+  #sendHandshakeFrame(frame: Uint8Array): void {
+    this.#hasSentFrame = true
+    this.#owner.sent.count(0, frame.length)
+    this.#socket?.send(frame)
   }
 
   /** Takes the peer's hello from an attempt to migrate this connection, because the original hello is delayed. */
@@ -204,7 +333,9 @@ export class Connection {
 
   #onHello(hello: Hello): void {
     this.hello = hello
+    this.#hasNodeRights = hasNodeRights(this.authentication!.principal)
     this.#cancelHelloTimeout()
+    this.#accepted?.onAdmitted(hello.address !== undefined)
     this.#owner.onHello(this, hello)
   }
 
@@ -261,7 +392,8 @@ export class Connection {
     if (remote === undefined) {
       remote = {
         address: this.hello?.address,
-        origin: this.#acceptedFrom,
+        origin: this.#accepted?.from,
+        principal: this.authentication!.principal,
         connectionId: this.id,
         reply: (message, stream = 0) => {
           this.#hasReplied = true
@@ -289,6 +421,7 @@ export class Connection {
         this.#frames.onPong(payload)
       },
       onChunk: (chunkBytes, frameBytes) => {
+        if (this.isStranger && (this.#strangerBytes += chunkBytes) > HANDSHAKE_BYTES_MAX) this.fail(TOO_LARGE)
         const heldBytes = this.#isClient && this.#state !== 'closed' ? frameBytes + this.#frames.reassemblyBytes : 0
         this.#owner.inbound.received(this, heldBytes, chunkBytes, this.#frames.takeCompleted())
       },
@@ -321,8 +454,21 @@ export class Connection {
     } catch (error) {
       return error instanceof OtherVersionError ? this.#failVersion(error) : this.fail((error as Error).message)
     }
-    for (let index = 0; index < values.length && this.isOpen; index += 2)
-      this.#owner.onMessage(this, values[index] as Channel, values[index + 1])
+    for (let index = 0; index < values.length && this.isOpen; index += 2) {
+      const channel = values[index] as Channel
+      if (!this.#hasNodeRights && channel !== CHANNELS.client) return this.#refuseChannel(channel)
+      this.#owner.onMessage(this, channel, values[index + 1])
+    }
+  }
+
+  /** Rule A2. */
+  #refuseChannel(channel: Channel): void {
+    this.#owner.authenticator.refusals.add(
+      tokenNameOf(this.authentication!.principal),
+      { caller: this.caller, channel },
+      'closed the connection of a client that used a channel of the nodes'
+    )
+    this.terminate()
   }
 
   /** @throws {TypeError} if the frame is not the next step of the handshake */
@@ -331,13 +477,26 @@ export class Connection {
       this.#skipsHello = false
     } else if (this.hello === undefined) {
       this.#owner.received.count(0, data.length)
-      this.#onHello(decodeHello(data))
+      this.#receiveBeforeHello(data)
     } else {
       if (this.migrates === undefined) throw new TypeError('sent a message before the handshake was complete')
       const move = decodeMove(data)
       this.#owner.received.count(0, data.length)
       this.#owner.onMove(this, move)
     }
+  }
+
+  /** Handles a step of the authentication, or the hello. @throws {TypeError} for any other frame */
+  #receiveBeforeHello(data: Buffer): void {
+    if (this.isStranger && data.length > HANDSHAKE_BYTES_MAX) throw new TypeError(TOO_LARGE)
+    if (this.#handshake === undefined) throw new TypeError('sent a frame before it was asked to')
+    const frame = decodeAccessFrame(data)
+    if (frame !== undefined) return this.#takeStep(this.#handshake.receive(frame))
+    const hello = decodeHello(data)
+    const result = this.#handshake.onHello(hello.address)
+    if (isDenial(result)) return this.#deny(result)
+    this.authentication = result
+    this.#onHello(hello)
   }
 
   /** Stops reading from the socket. */
@@ -391,6 +550,7 @@ export class Connection {
   #takeSocket(attempt: Connection, frames: readonly Uint8Array[]): void {
     const socket = attempt.#socket!
     attempt.#markClosed()
+    this.authentication = attempt.authentication
     this.#owner.inbound.forget(attempt)
     this.#socket?.abandon()
     this.#socket = socket
@@ -427,7 +587,7 @@ export class Connection {
    */
   #failVersion({ message }: Error): void {
     this.#end.isOtherVersion = true
-    if (this.#hasSentHello) return this.fail(message)
+    if (this.dialled !== undefined) return this.fail(message)
     this.#end.reason = message
     this.#end.isFailure = true
     this.#markClosed()

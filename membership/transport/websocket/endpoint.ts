@@ -12,6 +12,7 @@ import type { Address, CancelTimer, Channel, LinkEvent, Remote, Transport } from
 import { onNextTurn } from '../../environment/system.ts'
 import { TransportError } from '../../base/errors.ts'
 import { formatAddress, parseAddress } from '../../environment/address.ts'
+import { Authenticator } from '../access/authenticator.ts'
 import { checkChannel, checkLinkListener, checkReceiver, checkTargets } from '../call-checks.ts'
 import { FrameMeter } from './frame-meter.ts'
 import type { Listener } from './listener.ts'
@@ -23,6 +24,13 @@ import { resolveWebSocketOptions, type WebSocketSettings, type WebSocketTranspor
 /** The slack of a sweep as a fraction of its interval, so that it can be coalesced with another timer. */
 const SWEEP_SLACK = 0.1
 
+/** The access control of a WebSocket transport, for the node that runs on it. */
+export interface TransportAccess {
+  readonly authenticator: Authenticator
+  /** The number of open connections whose peers have proved no credentials. */
+  anonymousConnections(): number
+}
+
 /** A transport over WebSockets. {@link createWebSocketTransport} creates it. */
 export interface WebSocketTransport extends Transport {
   /** Synchronously destroys every socket and stops listening, as if the process had been killed. */
@@ -33,6 +41,8 @@ export interface WebSocketTransport extends Transport {
    * The number of open accepted connections, and the current limit. Both are 0 for a transport that does not listen.
    */
   readonly connections: { readonly open: number; readonly max: number }
+  /** @internal */
+  readonly access: TransportAccess
 }
 
 /** Creates the listener. It is passed in, so that a program that only dials does not load an HTTP server. */
@@ -44,12 +54,13 @@ export function createDialingTransport(options: Omit<WebSocketTransportOptions, 
 }
 
 /** The remote address of a socket as `host:port`, or undefined if the socket is closed. */
-function remoteAddressOf(socket: Duplex): string | undefined {
+export function remoteAddressOf(socket: Duplex): string | undefined {
   const { remoteAddress: host, remotePort: port } = socket as Socket
   return host === undefined ? undefined : formatAddress({ host, port: port! })
 }
 
 export class WebSocketEndpoint implements WebSocketTransport {
+  readonly access: TransportAccess
   readonly #settings: WebSocketSettings
   readonly #createListener: CreateListener | undefined
   readonly #peers: Peers
@@ -65,7 +76,9 @@ export class WebSocketEndpoint implements WebSocketTransport {
     this.#createListener = createListener
     this.#settings = settings
     this.#address = settings.listen === undefined ? undefined : settings.advertise
-    this.#peers = new Peers(settings, {
+    const authenticator = new Authenticator(settings, settings.access)
+    this.access = { authenticator, anonymousConnections: () => this.#peers.anonymousConnections }
+    this.#peers = new Peers(settings, authenticator, {
       address: () => this.#address,
       emit: event => {
         this.#emit(event)
@@ -101,6 +114,7 @@ export class WebSocketEndpoint implements WebSocketTransport {
     }
     this.#state = 'started'
     this.#sweep()
+    this.access.authenticator.start()
     this.#peers.stallClock.start(() => this.#peers.checkStalls())
   }
 
@@ -123,8 +137,8 @@ export class WebSocketEndpoint implements WebSocketTransport {
       this.#settings
     const listener = this.#createListener!(
       this.#settings.log,
-      (socket, raw) => {
-        this.#peers.accept(socket, new FrameMeter(socket, raw), remoteAddressOf(raw))
+      (socket, raw, onAdmitted) => {
+        this.#peers.accept(socket, new FrameMeter(socket, raw), { socket: raw, from: remoteAddressOf(raw), onAdmitted })
       },
       {
         host,
@@ -137,6 +151,7 @@ export class WebSocketEndpoint implements WebSocketTransport {
         ownHost: advertise === undefined ? host : parseAddress(advertise).host,
         onHttpRequest,
         tls,
+        authenticator: this.access.authenticator,
         otherSockets: () => this.#peers.dialledSockets
       }
     )
@@ -257,6 +272,7 @@ export class WebSocketEndpoint implements WebSocketTransport {
     if (this.#state === 'closed') return false
     this.#state = 'closed'
     this.#cancelSweep()
+    this.access.authenticator.stop()
     this.#peers.stallClock.stop()
     this.#listeners.clear()
     return true

@@ -5,6 +5,9 @@
  * sends no complete request in time, whether it is silent, stalls in its TLS handshake or request, or idles between
  * requests. Requests from web pages of other sites are rejected (request-guard.ts).
  *
+ * With access control, a socket counts as a client or a member only once it is authenticated. Until then it can be
+ * evicted, and counts against a much smaller limit.
+ *
  * Owns the HTTP server, and its sockets until they become WebSockets.
  */
 import {
@@ -23,6 +26,7 @@ import { type WebSocket, WebSocketServer } from '#ws'
 import type { CancelTimer, Clock, Log } from '../../environment/environment.ts'
 import { callGuarded } from '../../environment/user-callbacks.ts'
 import { TransportError } from '../../base/errors.ts'
+import type { Authenticator } from '../access/authenticator.ts'
 import { socketsMax } from './descriptor-limit.ts'
 import { Pipelines, requestsUpgradingAt } from './http-requests.ts'
 import { listenError } from './listen-error.ts'
@@ -46,6 +50,12 @@ const FULL_LOG_INTERVAL_MS = 300_000
 const REQUEST_TIMEOUT_MS = 300_000
 /** A socket without any traffic for this time is closed while it serves a request. */
 const REQUEST_IDLE_MS = 120_000
+
+/** With access control: maximum number of sockets that are not authenticated yet. The oldest is closed first. */
+export const UNAUTHENTICATED_MAX = 512
+
+/** Receives a WebSocket, its socket, and a function to call once the peer is authenticated. */
+type SocketReceiver = (socket: WebSocket, raw: Duplex, onAdmitted: (isMember: boolean) => void) => void
 
 const NO_PROXY: HttpRefusal = Object.freeze({
   status: 405,
@@ -81,6 +91,7 @@ export interface ListenerOptions {
   readonly onHttpRequest: RequestListener | undefined
   /** Returns the TLS options for the next connection. */
   readonly tls: (() => TransportTls) | undefined
+  readonly authenticator: Authenticator
   /** The number of this process's sockets that the listener did not accept. */
   readonly otherSockets: () => number
 }
@@ -117,11 +128,13 @@ const keyOf = (socket: Duplex): string => `${(socket as Socket).remoteAddress} $
 export class Listener {
   readonly #options: ListenerOptions
   readonly #log: Log
-  readonly #onSocket: (socket: WebSocket, raw: Duplex) => void
+  readonly #onSocket: SocketReceiver
   readonly #server: Server
   readonly #sockets: WebSocketServer
   readonly #guard: RequestGuard
   readonly #accepted = new Map<string, AcceptedSocket>()
+  /** Oldest first. Invariant: size <= UNAUTHENTICATED_MAX. */
+  readonly #unauthenticated = new Set<AcceptedSocket>()
   readonly #admission: SocketAdmission<string>
   /** Maximum number of sockets, including the sockets that this process dialled. */
   readonly #socketsMax: number
@@ -131,7 +144,7 @@ export class Listener {
   /** Plain HTTP requests in progress. */
   readonly #responses = new Set<ServerResponse>()
 
-  constructor(log: Log, onSocket: (socket: WebSocket, raw: Duplex) => void, options: ListenerOptions) {
+  constructor(log: Log, onSocket: SocketReceiver, options: ListenerOptions) {
     this.#options = options
     this.#log = log
     this.#onSocket = onSocket
@@ -240,13 +253,22 @@ export class Listener {
     const accepted = { socket, cancelTimeout: () => {} }
     this.#accepted.set(key, accepted)
     this.#awaitRequest(accepted)
+    if (this.#options.authenticator.isEnabled) this.#addUnauthenticated(accepted)
     socket.once('close', () => {
       accepted.cancelTimeout()
+      this.#unauthenticated.delete(accepted)
       // A new socket may have the same key by now.
       if (this.#accepted.get(key) !== accepted) return
       this.#accepted.delete(key)
       this.#admission.remove(key)
     })
+  }
+
+  #addUnauthenticated(accepted: AcceptedSocket): void {
+    if (this.#unauthenticated.add(accepted).size <= UNAUTHENTICATED_MAX) return
+    const oldest = this.#unauthenticated.values().next().value!
+    this.#unauthenticated.delete(oldest)
+    oldest.socket.destroy()
   }
 
   #awaitRequest(accepted: AcceptedSocket): void {
@@ -298,7 +320,10 @@ export class Listener {
     if (accepted !== undefined) {
       const key = keyOf(request.socket)
       accepted.cancelTimeout()
-      this.#admission.setKind(key, 'request')
+      if (this.#options.authenticator.admitsRequest(request)) {
+        this.#unauthenticated.delete(accepted)
+        this.#admission.setKind(key, 'request')
+      }
       response.once('finish', () => {
         if (this.#accepted.get(key) !== accepted) return
         this.#admission.setKind(key, 'unknown')
@@ -347,13 +372,20 @@ export class Listener {
     this.#sockets.handleUpgrade(request, socket, head, webSocket => {
       // From here on, the connection has its own timeouts.
       accepted.cancelTimeout()
-      const evicted = this.#admission.setKind(key, role === 'member' ? 'member' : 'client')
-      if (evicted !== undefined) {
-        this.#logFull()
-        this.#accepted.get(evicted)?.socket.destroy()
-      }
-      this.#onSocket(webSocket, socket)
+      const { isEnabled } = this.#options.authenticator
+      if (!isEnabled) this.#admit(key, role === 'member')
+      this.#onSocket(webSocket, socket, isMember => {
+        if (isEnabled && this.#accepted.get(key) === accepted) this.#admit(key, isMember)
+      })
     })
+  }
+
+  #admit(key: string, isMember: boolean): void {
+    this.#unauthenticated.delete(this.#accepted.get(key)!)
+    const evicted = this.#admission.setKind(key, isMember ? 'member' : 'client')
+    if (evicted === undefined) return
+    this.#logFull()
+    this.#accepted.get(evicted)?.socket.destroy()
   }
 
   /**

@@ -19,9 +19,13 @@
  * A stalled connection has one attempt at a time. If the TCP connection opens but gets no response, the peer is
  * suspended or busy, not disconnected, so each further attempt gets a longer timeout.
  *
+ * An attempt is authenticated like a new connection, and must turn out to be the same peer. So a migration also lets
+ * two nodes prove a new secret to each other without closing their connection.
+ *
  * Owns the attempts, and the keys of the connections that can be migrated.
  */
 import type { Address } from '../../environment/environment.ts'
+import { isSamePeer } from '../access/authenticator.ts'
 import type { Connection } from './connection.ts'
 import type { Hello, MoveFrame } from './hello.ts'
 
@@ -139,7 +143,11 @@ export class Migrations {
       attempt.terminate()
       return
     }
-    if (hello.received === undefined || hello.run !== connection.hello?.run) {
+    if (
+      hello.received === undefined ||
+      hello.run !== connection.hello?.run ||
+      !isSamePeer(attempt.authentication, connection.authentication)
+    ) {
       // The peer has restarted, or has closed the connection.
       this.#dialled.delete(connection)
       attempt.terminate()
@@ -157,10 +165,11 @@ export class Migrations {
   /** Handles an attempt that the peer dialled. This side may have closed the connection already. */
   onOffer(attempt: Connection, hello: Hello): void {
     const connection = this.#byKey.get(hello.connection ?? '')
+    if (connection === undefined || !isSamePeer(attempt.authentication, connection.authentication))
+      return attempt.sendHelloAndClose()
     // The peer has responded to the first hello of this connection, but the response is delayed.
-    if (connection !== undefined && connection.hello === undefined)
-      connection.adoptHello({ address: hello.address, run: hello.run })
-    if (connection?.isOpen !== true || hello.run !== connection.hello?.run) return attempt.sendHelloAndClose()
+    if (connection.hello === undefined) connection.adoptHello({ address: hello.address, run: hello.run })
+    if (!connection.isOpen || hello.run !== connection.hello?.run) return attempt.sendHelloAndClose()
     const own = this.#dialled.get(connection)
     const address = this.#host.address()
     if (

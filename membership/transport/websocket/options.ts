@@ -8,11 +8,13 @@ import { type Filled, describeValue } from '../../base/checks.ts'
 import { checkEnvironment, optionChecks } from '../../base/option-checks.ts'
 import { parseAddress } from '../../environment/address.ts'
 import { misspelledNameProblem } from '../../base/option-names.ts'
+import { type AccessOptions, type AccessSettings, resolveAccessOptions } from '../access/options.ts'
+import type { TokenSource } from '../access/tokens.ts'
 import { originsProblem } from './request-guard.ts'
 import { reloadingTls, type TlsSource, type TransportTls } from '../tls/options.ts'
 
 /** The options of {@link createWebSocketTransport}. */
-export interface WebSocketTransportOptions {
+export interface WebSocketTransportOptions extends AccessOptions {
   /** The host and port to listen on. Port 0 picks a free port. Omit this option for a client's transport. */
   readonly listen?: { readonly host: string; readonly port: number } | undefined
   /**
@@ -99,6 +101,11 @@ export interface WebSocketTransportOptions {
    */
   readonly tls?: TlsSource | undefined
   /**
+   * For a client's transport: the token to prove to nodes that have a secret.
+   * @default none
+   */
+  readonly token?: TokenSource | undefined
+  /**
    * The clock for all timeouts.
    * @default createSystemClock()
    */
@@ -136,6 +143,10 @@ const NAMES = Object.freeze([
   'advertise',
   'onHttpRequest',
   'tls',
+  'secret',
+  'nodeCertificateName',
+  'anonymous',
+  'token',
   'clock',
   'random',
   'log'
@@ -153,6 +164,7 @@ export type WebSocketSettings = Filled<
   Pick<WebSocketTransportOptions, 'listen' | 'advertise' | 'onHttpRequest'> & {
     /** Returns the options for the next connection. */
     readonly tls: (() => TransportTls) | undefined
+    readonly access: AccessSettings
   }
 
 /** The port may be a string, as from an environment variable. Without a port, a free port is picked. */
@@ -205,6 +217,9 @@ export function resolveWebSocketOptions(options: WebSocketTransportOptions): Web
     options[name] === undefined
       ? DEFAULTS[name]
       : Math.min(optionChecks.number(options[name], name, minimum), TIME_MAX_MS)
+  if (listen !== undefined && options.token !== undefined)
+    optionChecks.fail('token is only for a transport that does not listen: members prove the secret')
+  const currentTls = tls === undefined ? undefined : reloadingTls(tls, log)
   return {
     ...(listen === undefined ? {} : { listen: { host: listen.host, port: portOf(listen.port) as number } }),
     ...(advertise === undefined ? {} : { advertise }),
@@ -221,7 +236,8 @@ export function resolveWebSocketOptions(options: WebSocketTransportOptions): Web
     silenceTimeoutMs: time('silenceTimeoutMs'),
     answerTimeoutMs: time('answerTimeoutMs'),
     allowedOrigins,
-    tls: tls === undefined ? undefined : reloadingTls(tls, log),
+    tls: currentTls,
+    access: resolveAccessOptions(options, { log, tls: currentTls }, optionChecks),
     clock,
     random,
     log

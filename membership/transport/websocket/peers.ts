@@ -18,10 +18,17 @@ import {
 } from '../../environment/environment.ts'
 import { onNextTurn } from '../../environment/system.ts'
 import { isAddress } from '../../environment/address.ts'
+import { type Authenticator } from '../access/authenticator.ts'
 import { StallClock } from './stall-clock.ts'
 import { PING_TICKS, STALL_TICKS } from './stall-detector.ts'
 import { InboundBudget, OutboundBudget } from './client-memory.ts'
-import { Connection, type ConnectionEnd, type ConnectionOrigin, type ConnectionOwner } from './connection.ts'
+import {
+  type AcceptedFrom,
+  Connection,
+  type ConnectionEnd,
+  type ConnectionOrigin,
+  type ConnectionOwner
+} from './connection.ts'
 import { dial, type DialOptions } from './dial.ts'
 import { dialFailure } from './dial-failure.ts'
 import { DialPolicy } from './dial-policy.ts'
@@ -58,6 +65,7 @@ export interface PeersHost {
 }
 
 export class Peers implements ConnectionOwner {
+  readonly authenticator: Authenticator
   readonly clock: Clock
   readonly stallClock: StallClock
   readonly helloTimeoutMs: number
@@ -87,7 +95,8 @@ export class Peers implements ConnectionOwner {
   readonly #lingering = new Set<Connection>()
   #onLingerEnd: () => void = () => {}
 
-  constructor(settings: WebSocketSettings, host: PeersHost) {
+  constructor(settings: WebSocketSettings, authenticator: Authenticator, host: PeersHost) {
+    this.authenticator = authenticator
     this.#settings = settings
     this.#host = host
     this.clock = settings.clock
@@ -106,6 +115,38 @@ export class Peers implements ConnectionOwner {
         this.#connections.delete(attempt)
       }
     })
+    authenticator.onAudit(() => this.#audit())
+  }
+
+  get address(): Address | undefined {
+    return this.#host.address()
+  }
+
+  get anonymousConnections(): number {
+    const { anonymous } = this.authenticator
+    return [...this.#connections].filter(({ isOpen, authentication }) => isOpen && authentication === anonymous).length
+  }
+
+  /**
+   * Closes the connections whose credentials have lapsed. After a change of the secrets, connections between nodes are
+   * migrated, so that they are proved with the new secret before the old secret is removed.
+   */
+  #audit(): void {
+    const { authenticator } = this
+    for (const connection of this.#connections) {
+      const { authentication } = connection
+      if (authentication === undefined || connection.isClosed) continue
+      const lapse = authenticator.lapseOf(authentication)
+      if (lapse !== undefined) {
+        this.#settings.log.info(
+          { action: 'disconnect', token: lapse.token, caller: connection.caller },
+          `closed a connection: ${lapse.reason}`
+        )
+        connection.terminate()
+      } else if (connection.isOpen && authentication.secrets !== undefined) {
+        if (authentication.secrets !== authenticator.settings.keyring!.secrets) this.#migrations.onStalled(connection)
+      }
+    }
   }
 
   queuedBytes(to: Address): number {
@@ -142,8 +183,8 @@ export class Peers implements ConnectionOwner {
   }
 
   /** Adds a WebSocket that this side accepted. */
-  accept(socket: WebSocket, meter: FrameMeter, acceptedFrom?: string): void {
-    this.#track({ acceptedFrom }).attach(socket, meter)
+  accept(socket: WebSocket, meter: FrameMeter, accepted: AcceptedFrom): void {
+    this.#track({ accepted }).attach(socket, meter)
   }
 
   #track(origin: ConnectionOrigin): Connection {
@@ -428,7 +469,13 @@ export class Peers implements ConnectionOwner {
     this.#migrations.onEnd(connection)
     if (connection.migrates !== undefined) return
     this.#dialEnded(connection)
-    if (end.isFailure)
+    if (connection.isStranger && end.isFailure && !end.isOtherVersion) {
+      this.authenticator.refusals.add(
+        undefined,
+        { caller: connection.caller },
+        `closed a connection that was not authenticated: ${end.reason}`
+      )
+    } else if (end.isFailure)
       this.#settings.log.warn(
         {
           peer: connection.hello?.address ?? connection.dialled,
@@ -460,17 +507,22 @@ export class Peers implements ConnectionOwner {
     }
     if (link.open.length > 0) return
     this.#settings.log.debug({ to: link.address, code: end.code, reason: end.reason }, 'cannot connect')
+    if (end.isDenied && this.address !== undefined)
+      this.authenticator.refusals.add(undefined, { peer: link.address }, `${link.address} ${end.reason}`)
     this.#dials.failed(this.#settings.clock.now(), link.address, connection.isConnected)
     const kind = end.code === 'ECONNREFUSED' ? 'refused' : 'unreachable'
-    // If this side has sent its hello, the handshakes succeeded, so the peer has exited since then.
-    const reason = connection.hasSentHello
-      ? undefined
-      : dialFailure(this.#settings.tls !== undefined, end.code, end.reason)
+    // If this side has sent a frame, the TLS and WebSocket handshakes succeeded, so the peer has exited since then.
+    const reason = end.isDenied
+      ? end.reason
+      : connection.hasSentFrame
+        ? undefined
+        : dialFailure(this.#settings.tls !== undefined, end.code, end.reason)
     this.#host.emit({
       kind,
       address: link.address,
       ...(reason === undefined ? {} : { reason }),
       ...(end.isOtherVersion ? { otherVersion: end.reason! } : {}),
+      ...(end.isDenied ? { isDenied: true } : {}),
       ...(connection.isToSelf ? { isSelf: true } : {})
     })
   }

@@ -1,0 +1,142 @@
+/**
+ * Decides which permission each request needs (rule A3). This is the only place that does, and it must name every kind
+ * of request and every HTTP route, or the program does not compile.
+ *
+ * Requests are authorized after they are decoded, so short forms and bundles need nothing special. A node authorizes a
+ * request before it relays it, and the leader then trusts that node. The messages of services pass only between nodes
+ * (../node/service-router.ts).
+ *
+ * Pure.
+ */
+import { StoreError } from '../errors.ts'
+import { BUILT_IN } from '../protocol/built-in-inputs.ts'
+import type { ClientRequest, TransactionStep } from '../protocol/client-messages.ts'
+import { decodeUserValue } from '../protocol/user-values.ts'
+import type { WatchRequest } from '../protocol/watch-messages.ts'
+import type { AccessRole, Grants, MissingPermission } from './grants.ts'
+
+/**
+ * The permission of each HTTP route. An `open` route needs no credentials. The handler of a `keys` route passes the
+ * keys of each request to `authorize`, as an `HttpAccess`.
+ */
+export const HTTP_ROUTES = Object.freeze({
+  '/healthz': 'open',
+  '/readyz': 'open',
+  '/status': 'monitor',
+  '/overview': 'monitor',
+  '/forecast': 'monitor',
+  '/metrics': 'monitor',
+  '/changes': 'keys',
+  '/kv/': 'keys',
+  '/batch': 'keys'
+} as const satisfies Readonly<Record<string, 'open' | 'keys' | AccessRole>>)
+export type HttpRoute = keyof typeof HTTP_ROUTES
+
+/** What an HTTP request is about to do. The node's own client then does it, with the rights of a node. */
+export type HttpAccess =
+  | { readonly kind: 'httpRoute'; readonly route: HttpRoute }
+  | { readonly kind: 'httpRead' | 'httpWrite'; readonly key: Uint8Array }
+  | { readonly kind: 'httpPrefix'; readonly prefix: Uint8Array }
+
+export type GuardedRequest = ClientRequest | WatchRequest | HttpAccess
+
+/** Returns the first permission that a request needs and the caller lacks, or undefined if the request is allowed. */
+export function authorize(grants: Grants, request: GuardedRequest): MissingPermission | undefined {
+  switch (request.kind) {
+    // Every client needs the view to route its requests. The other kinds refer only to the caller's own connection.
+    case 'view':
+    case 'check':
+    case 'cancel':
+    case 'watchUpdate':
+    case 'watchClose':
+      return undefined
+
+    case 'read':
+      return authorizeReads(grants, request.keys)
+    case 'write':
+      return authorizeSteps(grants, request.operations)
+    case 'transaction':
+    case 'validate':
+    case 'reserve':
+      return authorizeSteps(grants, request.steps)
+    case 'scan':
+      return grants.range(request.scan.clears === undefined ? 'read' : 'write', request.scan)
+    case 'watchOpen':
+    case 'httpPrefix':
+      return grants.prefix(request.prefix)
+    case 'run':
+      return request.command.startsWith(BUILT_IN) ? authorizeBuiltIn(grants, request) : grants.command(request.command)
+
+    case 'status':
+    case 'explain':
+      return grants.role('monitor')
+    case 'survey':
+    case 'drain':
+    case 'update':
+    case 'force':
+    case 'leave':
+    case 'configure':
+      return grants.role('admin')
+    case 'twoPhase':
+      return grants.role('node')
+
+    case 'httpRoute': {
+      const permission = HTTP_ROUTES[request.route]
+      return permission === 'open' || permission === 'keys' ? undefined : grants.role(permission)
+    }
+    case 'httpRead':
+      return grants.key('read', request.key)
+    case 'httpWrite':
+      return grants.key('write', request.key)
+    default:
+      request satisfies never
+      return grants.role('node')
+  }
+}
+
+function authorizeReads(grants: Grants, keys: readonly Uint8Array[]): MissingPermission | undefined {
+  for (const key of keys) {
+    const missing = grants.key('read', key)
+    if (missing !== undefined) return missing
+  }
+  return undefined
+}
+
+function authorizeSteps(grants: Grants, steps: readonly TransactionStep[]): MissingPermission | undefined {
+  for (const step of steps) {
+    const missing =
+      step.kind === 'checkRange'
+        ? grants.range('read', { from: step.key, to: step.to })
+        : grants.key(step.kind === 'check' ? 'read' : 'write', step.key)
+    if (missing !== undefined) return missing
+  }
+  return undefined
+}
+
+/** The keys that each built-in command accepts. `lock` derives further keys from its key, all with the same name. */
+const BUILT_IN_KEYS: ReadonlyMap<string, RegExp> = new Map([
+  [`${BUILT_IN}increment`, /^/],
+  [`${BUILT_IN}touch`, /^/],
+  [`${BUILT_IN}lock`, /^coterie\.(?:lock|elect)\/\{[^{}]+\}$/],
+  [`${BUILT_IN}claim`, /^coterie\.once\/\{[^{}]+\}$/]
+])
+
+/** A built-in command acts for its caller, on the key in its input. Anything that no client sends needs `admin`. */
+function authorizeBuiltIn(
+  grants: Grants,
+  { command, input }: Extract<ClientRequest, { readonly kind: 'run' }>
+): MissingPermission | undefined {
+  const key = keyOfInput(input)
+  const isExpected = key !== undefined && BUILT_IN_KEYS.get(command)?.test(key.toString('latin1')) === true
+  return isExpected ? grants.key('write', key) : grants.role('admin')
+}
+
+function keyOfInput(input: Uint8Array): Buffer | undefined {
+  try {
+    const { key } = (decodeUserValue(input) ?? {}) as { readonly key?: unknown }
+    return typeof key === 'string' || key instanceof Uint8Array ? Buffer.from(key) : undefined
+  } catch (error) {
+    if (error instanceof StoreError) return undefined
+    throw error
+  }
+}

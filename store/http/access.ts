@@ -1,0 +1,96 @@
+/**
+ * Authenticates and authorizes HTTP requests.
+ *
+ * The routes use the node's own client, which may do anything. So each route must pass what it is about to do to
+ * `require` first. A request whose token lapses while it is being served, such as a change stream, is disconnected.
+ *
+ * Owns the list of requests in progress that have a token.
+ */
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { TLSSocket } from 'node:tls'
+import { type Clock, isLoopback, type Log } from '../../membership/environment/index.ts'
+import {
+  type Authentication,
+  type Authenticator,
+  isDenial,
+  remoteAddressOf,
+  type TransportAccess
+} from '../../membership/transport/index.ts'
+import type { HttpAccess } from '../access/authorize.ts'
+import { Gate } from '../access/gate.ts'
+import { HttpError } from './responses.ts'
+
+/** @throws {HttpError} 401 or 403 unless the sender of a request may do this */
+export type RequireAccess = (access: HttpAccess) => void
+
+export interface HttpGateComponents {
+  readonly transport: { readonly access: TransportAccess }
+  readonly clock: Clock
+  readonly log: Log
+}
+
+/** Closing the connection keeps a stranger from sending a body of any size. */
+const unauthenticated = (message: string): HttpError =>
+  new HttpError(401, 'STORE_UNAUTHENTICATED', message, {
+    'www-authenticate': 'Bearer realm="coterie"',
+    connection: 'close'
+  })
+
+export class HttpGate {
+  readonly #authenticator: Authenticator
+  readonly #gate: Gate
+  readonly #log: Log
+  readonly #inProgress = new Map<ServerResponse, Authentication>()
+  #hasWarned = false
+
+  constructor(components: HttpGateComponents) {
+    this.#authenticator = components.transport.access.authenticator
+    this.#gate = new Gate(components)
+    this.#log = components.log
+    this.#authenticator.onAudit(() => {
+      for (const [response, authentication] of this.#inProgress)
+        if (this.#authenticator.lapseOf(authentication) !== undefined) response.destroy()
+    })
+  }
+
+  /**
+   * Identifies the sender of a request, and returns the check of its permissions.
+   * @throws {HttpError} 401 if its token is invalid, or it needs a token and has none
+   */
+  admit(request: IncomingMessage, response: ServerResponse): RequireAccess {
+    const authenticator = this.#authenticator
+    if (!authenticator.isEnabled) return () => {}
+    const origin = remoteAddressOf(request.socket)
+    const authenticated = authenticator.authenticateRequest(request)
+    const result =
+      isDenial(authenticated) || authenticator.admitsRequest(request)
+        ? authenticated
+        : { reason: 'this cluster requires a token: send it in the header "Authorization: Bearer <token>"' }
+    if (isDenial(result)) {
+      authenticator.refusals.add(result.token, { caller: origin }, `refused an HTTP request: ${result.reason}`)
+      throw unauthenticated(result.reason)
+    }
+    if (result.principal.kind === 'token') {
+      this.#warnIfUnencrypted(request, result.principal.name)
+      this.#inProgress.set(response, result)
+      response.once('close', () => this.#inProgress.delete(response))
+    }
+    const caller = { principal: result.principal, origin }
+    return access => {
+      const refusal = this.#gate.check(caller, access)
+      if (refusal === undefined) return
+      const { code, message } = refusal
+      throw code === 'STORE_FORBIDDEN' ? new HttpError(403, code, message) : unauthenticated(message)
+    }
+  }
+
+  /** The request is served anyway: the token has already crossed the network, and a proxy may have terminated TLS. */
+  #warnIfUnencrypted({ socket }: IncomingMessage, token: string): void {
+    if (this.#hasWarned || socket instanceof TLSSocket || isLoopback(socket.remoteAddress ?? '')) return
+    this.#hasWarned = true
+    this.#log.warn(
+      { token, caller: remoteAddressOf(socket), next: 'enable TLS with --tls-cert and --tls-key' },
+      'a token arrived over unencrypted HTTP, where an eavesdropper can copy it'
+    )
+  }
+}
