@@ -34,6 +34,10 @@ export const STORE_ERROR_CODES = Object.freeze([
    * The seeds belong to different clusters, or a node of another cluster has taken over the address of a former member.
    */
   'STORE_WRONG_CLUSTER',
+  /** The cluster requires a token, or the token is invalid, expired or revoked, or a node cannot verify it. */
+  'STORE_UNAUTHENTICATED',
+  /** The token is valid, but lacks a permission that the operation needs. */
+  'STORE_FORBIDDEN',
   /** The operation did not complete before its deadline. */
   'STORE_DEADLINE_EXCEEDED',
   /** The caller's AbortSignal cancelled the operation. */

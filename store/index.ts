@@ -1,7 +1,9 @@
 /** The public API of the store: nodes that hold data, and the client that reads and writes it. */
 // Since TypeScript 6, a new project gets the Node.js types only if a package references them.
 /// <reference types="node" preserve="true" />
-export { tlsFromFiles } from '../membership/transport/index.ts'
+export { createSecret, tlsFromFiles } from '../membership/transport/index.ts'
+export { createToken, type TokenOptions } from './access/permissions.ts'
+export type { AccessStatus } from './access/status.ts'
 export { type CoterieNode, createNode, type KillableNode, levelStorage, startNode } from './start.ts'
 export { StoreNode } from './node/node.ts'
 export type { NodeEvents, Rebalance } from './node/events.ts'

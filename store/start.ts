@@ -15,14 +15,15 @@ import {
   type Transport
 } from '../membership/environment/index.ts'
 import { StandIn } from '../membership/index.ts'
-import { createWebSocketTransport, reloadingTls } from '../membership/transport/index.ts'
+import { createWebSocketTransport, isExposedAt, reloadingTls } from '../membership/transport/index.ts'
+import { resolveNodeAccess, transportOptionsOf } from './access/node-access.ts'
 import { optionChecks, refuseUnknownNames } from './checks.ts'
 import { HttpServer } from './http/server.ts'
 import { startable, wrapDetector } from './node/detector.ts'
 import { openDiskGauge, openPluginDiskGauge } from './node/disk-gauge.ts'
 import { withMemoryDefaults } from './node/machine-memory.ts'
 import type { StoreNode } from './node/node.ts'
-import { type NodeOptions, resolveNodeOptions } from './node/options.ts'
+import { ACCESS_OPTIONS, type NodeOptions, resolveNodeOptions } from './node/options.ts'
 import { ownAddress } from './node/own-address.ts'
 import {
   checkedBroadcasters,
@@ -54,7 +55,8 @@ const TRANSPORT_OPTIONS = Object.freeze([
   'connectionsMax',
   'allowedOrigins',
   'standIn',
-  'http'
+  'http',
+  ...ACCESS_OPTIONS
 ] as const)
 
 /**
@@ -101,6 +103,7 @@ export function createNode(options: NodeOptions, plugins: NodePlugins = {}): Cot
   const clock = createRealClock()
   const random = createSystemRandom()
   const tls = given.tls === undefined ? undefined : reloadingTls(given.tls, log, optionChecks)
+  const access = resolveNodeAccess(options, { log, tls })
   const listen = parseListenAddress(resolved.listen)
   const advertise = resolved.advertise ?? ownAddress(listen, networkInterfaces)
   const ownHost = advertise === undefined ? listen.host : parseAddress(advertise).host
@@ -112,6 +115,7 @@ export function createNode(options: NodeOptions, plugins: NodePlugins = {}): Cot
           listen,
           ...(advertise === undefined ? {} : { advertise }),
           ...(tls === undefined ? {} : { tls }),
+          ...transportOptionsOf(access),
           connectionsMax,
           allowedOrigins,
           inboundBytesMax: bytesInFlightMax,
@@ -121,11 +125,15 @@ export function createNode(options: NodeOptions, plugins: NodePlugins = {}): Cot
           random,
           log
         })
+  if (webSockets !== undefined && typeof http === 'string')
+    webSockets.access.isExposed ||= isExposedAt(parseListenAddress(http).host, access, tls)
+  const createOwnTransport = (): Transport =>
+    createWebSocketTransport({ clock, log, tls, ...transportOptionsOf(access) })
   const createHttpServer = (node: StoreNode): HttpServer | undefined => {
     if (http === false || webSockets === undefined) return undefined
     const limits = { connectionsMax, allowedOrigins, bytesInFlightMax, answerBytesMax }
     httpServer = new HttpServer(
-      { node, transport: webSockets, clock, log, tls },
+      { node, transport: webSockets, clock, log, tls, createOwnTransport },
       { listen: http === true ? undefined : parseListenAddress(http), ownHost, ...limits }
     )
     return httpServer
@@ -138,7 +146,9 @@ export function createNode(options: NodeOptions, plugins: NodePlugins = {}): Cot
           {
             host: listen.host,
             ...(standIn === true ? {} : { port: standIn.port }),
-            ...(advertise === undefined ? {} : { advertise: ownHost })
+            ...(advertise === undefined ? {} : { advertise: ownHost }),
+            secret: transportOptionsOf(access).secret,
+            acceptsUnsigned: access.anonymous === 'all'
           }
         )
   const usesLevel = storage === levelStorage
@@ -155,10 +165,16 @@ export function createNode(options: NodeOptions, plugins: NodePlugins = {}): Cot
     withMemoryDefaults({
       ...options,
       standIn: false,
+      ...Object.fromEntries(ACCESS_OPTIONS.map(name => [name, undefined])),
       // Resolve the path now, in case the process changes its working directory later.
       directory: usesLevel ? resolve(directory) : directory
     }),
-    { createHttpServer, tls, hasTransportPlugin }
+    {
+      createHttpServer,
+      tls,
+      hasTransportPlugin,
+      createOwnTransport: webSockets?.access.authenticator.isEnabled === true ? createOwnTransport : undefined
+    }
   )
 }
 

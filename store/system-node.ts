@@ -4,6 +4,7 @@
  * Owns the HTTP server.
  */
 import type { Log, Transport } from '../membership/environment/index.ts'
+import { accessOf } from './access/gate.ts'
 import { callSignal } from './checks.ts'
 import type { Client } from './client/client.ts'
 import type { ConnectOptions } from './client/connect.ts'
@@ -15,7 +16,8 @@ import type { NodeComponents } from './node/plugins.ts'
 /** A node that runs in this process, as returned by `startNode` and `createNode`. */
 export interface CoterieNode extends StoreNode {
   /**
-   * Connects a client to the cluster, with this node as its seed and with this node's TLS settings.
+   * Connects a client to the cluster, with this node as its seed and with this node's TLS settings. The client has
+   * the rights of the node, unless you pass a `token`.
    * @throws {StoreError} the same codes as the `connect` function; STORE_CLOSED if the node has not been started or is
    * closed; STORE_NOT_SUPPORTED if the node has a `transport` plugin and `options.transport` is missing
    */
@@ -41,6 +43,8 @@ export interface SystemNodeSetup {
   readonly tls: ConnectOptions['tls']
   /** True if the transport is a user's plugin. The node then cannot know how clients connect to it. */
   readonly hasTransportPlugin: boolean
+  /** With access control: creates a client's transport that has the credentials of the node. */
+  readonly createOwnTransport: (() => Transport) | undefined
 }
 
 export class SystemNode extends StoreNode implements CoterieNode {
@@ -74,6 +78,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
       this.#wasStarted = false
       throw error
     }
+    if (accessOf(this.#transport)?.isExposed === true) this.#warnAboutExposure()
     try {
       await super.start(signal)
     } catch (error) {
@@ -82,13 +87,23 @@ export class SystemNode extends StoreNode implements CoterieNode {
     }
   }
 
+  #warnAboutExposure(): void {
+    const next = accessOf(this.#transport)!.authenticator.isEnabled
+      ? 'once coterie status shows no anonymous connections, restart the nodes without --anonymous all'
+      : 'run coterie secret > secret, and start every node with --secret-file secret (the option secretFile)'
+    this.#log.warn(
+      { next },
+      'this node listens beyond loopback without access control: any process that can reach it may read, write and administer the cluster'
+    )
+  }
+
   override async close(): Promise<void> {
     await this.#http?.close()
     await super.close()
   }
 
   async connect(options: Omit<ConnectOptions, 'tls'> = {}): Promise<Client> {
-    const { tls, hasTransportPlugin } = this.#setup
+    const { tls, hasTransportPlugin, createOwnTransport } = this.#setup
     if (hasTransportPlugin && options.transport === undefined) {
       throw new StoreError(
         'STORE_NOT_SUPPORTED',
@@ -99,6 +114,8 @@ export class SystemNode extends StoreNode implements CoterieNode {
     if (this.status().state === 'closed') throw new StoreError('STORE_CLOSED', 'the node is closed')
     // Loaded on demand: most nodes never need a client, and use less memory without it.
     const { connect } = await import('./client/connect.ts')
+    if (createOwnTransport !== undefined && options.token === undefined && options.transport === undefined)
+      return await connect([this.address], { log: this.#log, ...options, transport: createOwnTransport })
     return await connect([this.address], { log: this.#log, ...options, ...(tls === undefined ? {} : { tls }) })
   }
 

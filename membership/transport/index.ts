@@ -18,7 +18,7 @@ export {
   isDenial,
   tokenNameOf
 } from './access/authenticator.ts'
-export { type AccessOptions, type AccessSettings, checkToken, resolveAccessOptions } from './access/options.ts'
+export { type AccessOptions, type AccessSettings, isExposedAt, resolveAccessOptions } from './access/options.ts'
 export { RefusalLog } from './access/refusal-log.ts'
 export { containsCredential, createSecret, Keyring, type SecretSource } from './access/secrets.ts'
 export { isTokenName, signToken, TOKEN_LENGTH_MAX, type TokenSource } from './access/tokens.ts'

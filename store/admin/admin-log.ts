@@ -12,9 +12,11 @@ import { count, list } from '../../membership/base/index.ts'
 /** The caller of a method that was called directly on the node. */
 export const THIS_PROCESS = 'this process'
 
-/** Identifies the sender of a request as precisely as the transport can. */
-export const callerOf = ({ address, origin, connectionId }: Remote): string =>
-  address ?? origin ?? `client#${connectionId}`
+/** Identifies the sender of a request as precisely as the transport can, such as `ops at 10.0.0.9:51234`. */
+export function callerOf({ address, origin, connectionId, principal }: Remote): string {
+  const place = address ?? origin ?? `client#${connectionId}`
+  return principal?.kind === 'token' ? `${principal.name} at ${place}` : place
+}
 
 export function logChange(log: Log, caller: string, { leave, update, force, drain, configure }: NodeChange): void {
   // A program does not need a warning about its own calls.

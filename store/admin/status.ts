@@ -4,6 +4,7 @@
  *
  * Pure. The reports are plain data, and their field names are public.
  */
+import type { AccessStatus } from '../access/status.ts'
 import type { ReplicaSummary } from './replica-summary.ts'
 import type { OperationStatus } from './operation-meter.ts'
 import type { Explanation, Membership, MembershipMetrics, Role } from '../../membership/index.ts'
@@ -143,6 +144,8 @@ export interface NodeStatus {
   readonly leaving?: LeavingStatus
   /** Present while the node avoids leadership because it is, or recently was, much slower than its peers. */
   readonly slow?: SlowStatus
+  /** How the node is protected; absent if its transport plugin has no access control. */
+  readonly access?: AccessStatus
   /** The number of client operations in flight on this node. */
   readonly operationsInFlight: number
   /** The throughput and latency of the client requests that this node has served, and its slowest partitions. */

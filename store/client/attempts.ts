@@ -264,6 +264,18 @@ export class Attempts {
     return affected
   }
 
+  /**
+   * Discards a call's attempts at an address to which no connection could be opened. They cannot have had an effect.
+   */
+  neverSent(call: Call, address: Address): void {
+    for (const attempt of [call.attempt, ...(call.abandoned ?? [])]) {
+      if (attempt?.to !== address || this.#attempts.get(attempt.request) === undefined) continue
+      if (attempt.abandoned && attempt.mayTakeEffect) call.attemptsInDoubt--
+      this.#forget(attempt)
+    }
+    call.attempt = undefined
+  }
+
   /** The nodes that may serve a call, best first. */
   #candidates(call: Call): Address[] {
     if (call.payload.kind === 'status') return [call.payload.address]
@@ -422,6 +434,8 @@ export class Attempts {
       case 'STORE_NOT_SUPPORTED':
       case 'STORE_TOO_FEW_STORES':
       case 'STORE_DISK_FULL':
+      case 'STORE_UNAUTHENTICATED':
+      case 'STORE_FORBIDDEN':
       case 'COMMAND_UNKNOWN':
         // Any other node would return the same error.
         call.attempt = undefined

@@ -9,7 +9,13 @@ import {
   silentLog,
   type Transport
 } from '../../membership/environment/index.ts'
-import { createDialingTransport, reloadingTls, type TlsSource } from '../../membership/transport/client.ts'
+import {
+  checkToken,
+  createDialingTransport,
+  reloadingTls,
+  type TlsSource,
+  type TokenSource
+} from '../../membership/transport/client.ts'
 import { callSignal, optionChecks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { Client, type ClientOptions } from './client.ts'
@@ -29,8 +35,15 @@ export interface ConnectOptions<K = string, V = string> extends ClientOptions<K,
    */
   readonly tls?: TlsSource | undefined
   /**
+   * The token, for a cluster that has a secret: the output of `coterie token`, `file:path` for a file that contains it,
+   * or a function that returns it. A file is read, and a function is called, for each new connection. So when a token
+   * expires, operations and watches continue with the next one.
+   * @default none
+   */
+  readonly token?: TokenSource | undefined
+  /**
    * A custom transport, for a cluster whose nodes use one. It must be a new transport that does not listen. To reopen
-   * the client after closing it, pass a function that creates a transport. It cannot be combined with `tls`.
+   * the client after closing it, pass a function that creates a transport. It cannot be combined with `tls` or `token`.
    * @default WebSockets
    */
   readonly transport?: Transport | (() => Transport) | undefined
@@ -44,8 +57,8 @@ export interface ConnectOptions<K = string, V = string> extends ClientOptions<K,
  * @param seeds some of the cluster's nodes; one reachable node is enough. Each is `host:port`, `dns:host:port` for all
  * addresses of a name, or `file:path` for a list in a file. It can also be a function that returns such a list.
  * @throws {StoreError} STORE_NO_SEED if no seed responds before the deadline; STORE_WRONG_CLUSTER if the seeds belong
- * to different clusters; STORE_NOT_SUPPORTED if they speak another protocol version; STORE_ABORTED;
- * STORE_INVALID_OPTIONS
+ * to different clusters; STORE_NOT_SUPPORTED if they speak another protocol version; STORE_UNAUTHENTICATED if they do
+ * not accept the token, or require one; STORE_ABORTED; STORE_INVALID_OPTIONS
  */
 export async function connect<KeyEncoding extends GivenEncoding = 'utf8', ValueEncoding extends GivenEncoding = 'utf8'>(
   seeds: Seeds,
@@ -57,16 +70,18 @@ export async function connect<K = string, V = string>(
 ): Promise<Client<K, V>>
 export async function connect<K, V>(seeds: Seeds, options: ConnectOptions<K, V> = {}): Promise<Client<K, V>> {
   refuseUnknownOptions(options)
-  const { tls, transport: own, signal: _, log: given, ...rest } = options
+  const { tls, token, transport: own, signal: _, log: given, ...rest } = options
   if (own !== undefined) checkTransport(own)
   if (own !== undefined && tls !== undefined) optionChecks.fail('tls has no effect with a transport of your own')
+  if (own !== undefined && token !== undefined) optionChecks.fail('token has no effect with a transport of your own')
+  if (token !== undefined) checkToken(token, optionChecks)
   const signal = callSignal(options)
   checkEnvironment({ log: given ?? silentLog }, '', optionChecks)
   const log = guardedLog(given ?? silentLog)
   const certificates = tls === undefined ? {} : { tls: reloadingTls(tls, log, optionChecks) }
   const clock = createRealClock()
   const random = createSystemRandom()
-  const transport = own ?? ((): Transport => createDialingTransport({ clock, log, ...certificates }))
+  const transport = own ?? ((): Transport => createDialingTransport({ clock, log, token, ...certificates }))
   const client = new Client<K, V>({ transport, clock, random, log, signal }, { ...rest, seeds })
   try {
     await client.open()

@@ -316,6 +316,7 @@ const CONNECT_NAMES = Object.freeze([
   ...Object.keys(CLIENT_DEFAULTS),
   'log',
   'tls',
+  'token',
   'transport',
   'signal',
   'keyEncoding',

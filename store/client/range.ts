@@ -71,7 +71,12 @@ export function storedKey(db: KeyEncoder, key: unknown, keyEncoding?: unknown): 
 export function withEncodedPrefix<Options extends object>(db: KeyEncoder, options: Options | undefined): Options {
   refuseMisspeltRange(options)
   const { prefix, encodedPrefix, keyEncoding } = (options ?? {}) as Record<string, unknown>
-  if (prefix === undefined || encodedPrefix !== undefined) return options!
+  if (encodedPrefix !== undefined) return options!
+  if (prefix === undefined) {
+    // abstract-level ends the range of the sublevel `!a!` with the key `!a"`, which a token for `!a!` does not cover.
+    const own = storedKey(db, NO_BYTES, 'view')
+    return own.length === 0 ? options! : { ...options!, encodedPrefix: own }
+  }
   if (prefix === null) optionChecks.fail('prefix must not be null')
   return { ...options!, encodedPrefix: storedKey(db, prefix, keyEncoding) }
 }

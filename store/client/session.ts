@@ -11,7 +11,7 @@
 import { type Address, areStaticSeeds, type LinkEvent, type Random } from '../../membership/environment/index.ts'
 import type { ClientRequest, ClusterView, NodeResponse } from '../protocol/client-messages.ts'
 import { describeCluster, NO_CLUSTER } from '../protocol/cluster-number.ts'
-import type { StoreError } from '../errors.ts'
+import { StoreError } from '../errors.ts'
 import { Attempts } from './attempts.ts'
 import type { Call, SuccessResponse } from './call.ts'
 import { CallLimiter } from './call-limiter.ts'
@@ -279,8 +279,23 @@ export class Session {
     if (event.kind === 'opened') return this.#health.connected(address)
     this.#health.failed(now, address, event.kind, event.reason)
     if (event.otherVersion !== undefined) this.#failStatusCalls(now, address, event.otherVersion)
-    this.#views.disconnected(now, address, event.otherVersion)
+    this.#views.disconnected(now, address, rejectionOf(event))
+    if (event.isDenied === true) this.#failDeniedCalls(now, event)
     if (this.#attempts.disconnected(now, event)) this.#views.suggest(now)
+  }
+
+  /**
+   * Fails the calls to a member that has refused this client's credentials. The other members would refuse them too.
+   */
+  #failDeniedCalls(now: number, event: LinkEvent): void {
+    const { address, reason } = event
+    const isMember = this.#router.isMember(address)
+    for (const call of [...this.#limiter.running]) {
+      if (call.attempt?.to !== address || !(isMember || call.payload.kind === 'status')) continue
+      this.#attempts.neverSent(call, address)
+      this.#fail(call, call.error('STORE_UNAUTHENTICATED', `${address} ${reason}`))
+    }
+    this.#startWaiting(now)
   }
 
   /** Fails the status requests to a node that speaks another protocol version. No other node could serve them. */
@@ -403,4 +418,10 @@ export class Session {
     for (const call of this.#limiter.running)
       if (call.wakeAt < this.#callsWakeAt) throw new Error('client session: a call would be woken too late')
   }
+}
+
+/** Returns the error for a connection attempt that a retry cannot mend. */
+function rejectionOf({ address, reason, otherVersion, isDenied = false }: LinkEvent): StoreError | undefined {
+  if (isDenied) return new StoreError('STORE_UNAUTHENTICATED', `${address} ${reason}`)
+  return otherVersion === undefined ? undefined : new StoreError('STORE_NOT_SUPPORTED', `${address} ${otherVersion}`)
 }

@@ -146,6 +146,9 @@ export class ViewUpdates {
   /** Called when a caller starts to wait for a view. Nodes are tried until one responds. */
   startAwaiting(now: number): void {
     this.#isAwaited = true
+    // The token may have been replaced since an earlier denial.
+    for (const [address, { code }] of this.#rejections)
+      if (code === 'STORE_UNAUTHENTICATED') this.#rejections.delete(address)
     if (this.#refresh === undefined) this.#refreshAt = now
   }
 
@@ -208,6 +211,7 @@ export class ViewUpdates {
       }
     }
     this.#expireHedged(now)
+    this.#giveUpIfDenied()
     if (now < this.#refreshAt) return
     if (this.#queue.length === 0) {
       const preferred = this.#preferred
@@ -323,15 +327,23 @@ export class ViewUpdates {
 
   /**
    * Handles a connection that closed or could not be opened.
-   * @param otherVersion describes the node's protocol version, if a mismatch was the reason
+   * @param rejection set if the node speaks another protocol version, or the credentials were not accepted
    */
-  disconnected(now: number, address: Address, otherVersion?: string): void {
-    if (otherVersion !== undefined)
-      this.#onRejection(address, new StoreError('STORE_NOT_SUPPORTED', `${address} ${otherVersion}`))
+  disconnected(now: number, address: Address, rejection?: StoreError): void {
+    if (rejection !== undefined) this.#onRejection(address, rejection)
     this.#check?.lost(address)
     for (const [request, { to }] of this.#hedged) if (to === address) this.#endHedged(now, request)
     if (this.#refresh?.to === address) this.#refreshFailed(now, address)
     if (this.#poll?.to === address) this.#pollLost(now)
+    this.#giveUpIfDenied()
+  }
+
+  /** Stops waiting for a view once a node has refused the credentials, and every other node has failed too. */
+  #giveUpIfDenied(): void {
+    if (!this.#isAwaited || this.#check !== undefined) return
+    const denial = this.rejections.find(({ code }) => code === 'STORE_UNAUTHENTICATED')
+    const isRoundOver = this.#refresh === undefined && this.#queue.length === 0 && this.#hedged.size === 0
+    if (denial !== undefined && isRoundOver) this.#giveUp(denial)
   }
 
   #onView(now: number, from: Address, response: NodeResponse): void {

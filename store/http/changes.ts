@@ -7,6 +7,7 @@ import type { IncomingMessage } from 'node:http'
 import type { Clock } from '../../membership/environment/index.ts'
 import { WATCH_SOURCE, type WatchSource, type WatchSourceOptions } from '../client/watch/source.ts'
 import { respond, HttpError, isTransient, bytesParameter, requireParameters, writeHead } from './responses.ts'
+import type { RequireAccess } from './access.ts'
 import { ByteBudget } from './byte-budget.ts'
 import { EventStream } from './event-stream.ts'
 import type { Transfer } from './transfer.ts'
@@ -55,11 +56,13 @@ export class ChangeRoutes {
   }
 
   /** Responds to a GET or HEAD request. */
-  async serve(query: URLSearchParams, transfer: Transfer): Promise<void> {
+  async serve(query: URLSearchParams, transfer: Transfer, requireAccess: RequireAccess): Promise<void> {
     const { request, response } = transfer
     requireParameters(query, ['prefix', 'since', 'initial'], {
       hint: '. Write %26 for an & that is part of the prefix.'
     })
+    const prefix = prefixOf(request.url)
+    requireAccess({ kind: 'httpPrefix', prefix })
     // An EventSource reconnects to its original URL, so its header is newer than the parameter.
     const since = nonEmpty(request.headers['last-event-id']) ?? nonEmpty(query.get('since'))
     try {

@@ -15,7 +15,7 @@
  * | `/` | the dashboard, which calls `/overview` and `/forecast` |
  *
  * By the time a request arrives here, the transport has rejected disallowed origins and set the CORS headers
- * (request-guard.ts).
+ * (request-guard.ts). ../access/authorize.ts lists the permission of each route.
  *
  * Owns: a cluster client, created on first use.
  */
@@ -23,12 +23,14 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { ADVICE } from '../../membership/base/index.ts'
 import type { Clock, Log } from '../../membership/environment/index.ts'
 import { TRANSPORT_PATH } from '../../membership/transport/index.ts'
+import { HTTP_ROUTES, type HttpRoute } from '../access/authorize.ts'
 import { StoreError } from '../errors.ts'
 import type { ViewChange } from '../../membership/index.ts'
 import { type ClusterReport, plainReport, reportCluster, reportJoiningNode } from '../admin/cluster-report.ts'
 import type { StoreNode } from '../node/node.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { respond, respondError, respondText, HttpError, JSON_TYPE, writeHead } from './responses.ts'
+import { HttpGate, type HttpGateComponents, type RequireAccess } from './access.ts'
 import { ByteBudget, overloaded } from './byte-budget.ts'
 import { ViewChangeLog } from './view-change-log.ts'
 import { ChangeRoutes } from './changes.ts'
@@ -45,7 +47,7 @@ import { Transfer } from './transfer.ts'
 
 export interface HttpHandlerComponents {
   readonly node: Pick<StoreNode, 'status' | 'on' | 'off'>
-  readonly transport: Sources['transport']
+  readonly transport: Sources['transport'] & HttpGateComponents['transport']
   /** Opens a client for the node's cluster. The signal aborts the attempt. */
   readonly connect: (signal: AbortSignal) => Promise<ByteClient>
   readonly clock: Clock
@@ -72,9 +74,14 @@ const READ_METHODS = Object.freeze(['GET', 'HEAD'])
 const PATHS =
   '/, /healthz, /readyz, /status, /metrics, /kv/<key>, /keys, /entry, /hot-keys, /batch, /changes?prefix=<prefix>'
 
-type Handler = (transfer: Transfer, query: URLSearchParams) => void | Promise<void>
+type Handler = (transfer: Transfer, query: URLSearchParams, requireAccess: RequireAccess) => void | Promise<void>
+
+/** The routes that allow only GET and HEAD. */
+type ReadRoute = Exclude<HttpRoute, '/kv/' | '/batch'>
 
 interface Resource {
+  /** Undefined for a file of the page, which is public. */
+  readonly route: HttpRoute | undefined
   /** The allowed methods, apart from OPTIONS. */
   readonly methods: readonly string[]
   readonly handle: Handler
@@ -82,6 +89,7 @@ interface Resource {
 
 export class HttpHandler {
   readonly #components: HttpHandlerComponents
+  readonly #gate: HttpGate
   readonly #keys: KeyRoutes
   readonly #streams: ChangeRoutes
   readonly #reportBudget: ByteBudget
@@ -97,6 +105,7 @@ export class HttpHandler {
 
   constructor(parts: HttpHandlerComponents, { bytesInFlightMax, answerBytesMax }: HttpLimits) {
     this.#components = parts
+    this.#gate = new HttpGate(parts)
     const shared = { clock: parts.clock, closing: this.#closing.signal }
     this.#keys = new KeyRoutes(
       { ...shared, connect: () => this.#connected() },
@@ -146,24 +155,34 @@ export class HttpHandler {
     const { method = '', url = '/' } = request
     if (url === '*' && method === 'OPTIONS') return respondOptions(request, response, [...KEY_METHODS, 'POST'])
     const [path, query] = splitUrl(url)
-    const { methods, handle } = await this.#resource(path)
+    const { route, methods, handle } = await this.#resource(path)
     if (method === 'OPTIONS') return respondOptions(request, response, methods)
     if (!methods.includes(method))
       throw new HttpError(405, 'METHOD_NOT_ALLOWED', `Use one of ${methods.join(', ')}.`, { allow: allowed(methods) })
-    await handle(transfer, query)
+    if (route === undefined || HTTP_ROUTES[route] === 'open') return await handle(transfer, query, refuseAll)
+    const requireAccess = this.#gate.admit(request, response)
+    requireAccess({ kind: 'httpRoute', route })
+    await handle(transfer, query, requireAccess)
   }
 
   /** @throws {HttpError} 404; 426 */
   async #resource(path: string): Promise<Resource> {
     if (path.startsWith('/kv/'))
       return {
+        route: '/kv/',
         methods: KEY_METHODS,
-        handle: (transfer, query) => this.#keys.serve(path.slice('/kv/'.length), query, transfer)
+        handle: (transfer, query, requireAccess) =>
+          this.#keys.serve(path.slice('/kv/'.length), query, transfer, requireAccess)
       }
     if (path === '/batch')
-      return { methods: ['POST'], handle: (transfer, query) => this.#keys.serveBatch(query, transfer) }
-    const handle = this.#routes.get(path)
-    if (handle !== undefined) return { methods: READ_METHODS, handle }
+      return {
+        route: path,
+        methods: ['POST'],
+        handle: (transfer, query, requireAccess) => this.#keys.serveBatch(query, transfer, requireAccess)
+      }
+    const route = path as ReadRoute
+    const handle = this.#routes.get(route)
+    if (handle !== undefined) return { route, methods: READ_METHODS, handle }
     if (path === TRANSPORT_PATH) {
       throw new HttpError(426, 'UPGRADE_REQUIRED', 'This path only accepts WebSocket connections.', {
         connection: 'upgrade',
@@ -173,6 +192,7 @@ export class HttpHandler {
     const send = await findPageFile(path)
     if (send === undefined) throw new HttpError(404, 'NOT_FOUND', `Not found. Available paths: ${PATHS}.`)
     return {
+      route: undefined,
       methods: READ_METHODS,
       handle: ({ response }) => {
         send(response)
@@ -181,7 +201,7 @@ export class HttpHandler {
   }
 
   /** The handlers of the read-only routes, by path. */
-  readonly #routes = new Map<string, Handler>([
+  readonly #routes = new Map<ReadRoute, Handler>([
     [
       '/healthz',
       ({ response }) => {
@@ -194,7 +214,7 @@ export class HttpHandler {
         respondProbe(response, await this.#readiness.check(this.#components.node.status()))
       }
     ],
-    ['/changes', (transfer, query) => this.#streams.serve(query, transfer)],
+    ['/changes', (transfer, query, requireAccess) => this.#streams.serve(query, transfer, requireAccess)],
     [
       '/status',
       async transfer => {
@@ -293,6 +313,10 @@ export class HttpHandler {
     await client?.close()
     ;(await this.#metrics)?.close()
   }
+}
+
+const refuseAll: RequireAccess = () => {
+  throw new Error('an open route must not use keys')
 }
 
 function respondProbe(response: ServerResponse, { ok, reason }: ProbeResult): void {

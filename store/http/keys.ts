@@ -14,6 +14,7 @@ import type { Client } from '../client/client.ts'
 import type { VersionedEntry } from '../client/versions.ts'
 import { BYTES_MAX } from '../client/requests.ts'
 import { StoreError } from '../errors.ts'
+import type { RequireAccess } from './access.ts'
 import { parseBatch } from './batch.ts'
 import {
   respond,
@@ -84,10 +85,16 @@ export class KeyRoutes {
   }
 
   /** Serves a request whose method is in `KEY_METHODS`. `encoded` is the path after `/kv/`. */
-  async serve(encoded: string, query: URLSearchParams, transfer: Transfer): Promise<void> {
+  async serve(
+    encoded: string,
+    query: URLSearchParams,
+    transfer: Transfer,
+    requireAccess: RequireAccess
+  ): Promise<void> {
     const { method } = transfer.request
     const key = percentDecoded(encoded, 'key')
     if (key.length === 0) throw new HttpError(400, 'STORE_INVALID_KEY', 'The key is missing. Use /kv/<key>.')
+    requireAccess({ kind: method === 'PUT' || method === 'DELETE' ? 'httpWrite' : 'httpRead', key })
     requireParameters(query, ['ttl'], { hint: '. Encode a ? in the key as %3F.' })
     if (query.has('ttl') && method !== 'PUT')
       throw new HttpError(400, 'STORE_INVALID_OPTIONS', 'ttl is only valid for PUT.')
@@ -209,7 +216,7 @@ export class KeyRoutes {
   }
 
   /** Serves `POST /batch`. */
-  async serveBatch(query: URLSearchParams, transfer: Transfer): Promise<void> {
+  async serveBatch(query: URLSearchParams, transfer: Transfer, requireAccess: RequireAccess): Promise<void> {
     const { request, response, signal } = transfer
     requireParameters(query, [])
     requireWriteHeader(request)
@@ -222,6 +229,7 @@ export class KeyRoutes {
       )
     await this.#withUpload(transfer, 'Batches', async body => {
       const operations = parseBatch(body)
+      for (const { type, key } of operations) requireAccess({ kind: type === 'check' ? 'httpRead' : 'httpWrite', key })
       const client = await this.#connect()
       let versions: number[]
       try {

@@ -5,7 +5,7 @@
  * Owns: the handler, and the separate listener if there is one.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import type { Clock, Log } from '../../membership/environment/index.ts'
+import type { Clock, Log, Transport } from '../../membership/environment/index.ts'
 import { Listener, type TransportTls } from '../../membership/transport/index.ts'
 import type { StoreNode } from '../node/node.ts'
 import { type HttpLimits, HttpHandler, type HttpHandlerComponents } from './handler.ts'
@@ -15,8 +15,10 @@ export interface HttpServerComponents {
   readonly transport: HttpHandlerComponents['transport']
   readonly clock: Clock
   readonly log: Log
-  /** The node's TLS credentials, which the separate listener and the internal client also use. */
+  /** The node's TLS credentials, which the separate listener also uses. */
   readonly tls: (() => TransportTls) | undefined
+  /** Creates a client's transport that has the credentials of the node. */
+  readonly createOwnTransport: () => Transport
 }
 
 export interface HttpServerOptions extends HttpLimits {
@@ -35,7 +37,10 @@ export class HttpServer {
   readonly #handler: HttpHandler
   readonly #listener: Listener | undefined
 
-  constructor({ node, transport, clock, log, tls }: HttpServerComponents, options: HttpServerOptions) {
+  constructor(
+    { node, transport, clock, log, tls, createOwnTransport }: HttpServerComponents,
+    options: HttpServerOptions
+  ) {
     const { listen, ownHost, connectionsMax, allowedOrigins } = options
     this.#handler = new HttpHandler(
       {
@@ -51,7 +56,7 @@ export class HttpServer {
             valueEncoding: 'buffer',
             log,
             signal,
-            ...(tls === undefined ? {} : { tls })
+            transport: createOwnTransport
           })
         }
       },
@@ -68,6 +73,7 @@ export class HttpServer {
         sharesPort: true,
         clock,
         tls,
+        authenticator: transport.access.authenticator,
         connectionsMax,
         allowedOrigins,
         frameBytesMax: 1,

@@ -9,6 +9,8 @@ export function bundledRemote(remote: Remote): Remote {
   let responses: unknown[] = []
   return {
     address: remote.address,
+    origin: remote.origin,
+    principal: remote.principal,
     connectionId: remote.connectionId,
     queuedBytes: () => remote.queuedBytes(),
     reply: (response, stream) => {

@@ -1,13 +1,14 @@
 /**
- * The entry point for client requests. It decodes each request, checks that it is meant for this cluster, and routes it
- * by kind to the data handler, the view handler or the admin handler. Watch streams have their own messages and
- * handler.
+ * The entry point for client requests. It decodes each request, checks that it is meant for this cluster and that its
+ * sender may send it, and routes it by kind to the data handler, the view handler or the admin handler. Watch streams
+ * have their own messages and handler.
  *
  * Owns those handlers, and the receiver of the transport's client channel.
  */
 import { ADVICE } from '../../membership/base/index.ts'
 import { CHANNELS, type Remote } from '../../membership/environment/index.ts'
 import type { Configuration } from '../../membership/model/index.ts'
+import { accessOf, Gate } from '../access/gate.ts'
 import { StoreError } from '../errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { isWriteBundle, unpackWrites } from '../protocol/bundles.ts'
@@ -47,6 +48,7 @@ export class ClientHandler {
   readonly watches: WatchHandler
   readonly #components: ClientHandlerComponents
   readonly #responder: Responder
+  readonly #gate: Gate
   readonly #views = new ViewHandler()
   readonly #routes: Routes
   /** Undefined until the node has joined. */
@@ -61,6 +63,7 @@ export class ClientHandler {
     const responder = new Responder(log, options.answerBytesMax)
     this.#components = components
     this.#responder = responder
+    this.#gate = new Gate(components.environment)
     this.data = new DataHandler({ ...components, responder }, options)
     this.watches = new WatchHandler(
       { ...components, budget: responder.budget },
@@ -113,6 +116,7 @@ export class ClientHandler {
   }
 
   changeView(configuration: Configuration, state: AgreedState): void {
+    accessOf(this.#components.environment.transport)?.authenticator.setRevoked(state.controls.revoked)
     this.#setCluster(configuration)
     this.#responder.epoch = configuration.epoch
     this.#view = { configuration, state }
@@ -182,6 +186,11 @@ export class ClientHandler {
     if (request.cluster !== responder.cluster && request.cluster !== NO_CLUSTER && responder.cluster !== NO_CLUSTER) {
       const message = `the node at ${String(this.#components.environment.transport.address)} belongs to cluster ${this.#clusterText}, and the request is for another one`
       responder.send(remote, request.request, responder.error('STORE_WRONG_CLUSTER', message))
+      return
+    }
+    const refusal = this.#gate.check(remote, request)
+    if (refusal !== undefined) {
+      responder.send(remote, request.request, responder.error(refusal.code, refusal.message))
       return
     }
     const route = this.#routes[request.kind] as Route<ClientRequest>

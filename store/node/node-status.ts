@@ -12,6 +12,7 @@ import type { RunningNode } from './running-node.ts'
 import { TransactionMeter } from './transaction-status.ts'
 
 export interface StatusSources extends Pick<NodeStatus, 'storeId' | 'address' | 'state'> {
+  readonly access: NodeStatus['access']
   readonly clock: Clock
   readonly logBytesMax: number
   readonly directory: DataDirectory | undefined
@@ -48,6 +49,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     ...(view === undefined || drain === undefined ? {} : { drain: drain.status() }),
     ...(leaving?.status === undefined ? {} : { leaving: leaving.status }),
     ...(host?.slow.status === undefined ? {} : { slow: host.slow.status }),
+    ...(sources.access === undefined ? {} : { access: sources.access }),
     operationsInFlight: clients?.data.inFlight ?? 0,
     operations: (clients?.data.meter ?? new OperationMeter()).status(clock.wallNow()),
     transactions: (clients?.data.transactions ?? new TransactionMeter()).status(host?.replicas ?? [], clock.now()),

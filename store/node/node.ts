@@ -12,6 +12,7 @@ import { type Optional, wire } from '../../membership/base/index.ts'
 import { emitGuarded, withGuardedLog } from '../../membership/environment/index.ts'
 import { type Environment, type Membership, MembershipError, type ViewChange } from '../../membership/index.ts'
 import type { Metadata, StoreId } from '../../membership/model/index.ts'
+import { accessStatus } from '../access/status.ts'
 import { logChange, THIS_PROCESS } from '../admin/admin-log.ts'
 import { applyForceOrder, type Survey } from '../admin/force.ts'
 import type { DrainOptions } from '../admin/drain.ts'
@@ -29,7 +30,7 @@ import { type DataDirectory, openDataDirectory, recordDamage } from './data-dire
 import { startable } from './detector.ts'
 import type { NodeEvents } from './events.ts'
 import { nodeStatus } from './node-status.ts'
-import { type NodeOptions, type ResolvedNodeOptions, resolveNodeOptions } from './options.ts'
+import { ACCESS_OPTIONS, type NodeOptions, type ResolvedNodeOptions, resolveNodeOptions } from './options.ts'
 import { checkComponents, type NodeComponents, type StorageHooks } from './plugins.ts'
 import { type NodeOwner, type ResolvedPlugins, RunningNode } from './running-node.ts'
 import { type ServicePort, type ServiceReceiver, ServiceRouter } from './service-router.ts'
@@ -83,6 +84,11 @@ export class StoreNode extends EventEmitter<NodeEvents> {
         'the option standIn works only with startNode and createNode: pass a StandIn to StoreNode as its detector instead'
       )
     }
+    const accessOption = ACCESS_OPTIONS.find(name => options[name] !== undefined)
+    if (accessOption !== undefined)
+      optionChecks.fail(
+        `the option ${accessOption} works only with startNode and createNode: secure the transport instead`
+      )
     checkCommands(commands)
     this.#plugins = {
       fold: fold ?? createAgreedStateFold(),
@@ -189,6 +195,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       storeId: this.storeId,
       address: this.address,
       state: this.#state,
+      access: accessStatus(this.#environment.transport),
       clock: this.#environment.clock,
       logBytesMax: this.#options.replication.logMemoryBytesMax,
       directory: this.#directory,

@@ -8,7 +8,7 @@ import { type Filled, type Optional, withDefaults } from '../../membership/base/
 import { type Address, areStaticSeeds, seedsProblem, type Seeds } from '../../membership/environment/index.ts'
 import type { MembershipOptions, Role } from '../../membership/index.ts'
 import type { Metadata, StoreId } from '../../membership/model/index.ts'
-import { originsProblem } from '../../membership/transport/index.ts'
+import { type AccessOptions, originsProblem } from '../../membership/transport/index.ts'
 import { optionChecks, refuseUnknownNames } from '../checks.ts'
 import type { Durability } from '../replication/protocol/effects.ts'
 import { LEASE_MS_MAX } from '../replication/protocol/lease-messages.ts'
@@ -21,7 +21,7 @@ import type { Identity } from '../storage/layout.ts'
  * The first argument of `startNode` and `createNode`. Every node needs a `directory`. To bootstrap a cluster, set
  * `found` on one node, or `expect` and `seeds` on all nodes. To join an existing cluster, set `seeds`.
  */
-export interface NodeOptions {
+export interface NodeOptions extends AccessOptions {
   /**
    * The `host:port` to listen on, for other nodes, clients and HTTP. Port 0 picks a free port.
    * @default '127.0.0.1:0'
@@ -165,6 +165,12 @@ export interface NodeOptions {
    * @default true
    */
   readonly http?: boolean | string | undefined
+  /**
+   * The path of the file with the cluster secret: short for `secret: 'file:path'`. The file is read again every second,
+   * so the secret can be rotated while the node runs.
+   * @default none
+   */
+  readonly secretFile?: string | undefined
   /** Tuning options for membership, such as failure detection and join timeouts. Most clusters do not need them. */
   readonly membership?:
     | Partial<
@@ -234,8 +240,14 @@ const REPLICATION_RANGES: Partial<Record<keyof PartitionHostOptions, readonly [m
     expiryBatchMax: [1, 10_000]
   })
 
+/** The options that secure the built-in transport. `createNode` validates them, and keeps them from `StoreNode`. */
+export const ACCESS_OPTIONS = Object.freeze(['secret', 'secretFile', 'nodeCertificateName', 'anonymous'] as const)
+
 export type ResolvedNodeOptions = Filled<
-  Omit<NodeOptions, 'advertise' | 'partitions' | 'replicas' | 'expect' | 'replication'>
+  Omit<
+    NodeOptions,
+    (typeof ACCESS_OPTIONS)[number] | 'advertise' | 'partitions' | 'replicas' | 'expect' | 'replication'
+  >
 > &
   Pick<NodeOptions, 'advertise' | 'partitions' | 'replicas' | 'expect'> & { readonly replication: PartitionHostOptions }
 
@@ -262,6 +274,7 @@ const NAMES = Object.freeze([
   'connectionsMax',
   'allowedOrigins',
   'http',
+  ...ACCESS_OPTIONS,
   'membership',
   'replication'
 ])

@@ -89,9 +89,10 @@ export interface NodePlugins extends MembershipPlugins {
    * Carries all messages to and from other nodes and clients. The node starts and closes the transport, so each node
    * needs a new instance.
    *
-   * The options `listen`, `advertise`, `connectionsMax`, `allowedOrigins`, `http` and `standIn` and the plugin `tls`
-   * configure the built-in transport and cannot be combined with this plugin. Instead of `standIn`, pass a `StandIn` as
-   * `detector`.
+   * The options `listen`, `advertise`, `connectionsMax`, `allowedOrigins`, `http` and `standIn`, the options of access
+   * control and the plugin `tls` configure the built-in transport and cannot be combined with this plugin. Instead of
+   * `standIn`, pass a `StandIn` as `detector`. The node trusts every sender, unless the transport sets
+   * `Remote.principal`.
    * @default WebSockets
    */
   readonly transport?: Transport | undefined

@@ -1,7 +1,8 @@
 /**
  * Connects user-defined services (store/service) to a node's clock, log and transport.
  *
- * Service messages share the client channel of the transport, and are routed by the name of their service.
+ * Service messages share the client channel of the transport, and are routed by the name of their service. Only nodes
+ * may send them.
  *
  * Owns the receivers of the services that run in this process.
  */
@@ -15,6 +16,7 @@ import {
   type Random,
   type Remote
 } from '../../membership/environment/index.ts'
+import { Gate } from '../access/gate.ts'
 import { optionChecks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { type ServiceMessage, validateServiceMessage, encodeServiceMessage } from '../protocol/service-messages.ts'
@@ -66,11 +68,13 @@ const CLOSE_MS_MAX = 5000
 export class ServiceRouter {
   readonly #environment: Pick<Environment, 'transport' | 'log' | 'clock' | 'random'>
   readonly #receivers = new Map<string, ServiceReceiver>()
+  readonly #gate: Gate
   #calls = 0
   #isClosed = false
 
   constructor(environment: Pick<Environment, 'transport' | 'log' | 'clock' | 'random'>) {
     this.#environment = environment
+    this.#gate = new Gate(environment)
   }
 
   /** @throws {StoreError} STORE_INVALID_OPTIONS if the name is already in use; STORE_CLOSED */
@@ -130,6 +134,7 @@ export class ServiceRouter {
   }
 
   receive(raw: unknown, remote: Remote): void {
+    if (!this.#gate.admitsService(remote)) return
     let message: ServiceMessage
     try {
       message = validateServiceMessage(raw)

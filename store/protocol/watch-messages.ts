@@ -72,7 +72,12 @@ export const WatchResponse = wire.union({
     /** The stream has stalled: the next entry, of this partition and size, exceeds the remaining credit. */
     blocked: wire.optional(wire.object({ partition, bytes: wire.natural(WIRE_LIMITS.answerBytesMax) })),
     /** Ends the watch, since no other node could continue it either. */
-    error: wire.optional(wire.object({ code: wire.oneOf(['WATCH_TOO_OLD', 'STORE_INVALID_OPTIONS']), message: text }))
+    error: wire.optional(
+      wire.object({
+        code: wire.oneOf(['WATCH_TOO_OLD', 'STORE_INVALID_OPTIONS', 'STORE_UNAUTHENTICATED', 'STORE_FORBIDDEN']),
+        message: text
+      })
+    )
   }),
   /** The node has dropped or refused the stream. The client subscribes to its partitions again. */
   watchReset: wire.object({ stream: streamId, reason: text })

@@ -150,6 +150,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
     'membership/leaving'
   ],
   'store/protocol': [],
+  'store/access': ['store/protocol'],
   'store/log': ['store/protocol'],
   'store/replication': [
     'store/protocol',
@@ -177,6 +178,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   'store/peers': ['store/protocol', 'store/log', 'store/replication/protocol'],
   'store/partitions': ['store/protocol', 'store/log', 'store/peers', 'store/storage', 'store/replication/'],
   'store/admin': [
+    'store/access',
     'store/protocol',
     'store/log',
     'store/peers',
@@ -186,6 +188,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   ],
   'store/commands': ['store/protocol', 'store/log', 'store/replication/protocol', 'store/replication/state'],
   'store/node': [
+    'store/access',
     'store/commands',
     'store/protocol',
     'store/log',
@@ -198,7 +201,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   'store/client': ['store/protocol'],
   'store/bulk': ['store/protocol', 'store/client'],
   'store/service': ['store/protocol', 'store/client', 'store/node'],
-  'store/http': ['store/protocol', 'store/client', 'store/node', 'store/admin'],
+  'store/http': ['store/access', 'store/protocol', 'store/client', 'store/node', 'store/admin'],
   'store/http/page': ['store/admin', 'store/http', 'store/node'],
   'store/engines': [],
   'store/replication/protocol': ['store/protocol', 'store/log'],

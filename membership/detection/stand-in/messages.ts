@@ -2,14 +2,18 @@
  * The stand-in's messages: the question and answer datagrams, and the messages between the stand-in and its main
  * thread.
  *
- * An answer is the same size as its question, so a stand-in cannot be used for traffic amplification. The token is a
- * random identifier of the queried process. It keeps a later process on the same port from answering in its place, and
- * restricts answers to senders that know the configuration.
+ * Apart from its signatures, an answer is the same size as its question, so a stand-in cannot be used for traffic
+ * amplification. The token is a random identifier of the queried process. It keeps a later process on the same port
+ * from answering in its place, and restricts answers to senders that know the configuration.
+ *
+ * With a cluster secret, a datagram ends with one truncated HMAC-SHA-256 per secret, and one valid MAC is enough. A
+ * replayed answer has the ticket of a query that is over, so it is ignored.
  *
  * Pure.
  */
 import { formatAddress, isAddress, parseAddress } from '../../environment/address.ts'
 import { WIRE_VERSIONS } from '../../base/versions.ts'
+import { isSameMac, mac, SECRETS_MAX } from '../../transport/access/secrets.ts'
 
 /** The name of the metadata tag that holds the address of a member's stand-in. */
 export const STAND_IN_TAG = 'coterie.stand-in'
@@ -19,6 +23,29 @@ const TOKEN_BYTES = 16
 const TOKEN = /^[0-9a-f]{32}$/
 const DATAGRAM_BYTES = 2 + TOKEN_BYTES + 4 + 4
 const UINT32_MAX = 2 ** 32 - 1
+const SIGNATURE_BYTES = 16
+
+/** The keys that sign and verify datagrams. */
+export interface StandInKeys {
+  readonly keys: readonly Uint8Array[]
+  readonly acceptsUnsigned: boolean
+}
+
+const NO_KEYS: StandInKeys = Object.freeze({ keys: [], acceptsUnsigned: true })
+
+const signatureOf = (key: Uint8Array, body: Uint8Array): Buffer => mac(key, body).subarray(0, SIGNATURE_BYTES)
+
+function isAuthentic(datagram: Buffer, { keys, acceptsUnsigned }: StandInKeys): boolean {
+  const signatures = (datagram.length - DATAGRAM_BYTES) / SIGNATURE_BYTES
+  if (!Number.isInteger(signatures) || signatures < 0 || signatures > SECRETS_MAX) return false
+  if (acceptsUnsigned) return true
+  return keys.some(key => {
+    const expected = signatureOf(key, datagram.subarray(0, DATAGRAM_BYTES))
+    for (let at = DATAGRAM_BYTES; at < datagram.length; at += SIGNATURE_BYTES)
+      if (isSameMac(datagram.subarray(at, at + SIGNATURE_BYTES), expected)) return true
+    return false
+  })
+}
 
 /** Where a stand-in listens, and the token of its process. */
 export interface StandInAddress {
@@ -48,6 +75,8 @@ export interface StandInWorkerData {
   readonly token: string
   /** A counter in shared memory, which the main thread increments regularly while it is not blocked. */
   readonly beats: Int32Array
+  /** The initial keys. The main thread posts new keys after a rotation. */
+  readonly keys: StandInKeys
 }
 
 /** A request from the main thread to query another process's stand-in. */
@@ -73,19 +102,19 @@ export function parseStandIn(text: string | undefined): StandInAddress | undefin
   return { ...parseAddress(address), token }
 }
 
-export function encodeStandInMessage({ kind, token, ticket, blockedMs }: StandInMessage): Buffer {
+export function encodeStandInMessage({ kind, token, ticket, blockedMs }: StandInMessage, { keys } = NO_KEYS): Buffer {
   const datagram = Buffer.alloc(DATAGRAM_BYTES)
   datagram.writeUInt8(WIRE_VERSIONS.standIn, 0)
   datagram.writeUInt8(KINDS[kind], 1)
   datagram.write(token, 2, 'hex')
   datagram.writeUInt32BE(ticket, 2 + TOKEN_BYTES)
   datagram.writeUInt32BE(Math.min(UINT32_MAX, Math.max(0, Math.round(blockedMs))), 2 + TOKEN_BYTES + 4)
-  return datagram
+  return Buffer.concat([datagram, ...keys.map(key => signatureOf(key, datagram))])
 }
 
-/** Returns undefined unless the datagram is a well-formed message of this version. */
-export function decodeStandInMessage(datagram: Buffer): StandInMessage | undefined {
-  if (datagram.length !== DATAGRAM_BYTES || datagram.readUInt8(0) !== WIRE_VERSIONS.standIn) return undefined
+/** Returns undefined unless the datagram is a well-formed, authentic message of this version. */
+export function decodeStandInMessage(datagram: Buffer, keys = NO_KEYS): StandInMessage | undefined {
+  if (!isAuthentic(datagram, keys) || datagram.readUInt8(0) !== WIRE_VERSIONS.standIn) return undefined
   const code = datagram.readUInt8(1)
   if (code !== KINDS.question && code !== KINDS.answer) return undefined
   return {

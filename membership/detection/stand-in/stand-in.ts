@@ -15,6 +15,7 @@ import type { CancelTimer, Clock, Log, Random } from '../../environment/environm
 import { MembershipError } from '../../base/errors.ts'
 import { checkEnvironment, optionChecks } from '../../base/option-checks.ts'
 import { withSystemDefaults } from '../../environment/system.ts'
+import { Keyring, type Secret, type SecretSource } from '../../transport/access/secrets.ts'
 import { listenError } from '../../transport/websocket/listen-error.ts'
 import type { DetectorFactory } from '../detector.ts'
 import { StandInDetector, type StandInChannel, type StandInQuery } from './detector.ts'
@@ -23,6 +24,7 @@ import {
   parseStandIn,
   STAND_IN_TAG,
   type StandInAddress,
+  type StandInKeys,
   type StandInQuestion,
   type StandInReport,
   type StandInWorkerData
@@ -72,7 +74,23 @@ export interface StandInOptions {
    * @default 15000
    */
   readonly blockedMaxMs?: number | undefined
+  /**
+   * The cluster secret, as for the transport. The stand-in signs its datagrams with it, and drops datagrams that are
+   * not signed with it.
+   * @default none
+   */
+  readonly secret?: SecretSource | undefined
+  /**
+   * Accepts datagrams without a valid signature, while some members have no secret yet.
+   * @default false with a secret, and otherwise true
+   */
+  readonly acceptsUnsigned?: boolean | undefined
 }
+
+type StandInSettings = Filled<Omit<StandInOptions, 'secret'>>
+
+/** Interval between two reads of the secret. */
+const RELOAD_MS = 1000
 
 /** Maximum number of outstanding queries. The oldest is dropped first. */
 const QUERIES_MAX = 1024
@@ -94,7 +112,11 @@ interface PendingQuery {
  */
 export class StandIn implements StandInChannel {
   readonly #components: Filled<StandInComponents>
-  readonly #options: Filled<StandInOptions>
+  readonly #options: StandInSettings
+  readonly #keyring: Keyring | undefined
+  /** The secrets that the worker has the keys of. */
+  #secrets: readonly Secret[] = []
+  #reloadAt = 0
   readonly #beats = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT))
   readonly #token: string
   /** By ticket, oldest first. Invariant: size <= QUERIES_MAX. */
@@ -114,6 +136,9 @@ export class StandIn implements StandInChannel {
     this.#components = withSystemDefaults(components)
     checkEnvironment(this.#components)
     this.#options = resolve(options)
+    const secret = options.secret as SecretSource | Keyring | undefined
+    this.#keyring =
+      secret === undefined || secret instanceof Keyring ? secret : new Keyring(secret, this.#components.log)
     this.#token = this.#components.random.id()
     this.#lastTicket = Math.floor(this.#components.random.next() * TICKETS)
   }
@@ -127,7 +152,7 @@ export class StandIn implements StandInChannel {
     if (this.#worker !== undefined || this.#closed)
       throw new MembershipError('MEMBERSHIP_CLOSED', 'A stand-in can be started only once.')
     const { host, port, advertise } = this.#options
-    const workerData: StandInWorkerData = { host, port, token: this.#token, beats: this.#beats }
+    const workerData: StandInWorkerData = { host, port, token: this.#token, beats: this.#beats, keys: this.#takeKeys() }
     // Do not inherit `execArgv`. Flags such as preloaded modules are meant for the main thread and may fail in a
     // worker.
     const worker = (this.#worker = new Worker(new URL('./worker.js', import.meta.url), { workerData, execArgv: [] }))
@@ -208,8 +233,24 @@ export class StandIn implements StandInChannel {
     query.blockedMs = blockedMs
   }
 
+  /** Returns the current keys, and records that the worker has them. */
+  #takeKeys(): StandInKeys {
+    this.#secrets = this.#keyring?.secrets ?? []
+    return { keys: this.#secrets.map(({ standInKey }) => standInKey), acceptsUnsigned: this.#options.acceptsUnsigned }
+  }
+
+  #followRotation(keyring: Keyring): void {
+    const now = this.#components.clock.now()
+    if (now >= this.#reloadAt) {
+      this.#reloadAt = now + RELOAD_MS
+      keyring.reload()
+    }
+    if (keyring.secrets !== this.#secrets) this.#worker!.postMessage(this.#takeKeys())
+  }
+
   #beat(): void {
     if (this.#closed) return
+    if (this.#keyring !== undefined) this.#followRotation(this.#keyring)
     Atomics.add(this.#beats, 0, 1)
     this.#cancelBeat = this.#components.clock.setTimer(this.#options.beatMs, () => {
       this.#beat()
@@ -217,8 +258,16 @@ export class StandIn implements StandInChannel {
   }
 }
 
-function resolve(options: StandInOptions): Filled<StandInOptions> {
-  optionChecks.names(options ?? null, ['host', 'port', 'advertise', 'beatMs', 'blockedMaxMs'])
+function resolve(options: StandInOptions): StandInSettings {
+  optionChecks.names(options ?? null, [
+    'host',
+    'port',
+    'advertise',
+    'beatMs',
+    'blockedMaxMs',
+    'secret',
+    'acceptsUnsigned'
+  ])
   const { host, port = 0, advertise = host, beatMs = 50, blockedMaxMs = 15_000 } = options
   const check = (condition: boolean, message: string): void => {
     if (!condition) throw new MembershipError('MEMBERSHIP_INVALID_OPTIONS', `stand-in: ${message}`)
@@ -235,5 +284,8 @@ function resolve(options: StandInOptions): Filled<StandInOptions> {
     typeof blockedMaxMs === 'number' && blockedMaxMs >= 1 && blockedMaxMs <= 3_600_000,
     'blockedMaxMs must be a number from 1 to 3600000'
   )
-  return { host, port, advertise, beatMs, blockedMaxMs }
+  const { acceptsUnsigned = options.secret === undefined } = options
+  optionChecks.boolean(acceptsUnsigned, 'acceptsUnsigned')
+  check(acceptsUnsigned || options.secret !== undefined, 'acceptsUnsigned can be false only with a secret')
+  return { host, port, advertise, beatMs, blockedMaxMs, acceptsUnsigned }
 }

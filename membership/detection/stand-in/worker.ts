@@ -13,13 +13,16 @@ import { createSystemClock } from '../../environment/system.ts'
 import {
   decodeStandInMessage,
   encodeStandInMessage,
+  type StandInKeys,
   type StandInQuestion,
   type StandInReport,
   type StandInWorkerData
 } from './messages.ts'
 import { StandInResponder } from './responder.ts'
 
-function run(port: NonNullable<typeof parentPort>, { host, port: listenPort, token, beats }: StandInWorkerData): void {
+function run(port: NonNullable<typeof parentPort>, data: StandInWorkerData): void {
+  const { host, port: listenPort, token, beats } = data
+  let { keys } = data
   const clock = createSystemClock()
   const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4')
   const responder = new StandInResponder<RemoteInfo>()
@@ -35,7 +38,7 @@ function run(port: NonNullable<typeof parentPort>, { host, port: listenPort, tok
 
   function answer(): void {
     for (const { asker, ticket, blockedMs } of responder.due(clock.now(), Atomics.load(beats, 0))) {
-      send(encodeStandInMessage({ kind: 'answer', token, ticket, blockedMs }), asker)
+      send(encodeStandInMessage({ kind: 'answer', token, ticket, blockedMs }, keys), asker)
     }
     cancel()
     const { nextAtMs } = responder
@@ -43,7 +46,7 @@ function run(port: NonNullable<typeof parentPort>, { host, port: listenPort, tok
   }
 
   socket.on('message', (datagram, asker) => {
-    const message = decodeStandInMessage(datagram)
+    const message = decodeStandInMessage(datagram, keys)
     if (message === undefined) return
     if (message.kind === 'answer') {
       report({ kind: 'answer', token: message.token, ticket: message.ticket, blockedMs: message.blockedMs })
@@ -56,8 +59,16 @@ function run(port: NonNullable<typeof parentPort>, { host, port: listenPort, tok
   socket.on('error', error => {
     throw error
   })
-  port.on('message', ({ target, ticket, patienceMs }: StandInQuestion) => {
-    const question = encodeStandInMessage({ kind: 'question', token: target.token, ticket, blockedMs: patienceMs })
+  port.on('message', (message: StandInQuestion | StandInKeys) => {
+    if ('keys' in message) {
+      keys = message
+      return
+    }
+    const { target, ticket, patienceMs } = message
+    const question = encodeStandInMessage(
+      { kind: 'question', token: target.token, ticket, blockedMs: patienceMs },
+      keys
+    )
     send(question, { port: target.port, address: target.host })
   })
   socket.bind(listenPort, host, () => {

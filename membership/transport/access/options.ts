@@ -1,5 +1,6 @@
 /** The options that secure a transport, and their validation. */
 import type { Checks } from '../../base/checks.ts'
+import { isLoopback } from '../../environment/address.ts'
 import type { Log } from '../../environment/environment.ts'
 import type { AnonymousAccess } from '../../environment/principal.ts'
 import type { TransportTls } from '../tls/options.ts'
@@ -67,6 +68,13 @@ export function resolveAccessOptions(
   if (token !== undefined && secret !== undefined) checks.fail('pass either a secret or a token, not both')
   const keyring = secret === undefined || secret instanceof Keyring ? secret : new Keyring(secret, log, checks)
   return { keyring, nodeCertificateName, anonymous, token }
+}
+
+/** True if a listener on this host would grant everything to other machines, without even a certificate. */
+export function isExposedAt(host: string, access: AccessSettings, tls: (() => TransportTls) | undefined): boolean {
+  if (isLoopback(host) || access.anonymous !== 'all') return false
+  const { requestCert = false, rejectUnauthorized = true } = tls?.() ?? {}
+  return !requestCert || !rejectUnauthorized
 }
 
 /** Rejects a token that is malformed, or whose file is unreadable. A function is not called. */

@@ -13,6 +13,7 @@ import { onNextTurn } from '../../environment/system.ts'
 import { TransportError } from '../../base/errors.ts'
 import { formatAddress, parseAddress } from '../../environment/address.ts'
 import { Authenticator } from '../access/authenticator.ts'
+import { isExposedAt } from '../access/options.ts'
 import { checkChannel, checkLinkListener, checkReceiver, checkTargets } from '../call-checks.ts'
 import { FrameMeter } from './frame-meter.ts'
 import type { Listener } from './listener.ts'
@@ -27,6 +28,11 @@ const SWEEP_SLACK = 0.1
 /** The access control of a WebSocket transport, for the node that runs on it. */
 export interface TransportAccess {
   readonly authenticator: Authenticator
+  /**
+   * True if any peer beyond loopback can connect and do anything. A node also sets it if that holds for its separate
+   * HTTP port.
+   */
+  isExposed: boolean
   /** The number of open connections whose peers have proved no credentials. */
   anonymousConnections(): number
 }
@@ -77,7 +83,8 @@ export class WebSocketEndpoint implements WebSocketTransport {
     this.#settings = settings
     this.#address = settings.listen === undefined ? undefined : settings.advertise
     const authenticator = new Authenticator(settings, settings.access)
-    this.access = { authenticator, anonymousConnections: () => this.#peers.anonymousConnections }
+    const isExposed = settings.listen !== undefined && isExposedAt(settings.listen.host, settings.access, settings.tls)
+    this.access = { authenticator, isExposed, anonymousConnections: () => this.#peers.anonymousConnections }
     this.#peers = new Peers(settings, authenticator, {
       address: () => this.#address,
       emit: event => {

@@ -15,6 +15,7 @@ import {
   type LinkEvent,
   type Remote
 } from '../../../membership/environment/index.ts'
+import { type AccessRefusal, Gate } from '../../access/gate.ts'
 import { StoreError } from '../../errors.ts'
 import {
   isWatchRequest,
@@ -69,6 +70,7 @@ export class WatchHandler {
   readonly #components: WatchHandlerComponents
   readonly #options: WatchHandlerOptions
   readonly #publisher: Publisher
+  readonly #gate: Gate
   /** By connection and stream ID. */
   readonly #connections = new Map<number, Map<number, OpenStream>>()
   /** By the ID that the leader knows them under. */
@@ -82,6 +84,7 @@ export class WatchHandler {
   constructor(components: WatchHandlerComponents, options: WatchHandlerOptions) {
     this.#components = components
     this.#options = options
+    this.#gate = new Gate(components.environment)
     this.#publisher = new Publisher({
       ...components,
       clock: components.environment.clock,
@@ -146,6 +149,8 @@ export class WatchHandler {
   }
 
   #onRequest(request: WatchRequest, remote: Remote): void {
+    const refusal = this.#gate.check(remote, request)
+    if (refusal !== undefined) return this.#forbid(remote, request.stream, refusal)
     const open = this.#connections.get(remote.connectionId)?.get(request.stream)
     if (request.kind === 'watchOpen') {
       if (open === undefined) this.#open(request, remote)
@@ -245,6 +250,12 @@ export class WatchHandler {
 
   #refuse(remote: Remote, stream: number, reason: string): void {
     remote.reply(watchResponses.encode({ kind: 'watchReset', stream, reason }), stream)
+  }
+
+  /** Ends the client's watch. After a reset, it would subscribe again. */
+  #forbid(remote: Remote, stream: number, error: AccessRefusal): void {
+    const empty = { number: 0, segments: [], entries: new Uint8Array(0), released: [] }
+    remote.reply(watchResponses.encode({ kind: 'watchBatch', stream, ...empty, error }), stream)
   }
 
   #reset(open: OpenStream, reason: string): void {

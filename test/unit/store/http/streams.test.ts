@@ -56,9 +56,11 @@ beforeEach(async () => {
   // The header limit is that of nginx.
   server = createServer({ maxHeaderSize: 8192 }, (request, response) => {
     const query = new URL(request.url!, 'http://node').searchParams
-    routes.serve(query, new Transfer(request, response, clock)).catch((error: unknown) => {
-      respondError(response, error)
-    })
+    routes
+      .serve(query, new Transfer(request, response, clock), () => {})
+      .catch((error: unknown) => {
+        respondError(response, error)
+      })
   })
   await new Promise<void>(resolve => {
     server.listen(0, '127.0.0.1', resolve)

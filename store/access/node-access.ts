@@ -1,0 +1,31 @@
+/** Turns the access options of a node into the options of its transports. */
+import type { Log } from '../../membership/environment/index.ts'
+import {
+  type AccessOptions,
+  type AccessSettings,
+  resolveAccessOptions,
+  type SecretSource,
+  type TransportTls
+} from '../../membership/transport/index.ts'
+import { optionChecks } from '../checks.ts'
+
+/** Validates the options, and reads the secret. @throws {StoreError} STORE_INVALID_OPTIONS */
+export function resolveNodeAccess(
+  options: AccessOptions & { readonly secretFile?: string | undefined },
+  components: { readonly log: Log; readonly tls: (() => TransportTls) | undefined }
+): AccessSettings {
+  const { secret, secretFile, nodeCertificateName, anonymous } = options
+  if (secretFile !== undefined) {
+    if (typeof secretFile !== 'string' || secretFile === '') optionChecks.fail('secretFile must be the path of a file')
+    if (secret !== undefined) optionChecks.fail('pass either secret or secretFile, not both')
+  }
+  const source = secretFile === undefined ? secret : `file:${secretFile}`
+  return resolveAccessOptions({ secret: source, nodeCertificateName, anonymous }, components, optionChecks)
+}
+
+/** A node's transport, its own clients and its stand-in share one keyring, which they accept in place of a source. */
+export const transportOptionsOf = ({ keyring, nodeCertificateName, anonymous }: AccessSettings): AccessOptions => ({
+  secret: keyring as unknown as SecretSource | undefined,
+  nodeCertificateName,
+  anonymous
+})
