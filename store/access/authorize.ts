@@ -26,6 +26,9 @@ export const HTTP_ROUTES = Object.freeze({
   '/overview': 'monitor',
   '/forecast': 'monitor',
   '/metrics': 'monitor',
+  '/hot-keys': 'keys',
+  '/keys': 'keys',
+  '/entry': 'keys',
   '/changes': 'keys',
   '/kv/': 'keys',
   '/batch': 'keys'
@@ -64,6 +67,8 @@ export function authorize(grants: Grants, request: GuardedRequest): MissingPermi
     case 'watchOpen':
     case 'httpPrefix':
       return grants.prefix(request.prefix)
+    case 'hotKeys':
+      return grants.prefix(new Uint8Array(0))
     case 'run':
       return request.command.startsWith(BUILT_IN) ? authorizeBuiltIn(grants, request) : grants.command(request.command)
 

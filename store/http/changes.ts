@@ -61,12 +61,12 @@ export class ChangeRoutes {
     requireParameters(query, ['prefix', 'since', 'initial'], {
       hint: '. Write %26 for an & that is part of the prefix.'
     })
-    const prefix = prefixOf(request.url)
+    const prefix = bytesParameter(request.url, 'prefix')
     requireAccess({ kind: 'httpPrefix', prefix })
     // An EventSource reconnects to its original URL, so its header is newer than the parameter.
     const since = nonEmpty(request.headers['last-event-id']) ?? nonEmpty(query.get('since'))
     try {
-      await this.#stream({ prefix: bytesParameter(request.url, 'prefix'), since, initial: isInitial(query) }, transfer)
+      await this.#stream({ prefix, since, initial: isInitial(query) }, transfer)
     } catch (error) {
       if (response.headersSent || !isTransient(error) || !isReconnecting(request)) throw error
       // An EventSource gives up for good after any status but 200, and retries after a stream that ends. The ID keeps

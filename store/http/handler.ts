@@ -229,12 +229,27 @@ export class HttpHandler {
     ],
     [
       '/hot-keys',
-      async transfer => {
+      async (transfer, _query, requireAccess) => {
+        requireAccess({ kind: 'httpPrefix', prefix: new Uint8Array(0) })
         await this.#send(transfer, JSON_TYPE, jsonBody(await this.#hotKeys()))
       }
     ],
-    ['/keys', (transfer, query) => this.#keys.serveList(keyQueryOf(query, transfer.request.url), transfer)],
-    ['/entry', (transfer, query) => this.#keys.serveEntry(entryKeyOf(query, transfer.request.url), transfer)],
+    [
+      '/keys',
+      async (transfer, query, requireAccess) => {
+        const keyQuery = keyQueryOf(query, transfer.request.url)
+        requireAccess({ kind: 'httpPrefix', prefix: keyQuery.prefix })
+        await this.#keys.serveList(keyQuery, transfer)
+      }
+    ],
+    [
+      '/entry',
+      async (transfer, query, requireAccess) => {
+        const key = entryKeyOf(query, transfer.request.url)
+        requireAccess({ kind: 'httpRead', key })
+        await this.#keys.serveEntry(key, transfer)
+      }
+    ],
     [
       '/forecast',
       async (transfer, query) => {
