@@ -47,7 +47,7 @@ export default tseslint.config(
   {
     files: ['membership/**/*.ts', 'ring/**/*.ts', 'store/**/*.ts', 'test/sim/**/*.ts'],
     // The page runs in a browser and is never simulated.
-    ignores: ['membership/environment/system.ts', 'store/cli/**', 'store/http/page/**'],
+    ignores: ['membership/environment/system.ts', 'store/{adapters,cli}/**', 'store/http/page/**'],
     rules: { 'no-restricted-syntax': ['error', ...nondeterminism] }
   },
   // Imports run one way: store -> ring -> membership. From membership, ring imports only types and membership/base.

@@ -13,6 +13,11 @@ const ENTRY_POINTS: Readonly<Record<string, Readonly<Record<string, string>>>> =
   membership: { 'coterie/membership': 'membership/index' },
   ring: { 'coterie/ring': 'ring/index' },
   testing: { 'coterie/testing': 'store/testing/index' },
+  adapters: {
+    'coterie/keyv': 'store/adapters/keyv',
+    'coterie/express-session': 'store/adapters/express-session',
+    'coterie/express-rate-limit': 'store/adapters/express-rate-limit'
+  },
   engines: { 'coterie/engines/sqlite': 'store/engines/sqlite', 'coterie/engines/lmdb': 'store/engines/lmdb' }
 }
 

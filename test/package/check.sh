@@ -65,6 +65,14 @@ npx tsc
 wc -l ./*.ts engines/*.ts
 node --test built/*.js
 
+echo '== the adapters, with Keyv and Express, while a node is killed'
+project adapters
+cp "$here"/adapters/* .
+# @keyv/test-suite depends on sqlite3, but does not use it.
+install --ignore-scripts "$tarball"
+npx vitest run
+"$root"/node_modules/typescript-native/bin/tsc --noEmit --strict --module nodenext types.mts
+
 # npm then installs the development dependencies, too, and builds.
 echo '== installed from a git address, with the newest Node.js'
 project git

@@ -199,6 +199,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
     'store/admin'
   ],
   'store/client': ['store/protocol'],
+  'store/adapters': ['store/protocol', 'store/client'],
   'store/bulk': ['store/protocol', 'store/client'],
   'store/service': ['store/protocol', 'store/client', 'store/node'],
   'store/http': ['store/access', 'store/protocol', 'store/client', 'store/node', 'store/admin'],
