@@ -13,7 +13,10 @@ export const STORE_ERROR_CODES = Object.freeze([
   'STORE_INVALID_INPUT',
   /** A message violates the wire protocol. */
   'STORE_INVALID_MESSAGE',
-  /** The client does not support this feature of abstract-level, or the node uses another protocol version. */
+  /**
+   * The client does not support this feature of abstract-level, or the other side runs a release that is too old or too
+   * new for the request.
+   */
   'STORE_NOT_SUPPORTED',
   /** The client or node has not been opened yet, or has been closed. */
   'STORE_CLOSED',
@@ -60,6 +63,8 @@ export const STORE_ERROR_CODES = Object.freeze([
   'STORE_FORCE_REFUSED',
   /** The state of the cluster does not allow a change to its settings. */
   'STORE_CHANGE_REFUSED',
+  /** The feature needs a higher cluster level. Run `coterie upgrade` once every node has the new release. */
+  'STORE_UPGRADE_REQUIRED',
   /** The node has stopped serving after a failed disk write, a damaged record or an internal error. */
   'STORE_FAILED',
   /**

@@ -15,6 +15,7 @@ export { type ForcedPartition, type ForcePlan, planForce } from './admin/force.t
 export { type ForceOrder, type Survivor } from './protocol/force-order.ts'
 export { type Survey, type SurveyRow } from './admin/force.ts'
 export { type DrainOptions, type DrainStatus } from './admin/drain.ts'
+export type { UpgradeOptions, UpgradePlan } from './admin/upgrade.ts'
 export type { LevelRange } from './protocol/levels.ts'
 export { type NodeStatus, type RebalanceStatus, type SpaceStatus, type TransactionStatus } from './admin/status.ts'
 export {

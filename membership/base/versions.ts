@@ -18,11 +18,18 @@ export const WIRE_VERSIONS = Object.freeze({
   standIn: 3
 })
 
+/** How to get from an earlier build to this release. Later releases are installed one node at a time. */
+export const FULL_STOP_STEPS = `stop all nodes, install ${RELEASE_VERSION} on every node and client, then start the nodes on their directories`
+
 /**
  * Describes a peer with another connection version, as the rest of a sentence that starts with its address. All builds
  * with a lower version called themselves 0.1.0.
  */
 export function describeOtherVersion(connection: number): string {
   const release = connection < WIRE_VERSIONS.connection ? 'Coterie 0.1.0' : 'an unknown release of Coterie'
-  return `runs ${release} (wire version ${connection}), but this process runs ${RELEASE_VERSION} (wire version ${WIRE_VERSIONS.connection})`
+  const own = `${RELEASE_VERSION} (wire version ${WIRE_VERSIONS.connection})`
+  return `runs ${release} (wire version ${connection}), but this process runs ${own}: ${FULL_STOP_STEPS}`
 }
+
+/** True if a message contains a result of `describeOtherVersion`. Advice about seeds or TLS would then mislead. */
+export const mentionsOtherVersion = (message: string): boolean => message.includes(FULL_STOP_STEPS)

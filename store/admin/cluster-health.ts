@@ -9,6 +9,7 @@
  */
 import { count, list, number } from '../../membership/base/index.ts'
 import { isUnderReplicated, type PartitionState } from './partition-states.ts'
+import type { StoreId } from '../../membership/model/index.ts'
 import {
   departingNodes,
   type Finding,
@@ -35,6 +36,7 @@ import {
   partitionStatesOf,
   type StatusReport
 } from './member-states.ts'
+import { unfinishedUpgrade } from './upgrade-findings.ts'
 
 export type { Finding } from './findings.ts'
 export { type KnownCluster, type NodeReport, partitionStatesOf } from './member-states.ts'
@@ -105,6 +107,7 @@ export function assessHealth(
     const findings = [...conflicts, tooFewNodes(members, expect, seed), ...memberFindings]
     return healthWithoutPlacement('waiting', findings, { present: members - down.size, total: expect })
   }
+  const working = statuses.filter(({ status }) => states.working.get(status.storeId as StoreId) === status)
   return summarize({ cluster, placement, partitions, statuses, members, missing, down, seed }, [
     ...conflicts,
     ...memberFindings,
@@ -115,7 +118,8 @@ export function assessHealth(
     ...placementViolations(placement, partitions, seed, missing.length > 0),
     ...incompleteReplicas(partitions, cluster, placement.replicas),
     ...rebalanceProgress(statuses, cluster),
-    ...departingNodes(statuses)
+    ...departingNodes(statuses),
+    ...unfinishedUpgrade(working, working.length === members + missing.length)
   ])
 }
 

@@ -4,7 +4,15 @@
  *
  * Pure.
  */
-import { binarySize, count, duration, list, number } from '../../membership/base/index.ts'
+import {
+  binarySize,
+  count,
+  duration,
+  FULL_STOP_STEPS,
+  list,
+  mentionsOtherVersion,
+  number
+} from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { recoveryOf } from '../partitions/disk-monitor.ts'
 import type { PartitionState } from './partition-states.ts'
@@ -59,6 +67,8 @@ export interface Finding {
     | 'moving'
     /** A node is draining, drained or leaving. */
     | 'leaving'
+    /** Nodes run different releases, or the cluster's level is lower than they support. */
+    | 'upgrade'
     /** Replicas of a partition share a zone. */
     | 'zones'
   /** A `problem` needs attention or time. A `note` is only informational. */
@@ -98,11 +108,11 @@ const addNodesAdvice = (nodes: number, seed: string): string =>
 /** For the case that no node returned a status. */
 export function noResponse(reports: readonly NodeReport[]): Finding {
   const nodes = addressesOf(reports)
-  const mismatches = reports.flatMap(report =>
-    'error' in report && report.error.code === 'STORE_NOT_SUPPORTED' ? [`${report.node}: ${report.error.message}`] : []
-  )
-  if (mismatches.length === reports.length) {
-    return problem('no-answer', nodes, mismatches.join('; '), 'use the same version of Coterie here and on the nodes')
+  for (const report of reports) {
+    if (!('error' in report) || report.error.code !== 'STORE_NOT_SUPPORTED') continue
+    // The steps are given once, as the advice.
+    const message = `${report.node}: ${report.error.message.replace(`: ${FULL_STOP_STEPS}`, '')}`
+    return problem('no-answer', nodes, message, FULL_STOP_STEPS)
   }
   return problem(
     'no-answer',
@@ -133,7 +143,9 @@ export function joiningNodes(statuses: readonly StatusReport[], members: MemberS
       severity: members?.rejoining.length === 0 ? 'note' : 'problem',
       nodes,
       message: `${list(nodes)} ${are(nodes.length)} not a member yet: ${reason ?? `${nodes.length === 1 ? 'it is' : 'they are'} trying to join`}`,
-      next: 'check that its seeds are running; after a power loss, start more than half of the nodes'
+      next: mentionsOtherVersion(reason ?? '')
+        ? FULL_STOP_STEPS
+        : 'check that its seeds are running; after a power loss, start more than half of the nodes'
     }
   ]
 }

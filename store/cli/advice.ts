@@ -3,6 +3,7 @@
  *
  * Pure.
  */
+import { FULL_STOP_STEPS, mentionsOtherVersion } from '../../membership/base/index.ts'
 import type { MembershipErrorCode, TransportErrorCode } from '../../membership/index.ts'
 import { StoreError, type StoreErrorCode } from '../errors.ts'
 import { codeOf, UsageError } from './command.ts'
@@ -38,7 +39,9 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
   STORE_INVALID_INPUT:
     'fix the file or the options and run the import again; records that were already imported are overwritten',
   STORE_INVALID_MESSAGE: 'use the same version of Coterie as the nodes; check yours with coterie --version',
-  STORE_NOT_SUPPORTED: 'use the same version of Coterie as the nodes; check yours with coterie --version',
+  STORE_NOT_SUPPORTED: ({ node }) => `compare coterie --version with the versions in coterie status --node ${node}`,
+  STORE_UPGRADE_REQUIRED: ({ node }) =>
+    `see which nodes need the new release with coterie upgrade --dry-run --node ${node}`,
   STORE_CLOSED: ({ node }) =>
     `the node at ${node} is starting or shutting down: try again in a few seconds, or choose another node with --node`,
   STORE_DIRECTORY_LOCKED:
@@ -80,7 +83,7 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
     context.command === 'start'
       ? 'to bootstrap a cluster, pass --found to one node, or the same --expect and --seed to all nodes; to join a cluster, pass --seed with the address of a member; see coterie start --help'
       : seeHelp(context),
-  MEMBERSHIP_JOIN_REFUSED: 'change the options named in the message, or use the same version of Coterie as the cluster',
+  MEMBERSHIP_JOIN_REFUSED: 'change the options named in the message, or install the release that the other nodes run',
   MEMBERSHIP_JOIN_TIMEOUT: `check that the --seed nodes are running and reachable from here; ${TLS}; then restart this node`,
   MEMBERSHIP_ALREADY_FOUNDED:
     'start the node without --found, and pass --seed with the address of a member of that cluster',
@@ -117,6 +120,7 @@ export function nextStep(error: unknown, context: ErrorContext): string {
   const { next } = error as { next?: unknown }
   if (typeof next === 'string') return next
   if (error instanceof UsageError) return seeHelp(context)
+  if (error instanceof Error && mentionsOtherVersion(error.message)) return FULL_STOP_STEPS
   const code = codeOf(error)
   const steps: Readonly<Record<string, Advice | undefined>> = { ...SYSTEM_ADVICE, ...ADVICE_BY_CODE }
   const step = (Object.hasOwn(steps, code) ? steps[code] : undefined) ?? seeHelp

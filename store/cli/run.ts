@@ -41,6 +41,7 @@ import { statusCommand } from './commands/status.ts'
 import { definitionList } from './table.ts'
 import { jsonLine, nearest, printableLine } from './text.ts'
 import { updateCommand } from './commands/update.ts'
+import { upgradeCommand } from './commands/upgrade.ts'
 import { verifyCommand } from './commands/verify.ts'
 
 export const COMMANDS: readonly CliCommand[] = [
@@ -51,6 +52,7 @@ export const COMMANDS: readonly CliCommand[] = [
   ringCommand,
   drainCommand,
   leaveCommand,
+  upgradeCommand,
   forceCommand,
   updateCommand,
   getCommand,

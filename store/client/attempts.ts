@@ -432,6 +432,8 @@ export class Attempts {
       case 'STORE_INVALID_KEY':
       case 'STORE_INVALID_VALUE':
       case 'STORE_NOT_SUPPORTED':
+      case 'STORE_UPGRADE_REQUIRED':
+      case 'STORE_CHANGE_REFUSED':
       case 'STORE_TOO_FEW_STORES':
       case 'STORE_DISK_FULL':
       case 'STORE_UNAUTHENTICATED':

@@ -15,6 +15,7 @@ import { isWriteBundle, unpackWrites } from '../protocol/bundles.ts'
 import { checkBundledWrite, decodeRequest, requestNumberOf, type WriteRequest } from '../protocol/client-codec.ts'
 import { CLIENT_PROTOCOL_VERSION, type ClientRequest } from '../protocol/client-messages.ts'
 import { clusterNumber, describeCluster, NO_CLUSTER } from '../protocol/cluster-number.ts'
+import { featureRefusal, REQUEST_LEVELS } from '../protocol/levels.ts'
 import type { ReplicaErrorResponse } from '../replication/protocol/effects.ts'
 import { type AdminActions, AdminHandler } from './admin-handler.ts'
 import { bundledRemote } from './bundled-remote.ts'
@@ -194,7 +195,18 @@ export class ClientHandler {
       return
     }
     const route = this.#routes[request.kind] as Route<ClientRequest>
+    if (this.#isAboveLevel(request, remote)) return
     route(request, remote, isShort)
+  }
+
+  /** Rule U2: refuses a request that was introduced by a higher level than the cluster's. */
+  #isAboveLevel({ kind, request }: ClientRequest, remote: Remote): boolean {
+    const level = REQUEST_LEVELS[kind]
+    if (level === undefined || this.#view === undefined) return false
+    const refusal = featureRefusal(this.#view.state.controls, level, `the request '${kind}'`)
+    if (refusal === undefined) return false
+    this.#responder.send(remote, request, this.#responder.error(refusal.code, refusal.message))
+    return true
   }
 
   /** Wraps a handler so that it runs only on a node that has joined the cluster and has not failed. */

@@ -10,6 +10,7 @@ import { StoreError } from '../errors.ts'
 import type { DiskGauge } from '../partitions/disk-monitor.ts'
 import { RebalanceStats } from '../partitions/rebalance-stats.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
+import type { LevelRange } from '../protocol/levels.ts'
 import type { StorageEngine } from '../storage/engine.ts'
 import { IdentityRecord } from '../storage/identity.ts'
 import { BINARY, decodeNumbers, epochOfRebalanceStats, ranges } from '../storage/layout.ts'
@@ -22,6 +23,7 @@ import type { StorageHooks } from './plugins.ts'
 export interface DataDirectoryComponents {
   readonly environment: Environment
   readonly hooks: StorageHooks
+  readonly levels: LevelRange
   /** Throws if the node was closed or its start was aborted. Called between the slow steps of opening. */
   readonly throwIfCancelled: () => void
   /** Called when the identity record cannot be written. */
@@ -59,7 +61,7 @@ export interface DataDirectory {
  * @throws {StoreError} STORE_DIRECTORY_LOCKED, STORE_DIRECTORY_INVALID, STORE_DIRECTORY_DAMAGED, STORE_INVALID_OPTIONS
  */
 export async function openDataDirectory(
-  { environment, hooks, throwIfCancelled, failed }: DataDirectoryComponents,
+  { environment, hooks, levels, throwIfCancelled, failed }: DataDirectoryComponents,
   { directory, clusterName, durability, replication }: ResolvedNodeOptions
 ): Promise<DataDirectory> {
   const { clock, random, log } = environment
@@ -83,7 +85,7 @@ export async function openDataDirectory(
     const lockedAt = clock.now()
     const store = await openStore(
       { clock, random, log, database, segmentFiles, syncEarlier: syncEarlier && (() => syncEarlier(directory)) },
-      { directory, clusterName, durability, bootId, logDiskBytes: replication.logDiskBytes }
+      { directory, clusterName, levels, durability, bootId, logDiskBytes: replication.logDiskBytes }
     )
     resources.engine = store.engine
     resources.identity = new IdentityRecord(database, store.identity, failed)

@@ -5,13 +5,12 @@ import { OperationMeter } from '../admin/operation-meter.ts'
 import { NO_TRANSFERS } from '../admin/rebalance-progress.ts'
 import { type NodeStatus, rebalanceStatus } from '../admin/status.ts'
 import { RebalanceStats } from '../partitions/rebalance-stats.ts'
-import { FIRST_LEVEL, LEVELS } from '../protocol/levels.ts'
 import type { DataDirectory } from './data-directory.ts'
 import { partitionCounts } from './partition-counts.ts'
 import type { RunningNode } from './running-node.ts'
 import { TransactionMeter } from './transaction-status.ts'
 
-export interface StatusSources extends Pick<NodeStatus, 'storeId' | 'address' | 'state'> {
+export interface StatusSources extends Pick<NodeStatus, 'storeId' | 'address' | 'state' | 'levels'> {
   readonly access: NodeStatus['access']
   readonly clock: Clock
   readonly logBytesMax: number
@@ -25,14 +24,16 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
   const view = running?.placement.view
   const placement = view?.state.placement
   const self = view?.configuration.members.find(member => member.storeId === storeId)
+  const { level = 0, nextLevel } = view?.state.controls ?? {}
   const waitsFor = membership?.waitsFor
   const stats = directory?.rebalanceStats ?? new RebalanceStats()
   return {
     storeId,
     address,
     version: RELEASE_VERSION,
-    levels: LEVELS,
-    level: view === undefined ? 0 : FIRST_LEVEL,
+    levels: sources.levels,
+    level,
+    ...(nextLevel === undefined ? {} : { nextLevel }),
     state,
     ...(self === undefined ? {} : { role: roleOf(self) }),
     uptimeMs: running === undefined ? 0 : Math.round(clock.now() - running.startedAt),

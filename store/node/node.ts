@@ -17,6 +17,7 @@ import { logChange, THIS_PROCESS } from '../admin/admin-log.ts'
 import { applyForceOrder, type Survey } from '../admin/force.ts'
 import type { DrainOptions } from '../admin/drain.ts'
 import type { NodeStatus } from '../admin/status.ts'
+import { upgradeCluster, type UpgradeOptions, type UpgradePlan } from '../admin/upgrade.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../checks.ts'
 import { withBuiltIn } from '../commands/built-in.ts'
 import { checkCommands } from '../commands/command.ts'
@@ -25,6 +26,7 @@ import type { PartitionHost } from '../partitions/host.ts'
 import { type AgreedState, createAgreedStateFold, placementIdOf } from '../protocol/agreed-state.ts'
 import { ClusterChange } from '../protocol/cluster-change.ts'
 import type { ForceOrder } from '../protocol/force-order.ts'
+import { LEVELS } from '../protocol/levels.ts'
 import { membershipStorageError } from '../storage/open.ts'
 import { type DataDirectory, openDataDirectory, recordDamage } from './data-directory.ts'
 import { startable } from './detector.ts'
@@ -76,7 +78,15 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    */
   constructor(components: NodeComponents, options: NodeOptions) {
     super()
-    const { environment, detector, broadcaster, fold, commands = {}, ...storageHooks } = checkComponents(components)
+    const {
+      environment,
+      detector,
+      broadcaster,
+      fold,
+      commands = {},
+      levels = LEVELS,
+      ...storageHooks
+    } = checkComponents(components)
     this.#environment = withGuardedLog(environment)
     this.#options = resolveNodeOptions(options)
     if (this.#options.standIn !== false) {
@@ -94,7 +104,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       fold: fold ?? createAgreedStateFold(),
       detector: startable(detector),
       broadcaster,
-      commands: withBuiltIn(commands)
+      commands: withBuiltIn(commands),
+      levels
     }
     this.#storageHooks = storageHooks
     this.#services = new ServiceRouter(this.#environment)
@@ -196,6 +207,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       address: this.address,
       state: this.#state,
       access: accessStatus(this.#environment.transport),
+      levels: this.#plugins.levels,
       clock: this.#environment.clock,
       logBytesMax: this.#options.replication.logMemoryBytesMax,
       directory: this.#directory,
@@ -263,6 +275,20 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     const running = this.#requireMember()
     logChange(this.#environment.log, THIS_PROCESS, { configure })
     await running.configure(configure)
+  }
+
+  /**
+   * Finishes a rolling upgrade, like `coterie upgrade`: raises the cluster's level to the highest that every member
+   * supports. Resolves when that level is in effect. This cannot be undone, and nodes of older releases are refused
+   * from then on.
+   * @throws {StoreError} STORE_CHANGE_REFUSED if only some members run the new release; STORE_ABORTED; the same codes
+   * as `configure`
+   * @throws {MembershipError} the same codes as `update`
+   */
+  async upgrade(options: UpgradeOptions = {}): Promise<UpgradePlan> {
+    refuseUnknownNames(options, ['dryRun', 'signal'])
+    const checked = { dryRun: optionChecks.boolean(options.dryRun ?? false, 'dryRun'), signal: callSignal(options) }
+    return await upgradeCluster(this.#requireMember().membership, change => this.configure(change), checked)
   }
 
   /**
@@ -348,7 +374,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       close: () => this.close()
     }
     const directory = (this.#directory = await openDataDirectory(
-      { environment, hooks: this.#storageHooks, throwIfCancelled, failed: owner.fail },
+      { environment, hooks: this.#storageHooks, levels: this.#plugins.levels, throwIfCancelled, failed: owner.fail },
       this.#options
     ))
     throwIfCancelled()
@@ -359,7 +385,9 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       this.#options
     ))
     running.membership.on('view-change', change => {
-      this.#changeView(running, change)
+      running.levelRecorder.changeView(change.state.controls, () => {
+        this.#changeView(running, change)
+      })
     })
     running.membership.on('halted', owner.fail)
   }
@@ -372,6 +400,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       if (!(error instanceof MembershipError) || error.code !== 'MEMBERSHIP_STORAGE_FAILED') throw error
       throw membershipStorageError(this.#options.directory, error)
     }
+    await this.#requireRunning().levelRecorder.settled()
     if (this.#placementMismatch !== undefined) throw this.#placementMismatch
   }
 

@@ -24,6 +24,7 @@ import { optionChecks, refuseUnknownNames } from '../checks.ts'
 import type { Commands } from '../commands/command.ts'
 import type { DiskGauge } from '../partitions/disk-monitor.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
+import type { LevelRange } from '../protocol/levels.ts'
 import type { EngineGuard } from '../storage/engine-guard.ts'
 import type { SegmentFilesAccess } from '../storage/open.ts'
 import type { StorageTraits } from '../storage/storage-check.ts'
@@ -167,6 +168,11 @@ export interface NodeComponents extends MembershipPlugins, StorageHooks {
    * @default none
    */
   readonly commands?: Commands
+  /**
+   * The cluster levels that the node offers, so that a simulation can mix releases.
+   * @internal
+   */
+  readonly levels?: LevelRange
 }
 
 const COMPONENT_NAMES: readonly (keyof NodeComponents)[] = Object.freeze([
@@ -181,7 +187,8 @@ const COMPONENT_NAMES: readonly (keyof NodeComponents)[] = Object.freeze([
   'lockStore',
   'diskGauge',
   'segmentFiles',
-  'commands'
+  'commands',
+  'levels'
 ])
 
 interface PluginShape {
@@ -259,5 +266,5 @@ export function checkComponents(components: NodeComponents): NodeComponents {
   const plugins = checkPlugins({ detector, broadcaster, fold, commands })
   const hooks = { syncEarlier, checkStorage, guardDirectory, lockStore, diskGauge }
   for (const [name, hook] of Object.entries(hooks)) if (hook !== undefined) callable(hook, name, 'gets the directory')
-  return { environment, bootId, segmentFiles, ...hooks, ...plugins } as NodeComponents
+  return { environment, bootId, segmentFiles, levels: components.levels, ...hooks, ...plugins } as NodeComponents
 }

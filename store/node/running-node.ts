@@ -29,15 +29,17 @@ import { nodeExplanation, type NodeStatus } from '../admin/status.ts'
 import type { Commands } from '../commands/command.ts'
 import { StoreError } from '../errors.ts'
 import { PartitionHost } from '../partitions/host.ts'
-import { type AgreedState, placementIdOf } from '../protocol/agreed-state.ts'
+import { type AgreedState, placementIdOf, restrictToLevels } from '../protocol/agreed-state.ts'
 import { CHANGE_TAG, type ClusterChange } from '../protocol/cluster-change.ts'
 import { keyLimitTags } from '../protocol/key-limit.ts'
+import { type LevelRange, levelTags, RECORDED_LEVEL_TAG } from '../protocol/levels.ts'
 import type { AdminActions } from './admin-handler.ts'
 import { ClientHandler } from './client-handler.ts'
 import type { DataDirectory } from './data-directory.ts'
 import type { StartableDetector } from './detector.ts'
 import type { NodeEvents, Rebalance } from './events.ts'
 import { type IgnoredOption, ignoredMembershipOptions, ignoredSettings } from './ignored-options.ts'
+import { LevelRecorder } from './level-recorder.ts'
 import { membershipOptions, refuseReservedTags, type ResolvedNodeOptions } from './options.ts'
 import { PlacementTracker } from './placement-tracker.ts'
 import { checkedBroadcasters, checkedDetectors } from './plugins.ts'
@@ -53,6 +55,7 @@ export interface ResolvedPlugins {
   readonly detector: StartableDetector
   readonly broadcaster: BroadcasterFactory | undefined
   readonly commands: Commands
+  readonly levels: LevelRange
 }
 
 /** The calls from a `RunningNode` back to its `StoreNode`. */
@@ -83,6 +86,7 @@ export class RunningNode {
   readonly progress: ProgressReporter
   /** On the monotonic clock. */
   readonly startedAt: number
+  readonly levelRecorder: LevelRecorder
   readonly #formation: FormationNotice
   readonly #components: RunningNodeComponents
   readonly #options: ResolvedNodeOptions
@@ -145,6 +149,9 @@ export class RunningNode {
     this.#options = options
     this.host = host
     this.startedAt = clock.now()
+    this.levelRecorder = new LevelRecorder(directory.identity, level => {
+      ServiceTags.of(this.membership).setLater(RECORDED_LEVEL_TAG, String(level))
+    })
     this.membership = this.#createMembership()
     this.placement = new PlacementTracker({ clock, self, host }, options.replication.rereplicateAfterMs)
     this.clients = this.#createClientHandler()
@@ -245,7 +252,7 @@ export class RunningNode {
     return new Membership<AgreedState>(
       {
         environment,
-        fold,
+        fold: restrictToLevels(fold, plugins.levels),
         detector: checkedDetectors(detector.detector(phiAccrual())),
         ...(broadcaster === undefined ? {} : { broadcaster: checkedBroadcasters(broadcaster) }),
         storage: database.sublevel('membership', { keyEncoding: 'view', valueEncoding: 'view' }) as unknown as Database,
@@ -308,10 +315,11 @@ export class RunningNode {
     })
   }
 
-  /** Adds the detector's tags to the user's, and the tag that announces a storage plugin's key size limit. */
+  /** Adds the detector's tags to the user's, and the tags that announce the node's key size limit and levels. */
   #withNodeTags(tags: Metadata['tags']): Metadata['tags'] {
     const { plugins, directory } = this.#components
-    return { ...tags, ...plugins.detector.tags, ...keyLimitTags(directory.keyBytesMax) }
+    const levels = levelTags(plugins.levels, this.levelRecorder.recorded)
+    return { ...tags, ...plugins.detector.tags, ...keyLimitTags(directory.keyBytesMax), ...levels }
   }
 
   #warnAbout(ignored: readonly IgnoredOption[]): void {

@@ -27,6 +27,7 @@ import { WIRE_LIMITS } from './client-messages.ts'
 import { Controls, INITIAL_CONTROLS, nextControls } from './cluster-change.ts'
 import { eraAfter, ordersOf } from './force-order.ts'
 import { keyLimitOf } from './key-limit.ts'
+import { activateLevel, initialLevel, levelMismatch, type LevelRange, levelsOf } from './levels.ts'
 import { FORMAT_VERSIONS } from './versions.ts'
 
 /** The store settings of a cluster. They are fixed at bootstrap. */
@@ -173,9 +174,11 @@ function genesis(
   configuration: Configuration
 ): FullState {
   const keyBytesMax = keyLimitOf(configuration.members)
-  if (configuration.members.length < settings.expect) return stateOf(settings, undefined, undefined, keyBytesMax)
+  const isComplete = configuration.members.length >= settings.expect
+  const controls = { ...INITIAL_CONTROLS, level: initialLevel(configuration.members, isComplete) }
+  if (!isComplete) return stateOf(settings, undefined, undefined, keyBytesMax, NO_FORCES, controls)
   const first = strategy.first(configuration, { partitions: settings.partitions, replicas: settings.replicas })
-  return stateOf(settings, first, first, keyBytesMax)
+  return stateOf(settings, first, first, keyBytesMax, NO_FORCES, controls)
 }
 
 /** Maximum number of configurations whose states a fold remembers. */
@@ -213,13 +216,16 @@ export function createAgreedStateFold(strategy: PlacementStrategy<PlacementTable
         const { placement } = before
         const keyBytesMax = Math.min(before.keyBytesMax, keyLimitOf(configuration.members))
         const forces = applyForceOrder({ ...before, placement }, configuration)
-        const controls = nextControls(before, configuration)
+        const controls = activateLevel(nextControls(before, configuration), configuration.members)
         return stateOf(before, before.genesis, strategy.next(placement, configuration), keyBytesMax, forces, controls)
       }),
     // Rule R3: a store whose directory was copied, or restored from an older state, starts with an incarnation that the
     // cluster has already seen.
-    objection: ({ placement, abandoned, keyBytesMax }, joiner) => {
+    objection: ({ placement, abandoned, keyBytesMax, controls }, joiner) => {
       const { storeId, incarnation } = joiner
+      // Rule U6: a node that was absent during an upgrade is checked when it returns.
+      const mismatch = levelMismatch(controls, levelsOf(joiner))
+      if (mismatch !== undefined) return mismatch
       // Rule S12: the cluster has continued without this store's data.
       if (abandoned.includes(storeId))
         return `store ${storeId} was abandoned by a forced recovery, so its data directory can no longer be used: start the node with an empty directory`
@@ -259,6 +265,26 @@ export function createAgreedStateFold(strategy: PlacementStrategy<PlacementTable
       decoded = { bytes: Uint8Array.from(bytes), state }
       return state
     }
+  }
+}
+
+/**
+ * Returns a fold that refuses the states of clusters whose level is outside `levels` (rule U7). A restarted node
+ * receives later configurations before any member can object to it. If it computed their states without the parts that
+ * it does not know, it would store them that way and pass them on.
+ */
+export function restrictToLevels(fold: Fold<AgreedState>, levels: LevelRange): Fold<AgreedState> {
+  const checked = (state: AgreedState): AgreedState => {
+    const mismatch = levelMismatch(state.controls, levels)
+    if (mismatch !== undefined) throw new StoreError('STORE_NOT_SUPPORTED', mismatch)
+    return state
+  }
+  return {
+    initial: configuration => fold.initial(configuration),
+    next: (state, configuration) => checked(fold.next(state, configuration)),
+    encode: state => fold.encode(state),
+    decode: bytes => checked(fold.decode(bytes)),
+    objection: (state, joiner) => fold.objection?.(state, joiner)
   }
 }
 

@@ -17,6 +17,7 @@
 import { wire } from '../../membership/base/index.ts'
 import { StoreError } from '../errors.ts'
 import { ClientRequest, FIELDS, NodeResponse, WIRE_LIMITS } from './client-messages.ts'
+import { describeUnknownRequest } from './levels.ts'
 
 export type WriteRequest = ClientRequest & { readonly kind: 'write' }
 
@@ -27,6 +28,8 @@ const WRITTEN = 4
 
 const invalid = (problem: string): StoreError =>
   new StoreError('STORE_INVALID_MESSAGE', `invalid client message: ${problem}`)
+
+const REQUEST_KINDS = new Set(Object.keys(ClientRequest.format).map(name => name.slice('kind '.length)))
 
 const requests = wire.codec(ClientRequest, invalid)
 const responses = wire.codec(NodeResponse, invalid)
@@ -65,9 +68,17 @@ export function encodeResponse(message: NodeResponse, isShort = false): unknown 
   return short
 }
 
-/** Validates a request that a node received. @throws {StoreError} STORE_INVALID_MESSAGE */
-export const decodeRequest = (message: unknown): ClientRequest =>
-  Array.isArray(message) ? decodeShortRequest(message) : requests.decode(message)
+/**
+ * Validates a request that a node received.
+ * @throws {StoreError} STORE_NOT_SUPPORTED if its kind may be from a later release; STORE_INVALID_MESSAGE
+ */
+export function decodeRequest(message: unknown): ClientRequest {
+  if (Array.isArray(message)) return decodeShortRequest(message)
+  const kind = (message as { readonly kind?: unknown } | null | undefined)?.kind
+  if (typeof kind === 'string' && !REQUEST_KINDS.has(kind) && /^[a-z]\w{0,63}$/.test(kind))
+    throw new StoreError('STORE_NOT_SUPPORTED', describeUnknownRequest(kind))
+  return requests.decode(message)
+}
 
 /** Validates a response that a client received. @throws {StoreError} STORE_INVALID_MESSAGE */
 export const decodeResponse = (message: unknown): NodeResponse =>

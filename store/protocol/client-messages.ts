@@ -9,13 +9,13 @@
  * node rejects a request for another cluster with STORE_WRONG_CLUSTER. A client that does not know its cluster yet may
  * only send `view`, `status`, `explain` and `survey`.
  *
- * To add a kind or a field, declare it here and update the record of test/unit/wire-format.test.ts.
+ * These messages are frozen. CONTRIBUTING.md describes how to add a kind behind a new cluster level.
  *
  * Pure.
  */
 import { MembershipError, wire } from '../../membership/base/index.ts'
 import { checkMetadata, type Metadata, type StoreId } from '../../membership/model/index.ts'
-import { STORE_ERROR_CODES } from '../errors.ts'
+import { STORE_ERROR_CODES, type StoreErrorCode } from '../errors.ts'
 import { ClusterChange } from './cluster-change.ts'
 import { NO_CLUSTER } from './cluster-number.ts'
 import { ForceOrder } from './force-order.ts'
@@ -149,6 +149,19 @@ export const OperationId = object({
 export type OperationId = wire.Infer<typeof OperationId>
 
 const clientOperationId = refine(OperationId, id => id.client !== '', 'the client ID of an operation is empty')
+
+const ERROR_CODES: ReadonlySet<unknown> = new Set(STORE_ERROR_CODES)
+
+/**
+ * An error code. A code from a later release becomes STORE_NOT_SUPPORTED, which ends the call with the node's message
+ * (rule U3).
+ */
+export const errorCode = wire.custom<StoreErrorCode>('error code', (code, name) => {
+  if (ERROR_CODES.has(code)) return code as StoreErrorCode
+  return typeof code === 'string' && /^[A-Z][A-Z\d_]{0,63}$/.test(code)
+    ? 'STORE_NOT_SUPPORTED'
+    : wire.fail(`${name} is not an error code`)
+})
 
 /** The wire form of `FailedCondition`. */
 export const failedCondition = object({ operation: natural(WIRE_LIMITS.operationsPerWriteMax - 1), version: seq })
@@ -392,7 +405,7 @@ export const NodeResponse = union({
   status: object({ ...header, status: wire.unknown }),
   error: object({
     ...header,
-    code: { ...oneOf(STORE_ERROR_CODES), format: 'error code' },
+    code: errorCode,
     message: text,
     /** True if the request certainly had no effect. */
     definite: boolean,

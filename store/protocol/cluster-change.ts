@@ -16,6 +16,7 @@ import { wire } from '../../membership/base/index.ts'
 import type { Configuration } from '../../membership/model/index.ts'
 import type { PlacementTable } from '../../ring/index.ts'
 import { RESERVED_TAGS } from './force-order.ts'
+import { FIRST_LEVEL, orderLevel } from './levels.ts'
 
 /** The tag that holds a member's latest proposal, as JSON. Membership limits a tag to 512 characters. */
 export const CHANGE_TAG = `${RESERVED_TAGS}change`
@@ -27,6 +28,8 @@ const tokenName = wire.text(64, 1)
 
 /** The wire form of a change. */
 export const ClusterChange = wire.union({
+  /** Raises the cluster's level. `node.upgrade()` chooses the level, and waits until it is in effect. */
+  upgrade: wire.object({ level: wire.integer(FIRST_LEVEL) }),
   /** Refuses all tokens with this name. */
   revoke: wire.object({ name: tokenName }),
   /** Accepts tokens with this name again. */
@@ -39,13 +42,17 @@ export type ClusterChange = wire.Infer<typeof ClusterChange>
 export const Controls = wire.object({
   /** The number of proposals that the cluster has consumed. */
   revision: wire.natural(),
+  /** The cluster's level, which decides the features that may be used. */
+  level: wire.integer(FIRST_LEVEL),
+  /** The level that an operator has ordered, until every member has recorded it. */
+  nextLevel: wire.optional(wire.integer(FIRST_LEVEL)),
   /** The names of revoked tokens, sorted. */
   revoked: wire.list(tokenName, REVOKED_MAX)
 })
 /** The settings of a cluster that `node.configure()` changes. */
 export type Controls = wire.Infer<typeof Controls>
 
-export const INITIAL_CONTROLS: Controls = Object.freeze({ revision: 0, revoked: Object.freeze([]) })
+export const INITIAL_CONTROLS: Controls = Object.freeze({ revision: 0, level: FIRST_LEVEL, revoked: Object.freeze([]) })
 
 /** The part of the agreed state that decides whether a change is allowed. */
 export interface ControlledState {
@@ -60,10 +67,12 @@ export interface ControlledState {
 export function controlsAfter(
   change: ClusterChange,
   state: ControlledState,
-  _configuration: Configuration
+  configuration: Configuration
 ): Controls | string {
   const { controls } = state
   switch (change.kind) {
+    case 'upgrade':
+      return orderLevel(controls, change.level, configuration.members)
     case 'revoke':
       if (controls.revoked.includes(change.name)) return controls
       if (controls.revoked.length === REVOKED_MAX) return `${REVOKED_MAX} names are revoked already: rotate the secret`

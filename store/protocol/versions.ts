@@ -1,9 +1,9 @@
 /**
  * The versions of all wire protocols and stored formats.
  *
- * A wire version must be equal on both sides. A stored format outlives the release that wrote it, so raising its
- * version requires a migration, or a reader for the old version. Placement strategies are plugins, and each states its
- * own `version`.
+ * None of these numbers rises in an ordinary release, because nodes of different releases share a cluster, and a node
+ * may be rolled back on its directory. New messages and records are introduced by a cluster level instead (levels.ts).
+ * Placement strategies are plugins, and each states its own `version`.
  */
 import { WIRE_VERSIONS } from '../../membership/base/index.ts'
 
@@ -15,7 +15,7 @@ export const FORMAT_VERSIONS = Object.freeze({
   /** Stored, and sent in views and snapshots: the encoded agreed state (agreed-state.ts). */
   agreedState: 2,
   /** Stored: the layout of a data directory (../storage/layout.ts). */
-  layout: 4,
+  layout: 5,
   /** The oldest layout that is still migrated when a directory is opened. */
   layoutOldest: 2,
   /** Stored by applications: the cursor of a watch (../client/watch/cursor.ts). */

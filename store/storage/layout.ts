@@ -1,5 +1,5 @@
 /**
- * The records in a node's database, in layout version 4.
+ * The records in a node's database, in layout version 5.
  *
  *     m                                          identity
  *     c                                          checkpoint: how much of the write-ahead log the database reflects
@@ -82,6 +82,8 @@ export interface Identity {
   readonly unsynced?: string
   /** Damage that an earlier run found. If set, the directory must not be used again. */
   readonly damage?: string
+  /** The highest cluster level whose records the directory may contain (rule U5). Absent for the first level. */
+  readonly level?: number
 }
 
 export const identityKey: Uint8Array = Buffer.from([TAG.identity])
@@ -370,7 +372,8 @@ export function decodeIdentity(record: Uint8Array): Identity {
       addresses: addresses.map(String),
       ...segments,
       ...unsynced,
-      ...damage
+      ...damage,
+      ...(value.level === undefined ? {} : { level: natural(value.level, 'level') })
     }
   })
 }

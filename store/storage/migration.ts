@@ -4,6 +4,7 @@
  * - From layout 2, which stored each log entry as a database record: copies the entries into segments, and measures the
  *   data.
  * - From layouts 2 and 3: builds the key index from the data.
+ * - From layout 4: nothing. Layout 5 only adds fields and kinds, which earlier releases would drop or misread.
  *
  * Data records stay where they are. The caller commits the migration by writing the new identity. Until then nothing
  * that the old layout reads has changed, so after a crash the migration starts over, and the previous release can still
@@ -37,6 +38,9 @@ import {
 } from './layout.ts'
 import type { Checkpoint } from './store-index.ts'
 import { loadStates } from './partition-loader.ts'
+
+/** The first layout with a key index. It needs no migration. */
+export const KEY_INDEX_LAYOUT = 4
 
 /** The target frame size in the new log. */
 const FRAME_BYTES = 1024 * 1024

@@ -13,8 +13,10 @@
  *
  * The caller owns the returned engine.
  */
+import { RELEASE_VERSION } from '../../membership/base/index.ts'
 import type { Database, Environment } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
+import { describeLevels, type LevelRange, LEVELS } from '../protocol/levels.ts'
 import type { Durability } from '../replication/protocol/effects.ts'
 import { BatchChain, lastBatch } from './batch-chain.ts'
 import { hasRecords } from './batches.ts'
@@ -36,7 +38,7 @@ import {
   stateKey,
   stateRecord
 } from './layout.ts'
-import { createLog, migrate, removeOldLog } from './migration.ts'
+import { createLog, KEY_INDEX_LAYOUT, migrate, removeOldLog } from './migration.ts'
 import type { SegmentStore } from './segment-store.ts'
 import type { StoredPartition } from './partition-loader.ts'
 
@@ -65,6 +67,8 @@ export interface RunSettings {
 export interface OpenOptions extends EngineOptions, RunSettings {
   readonly directory: string
   readonly clusterName: string
+  /** @default the levels of this release */
+  readonly levels?: LevelRange
 }
 
 export interface OpenedStore {
@@ -75,7 +79,8 @@ export interface OpenedStore {
 
 /**
  * @throws {StoreError} STORE_DIRECTORY_LOCKED if another process has the directory open
- * @throws {StoreError} STORE_DIRECTORY_INVALID if it belongs to another cluster or cannot be opened
+ * @throws {StoreError} STORE_DIRECTORY_INVALID if it belongs to another cluster, needs a higher level or cannot be
+ * opened
  * @throws {StoreError} STORE_DIRECTORY_DAMAGED
  */
 export async function openStore(components: OpenComponents, options: OpenOptions): Promise<OpenedStore> {
@@ -129,7 +134,7 @@ export async function openEngine(
   // Only the migration from layout 2 writes frames earlier.
   if (!hasLog && before.version > 2 && [...(await segments.list()).values()].some(size => size > 0))
     throw damaged('its database is older than its write-ahead log')
-  if (isOld) await migrate(engineComponents, options, before.version, hasLog)
+  if (before.version < KEY_INDEX_LAYOUT) await migrate(engineComponents, options, before.version, hasLog)
   else if (!hasLog) await createLog(engineComponents, options)
   // This write commits the migration.
   if (isOld || !hasLog) await translateWriteErrors(directory, writeIdentity(database, identity))
@@ -178,6 +183,8 @@ export function membershipStorageError(directory: string, error: Error): StoreEr
   for (let cause: unknown = error; cause instanceof Error; cause = cause.cause) {
     // The records are intact, but conflict with this node's options.
     if (cause instanceof StoreError && cause.code === 'STORE_INVALID_OPTIONS') return cause
+    // The records are of a level that the identity does not have yet.
+    if (cause instanceof StoreError && cause.code === 'STORE_NOT_SUPPORTED') return cannotOpen(directory, cause, error)
     if ((cause as { code?: unknown }).code === 'LEVEL_IO_ERROR' || diskErrorIn(cause) !== undefined)
       return cannotOpen(directory, cause, error)
   }
@@ -224,9 +231,22 @@ export async function openDatabase(database: Database, directory: string): Promi
   }
 }
 
+/**
+ * Call this before reading any other record. A record of a higher level would look like damage.
+ * @throws {StoreError} STORE_DIRECTORY_INVALID if the directory may contain such records
+ */
+export function checkLevel(directory: string, { level }: Identity, levels: LevelRange = LEVELS): void {
+  if (level === undefined || level <= levels.max) return
+  throw new StoreError(
+    'STORE_DIRECTORY_INVALID',
+    `${directory} belongs to a cluster at level ${level}, but Coterie ${RELEASE_VERSION} supports only ${describeLevels(levels)}: ` +
+      'install the release that the other nodes run; a node cannot be rolled back after coterie upgrade'
+  )
+}
+
 async function startIdentity(
   { database, random, segmentFiles }: OpenComponents,
-  { directory, clusterName }: OpenOptions
+  { directory, clusterName, levels }: OpenOptions
 ): Promise<Identity> {
   const stored = (await database.get(identityKey, BINARY)) as Uint8Array | undefined
   // The identity is the first record that is ever written, and nothing deletes it.
@@ -246,6 +266,7 @@ async function startIdentity(
           addresses: []
         }
       : decodeIdentity(stored)
+  checkLevel(directory, known, levels)
   // A directory that never joined a cluster is not bound to the cluster name, which may have been mistyped.
   const before = known.clusterId === undefined ? { ...known, clusterName } : known
   if (before.clusterName !== clusterName) {

@@ -8,6 +8,7 @@
  */
 import type { WebSocket } from 'ws'
 import { ADVICE } from '../../base/advice.ts'
+import { FULL_STOP_STEPS } from '../../base/versions.ts'
 import {
   type Address,
   type CancelTimer,
@@ -481,7 +482,7 @@ export class Peers implements ConnectionOwner {
           peer: connection.hello?.address ?? connection.dialled,
           reason: end.reason,
           next: end.isOtherVersion
-            ? ADVICE.matchVersions
+            ? FULL_STOP_STEPS
             : 'no action needed unless this recurs: the node reconnects on demand'
         },
         'closed a connection'

@@ -139,7 +139,7 @@ function progress({
   return `${handoversLeft} left, ${rates}${leftMs === undefined ? '' : `, about ${Math.ceil(leftMs / 1000)} s`}`
 }
 
-const HEAD = ['node', 'state', 'replicas', 'leads', ...SPACE_HEAD, 'moving']
+const HEAD = ['node', 'state', 'replicas', 'leads', ...SPACE_HEAD, 'moving', 'version']
 const VERBOSE_HEAD = [
   'membership',
   'epoch',
@@ -159,6 +159,7 @@ const LEGEND: readonly (readonly [string, string])[] = [
   ['disk used', 'size of the data directory'],
   ['disk free', 'free space on the file system of the data directory'],
   ['moving', 'partitions that the node is handing over to other nodes'],
+  ['version', 'release of Coterie that the node runs'],
   ['settled', 'partitions it leads whose replicas are all complete and on their assigned nodes'],
   ['leftovers', 'old replicas waiting to be deleted'],
   ['unavailable', 'partitions that cannot be read or written, because they have lost quorum'],
@@ -172,13 +173,27 @@ function row(answer: NodeReport, verbose: boolean): string[] {
   const { membership, epoch, members, operationsInFlight, transfers, partitions, storeId } = status
   const { replicas, leading, settled, leftovers, unavailable } = partitions
   const moving = transfers.handoversLeft === 0 ? '' : String(transfers.handoversLeft)
-  const row = [answer.node, stateOf(status), String(replicas), String(leading), ...spaceCells(status.space), moving]
+  const row = [
+    answer.node,
+    stateOf(status),
+    String(replicas),
+    String(leading),
+    ...spaceCells(status.space),
+    moving,
+    status.version
+  ]
   if (!verbose) return row
   const counts = [epoch, members, settled, leftovers, unavailable, operationsInFlight]
   return [...row, membership, ...counts.map(String), waits(transfers), progress(transfers), storeId]
 }
 
 const isReady = (answer: NodeReport): boolean => 'status' in answer && stateOf(answer.status) === 'ready'
+
+/** Returns undefined if no node has joined. */
+function levelLine(reports: readonly NodeReport[]): string | undefined {
+  const level = Math.max(0, ...reports.map(report => ('status' in report ? report.status.level : 0)))
+  return level === 0 ? undefined : `cluster level: ${level}`
+}
 
 /** Sums up the transactions of all nodes. Returns undefined if there have been none. */
 function transactionsLine(reports: readonly NodeReport[]): string | undefined {
@@ -217,8 +232,8 @@ function printText({ named, all, health }: Inspection, terminal: Terminal, listA
   for (const line of table(verbose ? [...HEAD, ...VERBOSE_HEAD] : HEAD, rows, terminal.columns)) terminal.out(line)
   if (listed.length < all.length)
     terminal.out(`${count(all.length - listed.length, 'ready node')} not shown; use --all to list every node`)
-  const transactions = transactionsLine(all)
-  if (transactions !== undefined) for (const line of ['', transactions]) terminal.out(line)
+  const totals = [levelLine(all), transactionsLine(all)].filter(line => line !== undefined)
+  if (totals.length > 0) for (const line of ['', ...totals]) terminal.out(line)
   if (verbose) for (const line of ['', ...definitionList(LEGEND, terminal.columns)]) terminal.out(line)
 }
 

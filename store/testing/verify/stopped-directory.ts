@@ -16,7 +16,7 @@ import { levelStorage } from '../../start.ts'
 import { damaged } from '../../storage/checksum.ts'
 import type { StorageEngine } from '../../storage/engine.ts'
 import { BINARY, replicaRange, decodeExpiring, decodeIdentity, identityKey } from '../../storage/layout.ts'
-import { openDatabase, openEngine } from '../../storage/open.ts'
+import { checkLevel, openDatabase, openEngine } from '../../storage/open.ts'
 import { SegmentFiles } from '../../storage/segment-files.ts'
 import { replicaRecordsIn, type StoredPartition } from '../../storage/partition-loader.ts'
 
@@ -58,6 +58,7 @@ export class StoppedDirectory {
       const record = (await database.get(identityKey, BINARY)) as Uint8Array | undefined
       if (record === undefined) throw damaged(`${directory} has no identity`)
       const identity = decodeIdentity(record)
+      checkLevel(directory, identity)
       const segmentFiles = { open: (path: string) => new SegmentFiles(path), isPreferred: storage === levelStorage }
       const components = { database, clock: createSystemClock(), log: silentLog, segmentFiles }
       ;({ engine } = await openEngine(
