@@ -28,8 +28,8 @@ export const FULL_STOP_STEPS = `stop all nodes, install ${RELEASE_VERSION} on ev
 export function describeOtherVersion(connection: number): string {
   const release = connection < WIRE_VERSIONS.connection ? 'Coterie 0.1.0' : 'an unknown release of Coterie'
   const own = `${RELEASE_VERSION} (wire version ${WIRE_VERSIONS.connection})`
-  return `runs ${release} (wire version ${connection}), but this process runs ${own}: ${FULL_STOP_STEPS}`
+  return `runs ${release} (wire version ${connection}), but this process runs ${own}`
 }
 
-/** True if a message contains a result of `describeOtherVersion`. Advice about seeds or TLS would then mislead. */
+/** True if a message is about a peer of another wire version. Advice about seeds or TLS would then mislead. */
 export const mentionsOtherVersion = (message: string): boolean => message.includes(FULL_STOP_STEPS)

@@ -109,7 +109,7 @@ export interface LinkEvent {
    * address, such as "has an expired certificate".
    */
   readonly reason?: string
-  /** Set if the peer speaks another protocol version. Names both versions. */
+  /** Set if the peer speaks another protocol version. Names both versions, and the steps to upgrade. */
   readonly otherVersion?: string
   /**
    * True if one side did not accept the other's credentials, so that a retry will not help. `reason` has the details.

@@ -27,7 +27,7 @@ import {
 } from '../protocol/messages.ts'
 import { NOWHERE, type Position } from '../model/position.ts'
 import type { ResolvedOptions } from '../model/options.ts'
-import { WIRE_VERSIONS } from '../base/versions.ts'
+import { mentionsOtherVersion, WIRE_VERSIONS } from '../base/versions.ts'
 
 /** Maximum number of learned addresses, and of remembered offers. */
 const LEARNED_MAX = 64
@@ -137,6 +137,13 @@ export class JoinProtocol {
     return first === undefined ? '' : `; ${first.join(' ')}`
   }
 
+  /**
+   * Describes a known address that runs a build from before rolling upgrades. No other advice helps until it is gone.
+   */
+  get otherVersion(): string | undefined {
+    return [...this.#unusable].find(([, text]) => mentionsOtherVersion(text))?.join(' ')
+  }
+
   /** Called when a connection to the address opens. */
   reached(address: Address): void {
     this.#unusable.delete(address)
@@ -145,6 +152,8 @@ export class JoinProtocol {
 
   /** Called when a connection attempt fails. */
   failed(address: Address, reason: string | undefined): void {
+    // The process of another version may have been stopped. If not, `speaksOtherVersion` is called next.
+    if (mentionsOtherVersion(this.#unusable.get(address) ?? '')) this.#unusable.delete(address)
     if (reason !== undefined && this.#allAddresses.includes(address)) this.#connectErrors.set(address, reason)
     else this.#connectErrors.delete(address)
   }
@@ -214,11 +223,8 @@ export class JoinProtocol {
   advance(now: number, why?: () => string | undefined): MembershipError | undefined {
     if (now >= this.#deadlineMs) {
       const foreign = this.#clusterProbe.foreignCount === 0 ? '' : `; ${this.#clusterProbe.describe()}`
-      return new MembershipError(
-        'MEMBERSHIP_JOIN_TIMEOUT',
-        `Not admitted in time: ${why?.() ?? this.#reason}${foreign}${this.addressProblem}.`,
-        { definite: false }
-      )
+      const reason = this.otherVersion ?? `${why?.() ?? this.#reason}${foreign}${this.addressProblem}`
+      return new MembershipError('MEMBERSHIP_JOIN_TIMEOUT', `Not admitted in time: ${reason}.`, { definite: false })
     }
     if (now < this.#nextMs) return undefined
     const [offer] = this.#offers

@@ -198,6 +198,8 @@ export class PendingMember<State> {
 
   /** Describes what this process is waiting for. Undefined while it checks its seeds. */
   waitsFor(now: number): string | undefined {
+    const otherVersion = this.#joining?.otherVersion
+    if (otherVersion !== undefined) return `waiting for the other nodes to be upgraded: ${otherVersion}`
     const text = this.#restart?.waitsFor(now) ?? this.#vote?.waitsFor(now) ?? this.#joining?.waitsFor
     return text === undefined ? undefined : text + (this.#joining?.addressProblem ?? '')
   }

@@ -243,7 +243,8 @@ function report(
     node: printableLine(node ?? fromVariable ?? DEFAULT_ADDRESS)
   })
   const where = command === undefined ? 'coterie' : `coterie ${command.name}`
-  const text = error instanceof UsageError ? `${where}: ${error.message}` : formatError(error)
+  // A message for library users may end with the same advice.
+  const text = error instanceof UsageError ? `${where}: ${error.message}` : formatError(error).replace(`: ${next}`, '')
   // Only the frames of a stack trace get lines of their own. A newline in a message may come from a key or a name.
   for (const line of codeOf(error) === 'UNEXPECTED' ? text.split(/\n(?= {4}at )/) : [text]) {
     terminal.error(printableLine(line))

@@ -56,6 +56,10 @@ const DIAL_SLOT_MS = 250
 /** Interval between retries of the TCP connection within one attempt. */
 const DIAL_RETRY_MS = 400
 
+/** Version mismatches are logged again after this time, and only so many within it. */
+const MISMATCH_LOG_INTERVAL_MS = 60_000
+const MISMATCHES_LOGGED_MAX = 16
+
 const clientName = (connection: Connection): string => `client#${connection.id}`
 
 export interface PeersHost {
@@ -91,6 +95,7 @@ export class Peers implements ConnectionOwner {
   readonly #flushes = new FlushSchedule()
   readonly #migrations: Migrations
   #dialledSockets = 0
+  #mismatches = { logged: new Set<string>(), endMs: -Infinity }
   #closed = false
   /** During a graceful close: the connections whose peers are still reading their last responses. */
   readonly #lingering = new Set<Connection>()
@@ -476,10 +481,10 @@ export class Peers implements ConnectionOwner {
         { caller: connection.caller },
         `closed a connection that was not authenticated: ${end.reason}`
       )
-    } else if (end.isFailure)
+    } else if (end.isFailure && !(end.isOtherVersion && this.#wasMismatchLogged(connection, end)))
       this.#settings.log.warn(
         {
-          peer: connection.hello?.address ?? connection.dialled,
+          peer: connection.caller,
           reason: end.reason,
           next: end.isOtherVersion
             ? FULL_STOP_STEPS
@@ -496,6 +501,17 @@ export class Peers implements ConnectionOwner {
     if (link.deferred === connection) link.deferred = undefined
     if (link.dial === connection) this.#dialFailed(link, connection, end)
     this.#links.forgetIfUnused(link)
+  }
+
+  /** Both sides keep dialling each other, so the same version mismatch is logged only once per interval. */
+  #wasMismatchLogged({ dialled = '' }: Connection, { reason = '' }: ConnectionEnd): boolean {
+    const now = this.clock.now()
+    if (now >= this.#mismatches.endMs) this.#mismatches = { logged: new Set(), endMs: now + MISMATCH_LOG_INTERVAL_MS }
+    const { logged } = this.#mismatches
+    const key = `${dialled} ${reason}`
+    if (logged.has(key) || logged.size >= MISMATCHES_LOGGED_MAX) return true
+    logged.add(key)
+    return false
   }
 
   #dialFailed(link: Link, connection: Connection, end: ConnectionEnd): void {
@@ -522,7 +538,7 @@ export class Peers implements ConnectionOwner {
       kind,
       address: link.address,
       ...(reason === undefined ? {} : { reason }),
-      ...(end.isOtherVersion ? { otherVersion: end.reason! } : {}),
+      ...(end.isOtherVersion ? { otherVersion: `${end.reason!}: ${FULL_STOP_STEPS}` } : {}),
       ...(end.isDenied ? { isDenied: true } : {}),
       ...(connection.isToSelf ? { isSelf: true } : {})
     })

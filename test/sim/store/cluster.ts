@@ -14,6 +14,7 @@ import { type Packet, unpack } from '../../../store/peers/packets.ts'
 import type { NodeOptions } from '../../../store/node/options.ts'
 import type { NodeComponents } from '../../../store/node/plugins.ts'
 import type { DiskGauge } from '../../../store/partitions/disk-monitor.ts'
+import { type LevelRange, LEVELS } from '../../../store/protocol/levels.ts'
 import type { CrashOptions, SimulatedHost } from '../../../store/testing/world/host.ts'
 import { Simulation, type SimulationOptions } from '../../../store/testing/world/simulation.ts'
 import { BANK_COMMANDS } from './bank-commands.ts'
@@ -89,6 +90,8 @@ export class StoreCluster {
   readonly nodes = new Map<number, StoreNode>()
   /** Pending and finished starts, by index. Under faults, a start may fail or never finish. */
   readonly starts = new Map<number, Promise<void>>()
+  /** By index, the levels that a node offers from its next start on. The default is the levels of this release. */
+  readonly levels = new Map<number, LevelRange>()
   /** Called with every replica message before it is sent. */
   onMessage: (index: number, message: GroupMessage) => void = () => {}
   /** The nodes that the test expects to fail. Any other failure ends the simulation. */
@@ -156,6 +159,7 @@ export class StoreCluster {
       environment: overheard(environment, heard),
       bootId: host.bootId,
       commands: BANK_COMMANDS,
+      levels: this.levels.get(index) ?? LEVELS,
       diskGauge
     }
     const node: StoreNode = new StoreNode(
