@@ -187,7 +187,8 @@ export class JoinProtocol {
     // admitted.
     if (this.#deadlineMs === Infinity || this.#hasRequested || !addresses.every(known => this.#unusable.has(known)))
       return undefined
-    return new MembershipError('MEMBERSHIP_JOIN_REFUSED', `No known address ${wanted}${this.addressProblem}.`)
+    const problem = this.otherVersion === undefined ? this.addressProblem : `; ${this.otherVersion}`
+    return new MembershipError('MEMBERSHIP_JOIN_REFUSED', `No known address ${wanted}${problem}.`)
   }
 
   /**

@@ -335,6 +335,9 @@ export const ClientRequest = union({
 })
 export type ClientRequest = wire.Infer<typeof ClientRequest>
 
+/** The cluster level that introduced each kind of request (levels.ts). The kinds of the first level are not listed. */
+export const REQUEST_LEVELS: Readonly<Partial<Record<ClientRequest['kind'], number>>> = Object.freeze({})
+
 /** A node's view of the cluster: everything that a client needs to route requests. */
 export const ClusterView = object({
   clusterId: text,

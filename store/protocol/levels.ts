@@ -15,7 +15,6 @@
  */
 import { list, RELEASE_VERSION } from '../../membership/base/index.ts'
 import type { Member, Metadata } from '../../membership/model/index.ts'
-import type { ClientRequest } from './client-messages.ts'
 
 /** A range of cluster levels, inclusive. */
 export interface LevelRange {
@@ -30,9 +29,6 @@ export const FIRST_LEVEL = 1
 
 /** The levels that this release supports. */
 export const LEVELS: LevelRange = Object.freeze({ min: 1, max: 1 })
-
-/** The level that introduced each kind of request. The kinds of the first level are not listed. */
-export const REQUEST_LEVELS: Readonly<Partial<Record<ClientRequest['kind'], number>>> = Object.freeze({})
 
 /** The part of the controls (cluster-change.ts) that describes the level. */
 export interface ClusterLevel {

@@ -121,7 +121,7 @@ async function startAndCheck(storage: StorageFactory = levelStorage): Promise<st
 
 test('the directory is migrated once, and the migration is logged', async () => {
   const lines = await startAndCheck()
-  expect(lines.at(0)).toContain('from layout 2 to layout 4')
+  expect(lines.at(0)).toContain('from layout 2 to layout 5')
   expect(lines.at(-1)).toContain('migrated the data directory')
   expect(await segmentFiles()).not.toEqual([])
   expect(await startAndCheck()).toEqual([])

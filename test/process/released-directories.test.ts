@@ -1,7 +1,7 @@
 /**
  * Data directories that earlier releases wrote open whole, even if their processes were killed: every key has its
- * value, there are no other keys, and writes succeed. The fixtures are from commits 2848793 (layout 2) and 125a2c0
- * (layout 3).
+ * value, there are no other keys, and writes succeed. The fixtures are from commits 2848793 (layout 2), 125a2c0
+ * (layout 3) and 00df34b (layout 4).
  */
 import { execFile } from 'node:child_process'
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -16,7 +16,7 @@ import { connect } from '../../store/client/connect.ts'
 import { type CoterieNode, startNode } from '../../store/start.ts'
 import { contentsOf, RELEASED } from './released-contents.ts'
 
-const ARCHIVES = { 2: 'released-directories.tar.gz', 3: 'layout-3.tar.gz' }
+const ARCHIVES = { 2: 'released-directories.tar.gz', 3: 'layout-3.tar.gz', 4: 'layout-4.tar.gz' }
 
 let root: string
 let nodes: CoterieNode[]
@@ -44,7 +44,7 @@ async function freeAddress(): Promise<string> {
   return `127.0.0.1:${port}`
 }
 
-const ROWS = ([2, 3] as const).flatMap(layout =>
+const ROWS = ([2, 3, 4] as const).flatMap(layout =>
   RELEASED.map(cluster => [layout, cluster.nodes.join(), cluster] as const)
 )
 
@@ -73,6 +73,7 @@ test.each(ROWS)('layout %i: %s', async (layout, _name, cluster) => {
       start === 0 ? expected : [...expected, ['~', 'written by this build']]
     )
     expect(await client.getMany(expected.map(([key]) => key))).toEqual(expected.map(([, value]) => value))
+    expect(nodes[0]!.status().level).toBe(1)
     await client.put('~', 'written by this build')
     await client.close()
     await Promise.all(nodes.map(node => node.close()))

@@ -1,6 +1,8 @@
 /** Rules U2 to U7: nodes of two releases share a cluster, and its level rises only when an operator says so. */
 import { expect, test } from 'vitest'
 import { unfinishedUpgrade } from '../../../store/admin/upgrade-findings.ts'
+import { decodeAgreedState } from '../../../store/protocol/agreed-state.ts'
+import { requiredLevel } from '../../../store/protocol/levels.ts'
 import { NEW, OLD, UpgradingCluster } from './upgrading.ts'
 
 const findings = ({ nodes }: UpgradingCluster): string[] =>
@@ -91,8 +93,10 @@ test('an old node that missed the upgrade does not take part in a restart of the
   expect(await simulation.settle(Promise.all(starts))).toMatchObject([
     undefined,
     undefined,
-    { code: 'STORE_NOT_SUPPORTED', message: expect.stringContaining('requires level 2') }
+    { message: expect.stringContaining('requires level 2') }
   ])
+  const stored = simulation.disk(cluster.addressOf(2), 'data').content.get(Buffer.from('!membership!state'))!
+  expect(requiredLevel(decodeAgreedState(stored).controls), 'it has stored no state of the new level').toBe(1)
   expect(await simulation.settle(cluster.tryStart(2, NEW))).toBeUndefined()
   await simulation.run({ until: () => cluster.reportedLevels.every(level => level === 2), everyMs: 100 })
 })

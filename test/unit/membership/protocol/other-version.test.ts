@@ -7,6 +7,7 @@
  * gives up because of a certificate, or still reports it after it was replaced.
  */
 import { describe, expect, test } from 'vitest'
+import { describeOtherVersion, FULL_STOP_STEPS } from '../../../../membership/base/versions.ts'
 import type { ClusterId, MemberId } from '../../../../membership/model/configuration.ts'
 import { phiAccrual } from '../../../../membership/detection/phi-accrual.ts'
 import { gossip } from '../../../../membership/dissemination/gossip.ts'
@@ -17,7 +18,7 @@ import type { MembershipEffect } from '../../../../membership/protocol/effects.t
 import { makeMember } from '../../../../store/testing/plugins/members.ts'
 
 const [SEED, OTHER] = ['10.0.0.1:7000', '10.0.0.2:7000'] as const
-const TEXT = 'speaks version 9 of the connection protocol, not 4'
+const TEXT = `${describeOtherVersion(7)}: ${FULL_STOP_STEPS}`
 
 function start(kind: 'join' | 'found' | 'vote', seeds: readonly string[], timeoutMs = 60_000) {
   const options = resolveOptions({ clusterName: 'test', seeds, ...(kind === 'vote' ? { expect: 3 } : {}) })
@@ -80,14 +81,16 @@ describe('with peers of another version', () => {
       refusal(machine.apply(index * 50, { kind: 'tick' }))
     ).filter(Boolean)
     expect(refusals[0]).toMatchObject({
-      error: { code: 'MEMBERSHIP_JOIN_TIMEOUT', message: `Not admitted in time: no seed responded; ${SEED} ${TEXT}.` }
+      error: { code: 'MEMBERSHIP_JOIN_TIMEOUT', message: `Not admitted in time: ${SEED} ${TEXT}.` }
     })
   })
 
   test('a restarted process and a bootstrap voter keep waiting, and report why', () => {
     const returning = start('join', [SEED], Infinity)
     expect(returning.older(1, SEED)).toBeUndefined()
-    expect(returning.machine.waitsFor).toContain(TEXT)
+    expect(returning.machine.waitsFor).toBe(`waiting for the other nodes to be upgraded: ${SEED} ${TEXT}`)
+    returning.link(2, { kind: 'refused', address: SEED })
+    expect(returning.machine.waitsFor, 'the older process has stopped').not.toContain(TEXT)
     const voting = start('vote', [SEED])
     expect(voting.older(1, SEED)).toBeUndefined()
     expect(voting.machine.waitsFor).toContain(TEXT)

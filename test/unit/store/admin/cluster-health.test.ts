@@ -91,6 +91,9 @@ function up(
   const status = {
     storeId: name,
     address: addressOf(name),
+    version: '0.2.0',
+    levels: { min: 1, max: 1 },
+    level: 1,
     state: 'ready',
     membership: 'member',
     clusterId: 'cluster',
@@ -304,7 +307,10 @@ test('reports that no node responds, or that nodes disagree', () => {
   })
   const older = { node: addressOf('b'), error: { code: 'STORE_NOT_SUPPORTED', message: 'the node speaks version 3' } }
   expect(assessHealth([older], undefined).summary).toBe(`${addressOf('b')}: the node speaks version 3`)
-  expect(assessHealth([older, down('a')], undefined).summary).toBe(
+  expect(assessHealth([down('a'), older], undefined).findings).toMatchObject([
+    { message: `${addressOf('b')}: the node speaks version 3`, next: expect.stringMatching(/^stop all nodes/) }
+  ])
+  expect(assessHealth([down('b'), down('a')], undefined).summary).toBe(
     `No node responds at ${addressOf('b')} and ${addressOf('a')}`
   )
   const known = cluster(placed(3, 'abc'), 'abc')

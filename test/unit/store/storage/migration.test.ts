@@ -87,7 +87,7 @@ function expectUnchanged(host: EngineHost, kinds: readonly (keyof typeof ranges)
 
 async function expectMigrated(host: EngineHost): Promise<void> {
   const { identity, engine, partitions } = await host.simulation.settle(host.open())
-  expect(identity).toMatchObject({ version: 4, segments: host.place })
+  expect(identity).toMatchObject({ version: 5, segments: host.place })
   expectUnchanged(host, ['states', 'data', 'expiries', 'rebalanceStats'])
   expect(within(ranges.oldLogs, recordsOf(host))).toEqual([])
   expect(keyIndexProblem(recordsOf(host))).toBeUndefined()
@@ -153,7 +153,7 @@ describe.each(PLACES)('with segments in %s', place => {
         await expectMigrated(host)
       }
     }
-    expect([...versions]).toEqual([2, 4])
+    expect([...versions]).toEqual([2, 5])
   })
 
   test('the migration from layout 3 survives a fault after every write, and indexes what only the log has', async () => {
@@ -172,7 +172,7 @@ describe.each(PLACES)('with segments in %s', place => {
         expect(host.disk.content.get(indexKey(ONLY_IN_LOG))).toBeDefined()
       }
     }
-    expect([...versions].sort()).toEqual([3, 4])
+    expect([...versions].sort()).toEqual([3, 5])
   })
 })
 

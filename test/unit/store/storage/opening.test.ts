@@ -253,7 +253,7 @@ describe('a data directory', () => {
     })
   }
 
-  test.each([1, 5])('with layout version %i is not reported as damaged, and is not changed', async version => {
+  test.each([1, 6])('with layout version %i is not reported as damaged, and is not changed', async version => {
     const database = fresh()
     await opened(database)
     const before = decodeIdentity((await database.get(identityKey, BINARY)) as Uint8Array)
@@ -262,7 +262,7 @@ describe('a data directory', () => {
     await expect(opened(database)).rejects.toMatchObject({
       code: 'STORE_DIRECTORY_INVALID',
       message: expect.stringMatching(
-        `version ${version}, and this program uses version 4: .* empty directory`
+        `version ${version}, and this program uses version 5: .* empty directory`
       ) as string
     })
     expect(await database.get(identityKey, BINARY)).toEqual(other)
