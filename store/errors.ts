@@ -93,6 +93,10 @@ export const STORE_ERROR_CODES = Object.freeze([
   'COMMAND_UNKNOWN',
   /** A watch requested changes that are no longer in the log. A watch with `initial` recovers by itself. */
   'WATCH_TOO_OLD',
+  /** A snapshot could not be taken: its partitions could not be held at once in time, or a node has too many open. */
+  'SNAPSHOT_FAILED',
+  /** A node that had a part of the snapshot has stopped, restarted or released it. Take a new snapshot. */
+  'SNAPSHOT_LOST',
   /** Handled inside the client: the request went to a node that has no replica of the partition. */
   'NOT_OWNER',
   /** Handled inside the client: the node does not lead the partition. */

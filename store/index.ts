@@ -46,6 +46,7 @@ export type {
   TransactionIterator,
   TransactionRangeOptions
 } from './client/transactions/transaction.ts'
+export type { Snapshot, SnapshotOptions } from './client/snapshot/snapshot.ts'
 export { type VersionedEntry } from './client/versions.ts'
 export {
   type BatchOptions,

@@ -54,6 +54,11 @@ export function authorize(grants: Grants, request: GuardedRequest): MissingPermi
     case 'watchClose':
       return undefined
 
+    case 'snapshot':
+      return grants.anyKey()
+    case 'backupRead':
+      return grants.role('backup')
+    case 'snapshotRead':
     case 'read':
       return authorizeReads(grants, request.keys)
     case 'write':
@@ -62,6 +67,7 @@ export function authorize(grants: Grants, request: GuardedRequest): MissingPermi
     case 'validate':
     case 'reserve':
       return authorizeSteps(grants, request.steps)
+    case 'snapshotScan':
     case 'scan':
       return grants.range(request.scan.clears === undefined ? 'read' : 'write', request.scan)
     case 'watchOpen':

@@ -95,7 +95,7 @@ export class Attempts {
 
   /** Starts a call, or resumes it after a backoff, at the node that is most likely to serve it. */
   start(now: number, call: Call): void {
-    if (call.payload.kind === 'status') return this.#send(now, call, call.payload.address)
+    if (call.address !== undefined) return this.#sendToNode(now, call, call.address)
     if (!call.isFollowerRead) return this.#send(now, call, this.#first(call.partition))
     // The index is fixed when the read starts. Later responses to other calls do not raise it.
     call.after ??=
@@ -110,6 +110,19 @@ export class Attempts {
       call,
       replicas[Math.floor(this.#components.random.next() * replicas.length)] ?? this.#first(call.partition)
     )
+  }
+
+  #sendToNode(now: number, call: Call, address: Address): void {
+    if (call.payload.kind === 'snapshot' && !this.#router.isMember(address))
+      this.#pinLost(now, call, 'has left the cluster')
+    else this.#send(now, call, address)
+  }
+
+  /** Fails the request of a snapshot. Only the process that has the pin could serve it. */
+  #pinLost(now: number, call: Call, why: string): void {
+    call.attempt = undefined
+    const message = `the node at ${call.address}, which had a part of the snapshot, ${why}. Take a new snapshot`
+    this.#host.fail(now, call, call.error('SNAPSHOT_LOST', message))
   }
 
   #first(partition: number): Address | undefined {
@@ -146,9 +159,9 @@ export class Attempts {
   succeeded(attempt: Attempt, response: SuccessResponse): void {
     const { call } = attempt
     this.#attempts.delete(attempt.request)
-    if (response.kind === 'status') return
+    if (call.address !== undefined) return
     if (response.kind === 'page') this.#pageReceived(attempt, response.page)
-    else this.observePosition(call.partition, response.seq)
+    else if ('seq' in response) this.observePosition(call.partition, response.seq)
     if (response.kind === 'committed')
       for (const [index, partition] of response.partitions.entries())
         this.observePosition(partition, response.seqs[index]!)
@@ -174,6 +187,7 @@ export class Attempts {
 
   /** Records the node that served a partition: its leader, or a relay to a leader that this client cannot reach. */
   #rememberServer({ call, to, unreachable }: Attempt): void {
+    if (call.address !== undefined) return
     if (unreachable.length === 0) this.#router.learnLeader(call.partition, to)
     else this.#relays.remember(call.partition, to)
   }
@@ -255,6 +269,8 @@ export class Attempts {
       } else if (attempt.abandoned) {
         // There has been no connection since the request was sent, so it never left this process.
         if (attempt.mayTakeEffect) call.attemptsInDoubt--
+      } else if (kind === 'refused' && call.payload.kind === 'snapshot') {
+        this.#pinLost(now, call, 'has stopped')
       } else {
         this.#forgetServer(call.partition, address)
         this.#next(now, call)
@@ -278,7 +294,7 @@ export class Attempts {
 
   /** The nodes that may serve a call, best first. */
   #candidates(call: Call): Address[] {
-    if (call.payload.kind === 'status') return [call.payload.address]
+    if (call.address !== undefined) return [call.address]
     const known = this.#router.candidates(call.partition)
     return call.hints === undefined ? known : [...call.hints, ...known]
   }
@@ -299,7 +315,7 @@ export class Attempts {
     const request = this.#components.nextRequest()
     const mayTakeEffect = hasOperationId ? call.base >= 0 : payload.kind === 'status' && payload.change !== undefined
     const unreachable =
-      payload.kind === 'status'
+      call.address !== undefined
         ? []
         : this.#relays.unreachable(call.partition, call.hints).filter(address => address !== to)
     const attempt: Attempt = {
@@ -344,8 +360,8 @@ export class Attempts {
     else this.#send(now, call, to)
   }
 
-  #newRelay({ payload, partition, visited }: Call): Address | undefined {
-    return payload.kind === 'status'
+  #newRelay({ address, partition, visited }: Call): Address | undefined {
+    return address !== undefined
       ? undefined
       : this.#relays.choose(partition, visited ?? [], this.#components.random.next())
   }
@@ -421,7 +437,7 @@ export class Attempts {
         return this.#onExpired(now, call, to, response)
       case 'STORE_WRONG_CLUSTER':
         this.#router.forgetLeader(call.partition, to)
-        if (call.payload.kind === 'status') {
+        if (call.address !== undefined) {
           call.attempt = undefined
           return this.#host.fail(now, call, call.error(response.code, response.message))
         }
@@ -439,6 +455,8 @@ export class Attempts {
       case 'STORE_UNAUTHENTICATED':
       case 'STORE_FORBIDDEN':
       case 'COMMAND_UNKNOWN':
+      case 'SNAPSHOT_FAILED':
+      case 'SNAPSHOT_LOST':
         // Any other node would return the same error.
         call.attempt = undefined
         return this.#host.fail(now, call, call.error(response.code, response.message))

@@ -14,12 +14,17 @@ import type {
   NodeResponse,
   Operation,
   RelayRequest,
+  SnapshotRequest,
   TransactionStep
 } from '../protocol/client-messages.ts'
 import { StoreError, type StoreErrorCode } from '../errors.ts'
-import { isPageOf, type ScanSpec } from '../protocol/scan-messages.ts'
+import { compareKeys } from '../protocol/key-range.ts'
+import { isPageOf, NOT_COVERED, type ScanSpec } from '../protocol/scan-messages.ts'
 import { RESERVE_WAIT_MS_MAX } from '../protocol/transaction-parts.ts'
 import type { Consistency } from './options.ts'
+
+type WithoutHeader<Request> = Request extends unknown ? Omit<Request, 'request' | 'cluster' | 'expects'> : never
+export type SnapshotCallBody = WithoutHeader<SnapshotRequest>
 
 export type CallPayload =
   | {
@@ -47,6 +52,8 @@ export type CallPayload =
   | { readonly kind: 'scan'; readonly scan: ScanSpec }
   /** Finds the leader of a partition for a watch, with a linearizable read of no keys. */
   | { readonly kind: 'lookup' }
+  /** A request about one node's part of a snapshot. */
+  | { readonly kind: 'snapshot'; readonly address: Address; readonly body: SnapshotCallBody }
   /** Requests the status of one node. With `change`, the node applies that change first. */
   | {
       readonly kind: 'status'
@@ -92,7 +99,7 @@ const TRANSACTION_WAIT = Object.freeze({ stepMs: 4, msMax: 4000 })
 
 export class Call {
   readonly payload: CallPayload
-  /** -1 for a status request, which is about a node. */
+  /** -1 for a call that has an `address`. */
   readonly partition: number
   /** The size of its keys and values, for `bytesInFlightMax`. */
   readonly bytes: number
@@ -161,6 +168,12 @@ export class Call {
     this.deadline = deadline
     this.resolve = resolve
     this.reject = reject
+  }
+
+  /** The only node that can serve the call. Undefined for a call that is routed by its partition. */
+  get address(): Address | undefined {
+    const { payload } = this
+    return payload.kind === 'status' || payload.kind === 'snapshot' ? payload.address : undefined
   }
 
   /** True for a read that any replica may serve. */
@@ -270,6 +283,8 @@ export class Call {
         }
       case 'lookup':
         return { kind: 'read', request, cluster, partition, keys: [], ...relaying }
+      case 'snapshot':
+        return { ...payload.body, request, cluster, ...expecting }
       case 'status': {
         const { change, explain, survey } = payload
         const { drain, update, force, leave, configure } = change ?? {}
@@ -311,6 +326,8 @@ export class Call {
         return response.kind === 'values'
       case 'status':
         return response.kind === 'status'
+      case 'snapshot':
+        return isSnapshotResponse(response, this.payload.body)
     }
   }
 
@@ -332,5 +349,22 @@ export class Call {
       ? `the condition did not hold: the key ${failed.version === 0 ? 'had no value' : `had version ${failed.version}`}`
       : message
     return new StoreError('CONDITION_FAILED', text, { definite: true, failed })
+  }
+}
+
+function isSnapshotResponse(response: NodeResponse, body: SnapshotCallBody): boolean {
+  switch (body.kind) {
+    case 'snapshot':
+      return response.kind === 'snapshot'
+    case 'snapshotRead':
+      return response.kind === 'values' && response.values.length > 0 && response.values.length <= body.keys.length
+    case 'snapshotScan':
+      return (
+        response.kind === 'page' &&
+        isPageOf(response.page, body.scan, body.scan.partitions[0]!) &&
+        !response.page.logIndexes.includes(NOT_COVERED)
+      )
+    case 'backupRead':
+      return response.kind === 'backupPage' && (response.next === null || compareKeys(response.next, body.from) > 0)
   }
 }

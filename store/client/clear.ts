@@ -10,6 +10,7 @@
 import { StoreError } from '../errors.ts'
 import type { Operation } from '../protocol/client-messages.ts'
 import { type FetchOptions, PageFetcher, type ScanComponents } from './page-fetcher.ts'
+import { pagesFor } from './snapshot/snapshot.ts'
 import { MergedScan, SCAN_BYTES_MAX } from './scan.ts'
 
 /** Maximum number of keys in one write. */
@@ -42,7 +43,7 @@ class Clearing {
     this.#left = limit >= 0 ? limit : Infinity
     const { from, to } = this.#pages.range
     const clears = from.length === 0 && to === null && limit < 0 ? 'all' : 'range'
-    this.#scan = new MergedScan(this.#pages, { reverse, values: false, limit: this.#left, clears })
+    this.#scan = new MergedScan(pagesFor(components, options), { reverse, values: false, limit: this.#left, clears })
   }
 
   async run(): Promise<void> {

@@ -88,7 +88,10 @@ import {
 import { Runner } from './runner.ts'
 import { countKeys } from './count.ts'
 import { ClientIterator, type IteratorOptions } from './iterator.ts'
-import { PageFetcher, type ScanComponents } from './page-fetcher.ts'
+import type { ScanComponents } from './page-fetcher.ts'
+import { readFromSnapshot } from './snapshot/reads.ts'
+import { SnapshotQueue } from './snapshot/shared-snapshot.ts'
+import { ClientSnapshot, pagesFor, type Snapshot, type SnapshotOptions, snapshotOptions } from './snapshot/snapshot.ts'
 import {
   type BytesWatch,
   bytesWatch,
@@ -140,6 +143,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
   readonly #log: Log
   readonly #options: FilledSessionOptions
   readonly #batches: Batches
+  readonly #snapshots = new SnapshotQueue()
   #transport: Transport | undefined
   /** Aborted when the client starts to close. */
   #closing = new AbortController()
@@ -165,7 +169,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
       {
         encodings: { buffer: true },
         implicitSnapshots: false,
-        explicitSnapshots: false,
+        explicitSnapshots: true,
         has: true,
         permanence: true,
         signals: { iterators: true },
@@ -326,8 +330,8 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
    * Reads the value of a key. The read is linearizable unless you set `consistency`.
    * @returns the value, or undefined if the key does not exist
    * @throws {StoreError} STORE_DEADLINE_EXCEEDED; PARTITION_UNAVAILABLE, with the missing stores in `waitingFor`;
-   * STORE_OVERLOADED; STORE_ABORTED; STORE_CLOSED; STORE_INVALID_KEY; STORE_INVALID_OPTIONS; STORE_NOT_SUPPORTED for a
-   * snapshot
+   * STORE_OVERLOADED; STORE_ABORTED; STORE_CLOSED; STORE_INVALID_KEY; STORE_INVALID_OPTIONS; with a
+   * `snapshot`, SNAPSHOT_FAILED and SNAPSHOT_LOST
    * @throws {Error} LEVEL_INVALID_KEY for null and undefined; LEVEL_DATABASE_NOT_OPEN; LEVEL_DECODE_ERROR
    */
   override get(key: K): Promise<V | undefined>
@@ -338,7 +342,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
 
   /**
    * Reads the values of several keys. Each read is linearizable unless you set `consistency`, but together they are not
-   * a snapshot; use `transaction` for that.
+   * from one moment; pass a `snapshot` or use `transaction` for that.
    * @returns the values in the order of the keys, with undefined for a key that does not exist
    * @throws as `get`
    */
@@ -459,13 +463,29 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
     return TransactionRun.holdsBack(this, event, args[0]) || super.emit(event, ...args)
   }
 
+  /**
+   * Takes a snapshot: the state of all keys at one moment, with whole transactions. Pass it as the `snapshot` option of
+   * `get`, `getMany`, `has`, `hasMany`, `getEntry`, `getEntries`, `count`, `clear` or an iterator. It stays usable
+   * until you close it or the client.
+   *
+   * The snapshot has every write that was acknowledged before this call, and none that this client starts afterwards:
+   * such writes wait until it has been taken. Taking it delays all writes in the cluster by about one round trip,
+   * unless you limit it to a `tag`.
+   * @throws {StoreError} STORE_INVALID_OPTIONS. Reads throw the errors of {@link Snapshot.ready}, and SNAPSHOT_LOST if
+   * a node that has a part of the snapshot has stopped.
+   * @throws {Error} LEVEL_DATABASE_NOT_OPEN
+   */
+  override snapshot(options?: SnapshotOptions): Snapshot {
+    return super.snapshot(snapshotOptions(options)) as Snapshot
+  }
+
   // Ranges
 
   /**
    * Iterates over a range, ordered by the bytes of the keys. Select the range with `gt`, `gte`, `lt`, `lte` or
    * `prefix`.
    *
-   * The range is read in pages, and each page is linearizable. An iterator is not a snapshot: it returns every key that
+   * The range is read in pages, and each page is linearizable. Without a `snapshot`, an iterator returns every key that
    * exists from its start to its end exactly once, and may or may not see writes that happen meanwhile.
    *
    * @throws {StoreError} STORE_INVALID_OPTIONS. Reading from the iterator throws the errors of `get`.
@@ -497,13 +517,20 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
   /**
    * Counts the keys of a range without transferring them. The time grows with the number of keys; `limit` bounds it.
    *
-   * Like an iterator, a count is not a snapshot: keys that are written or deleted meanwhile may or may not be included.
+   * Without a `snapshot`, keys that are written or deleted meanwhile may or may not be included.
    *
    * @throws as `get`
    */
   async count<K2 = K>(options?: CountOptions<K2>): Promise<number> {
     const { prefix, limit, ...range } = encodeCountOptions(this, options)
-    return await countKeys(new PageFetcher(this.#scanComponents(), { ...range, encodedPrefix: prefix }), limit)
+    const { snapshot } = range
+    // A closed snapshot is reported first, as abstract-level does for other reads.
+    if (snapshot instanceof ClientSnapshot) snapshot.ref()
+    try {
+      return await countKeys(pagesFor(this.#scanComponents(), { ...range, encodedPrefix: prefix }), limit)
+    } finally {
+      if (snapshot instanceof ClientSnapshot) snapshot.unref()
+    }
   }
 
   /**
@@ -536,7 +563,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
   }
 
   /**
-   * Like `getEntry`, for several keys. The reads are not a snapshot.
+   * Like `getEntry`, for several keys. Without a `snapshot`, the reads are not from one moment.
    * @throws as `getMany`
    */
   async getEntries(keys: K[]): Promise<(VersionedEntry<V> | undefined)[]>
@@ -773,10 +800,13 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
 
   _get(key: Bytes, options?: ByteReadOptions & InRun): Promise<Buffer | undefined> {
     if (options?.[RUN] !== undefined) return options[RUN].read([key]).then(([value]) => value)
+    if (options?.snapshot != null) return this._getMany([key], options).then(([value]) => value)
     return readOne(this.#openRunner(), key, options)
   }
 
   _getMany(keys: readonly Bytes[], options?: ByteReadOptions & InRun): Promise<(Buffer | undefined)[]> {
+    if (options?.snapshot != null)
+      return readFromSnapshot(ClientSnapshot.sourceOf(options.snapshot, this.#openRunner()), keys, options)
     return options?.[RUN]?.read(keys) ?? readMany(this.#openRunner(), keys, options)
   }
 
@@ -829,8 +859,9 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
   _getSync(): never {
     return notSupported('synchronous reads')
   }
-  _snapshot(): never {
-    return notSupported('snapshots')
+
+  _snapshot(options: SnapshotOptions): Snapshot {
+    return new ClientSnapshot(this.#snapshots, this.#openRunner(), this.#options.deadlineMs, options)
   }
 
   _iterator(options: IteratorOptions & InRun): AbstractIterator<this, K, V> {

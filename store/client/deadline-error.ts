@@ -78,7 +78,7 @@ export function deadlineError(call: Call, context: DeadlineContext): StoreError 
   const last = lastError === undefined ? '' : `; the last response was: ${describeError(lastError)}`
   const fail = (why: string, waitingFor: readonly StoreId[] = []): StoreError =>
     call.error('STORE_DEADLINE_EXCEEDED', `${late}: ${why}${last}`, { waitingFor })
-  if (call.payload.kind === 'status') return nodeError(call.payload.address, context, fail)
+  if (call.address !== undefined) return nodeError(call.address, context, fail)
   if (lastError?.code === 'STORE_WRONG_CLUSTER') {
     return call.error(
       'STORE_WRONG_CLUSTER',

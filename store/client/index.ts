@@ -14,6 +14,7 @@ export type {
   TransactionIterator,
   TransactionRangeOptions
 } from './transactions/transaction.ts'
+export type { Snapshot, SnapshotOptions } from './snapshot/snapshot.ts'
 export { type VersionedEntry } from './versions.ts'
 export {
   type BatchOptions,

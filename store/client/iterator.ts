@@ -2,12 +2,14 @@
  * The abstract-level iterator of a client, on top of `MergedScan`. abstract-level derives the key and value iterators
  * from it.
  *
- * Each page is linearizable for the partitions that it covers, but an iterator is not a snapshot. It may or may not see
- * a write that is acknowledged while it is open, and it may see the later of two such writes without the earlier one.
+ * Each page is linearizable for the partitions that it covers, but an iterator is not a snapshot unless it is given
+ * one. It may or may not see a write that is acknowledged while it is open, and it may see the later of two such writes
+ * without the earlier one.
  */
 import { AbstractIterator } from '#abstract-level'
 import { StoreError } from '../errors.ts'
-import { type FetchOptions, PageFetcher, type ScanComponents } from './page-fetcher.ts'
+import type { FetchOptions, ScanComponents } from './page-fetcher.ts'
+import { pagesFor } from './snapshot/snapshot.ts'
 import { MergedScan } from './scan.ts'
 
 /** The options that abstract-level passes to `_iterator`, with encoded bounds. */
@@ -49,7 +51,7 @@ export class ClientIterator<Database, K, V> extends AbstractIterator<Database, K
    */
   #ensureScan(): MergedScan {
     const { reverse, values, limit } = this.#options
-    return (this.#scan ??= new MergedScan(new PageFetcher(this.#components(), this.#options), {
+    return (this.#scan ??= new MergedScan(pagesFor(this.#components(), this.#options), {
       reverse,
       values,
       limit: limit >= 0 ? limit : Infinity

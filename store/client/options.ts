@@ -8,6 +8,7 @@ import type {
   AbstractChainedBatch,
   AbstractChainedBatchDelOptions,
   AbstractChainedBatchPutOptions,
+  AbstractSnapshot,
   Transcoder,
   AbstractKeyIteratorOptions
 } from 'abstract-level'
@@ -157,6 +158,8 @@ export interface CountOptions<K = string> extends PageOptions<K> {
    * @default the database's `keyEncoding`
    */
   readonly keyEncoding?: AbstractKeyIteratorOptions<K>['keyEncoding']
+  /** Counts the keys in this snapshot. */
+  readonly snapshot?: AbstractSnapshot | undefined
   /** Aborts the count. */
   readonly signal?: AbortSignal | null | undefined
 }
@@ -440,9 +443,4 @@ export function callDeadlineMs(options: CallOptions | undefined, defaultMs: numb
 
 export const notSupported = (what: string): never => {
   throw new StoreError('STORE_NOT_SUPPORTED', `this client does not offer ${what}`)
-}
-
-/** @throws {StoreError} STORE_NOT_SUPPORTED */
-export function refuseSnapshot(options: { readonly snapshot?: unknown } | undefined): void {
-  if (options?.snapshot !== undefined) notSupported('reading from snapshots')
 }

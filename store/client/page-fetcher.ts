@@ -11,7 +11,7 @@ import { StoreError } from '../errors.ts'
 import { isEmpty, type KeyRange } from '../protocol/key-range.ts'
 import { NOT_COVERED, type Page, type ScanSpec } from '../protocol/scan-messages.ts'
 import type { Call, SuccessResponse } from './call.ts'
-import { callDeadlineMs, type CallOptions, refuseSnapshot } from './options.ts'
+import { callDeadlineMs, type CallOptions } from './options.ts'
 import { type RangeBounds, rangeOf } from './range.ts'
 import type { Runner } from './runner.ts'
 import { callSignal } from '../checks.ts'
@@ -52,10 +52,9 @@ export class PageFetcher implements Pages {
   readonly #deadlineMs: number
   readonly #ending: JointSignal
 
-  /** @throws {StoreError} STORE_INVALID_KEY for a bound; STORE_INVALID_OPTIONS; STORE_NOT_SUPPORTED for a snapshot */
+  /** @throws {StoreError} STORE_INVALID_KEY for a bound; STORE_INVALID_OPTIONS */
   constructor(components: ScanComponents, options: FetchOptions) {
     const { closing, deadlineMs } = components
-    refuseSnapshot(options)
     this.range = rangeOf(options)
     const signal = callSignal(options)
     this.#components = components

@@ -24,6 +24,9 @@ const BLOCKED_MS = 250
 /** Other messages may overtake a request of this size, so its check is sent separately, in the request's stream. */
 const LARGE_BYTES = 64 * 1024
 
+/** The requests of a snapshot get this many timeouts. They may be queued at low priority, and have no other node. */
+const SNAPSHOT_TIMEOUTS = 3
+
 export interface ProgressChecksComponents {
   readonly router: Router
   readonly health: NodeHealth
@@ -46,14 +49,15 @@ export class ProgressChecks {
 
   /** The timeout of a call's attempts, which includes the time to transfer a large request. */
   timeoutMsOf(call: Call): number {
+    if (call.payload.kind === 'snapshot') return SNAPSHOT_TIMEOUTS * this.#timeoutMs
     return this.#timeoutMs + Math.floor(call.bytes / SLOW_BYTES_PER_MS)
   }
 
   /** Starts or restarts the timeout of an attempt. */
   start(now: number, attempt: Attempt): void {
     attempt.timeoutAt = now + this.timeoutMsOf(attempt.call)
-    // Nodes do not track status requests.
-    attempt.progress = attempt.call.payload.kind === 'status' ? 'stalled' : 'unchecked'
+    // Nodes track only the requests for partitions.
+    attempt.progress = attempt.call.address !== undefined ? 'stalled' : 'unchecked'
     if (attempt.progress === 'stalled') return this.#wake(attempt, attempt.timeoutAt)
     const stepMs = this.#timeoutMs * CHECK_STEP
     this.#wake(attempt, Math.floor((attempt.timeoutAt - this.#timeoutMs / 2) / stepMs) * stepMs)
@@ -96,7 +100,7 @@ export class ProgressChecks {
 
   /** Tells the node that the response to an attempt is no longer needed. */
   cancel(attempt: Attempt): void {
-    if (attempt.call.payload.kind !== 'status' && !this.#components.health.needsConnecting(attempt.to))
+    if (attempt.call.address === undefined && !this.#components.health.needsConnecting(attempt.to))
       this.#toCancel.push(attempt)
   }
 

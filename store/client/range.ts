@@ -92,7 +92,18 @@ export function clearOptions<Options extends object>(db: KeyEncoder, options: Op
   return withEncodedPrefix(db, options)
 }
 
-const COUNT_NAMES = Object.freeze(['gt', 'gte', 'lt', 'lte', 'prefix', 'limit', 'keyEncoding', 'deadlineMs', 'signal'])
+const COUNT_NAMES = Object.freeze([
+  'gt',
+  'gte',
+  'lt',
+  'lte',
+  'prefix',
+  'limit',
+  'keyEncoding',
+  'deadlineMs',
+  'signal',
+  'snapshot'
+])
 
 /**
  * Validates the options of `count`, and converts its bounds and prefix to stored keys. The result selects only keys of

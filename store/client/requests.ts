@@ -14,7 +14,6 @@ import {
   type PutOptions,
   type ReadOptions,
   refuseMisspelt,
-  refuseSnapshot,
   ttlOf
 } from './options.ts'
 import type { Runner } from './runner.ts'
@@ -163,10 +162,9 @@ async function perform<Kind extends 'values' | 'written'>(
 
 /**
  * Builds the payload of a read. The fields are spelled out, because V8 is slow with objects that start with a spread.
- * @throws {StoreError} STORE_NOT_SUPPORTED for a snapshot; STORE_INVALID_OPTIONS
+ * @throws {StoreError} STORE_INVALID_OPTIONS
  */
 function readOf(keys: readonly Bytes[], options: ByteReadOptions | undefined): CallPayload & { kind: 'read' } {
-  refuseSnapshot(options)
   const consistency = callConsistency(options)
   const bytesMax = options?.[BYTES_MAX]
   if (bytesMax !== undefined) return { kind: 'read', consistency, keys, bytesMax }

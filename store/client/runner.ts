@@ -27,6 +27,7 @@ import { callSignal } from '../checks.ts'
 import type { Router } from './router.ts'
 import { SeedFinder } from './seed-finder.ts'
 import { Session, type SessionInput } from './session.ts'
+import { WriteGate } from './snapshot/write-gate.ts'
 import { WatchLinks } from './watch/links.ts'
 
 /** Maximum number of invalid messages that are logged. */
@@ -59,6 +60,8 @@ interface RefreshWaiter {
 
 export class Runner {
   readonly watches: WatchLinks
+  readonly writes: WriteGate
+  readonly random: Random
   readonly #transport: Transport
   readonly #clock: Clock
   readonly #log: Log
@@ -69,6 +72,7 @@ export class Runner {
   #cancelTimer: CancelTimer | undefined
   #timerAt = Infinity
   readonly #refreshWaiters = new Set<RefreshWaiter>()
+  readonly #timers = new Set<CancelTimer>()
   #invalidCount = 0
   #closed = false
 
@@ -82,6 +86,8 @@ export class Runner {
       { random: components.random, seenIndexes: components.seenIndexes ?? new Map<number, number>() },
       options
     )
+    this.random = components.random
+    this.writes = new WriteGate(this.#clock, options.deadlineMs, calls => this.#apply({ kind: 'submit', calls }))
     this.watches = this.#createWatchLinks()
     this.#transport.receive(CHANNELS.client, (message, remote) => this.#receive(message, remote.address))
     this.#seeds = new SeedFinder(new SeedList(options.seeds, components), components, {
@@ -125,6 +131,30 @@ export class Runner {
     return this.#session.router
   }
 
+  get clock(): Clock {
+    return this.#clock
+  }
+
+  /** Sets a timer that closing the runner cancels. */
+  setTimer(ms: number, fire: () => void): CancelTimer {
+    if (this.#closed) return () => {}
+    const cancel = (): void => {
+      this.#timers.delete(cancel)
+      cancelTimer()
+    }
+    const cancelTimer = this.#clock.setTimer(ms, () => {
+      this.#timers.delete(cancel)
+      fire()
+    })
+    this.#timers.add(cancel)
+    return cancel
+  }
+
+  /** Records a committed log index that the client has seen, for session reads. */
+  observePosition(partition: number, logIndex: number): void {
+    this.#session.observePosition(partition, logIndex)
+  }
+
   /**
    * Performs one call.
    * @param partition -1 for a request about a node
@@ -142,7 +172,7 @@ export class Runner {
       const signal = callSignal(options)
       const deadline = this.#clock.now() + deadlineMs
       if (signal === undefined) {
-        this.#apply({ kind: 'submit', calls: [new Call(payload, partition, bytes, deadline, resolve, reject)] })
+        this.writes.pass([new Call(payload, partition, bytes, deadline, resolve, reject)])
         return
       }
       const calls = [
@@ -162,7 +192,7 @@ export class Runner {
         )
       ]
       const unlisten = this.#abortOn(signal, calls)
-      this.#apply({ kind: 'submit', calls })
+      this.writes.pass(calls)
     })
   }
 
@@ -191,7 +221,7 @@ export class Runner {
         return new Call(payload, partition, bytes, deadline, settle, settle)
       })
       const unlisten = signal === undefined ? undefined : this.#abortOn(signal, calls)
-      this.#apply({ kind: 'submit', calls })
+      this.writes.pass(calls)
     })
   }
 
@@ -261,6 +291,7 @@ export class Runner {
     this.#closed = true
     this.#unlisten()
     this.#seeds.close()
+    for (const cancel of this.#timers) cancel()
     this.#cancelTimer?.()
     this.#giveUp(new StoreError('STORE_CLOSED', 'the client was closed'))
   }

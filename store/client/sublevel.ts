@@ -47,6 +47,7 @@ import type {
   TypeOfEncoding
 } from './options.ts'
 import { clearOptions, encodeCountOptions, storedKey, withEncodedPrefix } from './range.ts'
+import { type Snapshot, type SnapshotOptions, snapshotOptions } from './snapshot/snapshot.ts'
 import { TransactionRun } from './transactions/run.ts'
 import type { Transaction } from './transactions/transaction.ts'
 import { lengthOf, readEntries, readEntry, type VersionedEntry, writeEntries } from './versions.ts'
@@ -180,6 +181,11 @@ export interface SublevelMethods<K, V> {
    * @throws as `Client.transaction`
    */
   transaction<T>(body: (tx: Transaction<K, V>) => T | Promise<T>, options?: CallOptions): Promise<T>
+  /**
+   * Like the client's `snapshot`. Closing the sublevel closes the snapshot.
+   * @throws as `Client.snapshot`
+   */
+  snapshot(options?: SnapshotOptions): Snapshot
   /** Iterates over a range of this sublevel in key order. */
   iterator(): AbstractIterator<AbstractLevel<Format, K, V>, K, V>
   iterator<K2 = K, V2 = V>(
@@ -348,6 +354,10 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
 
   override async clear(options?: AbstractClearOptions<K>): Promise<void> {
     await super.clear(clearOptions(this, options))
+  }
+
+  override snapshot(options?: SnapshotOptions): Snapshot {
+    return super.snapshot(snapshotOptions(options)) as Snapshot
   }
 
   async count(options?: CountOptions<K>): Promise<number> {

@@ -3,11 +3,12 @@
  *
  * It uses `libsql`, which has the API of `better-sqlite3` and installs without a compiler.
  *
- * An iterator needs a snapshot while writes continue, so each iterator has its own connection with a read transaction.
+ * An iterator needs a snapshot while writes continue, so each iterator or explicit snapshot has its own connection with
+ * a read transaction.
  */
 import { mkdirSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel } from 'abstract-level'
+import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel, AbstractSnapshot } from 'abstract-level'
 import type { Database, StorageFactory } from '../../membership/index.ts'
 import type Sqlite from 'libsql'
 import { loadPeer } from './peer.ts'
@@ -15,12 +16,13 @@ import { loadPeer } from './peer.ts'
 type Connection = InstanceType<typeof Sqlite>
 type Entry = [key: Buffer, value: Buffer]
 type Range = AbstractIteratorOptions<Buffer, Buffer>
+type ReadOptions = { readonly snapshot?: SqliteSnapshot | null }
 type Operation =
   | { readonly type: 'put'; readonly key: Buffer; readonly value: Buffer }
   | { readonly type: 'del'; readonly key: Buffer }
 
-/** Keys and values are buffers, and `getSync` is supported. */
-const MANIFEST = { encodings: { buffer: true }, getSync: true }
+/** Keys and values are buffers, and `getSync` and explicit snapshots are supported. */
+const MANIFEST = { encodings: { buffer: true }, getSync: true, explicitSnapshots: true }
 const COMPARISONS = { gt: '>', gte: '>=', lt: '<', lte: '<=' } as const
 
 /** The SQL condition for a range, and the values of its placeholders. */
@@ -32,6 +34,24 @@ function conditionOf(range: Range): { readonly text: string; readonly keys: Buff
   }
 }
 
+/** The declared constructor takes no arguments, but the real constructor needs the snapshot's owner. */
+const Snapshot = AbstractSnapshot as unknown as new (options: object) => AbstractSnapshot
+
+class SqliteSnapshot extends Snapshot {
+  readonly reader: Connection
+  readonly #database: SqliteLevel
+
+  constructor(database: SqliteLevel, options: object) {
+    super(options)
+    this.#database = database
+    this.reader = database.takeReader()
+  }
+
+  async _close(): Promise<void> {
+    this.#database.returnReader(this.reader)
+  }
+}
+
 class SqliteIterator extends AbstractIterator<SqliteLevel, Buffer, Buffer> {
   readonly #reader: Connection
   #rest: Range
@@ -39,9 +59,7 @@ class SqliteIterator extends AbstractIterator<SqliteLevel, Buffer, Buffer> {
   constructor(database: SqliteLevel, range: Range) {
     super(database, range)
     this.#rest = range
-    this.#reader = database.takeReader()
-    // A transaction takes its snapshot at the first read.
-    this.#reader.exec('BEGIN; SELECT key FROM entries LIMIT 1')
+    this.#reader = (range as ReadOptions).snapshot?.reader ?? database.takeReader()
   }
 
   async _nextv(size: number): Promise<Entry[]> {
@@ -60,7 +78,7 @@ class SqliteIterator extends AbstractIterator<SqliteLevel, Buffer, Buffer> {
     return (await this._nextv(1))[0]
   }
   async _close(): Promise<void> {
-    this.db.returnReader(this.#reader)
+    if (this.#rest.snapshot == null) this.db.returnReader(this.#reader)
   }
 }
 
@@ -90,8 +108,12 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
     for (const connection of [this.#writer, ...this.#readers.splice(0)]) connection.close()
   }
 
+  /** Returns a connection in a read transaction. */
   takeReader(): Connection {
-    return this.#readers.pop() ?? new this.#Sqlite(this.#file)
+    const reader = this.#readers.pop() ?? new this.#Sqlite(this.#file)
+    // A transaction takes its snapshot at the first read.
+    reader.exec('BEGIN; SELECT key FROM entries LIMIT 1')
+    return reader
   }
 
   returnReader(reader: Connection): void {
@@ -99,17 +121,22 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
     this.#readers.push(reader)
   }
 
-  _getSync(key: Buffer): Buffer | undefined {
+  _getSync(key: Buffer, { snapshot }: ReadOptions): Buffer | undefined {
     return (
-      this.#writer.prepare('SELECT value FROM entries WHERE key = ?').raw().get([key]) as [Buffer] | undefined
+      (snapshot?.reader ?? this.#writer).prepare('SELECT value FROM entries WHERE key = ?').raw().get([key]) as
+        | [Buffer]
+        | undefined
     )?.[0]
   }
 
-  async _get(key: Buffer): Promise<Buffer | undefined> {
-    return this._getSync(key)
+  async _get(key: Buffer, options: ReadOptions): Promise<Buffer | undefined> {
+    return this._getSync(key, options)
   }
-  async _getMany(keys: Buffer[]): Promise<(Buffer | undefined)[]> {
-    return keys.map(key => this._getSync(key))
+  async _getMany(keys: Buffer[], options: ReadOptions): Promise<(Buffer | undefined)[]> {
+    return keys.map(key => this._getSync(key, options))
+  }
+  _snapshot(options: object): AbstractSnapshot {
+    return new SqliteSnapshot(this, options)
   }
   async _put(key: Buffer, value: Buffer, options: object): Promise<void> {
     await this._batch([{ type: 'put', key, value }], options)
@@ -134,6 +161,13 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   }
 
   async _clear(range: Range): Promise<void> {
+    if (range.snapshot != null) {
+      const keys = await this.keys<Buffer>({ ...range, keyEncoding: 'buffer' }).all()
+      return await this._batch(
+        keys.map(key => ({ type: 'del', key })),
+        {}
+      )
+    }
     const { text, keys } = conditionOf(range)
     const limit = `ORDER BY key ${range.reverse === true ? 'DESC' : 'ASC'} LIMIT ${range.limit ?? -1}`
     this.#writer.prepare(`DELETE FROM entries WHERE key IN (SELECT key FROM entries WHERE ${text} ${limit})`).run(keys)

@@ -13,7 +13,12 @@ import { StoreError } from '../errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { isWriteBundle, unpackWrites } from '../protocol/bundles.ts'
 import { checkBundledWrite, decodeRequest, requestNumberOf, type WriteRequest } from '../protocol/client-codec.ts'
-import { CLIENT_PROTOCOL_VERSION, type ClientRequest, REQUEST_LEVELS } from '../protocol/client-messages.ts'
+import {
+  CLIENT_PROTOCOL_VERSION,
+  type ClientRequest,
+  REQUEST_LEVELS,
+  type SnapshotRequest
+} from '../protocol/client-messages.ts'
 import { clusterNumber, describeCluster, NO_CLUSTER } from '../protocol/cluster-number.ts'
 import { featureRefusal } from '../protocol/levels.ts'
 import type { ReplicaErrorResponse } from '../replication/protocol/effects.ts'
@@ -23,6 +28,7 @@ import { type DataRequest, isResponse } from './client-relay.ts'
 import { DataHandler, type DataHandlerComponents, type DataHandlerOptions } from './data-handler.ts'
 import { Responder } from './responder.ts'
 import { serviceOf, type ServiceRouter } from './service-router.ts'
+import { SnapshotHandler } from './snapshot-handler.ts'
 import { type AgreedView, ViewHandler } from './view-handler.ts'
 import { WatchHandler } from './watch/handler.ts'
 
@@ -72,6 +78,8 @@ export class ClientHandler {
     )
     const admin = new AdminHandler(components.admin, responder, log)
     const data = this.#ifMember<DataRequest>(this.data.handle.bind(this.data))
+    const snapshots = new SnapshotHandler(components.host.snapshots, responder, log)
+    const snapshot = this.#ifMember<SnapshotRequest>(snapshots.handle.bind(snapshots))
     const { control } = this.data
     this.#routes = {
       // Data
@@ -83,6 +91,10 @@ export class ClientHandler {
       reserve: data,
       twoPhase: data,
       scan: data,
+      snapshot,
+      snapshotRead: snapshot,
+      snapshotScan: snapshot,
+      backupRead: snapshot,
       check: this.#ifMember(control.check.bind(control)),
       cancel: control.cancel.bind(control),
       view: this.#ifMember(this.#sendView.bind(this)),

@@ -35,6 +35,8 @@ export function responseBytes(response: ReplicaResponse): number {
       return sum(response.values)
     case 'page':
       return response.page.bytes.length + 2 * response.page.lengths.length
+    case 'backupPage':
+      return response.page.records.length + response.page.fingerprints.length
     default:
       return 0
   }

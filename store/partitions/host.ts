@@ -36,6 +36,7 @@ import { LeaderVerifier } from './leader-verifier.ts'
 import { PartitionSet } from './partition-set.ts'
 import { ScanServer } from './scan-server.ts'
 import { SlowNodeDetector } from './slow-node-detector.ts'
+import { SnapshotServer } from './snapshots/snapshot-server.ts'
 import type { DiskGauge } from './disk-monitor.ts'
 import { SpaceManager } from './space-manager.ts'
 import { TickSchedule } from './tick-schedule.ts'
@@ -134,6 +135,8 @@ export class PartitionHost {
   readonly slow: SlowNodeDetector
   /** Serves scans, which span partitions. */
   readonly scans: ScanServer
+  /** Holds and pins partitions for snapshots, and serves reads from the pins. */
+  readonly snapshots: SnapshotServer
   /** Verifies for watches and progress checks that this node leads a partition. */
   readonly verifier: LeaderVerifier
   /** The pending requests whose clients have given up. The data handler adds and removes them. */
@@ -322,6 +325,20 @@ export class PartitionHost {
       respond: (ticket, partition, response) => {
         this.#respond(ticket, partition, response)
       }
+    })
+    this.snapshots = new SnapshotServer({
+      clock,
+      random,
+      replicas: this.#replicas,
+      pins: components.engine.pins,
+      verifier: this.verifier,
+      resume: partition => this.#resume(partition),
+      sync: done => {
+        this.#writer.persist(0, [], done)
+        this.#schedule()
+      },
+      runOnDisk: work => this.#diskTasks.run(work),
+      responseCount: () => this.#responseCount
     })
     for (const [partition, stored] of components.partitions) this.#create(partition, stored)
   }
@@ -716,6 +733,7 @@ export class PartitionHost {
     this.#crashDetector.stop()
     this.slow.stop()
     this.scans.stop()
+    this.snapshots.stop()
     this.space.stop()
     this.#checkHandOver?.()
     for (const cancel of this.#wakes) cancel()

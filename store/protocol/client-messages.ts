@@ -17,10 +17,12 @@ import { MembershipError, wire } from '../../membership/base/index.ts'
 import { checkMetadata, type Metadata, type StoreId } from '../../membership/model/index.ts'
 import { STORE_ERROR_CODES, type StoreErrorCode } from '../errors.ts'
 import { ClusterChange } from './cluster-change.ts'
+import { BackupFilter, BackupPage } from './backup-page.ts'
 import { NO_CLUSTER } from './cluster-number.ts'
 import { ForceOrder } from './force-order.ts'
 import { FORMAT_VERSIONS } from './versions.ts'
 import { bound, Page, ScanSpec } from './scan-messages.ts'
+import { snapshotId, SnapshotResult, SnapshotStep } from './snapshot-messages.ts'
 import { WIRE_LIMITS } from './wire-limits.ts'
 
 export const CLIENT_PROTOCOL_VERSION: number = FORMAT_VERSIONS.client
@@ -229,6 +231,10 @@ const timed = {
 /** The numbers of earlier requests on the same connection. */
 const requestNumbers = list(natural(), WIRE_LIMITS.listedRequestsMax)
 
+const toPin = { ...inCluster, ...expecting, pin: snapshotId }
+const pinnedKeys = refine(list(key, WIRE_LIMITS.keysPerReadMax), keys => keys.length > 0, 'a read has no keys')
+const pinnedScan = refine(ScanSpec, ({ partitions }) => partitions.length > 0, 'a scan has no partitions')
+
 export const ClientRequest = union({
   /** Requests the node's view of the cluster. */
   view: object({
@@ -308,6 +314,18 @@ export const ClientRequest = union({
     'the partitions of a scan must include its anchor'
   ),
 
+  /** A step of taking, renewing or closing a snapshot. The response is `snapshot`, and has no keys or values. */
+  snapshot: object({ ...inCluster, step: SnapshotStep }),
+  /** Like `read`, from a pin. The keys may be in any of its partitions, and the response's `seq` is 0. */
+  snapshotRead: object({ ...toPin, keys: pinnedKeys, keysOnly: flag }),
+  /** Like `scan`, from a pin. The page covers all listed partitions. */
+  snapshotScan: object({ ...toPin, scan: pinnedScan }),
+  /**
+   * Reads the items of the partition `of` from a pin, starting at the key `from`, at low priority and with internal
+   * records. The response is `backupPage`.
+   */
+  backupRead: object({ ...toPin, of: partition, from: bound, filter: BackupFilter }),
+
   /** Asks whether the node is working on earlier requests. It responds with `progress` within about `waitMs`. */
   check: object({ ...inCluster, requests: requestNumbers, waitMs: natural(WIRE_LIMITS.relayWaitMsMax) }),
   /** Tells the node to drop earlier requests if they have had no effect yet. Each gets STORE_ABORTED. */
@@ -337,6 +355,11 @@ export type ClientRequest = wire.Infer<typeof ClientRequest>
 
 /** The cluster level that introduced each kind of request (levels.ts). The kinds of the first level are not listed. */
 export const REQUEST_LEVELS: Readonly<Partial<Record<ClientRequest['kind'], number>>> = Object.freeze({})
+
+export type SnapshotRequest = Extract<
+  ClientRequest,
+  { readonly kind: 'snapshot' | 'snapshotRead' | 'snapshotScan' | 'backupRead' }
+>
 
 /** A node's view of the cluster: everything that a client needs to route requests. */
 export const ClusterView = object({
@@ -399,6 +422,9 @@ export const NodeResponse = union({
   /** The result of a command. Its changes are committed at the log index `seq`. */
   ran: object({ ...header, outcome: commandOutcome, seq }),
   page: object({ ...header, page: Page }),
+  snapshot: object({ ...header, result: SnapshotResult }),
+  /** `next` is the `from` of the next page, or null at the end of the partition. */
+  backupPage: object({ ...header, page: BackupPage, next: nullable(bound) }),
   /** The response to a check. A request has stalled if the node does not have it, or may have lost its partition. */
   progress: object({ ...header, working: requestNumbers, stalled: requestNumbers }),
   /**

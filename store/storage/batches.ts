@@ -3,6 +3,7 @@
  *
  * Owns: the iterators that it opens, each of which is closed when its read finishes.
  */
+import type { AbstractSnapshot } from 'abstract-level'
 import type { Clock, Database } from '../../membership/environment/index.ts'
 import { isBusy, retryTransient } from './disk-errors.ts'
 import { BINARY } from './layout.ts'
@@ -16,6 +17,7 @@ export interface ReadBounds {
   readonly values?: boolean
   /** Whether to keep the blocks that are read in LevelDB's cache. */
   readonly fillCache?: boolean
+  readonly snapshot?: AbstractSnapshot
 }
 export type DatabaseRecord = [key: Uint8Array, value: Uint8Array]
 

@@ -23,6 +23,7 @@ import { saltOf } from './frames.ts'
 import { Journal } from './journal.ts'
 import { BINARY, checkpointKey, chunkKey, decodeNumbers, ranges } from './layout.ts'
 import type { LogEntryId } from './log-index.ts'
+import { Pins } from './pins.ts'
 import { StoreReader } from './reader.ts'
 import { segmentBytesFor, type CollectionContext } from './retention.ts'
 import { SegmentReader } from './segment-reader.ts'
@@ -78,6 +79,7 @@ export class StorageEngine {
   readonly journal: Journal
   readonly reader: StoreReader
   readonly deleter: Deleter
+  readonly pins: Pins
   readonly #components: EngineComponents
   readonly #options: EngineOptions
   readonly #index: StoreIndex
@@ -113,6 +115,15 @@ export class StorageEngine {
       backpressure: () => (index.isBacklogged ? index.checkpoint() : undefined)
     })
     this.deleter = new Deleter({ database, clock, index, journal: this.journal, compactor })
+    this.pins = new Pins({
+      database,
+      index,
+      segments: this.#values,
+      clock,
+      hasPointers: segments.valueBytesMin !== Infinity,
+      remove: segment => this.#remove(segment),
+      run: work => this.#run(work)
+    })
     this.#collector = new Collector({
       store: segments,
       index,
@@ -150,7 +161,16 @@ export class StorageEngine {
       const compactor = new Compactor(database)
       const { valueBytesMin } = segments
       const index = new StoreIndex(
-        { database, clock, batches, segments: table, compactor, valueBytesMin, syncLog: () => wal.sync() },
+        {
+          database,
+          clock,
+          batches,
+          segments: table,
+          compactor,
+          valueBytesMin,
+          syncLog: () => wal.sync(),
+          beforeWrite: (changes, read) => engine?.pins.beforeWrite(changes, read)
+        },
         checkpoint
       )
       const wal: Wal = await Wal.recover(
@@ -225,6 +245,7 @@ export class StorageEngine {
    */
   limitGarbage(roomBytes: number): void {
     this.#roomBytes = roomBytes
+    this.pins.checkDisk(roomBytes === 0)
   }
 
   /** Resolves when everything in the log is durable in the database. */
@@ -249,6 +270,7 @@ export class StorageEngine {
     const bytes = this.#writtenBytes
     if (this.reader.chunks > this.#sent.chunks) this.#sent = { chunks: this.reader.chunks, at: now }
     this.#measured = { at: now, bytes, isBusy: ((bytes - before) / (now - at)) * 1000 > BUSY_BYTES_PER_SECOND }
+    this.pins.checkDisk(this.#roomBytes === 0)
     if (this.#isCollecting) return
     this.#isCollecting = true
     this.#run(
@@ -277,6 +299,7 @@ export class StorageEngine {
 
   async #remove(segment: number): Promise<void> {
     const { segments, clock } = this.#components
+    if (this.pins.keeps(segment)) return
     await this.#values.drain()
     await segments.remove(segment)
     if (segments.valueBytesMin !== Infinity) return
@@ -301,6 +324,7 @@ export class StorageEngine {
     this.#host = undefined
     this.reader.stop()
     this.deleter.stop()
+    this.pins.stop()
     this.#collector.stop()
     this.#compactor.stop()
     await Promise.all(this.#background)

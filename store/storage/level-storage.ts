@@ -139,7 +139,9 @@ async function isLocked(directory: string): Promise<boolean> {
   return false
 }
 
-const defineStoreLevel = (): HookedLevel =>
+type LevelConstructor = new (...parameters: ConstructorParameters<HookedLevel>) => object
+
+const defineStoreLevel = (): LevelConstructor =>
   class StoreLevel extends loadLevel() {
     readonly #clock = createRealClock()
 
@@ -174,7 +176,7 @@ const defineStoreLevel = (): HookedLevel =>
     }
   }
 
-let StoreLevel: HookedLevel | undefined
+let StoreLevel: LevelConstructor | undefined
 
 /**
  * Resolves a directory to its real path, which stays valid if the working directory changes. LevelDB detects a second

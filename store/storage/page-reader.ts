@@ -10,17 +10,15 @@
  *
  * Owns the iterators that it opens. Each is closed before the page is returned.
  */
-import type { Clock, Database } from '../../membership/environment/index.ts'
+import type { Clock } from '../../membership/environment/index.ts'
 import { copyBytes } from '../log/byte-writer.ts'
-import type { UnappliedChange } from '../log/unapplied-changes.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
 import { after, before, compareKeys, isEmpty, isWithin, type KeyRange, rest, upTo } from '../protocol/key-range.ts'
 import type { Page, ScanSpec } from '../protocol/scan-messages.ts'
-import { type DatabaseRecord, type KeyBounds, pagesOf, type ReadBounds } from './batches.ts'
+import type { DatabaseRecord, KeyBounds, ReadBounds } from './batches.ts'
 import { damaged } from './checksum.ts'
 import { decodeIndexRecord, recordBytesMax } from './key-index.ts'
 import {
-  BINARY,
   replicaOf,
   replicaRange,
   dataKey,
@@ -34,6 +32,7 @@ import {
   userKeyOfIndex
 } from './layout.ts'
 import { ReadCost } from './read-cost.ts'
+import type { RecordSource } from './record-source.ts'
 import { readOf, type SegmentRead, type SegmentReader } from './segment-reader.ts'
 import type { StoreIndex } from './store-index.ts'
 
@@ -50,18 +49,27 @@ const LOOKUP_BYTES_MAX = 4 * 1024 * 1024
 /** Up to this many small records are read on the event loop while that is fast. A thread would cost more. */
 const SYNC_LOOKUPS_MAX = 64
 
+/** A change that the database may lack. A null value is a deletion. */
+export interface PageChange {
+  readonly key: Uint8Array
+  readonly seq: number
+  readonly value: DataRecord['value'] | null
+  readonly expires?: number | undefined
+}
+
 /** The replicas that a page covers, as they are when the read starts. */
 export interface PageSource {
   readonly partitions: readonly number[]
   /** Indexed by partition: the ID of the replica's data. Undefined for partitions that are not covered. */
   readonly dataIds: readonly (number | undefined)[]
   /** The unapplied changes within the range, for the partitions that have any. */
-  readonly unapplied: readonly { readonly partition: number; readonly changes: readonly UnappliedChange[] }[]
+  readonly unapplied: readonly { readonly partition: number; readonly changes: readonly PageChange[] }[]
   /** Converts the partition time at which a value expires to its remaining TTL. */
   readonly remainingMs: (partition: number, expires: number) => number
 }
 
 export type PageRequest = Omit<ScanSpec, 'partitions'>
+type MemtableView = Pick<StoreIndex, 'readStable' | 'isBuffering' | 'bufferedChanges'>
 export type PageContents = Omit<Page, 'logIndexes'>
 
 /** A key of a covered replica. `stored` is null for a deletion, and undefined until the data record has been read. */
@@ -89,15 +97,15 @@ interface Selection extends Pick<Page, 'next' | 'nextBytes'> {
 }
 
 export class PageReader {
-  readonly #database: Database
-  readonly #index: StoreIndex
+  readonly #records: RecordSource
+  readonly #index: MemtableView
   readonly #segments: SegmentReader
   readonly #clock: Clock
   readonly #cost = new ReadCost()
 
-  constructor(database: Database, index: StoreIndex, segments: SegmentReader, clock: Clock) {
+  constructor(records: RecordSource, index: MemtableView, segments: SegmentReader, clock: Clock) {
     this.#clock = clock
-    this.#database = database
+    this.#records = records
     this.#index = index
     this.#segments = segments
   }
@@ -223,7 +231,7 @@ export class PageReader {
   ): Promise<{ count: number; last: Uint8Array | undefined; isCut: boolean }> {
     let [count, bytes] = [0, 0]
     let last: Uint8Array | undefined
-    for await (const records of pagesOf(this.#database, options, bytesMax)) {
+    for await (const records of this.#records.pages(options, bytesMax)) {
       for (const record of records) {
         visit(record)
         bytes += record[0].length + ((record[1] as Uint8Array | undefined)?.length ?? 0)
@@ -266,8 +274,7 @@ export class PageReader {
     const keys = missing.map(({ key, partition }) => dataKey(partition, dataIds[partition]!, key))
     const isSmall = keys.length <= SYNC_LOOKUPS_MAX && missing.every(({ sizeClass }) => sizeClass === 0)
     const records = isSmall ? this.#getWhileFast(keys) : []
-    if (records.length < keys.length)
-      records.push(...(await this.#database.getMany<Uint8Array, Uint8Array>(keys.slice(records.length), BINARY)))
+    if (records.length < keys.length) records.push(...(await this.#records.getMany(keys.slice(records.length))))
     missing.forEach((item, index) => {
       const record = records[index]
       if (record === undefined)
@@ -279,9 +286,10 @@ export class PageReader {
   /** Reads the first records on the event loop, until reads turn out to be slow (read-cost.ts). */
   #getWhileFast(keys: readonly Uint8Array[]): (Uint8Array | undefined)[] {
     const records: (Uint8Array | undefined)[] = []
-    if ((this.#database.supports as { getSync?: boolean }).getSync !== true) return records
+    const { getSync } = this.#records
+    if (getSync === undefined) return records
     for (let now = this.#clock.now(); records.length < keys.length && this.#cost.isFast(now); ) {
-      records.push(this.#database.getSync<Uint8Array, Uint8Array>(keys[records.length]!, BINARY))
+      records.push(getSync(keys[records.length]!))
       const before = now
       now = this.#clock.now()
       this.#cost.record(now, now - before)

@@ -26,6 +26,7 @@ import {
 } from './layout.ts'
 import { LogReader } from './log-reader.ts'
 import { PageReader } from './page-reader.ts'
+import { recordsOf } from './record-source.ts'
 import { readOf, type SegmentRead, type SegmentReader } from './segment-reader.ts'
 import type { StoreIndex } from './store-index.ts'
 
@@ -59,7 +60,7 @@ export class StoreReader {
     this.#index = index
     this.#segments = segments
     this.#keys = new KeyReader(database, index, segments)
-    this.pages = new PageReader(database, index, segments, clock)
+    this.pages = new PageReader(recordsOf(database), index, segments, clock)
     this.logs = new LogReader(database, index, segments)
   }
 

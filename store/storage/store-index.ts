@@ -70,6 +70,8 @@ export interface StoreIndexComponents {
   readonly valueBytesMin: number
   /** Makes every applied frame durable. */
   readonly syncLog: () => Promise<void>
+  /** Called before each batch, which waits for the result. */
+  readonly beforeWrite: (changes: readonly DatabaseChange[], read: DatabaseUpdate['read']) => Promise<void> | undefined
 }
 
 /** One atomic update of the database. */
@@ -346,6 +348,7 @@ export class StoreIndex {
     )
     changes.push([batchKey(number), encodeRecord(batchKey(number), null)])
     for (const old of expired) changes.push([batchKey(old), null])
+    await this.#components.beforeWrite(changes, keys => this.#read(keys))
     await earlierReads
     await writeBatch(database, clock, changes, true)
   }

@@ -94,6 +94,11 @@ export class Expiry implements LeaderModule {
     return this.#base + Math.floor(now - this.#since)
   }
 
+  /** The partition time at this monotonic time. */
+  timeAt(now: number): number {
+    return this.#time(now)
+  }
+
   /** The remaining TTL of a value that expires at this partition time. */
   remainingMs(expires: number, now = this.#state.now): number {
     return remainingMs(expires, this.#time(now))

@@ -31,6 +31,7 @@ import type { ReplicaSlot } from '../transfer/replica-slot.ts'
 import { Conditions } from './conditions.ts'
 import { Expiry } from './expiry.ts'
 import { Followers } from './followers.ts'
+import { LeaderHold } from './hold.ts'
 import { CommandReads } from './command-reads.ts'
 import { LeadershipCheck } from './leadership-check.ts'
 import { Candidacy } from './candidacy.ts'
@@ -53,6 +54,7 @@ export class Leader implements Term {
   readonly reads: Reads
   readonly expiry: Expiry
   readonly locks: LockTable
+  readonly hold = new LeaderHold()
   readonly #state: ReplicaState
   readonly #disk: ReplicaDisk
   readonly #out: EffectQueue
@@ -149,6 +151,9 @@ export class Leader implements Term {
   }
   get settledEpoch(): number {
     return this.handover.settledEpoch
+  }
+  get transactions(): Pick<Transactions, 'preparedParts' | 'decidedParts'> {
+    return this.#transactions
   }
   get view(): PartitionView {
     return this.#state.view!
@@ -492,7 +497,8 @@ export class Leader implements Term {
   progress(now: number): void {
     if (this.#isElecting) return
     const { data } = this
-    const committed = data.commit < data.log.last ? Math.min(this.members.committed(), data.log.last) : data.commit
+    const mayCommit = data.commit < data.log.last && !this.hold.stopsCommits
+    const committed = mayCommit ? Math.min(this.members.committed(), data.log.last) : data.commit
     if (committed > data.commit && committed >= this.#firstOwnIndex && !this.lease.waits(now)) {
       const from = data.commit + 1
       data.advanceCommit(committed)
@@ -507,7 +513,7 @@ export class Leader implements Term {
       this.handover.committed(now)
     }
     if (this.#confirmedEpoch < this.#firstEpoch && data.commit >= this.#firstOwnIndex) this.#onFirstCommit(now)
-    this.handover.progress(now)
+    if (!this.hold.stopsHandover) this.handover.progress(now)
   }
 
   /**

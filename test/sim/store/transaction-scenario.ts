@@ -1,7 +1,7 @@
 /**
- * One random run of transactions, from one seed. Transactions, batches, puts, gets, scans, commands, watches and expiry
- * share twelve keys, under the faults of the store's scenario (faults.ts). In addition, clients die, and leaders crash
- * just as they log a prepare, a decision or a finish.
+ * One random run of transactions, from one seed. Transactions, batches, puts, gets, scans, snapshots, commands, watches
+ * and expiry share twelve keys, under the faults of the store's scenario (faults.ts). In addition, clients die, and
+ * leaders crash just as they log a prepare, a decision or a finish.
  *
  * Every result is judged against the true state (transaction-workload.ts). Once the faults have healed, every kind of
  * call must succeed, and no lock or record may be left.
@@ -27,6 +27,7 @@ export interface TransactionScenarioResult {
   readonly failedIndefinite: number
   /** The number of transactions that committed in several partitions. */
   readonly transactions: number
+  readonly snapshotReads: number
 }
 
 const WORKERS_PER_CLIENT = 2
@@ -102,6 +103,7 @@ class TransactionScenario {
     const watching = this.#guard(watch.run())
     const working = this.#work(client)
     const chases = this.#chaseDecisions(client)
+    const snapshots = this.#takeSnapshots()
     const mortals = [this.#startClient(), this.#startClient()]
     if (random.chance(0.6)) {
       const some = (): number => random.next() * 0.05
@@ -122,7 +124,7 @@ class TransactionScenario {
     this.#faults.heal()
     await simulation.runFor(2000)
     this.#isStopped = true
-    await simulation.settle(Promise.all([working, ...chases, ...mortals.map(({ done }) => done)]))
+    await simulation.settle(Promise.all([working, snapshots, ...chases, ...mortals.map(({ done }) => done)]))
     await simulation.run({ untilMs: simulation.nowMs + 120_000, until: () => victims.busy.size === 0, everyMs: 100 })
     await cluster.rest()
     if (victims.unexpected !== undefined) throw victims.unexpected
@@ -142,7 +144,8 @@ class TransactionScenario {
       operations: this.#workload.count('ok'),
       failedDefinite: this.#workload.count('failed'),
       failedIndefinite: this.#workload.count('unknown'),
-      transactions: this.#truth.decisions
+      transactions: this.#truth.decisions,
+      snapshotReads: this.#workload.snapshotReads
     }
   }
 
@@ -177,6 +180,19 @@ class TransactionScenario {
     return chases
   }
 
+  /** Uses a client without writes, because those would wait for the snapshots. */
+  #takeSnapshots(): Promise<unknown> {
+    const { clock, random } = this.#cluster.simulation
+    const client = this.#cluster.client(3000)
+    const take = async (): Promise<void> => {
+      while (!this.#isStopped) {
+        await this.#workload.step(client, 'snapshot')
+        await new Promise<void>(resolve => clock.setTimer(random.between(0, THINK_MS_MAX), resolve))
+      }
+    }
+    return this.#guard(client.open().then(() => Promise.all([take(), take(), take()])))
+  }
+
   /** The calls of a client that has died never settle, which ends its workers. */
   #startClient(): MortalClient {
     const client = this.#cluster.client(3000)
@@ -201,7 +217,7 @@ class TransactionScenario {
 
   async #checkAtRest(client: Client): Promise<void> {
     const { simulation, oracle, nodes } = this.#cluster
-    for (const action of ['transaction', 'batch', 'readOnly', 'command', 'scan'] as const)
+    for (const action of ['transaction', 'batch', 'readOnly', 'command', 'scan', 'snapshot'] as const)
       if (!(await simulation.settle(this.#workload.step(client, action)))) this.#fail(`a ${action} failed at rest`)
     const leaders = () =>
       [...nodes.values()].flatMap(({ replicas }) => [...replicas.values()].flatMap(r => r.leader ?? []))

@@ -5,6 +5,7 @@
  * A call that writes must have read the state just before that moment. A call that only reads must have seen one state
  * between its start and its end.
  */
+import { delay } from '../../../membership/environment/index.ts'
 import type { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import { partitionOf } from '../../../ring/index.ts'
 import type { Client } from '../../../store/client/client.ts'
@@ -43,7 +44,8 @@ interface Call {
 }
 
 const WEIGHTS = { transaction: 5, readOnly: 2, batch: 2, batchIf: 2, put: 1, get: 3, scan: 1, command: 1 } as const
-type Action = keyof typeof WEIGHTS
+/** Snapshots have no weight, because the scenario takes them in a loop of their own. */
+type Action = keyof typeof WEIGHTS | 'snapshot'
 const ACTIONS = Object.entries(WEIGHTS).flatMap(([action, weight]) => Array<Action>(weight).fill(action as Action))
 
 /** Thrown by a transaction's function, to show which state it saw. */
@@ -60,6 +62,7 @@ export class TransactionWorkload {
   /** The versions that batches returned. */
   readonly #versions: { readonly key: string; readonly value: string; readonly version: number }[] = []
   #values = 0
+  snapshotReads = 0
 
   constructor(cluster: StoreCluster, truth: TrueState, random: SeededRandom) {
     this.#cluster = cluster
@@ -91,7 +94,7 @@ export class TransactionWorkload {
       return error.code === 'CONDITION_FAILED'
     }
     call.outcome = 'ok'
-    call.end = this.#truth.now
+    call.end = Math.min(call.end, this.#truth.now)
     if (action === 'batch') await this.#readOwnWrite(client, call.runs[0]!)
     return true
   }
@@ -112,6 +115,8 @@ export class TransactionWorkload {
         return this.#scan(client, call)
       case 'command':
         return this.#command(client, call)
+      case 'snapshot':
+        return this.#snapshot(client, call)
     }
   }
 
@@ -215,6 +220,30 @@ export class TransactionWorkload {
       parts.set(partition, (parts.get(partition) ?? new Map<string, string | undefined>()).set(key, items.get(key)))
     }
     call.snapshots.push(...parts.values())
+  }
+
+  /** All reads of a snapshot, however late, must fit one moment before it was ready. */
+  async #snapshot(client: Client, call: Call): Promise<void> {
+    const random = this.#random
+    const [prefix, keys] = random.chance(0.3) ? [TAGGED_PREFIX, TAGGED] : [PREFIX, KEYS]
+    const snapshot = client.snapshot(keys === TAGGED ? { tag: 'tag' } : {})
+    try {
+      await snapshot.ready()
+      call.end = this.#truth.now
+      const values: Values = new Map()
+      call.snapshots.push(values)
+      for (let read = 0; read < 3; read++) {
+        await delay(this.#cluster.simulation.clock, random.pick([0, 20, 400, 1500]))
+        const items = random.chance(0.5)
+          ? new Map(await client.iterator({ prefix, snapshot, reverse: random.chance(0.5) }).all())
+          : new Map((await client.getMany(keys, { snapshot })).map((value, index) => [keys[index]!, value]))
+        if (!fits(values, items as State)) throw new Error(`a snapshot changed from ${show(values)} to ${show(items)}`)
+        for (const key of keys) values.set(key, items.get(key))
+        this.snapshotReads++
+      }
+    } finally {
+      await snapshot.close()
+    }
   }
 
   async #command(client: Client, call: Call): Promise<void> {

@@ -47,6 +47,7 @@ const lockCount = ({ nodes }: StoreCluster): number =>
 test.each(seedsToRun(6, 3))('every result fits the true state, under all faults: seed %i', async seed => {
   const result = await runTransactionScenario(seed, 8000, seed % 2 === 0 ? 'os' : 'sync')
   expect(result.transactions).toBeGreaterThan(0)
+  expect(result.snapshotReads).toBeGreaterThan(0)
 })
 
 test('a transaction commits although the leaders of its partitions cannot reach each other', async () => {

@@ -9,6 +9,7 @@
  */
 import { operationName } from '../../../log/entries.ts'
 import type { Operation, OperationId } from '../../../protocol/client-messages.ts'
+import type { DecidedPart } from '../../../protocol/snapshot-messages.ts'
 import type { CommitRecord } from '../../../protocol/transaction-records.ts'
 import type { ReplicaErrorResponse, ReplicaResponse } from '../../protocol/effects.ts'
 import type { TransactionRequest } from '../../state/host.ts'
@@ -52,6 +53,17 @@ export class Decisions implements LeaderModule {
     return [...this.#unfinished.values()].some(
       ({ record }) => record.attempt === attempt && record.votes.get(participant) === seq
     )
+  }
+
+  /** The parts of the committed decisions that are not known to be finished. */
+  decidedParts(): DecidedPart[] {
+    const parts: DecidedPart[] = []
+    for (const { record, slot, seq, finished } of this.#unfinished.values()) {
+      if (slot === undefined || seq > this.#context.term.data.commit) continue
+      for (const [partition, vote] of record.votes)
+        if (!finished.has(partition)) parts.push({ attempt: record.attempt, partition, seq: vote })
+    }
+    return parts
   }
 
   /** Logs a decision together with the home's writes. @returns its log index, or undefined if no slot is free */

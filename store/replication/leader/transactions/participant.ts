@@ -36,11 +36,14 @@ const REJECTIONS = Object.freeze({
 
 type Message<Kind> = TwoPhaseMessage & { readonly kind: Kind }
 
-interface Prepared extends TransactionLock {
+export interface LockedPart {
   readonly record: PreparedRecord
-  readonly slot: number
   /** The log index of the record. */
   readonly seq: number
+}
+
+interface Prepared extends TransactionLock, LockedPart {
+  readonly slot: number
   isFinishing: boolean
   /** The log index of the finish, once it is logged. */
   finishSeq: number
@@ -69,6 +72,15 @@ export class Participant implements LeaderModule {
     const prepared = { record, slot, seq, access, age, home, since, resolveAt, isFinishing: false, finishSeq: 0 }
     this.#prepared.set(attempt, prepared)
     this.#context.locks.acquire(prepared)
+  }
+
+  /** The records in the committed state that may still be finished. */
+  preparedParts(): LockedPart[] {
+    if (this.#prepared.size === 0) return []
+    const { commit } = this.#context.term.data
+    return [...this.#prepared.values()].filter(
+      ({ seq, finishSeq }) => seq <= commit && (finishSeq === 0 || finishSeq > commit)
+    )
   }
 
   prepare(request: TwoPhaseRequest, message: Message<'prepare'>): void {

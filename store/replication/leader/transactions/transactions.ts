@@ -11,6 +11,7 @@ import type { Conditions } from '../conditions.ts'
 import type { Expiry } from '../expiry.ts'
 import type { ReadLease } from '../read-lease.ts'
 import type { TransactionStep, TwoPhaseMessage } from '../../../protocol/client-messages.ts'
+import type { DecidedPart } from '../../../protocol/snapshot-messages.ts'
 import type { EffectQueue, ReplicaResponse } from '../../protocol/effects.ts'
 import type { Request, ReserveRequest, TransactionRequest, TwoPhaseRequest, ValidateRequest } from '../../state/host.ts'
 import { conditionFailed } from '../../state/rejections.ts'
@@ -23,7 +24,7 @@ import { Coordinator, type RespondOnCommit } from './coordinator.ts'
 import { Decisions } from './decisions.ts'
 import { Gate } from './gate.ts'
 import { Access, type LockTable, plainClaim } from './locks.ts'
-import { Participant } from './participant.ts'
+import { type LockedPart, Participant } from './participant.ts'
 import { TransactionRecords } from './records.ts'
 import { Reservations } from './reservations.ts'
 
@@ -88,6 +89,14 @@ export class Transactions implements LeaderModule {
       this.#isLoading = false
       locks.markLoaded()
     })
+  }
+
+  preparedParts(): LockedPart[] {
+    return this.#participant.preparedParts()
+  }
+
+  decidedParts(): DecidedPart[] {
+    return this.#decisions.decidedParts()
   }
 
   /** Called when the commit index has advanced. */

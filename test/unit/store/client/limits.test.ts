@@ -422,10 +422,9 @@ describe('the rest of the interface', () => {
   test('rejects unsupported features, and omits them from the manifest', async () => {
     const { client } = await Fixture.open()
     const refused = expect.objectContaining({ code: 'STORE_NOT_SUPPORTED' }) as Error
-    expect(() => client.snapshot()).toThrow(refused)
     expect(() => client.getSync('k')).toThrow(refused)
     expect(client.supports).toMatchObject({
-      explicitSnapshots: false,
+      explicitSnapshots: true,
       implicitSnapshots: false,
       seek: true,
       has: true,

@@ -1,0 +1,77 @@
+/**
+ * Runs the reads of pins a few at a time, so that they leave room for gets and puts.
+ *
+ * Owns: the queued reads, and the timers of its delays.
+ */
+import type { CancelTimer, Clock } from '../../../membership/environment/index.ts'
+
+/** Maximum number of queued reads. */
+export const QUEUED_READS_MAX = 16_384
+const DELAY_MS_MAX = 100
+
+export interface ReadQueueComponents {
+  readonly clock: Clock
+  /** Runs disk work, and runs it again after a transient error. Any other error stops the node. */
+  readonly runOnDisk: (work: () => Promise<void>) => void
+  /**
+   * Set for a queue of low priority: returns the number of responses that the node has sent to other clients. While it
+   * rises, each read is followed by a delay as long as the read.
+   */
+  readonly foregroundCount?: () => number
+}
+
+export class ReadQueue {
+  readonly #components: ReadQueueComponents
+  readonly #queue = new Set<() => Promise<void>>()
+  readonly #timers = new Set<CancelTimer>()
+  #free: number
+
+  constructor(components: ReadQueueComponents, readsAtOnce: number) {
+    this.#components = components
+    this.#free = readsAtOnce
+  }
+
+  /** Returns false if too many reads are queued. */
+  add(read: () => Promise<void>): boolean {
+    if (this.#queue.size >= QUEUED_READS_MAX) return false
+    this.#queue.add(read)
+    this.#startReads()
+    return true
+  }
+
+  #startReads(): void {
+    const { clock, runOnDisk, foregroundCount } = this.#components
+    for (const read of this.#queue) {
+      if (this.#free <= 0) return
+      this.#queue.delete(read)
+      this.#free--
+      const [startedAt, count] = [clock.now(), foregroundCount?.()]
+      runOnDisk(async () => {
+        await read()
+        if (foregroundCount?.() === count) this.#next()
+        else this.#delay(Math.min(DELAY_MS_MAX, clock.now() - startedAt))
+      })
+    }
+  }
+
+  #delay(ms: number): void {
+    if (this.#free === -Infinity) return
+    const cancel = this.#components.clock.setTimer(ms, () => {
+      this.#timers.delete(cancel)
+      this.#next()
+    })
+    this.#timers.add(cancel)
+  }
+
+  #next(): void {
+    this.#free++
+    this.#startReads()
+  }
+
+  /** Starts no more reads. */
+  stop(): void {
+    this.#free = -Infinity
+    this.#queue.clear()
+    for (const cancel of this.#timers) cancel()
+  }
+}
