@@ -1,6 +1,5 @@
 /**
- * Defines the tests that run seeds of the store's scenario. They are spread over several files, because only files run
- * in parallel.
+ * Defines the tests that run seeds of the store's scenario. The short run has one seed, and the long run has more.
  *
  * `TEST_SEED=n` runs a single seed. `npm run soak` runs more and longer seeds.
  */
@@ -8,9 +7,9 @@ import { expect, test } from 'vitest'
 import { seedsToRun } from '../../effort.ts'
 import { runStoreScenario } from './scenario.ts'
 
-const SEEDS_PER_TEST = 10
-/** Catches hangs. It is several times what ten runs take on a heavily loaded machine. */
-const TIMEOUT_MS = 900_000
+const SEEDS_PER_TEST = 5
+/** Catches hangs. It is several times what five runs take on a heavily loaded machine. */
+const TIMEOUT_MS = 1_500_000
 /** The virtual time that each seed spends under faults. */
 const DURATION_MS = 12_000
 

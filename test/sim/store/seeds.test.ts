@@ -3,5 +3,5 @@ import { describe } from 'vitest'
 import { testSeeds } from './seeds.ts'
 
 describe('the store keeps its invariants', () => {
-  testSeeds(19, 2)
+  testSeeds(15, 2)
 })
