@@ -305,7 +305,7 @@ describe('coterie/client', () => {
 
   /**
    * Packages that bundle without native code, banners or warnings. `#ws` and `#abstract-level` are explained in
-   * scripts/prebundle.js.
+   * test/package/prebundle.js.
    */
   const PACKAGES = ['#abstract-level', '#ws', 'msgpackr/pack', 'xxhash-wasm']
   const FOLDERS =

@@ -8,7 +8,7 @@ import { execSync } from 'node:child_process'
 import { existsSync, rmSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 
-const root = fileURLToPath(new URL('..', import.meta.url))
+const root = fileURLToPath(new URL('../..', import.meta.url))
 const run = command => execSync(command, { cwd: root, stdio: ['ignore', 'inherit', 'inherit'] })
 const hasCompiler = () => existsSync(`${root}/node_modules/typescript-native`)
 
