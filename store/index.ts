@@ -28,6 +28,7 @@ export type { ClusterChange, Controls } from './protocol/cluster-change.ts'
 export { Client, type ClientOptions } from './client/client.ts'
 export { type ClientComponents } from './client/components.ts'
 export { connect, type ConnectOptions } from './client/connect.ts'
+export { CoterieLevel, type CoterieLevelOptions } from './client/level.ts'
 export { type ClientSublevel, type SublevelMethods } from './client/sublevel.ts'
 export { type CommandEntry, type RunOptions } from './client/commands.ts'
 export type {

@@ -14,7 +14,7 @@ import {
   parseAddress,
   type Transport
 } from '../membership/environment/index.ts'
-import { StandIn } from '../membership/index.ts'
+import { type Fold, StandIn } from '../membership/index.ts'
 import { createWebSocketTransport, isExposedAt, reloadingTls } from '../membership/transport/index.ts'
 import { resolveNodeAccess, transportOptionsOf } from './access/node-access.ts'
 import { optionChecks, refuseUnknownNames } from './checks.ts'
@@ -36,7 +36,7 @@ import {
 } from './node/plugins.ts'
 import { type CoterieNode, SystemNode } from './system-node.ts'
 import { parseListenAddress } from './protocol/address.ts'
-import { type AgreedStateFold, createAgreedStateFold } from './protocol/agreed-state.ts'
+import { type AgreedState, createAgreedStateFold } from './protocol/agreed-state.ts'
 import { guardLevelDirectory, guardPluginDirectory } from './storage/engine-guard.ts'
 import { levelStorage } from './storage/level-storage.ts'
 import { readBootId, syncLevelLogs } from './storage/power-loss.ts'
@@ -49,7 +49,7 @@ export { setAside } from './storage/set-aside.ts'
 export { levelStorage }
 
 /** The options that apply only to the built-in transport. */
-const TRANSPORT_OPTIONS = Object.freeze([
+export const TRANSPORT_OPTIONS = Object.freeze([
   'listen',
   'advertise',
   'connectionsMax',
@@ -90,15 +90,10 @@ export function createNode(options: NodeOptions, plugins: NodePlugins = {}): Cot
   const { bytesInFlightMax, answerBytesMax } = resolveNodeOptions(withMemoryDefaults(options))
   const { storage = levelStorage, commands } = given
   const log = guardedLog(given.log ?? createJsonLog({ level: 'warn' }))
-  const fold = given.fold ?? createFold(given.placement)
+  const fold = resolveFold(given)
   if (given.transport !== undefined) claimTransport(given.transport, options, given)
   const detector = startable(typeof given.detector === 'function' ? checkedDetectors(given.detector) : given.detector)
   const broadcaster = given.broadcaster && checkedBroadcasters(given.broadcaster)
-  if (given.fold !== undefined && given.placement !== undefined) {
-    optionChecks.fail(
-      'the plugin placement has no effect with the plugin fold: pass it to createAgreedStateFold instead'
-    )
-  }
 
   const clock = createRealClock()
   const random = createSystemRandom()
@@ -211,8 +206,17 @@ function claimTransport(transport: Transport, options: NodeOptions, { tls }: Nod
   claimedTransports.add(transport)
 }
 
-/** @throws {StoreError} STORE_INVALID_OPTIONS if the strategy fails its test */
-function createFold(placement: NodePlugins['placement']): AgreedStateFold {
+/**
+ * Returns the plugin `fold`, or creates a fold for the plugin `placement`.
+ * @throws {StoreError} STORE_INVALID_OPTIONS if both are given, or the strategy fails its test
+ */
+export function resolveFold({ fold, placement }: NodePlugins): Fold<AgreedState> {
+  if (fold !== undefined && placement !== undefined) {
+    optionChecks.fail(
+      'the plugin placement has no effect with the plugin fold: pass it to createAgreedStateFold instead'
+    )
+  }
+  if (fold !== undefined) return fold
   try {
     return createAgreedStateFold(placement)
   } catch (cause) {

@@ -7,6 +7,7 @@ import type { Log, Transport } from '../membership/environment/index.ts'
 import { accessOf } from './access/gate.ts'
 import { callSignal } from './checks.ts'
 import type { Client } from './client/client.ts'
+import type { AnyCommands } from './client/commands.ts'
 import type { ConnectOptions } from './client/connect.ts'
 import { StoreError } from './errors.ts'
 import { StoreNode } from './node/node.ts'
@@ -21,6 +22,10 @@ export interface CoterieNode extends StoreNode {
    * @throws {StoreError} the same codes as the `connect` function; STORE_CLOSED if the node has not been started or is
    * closed; STORE_NOT_SUPPORTED if the node has a `transport` plugin and `options.transport` is missing
    */
+  connect<K = string, V = string, C = AnyCommands>(
+    options?: Omit<ConnectOptions<K, V>, 'tls'>
+  ): Promise<Client<K, V, C>>
+  // Last, so that `ReturnType` finds a client of strings.
   connect(options?: Omit<ConnectOptions, 'tls'>): Promise<Client>
   /**
    * Simulates a crash, for tests. Destroys every socket and stops the node, so that nothing more is sent or written. A
@@ -102,7 +107,9 @@ export class SystemNode extends StoreNode implements CoterieNode {
     await super.close()
   }
 
-  async connect(options: Omit<ConnectOptions, 'tls'> = {}): Promise<Client> {
+  async connect<K = string, V = string, C = AnyCommands>(
+    options: Omit<ConnectOptions<K, V>, 'tls'> = {}
+  ): Promise<Client<K, V, C>> {
     const { tls, hasTransportPlugin, createOwnTransport } = this.#setup
     if (hasTransportPlugin && options.transport === undefined) {
       throw new StoreError(
@@ -115,8 +122,8 @@ export class SystemNode extends StoreNode implements CoterieNode {
     // Loaded on demand: most nodes never need a client, and use less memory without it.
     const { connect } = await import('./client/connect.ts')
     if (createOwnTransport !== undefined && options.token === undefined && options.transport === undefined)
-      return await connect([this.address], { log: this.#log, ...options, transport: createOwnTransport })
-    return await connect([this.address], { log: this.#log, ...options, ...(tls === undefined ? {} : { tls }) })
+      return await connect<K, V, C>([this.address], { log: this.#log, ...options, transport: createOwnTransport })
+    return await connect<K, V, C>([this.address], { log: this.#log, ...options, ...(tls === undefined ? {} : { tls }) })
   }
 
   async kill(): Promise<void> {

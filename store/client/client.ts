@@ -40,7 +40,16 @@ import { batchWithChecks, hasChecks } from './batch-checks.ts'
 import { Batches, type ByteBatchOptions } from './batches.ts'
 import { ChainedBatch } from './chained-batch.ts'
 import { type ClearOptions, clearRange } from './clear.ts'
-import { type CommandEntry, runCommand, type RunOptions } from './commands.ts'
+import type { NodeStatus } from '../admin/status.ts'
+import {
+  type AnyCommands,
+  type CommandEntry,
+  type CommandInput,
+  type CommandName,
+  type CommandResult,
+  runCommand,
+  type RunOptions
+} from './commands.ts'
 import type { CoordinationComponents, Lock, LockOptions, OnceOptions, JobContext } from './coordination.ts'
 import { readLeader, takeLock } from './lock.ts'
 import { checkComponents, type ClientComponents } from './components.ts'
@@ -106,6 +115,7 @@ import { type InRun, RUN, TransactionRun } from './transactions/run.ts'
 import type { Level, Transaction } from './transactions/transaction.ts'
 import { lengthOf, readEntries, readEntry, type VersionedEntry, writeEntries } from './versions.ts'
 import type { WaiterGroups } from './waiter-group.ts'
+import { DeferredSource } from './watch/deferred-source.ts'
 import { createSource, startLockFeed } from './watch/create-source.ts'
 import type { SyncEvent, SyncWatchOptions, WatchOptions } from './watch/events.ts'
 import { WATCH_SOURCE, type WatchSource, type WatchSourceOptions } from './watch/source.ts'
@@ -137,8 +147,11 @@ const frozen = <Options>(options: Options): Options =>
  * The client sends each request directly to the leader of the key's partition. It follows failovers and rebalances, and
  * retries until the operation's deadline. Retries are idempotent: a write takes effect at most once. If a write fails,
  * the error's `definite` is true if it certainly had no effect.
+ *
+ * `K` and `V` are the types of keys and values. `C` is the type of the nodes' commands, such as `typeof commands`. With
+ * it, `run` checks names and inputs, and infers results.
  */
-export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8Array, K, V> {
+export class Client<K = string, V = string, C = AnyCommands> extends AbstractLevel<Buffer | Uint8Array, K, V> {
   readonly #components: ClientComponents
   readonly #log: Log
   readonly #options: FilledSessionOptions
@@ -149,6 +162,8 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
   #closing = new AbortController()
   /** Set while the client is open or opening. */
   #runner: Runner | undefined
+  /** The reason why the last attempt to open has failed. */
+  #openError: Error | undefined
   /** The lock releases that closing has started, and that it waits for. */
   readonly #closingCalls = new Set<Promise<unknown>>()
   readonly #waiters: WaiterGroups = new Map()
@@ -194,7 +209,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
       this.#closing.abort()
     })
     this.on('opening', () => {
-      this.#closing = new AbortController()
+      if (this.#closing.signal.aborted) this.#closing = new AbortController()
     })
     this.#components = components
     this.#log = guardedLog(components.log)
@@ -214,6 +229,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
    */
   async refresh(options?: Pick<CallOptions, 'deadlineMs'>): Promise<ClusterView> {
     refuseUnknownNames(options ?? undefined, CALL_NAMES)
+    if (this.status === 'opening') await this.whenOpen()
     return this.#openRunner().refresh(callDeadlineMs(options, this.#options.deadlineMs))
   }
 
@@ -223,11 +239,13 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
    * @throws {StoreError} STORE_DEADLINE_EXCEEDED if the node does not respond; STORE_NOT_SUPPORTED if it speaks another
    * protocol version; STORE_ABORTED; STORE_OVERLOADED; STORE_CLOSED; STORE_INVALID_OPTIONS
    */
-  async nodeStatus(address: Address, options?: CallOptions): Promise<unknown> {
+  async nodeStatus(address: Address, options?: CallOptions): Promise<NodeStatus> {
     checkAddress('the address of a node', address)
     refuseUnknownNames(options ?? undefined, CALL_NAMES)
+    if (this.status === 'opening') await this.whenOpen()
     const response = await this.#openRunner().perform({ kind: 'status', address }, -1, 0, options)
-    return response.kind === 'status' ? response.status : undefined
+    if (response.kind !== 'status') throw new Error(`a status request was settled by '${response.kind}'`)
+    return response.status as NodeStatus
   }
 
   /**
@@ -238,6 +256,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
   async nodeSurvey(address: Address, options?: CallOptions): Promise<unknown> {
     checkAddress('the address of a node', address)
     refuseUnknownNames(options ?? undefined, CALL_NAMES)
+    if (this.status === 'opening') await this.whenOpen()
     const response = await this.#openRunner().perform({ kind: 'status', address, survey: true }, -1, 0, options)
     return response.kind === 'status' ? response.status : undefined
   }
@@ -271,7 +290,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
   watch(prefix: K, options?: WatchOptions | null): Watcher<K, V>
   watch(prefix: K, options?: WatchOptions | null): Watcher<K, V, SyncEvent<K, V>> {
     // Checked first, so that a closed client reports STORE_CLOSED whatever the prefix is.
-    this.#openRunner()
+    if (this.status !== 'opening') this.#openRunner()
     return this.#watchBytes(bytesWatch<K, V>(this, prefix), options)
   }
 
@@ -293,7 +312,11 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
     options: WatchOptions | null | undefined
   ): Watcher<K2, V2, SyncEvent<K2, V2>> {
     const closings = closing === undefined ? [this.#closing.signal] : [this.#closing.signal, closing]
-    return createWatcher({ ...watch, closings, createSource: given => this[WATCH_SOURCE](given) }, options ?? {})
+    const createSource = (given: WatchSourceOptions): WatchSource =>
+      this.status === 'opening'
+        ? new DeferredSource(() => this.whenOpen().then(() => this[WATCH_SOURCE](given)), given.since)
+        : this[WATCH_SOURCE](given)
+    return createWatcher({ ...watch, closings, createSource }, options ?? {})
   }
 
   /**
@@ -322,6 +345,22 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
    */
   checkInvariants(): void {
     this.#runner?.checkInvariants()
+  }
+
+  /** @internal */
+  get openError(): Error | undefined {
+    return this.#openError
+  }
+
+  /**
+   * Waits until a client that is opening is open.
+   * @throws {StoreError} as `connect`
+   * @internal
+   */
+  async whenOpen(): Promise<void> {
+    await this.deferAsync(async () => {
+      if (this.status !== 'open') throw this.#openError ?? new StoreError('STORE_CLOSED', 'the client is not open')
+    })
   }
 
   // The public methods of abstract-level, with this client's options and errors
@@ -447,7 +486,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
    * `definite` is true if the transaction certainly had no effect.
    */
   async transaction<T>(body: (tx: Transaction<K, V>) => T | Promise<T>, options?: CallOptions): Promise<T> {
-    if (this.status === 'opening') await this.open({ passive: true })
+    if (this.status === 'opening') await this.whenOpen()
     const components = {
       ...this.#scanComponents(),
       client: this as unknown as Level,
@@ -523,6 +562,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
    */
   async count<K2 = K>(options?: CountOptions<K2>): Promise<number> {
     const { prefix, limit, ...range } = encodeCountOptions(this, options)
+    if (this.status === 'opening') await this.whenOpen()
     const { snapshot } = range
     // A closed snapshot is reported first, as abstract-level does for other reads.
     if (snapshot instanceof ClientSnapshot) snapshot.ref()
@@ -634,16 +674,25 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
    * effect; COMMAND_UNKNOWN; STORE_INVALID_VALUE if the input cannot be encoded; STORE_INVALID_KEY if the tag is too
    * long; and the errors of `put`
    */
-  async run<Result = unknown>(name: string, input: unknown, options: RunOptions): Promise<Result> {
-    return (await this.runEntry<Result>(name, input, options)).value
+  async run<Result = unknown, Name extends CommandName<C> = CommandName<C>>(
+    name: Name,
+    input: CommandInput<C, Name>,
+    options: RunOptions
+  ): Promise<CommandResult<C, Name, Result>> {
+    return (await this.runEntry<Result, Name>(name, input, options)).value
   }
 
   /**
    * Like `run`, but also returns the version of the keys that the command wrote.
    * @throws as `run`
    */
-  async runEntry<Result = unknown>(name: string, input: unknown, options: RunOptions): Promise<CommandEntry<Result>> {
-    return (await runCommand(this.#openRunner(), name, input, options)) as CommandEntry<Result>
+  async runEntry<Result = unknown, Name extends CommandName<C> = CommandName<C>>(
+    name: Name,
+    input: CommandInput<C, Name>,
+    options: RunOptions
+  ): Promise<CommandEntry<CommandResult<C, Name, Result>>> {
+    if (this.status === 'opening') await this.whenOpen()
+    return (await runCommand(this.#openRunner(), name, input, options)) as CommandEntry<CommandResult<C, Name, Result>>
   }
 
   /**
@@ -662,7 +711,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
       by: optionChecks.integer(by, 'by', -Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER),
       ...ttlOf('put', { ttlMs, keepTtl })
     }
-    return await this.run<number>(`${BUILT_IN}increment`, input, { ...call, tag: input.key })
+    return await (this as Client<K, V>).run<number>(`${BUILT_IN}increment`, input, { ...call, tag: input.key })
   }
 
   /**
@@ -674,7 +723,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
     refuseUnknownNames(options ?? null, TTL_NAMES)
     const { ttlMs, keyEncoding, ...call } = options
     const input: TouchInput = { key: storedKey(this, key, keyEncoding), ...ttlOf('put', { ttlMs }) }
-    return await this.run<boolean>(`${BUILT_IN}touch`, input, { ...call, tag: input.key })
+    return await (this as Client<K, V>).run<boolean>(`${BUILT_IN}touch`, input, { ...call, tag: input.key })
   }
 
   // Locks, elections and jobs
@@ -687,6 +736,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
    * STORE_CLOSED; STORE_INVALID_OPTIONS
    */
   async lock(name: string, options?: LockOptions): Promise<Lock> {
+    if (this.status === 'opening') await this.whenOpen()
     return await takeLock(this.#coordinationComponents(), this.#waiters, 'lock', name, options)
   }
 
@@ -696,6 +746,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
    * @throws as `lock`
    */
   async elect(name: string, options?: LockOptions): Promise<Lock> {
+    if (this.status === 'opening') await this.whenOpen()
     return await takeLock(this.#coordinationComponents(), this.#waiters, 'elect', name, options)
   }
 
@@ -705,6 +756,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
    * @throws as `get`
    */
   async elected(name: string, options?: CallOptions): Promise<string | undefined> {
+    if (this.status === 'opening') await this.whenOpen()
     return await readLeader(this.#coordinationComponents(), name, options)
   }
 
@@ -721,6 +773,7 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
     job: (context: JobContext) => unknown,
     options?: OnceOptions
   ): Promise<void> {
+    if (this.status === 'opening') await this.whenOpen()
     await runOnce(this.#coordinationComponents(), name, periodMs, job, options)
   }
 
@@ -735,7 +788,9 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
       deadlineMs,
       attemptTimeoutMs,
       run: (name, input, options) =>
-        closing.aborted ? this.#runWhileClosing(name, input, options) : this.runEntry(name, input, options),
+        closing.aborted
+          ? this.#runWhileClosing(name, input, options)
+          : (this as Client<K, V>).runEntry(name, input, options),
       read: (keys, options) => super.getMany<string, string>([...keys], { ...options, ...INTERNAL_TEXT }),
       watch: (prefix, after, wake) => startLockFeed(this.#openRunner().watches, prefix, after, wake),
       warn: message => {
@@ -746,7 +801,10 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
 
   /** Runs a command while the client is closing. Closing waits for it, for at most `attemptTimeoutMs`. */
   #runWhileClosing<Result>(name: string, input: unknown, options: RunOptions): Promise<CommandEntry<Result>> {
-    const call = this.runEntry<Result>(name, input, { ...options, deadlineMs: this.#options.attemptTimeoutMs })
+    const call = (this as Client<K, V>).runEntry<Result>(name, input, {
+      ...options,
+      deadlineMs: this.#options.attemptTimeoutMs
+    })
     const ended = call
       .catch(() => {})
       .finally(() => {
@@ -781,11 +839,14 @@ export class Client<K = string, V = string> extends AbstractLevel<Buffer | Uint8
       const { clusterId } = await this.#runner.refresh(this.#options.deadlineMs)
       if (clusterId !== this.#clusterId) this.#seenIndexes.clear()
       this.#clusterId = clusterId
+      this.#openError = undefined
     } catch (error) {
       await this._close()
-      throw signal?.aborted === true
-        ? new StoreError('STORE_ABORTED', 'connecting was aborted by its signal', { cause: signal.reason })
-        : error
+      this.#openError =
+        signal?.aborted === true
+          ? new StoreError('STORE_ABORTED', 'connecting was aborted by its signal', { cause: signal.reason })
+          : (error as Error)
+      throw this.#openError
     } finally {
       signal?.removeEventListener('abort', abort)
     }

@@ -22,6 +22,32 @@ export interface CommandEntry<Result> {
   readonly version: number
 }
 
+/** The default for the type of a client's commands. It accepts any name and input. */
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- makes a client with typed commands assignable to `Client`
+export type AnyCommands = any
+
+/** The names of the commands `C`. */
+export type CommandName<C> = unknown extends C ? string : keyof C & string
+
+/** The input of a command. It is `unknown` if the command declares none. */
+export type CommandInput<C, Name> = unknown extends C
+  ? unknown
+  : C[Name & keyof C] extends (store: never, input: infer Input) => unknown
+    ? [Input] extends [never]
+      ? unknown
+      : Input
+    : never
+
+/** A top-level `undefined` arrives as `null`. */
+type Received<Returned> = Returned extends void ? null : Returned
+
+/** The result of a command, or `Untyped` if the commands have no type. */
+export type CommandResult<C, Name, Untyped> = unknown extends C
+  ? Untyped
+  : C[Name & keyof C] extends (store: never, input: never) => infer Returned
+    ? Received<Awaited<Returned>>
+    : never
+
 const RUN_NAMES = Object.freeze(['tag', 'deadlineMs', 'signal'])
 
 /** Rebuilds the error that a command threw, from its name, message and code. */

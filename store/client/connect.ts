@@ -19,6 +19,7 @@ import {
 import { callSignal, optionChecks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { Client, type ClientOptions } from './client.ts'
+import type { AnyCommands } from './commands.ts'
 import { checkTransport } from './components.ts'
 import { type EncodingOptions, type GivenEncoding, refuseUnknownOptions, type TypeOfEncoding } from './options.ts'
 
@@ -53,7 +54,8 @@ export interface ConnectOptions<K = string, V = string> extends ClientOptions<K,
 
 /**
  * Connects to a cluster and returns an open {@link Client}. The types of keys and values are inferred from the
- * encodings, or you can specify them: `connect<string, User>(seeds, { valueEncoding: 'json' })`.
+ * encodings, or you can specify them: `connect<string, User>(seeds, { valueEncoding: 'json' })`. A third type
+ * argument, `typeof commands`, gives `run` its types.
  * @param seeds some of the cluster's nodes; one reachable node is enough. Each is `host:port`, `dns:host:port` for all
  * addresses of a name, or `file:path` for a list in a file. It can also be a function that returns such a list.
  * @throws {StoreError} STORE_NO_SEED if no seed responds before the deadline; STORE_WRONG_CLUSTER if the seeds belong
@@ -64,12 +66,23 @@ export async function connect<KeyEncoding extends GivenEncoding = 'utf8', ValueE
   seeds: Seeds,
   options: Omit<ConnectOptions, 'keyEncoding' | 'valueEncoding'> & EncodingOptions<KeyEncoding, ValueEncoding>
 ): Promise<Client<TypeOfEncoding<KeyEncoding>, TypeOfEncoding<ValueEncoding>>>
-export async function connect<K = string, V = string>(
+export async function connect<K = string, V = string, C = AnyCommands>(
   seeds: Seeds,
   options?: ConnectOptions<K, V>
-): Promise<Client<K, V>>
+): Promise<Client<K, V, C>>
 export async function connect<K, V>(seeds: Seeds, options: ConnectOptions<K, V> = {}): Promise<Client<K, V>> {
   refuseUnknownOptions(options)
+  return await opened(new Client<K, V>(...clientArguments(seeds, options)))
+}
+
+/**
+ * Returns the arguments of the `Client` constructor for a client on this machine.
+ * @throws {StoreError} STORE_INVALID_OPTIONS
+ */
+export function clientArguments<K, V>(
+  seeds: Seeds,
+  options: ConnectOptions<K, V>
+): ConstructorParameters<typeof Client<K, V>> {
   const { tls, token, transport: own, signal: _, log: given, ...rest } = options
   if (own !== undefined) checkTransport(own)
   if (own !== undefined && tls !== undefined) optionChecks.fail('tls has no effect with a transport of your own')
@@ -82,7 +95,14 @@ export async function connect<K, V>(seeds: Seeds, options: ConnectOptions<K, V> 
   const clock = createRealClock()
   const random = createSystemRandom()
   const transport = own ?? ((): Transport => createDialingTransport({ clock, log, token, ...certificates }))
-  const client = new Client<K, V>({ transport, clock, random, log, signal }, { ...rest, seeds })
+  return [
+    { transport, clock, random, log, signal },
+    { ...rest, seeds }
+  ]
+}
+
+/** Opens a client. @throws {StoreError} as `connect` */
+export async function opened<Opening extends { open(): Promise<void> }>(client: Opening): Promise<Opening> {
   try {
     await client.open()
   } catch (error) {

@@ -315,7 +315,7 @@ export function foreignOptions(options: object): Record<string, unknown> {
 }
 
 /** All options of `connect`: the client's own, those for its log and transport, and those of abstract-level. */
-const CONNECT_NAMES = Object.freeze([
+export const CONNECT_NAMES = Object.freeze([
   ...Object.keys(CLIENT_DEFAULTS),
   'log',
   'tls',

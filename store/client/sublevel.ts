@@ -326,7 +326,7 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
       this.#closing.abort()
     })
     this.on('opening', () => {
-      this.#closing = new AbortController()
+      if (this.#closing.signal.aborted) this.#closing = new AbortController()
     })
     openDespiteFakeTimers(this)
   }

@@ -9,6 +9,7 @@ import { MemoryLevel } from 'memory-level'
 import { type Database, silentLog, type StorageFactory } from '../../membership/environment/index.ts'
 import { createMemoryHub, type MemoryHub } from '../../membership/transport/index.ts'
 import type { Client } from '../client/client.ts'
+import type { AnyCommands } from '../client/commands.ts'
 import { connect, type ConnectOptions } from '../client/connect.ts'
 import { optionChecks, refuseUnknownNames } from '../checks.ts'
 import type { NodeOptions } from '../node/options.ts'
@@ -114,7 +115,7 @@ export class TestCluster<K = string, V = string> {
       { ...this.#plugins, transport: this.#hub.transport(`${name}:7000`) }
     )
     // The node's own `connect` cannot reach it over the in-memory transport.
-    const node = Object.assign(started, { connect: (options: ConnectOptions = {}) => this.connect(options) })
+    const node = Object.assign(started, { connect: this.connect.bind(this) })
     this.nodes.push(node)
     return node
   }
@@ -123,10 +124,12 @@ export class TestCluster<K = string, V = string> {
    * Connects another client. `close()` closes it along with the cluster.
    * @throws {StoreError} STORE_INVALID_OPTIONS
    */
-  async connect<Key = string, Value = string>(options: ConnectOptions<Key, Value> = {}): Promise<Client<Key, Value>> {
+  async connect<Key = string, Value = string, C = AnyCommands>(
+    options: ConnectOptions<Key, Value> = {}
+  ): Promise<Client<Key, Value, C>> {
     optionChecks.record(options, 'options')
     const { transport = () => this.#hub.transport() } = options
-    const client = await connect<Key, Value>(
+    const client = await connect<Key, Value, C>(
       this.nodes.map(({ address }) => address),
       { ...options, transport }
     )

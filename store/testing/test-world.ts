@@ -7,16 +7,17 @@
  *
  * Owns: the simulation, and the nodes and clients that it creates.
  */
-import { type Environment, isAddress } from '../../membership/environment/index.ts'
+import { type Environment, guardedLog, isAddress, type Log } from '../../membership/environment/index.ts'
 import { describeValue } from '../../membership/base/index.ts'
-import { optionChecks } from '../checks.ts'
-import { refuseUnknownOptions } from '../client/options.ts'
-import { Client, type ClientOptions } from '../client/client.ts'
+import { callSignal, optionChecks } from '../checks.ts'
+import { foreignOptions, refuseUnknownOptions } from '../client/options.ts'
+import { Client } from '../client/client.ts'
+import type { AnyCommands } from '../client/commands.ts'
+import type { ConnectOptions } from '../client/connect.ts'
 import { StoreNode } from '../node/node.ts'
 import type { NodeOptions } from '../node/options.ts'
-import type { NodePlugins } from '../node/plugins.ts'
-import { createAgreedStateFold } from '../protocol/agreed-state.ts'
-import type { CoterieNode } from '../start.ts'
+import { checkPlugins, type NodeComponents, type StartPlugins } from '../node/plugins.ts'
+import { type CoterieNode, resolveFold, TRANSPORT_OPTIONS } from '../start.ts'
 import { type Disk, DISK_DEFAULTS, type DiskOptions } from './world/disk.ts'
 import { type LinkFaults, NO_FAULTS } from './world/faults.ts'
 import type { SimulatedHost } from './world/host.ts'
@@ -46,6 +47,12 @@ export interface CrashKind {
   readonly power?: boolean | undefined
 }
 
+/** A machine of a test world: its name, or the client that `TestWorld.connect` has created on it. */
+export type Machine = string | Pick<Client, 'view' | 'close'>
+
+/** The options of `connect` that abstract-level handles. */
+const LEVEL_OPTIONS = ['keyEncoding', 'valueEncoding', 'createIfMissing', 'errorIfExists', 'passive']
+
 const PORT = 7000
 const DIRECTORY = 'data'
 const LIMIT_MS = 600_000
@@ -56,6 +63,18 @@ const addressOf = (name: string): string => `${name}:${PORT}`
 function checkName(name: unknown): void {
   if (typeof name !== 'string' || !isAddress(addressOf(name)))
     optionChecks.fail(`a machine name must be a valid host name, such as node-1, not ${describeValue(name)}`)
+}
+
+/** Returns a log that writes to the world's trace, and to the user's log if there is one. */
+function bothLogs(trace: Log, own: Log | undefined): Log {
+  if (own === undefined) return trace
+  const logs = [trace, guardedLog(own)]
+  const at =
+    (level: keyof Log): Log['info'] =>
+    (fields, message) => {
+      for (const log of logs) log[level](fields, message)
+    }
+  return { debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error') }
 }
 
 /** Checks that the settings have the same names and types as their defaults, and drops undefined settings. */
@@ -85,7 +104,11 @@ export class TestWorld {
   readonly #nodes = new Map<string, CoterieNode>()
   /** The names of all machines used so far. */
   readonly #machines = new Set<string>()
-  #clients = 0
+  /** The `directory` with which each machine's node was last started. */
+  readonly #directories = new Map<string, string>()
+  readonly #clientHosts = new Map<string, SimulatedHost>()
+  readonly #clientNames = new WeakMap<object, string>()
+  readonly #warnedSettings = new Set<string>()
   #running = false
 
   /** @internal */
@@ -161,46 +184,50 @@ export class TestWorld {
   /**
    * Starts a node on the machine `name`, or restarts it there with its existing disk. If no node is running, the node
    * bootstraps a cluster. Otherwise it joins the running nodes.
-   * @param plugins the same as for `startNode` from `coterie`, except that the world provides the transport and storage
+   * @param options the same as for `startNode` from `coterie`. The options of the real network, such as `http`, have
+   * nothing to act on here, and cause a warning.
+   * @param plugins the same as for `startNode`. `tls` only causes a warning. A `storage` or `transport` replaces the
+   * simulated disk or network, so it must not wait for real I/O, and faults do not reach it.
    * @throws {StoreError} STORE_INVALID_OPTIONS if `name` is not a valid host name, or its node is already running
    */
-  async startNode(
-    name: string,
-    options: Partial<NodeOptions> = {},
-    plugins: Pick<NodePlugins, 'detector' | 'broadcaster' | 'placement'> = {}
-  ): Promise<CoterieNode> {
-    const { detector, broadcaster, placement } = plugins
+  async startNode(name: string, options: Partial<NodeOptions> = {}, plugins: StartPlugins = {}): Promise<CoterieNode> {
     optionChecks.record(options, 'options')
+    const { signal, ...nodePlugins } = optionChecks.record(plugins, 'plugins') as StartPlugins
+    // Whatever is not named here goes to StoreNode, which rejects unknown components. So nothing is dropped.
+    const { storage, transport, log, tls, placement, fold, ...components } = checkPlugins(nodePlugins)
+    const agreedState = resolveFold({ fold, placement })
     const host = this.#host(name)
     if (this.#nodes.has(name)) optionChecks.fail(`node ${name} is already running`)
     const others = [...this.#nodes.keys()].map(addressOf)
-    const environment = host.running ? host.environment : host.restart()
-    const components = {
-      detector,
-      broadcaster,
-      fold: placement === undefined ? undefined : createAgreedStateFold(placement)
+    const simulated = host.running ? host.environment : host.restart()
+    const environment = {
+      ...simulated,
+      storage: storage ?? simulated.storage,
+      transport: transport ?? simulated.transport,
+      log: bothLogs(simulated.log, log)
     }
-    const given = Object.fromEntries(Object.entries(components).filter(([, component]) => component !== undefined))
+    const unused = TRANSPORT_OPTIONS.filter(option => options[option] !== undefined && options[option] !== false)
+    this.#warnUnused([...unused, ...(tls === undefined ? [] : ['tls'])], log)
+    const { directory = DIRECTORY } = options
     const node = Object.assign(
-      new StoreNode(
-        { environment, bootId: host.bootId, ...given },
-        {
-          directory: DIRECTORY,
-          listen: addressOf(name),
-          ...(others.length === 0 ? { found: true, partitions: 16 } : { seeds: others }),
-          ...options
-        }
-      ),
+      new StoreNode({ environment, bootId: host.bootId, fold: agreedState, ...components } as NodeComponents, {
+        ...(others.length === 0 ? { found: true, partitions: 16 } : { seeds: others }),
+        ...options,
+        ...Object.fromEntries(unused.map(option => [option, undefined])),
+        directory,
+        listen: addressOf(name)
+      }),
       {
-        connect: (options: ClientOptions = {}) => this.connect(options),
+        connect: this.connect.bind(this),
         kill: async () => {
           this.crash(name)
         }
       }
     )
     this.#nodes.set(name, node)
+    this.#directories.set(name, directory)
     try {
-      await node.start()
+      await node.start(signal)
     } catch (error) {
       if (this.#nodes.get(name) === node) this.#nodes.delete(name)
       throw error
@@ -208,22 +235,61 @@ export class TestWorld {
     return node
   }
 
-  /** Bootstraps a cluster with one node on each of the named machines. `options` apply to the first node only. */
-  async startCluster(names: readonly string[], options: Partial<NodeOptions> = {}): Promise<CoterieNode[]> {
-    optionChecks.list(names, 'names', Infinity, checkName)
-    if (names.length === 0) optionChecks.fail('names is empty: name at least one node')
-    const first = this.startNode(names[0]!, { expect: names.length, replicas: Math.min(3, names.length), ...options })
-    return await Promise.all([first, ...names.slice(1).map(name => this.startNode(name))])
+  /** Warns once about each setting that configures the real network. */
+  #warnUnused(settings: readonly string[], log: Log | undefined): void {
+    for (const setting of settings) {
+      if (this.#warnedSettings.has(setting)) continue
+      this.#warnedSettings.add(setting)
+      const message = `${setting} has no effect in a test world, whose network is simulated`
+      if (log === undefined) process.emitWarning(message, 'StoreWarning')
+      else guardedLog(log).warn({}, message)
+    }
   }
 
-  /** Connects a client on a new machine. Client machines are named `client-1`, `client-2` and so on. */
-  async connect<K = string, V = string>(options: ClientOptions<K, V> = {}): Promise<Client<K, V>> {
-    refuseUnknownOptions(options)
-    const { transport, clock, random, log } = this.#simulation.client(`client-${++this.#clients}`)
-    const client = new Client<K, V>(
-      { transport, clock, random, log },
-      { ...options, seeds: [...this.#nodes.keys()].map(addressOf) }
+  /**
+   * Bootstraps a cluster with one node on each of the named machines.
+   * @param options apply to the first node only
+   * @param plugins apply to every node
+   */
+  async startCluster(
+    names: readonly string[],
+    options: Partial<NodeOptions> = {},
+    plugins: StartPlugins = {}
+  ): Promise<CoterieNode[]> {
+    optionChecks.list(names, 'names', Infinity, checkName)
+    if (names.length === 0) optionChecks.fail('names is empty: name at least one node')
+    const first = this.startNode(
+      names[0]!,
+      { expect: names.length, replicas: Math.min(3, names.length), ...options },
+      plugins
     )
+    return await Promise.all([first, ...names.slice(1).map(name => this.startNode(name, {}, plugins))])
+  }
+
+  /**
+   * Connects a client on a new machine. Client machines are named `client-1`, `client-2` and so on.
+   * @param options the same as for `connect` from `coterie`. The options of the real network, such as `tls`, only cause
+   * a warning.
+   */
+  async connect<K = string, V = string, C = AnyCommands>(options: ConnectOptions<K, V> = {}): Promise<Client<K, V, C>> {
+    refuseUnknownOptions(options)
+    const { transport, log, signal: _, ...rest } = options
+    const signal = callSignal(options)
+    this.#warnUnused(
+      Object.keys(foreignOptions(rest)).filter(
+        option => !LEVEL_OPTIONS.includes(option) && Reflect.get(rest, option) !== undefined
+      ),
+      log
+    )
+    const name = `client-${this.#clientHosts.size + 1}`
+    const host = this.#simulation.host(name, { listen: false })
+    this.#clientHosts.set(name, host)
+    const { clock, random, ...simulated } = host.environment
+    const client = new Client<K, V, C>(
+      { transport: transport ?? simulated.transport, clock, random, log: bothLogs(simulated.log, log), signal },
+      { ...rest, seeds: [...this.#nodes.keys()].map(addressOf) }
+    )
+    this.#clientNames.set(client, name)
     await client.open()
     return client
   }
@@ -237,6 +303,8 @@ export class TestWorld {
 
   #host(name: string): SimulatedHost {
     checkName(name)
+    const client = this.#clientHosts.get(name)
+    if (client !== undefined) return client
     this.#machines.add(name)
     return this.#simulation.host(addressOf(name))
   }
@@ -245,35 +313,44 @@ export class TestWorld {
    * Returns a machine that has been used before, so that a misspelt name is an error rather than a fault without
    * effect.
    */
-  #existingHost(name: string): SimulatedHost {
-    checkName(name)
-    if (!this.#machines.has(name))
-      optionChecks.fail(
-        `there is no machine '${name}' yet; known machines: ${[...this.#machines].join(', ') || 'none'}`
-      )
+  #existingHost(machine: Machine): SimulatedHost {
+    const name = this.#nameOf(machine)
+    const known = [...this.#machines, ...this.#clientHosts.keys()]
+    if (!known.includes(name))
+      optionChecks.fail(`there is no machine '${name}' yet; known machines: ${known.join(', ') || 'none'}`)
     return this.#host(name)
+  }
+
+  #nameOf(machine: Machine): string {
+    if (machine instanceof Client)
+      return this.#clientNames.get(machine) ?? optionChecks.fail('the client is not from this world')
+    checkName(machine)
+    return machine as string
   }
 
   // Faults
 
-  /** Kills a node's process immediately. Use `startNode` to restart it on the same disk. */
-  crash(name: string, kind: CrashKind = {}): void {
+  /**
+   * Kills the process of a node or a client immediately. Use `startNode` to restart a node on the same disk. A crashed
+   * client sends nothing more and releases no locks, and its operations never settle, so do not await them.
+   */
+  crash(machine: Machine, kind: CrashKind = {}): void {
     optionChecks.names(kind ?? null, ['power'])
     const { power = false } = kind
     optionChecks.boolean(power, 'power')
-    const host = this.#existingHost(name)
-    this.#nodes.delete(name)
+    const host = this.#existingHost(machine)
+    this.#nodes.delete(this.#nameOf(machine))
     host.crash({ silent: power, losesUnsynced: power })
   }
 
-  /** Suspends a node's process until `resume`, like SIGSTOP or a blocked event loop. */
-  pause(name: string): void {
-    this.#existingHost(name).pause()
+  /** Suspends the process of a node or a client until `resume`, like SIGSTOP or a blocked event loop. */
+  pause(machine: Machine): void {
+    this.#existingHost(machine).pause()
   }
 
   /** Resumes a process that `pause` suspended. */
-  resume(name: string): void {
-    this.#existingHost(name).resume()
+  resume(machine: Machine): void {
+    this.#existingHost(machine).resume()
   }
 
   /**
@@ -311,7 +388,7 @@ export class TestWorld {
 
   /** Returns a node's disk, which you can make slow (`slowness`) or full (`full`), or make fail (`failNextWrite()`). */
   disk(name: string): Disk {
-    return this.#host(name).disk(DIRECTORY)
+    return this.#host(name).disk(this.#directories.get(name) ?? DIRECTORY)
   }
 }
 

@@ -198,7 +198,8 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
     'store/partitions',
     'store/admin'
   ],
-  'store/client': ['store/protocol'],
+  // Only for the type of a node's status.
+  'store/client': ['store/protocol', 'store/admin/status.ts'],
   'store/adapters': ['store/protocol', 'store/client'],
   'store/bulk': ['store/protocol', 'store/client'],
   'store/service': ['store/protocol', 'store/client', 'store/node'],

@@ -1,0 +1,105 @@
+/**
+ * `CoterieLevel`: a client that is constructed like a `Level` database, for libraries that take such a class.
+ *
+ * These libraries assume that each location is a separate database, and some of them clear it. A location can therefore
+ * end in a name, which selects a sublevel.
+ */
+import { describeValue, misspelledNameProblem } from '../../membership/base/index.ts'
+import { openDespiteFakeTimers, type Seeds } from '../../membership/environment/index.ts'
+import { optionChecks } from '../checks.ts'
+import { Client } from './client.ts'
+import type { AnyCommands } from './commands.ts'
+import { clientArguments, type ConnectOptions, opened } from './connect.ts'
+import { CONNECT_NAMES } from './options.ts'
+import { SUBLEVEL_METHODS } from './sublevel.ts'
+
+/** The options of `CoterieLevel`: those of `connect`. Options that are meant for other databases are ignored. */
+export interface CoterieLevelOptions<K = string, V = string> extends ConnectOptions<K, V> {
+  /**
+   * The seeds, as for `connect`. With this option, the location is only a name.
+   * @default the seeds in the location
+   */
+  readonly seeds?: Seeds | undefined
+}
+
+const EXAMPLE = "such as '127.0.0.1:7000,127.0.0.1:7001' or '127.0.0.1:7000/name'"
+
+/** @throws {StoreError} STORE_INVALID_OPTIONS */
+function parseLocation(location: string | Seeds, seeds: Seeds | undefined): { seeds: Seeds; name: string } {
+  if (typeof location !== 'string') {
+    if (seeds === undefined && (Array.isArray(location) || typeof location === 'function'))
+      return { seeds: location, name: '' }
+    return optionChecks.fail(`the location must be a string, ${EXAMPLE}, not ${describeValue(location)}`)
+  }
+  if (seeds !== undefined) return { seeds, name: location }
+  const text = location.replace(/^coterie:\/\//, '')
+  // The slashes of a seed file belong to its path.
+  if (text.startsWith('file:')) return { seeds: [text], name: '' }
+  const [addresses = '', ...name] = text.split('/')
+  if (!/:./.test(addresses))
+    optionChecks.fail(`the location '${location}' names no node: use addresses, ${EXAMPLE}, or set the option seeds`)
+  return { seeds: addresses.split(',').map(address => address.trim()), name: name.join('/') }
+}
+
+/**
+ * abstract-level rejects an operation that has waited for a failed opening without the reason. This adds the `cause`.
+ */
+function explainFailedOpening<K, V>(database: Client<K, V>, client: Client<K, V>): void {
+  const deferAsync = database.deferAsync.bind(database)
+  database.deferAsync = (operation, options) =>
+    deferAsync(operation, options).catch((error: unknown) => {
+      if ((error as { code?: unknown }).code === 'LEVEL_DATABASE_NOT_OPEN') (error as Error).cause ??= client.openError
+      throw error
+    })
+}
+
+/** Creates a sublevel that opens and closes its client, and also has the methods that only a client has. */
+function owningSublevel<K, V>(client: Client<K, V>, name: string): Client<K, V> {
+  const encodings = { keyEncoding: client.keyEncoding(), valueEncoding: client.valueEncoding() }
+  const sublevel = client.sublevel<K, V>(name, encodings) as unknown as Client<K, V>
+  const [open, close] = [sublevel._open.bind(sublevel), sublevel.close.bind(sublevel)]
+  sublevel._open = async () => {
+    await (client.status === 'opening' ? client.whenOpen() : opened(client))
+    await open()
+  }
+  sublevel.close = async () => {
+    await close()
+    // A client that is closing closes its sublevels, and waits for them.
+    if (client.status !== 'closing') await client.close()
+  }
+  explainFailedOpening(sublevel, client)
+  for (const method of Object.keys(client.supports.additionalMethods)) {
+    if (method in SUBLEVEL_METHODS) continue
+    Object.assign(sublevel, { [method]: (Reflect.get(client, method) as () => unknown).bind(client) })
+  }
+  return Object.defineProperty(sublevel, 'view', { get: () => client.view })
+}
+
+/**
+ * A {@link Client} that is created like `new Level(location, options)`. It connects in the background, and operations
+ * wait until it has. Pass the class to a library that takes a `Level` class, or use it where you cannot await
+ * `connect`.
+ *
+ * To handle a failure to connect, await `open()`. It rejects with LEVEL_DATABASE_NOT_OPEN, whose `cause` is the error
+ * that `connect` would throw.
+ */
+export class CoterieLevel<K = string, V = string, C = AnyCommands> extends Client<K, V, C> {
+  /**
+   * @param location seeds, separated by commas and optionally followed by `/name`; or a list or function as for
+   * `connect`. With a name, the result is the sublevel of that name, so other keys are out of its reach. Locks and
+   * commands are not confined to it.
+   * @throws {StoreError} STORE_INVALID_OPTIONS
+   */
+  constructor(location: string | Seeds, options?: CoterieLevelOptions<K, V> | null) {
+    const { seeds: given, ...rest } = optionChecks.record(options ?? {}, 'options') as CoterieLevelOptions<K, V>
+    const problem = misspelledNameProblem(options ?? {}, [...CONNECT_NAMES, 'seeds'])
+    if (problem !== undefined) optionChecks.fail(problem)
+    const { seeds, name } = parseLocation(location, given)
+    if (!/^[#-~]*$/.test(name))
+      optionChecks.fail(`the name '${name}' must consist of ASCII characters other than spaces, ! and "`)
+    super(...clientArguments(seeds, rest))
+    openDespiteFakeTimers(this)
+    explainFailedOpening(this, this)
+    if (name !== '') return owningSublevel(this, name) as this
+  }
+}
