@@ -65,8 +65,16 @@ export interface Log {
  */
 export type Database = AbstractLevel<string | Buffer | Uint8Array, Uint8Array, Uint8Array>
 
+/* eslint-disable @typescript-eslint/no-explicit-any -- the types of abstract-level are invariant in the class itself */
+/** Any `abstract-level` database, such as a `Level`. Its default encodings do not matter. */
+export interface AnyDatabase extends AbstractLevel<any, any, any> {
+  /** The hooks of abstract-level. Coterie does not use them. */
+  hooks: any
+}
+/* eslint-enable @typescript-eslint/no-explicit-any */
+
 /** Opens the database in a directory, and creates it if it does not exist. */
-export type StorageFactory = (directory: string) => Database
+export type StorageFactory = (directory: string) => AnyDatabase
 
 /** The sender of a received message, and the means to reply to it. */
 export interface Remote {

@@ -76,7 +76,9 @@ import {
   type ReadOptions,
   type SessionOptions,
   ttlOf,
-  type TypeOfEncoding
+  type TypeOfEncoding,
+  type TypedOperation,
+  type TypedOperations
 } from './options.ts'
 import { clearOptions, encodeCountOptions, storedKey, withEncodedPrefix } from './range.ts'
 import {
@@ -121,6 +123,7 @@ import type { SyncEvent, SyncWatchOptions, WatchOptions } from './watch/events.t
 import { WATCH_SOURCE, type WatchSource, type WatchSourceOptions } from './watch/source.ts'
 import type { ReadRange } from './watch/sync-source.ts'
 import { createWatcher, type Watcher } from './watch/watcher.ts'
+import type { WithEncoding, WithKeyEncoding, WithValueEncoding } from './typing.ts'
 
 export type ClientOptions<K = string, V = string> = Omit<SessionOptions, 'seeds'> &
   Pick<AbstractDatabaseOptions<K, V>, 'keyEncoding' | 'valueEncoding'>
@@ -374,7 +377,15 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
    * @throws {Error} LEVEL_INVALID_KEY for null and undefined; LEVEL_DATABASE_NOT_OPEN; LEVEL_DECODE_ERROR
    */
   override get(key: K): Promise<V | undefined>
-  override get<K2 = K, V2 = V>(key: K2, options: AbstractGetOptions<K2, V2> & ReadOptions): Promise<V2 | undefined>
+  override get<K2 = K, V2 = V>(
+    key: K2,
+    options: AbstractGetOptions<K2, V2> & ReadOptions & WithEncoding
+  ): Promise<V2 | undefined>
+  override get(key: K, options: AbstractGetOptions<K, V> & ReadOptions): Promise<V | undefined>
+  override get<K2 = K, V2 = V>(
+    key: NoInfer<K2>,
+    options: AbstractGetOptions<K2, V2> & ReadOptions
+  ): Promise<V2 | undefined>
   override get(key: K, options?: AbstractGetOptions<K, V> & ReadOptions): Promise<V | undefined> {
     return super.get(key, options!)
   }
@@ -388,6 +399,11 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
   override getMany(keys: K[]): Promise<(V | undefined)[]>
   override getMany<K2 = K, V2 = V>(
     keys: K2[],
+    options: AbstractGetManyOptions<K2, V2> & ReadOptions & WithEncoding
+  ): Promise<(V2 | undefined)[]>
+  override getMany(keys: K[], options: AbstractGetManyOptions<K, V> & ReadOptions): Promise<(V | undefined)[]>
+  override getMany<K2 = K, V2 = V>(
+    keys: NoInfer<K2>[],
     options: AbstractGetManyOptions<K2, V2> & ReadOptions
   ): Promise<(V2 | undefined)[]>
   override getMany(keys: K[], options?: AbstractGetManyOptions<K, V> & ReadOptions): Promise<(V | undefined)[]> {
@@ -399,7 +415,8 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
    * @throws as `get`
    */
   override has(key: K): Promise<boolean>
-  override has<K2 = K>(key: K2, options: AbstractHasOptions<K2> & ReadOptions): Promise<boolean>
+  override has<K2 = K>(key: K2, options: AbstractHasOptions<K2> & ReadOptions & WithKeyEncoding): Promise<boolean>
+  override has<K2 = K>(key: NoInfer<K2>, options: AbstractHasOptions<K2> & ReadOptions): Promise<boolean>
   override has(key: K, options?: AbstractHasOptions<K> & ReadOptions): Promise<boolean> {
     return super.has(key, options!)
   }
@@ -409,7 +426,11 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
    * @throws as `get`
    */
   override hasMany(keys: K[]): Promise<boolean[]>
-  override hasMany<K2 = K>(keys: K2[], options: AbstractHasManyOptions<K2> & ReadOptions): Promise<boolean[]>
+  override hasMany<K2 = K>(
+    keys: K2[],
+    options: AbstractHasManyOptions<K2> & ReadOptions & WithKeyEncoding
+  ): Promise<boolean[]>
+  override hasMany<K2 = K>(keys: NoInfer<K2>[], options: AbstractHasManyOptions<K2> & ReadOptions): Promise<boolean[]>
   override hasMany(keys: K[], options?: AbstractHasManyOptions<K> & ReadOptions): Promise<boolean[]> {
     return super.hasMany(keys, options!)
   }
@@ -428,6 +449,16 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
   override put<K2 = K, V2 = V>(
     key: K2,
     value: V2,
+    options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions & WithValueEncoding
+  ): Promise<void>
+  override put<K2 = K, V2 = V>(
+    key: K2,
+    value: NoInfer<V2>,
+    options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions & WithKeyEncoding
+  ): Promise<void>
+  override put<K2 = K, V2 = V>(
+    key: NoInfer<K2>,
+    value: NoInfer<V2>,
     options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions
   ): Promise<void>
   override put(key: K, value: V, options?: AbstractPutOptions<K, V> & PutOptions & CallOptions): Promise<void> {
@@ -439,7 +470,11 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
    * @throws as `put`
    */
   override del(key: K): Promise<void>
-  override del<K2 = K>(key: K2, options: AbstractDelOptions<K2> & DelConditions & CallOptions): Promise<void>
+  override del<K2 = K>(
+    key: K2,
+    options: AbstractDelOptions<K2> & DelConditions & CallOptions & WithKeyEncoding
+  ): Promise<void>
+  override del<K2 = K>(key: NoInfer<K2>, options: AbstractDelOptions<K2> & DelConditions & CallOptions): Promise<void>
   override del(key: K, options?: AbstractDelOptions<K> & DelConditions & CallOptions): Promise<void> {
     return super.del(key, options!)
   }
@@ -459,12 +494,19 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
    * more than 100,000 operations or 16 MiB in one partition
    */
   override batch(): ClientChainedBatch<this, K, V>
-  override batch(operations: Array<ClientBatchOperation<this, K, V>>): Promise<void>
   override batch<K2 = K, V2 = V>(
     operations: Array<ClientBatchOperation<this, K2, V2>>,
-    options: AbstractBatchOptions<K2, V2> & PutOptions & BatchOptions
+    options: AbstractBatchOptions<K2, V2> & PutOptions & BatchOptions & WithEncoding
   ): Promise<void>
-  override batch(...args: [] | [unknown] | [unknown, unknown]): ClientChainedBatch<this, K, V> & Promise<void> {
+  override batch<K2 = K, V2 = V>(
+    operations: Array<TypedOperation<K2, V2>>,
+    options?: AbstractBatchOptions<K2, V2> & PutOptions & BatchOptions
+  ): Promise<void>
+  override batch<Sublevels extends [] | unknown[]>(
+    operations: TypedOperations<K, V, Sublevels>,
+    options?: AbstractBatchOptions<K, V> & PutOptions & BatchOptions
+  ): Promise<void>
+  override batch(...args: unknown[]): ClientChainedBatch<this, K, V> & Promise<void> {
     const batch = super.batch.bind(this) as (...args: unknown[]) => ClientChainedBatch<this, K, V> & Promise<void>
     const [operations, options] = args
     if (hasChecks(operations, options))
@@ -596,6 +638,11 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
   async getEntry(key: K): Promise<VersionedEntry<V> | undefined>
   async getEntry<K2 = K, V2 = V>(
     key: K2,
+    options: AbstractGetOptions<K2, V2> & ReadOptions & WithEncoding
+  ): Promise<VersionedEntry<V2> | undefined>
+  async getEntry(key: K, options: AbstractGetOptions<K, V> & ReadOptions): Promise<VersionedEntry<V> | undefined>
+  async getEntry<K2 = K, V2 = V>(
+    key: NoInfer<K2>,
     options: AbstractGetOptions<K2, V2> & ReadOptions
   ): Promise<VersionedEntry<V2> | undefined>
   async getEntry(key: K, options?: AbstractGetOptions<K, V> & ReadOptions): Promise<VersionedEntry<V> | undefined> {
@@ -609,6 +656,14 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
   async getEntries(keys: K[]): Promise<(VersionedEntry<V> | undefined)[]>
   async getEntries<K2 = K, V2 = V>(
     keys: K2[],
+    options: AbstractGetManyOptions<K2, V2> & CallOptions & WithEncoding
+  ): Promise<(VersionedEntry<V2> | undefined)[]>
+  async getEntries(
+    keys: K[],
+    options: AbstractGetManyOptions<K, V> & CallOptions
+  ): Promise<(VersionedEntry<V> | undefined)[]>
+  async getEntries<K2 = K, V2 = V>(
+    keys: NoInfer<K2>[],
     options: AbstractGetManyOptions<K2, V2> & CallOptions
   ): Promise<(VersionedEntry<V2> | undefined)[]>
   async getEntries(
@@ -626,6 +681,16 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
   async putEntry<K2 = K, V2 = V>(
     key: K2,
     value: V2,
+    options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions & WithValueEncoding
+  ): Promise<number>
+  async putEntry<K2 = K, V2 = V>(
+    key: K2,
+    value: NoInfer<V2>,
+    options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions & WithKeyEncoding
+  ): Promise<number>
+  async putEntry<K2 = K, V2 = V>(
+    key: NoInfer<K2>,
+    value: NoInfer<V2>,
     options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions
   ): Promise<number>
   async putEntry(key: K, value: V, options?: AbstractPutOptions<K, V> & PutOptions & CallOptions): Promise<number> {
@@ -639,7 +704,14 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
    * @throws as `del`
    */
   async delEntry(key: K): Promise<number>
-  async delEntry<K2 = K>(key: K2, options: AbstractDelOptions<K2> & DelConditions & CallOptions): Promise<number>
+  async delEntry<K2 = K>(
+    key: K2,
+    options: AbstractDelOptions<K2> & DelConditions & CallOptions & WithKeyEncoding
+  ): Promise<number>
+  async delEntry<K2 = K>(
+    key: NoInfer<K2>,
+    options: AbstractDelOptions<K2> & DelConditions & CallOptions
+  ): Promise<number>
   async delEntry(key: K, options?: AbstractDelOptions<K> & DelConditions & CallOptions): Promise<number> {
     const [version] = await writeEntries(given => super.del(key, given), 1, options)
     return version!
@@ -651,16 +723,24 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
    * of a deletion. For a check, it is the version that the key has.
    * @throws as `batch`
    */
-  async batchEntries(operations: Array<ClientBatchOperation<this, K, V>>): Promise<number[]>
   async batchEntries<K2 = K, V2 = V>(
     operations: Array<ClientBatchOperation<this, K2, V2>>,
-    options: AbstractBatchOptions<K2, V2> & PutOptions & BatchOptions
+    options: AbstractBatchOptions<K2, V2> & PutOptions & BatchOptions & WithEncoding
   ): Promise<number[]>
-  async batchEntries(
-    operations: Array<ClientBatchOperation<this, K, V>>,
+  async batchEntries<K2 = K, V2 = V>(
+    operations: Array<TypedOperation<K2, V2>>,
+    options?: AbstractBatchOptions<K2, V2> & PutOptions & BatchOptions
+  ): Promise<number[]>
+  async batchEntries<Sublevels extends [] | unknown[]>(
+    operations: TypedOperations<K, V, Sublevels>,
     options?: AbstractBatchOptions<K, V> & PutOptions & BatchOptions
-  ): Promise<number[]> {
-    return await writeEntries(given => this.batch(operations, given), lengthOf(operations), options)
+  ): Promise<number[]>
+  async batchEntries(operations: unknown, options?: object): Promise<number[]> {
+    return await writeEntries(
+      given => this.batch(operations as never[], given),
+      lengthOf(operations as unknown[]),
+      options
+    )
   }
 
   // Commands

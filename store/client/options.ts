@@ -17,6 +17,7 @@ import { seedsProblem, type Seeds } from '../../membership/environment/index.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { optionChecks, refuseUnknownNames } from '../checks.ts'
 import { StoreError } from '../errors.ts'
+import type { Holding, TypedBy, WithKeyEncoding, WithValueEncoding } from './typing.ts'
 
 /** The options that every operation accepts. */
 export interface CallOptions {
@@ -97,11 +98,12 @@ export interface BatchOptions extends CallOptions {
 }
 
 /** The condition of a check-only operation, and where its key is. */
-export type CheckOptions<DB, K> = AbstractChainedBatchDelOptions<DB, K> &
-  (
-    | { readonly ifVersion: number; readonly ifAbsent?: false | undefined }
-    | { readonly ifAbsent: true; readonly ifVersion?: undefined }
-  )
+export type CheckOptions<DB, K> = AbstractChainedBatchDelOptions<DB, K> & CheckCondition
+
+/** The condition of a check-only operation. */
+export type CheckCondition =
+  | { readonly ifVersion: number; readonly ifAbsent?: false | undefined }
+  | { readonly ifAbsent: true; readonly ifVersion?: undefined }
 
 /**
  * An operation of a batch: a put or a delete with the options of `put`, or a check, which tests a condition on a key
@@ -110,14 +112,45 @@ export type CheckOptions<DB, K> = AbstractChainedBatchDelOptions<DB, K> &
 export type ClientBatchOperation<DB, K, V> =
   (AbstractBatchOperation<DB, K, V> & PutOptions) | ({ readonly type: 'check'; readonly key: K } & CheckOptions<DB, K>)
 
+/** An operation whose key and value have the types of the database, or of its own `sublevel`. */
+export type TypedOperation<K, V> = OperationOn<NoInfer<K>, NoInfer<V>> & TypedBy<K, V>
+
+/** The operations of a batch, each checked against its own element of `Sublevels`, or else against `K` and `V`. */
+export type TypedOperations<K, V, Sublevels> = {
+  [Index in keyof Sublevels]: { readonly sublevel?: Sublevels[Index] } & (
+    | OperationOn<KeyIn<Sublevels[Index], K>, ValueIn<Sublevels[Index], V>>
+    | (OperationOn<unknown, ValueIn<Sublevels[Index], V>> & WithKeyEncoding)
+    | (OperationOn<unknown, unknown> & WithValueEncoding)
+  )
+}
+
+type KeyTypedBy<K> = Omit<TypedBy<K, unknown>, 'valueEncoding'>
+type KeyIn<Sublevel, Default> = Sublevel extends Holding<infer K, unknown> ? K : Default
+type ValueIn<Sublevel, Default> = Sublevel extends Holding<unknown, infer V> ? V : Default
+
+type OperationOn<K, V> = { readonly key: K } & Partial<WithKeyEncoding> &
+  (
+    | ({ readonly type: 'put'; readonly value: V } & PutOptions)
+    | ({ readonly type: 'del' } & PutOptions)
+    | ({ readonly type: 'check' } & CheckCondition)
+  )
+
 /** A chained batch of a client: abstract-level's, with the options of `put`, `del` and `batch`. */
 export interface ClientChainedBatch<DB, K, V> extends AbstractChainedBatch<DB, K, V> {
   put(key: K, value: V): this
-  put<K2 = K, V2 = V>(key: K2, value: V2, options: AbstractChainedBatchPutOptions<DB, K2, V2> & PutOptions): this
+  put<K2 = K, V2 = V>(
+    key: K2,
+    value: V2,
+    options: AbstractChainedBatchPutOptions<DB, K2, V2> & PutOptions & WithValueEncoding
+  ): this
+  put<K2 = K, V2 = V>(key: K2, value: NoInfer<V2>, options: TypedBy<K2, V2> & PutOptions & WithKeyEncoding): this
+  put<K2 = K, V2 = V>(key: NoInfer<K2>, value: NoInfer<V2>, options: TypedBy<K2, V2> & PutOptions): this
   del(key: K): this
-  del<K2 = K>(key: K2, options: AbstractChainedBatchDelOptions<DB, K2> & DelConditions): this
+  del<K2 = K>(key: K2, options: AbstractChainedBatchDelOptions<DB, K2> & DelConditions & WithKeyEncoding): this
+  del<K2 = K>(key: NoInfer<K2>, options: KeyTypedBy<K2> & DelConditions): this
   /** Adds a condition on a key without writing the key. */
-  check<K2 = K>(key: K2, options: CheckOptions<DB, K2>): this
+  check<K2 = K>(key: K2, options: CheckOptions<DB, K2> & WithKeyEncoding): this
+  check<K2 = K>(key: NoInfer<K2>, options: KeyTypedBy<K2> & CheckCondition): this
   write(options?: PutOptions & BatchOptions): Promise<void>
 }
 

@@ -44,7 +44,9 @@ import type {
   PageOptions,
   PutOptions,
   ReadOptions,
-  TypeOfEncoding
+  TypeOfEncoding,
+  TypedOperation,
+  TypedOperations
 } from './options.ts'
 import { clearOptions, encodeCountOptions, storedKey, withEncodedPrefix } from './range.ts'
 import { type Snapshot, type SnapshotOptions, snapshotOptions } from './snapshot/snapshot.ts'
@@ -54,6 +56,7 @@ import { lengthOf, readEntries, readEntry, type VersionedEntry, writeEntries } f
 import type { SyncEvent, SyncWatchOptions, WatchOptions } from './watch/events.ts'
 import type { Watcher } from './watch/watcher.ts'
 import { isObjectText } from './object-warning.ts'
+import type { WithEncoding, WithKeyEncoding, WithValueEncoding } from './typing.ts'
 
 type Format = Buffer | Uint8Array
 
@@ -132,7 +135,12 @@ export interface SublevelMethods<K, V> {
    * @throws as `Client.get`
    */
   get(key: K): Promise<V | undefined>
-  get<K2 = K, V2 = V>(key: K2, options: AbstractGetOptions<K2, V2> & ReadOptions): Promise<V2 | undefined>
+  get<K2 = K, V2 = V>(
+    key: K2,
+    options: AbstractGetOptions<K2, V2> & ReadOptions & WithEncoding
+  ): Promise<V2 | undefined>
+  get(key: K, options: AbstractGetOptions<K, V> & ReadOptions): Promise<V | undefined>
+  get<K2 = K, V2 = V>(key: NoInfer<K2>, options: AbstractGetOptions<K2, V2> & ReadOptions): Promise<V2 | undefined>
   /**
    * Reads the values of several keys in this sublevel.
    * @throws as `Client.getMany`
@@ -140,6 +148,11 @@ export interface SublevelMethods<K, V> {
   getMany(keys: K[]): Promise<(V | undefined)[]>
   getMany<K2 = K, V2 = V>(
     keys: K2[],
+    options: AbstractGetManyOptions<K2, V2> & ReadOptions & WithEncoding
+  ): Promise<(V2 | undefined)[]>
+  getMany(keys: K[], options: AbstractGetManyOptions<K, V> & ReadOptions): Promise<(V | undefined)[]>
+  getMany<K2 = K, V2 = V>(
+    keys: NoInfer<K2>[],
     options: AbstractGetManyOptions<K2, V2> & ReadOptions
   ): Promise<(V2 | undefined)[]>
   /**
@@ -147,34 +160,58 @@ export interface SublevelMethods<K, V> {
    * @throws as `Client.has`
    */
   has(key: K): Promise<boolean>
-  has<K2 = K>(key: K2, options: AbstractHasOptions<K2> & ReadOptions): Promise<boolean>
+  has<K2 = K>(key: K2, options: AbstractHasOptions<K2> & ReadOptions & WithKeyEncoding): Promise<boolean>
+  has<K2 = K>(key: NoInfer<K2>, options: AbstractHasOptions<K2> & ReadOptions): Promise<boolean>
   /**
    * Checks which keys exist in this sublevel.
    * @throws as `Client.hasMany`
    */
   hasMany(keys: K[]): Promise<boolean[]>
-  hasMany<K2 = K>(keys: K2[], options: AbstractHasManyOptions<K2> & ReadOptions): Promise<boolean[]>
+  hasMany<K2 = K>(keys: K2[], options: AbstractHasManyOptions<K2> & ReadOptions & WithKeyEncoding): Promise<boolean[]>
+  hasMany<K2 = K>(keys: NoInfer<K2>[], options: AbstractHasManyOptions<K2> & ReadOptions): Promise<boolean[]>
   /**
    * Writes the value of a key in this sublevel, optionally with a condition or a TTL.
    * @throws as `Client.put`
    */
   put(key: K, value: V): Promise<void>
-  put<K2 = K, V2 = V>(key: K2, value: V2, options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions): Promise<void>
+  put<K2 = K, V2 = V>(
+    key: K2,
+    value: V2,
+    options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions & WithValueEncoding
+  ): Promise<void>
+  put<K2 = K, V2 = V>(
+    key: K2,
+    value: NoInfer<V2>,
+    options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions & WithKeyEncoding
+  ): Promise<void>
+  put<K2 = K, V2 = V>(
+    key: NoInfer<K2>,
+    value: NoInfer<V2>,
+    options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions
+  ): Promise<void>
   /**
    * Deletes a key of this sublevel.
    * @throws as `Client.del`
    */
   del(key: K): Promise<void>
-  del<K2 = K>(key: K2, options: AbstractDelOptions<K2> & DelConditions & CallOptions): Promise<void>
+  del<K2 = K>(key: K2, options: AbstractDelOptions<K2> & DelConditions & CallOptions & WithKeyEncoding): Promise<void>
+  del<K2 = K>(key: NoInfer<K2>, options: AbstractDelOptions<K2> & DelConditions & CallOptions): Promise<void>
   /**
    * Applies a list of operations to this sublevel. Without arguments, returns a chained batch.
    * @throws as `Client.batch`
    */
   batch(): ClientChainedBatch<AbstractLevel<Format, K, V>, K, V>
-  batch(operations: Array<ClientBatchOperation<unknown, K, V>>): Promise<void>
   batch<K2 = K, V2 = V>(
     operations: Array<ClientBatchOperation<unknown, K2, V2>>,
-    options: AbstractBatchOptions<K2, V2> & PutOptions & BatchOptions
+    options: AbstractBatchOptions<K2, V2> & PutOptions & BatchOptions & WithEncoding
+  ): Promise<void>
+  batch<K2 = K, V2 = V>(
+    operations: Array<TypedOperation<K2, V2>>,
+    options?: AbstractBatchOptions<K2, V2> & PutOptions & BatchOptions
+  ): Promise<void>
+  batch<Sublevels extends [] | unknown[]>(
+    operations: TypedOperations<K, V, Sublevels>,
+    options?: AbstractBatchOptions<K, V> & PutOptions & BatchOptions
   ): Promise<void>
   /**
    * Like the client's `transaction`, with a `tx` for this sublevel.
@@ -247,6 +284,11 @@ export interface SublevelMethods<K, V> {
   getEntry(key: K): Promise<VersionedEntry<V> | undefined>
   getEntry<K2 = K, V2 = V>(
     key: K2,
+    options: AbstractGetOptions<K2, V2> & CallOptions & WithEncoding
+  ): Promise<VersionedEntry<V2> | undefined>
+  getEntry(key: K, options: AbstractGetOptions<K, V> & CallOptions): Promise<VersionedEntry<V> | undefined>
+  getEntry<K2 = K, V2 = V>(
+    key: NoInfer<K2>,
     options: AbstractGetOptions<K2, V2> & CallOptions
   ): Promise<VersionedEntry<V2> | undefined>
   /**
@@ -256,6 +298,11 @@ export interface SublevelMethods<K, V> {
   getEntries(keys: K[]): Promise<(VersionedEntry<V> | undefined)[]>
   getEntries<K2 = K, V2 = V>(
     keys: K2[],
+    options: AbstractGetManyOptions<K2, V2> & CallOptions & WithEncoding
+  ): Promise<(VersionedEntry<V2> | undefined)[]>
+  getEntries(keys: K[], options: AbstractGetManyOptions<K, V> & CallOptions): Promise<(VersionedEntry<V> | undefined)[]>
+  getEntries<K2 = K, V2 = V>(
+    keys: NoInfer<K2>[],
     options: AbstractGetManyOptions<K2, V2> & CallOptions
   ): Promise<(VersionedEntry<V2> | undefined)[]>
   /**
@@ -266,6 +313,16 @@ export interface SublevelMethods<K, V> {
   putEntry<K2 = K, V2 = V>(
     key: K2,
     value: V2,
+    options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions & WithValueEncoding
+  ): Promise<number>
+  putEntry<K2 = K, V2 = V>(
+    key: K2,
+    value: NoInfer<V2>,
+    options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions & WithKeyEncoding
+  ): Promise<number>
+  putEntry<K2 = K, V2 = V>(
+    key: NoInfer<K2>,
+    value: NoInfer<V2>,
     options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions
   ): Promise<number>
   /**
@@ -273,15 +330,26 @@ export interface SublevelMethods<K, V> {
    * @throws as `Client.delEntry`
    */
   delEntry(key: K): Promise<number>
-  delEntry<K2 = K>(key: K2, options: AbstractDelOptions<K2> & DelConditions & CallOptions): Promise<number>
+  delEntry<K2 = K>(
+    key: K2,
+    options: AbstractDelOptions<K2> & DelConditions & CallOptions & WithKeyEncoding
+  ): Promise<number>
+  delEntry<K2 = K>(key: NoInfer<K2>, options: AbstractDelOptions<K2> & DelConditions & CallOptions): Promise<number>
   /**
    * Like `batch`, but returns the version of each operation.
    * @throws as `Client.batchEntries`
    */
-  batchEntries(operations: Array<ClientBatchOperation<unknown, K, V>>): Promise<number[]>
   batchEntries<K2 = K, V2 = V>(
     operations: Array<ClientBatchOperation<unknown, K2, V2>>,
-    options: AbstractBatchOptions<K2, V2> & PutOptions & BatchOptions
+    options: AbstractBatchOptions<K2, V2> & PutOptions & BatchOptions & WithEncoding
+  ): Promise<number[]>
+  batchEntries<K2 = K, V2 = V>(
+    operations: Array<TypedOperation<K2, V2>>,
+    options?: AbstractBatchOptions<K2, V2> & PutOptions & BatchOptions
+  ): Promise<number[]>
+  batchEntries<Sublevels extends [] | unknown[]>(
+    operations: TypedOperations<K, V, Sublevels>,
+    options?: AbstractBatchOptions<K, V> & PutOptions & BatchOptions
   ): Promise<number[]>
   /**
    * Creates a nested sublevel. The types of its keys and values are inferred from its encodings.

@@ -12,6 +12,7 @@ import type { DelConditions, PutOptions } from '../options.ts'
 import type { CallTracker } from './call-tracker.ts'
 import { RUN, type TransactionRun } from './run.ts'
 import { StoreError } from '../../errors.ts'
+import type { WithEncoding, WithKeyEncoding, WithValueEncoding } from '../typing.ts'
 
 /** A sublevel of the transaction's client, at any depth. */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- the parent's type is invariant, and does not matter
@@ -55,22 +56,45 @@ export interface TransactionIterator<K, Item> extends AsyncIterable<Item> {
 export interface Transaction<K = string, V = string> {
   /** Reads one key. Returns undefined if it does not exist. */
   get(key: K): Promise<V | undefined>
-  get<K2 = K, V2 = V>(key: K2, options: TransactionCallOptions<K2, V2>): Promise<V2 | undefined>
+  get<K2 = K, V2 = V>(key: K2, options: TransactionCallOptions<K2, V2> & WithEncoding): Promise<V2 | undefined>
+  get(key: K, options: TransactionCallOptions<K, V>): Promise<V | undefined>
+  get<K2 = K, V2 = V>(key: NoInfer<K2>, options: TransactionCallOptions<K2, V2>): Promise<V2 | undefined>
   /** Reads many keys in one round trip. */
   getMany(keys: K[]): Promise<(V | undefined)[]>
-  getMany<K2 = K, V2 = V>(keys: K2[], options: TransactionCallOptions<K2, V2>): Promise<(V2 | undefined)[]>
+  getMany<K2 = K, V2 = V>(
+    keys: K2[],
+    options: TransactionCallOptions<K2, V2> & WithEncoding
+  ): Promise<(V2 | undefined)[]>
+  getMany(keys: K[], options: TransactionCallOptions<K, V>): Promise<(V | undefined)[]>
+  getMany<K2 = K, V2 = V>(keys: NoInfer<K2>[], options: TransactionCallOptions<K2, V2>): Promise<(V2 | undefined)[]>
   /** Returns true if a key exists. */
   has(key: K): Promise<boolean>
-  has<K2 = K, V2 = V>(key: K2, options: TransactionCallOptions<K2, V2>): Promise<boolean>
+  has<K2 = K, V2 = V>(key: K2, options: TransactionCallOptions<K2, V2> & WithKeyEncoding): Promise<boolean>
+  has<K2 = K, V2 = V>(key: NoInfer<K2>, options: TransactionCallOptions<K2, V2>): Promise<boolean>
   /**
    * Writes one key when the transaction commits; a TTL starts then. Prewrite hooks run at once. If the call fails, so
    * does the transaction, whether or not the call was awaited.
    */
   put(key: K, value: V): Promise<void>
-  put<K2 = K, V2 = V>(key: K2, value: V2, options: TransactionCallOptions<K2, V2> & PutOptions): Promise<void>
+  put<K2 = K, V2 = V>(
+    key: K2,
+    value: V2,
+    options: TransactionCallOptions<K2, V2> & PutOptions & WithValueEncoding
+  ): Promise<void>
+  put<K2 = K, V2 = V>(
+    key: K2,
+    value: NoInfer<V2>,
+    options: TransactionCallOptions<K2, V2> & PutOptions & WithKeyEncoding
+  ): Promise<void>
+  put<K2 = K, V2 = V>(
+    key: NoInfer<K2>,
+    value: NoInfer<V2>,
+    options: TransactionCallOptions<K2, V2> & PutOptions
+  ): Promise<void>
   /** Deletes one key when the transaction commits. Otherwise like `put`. */
   del(key: K): Promise<void>
-  del<K2 = K, V2 = V>(key: K2, options: TransactionCallOptions<K2, V2> & DelConditions): Promise<void>
+  del<K2 = K, V2 = V>(key: K2, options: TransactionCallOptions<K2, V2> & DelConditions & WithKeyEncoding): Promise<void>
+  del<K2 = K, V2 = V>(key: NoInfer<K2>, options: TransactionCallOptions<K2, V2> & DelConditions): Promise<void>
   /**
    * Reads a range within one `{tag}`. The iterator sees the writes that the transaction made before it was created. Its
    * first read fails with STORE_INVALID_OPTIONS if the range does not fix a tag.
