@@ -25,6 +25,7 @@ export {
   type Configuration,
   type ConfigurationId,
   type Cut,
+  type FencedStore,
   type CutDigest,
   type Member,
   type MemberId,

@@ -2,5 +2,6 @@
 export { factoryChecks } from './factories.ts'
 export { WaitingNotice } from './joining/waiting-notice.ts'
 export { bitsOf, type Report, createReport as reportBy } from './protocol/alerts.ts'
+export { member as memberSchema } from './protocol/fields.ts'
 export { validateMessage } from './protocol/messages.ts'
 export type { ConsensusMessage } from './protocol/consensus-messages.ts'

@@ -17,6 +17,7 @@ import type { MachineRunner } from './machine-runner.ts'
 import type { MembershipMachine } from './member/machine.ts'
 import type { ClusterId, Member, MemberId, Metadata, StoreId } from './model/configuration.ts'
 import type { Fold } from './model/fold.ts'
+import { fencedError, isFenced } from './model/recovery.ts'
 import type { ResolvedOptions } from './model/options.ts'
 import type { StoredState, MembershipStatus } from './protocol/effects.ts'
 import { clusterToJoin } from './protocol/messages.ts'
@@ -89,9 +90,10 @@ export class Lifecycle<State> {
 
   /**
    * Starts bootstrapping or joining.
-   * @throws {MembershipError} MEMBERSHIP_ALREADY_FOUNDED, MEMBERSHIP_STORAGE_FAILED
+   * @param isHeld true to wait for a forced recovery instead (rule M17)
+   * @throws {MembershipError} MEMBERSHIP_ALREADY_FOUNDED, MEMBERSHIP_STORAGE_FAILED, MEMBERSHIP_JOIN_REFUSED
    */
-  async open(): Promise<void> {
+  async open(isHeld: boolean): Promise<void> {
     const {
       runner,
       environment: { random }
@@ -103,6 +105,7 @@ export class Lifecycle<State> {
       const text = `This directory belongs to cluster ${describeCluster(stored.configuration)}, not to ${describeCluster(wanted)}.`
       throw new MembershipError('MEMBERSHIP_ALREADY_FOUNDED', text)
     }
+    if (isHeld) return this.#hold(stored)
     const votes = !found && stored === undefined && clusterId === undefined && expect !== undefined
     const record =
       stored === undefined ? await this.#read(async () => this.#components.storage?.loadBootstrap()) : undefined
@@ -138,6 +141,18 @@ export class Lifecycle<State> {
     runner.apply({ kind: 'found', clusterId: clusterId ?? (random.id() as ClusterId), seeds })
   }
 
+  #hold(stored: StoredState<State> | undefined): void {
+    const { runner } = this.#components
+    if (stored === undefined) {
+      const text = 'This directory has never been part of a cluster, so it cannot be restored: start it as a new node.'
+      throw new MembershipError('MEMBERSHIP_INVALID_OPTIONS', text)
+    }
+    if (runner.stopped) return
+    runner.attach()
+    this.#run(stored)
+    runner.apply({ kind: 'hold', clusterId: stored.configuration.clusterId })
+  }
+
   /** Rejoins after a backoff, with a new member ID and a higher incarnation. */
   rejoinLater(): void {
     const { clock, random } = this.#components.environment
@@ -168,8 +183,15 @@ export class Lifecycle<State> {
     this.#join(clusterId, { seeds: [...seeds] }, timeoutMs, stored, stored ?? (last && keptOf(last)))
   }
 
+  /** @throws {MembershipError} MEMBERSHIP_STORAGE_FAILED; MEMBERSHIP_JOIN_REFUSED if this store is fenced (rule M17) */
   async #load(): Promise<StoredState<State> | undefined> {
-    return this.#read(async () => this.#components.storage?.load())
+    const stored = await this.#read(async () => this.#components.storage?.load())
+    if (stored === undefined) return undefined
+    const { storeId } = this.#options
+    if (storeId !== undefined && isFenced(stored.configuration, storeId))
+      throw fencedError(stored.configuration, storeId)
+    this.#components.runner.stored = stored
+    return stored
   }
 
   async #read<Value>(read: () => Promise<Value>): Promise<Value> {

@@ -28,7 +28,10 @@ import {
   type Metadata
 } from './model/configuration.ts'
 import { checkMetadata, type MembershipOptions, type ResolvedOptions, resolveOptions } from './model/options.ts'
+import { recoveredConfiguration, type RecoveryOrder } from './model/recovery.ts'
 import type { MembershipStatus } from './protocol/effects.ts'
+import { validateConfiguration } from './protocol/fields.ts'
+import type { DecodedSnapshot } from './protocol/snapshot.ts'
 import type { Explanation, ViewChange } from './protocol/view-change.ts'
 import { MemberStorage } from './view-change/storage.ts'
 import { ViewFeed } from './view-feed.ts'
@@ -85,6 +88,7 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
   readonly #updates = new PendingCalls()
   readonly #confirmations = new PendingCalls()
   #status: MembershipStatus = 'idle'
+  #isHeld = false
   #starting: Waiter | undefined
   #leaving: Waiter | undefined
 
@@ -191,7 +195,7 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
       const started = new Promise<void>((resolve, reject) => {
         this.#starting = { resolve, reject }
       })
-      await Promise.all([started, this.#lifecycle.open()])
+      await Promise.all([started, this.#lifecycle.open(this.#isHeld)])
     } catch (error) {
       this.#stop(error)
       throw error
@@ -293,6 +297,44 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
     await this.#updates.wait(token => {
       this.#runner.apply({ kind: 'update', token, change })
     }, signal)
+  }
+
+  /**
+   * The latest configuration in this process's storage, with its state. A restarted process has it before it is a
+   * member again.
+   * @internal
+   */
+  get stored(): DecodedSnapshot<State> | undefined {
+    return this.#runner.stored
+  }
+
+  /**
+   * Makes {@link Membership.start} wait for a forced recovery, without joining or voting and without a timeout.
+   * @internal
+   */
+  hold(): void {
+    this.#isHeld = true
+  }
+
+  /**
+   * Continues the stored configuration without a quorum (rule M17). Resolves when the result is durable here. The other
+   * survivors then learn of it by themselves.
+   * @param stateOf derives the state of the recovered configuration
+   * @throws {MembershipError} `MEMBERSHIP_NOT_STARTED` if the order does not list this process,
+   * `MEMBERSHIP_INVALID_MESSAGE` or `MEMBERSHIP_CLOSED`.
+   * @internal
+   */
+  async recover(order: RecoveryOrder, stateOf: (configuration: Configuration) => State): Promise<void> {
+    const { stored, machine } = this.#runner
+    if (stored === undefined || machine === undefined || !order.members.some(({ id }) => id === this.self.id))
+      this.#notStarted()
+    const configuration = validateConfiguration(recoveredConfiguration(stored.configuration, order))
+    this.#runner.apply({ kind: 'recover', configuration, state: stateOf(configuration) })
+    await this.#runner.written()
+    if (this.#ended) {
+      const text = 'This process stopped during the recovery.'
+      throw new MembershipError('MEMBERSHIP_CLOSED', text, { definite: false })
+    }
   }
 
   /**

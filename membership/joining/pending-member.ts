@@ -27,9 +27,11 @@ import {
   type DecisionRecord,
   type JoinResponse,
   type JoinAsk,
-  type MembershipMessage
+  type MembershipMessage,
+  type Snapshot
 } from '../protocol/messages.ts'
 import { JoinProtocol } from './join-protocol.ts'
+import { fencedError, isFenced } from '../model/recovery.ts'
 import { NOWHERE } from '../model/position.ts'
 import { RemovalNotice } from './removal-notice.ts'
 import { Restart } from '../restart/restart.ts'
@@ -80,6 +82,8 @@ export class PendingMember<State> {
   #isProposed = false
   /** True for a fresh, join-only process. */
   #abstains = false
+  /** True if this process only waits for a forced recovery (rule M17). */
+  #isHeld = false
   /** Set while joining. */
   #waitingNotice: WaitingNotice | undefined
   /** Set while joining, if this process may know a later configuration than the members do. */
@@ -124,6 +128,12 @@ export class PendingMember<State> {
     }
     const probe = new ClusterProbe(self, this.#cluster, this.#out)
     this.#seedCheck = { seeds: new MemberSeedCheck(probe, seeds, this.#out, now, options.probeTimeoutMs), input }
+  }
+
+  /** Waits for a forced recovery. The stored votes may be outdated, so this process takes no part in consensus. */
+  hold(clusterId: ClusterId): void {
+    this.#cluster = clusterToJoin(this.#components.options.clusterName, clusterId)
+    this.#isHeld = true
   }
 
   /** Looks for a cluster to join, and meanwhile votes with other processes to bootstrap one (rule M15). */
@@ -200,6 +210,7 @@ export class PendingMember<State> {
   waitsFor(now: number): string | undefined {
     const otherVersion = this.#joining?.otherVersion
     if (otherVersion !== undefined) return `waiting for the other nodes to be upgraded: ${otherVersion}`
+    if (this.#isHeld) return 'its directory was restored from a snapshot, and it waits for a forced recovery'
     const text = this.#restart?.waitsFor(now) ?? this.#vote?.waitsFor(now) ?? this.#joining?.waitsFor
     return text === undefined ? undefined : text + (this.#joining?.addressProblem ?? '')
   }
@@ -327,7 +338,9 @@ export class PendingMember<State> {
   }
 
   #onJoinResponse(now: number, peer: Peer, answer: JoinResponse): void {
-    if (this.#bootstrapCheck !== undefined) {
+    if (this.#isHeld || this.#seedCheck !== undefined) {
+      if (answer.kind === 'snapshot') this.#onRecovery(now, answer)
+    } else if (this.#bootstrapCheck !== undefined) {
       this.#onBootstrapVerdict(
         now,
         this.#bootstrapCheck.answered(peer, answer),
@@ -355,6 +368,16 @@ export class PendingMember<State> {
       if (this.#joining.accepts(configuration)) this.#becomeMember(now, { configuration, state, learned: 'joined' })
       else this.#adopt(now, configuration, state)
     }
+  }
+
+  /** Handles a snapshot that arrives before this process has asked to join. Only a forced recovery can contain it. */
+  #onRecovery(now: number, snapshot: Snapshot): void {
+    const { self, fold } = this.#components
+    const decoded = decodeSnapshot(snapshot, fold)
+    if (decoded instanceof Error) return this.#out.warn('dropped an invalid configuration', { reason: decoded.message })
+    const { clusterId, members } = decoded.configuration
+    if (clusterId === this.#cluster.clusterId && members.some(({ id }) => id === self.id))
+      this.#becomeMember(now, { ...decoded, learned: 'resumed' })
   }
 
   /**
@@ -386,6 +409,7 @@ export class PendingMember<State> {
     )
       return
     if (this.#restart === undefined) {
+      if (isFenced(configuration, self.storeId)) return this.#fail(fencedError(configuration, self.storeId))
       const holder = configuration.members.find(({ storeId }) => storeId === self.storeId)
       if (holder === undefined || holder.incarnation >= self.incarnation) return
       if (this.#vote !== undefined) this.#endVote(now)
@@ -432,6 +456,8 @@ export class PendingMember<State> {
         this.#becomeMember(now, { configuration, state, learned: 'resumed', origin })
       },
       released: kept => {
+        const { storeId } = this.#components.self
+        if (isFenced(kept.configuration, storeId)) this.#fail(fencedError(kept.configuration, storeId))
         this.#restart = undefined
         this.#knownEpoch = kept.configuration.epoch
         this.#startRemovalNotice(kept)

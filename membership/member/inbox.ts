@@ -33,6 +33,7 @@ import {
 import { unpackAlerts } from '../protocol/packed-messages.ts'
 import type { CatchUp } from '../view-change/catch-up.ts'
 import type { Confirmation } from '../view-change/confirmation.ts'
+import type { Fence } from '../view-change/fence.ts'
 import type { ConfigurationHistory } from '../view-change/history.ts'
 import type { ViewChanger } from '../view-change/view-changer.ts'
 
@@ -47,6 +48,7 @@ export interface Recipients<State> {
   readonly viewChanger: ViewChanger<State>
   readonly departure: Departure<State>
   readonly confirmation: Confirmation
+  readonly fence: Fence
   /** Whether this member's last reported status was `isolated`. */
   readonly isIsolated: () => boolean
 }
@@ -91,7 +93,7 @@ export class Inbox<State> {
       // The sender belongs to another cluster, or to none.
       if (departure.stage !== 'staying') return
       if (message.kind === 'probe') this.#answerProbe(peer, message)
-      else if (message.kind === 'probe-reply') this.#probeAnswered(message)
+      else if (message.kind === 'probe-reply') this.#probeAnswered(peer, message)
       return
     }
     if (departure.stage === 'staying') this.#dispatch(peer, message)
@@ -108,6 +110,8 @@ export class Inbox<State> {
     if (position.clusterId !== mine.clusterId) return false
     const known = history.idOf(position.epoch)
     if (known !== undefined && known !== position.configurationId) {
+      // The sender may continue a history that a forced recovery has ended. It must not halt the survivors (rule M17).
+      if (this.#view.configuration.recovery !== undefined && this.#view.member(sender.id) === undefined) return false
       const text = `Member ${sender.id} has configuration ${position.configurationId} in epoch ${position.epoch}, this process has ${known}.`
       departure.halt(new MembershipError('MEMBERSHIP_CONFLICT', text, { definite: false }))
       return false
@@ -128,7 +132,7 @@ export class Inbox<State> {
         this.#answerProbe(peer, message)
         break
       case 'probe-reply':
-        this.#probeAnswered(message)
+        this.#probeAnswered(peer, message)
         break
       case 'alerts':
       case 'consensus':
@@ -192,8 +196,9 @@ export class Inbox<State> {
     })
   }
 
-  #probeAnswered(reply: ProbeReply): void {
-    const { alerting, history, monitor, out, joinHandler } = this.#to
+  #probeAnswered(peer: Peer, reply: ProbeReply): void {
+    const { alerting, fence, history, monitor, out, joinHandler } = this.#to
+    if (reply.to === this.#view.self.id && reply.member.id !== reply.to) return fence.replied(peer, reply)
     const member = this.#view.member(reply.to)
     if (member !== undefined) {
       monitor.replied(this.#now, reply)

@@ -18,7 +18,7 @@ import {
   type PendingMemberComponents,
   type VoteInput
 } from '../joining/pending-member.ts'
-import type { ClusterId, Metadata } from '../model/configuration.ts'
+import type { ClusterId, Configuration, Metadata } from '../model/configuration.ts'
 import type { Counters } from '../protocol/counters.ts'
 import { MembershipEffectQueue, type MembershipEffect, type Peer } from '../protocol/effects.ts'
 import type { MembershipMessage } from '../protocol/messages.ts'
@@ -30,6 +30,10 @@ export type MachineInput =
   | { readonly kind: 'found'; readonly clusterId: ClusterId; readonly seeds: readonly Address[] }
   | JoinInput
   | VoteInput
+  /** Neither join nor vote, and wait for a configuration of this cluster that contains this process (rule M17). */
+  | { readonly kind: 'hold'; readonly clusterId: ClusterId }
+  /** Install the configuration of a forced recovery, which contains this process. */
+  | { readonly kind: 'recover'; readonly configuration: Configuration; readonly state: unknown }
   /** Replaces the seeds. */
   | { readonly kind: 'seeds'; readonly seeds: readonly Address[]; readonly groups?: readonly SeedGroup[] }
   /** A validated message. */
@@ -131,6 +135,15 @@ export class MembershipMachine<State> {
       case 'vote':
         this.#pending?.vote(now, input)
         break
+      case 'hold':
+        this.#pending?.hold(input.clusterId)
+        break
+      case 'recover': {
+        const [configuration, state] = [input.configuration, input.state as State]
+        if (this.#member === undefined) this.#begin(now, { configuration, state, learned: 'resumed' })
+        else this.#member.recover(now, configuration, state)
+        break
+      }
       case 'seeds':
         this.#pending?.seeds(input.seeds, input.groups)
         break

@@ -26,6 +26,7 @@ import type { ConsensusEnvelope, DecisionRecord, MembershipMessage } from '../pr
 import { packMessage } from '../protocol/packed-messages.ts'
 import { CatchUp } from '../view-change/catch-up.ts'
 import { Confirmation } from '../view-change/confirmation.ts'
+import { Fence } from '../view-change/fence.ts'
 import { ConfigurationHistory } from '../view-change/history.ts'
 import { ViewChanger, type PendingView } from '../view-change/view-changer.ts'
 import { Inbox } from './inbox.ts'
@@ -54,6 +55,7 @@ export class ActiveMember<State> {
   readonly #updates: MetadataUpdates
   readonly #departure: Departure<State>
   readonly #confirmation: Confirmation
+  readonly #fence: Fence
   readonly #inbox: Inbox<State>
   #view!: View
   /** Undefined for an agent, which has no vote (rule M13). */
@@ -121,6 +123,7 @@ export class ActiveMember<State> {
     })
     this.#departure = new Departure(options, out, this.#history)
     this.#confirmation = new Confirmation(out, () => this.#consensus?.isOpen === true)
+    this.#fence = new Fence(out, () => this.#history.snapshot())
     this.#inbox = new Inbox(
       {
         out,
@@ -132,6 +135,7 @@ export class ActiveMember<State> {
         viewChanger: this.#viewChanger,
         departure: this.#departure,
         confirmation: this.#confirmation,
+        fence: this.#fence,
         isIsolated: () => this.#isIsolated
       },
       options.batchWindowMs
@@ -152,6 +156,12 @@ export class ActiveMember<State> {
   ): void {
     this.#now = now
     this.#viewChanger.persist(configuration, state, origin, learned)
+  }
+
+  /** Installs the configuration of a forced recovery (rule M17). It replaces a configuration that is being persisted. */
+  recover(now: number, configuration: Configuration, state: State): void {
+    this.#now = now
+    this.#viewChanger.persist(configuration, state, undefined, 'jumped')
   }
 
   message(now: number, peer: Peer, message: MembershipMessage): void {
@@ -209,6 +219,7 @@ export class ActiveMember<State> {
     }
     this.#joinHandler.advance(now)
     this.#confirmation.advance(now)
+    this.#fence.advance(now)
     if (!this.#viewChanger.isPending) {
       this.#updates.advance(now)
       if (this.#alerting.advance(now))
@@ -223,7 +234,7 @@ export class ActiveMember<State> {
     const leaving = this.#departure.nextAtMs
     if (this.#departure.stage !== 'staying') return leaving
     const consensus = this.#consensus === undefined ? [] : [this.#consensus]
-    const parts = [...consensus, this.#broadcaster, this.#monitor, this.#joinHandler, this.#confirmation]
+    const parts = [...consensus, this.#broadcaster, this.#monitor, this.#joinHandler, this.#confirmation, this.#fence]
     const waiting = this.#viewChanger.isPending ? [] : [this.#updates, this.#alerting, this.#catchUp]
     return Math.min(leaving, ...[...parts, ...waiting].map(part => part.nextAtMs))
   }
@@ -301,6 +312,8 @@ export class ActiveMember<State> {
     this.#joinHandler.enter(this.#now, view)
     this.#updates.enter(this.#now, view)
     this.#confirmation.enter(this.#now, view)
+    this.#fence.enter(view)
+    if (configuration.recovery?.epoch === configuration.epoch) this.#announceRecovery(view)
     if (before === undefined && !this.#departure.isRequested) this.#status('member')
     this.#departure.enter(this.#now, before, view)
     this.#viewChanger.applyMissed()
@@ -310,6 +323,15 @@ export class ActiveMember<State> {
   #notifyAgents(before: View, after: View): void {
     const addresses = agentsToNotify(before, after).map(id => after.member(id)!.address)
     if (addresses.length > 0) this.#out.sendToAll(addresses, this.#history.decisions(before.position))
+  }
+
+  /**
+   * Passes the configuration of a forced recovery on to this member's subjects, which have no decision to fetch. The
+   * overlay is connected, so it reaches all survivors. Probes make up for lost messages (rules M8 and M12).
+   */
+  #announceRecovery(view: View): void {
+    const addresses = [...new Set(view.subjects)].map(id => view.member(id)!.address)
+    if (addresses.length > 0) this.#out.sendToAll(addresses, this.#history.snapshot())
   }
 
   /** Reports when the majority becomes unreachable or reachable again. */

@@ -95,6 +95,14 @@ export interface Update {
 /** Cluster-wide settings that are fixed at bootstrap and carried by every configuration. */
 export type Settings = Readonly<Record<string, string | number>>
 
+/** A store that a forced recovery has excluded from the cluster forever. */
+export interface FencedStore {
+  /** The ID of its data directory. */
+  readonly storeId: StoreId
+  /** Its last known address. */
+  readonly address: Address
+}
+
 /** An immutable member list that the cluster has agreed on. Every process sees the same configuration for an epoch. */
 export interface Configuration {
   /** The ID of the cluster. */
@@ -103,12 +111,20 @@ export interface Configuration {
   readonly clusterName: string
   /** The settings that were fixed at bootstrap. */
   readonly settings: Settings
-  /** The sequence number: 1 for the first configuration, then 1 more for each view change. */
+  /**
+   * The sequence number: 1 for the first configuration, then 1 more for each view change. A forced
+   * recovery from a lost quorum skips many epochs.
+   */
   readonly epoch: number
   /** A hash of this configuration's history. */
   readonly id: ConfigurationId
   /** The members, sorted by ID. At least one is a voter. */
   readonly members: readonly Member[]
+  /**
+   * Present if an operator has ever forced the cluster to continue without a quorum: the epoch of the latest such
+   * recovery, and the members that were lost.
+   */
+  readonly recovery?: { readonly epoch: number; readonly fenced: readonly FencedStore[] }
 }
 
 /** The changes made by one view change: any number of joins, removals and metadata updates. */

@@ -9,6 +9,7 @@ export {
   cutDigest,
   type CutDigest,
   foundingConfiguration,
+  isVoter,
   type Member,
   type MemberId,
   type Metadata,
@@ -18,5 +19,6 @@ export {
 export type { Fold } from './fold.ts'
 export { hash32, hash64 } from './hash.ts'
 export { checkMetadata, LAN, type MembershipTuning, resolveOptions } from './options.ts'
+export { withVoters } from './recovery.ts'
 export { View } from './view.ts'
 export { majorityOf } from './voters.ts'

@@ -27,6 +27,7 @@ import {
   type StoreId,
   type Update
 } from '../model/configuration.ts'
+import { FENCED_MAX } from '../model/recovery.ts'
 
 /** Maximum number of members in a configuration. */
 export const MEMBERS_MAX = 100_000
@@ -118,7 +119,10 @@ export const configuration: wire.Schema<Configuration> = object({
   settings,
   epoch: integer(1),
   id: configurationId,
-  members: refine(sorted(member, compareMembers), members => members.some(isVoter), 'a configuration has no voters')
+  members: refine(sorted(member, compareMembers), members => members.some(isVoter), 'a configuration has no voters'),
+  recovery: wire.optional(
+    object({ epoch: integer(1), fenced: list(object({ storeId: id<StoreId>(), address }), FENCED_MAX) })
+  )
 })
 
 /** @throws {MembershipError} MEMBERSHIP_INVALID_MESSAGE */

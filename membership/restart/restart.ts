@@ -29,6 +29,7 @@
  */
 import { memberIndex, nextConfiguration, type Configuration, type Member } from '../model/configuration.ts'
 import type { ProcessIdentity } from '../model/process-identity.ts'
+import { isRival } from '../model/recovery.ts'
 import { recordOf, verifiedOrDropped } from '../view-change/history.ts'
 import type { StoredState, MembershipEffectQueue, Peer } from '../protocol/effects.ts'
 import { listAddresses } from '../environment/address.ts'
@@ -111,6 +112,7 @@ export class Restart<State> {
       configuration.epoch <= (this.#current?.kept.configuration.epoch ?? 0)
     )
       return
+    if (this.#current !== undefined && isRival(this.#current.kept.configuration, configuration)) return
     this.#follow(now, configuration, state, undefined)
   }
 
@@ -237,6 +239,8 @@ export class Restart<State> {
           ? origin?.previousId
           : undefined
     if (known === undefined || known === position.configurationId) return true
+    // The sender may continue a history that a forced recovery has ended. It must not stop the survivors (rule M17).
+    if (configuration.recovery !== undefined && memberIndex(configuration, sender.id) < 0) return false
     const text = `${sender.id} has configuration ${position.configurationId} in epoch ${position.epoch}, the disk of this process has ${known}.`
     this.#fail(new MembershipError('MEMBERSHIP_CONFLICT', text, { definite: false }))
     return false

@@ -12,6 +12,7 @@ import type { Decision } from '../consensus/decision.ts'
 import type { Alerting } from '../cut-detection/alerting.ts'
 import { nextConfiguration, type Configuration } from '../model/configuration.ts'
 import type { Fold } from '../model/fold.ts'
+import { isRival } from '../model/recovery.ts'
 import type { View } from '../model/view.ts'
 import { isFast } from '../protocol/consensus-messages.ts'
 import type { MembershipEffectQueue } from '../protocol/effects.ts'
@@ -97,6 +98,7 @@ export class ViewChanger<State> {
     const { configuration, state } = decoded
     const mine = this.#view.configuration
     if (configuration.clusterId !== mine.clusterId || configuration.epoch <= mine.epoch) return
+    if (isRival(mine, configuration)) return
     this.persist(configuration, state, undefined, 'jumped')
   }
 
