@@ -47,6 +47,8 @@ export interface LifecycleHost<State> {
   last(): ViewChange<State> | undefined
   /** True until this process first becomes a member. Only the first join has a timeout. */
   isFirst(): boolean
+  /** Called when a configuration has been read from storage. */
+  loaded(stored: StoredState<State>): void
   /** Called when this process starts to rejoin. */
   joining(): void
   halt(error: Error): void
@@ -190,7 +192,7 @@ export class Lifecycle<State> {
     const { storeId } = this.#options
     if (storeId !== undefined && isFenced(stored.configuration, storeId))
       throw fencedError(stored.configuration, storeId)
-    this.#components.runner.stored = stored
+    this.#host.loaded(stored)
     return stored
   }
 

@@ -78,6 +78,11 @@ export interface MembershipEvents<State> {
  * throws is logged and does not affect other listeners.
  */
 export class Membership<State = undefined> extends EventEmitter<MembershipEvents<State>> {
+  /**
+   * Called with the state in storage, before this process starts to rejoin.
+   * @internal
+   */
+  onLoaded: ((state: State) => void) | undefined
   readonly #environment: MembershipEnvironment
   readonly #options: ResolvedOptions
   readonly #hasStorage: boolean
@@ -127,6 +132,10 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
         status: () => this.#status,
         last: () => this.#feed.last,
         isFirst: () => this.#starting !== undefined,
+        loaded: stored => {
+          runner.stored = stored
+          this.onLoaded?.(stored.state)
+        },
         joining: () => {
           runner.counters.rejoins++
           this.#setStatus('joining')

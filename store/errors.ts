@@ -31,6 +31,11 @@ export const STORE_ERROR_CODES = Object.freeze([
   'STORE_DIRECTORY_DAMAGED',
   /** The package that a storage engine needs is not installed, or cannot be loaded. */
   'STORE_ENGINE_MISSING',
+  /**
+   * Acknowledged writes have disappeared. A node's directory is older than other nodes have seen it, or a client has
+   * seen a later state of a partition than the cluster has.
+   */
+  'STORE_ROLLED_BACK',
   /** None of the seeds responded before the deadline. */
   'STORE_NO_SEED',
   /**

@@ -158,7 +158,9 @@ export class ActiveMember<State> {
     this.#viewChanger.persist(configuration, state, origin, learned)
   }
 
-  /** Installs the configuration of a forced recovery (rule M17). It replaces a configuration that is being persisted. */
+  /**
+   * Installs the configuration of a forced recovery (rule M17). It replaces a configuration that is being persisted.
+   */
   recover(now: number, configuration: Configuration, state: State): void {
     this.#now = now
     this.#viewChanger.persist(configuration, state, undefined, 'jumped')

@@ -10,6 +10,8 @@
 import { count, list, number } from '../../membership/base/index.ts'
 import { isUnderReplicated, type PartitionState } from './partition-states.ts'
 import type { StoreId } from '../../membership/model/index.ts'
+import type { StoreId } from '../../membership/model/index.ts'
+import type { PartitionIndex } from '../../ring/index.ts'
 import {
   departingNodes,
   type Finding,
@@ -37,6 +39,7 @@ import {
   type StatusReport
 } from './member-states.ts'
 import { unfinishedUpgrade } from './upgrade-findings.ts'
+import { findQuorumLoss, forceCommandLine, isRunning, quorumLossAdvice } from './quorum-loss.ts'
 
 export type { Finding } from './findings.ts'
 export { type KnownCluster, type NodeReport, partitionStatesOf } from './member-states.ts'
@@ -87,6 +90,21 @@ export function assessHealth(
   reports: readonly NodeReport[],
   cluster: KnownCluster | undefined,
   partitions: readonly PartitionState[] = cluster === undefined ? [] : partitionStatesOf(reports, cluster)
+): Health {
+  const health = assessFindings(reports, cluster, partitions)
+  const loss = findQuorumLoss(reports)
+  if (loss === undefined) return health
+  // Nothing else can be repaired without a quorum, so this advice replaces that of the first finding about it.
+  const next = quorumLossAdvice(loss)
+  const showsLoss = ({ kind }: Finding): boolean => kind === 'unavailable' || kind === 'silent' || kind === 'joining'
+  const first = health.findings.find(showsLoss) ?? health.findings[0]
+  return { ...health, findings: health.findings.map(finding => (finding === first ? { ...finding, next } : finding)) }
+}
+
+function assessFindings(
+  reports: readonly NodeReport[],
+  cluster: KnownCluster | undefined,
+  partitions: readonly PartitionState[]
 ): Health {
   const statuses = reports.filter(hasStatus)
   if (statuses.length === 0)
@@ -218,21 +236,28 @@ function clientImpact(
     : `All keys ${hasStuckLock ? 'that are not locked ' : ''}can be read and written`
 }
 
+/** The advice for unavailable partitions in a cluster that has a quorum. */
 function recoveryAdvice(
   unavailable: readonly PartitionState[],
-  { cluster, statuses, members, down }: FormedCluster
+  { cluster, placement, statuses, down }: FormedCluster
 ): string {
-  const { addresses, abandoned = [] } = cluster
-  const lost = [...new Set(unavailable.flatMap(({ absent }) => absent))].filter(
-    store => !Object.hasOwn(addresses, store) && !abandoned.includes(store)
-  )
-  if (lost.length + down.size === 0) return 'check the network between the nodes, and their disks'
+  const { addresses, abandoned = [], forced } = cluster
+  const isMember = (store: string): boolean => Object.hasOwn(addresses, store)
+  // A partition that has just been forced is about to continue without the stores of its old group.
+  const waiting = unavailable.filter(({ partition, generation }) => (forced?.get(partition)?.epoch ?? -1) <= generation)
+  const lost = new Set(waiting.flatMap(({ absent }) => absent).filter(store => !isMember(store)))
+  if (lost.size + down.size === 0) return 'check the network between the nodes, and their disks'
   const restart = 'restart the nodes that are gone, each with its data directory'
-  // `coterie force` needs a majority of the members.
-  if (lost.length === 0 || 2 * down.size >= members) return restart
-  const stores = lost
-    .sort()
-    .map(store => ` --store ${store}`)
-    .join('')
-  return `${restart}; if they are permanently lost, preview a forced recovery: coterie force${stores} --node ${statuses[0]!.node}`
+  const returning = statuses.filter(report => isRunning(report) && lost.has(report.status.storeId as StoreId))
+  if (returning.length > 0) return `wait for ${list(returning.map(({ node }) => node))} to rejoin, and ${restart}`
+  // `coterie force` needs a response from every member.
+  if (lost.size === 0 || down.size > 0) return restart
+  // It also needs to know what became of every other store that may hold these partitions.
+  for (const { partition } of waiting) {
+    const index = partition as PartitionIndex
+    for (const store of [...placement.seats(index), ...placement.formerHolders(index)])
+      if (!isMember(store) && !abandoned.includes(store)) lost.add(store)
+  }
+  const command = forceCommandLine([...lost].sort(), [statuses[0]!.node])
+  return `${restart}, or repair the network to them: behind a network partition they may still be serving clients. Only if they are stopped and permanently lost, preview a forced recovery: ${command}`
 }

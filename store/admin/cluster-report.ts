@@ -7,6 +7,7 @@ import { decodeAgreedState } from '../protocol/agreed-state.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { isInTransition, type PartitionState, withoutHandovers } from './partition-states.ts'
 import { partitionStatesOf, disagreement, type Health, assessHealth, type NodeReport } from './cluster-health.ts'
+import { awaitedAddresses } from './quorum-loss.ts'
 import type { NodeStatus } from './status.ts'
 
 /** The timeout for a member's status response. */
@@ -16,7 +17,7 @@ export const STATUS_TIMEOUT_MS = 3000
 const REQUERY_MS = 500
 
 export interface ClusterReport {
-  /** All members, sorted by address. Without a cluster view: the nodes that the caller named. */
+  /** All members, sorted by address. Without a cluster view: the named nodes and their former peers. */
   readonly nodes: readonly NodeReport[]
   readonly health: Health
   /** The state of each partition. Empty before the first placement. */
@@ -58,6 +59,7 @@ async function reportOnce(
   const answered = new Map(named.map(report => ['status' in report ? report.status.address : report.node, report]))
   if (view === undefined) {
     const nodes = [...answered].map(([node, report]) => ({ ...report, node }))
+    nodes.push(...(await queryAwaited(nodes, query)))
     return { nodes, health: assessHealth(nodes, undefined), partitionStates: [] }
   }
   const members = Object.values(view.addresses).sort()
@@ -66,10 +68,22 @@ async function reportOnce(
   const byAddress = new Map([...queried.map(report => [report.node, report] as const), ...answered])
   const nodes = members.map(node => ({ ...byAddress.get(node)!, node }))
   const nonMembers = named.filter(report => 'status' in report && !members.includes(report.status.address))
-  const { placement, expect, abandoned } = decodeAgreedState(view.state)
-  const cluster = { addresses: view.addresses, placement, expect, abandoned }
+  const { placement, expect, abandoned, forced } = decodeAgreedState(view.state)
+  const cluster = { addresses: view.addresses, placement, expect, abandoned, forced }
   const partitionStates = withoutHandovers(earlier, partitionStatesOf(nodes, cluster))
-  return { nodes, health: assessHealth([...nodes, ...nonMembers], cluster, partitionStates), partitionStates }
+  const all = [...nodes, ...nonMembers]
+  all.push(...(await queryAwaited(all, query)))
+  return { nodes, health: assessHealth(all, cluster, partitionStates), partitionStates }
+}
+
+/** Queries the other members that nodes without a quorum know of. Only they can show whether the quorum is lost. */
+async function queryAwaited(reports: readonly NodeReport[], query: QueryNodes): Promise<readonly NodeReport[]> {
+  const statuses = reports.flatMap(report => ('status' in report ? [report.status] : []))
+  const queried = new Set([...reports.map(({ node }) => node), ...statuses.map(({ address }) => address)])
+  const others = [...new Set(statuses.flatMap(awaitedAddresses))].filter(address => !queried.has(address))
+  if (others.length === 0) return []
+  const found = await query(others)
+  return [...found, ...(await queryAwaited([...reports, ...found], query))]
 }
 
 /**

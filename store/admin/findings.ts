@@ -145,6 +145,8 @@ export function joiningNodes(statuses: readonly StatusReport[], members: MemberS
       message: `${list(nodes)} ${are(nodes.length)} not a member yet: ${reason ?? `${nodes.length === 1 ? 'it is' : 'they are'} trying to join`}`,
       next: mentionsOtherVersion(reason ?? '')
         ? FULL_STOP_STEPS
+        : joining.some(({ status }) => status.awaitsQuorum?.restored === true)
+        ? 'start all nodes with --restored, and run coterie status; to add one node to a running cluster, give it an empty directory instead'
         : 'check that its seeds are running; after a power loss, start more than half of the nodes'
     }
   ]

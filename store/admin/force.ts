@@ -1,6 +1,6 @@
 /**
  * Forced recovery: giving up on stores that will not come back (rule S12). It has three steps. Every member reports
- * what it knows about each partition (`Survey`). `planForce` chooses the replica from which each partition continues,
+ * what it knows about each partition (survey.ts). `planForce` chooses the replica from which each partition continues,
  * and reports what is lost. `applyForceOrder` has the cluster agree on the resulting order.
  *
  * A partition is forced if, without the lost stores, its latest known group has no majority, or has too few members
@@ -9,85 +9,19 @@
  *
  * The plan needs a survey from every member of one configuration. Every non-member that may hold data of the partition
  * must be given up too, because a store that is merely absent could know a later group or have a longer log.
+ *
+ * If membership itself has no quorum, the surveys come from the survivors, and recovery.ts applies the order.
  */
 import type { Membership } from '../../membership/index.ts'
 import { majorityOf, type StoreId } from '../../membership/model/index.ts'
-import type { Placement } from '../../ring/index.ts'
 import { optionChecks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
-import { comparePositions, eraOf, type LogPosition } from '../log/entries.ts'
+import { comparePositions, eraOf } from '../log/entries.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { fitsInTags, type ForceOrder, type Survivor, withOrder } from '../protocol/force-order.ts'
 import { isQuorum } from '../replication/leader/candidacy.ts'
-import type { Replica } from '../replication/replica.ts'
-
-/** What one node knows about one partition. */
-export interface SurveyRow {
-  /** The partition's index. */
-  readonly partition: number
-  /**
-   * The generation of the latest replica group that this node knows; -1 if it has a replica slot but knows no group.
-   */
-  readonly generation: number
-  /** The epoch of that group's last forced recovery; 0 if there was none. */
-  readonly forced: number
-  /** The members of that group; empty if the node knows no group. */
-  readonly members: readonly StoreId[]
-  /**
-   * How far this node's replica has got; null if it has none. `last` and `commit` are its last and its committed log
-   * position. `level` is true if the replica is complete for this generation, and `settled` if all of it is durable.
-   */
-  readonly copy: {
-    readonly last: LogPosition
-    readonly commit: number
-    readonly level: boolean
-    readonly settled: boolean
-  } | null
-  /** Set if the replica may have lost acknowledged entries in a power failure. */
-  readonly doubted?: true
-  /** Set if this node is the elected leader of the group. */
-  readonly leads?: true
-  /** The stores to which the current placement assigns the partition. */
-  readonly seats: readonly StoreId[]
-  /** The stores to which the partition was recently assigned. */
-  readonly former: readonly StoreId[]
-}
-
-/** What one node knows about its partitions: the result of `node.survey()`, and the input of `planForce`. */
-export interface Survey {
-  /** The store ID of the surveyed node. */
-  readonly storeId: StoreId
-  /** The epoch of the node's configuration. */
-  readonly epoch: number
-  /** The ID of the node's configuration. */
-  readonly configurationId: string
-  /** The address of each member of the configuration, by store ID. */
-  readonly members: Readonly<Record<string, string>>
-  /** The stores that earlier forced recoveries gave up on. */
-  readonly abandoned: readonly StoreId[]
-  /** One row for each partition that the node holds or is assigned. */
-  readonly rows: readonly SurveyRow[]
-}
-
-export function surveyRows(replicas: ReadonlyMap<number, Replica>, placement: Placement): SurveyRow[] {
-  const rows: SurveyRow[] = []
-  for (const [index, { state, out, leader }] of replicas) {
-    const { group, data: copy, hasBase: level, lastPosition: last, mayLackEntries: doubted } = state
-    const partition = index as Parameters<Placement['seats']>[0]
-    rows.push({
-      partition,
-      generation: group?.generation ?? -1,
-      forced: group?.forced ?? 0,
-      members: group?.members ?? [],
-      copy: copy === undefined ? null : { last, commit: copy.commit, level, settled: !out.hasPendingWrites },
-      ...(doubted ? { doubted: true } : {}),
-      ...(leader === undefined || leader.phase === 'candidate' || leader.phase === 'deferring' ? {} : { leads: true }),
-      seats: placement.seats(partition),
-      former: placement.formerHolders(partition)
-    })
-  }
-  return rows
-}
+import { latestSurvey, planQuorumRecovery } from './recovery.ts'
+import type { Survey, SurveyRow } from './survey.ts'
 
 /** A partition that a forced recovery makes available again. */
 export interface ForcedPartition {
@@ -107,6 +41,8 @@ export interface ForcedPartition {
 export interface ForcePlan {
   /** Pass this to `node.force()` to apply the plan. */
   readonly order: ForceOrder
+  /** The address of a node on which the order can be applied. With `order.recovery`, use this node. */
+  readonly node: string
   /** The partitions that the order recovers. */
   readonly partitions: readonly ForcedPartition[]
   /** Partitions that are also unavailable without the lost stores, but cannot be recovered at the moment. */
@@ -114,6 +50,9 @@ export interface ForcePlan {
   /** The number of partitions that did not fit in this order. Plan again afterwards to recover them. */
   readonly more: number
 }
+
+/** The reason to refuse a partition while a write to one of its replicas is in flight. */
+export const STILL_CHANGING = 'its replicas are still changing: try again'
 
 interface ReportedRow {
   readonly from: StoreId
@@ -137,86 +76,116 @@ const refuse = (message: string): never => {
   throw new StoreError('STORE_FORCE_REFUSED', message)
 }
 
-/** @throws {StoreError} STORE_FORCE_REFUSED */
+/** Checks the surveys of a cluster that has a quorum. @throws {StoreError} STORE_FORCE_REFUSED */
 function checkSurveys(surveys: readonly Survey[], abandoned: readonly StoreId[]): void {
-  const [first] = surveys
-  if (first === undefined) return refuse('there are no surveys')
+  const first = surveys[0]!
   const members = Object.keys(first.members).sort().join()
   const asked = surveys
     .map(({ storeId }) => storeId as string)
     .sort()
     .join()
-  if (asked !== members || surveys.some(({ configurationId }) => configurationId !== first.configurationId)) {
-    return refuse('the surveys do not cover all members of one configuration: try again')
-  }
-  const known = new Set(
-    surveys.flatMap(({ rows }) => rows.flatMap(({ members, seats, former }) => [...members, ...seats, ...former]))
-  )
+  const differs = ({ configurationId, awaitsQuorum }: Survey): boolean =>
+    configurationId !== first.configurationId || awaitsQuorum !== undefined
+  if (asked !== members || surveys.some(differs))
+    refuse('the surveys do not cover all members of one configuration: try again')
   for (const store of abandoned) {
     const address = first.members[store]
     if (address !== undefined) refuse(`store ${store} is in the cluster, at ${address}: it is not lost`)
-    if (!known.has(store)) refuse(`no member knows a store ${store}`)
   }
+}
+
+/** Catches a mistyped store ID. @throws {StoreError} STORE_FORCE_REFUSED */
+function checkKnown(surveys: readonly Survey[], abandoned: readonly StoreId[]): void {
+  const known = new Set<string>()
+  for (const survey of surveys) {
+    for (const store of [...Object.keys(survey.members), ...survey.abandoned]) known.add(store)
+    for (const { members, seats, former } of survey.rows)
+      for (const store of [...members, ...seats, ...former]) known.add(store)
+  }
+  for (const store of abandoned) if (!known.has(store)) refuse(`no member knows a store ${store}`)
 }
 
 /**
  * Plans a forced recovery after nodes were permanently lost. It changes nothing. Review the plan, then pass its `order`
  * to `node.force()`.
- * @param surveys the result of `survey()` from every member, all taken in the same configuration
+ * @param surveys the result of `survey()` from every member, all taken in the same configuration. If the cluster has
+ * lost its quorum or was started on snapshots: from every surviving node, whatever its configuration.
  * @param abandoned the store IDs of the lost nodes
  * @throws {StoreError} STORE_FORCE_REFUSED if a survey is missing or from another configuration, or if a store in
- * `abandoned` is a member or unknown; STORE_INVALID_OPTIONS if an argument is malformed
+ * `abandoned` was surveyed or is unknown; STORE_INVALID_OPTIONS if an argument is malformed
  */
 export function planForce(surveys: readonly Survey[], abandoned: readonly StoreId[]): ForcePlan {
   const { list, record } = optionChecks
   list(abandoned, 'the stores to give up', Infinity, store => store)
   list(surveys, 'the surveys', Infinity, survey => {
-    const { members, rows } = record(survey, 'a survey')
+    const { members, rows, abandoned: earlier } = record(survey, 'a survey')
     record(members, 'the members of a survey')
     list(rows, 'the rows of a survey', Infinity, row => record(row, 'a row of a survey'))
+    list(earlier, 'the abandoned stores of a survey', Infinity, store => store)
   })
-  checkSurveys(surveys, abandoned)
-  const { epoch } = surveys[0]!
+  if (surveys.length === 0) refuse('there are no surveys')
+  checkKnown(surveys, abandoned)
+  const lacksQuorum = surveys.every(({ awaitsQuorum }) => awaitsQuorum !== undefined)
+  if (!lacksQuorum) checkSurveys(surveys, abandoned)
+  const recovery = lacksQuorum ? planQuorumRecovery(surveys, abandoned) : undefined
+  const forcesAll = recovery?.skippedVersions !== undefined
+  const newest = latestSurvey(surveys)
+  const { epoch } = newest
   const live = new Set(surveys.map(({ storeId }) => storeId))
-  const lost = new Set([...abandoned, ...surveys[0]!.abandoned])
-  const byPartition = new Map<number, ReportedRow[]>()
-  for (const { storeId, rows } of surveys) {
-    for (const row of rows) {
-      const reported = byPartition.get(row.partition)
-      if (reported === undefined) byPartition.set(row.partition, [{ from: storeId, row }])
-      else reported.push({ from: storeId, row })
-    }
-  }
+  const lost = new Set([...abandoned, ...newest.abandoned])
   const partitions: ForcedPartition[] = []
   const refused: { partition: number; reason: string }[] = []
   const survivors: Survivor[] = []
   let more = 0
   let era = 0
-  for (const [partition, reported] of [...byPartition].sort(([a], [b]) => a - b)) {
-    const latest = reported.map(({ row }) => row).reduce((a, b) => (compareGroups(a, b) >= 0 ? a : b))
-    const { members } = latest
-    // No remaining store has been in any group of this partition. The replica slots show whether the lost stores were.
-    const unknown = members.length === 0
-    if (unknown && ![...latest.seats, ...latest.former].some(store => lost.has(store))) continue
-    if (!unknown && canContinue(reported, latest, lost)) continue
-    const chosen = chooseSurvivor(reported, latest, live, lost)
+  for (const [partition, reported] of rowsByPartition(surveys)) {
+    // Survivors may be in different epochs, so the slots come from the latest placement.
+    const { seats, former } = (reported.find(({ from }) => from === newest.storeId) ?? reported[0]!).row
+    const latestGroup = reported.map(({ row }) => row).reduce((a, b) => (compareGroups(a, b) >= 0 ? a : b))
+    const latest = { ...latestGroup, seats, former }
+    const holders = new Set([...latest.members, ...seats, ...former])
+    // If no remaining store has been in any group of this partition, the replica slots show whether the lost stores
+    // were.
+    const isAffected =
+      latest.members.length === 0 ? [...holders].some(store => lost.has(store)) : !canContinue(reported, latest, lost)
+    if (!isAffected && !forcesAll) continue
+    // A recovery changes the placement in the same step, so a partition whose slots are all lost can start anywhere.
+    const fallback = recovery?.members[partition % recovery.members.length]!.storeId
+    const chosen = chooseSurvivor(reported, latest, live, lost, fallback)
     if (typeof chosen === 'string') {
       refused.push({ partition, reason: chosen })
       continue
     }
     survivors.push({ partition, store: chosen.store, empty: chosen.empty })
     const reached = Math.max(era, ...reported.map(({ row }) => eraOf(row.copy?.last.seq ?? 0)))
-    if (!fitsInTags({ epoch, abandoned, survivors, era: reached })) {
+    if (recovery === undefined && !fitsInTags({ epoch, abandoned, survivors, era: reached })) {
       survivors.pop()
       more++
       continue
     }
     era = reached
     const { store: survivor, empty, position } = chosen
-    const holders = new Set([...members, ...latest.seats, ...latest.former])
     partitions.push({ partition, survivor, empty, position, lost: [...holders].filter(store => lost.has(store)) })
   }
-  return { order: { epoch, abandoned: [...abandoned].sort(), survivors, era }, partitions, refused, more }
+  // Every partition of a snapshot must get new versions before it serves again.
+  if (forcesAll && refused.length > 0)
+    refuse(`partition ${refused[0]!.partition} cannot be forced: ${refused[0]!.reason}`)
+  const order = { epoch, abandoned: [...abandoned].sort(), survivors, era, ...(recovery && { recovery }) }
+  const node = newest.awaitsQuorum?.self.address ?? newest.members[newest.storeId]!
+  return { order, node, partitions, refused, more }
+}
+
+/** The rows of all surveys, grouped by partition and sorted. */
+function rowsByPartition(surveys: readonly Survey[]): [number, ReportedRow[]][] {
+  const byPartition = new Map<number, ReportedRow[]>()
+  for (const { storeId, rows } of surveys.toSorted((a, b) => (a.storeId < b.storeId ? -1 : 1))) {
+    for (const row of rows) {
+      const reported = byPartition.get(row.partition)
+      if (reported === undefined) byPartition.set(row.partition, [{ from: storeId, row }])
+      else reported.push({ from: storeId, row })
+    }
+  }
+  return [...byPartition].sort(([a], [b]) => a - b)
 }
 
 /** True if the latest group has a leader, or can elect a leader, without the lost stores. */
@@ -226,6 +195,9 @@ function canContinue(reported: readonly ReportedRow[], latest: SurveyRow, lost: 
   )
   const left = latest.members.filter(member => !lost.has(member))
   if (left.length < majorityOf(latest.members.length)) return false
+  // The group would commit a stop sign that it finds in a log, and then depend on the next group.
+  for (const { next } of ofLatest.values())
+    if (next !== undefined && next.filter(member => !lost.has(member)).length < majorityOf(next.length)) return false
   return (
     isQuorum(
       left.map(member => ofLatest.get(member) ?? {}),
@@ -234,26 +206,32 @@ function canContinue(reported: readonly ReportedRow[], latest: SurveyRow, lost: 
   )
 }
 
-/** Chooses the store from which a partition continues. If none can be chosen yet, returns the reason. */
+/**
+ * Chooses the store from which a partition continues. If none can be chosen yet, returns the reason.
+ * @param fallback starts the partition if no replica is left and no surveyed store has a slot
+ */
 function chooseSurvivor(
   reported: readonly ReportedRow[],
   latest: SurveyRow,
   live: ReadonlySet<StoreId>,
-  lost: ReadonlySet<StoreId>
+  lost: ReadonlySet<StoreId>,
+  fallback: StoreId | undefined
 ): (Omit<Survivor, 'partition'> & { readonly position: number }) | string {
   const { members, seats, former } = latest
   const away = [...new Set([...members, ...seats, ...former])].filter(store => !live.has(store) && !lost.has(store))
   if (away.length > 0)
     return `these stores may also hold it, and are not in the cluster: ${away.join(', ')}. Start them, or give up on them as well`
   const copies = reported.filter(({ row }) => row.copy !== null)
-  if (copies.some(({ row }) => !row.copy!.settled)) return 'its replicas are still changing: try again'
+  if (copies.some(({ row }) => !row.copy!.settled)) return STILL_CHANGING
   if (copies.length === 0) {
-    const successor = seats.find(store => live.has(store))
+    const successor = seats.find(store => live.has(store)) ?? fallback
     return successor === undefined
       ? 'no node is assigned to it: add a node'
       : { store: successor, empty: true, position: 0 }
   }
-  const best = copies.reduce((a, b) => (compareReplicas(latest, a.row, b.row) >= 0 ? a : b))
+  // Of equal replicas, the one with the first slot continues, which spreads the partitions over the survivors.
+  const slot = ({ from }: ReportedRow): number => (seats.includes(from) ? seats.indexOf(from) : seats.length)
+  const best = copies.reduce((a, b) => ((compareReplicas(latest, a.row, b.row) || slot(b) - slot(a)) >= 0 ? a : b))
   return { store: best.from, empty: false, position: best.row.copy!.last.seq }
 }
 

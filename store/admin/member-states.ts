@@ -31,6 +31,8 @@ export interface KnownCluster {
   readonly placement: KnownPlacement | undefined
   /** The stores that an operator has given up on. */
   readonly abandoned?: readonly StoreId[]
+  /** The last forced recovery of each partition. */
+  readonly forced?: ReadonlyMap<number, { readonly epoch: number }>
 }
 
 export type KnownPlacement = PlacementSlots & Pick<Placement, 'replicas' | 'partitionsOf' | 'weightOf' | 'violations'>

@@ -8,7 +8,7 @@ import type { AccessStatus } from '../access/status.ts'
 import type { ReplicaSummary } from './replica-summary.ts'
 import type { OperationStatus } from './operation-meter.ts'
 import type { Explanation, Membership, MembershipMetrics, Role } from '../../membership/index.ts'
-import type { MemberId } from '../../membership/model/index.ts'
+import type { MemberId, StoreId } from '../../membership/model/index.ts'
 import type { FormerMembers, MissingStore } from './former-members.ts'
 import type { DrainStatus } from './drain.ts'
 import type { LeavingStatus } from './leave.ts'
@@ -56,6 +56,22 @@ export interface TransactionStatus {
   }
 }
 
+/** The latest configuration on the disk of a node that does not reach a majority of the voters. */
+export interface AwaitedQuorum {
+  /** The cluster's ID. */
+  readonly clusterId: string
+  /** The epoch of the configuration. */
+  readonly epoch: number
+  /** Its members. */
+  readonly members: readonly { readonly storeId: StoreId; readonly address: string; readonly votes: boolean }[]
+  /** The stores that are not members, but may still hold data. */
+  readonly departed: readonly StoreId[]
+  /** The stores that forced recoveries have given up on. */
+  readonly abandoned: readonly StoreId[]
+  /** True if the node was started with the option `restored`, and waits for a forced recovery. */
+  readonly restored: boolean
+}
+
 /** A snapshot of a node's state, as returned by `node.status()`. */
 export interface NodeStatus {
   /** The ID of the node's data directory; empty until the directory is open. */
@@ -80,6 +96,8 @@ export interface NodeStatus {
   readonly membership: string
   /** A human-readable description of what the node is waiting for in order to join; absent once it has joined. */
   readonly waitsFor?: string
+  /** Present while the node is isolated, or has not rejoined its cluster after a restart or a removal. */
+  readonly awaitsQuorum?: AwaitedQuorum
   /** The cluster's ID; empty until the node has joined. */
   readonly clusterId: string
   /** The epoch of the node's configuration; 0 until it has joined. */

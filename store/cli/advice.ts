@@ -5,7 +5,7 @@
  */
 import { FULL_STOP_STEPS, mentionsOtherVersion } from '../../membership/base/index.ts'
 import type { MembershipErrorCode, TransportErrorCode } from '../../membership/index.ts'
-import { StoreError, type StoreErrorCode } from '../errors.ts'
+import type { StoreErrorCode } from '../errors.ts'
 import { codeOf, UsageError } from './command.ts'
 
 export interface ErrorContext {
@@ -51,6 +51,10 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
   STORE_DIRECTORY_DAMAGED:
     'start the node with --repair and --seed host:port: it moves the damaged files aside and recovers its data from other nodes',
   STORE_ENGINE_MISSING: 'install the package in the project that has Coterie, or with --global if Coterie is global',
+  STORE_ROLLED_BACK: ({ command }) =>
+    command === 'start'
+      ? 'if the other nodes have current data, start this node with an empty --directory and a --seed; if all were restored from snapshots, start all with --restored and run coterie force --restored'
+      : 'if the nodes were restored from snapshots, restart all with --restored and run coterie force --restored',
   // The node may be running without having joined yet.
   STORE_NO_SEED: ({ node }) =>
     `check that a node is running and has joined with coterie status --node ${node}; ${TLS}; choose another node with --node host:port, or run one with coterie start`,
@@ -63,12 +67,11 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
     `delete keys, free or add disk space, or add nodes; coterie status --node ${node} shows the free space of each node`,
   STORE_TOO_FEW_STORES: ({ command }) =>
     `add a node or restart a missing one first${command === 'leave' ? '; with --now the node leaves anyway, and keys that depend on it become unavailable' : ''}`,
-  STORE_FORCE_REFUSED: 'restart the missing nodes or add their store IDs with --store, then review the new plan',
+  STORE_FORCE_REFUSED: ({ node }) =>
+    `coterie status --node ${node} shows the next step, and prints the exact command if a forced recovery is needed`,
   STORE_FAILED: 'fix the problem in the message, such as a full disk, and restart the node with the same directory',
-  PARTITION_UNAVAILABLE: (context, error) => {
-    const stores = error instanceof StoreError ? error.waitingFor.map(store => ` --store ${store}`).join('') : ''
-    return `restart the missing nodes with their directories; ${checkStatus(context)}; if they are permanently lost, preview the data loss with coterie force${stores} --node ${context.node}`
-  },
+  // The error cannot show whether a forced recovery is the right step. run.ts asks the cluster.
+  PARTITION_UNAVAILABLE: context => `restart the missing nodes with their directories; ${checkStatus(context)}`,
   OPERATION_EXPIRED: 'the write may have taken effect: read the key, and retry only if it did not',
   COMMAND_FAILED: 'nothing was changed: the message shows the error that the command threw',
   COMMAND_UNKNOWN: 'check the command name, and start all nodes with the same --commands module',
@@ -84,7 +87,7 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
       ? 'to bootstrap a cluster, pass --found to one node, or the same --expect and --seed to all nodes; to join a cluster, pass --seed with the address of a member; see coterie start --help'
       : seeHelp(context),
   MEMBERSHIP_JOIN_REFUSED: 'change the options named in the message, or install the release that the other nodes run',
-  MEMBERSHIP_JOIN_TIMEOUT: `check that the --seed nodes are running and reachable from here; ${TLS}; then restart this node`,
+  MEMBERSHIP_JOIN_TIMEOUT: `check that the --seed nodes are running and reachable from here; ${TLS}; then restart this node. If its cluster has lost a majority for good, add --join-timeout 1h and run coterie status`,
   MEMBERSHIP_ALREADY_FOUNDED:
     'start the node without --found, and pass --seed with the address of a member of that cluster',
   MEMBERSHIP_CONFLICT:

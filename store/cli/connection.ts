@@ -13,7 +13,7 @@ import { callDeadlineMs, fillSessionOptions } from '../client/options.ts'
 import type { Runner } from '../client/runner.ts'
 import type { NodeChange } from '../protocol/client-messages.ts'
 import { StoreError, type StoreErrorCode } from '../errors.ts'
-import type { Survey } from '../admin/force.ts'
+import type { Survey } from '../admin/survey.ts'
 import type { NodeExplanation, NodeStatus } from '../admin/status.ts'
 import { type Arguments, DEFAULT_ADDRESS } from './command.ts'
 import { parseTls } from './options/tls.ts'
@@ -97,7 +97,9 @@ async function queryNodes<T>(
 ): Promise<NodeResult<T>[]> {
   return await withRunner(nodes, target, async runner => {
     const isChange = request.change !== undefined
-    if (isChange) await reach({ ...target, nodes }, 'STORE_NO_SEED', () => runner.refresh(target.deadlineMs))
+    // Without a quorum there may be no view. Such an order names its configuration instead.
+    if (isChange && request.change?.force?.recovery === undefined)
+      await reach({ ...target, nodes }, 'STORE_NO_SEED', () => runner.refresh(target.deadlineMs))
     return await Promise.all(
       nodes.map(async (node): Promise<NodeResult<T>> => {
         try {

@@ -7,6 +7,7 @@
 import { RELEASE_VERSION } from '../../membership/base/index.ts'
 import type { CommandError } from '../protocol/command-outcome.ts'
 import {
+  type Arguments,
   type CliCommand,
   codeOf,
   COMMON_OPTIONS,
@@ -31,13 +32,14 @@ import { explainCommand } from './commands/explain.ts'
 import { exportCommand } from './commands/export.ts'
 import { importCommand } from './commands/import.ts'
 import { leaveCommand } from './commands/leave.ts'
+import { parseTarget } from './connection.ts'
 import { nextStep } from './advice.ts'
 import { planCommand } from './commands/plan.ts'
 import { countCommand, scanCommand, watchCommand } from './commands/range.ts'
 import { runCommand } from './commands/run.ts'
 import { forceCommand } from './commands/force.ts'
 import { startCommand } from './commands/start.ts'
-import { statusCommand } from './commands/status.ts'
+import { adviceIfUnavailable, statusCommand } from './commands/status.ts'
 import { definitionList } from './table.ts'
 import { jsonLine, nearest, printableLine } from './text.ts'
 import { updateCommand } from './commands/update.ts'
@@ -216,10 +218,21 @@ export async function run(args: readonly string[], terminal: Terminal): Promise<
     json = given.flag('json')
     // A node writes its warnings to its log.
     if (command !== startCommand) for (const warning of given.warnings) terminal.error(`warning: ${warning}`)
-    return await command.run(given, terminal)
+    return await runWithAdvice(command, given, terminal)
   } catch (error) {
     report(error, command, rest, json, terminal)
     return exitCodeOf(error)
+  }
+}
+
+/** Runs a command. If it fails on an unavailable partition, the health of the whole cluster decides the advice. */
+async function runWithAdvice(command: CliCommand, given: Arguments, terminal: Terminal): Promise<number> {
+  try {
+    return await command.run(given, terminal)
+  } catch (error) {
+    if (codeOf(error) !== 'PARTITION_UNAVAILABLE' || !('node' in command.options)) throw error
+    const next = await adviceIfUnavailable(parseTarget(given))
+    throw next === undefined || 'next' in (error as Error) ? error : Object.assign(error as Error, { next })
   }
 }
 

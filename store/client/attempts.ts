@@ -15,7 +15,7 @@ import { backoff, jitter } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { Address, LinkEvent, Random } from '../../membership/environment/index.ts'
 import type { ClientRequest } from '../protocol/client-messages.ts'
-import type { StoreError } from '../errors.ts'
+import { StoreError } from '../errors.ts'
 import type { Attempt, Call, ErrorResponse, SuccessResponse } from './call.ts'
 import type { NodeHealth } from './node-health.ts'
 import type { FilledSessionOptions } from './options.ts'
@@ -167,6 +167,30 @@ export class Attempts {
         this.observePosition(partition, response.seqs[index]!)
     if (!call.isFollowerRead) this.#rememberServer(attempt)
     if (call.payload.kind === 'lookup') call.servedBy = attempt
+  }
+
+  /** Called before a call's first attempt. */
+  submitted(call: Call): void {
+    call.seenIndex = this.#components.seenIndexes.get(call.partition) ?? 0
+  }
+
+  /**
+   * Returns an error if a response shows that the partition has lost entries that this client has seen (rule S15). A
+   * linearizable read or a write is otherwise at or after all of them. The client then forgets what it has seen, so
+   * that it reports the loss once and does not wait for entries that are gone.
+   */
+  rollbackIn(call: Call, response: SuccessResponse): StoreError | undefined {
+    const { kind } = response
+    const isOrdered = kind === 'written' || kind === 'committed' || kind === 'ran' || call.payload.kind === 'read'
+    if (!('seq' in response) || response.seq >= call.seenIndex || !isOrdered || call.isFollowerRead) return undefined
+    const { seenIndexes } = this.#components
+    if (seenIndexes.get(call.partition) === call.seenIndex) seenIndexes.set(call.partition, response.seq)
+    const isRead = call.payload.kind === 'read'
+    const message =
+      `partition ${call.partition} is at version ${response.seq}, but this client has already seen version ${call.seenIndex}: ` +
+      "its nodes were restored from snapshots, or lost power with durability 'os'" +
+      (isRead ? '' : '. The write was applied to the older state')
+    return new StoreError('STORE_ROLLED_BACK', message, { definite: isRead })
   }
 
   /** A page reports for each requested partition whether the node leads it, and its log index. */
@@ -451,6 +475,7 @@ export class Attempts {
       case 'STORE_UPGRADE_REQUIRED':
       case 'STORE_CHANGE_REFUSED':
       case 'STORE_TOO_FEW_STORES':
+      case 'STORE_FORCE_REFUSED':
       case 'STORE_DISK_FULL':
       case 'STORE_UNAUTHENTICATED':
       case 'STORE_FORBIDDEN':

@@ -110,6 +110,8 @@ export class Call {
   /** Called by the runner, never by the session. */
   readonly reject: (error: StoreError) => void
 
+  /** The highest log index of the partition that the client had seen when the session received the call. */
+  seenIndex = 0
   /** When the session received the call. */
   submittedAt = -Infinity
   state: 'new' | 'waiting' | 'sent' | 'backoff' | 'settled' = 'new'

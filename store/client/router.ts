@@ -41,6 +41,8 @@ export class Router {
   /** Undefined before the genesis epoch, when nothing is stored yet (rule S1). */
   #placement: Placement | undefined
   #partitions = 0
+  /** The stores that forced recoveries have given up on. They get no requests, and their views are ignored. */
+  #abandoned: ReadonlySet<string> = new Set()
   /** The addresses in the view, ordered by store ID. */
   #members: readonly Address[] = []
   #memberSet: ReadonlySet<Address> = new Set()
@@ -102,6 +104,8 @@ export class Router {
         `a view of cluster ${view.clusterId}, but this client belongs to ${before.clusterId}`
       )
     }
+    // Such a view continues a history that a forced recovery has ended, whatever its epoch (rule S14).
+    if (Object.keys(view.addresses).some(storeId => this.#abandoned.has(storeId))) return false
     if (before !== undefined && view.epoch <= before.epoch) {
       // An old view may come from a node that was evicted during a network split. It has the addresses of the nodes on
       // that side.
@@ -119,6 +123,7 @@ export class Router {
     this.#groups = undefined
     this.#cluster = clusterNumber(view.clusterId)
     this.#placement = state.placement
+    this.#abandoned = new Set(state.abandoned)
     this.#partitions = state.partitions
     const [membersBefore, memberSetBefore] = [this.#members, this.#memberSet]
     this.#members = Object.keys(view.addresses)
@@ -131,7 +136,8 @@ export class Router {
       if (this.#memberSet.has(address) || this.#formerAddresses.size > FORMER_MAX) this.#formerAddresses.delete(address)
     if (before !== undefined) this.#recordDeparted(before, view)
     for (const storeId of this.#lastAddressByStore.keys())
-      if (view.addresses[storeId] !== undefined) this.#lastAddressByStore.delete(storeId)
+      if (view.addresses[storeId] !== undefined || this.#abandoned.has(storeId))
+        this.#lastAddressByStore.delete(storeId)
     for (const [partition, leader] of this.#leaders) if (!this.#memberSet.has(leader)) this.#leaders.delete(partition)
     return true
   }

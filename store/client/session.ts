@@ -199,6 +199,7 @@ export class Session {
 
   #submit(now: number, call: Call): void {
     call.submittedAt = now
+    this.#attempts.submitted(call)
     if (this.#closed) return this.#fail(call, call.error('STORE_CLOSED', 'the client is closed'))
     switch (this.#limiter.offer(now, call)) {
       case 'running':
@@ -248,7 +249,9 @@ export class Session {
       })
     if (call.accepts(response) && (response.cluster !== NO_CLUSTER || response.kind === 'status')) {
       this.#attempts.succeeded(attempt, response)
-      this.#settle(call, response)
+      const rollback = this.#attempts.rollbackIn(call, response)
+      if (rollback === undefined) this.#settle(call, response)
+      else this.#fail(call, rollback)
       return this.#startWaiting(now)
     }
     if (response.kind === 'error') this.#attempts.rejected(now, attempt, response)

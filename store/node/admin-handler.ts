@@ -2,7 +2,7 @@
 import type { Log, Remote } from '../../membership/environment/index.ts'
 import type { Metadata } from '../../membership/model/index.ts'
 import { callerOf, logChange } from '../admin/admin-log.ts'
-import type { Survey } from '../admin/force.ts'
+import type { Survey } from '../admin/survey.ts'
 import type { HotKey } from '../admin/hot-keys.ts'
 import type { NodeExplanation, NodeStatus } from '../admin/status.ts'
 import { StoreError } from '../errors.ts'
@@ -13,8 +13,9 @@ import type { ReplicaResponse } from '../replication/protocol/effects.ts'
 import type { Responder } from './responder.ts'
 
 /**
- * What a remote operator can do with a node. `status` and `explain` can be called at any time, the others only after
- * the node has joined. The asynchronous actions resolve when the cluster has agreed, before any data has moved.
+ * What a remote operator can do with a node. `status` and `explain` can be called at any time, `survey` and `force`
+ * also while the node waits for a quorum, and the others only after it has joined.
+ * The asynchronous actions resolve when the cluster has agreed, before any data has moved.
  */
 export interface AdminActions {
   status(): NodeStatus

@@ -81,6 +81,7 @@ export class ClientHandler {
     const snapshots = new SnapshotHandler(components.host.snapshots, responder, log)
     const snapshot = this.#ifMember<SnapshotRequest>(snapshots.handle.bind(snapshots))
     const { control } = this.data
+    const [force, recover] = [this.#ifMember(admin.force.bind(admin)), this.#unlessFailed(admin.force.bind(admin))]
     this.#routes = {
       // Data
       read: data,
@@ -101,12 +102,14 @@ export class ClientHandler {
       // Admin reports. An operator needs the first two most when the node has failed or cannot join.
       status: admin.status.bind(admin),
       explain: admin.explain.bind(admin),
-      survey: this.#ifMember(admin.survey.bind(admin)),
+      survey: this.#unlessFailed(admin.survey.bind(admin)),
       hotKeys: this.#ifMember(admin.hotKeys.bind(admin)),
       // Admin changes
       drain: this.#ifMember(admin.drain.bind(admin)),
       update: this.#ifMember(admin.update.bind(admin)),
-      force: this.#ifMember(admin.force.bind(admin)),
+      force: (request, remote, isShort) => {
+        ;(request.force.recovery === undefined ? force : recover)(request, remote, isShort)
+      },
       configure: this.#ifMember(admin.configure.bind(admin)),
       leave: this.#ifMember(admin.leave.bind(admin))
     }
@@ -238,6 +241,14 @@ export class ClientHandler {
       } else {
         handle(request, remote, isShort, this.#view)
       }
+    }
+  }
+
+  /** Wraps a handler that also runs on a node that is waiting to rejoin its cluster. */
+  #unlessFailed<Request extends ClientRequest>(handle: Route<Request>): Route<Request> {
+    return (request, remote, isShort) => {
+      if (this.#failure === undefined) handle(request, remote, isShort)
+      else this.#responder.send(remote, request.request, this.#failedResponse(this.#failure, true))
     }
   }
 

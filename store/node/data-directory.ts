@@ -4,16 +4,18 @@
  *
  * Owns the database, the engine and the directory lock, from `open` to `close`.
  */
+import { wire } from '../../membership/base/index.ts'
 import type { Database, Environment } from '../../membership/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { StoreError } from '../errors.ts'
 import type { DiskGauge } from '../partitions/disk-monitor.ts'
 import { RebalanceStats } from '../partitions/rebalance-stats.ts'
+import { rolledBackError, StoredMarks, WriteMarks } from '../peers/write-marks.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import type { LevelRange } from '../protocol/levels.ts'
 import type { StorageEngine } from '../storage/engine.ts'
 import { IdentityRecord } from '../storage/identity.ts'
-import { BINARY, decodeNumbers, epochOfRebalanceStats, ranges } from '../storage/layout.ts'
+import { BINARY, decodeMarks, decodeNumbers, epochOfRebalanceStats, marksKey, ranges } from '../storage/layout.ts'
 import { translateReadErrors, openDatabase, type OpenedStore, openStore } from '../storage/open.ts'
 import { checkDatabase, claimDatabase, releaseDatabase } from '../storage/storage-check.ts'
 import type { Unlock } from '../storage/store-lock.ts'
@@ -46,6 +48,7 @@ export interface DataDirectory {
   /** The partitions that were on disk at startup. */
   readonly partitions: OpenedStore['partitions']
   readonly rebalanceStats: RebalanceStats
+  readonly marks: WriteMarks
   /** Undefined if the data is not on a disk that can be measured. */
   readonly gauge: DiskGauge | undefined
   /** The size of the largest key that the storage accepts. */
@@ -58,11 +61,12 @@ export interface DataDirectory {
 
 /**
  * Opens, locks and checks the directory. If that fails, nothing is left open.
- * @throws {StoreError} STORE_DIRECTORY_LOCKED, STORE_DIRECTORY_INVALID, STORE_DIRECTORY_DAMAGED, STORE_INVALID_OPTIONS
+ * @throws {StoreError} STORE_DIRECTORY_LOCKED, STORE_DIRECTORY_INVALID, STORE_DIRECTORY_DAMAGED, STORE_INVALID_OPTIONS,
+ * STORE_ROLLED_BACK
  */
 export async function openDataDirectory(
   { environment, hooks, levels, throwIfCancelled, failed }: DataDirectoryComponents,
-  { directory, clusterName, durability, replication }: ResolvedNodeOptions
+  { directory, clusterName, durability, replication, restored }: ResolvedNodeOptions
 ): Promise<DataDirectory> {
   const { clock, random, log } = environment
   const { bootId, segmentFiles, syncEarlier, checkStorage, guardDirectory, lockStore, diskGauge } = hooks
@@ -89,6 +93,10 @@ export async function openDataDirectory(
     )
     resources.engine = store.engine
     resources.identity = new IdentityRecord(database, store.identity, failed)
+    if (store.identity.rolledBack === true) {
+      if (!restored) throw rolledBackError('an earlier start found')
+      await resources.identity.update({ rolledBack: false })
+    }
     // The lock is named after the store ID, which a new directory did not have until now.
     resources.unlock ??= await lockStore?.(database, directory)
     if (guard !== undefined) await guard.mark()
@@ -99,6 +107,7 @@ export async function openDataDirectory(
       storeId: store.identity.storeId as StoreId,
       partitions: store.partitions,
       rebalanceStats: await translateReadErrors(directory, () => readRebalanceStats(database)),
+      marks: await translateReadErrors(directory, () => readMarks(database, store)),
       gauge: await diskGauge?.(directory, openedAtMs),
       keyBytesMax: traits === undefined ? WIRE_LIMITS.keyBytesMax : traits.keyBytesMax,
       lockedAt,
@@ -113,15 +122,24 @@ export async function openDataDirectory(
 /**
  * If `error` was caused by damaged data, records that in the identity record, so that the next start refuses the
  * directory at once. Otherwise the node could serve requests until it reads the damaged record again, and could report
- * that record as absent.
+ * that record as absent. A rollback is recorded too, because new writes would eventually hide it from the peers.
  */
 export async function recordDamage({ identity }: DataDirectory, error: unknown): Promise<void> {
+  if (error instanceof StoreError && error.code === 'STORE_ROLLED_BACK') await identity.update({ rolledBack: true })
   for (let cause = error; cause instanceof Error; cause = cause.cause) {
     if (cause instanceof StoreError && cause.code === 'STORE_DIRECTORY_DAMAGED') {
       await identity.update({ damage: cause.message })
       return
     }
   }
+}
+
+const { decode: checkMarks } = wire.codec(StoredMarks, problem => new TypeError(problem))
+
+async function readMarks(database: Database, { identity, engine }: OpenedStore): Promise<WriteMarks> {
+  const record = (await database.get(marksKey, BINARY)) as Uint8Array | undefined
+  const stored = record === undefined ? undefined : decodeMarks(record, checkMarks)
+  return new WriteMarks({ run: identity.incarnation, start: engine.startMark, mark: () => engine.mark, stored })
 }
 
 async function readRebalanceStats(database: Database): Promise<RebalanceStats> {

@@ -26,6 +26,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
   const self = view?.configuration.members.find(member => member.storeId === storeId)
   const { level = 0, nextLevel } = view?.state.controls ?? {}
   const waitsFor = membership?.waitsFor
+  const awaitsQuorum = running?.forcing.awaitsQuorum()
   const stats = directory?.rebalanceStats ?? new RebalanceStats()
   return {
     storeId,
@@ -39,6 +40,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     uptimeMs: running === undefined ? 0 : Math.round(clock.now() - running.startedAt),
     membership: membership?.status ?? 'idle',
     ...(waitsFor === undefined ? {} : { waitsFor }),
+    ...(awaitsQuorum === undefined ? {} : { awaitsQuorum }),
     clusterId: view?.configuration.clusterId ?? '',
     epoch: view?.configuration.epoch ?? 0,
     configurationId: view?.configuration.id ?? '',

@@ -14,10 +14,10 @@ import { type Environment, type Membership, MembershipError, type ViewChange } f
 import type { Metadata, StoreId } from '../../membership/model/index.ts'
 import { accessStatus } from '../access/status.ts'
 import { logChange, THIS_PROCESS } from '../admin/admin-log.ts'
-import { applyForceOrder, type Survey } from '../admin/force.ts'
 import type { DrainOptions } from '../admin/drain.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import { upgradeCluster, type UpgradeOptions, type UpgradePlan } from '../admin/upgrade.ts'
+import type { Survey } from '../admin/survey.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../checks.ts'
 import { withBuiltIn } from '../commands/built-in.ts'
 import { checkCommands } from '../commands/command.ts'
@@ -25,7 +25,7 @@ import { StoreError } from '../errors.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import { type AgreedState, createAgreedStateFold, placementIdOf } from '../protocol/agreed-state.ts'
 import { ClusterChange } from '../protocol/cluster-change.ts'
-import type { ForceOrder } from '../protocol/force-order.ts'
+import { ForceOrder } from '../protocol/force-order.ts'
 import { LEVELS } from '../protocol/levels.ts'
 import { membershipStorageError } from '../storage/open.ts'
 import { type DataDirectory, openDataDirectory, recordDamage } from './data-directory.ts'
@@ -42,6 +42,11 @@ const SIGNAL_ONLY = Object.freeze(['signal'])
 const { decode: checkChange } = wire.codec(
   ClusterChange,
   problem => new StoreError('STORE_INVALID_OPTIONS', `invalid cluster change: ${problem}`)
+)
+
+const { decode: checkOrder } = wire.codec(
+  ForceOrder,
+  problem => new StoreError('STORE_INVALID_OPTIONS', `invalid order: ${problem}`)
 )
 
 /** How long a closing node waits for other nodes to take over the partitions that it leads. */
@@ -170,6 +175,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    * each partition is served as soon as a majority of its replicas has confirmed its leader.
    * @param signal aborts the start, which then rejects with the signal's reason. It has no effect on a started node.
    * @throws {StoreError} STORE_DIRECTORY_LOCKED, STORE_DIRECTORY_INVALID or STORE_DIRECTORY_DAMAGED;
+   * STORE_ROLLED_BACK if an earlier start found that the directory was restored from a snapshot;
    * STORE_INVALID_OPTIONS if the storage plugin is unsuitable; STORE_CLOSED if the node was closed, or on a second call
    * (which does not affect the node)
    * @throws {TransportError} TRANSPORT_ADDRESS_IN_USE or TRANSPORT_ADDRESS_INVALID
@@ -293,16 +299,19 @@ export class StoreNode extends EventEmitter<NodeEvents> {
 
   /**
    * Reports the state of each partition on this node, for a forced recovery. `planForce` needs a survey from every
-   * member.
-   * @throws {StoreError} STORE_CLOSED if the node has not joined yet; NOT_READY if the cluster is still forming
+   * member. It also works while `start()` is waiting for a quorum of the node's former cluster.
+   * @throws {StoreError} STORE_CLOSED if the node has never joined a cluster; NOT_READY if the cluster is still forming
    */
   survey(): Survey {
-    return this.#requireMember().survey()
+    return this.#requireCluster().forcing.survey()
   }
 
   /**
    * Recovers partitions that lost their majority, by giving up on nodes that are permanently lost. Resolves when the
    * order has taken effect.
+   *
+   * If the cluster has lost its quorum, call it on the node at `plan.node`. The other survivors follow by themselves,
+   * and every `start()` that was waiting for the quorum resolves.
    *
    * This cannot be undone. Each partition in the order continues from a single replica, and writes that only the lost
    * nodes had are gone. Make sure that none of the lost nodes is running: a node that is only cut off from the network
@@ -318,9 +327,10 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     integer(epoch, 'order.epoch', 1, Number.MAX_SAFE_INTEGER)
     list(abandoned, 'order.abandoned', Infinity, store => store)
     list(survivors, 'order.survivors', Infinity, survivor => record(survivor, 'a survivor'))
-    const { membership } = this.#requireMember()
+    const { forcing } = order.recovery === undefined ? this.#requireMember() : this.#requireCluster()
+    if (order.recovery !== undefined) checkOrder(order)
     logChange(this.#environment.log, THIS_PROCESS, { force: order })
-    await applyForceOrder(membership, order, callSignal(options))
+    await forcing.force(order, callSignal(options))
   }
 
   /**
@@ -497,6 +507,11 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   #requireRunning(): RunningNode {
     if (this.#running === undefined) throw new StoreError('STORE_CLOSED', 'the node has not been started')
     return this.#running
+  }
+
+  /** Like `#requireMember`, but also accepts a node that is waiting to rejoin its cluster. */
+  #requireCluster(): RunningNode {
+    return this.#running?.forcing.awaitsQuorum() === undefined ? this.#requireMember() : this.#running
   }
 
   #requireMember(): RunningNode {

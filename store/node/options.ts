@@ -56,6 +56,13 @@ export interface NodeOptions extends AccessOptions {
    */
   readonly found?: boolean | undefined
   /**
+   * Set this on all nodes after restoring their directories from file-system snapshots. The node then neither joins nor
+   * serves until a forced recovery has raised all versions above those that were rolled back. Leave it out of later
+   * starts.
+   * @default false
+   */
+  readonly restored?: boolean | undefined
+  /**
    * The initial size of a new cluster, from 1 to 10,000. Nodes with the same `expect` and `seeds` wait for each other,
    * bootstrap the cluster together, and accept data once all have joined. A node that finds an existing cluster joins
    * it instead. With `found`, this is the number of members that the cluster waits for before it accepts data.
@@ -258,6 +265,7 @@ const NAMES = Object.freeze([
   'clusterName',
   'seeds',
   'found',
+  'restored',
   'expect',
   'partitions',
   'replicas',
@@ -297,6 +305,7 @@ const DEFAULTS: Omit<
   clusterName: 'coterie',
   seeds: [],
   found: false,
+  restored: false,
   zone: '',
   weight: 1,
   role: 'voter',

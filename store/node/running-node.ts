@@ -18,8 +18,8 @@ import {
   type ViewChange
 } from '../../membership/index.ts'
 import { checkMetadata, type ClusterId, type Metadata } from '../../membership/model/index.ts'
+import { accessOf } from '../access/gate.ts'
 import { configureCluster } from '../admin/configure.ts'
-import { applyForceOrder, type Survey, surveyRows } from '../admin/force.ts'
 import { FormationNotice } from '../admin/formation-notice.ts'
 import { summarizeReplicas } from '../admin/replica-summary.ts'
 import { Drain, type DrainOptions } from '../admin/drain.ts'
@@ -27,7 +27,6 @@ import { LeaveController } from '../admin/leave.ts'
 import { ProgressReporter } from '../admin/rebalance-progress.ts'
 import { nodeExplanation, type NodeStatus } from '../admin/status.ts'
 import type { Commands } from '../commands/command.ts'
-import { StoreError } from '../errors.ts'
 import { PartitionHost } from '../partitions/host.ts'
 import { type AgreedState, placementIdOf, restrictToLevels } from '../protocol/agreed-state.ts'
 import { CHANGE_TAG, type ClusterChange } from '../protocol/cluster-change.ts'
@@ -38,6 +37,7 @@ import { ClientHandler } from './client-handler.ts'
 import type { DataDirectory } from './data-directory.ts'
 import type { StartableDetector } from './detector.ts'
 import type { NodeEvents, Rebalance } from './events.ts'
+import { Forcing } from './forcing.ts'
 import { type IgnoredOption, ignoredMembershipOptions, ignoredSettings } from './ignored-options.ts'
 import { LevelRecorder } from './level-recorder.ts'
 import { membershipOptions, refuseReservedTags, type ResolvedNodeOptions } from './options.ts'
@@ -82,6 +82,7 @@ export class RunningNode {
   readonly membership: Membership<AgreedState>
   readonly placement: PlacementTracker
   readonly drain: Drain
+  readonly forcing: Forcing
   readonly leaving: LeaveController
   readonly progress: ProgressReporter
   /** On the monotonic clock. */
@@ -109,6 +110,7 @@ export class RunningNode {
         unwrittenBytesMax: options.bytesInFlightMax,
         gauge: directory.gauge,
         stats: directory.rebalanceStats,
+        marks: directory.marks,
         respond: (ticket, _partition, response) => {
           clients?.data.respond(ticket, response)
         },
@@ -156,7 +158,13 @@ export class RunningNode {
     this.placement = new PlacementTracker({ clock, self, host }, options.replication.rereplicateAfterMs)
     this.clients = this.#createClientHandler()
     const { membership } = this
+    // A node that waits for its quorum accepts `force`, so it must refuse revoked tokens before it has a view.
+    membership.onLoaded = state => accessOf(environment.transport)?.authenticator.setRevoked(state.controls.revoked)
     this.drain = new Drain({ membership, clock, self, replicas: host.replicas, stopped: owner.hasStopped })
+    this.forcing = new Forcing(
+      { clock, membership, fold: components.plugins.fold, directory, host, placement: this.placement },
+      options.restored
+    )
     this.leaving = this.#createLeaveController()
     this.progress = new ProgressReporter(clock, host, status => {
       owner.emit('progress', status)
@@ -170,7 +178,12 @@ export class RunningNode {
     const { identity, storeId } = this.#components.directory
     if (this.placement.view === undefined) this.#warnAbout(ignoredSettings(this.#options, state))
     const addresses = configuration.members.filter(member => member.storeId !== storeId).map(member => member.address)
-    void identity.update({ clusterId: configuration.clusterId, addresses: addresses.slice(0, SAVED_ADDRESSES_MAX) })
+    void identity.update({
+      clusterId: configuration.clusterId,
+      addresses: addresses.slice(0, SAVED_ADDRESSES_MAX),
+      viewChangedAt: Math.max(0, Math.floor(this.#components.environment.clock.wallNow()))
+    })
+    this.#components.directory.marks.changeView(configuration.recovery?.epoch ?? 0, state.abandoned)
     this.clients.changeView(configuration, state)
     const rebalance = this.placement.changeView(change)
     if (state.placement === undefined) {
@@ -200,23 +213,6 @@ export class RunningNode {
   async configure(change: ClusterChange): Promise<void> {
     const { membership } = this
     await configureCluster(membership, change, tag => ServiceTags.of(membership).set(CHANGE_TAG, tag))
-  }
-
-  /** See `StoreNode.survey`. */
-  survey(): Survey {
-    const { view } = this.placement
-    if (view?.state.placement === undefined) {
-      throw new StoreError('NOT_READY', 'the cluster has not reached its expected size yet')
-    }
-    const { epoch, id, members } = view.configuration
-    return {
-      storeId: this.#components.directory.storeId,
-      epoch,
-      configurationId: id,
-      members: Object.fromEntries(members.map(({ storeId, address }) => [storeId, address])),
-      abandoned: view.state.abandoned,
-      rows: surveyRows(this.host.replicas, view.state.placement)
-    }
   }
 
   /** Stops the `progress` events and the periodic log message of a cluster that is still forming. */
@@ -270,12 +266,12 @@ export class RunningNode {
     const admin: AdminActions = {
       status: () => ({ ...owner.status(), inventory: summarizeReplicas(this.host.replicas) }),
       explain: epoch => nodeExplanation(this.membership, this.placement.formerMembers, environment.clock.now(), epoch),
-      survey: () => this.survey(),
+      survey: () => this.forcing.survey(),
       hotKeys: () => this.clients.data.hotKeys.hottest(environment.clock.wallNow()),
       drain: () => this.drain.start(),
       undrain: () => this.drain.cancel(),
       update: metadata => this.update(metadata),
-      force: order => applyForceOrder(this.membership, order),
+      force: order => this.forcing.force(order),
       configure: change => this.configure(change),
       leave: mode => {
         this.leaving.request(mode)

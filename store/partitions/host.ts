@@ -26,10 +26,11 @@ import type { LeaseMessage } from '../replication/protocol/lease-messages.ts'
 import type { RebalanceStats } from './rebalance-stats.ts'
 import { SlowdownMeter } from '../replication/state/retry-timer.ts'
 import { PeerChannel } from '../peers/channel.ts'
+import type { WriteMarks } from '../peers/write-marks.ts'
 import { isCorruption } from '../storage/checksum.ts'
 import { fatalDiskMessage } from '../storage/disk-errors.ts'
 import type { EngineOptions, StorageEngine } from '../storage/engine.ts'
-import { rebalanceStatsKey } from '../storage/layout.ts'
+import { marksKey, rebalanceStatsKey } from '../storage/layout.ts'
 import type { StoredPartition } from '../storage/partition-loader.ts'
 import { type DiskTimes, StoreWriter } from '../storage/writer.ts'
 import { LeaderVerifier } from './leader-verifier.ts'
@@ -64,6 +65,7 @@ export interface PartitionHostComponents {
   /** Undefined if the disk cannot be measured. */
   readonly gauge: DiskGauge | undefined
   readonly stats: RebalanceStats
+  readonly marks: WriteMarks
   /** Sends a response to the client that made the request. */
   readonly respond: (ticket: Ticket, partition: number, respond: ReplicaResponse) => void
   /** Delivers the values that a command has read. */
@@ -210,6 +212,10 @@ export class PartitionHost {
       environment,
       self,
       bodies: this.#bodies,
+      marks: components.marks,
+      onRolledBack: error => {
+        this.#fail('this node cannot take part in the cluster', error)
+      },
       onMessage: (partition, from, message) => {
         this.#receive(partition, from, message)
       },
@@ -291,6 +297,8 @@ export class PartitionHost {
           if (page === undefined) journal.remove(rebalanceStatsKey(epoch))
           else journal.put(rebalanceStatsKey(epoch), page)
         }
+        const marks = components.marks.takeChanged(clock.now())
+        if (marks !== undefined) journal.put(marksKey, marks)
       },
       failed: error => {
         this.#fail('a write to the disk failed', error)

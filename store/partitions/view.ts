@@ -39,11 +39,12 @@ export function partitionView(
   }
 }
 
-/** The partitions in which a store has a slot, or had one in the first placement. */
+/** The partitions in which a store has a slot, had one in the first placement, or was chosen by a force. */
 export function partitionsConcerning(store: StoreId, state: AgreedState, placement: Placement): ReadonlySet<number> {
   const concerned = new Set<number>(placement.partitionsOf(store))
   for (let partition = 0; partition < placement.partitions; partition++) {
     if (state.genesisMembers(partition as PartitionIndex).includes(store)) concerned.add(partition)
   }
+  for (const [partition, recovery] of state.forced) if (recovery.store === store) concerned.add(partition)
   return concerned
 }

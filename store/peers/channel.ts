@@ -4,7 +4,7 @@
  *
  * Addresses are reused. A message for the previous store at an address must not reach its successor, which may belong
  * to the same groups and have the same incarnation number. So a node accepts only envelopes with its own store ID and
- * cluster ID.
+ * cluster ID. It also drops the envelopes of stores that were abandoned or rolled back (write-marks.ts).
  *
  * Owns the receivers of the transport's `store` and `bulk` channels.
  */
@@ -20,11 +20,15 @@ import { LeaseMessage } from '../replication/protocol/lease-messages.ts'
 import { DelayMessage } from './delay-messages.ts'
 import { type PartitionMessage, type Packet, unpack } from './packets.ts'
 import { PeerOutbox } from './outbox.ts'
+import { rolledBackError, type WriteMarks } from './write-marks.ts'
 
 export interface PeerChannelComponents {
   readonly environment: Pick<Environment, 'transport' | 'log'>
   readonly self: StoreId
   readonly bodies: BodyBytes
+  readonly marks: WriteMarks
+  /** Called when another node reports that this node's directory was rolled back. */
+  readonly onRolledBack: (error: Error) => void
   /** Receives a message for an existing partition. */
   readonly onMessage: (partition: number, from: StoreId, message: GroupMessage) => void
   readonly onLease: (from: StoreId, message: LeaseMessage) => void
@@ -42,6 +46,12 @@ export const Envelope = wire.object({
   cluster: named('c', wire.text(64)),
   from: named('f', storeId),
   to: named('t', storeId),
+  /** The sender's process, the mark at which it started, and its current mark (write-marks.ts). */
+  run: named('i', natural()),
+  start: named('s', natural()),
+  mark: named('w', natural()),
+  /** The receiver's process with this `run` was rolled back, judging by the marks since the epoch `recovery`. */
+  rolledBack: named('b', optional(wire.object({ run: natural(), recovery: natural() }))),
   /** Messages between replicas (packets.ts). */
   packet: named('m', optional(wire.unknown)),
   lease: named('l', optional(LeaseMessage)),
@@ -115,6 +125,7 @@ export class PeerChannel {
    */
   #sendPacket(to: Address, channel: Channel, packet: Packet, stream: number): void {
     const { transport, log } = this.#components.environment
+    const { self, marks } = this.#components
     const store = this.#storeAt.get(to)
     // The store left the configuration after the packet was queued.
     if (store === undefined) return
@@ -122,7 +133,15 @@ export class PeerChannel {
       transport.send(
         to,
         channel,
-        envelopes.encode({ cluster: this.#clusterId, from: this.#components.self, to: store, packet }),
+        envelopes.encode({
+          cluster: this.#clusterId,
+          from: self,
+          to: store,
+          run: marks.run,
+          start: marks.start,
+          mark: marks.mark(),
+          packet
+        }),
         stream
       )
     } catch (error) {
@@ -148,13 +167,22 @@ export class PeerChannel {
     this.#sendNow(to, { closing: incarnation })
   }
 
-  #sendNow(to: StoreId, content: Pick<Envelope, 'lease' | 'closing' | 'freeBytes' | 'delay'>): void {
+  #sendNow(to: StoreId, content: Pick<Envelope, 'lease' | 'closing' | 'freeBytes' | 'delay' | 'rolledBack'>): void {
     const address = this.#addresses.get(to)
     if (address === undefined) return
+    const { self, marks } = this.#components
     this.#components.environment.transport.send(
       address,
       CHANNELS.store,
-      envelopes.encode({ cluster: this.#clusterId, from: this.#components.self, to, ...content })
+      envelopes.encode({
+        cluster: this.#clusterId,
+        from: self,
+        to,
+        run: marks.run,
+        start: marks.start,
+        mark: marks.mark(),
+        ...content
+      })
     )
   }
 
@@ -168,16 +196,31 @@ export class PeerChannel {
     this.#outbox.flush()
   }
 
+  /** Checks the sender's marks, and handles its verdict on this node's marks. */
+  #isTrusted({ from, run, start, mark, rolledBack }: Envelope): boolean {
+    const { marks, onRolledBack } = this.#components
+    if (marks.isAbandoned(from)) return false
+    if (rolledBack !== undefined) {
+      const peer = this.#addresses.get(from)
+      const isCurrent = rolledBack.run === marks.run && rolledBack.recovery === marks.recovery
+      if (isCurrent && peer !== undefined) onRolledBack(rolledBackError(`the node at ${peer} reports`))
+      return false
+    }
+    if (marks.accept(from, run, start, mark)) return true
+    this.#sendNow(from, { rolledBack: { run, recovery: marks.recovery } })
+    return false
+  }
+
   #receive(raw: unknown): void {
     if (this.#partitions === 0) return
     let received: Envelope
     let messages: readonly PartitionMessage[] = []
     try {
       received = envelopes.decode(raw)
-      const { cluster, to, packet, lease, closing, freeBytes, delay } = received
+      const { cluster, to, packet, lease, closing, freeBytes, delay, rolledBack } = received
       if (cluster !== this.#clusterId) throw new TypeError('the message is for another cluster')
       if (to !== this.#components.self) throw new TypeError('the message is for another store ID')
-      if ((lease ?? closing ?? freeBytes ?? delay) === undefined)
+      if ((lease ?? closing ?? freeBytes ?? delay ?? rolledBack) === undefined)
         messages = unpack(packet, this.#components.bodies, this.#partitions)
     } catch (error) {
       this.#components.environment.log.warn(
@@ -186,6 +229,7 @@ export class PeerChannel {
       )
       return
     }
+    if (!this.#isTrusted(received)) return
     if (received.lease !== undefined) this.#components.onLease(received.from, received.lease)
     if (received.closing !== undefined) this.#components.onClosing(received.from, received.closing)
     if (received.freeBytes !== undefined) this.#components.onFreeSpace(received.from, received.freeBytes)

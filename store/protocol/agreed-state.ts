@@ -46,6 +46,8 @@ export interface ForcedRecovery {
   readonly epoch: number
   /** The era of log indexes in which the partition continues (force-order.ts). */
   readonly era: number
+  /** The first log index within that era, if it is not 0. */
+  readonly offset?: number
   /** The store with which the partition continues. */
   readonly store: StoreId
   /** True if that store starts with an empty replica. */
@@ -299,7 +301,14 @@ export function encodeAgreedState(state: AgreedState): Uint8Array {
     part === undefined ? null : encodeTable(part.data)
   const recoveries = [...forced]
     .sort(([a], [b]) => a - b)
-    .map(([partition, { epoch, era, store, empty }]) => [partition, epoch, era, store, empty])
+    .map(([partition, { epoch, era, store, empty, offset }]) => [
+      partition,
+      epoch,
+      era,
+      store,
+      empty,
+      ...(offset === undefined ? [] : [offset])
+    ])
   return packr.pack([
     VERSION,
     partitions,
@@ -322,12 +331,13 @@ function decodeForces(abandoned: unknown, recoveries: unknown): ForceResults {
   if (!Array.isArray(abandoned) || !abandoned.every(store => typeof store === 'string') || !Array.isArray(recoveries))
     return fail('the abandoned stores or forced recoveries are malformed')
   const forced = recoveries.map((recovery): [number, ForcedRecovery] => {
-    const [partition, epoch, era, store, empty] = recovery as unknown[]
+    const [partition, epoch, era, store, empty, offset] = recovery as unknown[]
     if (typeof store !== 'string') return fail('the store of a forced recovery must be a string')
     const force = {
       epoch: natural(epoch, 'the epoch of a forced recovery'),
       era: natural(era, 'the era of a forced recovery'),
-      empty: boolean(empty, 'empty')
+      empty: boolean(empty, 'empty'),
+      ...(offset === undefined ? {} : { offset: natural(offset, 'the offset of a forced recovery') })
     }
     return [natural(partition, 'a partition'), { ...force, store: store as StoreId }]
   })

@@ -7,7 +7,7 @@
  *
  * Each request names the cluster that it is for, and each response names the cluster of its node (cluster-number.ts). A
  * node rejects a request for another cluster with STORE_WRONG_CLUSTER. A client that does not know its cluster yet may
- * only send `view`, `status`, `explain` and `survey`.
+ * only send `view`, `status`, `explain`, `survey`, and the `force` of a cluster without a quorum.
  *
  * These messages are frozen. CONTRIBUTING.md describes how to add a kind behind a new cluster level.
  *
@@ -344,8 +344,15 @@ export const ClientRequest = union({
   drain: object({ ...inCluster, drain: boolean }),
   /** Changes the node's metadata. Absent fields keep their values. The node responds once the cluster has agreed. */
   update: object({ ...inCluster, update: metadataUpdate }),
-  /** Gives up on stores that are permanently lost. The node responds once the cluster has agreed. */
-  force: object({ ...inCluster, force: ForceOrder }),
+  /**
+   * Gives up on stores that are permanently lost. The node responds once the cluster has agreed. An order with a
+   * `recovery` names its cluster by a configuration ID, and the node responds once it has stored the result.
+   */
+  force: refine(
+    object({ ...header, force: ForceOrder }),
+    ({ cluster, force }) => cluster !== NO_CLUSTER || force.recovery !== undefined,
+    'the request does not name its cluster'
+  ),
   /** Changes a setting of the whole cluster. The node responds once the cluster has agreed. */
   configure: object({ ...inCluster, change: ClusterChange }),
   /** Makes the node leave the cluster and exit. It responds once leaving has started; its status shows the progress. */

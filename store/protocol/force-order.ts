@@ -11,7 +11,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { wire } from '../../membership/base/index.ts'
-import type { Configuration, StoreId } from '../../membership/model/index.ts'
+import type { Configuration, Member, StoreId } from '../../membership/model/index.ts'
 import { PARTITIONS_MAX } from '../../ring/index.ts'
 import { StoreError } from '../errors.ts'
 
@@ -36,6 +36,18 @@ export interface Survivor {
   readonly empty: boolean
 }
 
+/** The configuration with which the survivors continue, if the cluster has no quorum that could agree on an order. */
+export interface QuorumRecovery {
+  /** The ID of the latest configuration that any survivor knows. */
+  readonly configurationId: string
+  /** The epoch of the new configuration. */
+  readonly epoch: number
+  /** Its members. If no voter has survived, some agents are listed as voters. */
+  readonly members: readonly Member[]
+  /** Present if the nodes were started on snapshots: how many more versions each partition skips for their age. */
+  readonly skippedVersions?: number
+}
+
 /** The plan of a forced recovery: the stores to abandon, and the store with which each affected partition continues. */
 export interface ForceOrder {
   /** The epoch of the configuration on which the order was planned. */
@@ -49,10 +61,12 @@ export interface ForceOrder {
    * releases stored.
    */
   readonly era?: number
+  /** Present if the cluster has lost its quorum. One survivor then applies the order alone. */
+  readonly recovery?: QuorumRecovery
 }
 
 /** Log indexes have 46 bits. An era is a range of 2^32 indexes. */
-const ERAS = 2 ** 14
+export const ERAS = 2 ** 14
 /** A force skips this fraction of the remaining eras: one in 64. */
 const SKIP_DIVISOR = 64
 
@@ -147,18 +161,30 @@ export function ordersOf({ members }: Pick<Configuration, 'members'>): ForceOrde
 
 const storeId = wire.refine(wire.text<StoreId>(128), id => /^[^,;]+$/.test(id), 'a store ID of the order is invalid')
 
+/** Maximum number of stores that an order with a `recovery` abandons. */
+const RECOVERY_STORES_MAX = 1024
+
+const quorumRecovery = wire.object({
+  configurationId: wire.text(64),
+  epoch: wire.natural(),
+  // The node validates them with membership's schema, which clients do not load.
+  members: wire.list(wire.unknown as wire.Schema<Member>, 100_000),
+  skippedVersions: wire.optional(wire.natural())
+})
+
 /** The wire form of an order. */
 export const ForceOrder: wire.Schema<ForceOrder> = wire.refine(
   wire.object({
     epoch: wire.natural(),
-    abandoned: wire.list(storeId, STORES_MAX),
+    abandoned: wire.list(storeId, RECOVERY_STORES_MAX),
     survivors: wire.list(
       wire.object({ partition: wire.natural(), store: storeId, empty: wire.boolean }),
       PARTITIONS_MAX
     ),
-    era: wire.optional(wire.natural())
+    era: wire.optional(wire.natural()),
+    recovery: wire.optional(quorumRecovery)
   }),
   // All members must decode exactly this order from the tags.
-  order => isDeepStrictEqual(decode(encode(order)), order),
+  order => order.recovery !== undefined || isDeepStrictEqual(decode(encode(order)), order),
   'the order cannot be sent as part of a configuration'
 )

@@ -109,8 +109,8 @@ export class Generations {
   }
 }
 
-function forcedGroup({ epoch, era, store }: ForcedRecovery): Group {
-  const base = era * ERA_NUMBERS
+function forcedGroup({ epoch, era, offset = 0, store }: ForcedRecovery): Group {
+  const base = era * ERA_NUMBERS + offset
   return {
     generation: epoch,
     members: [store],

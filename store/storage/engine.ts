@@ -80,6 +80,8 @@ export class StorageEngine {
   readonly reader: StoreReader
   readonly deleter: Deleter
   readonly pins: Pins
+  /** The value of `mark` right after recovery. */
+  readonly startMark: number
   readonly #components: EngineComponents
   readonly #options: EngineOptions
   readonly #index: StoreIndex
@@ -104,6 +106,7 @@ export class StorageEngine {
     this.#options = options
     this.#index = index
     this.#wal = wal
+    this.startMark = wal.mark
     this.#compactor = compactor
     this.#measured = { at: clock.now(), bytes: 0, isBusy: false }
     this.#values = new SegmentReader(segments, clock, segment => index.segments.get(segment)?.size)
@@ -195,6 +198,11 @@ export class StorageEngine {
       await (engine === undefined ? segments.close() : engine.close(false))
       throw error
     }
+  }
+
+  /** See `Wal.mark`. */
+  get mark(): number {
+    return this.#wal.mark
   }
 
   /**

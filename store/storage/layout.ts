@@ -3,6 +3,7 @@
  *
  *     m                                          identity
  *     c                                          checkpoint: how much of the write-ahead log the database reflects
+ *     r                                          how far each peer's log has been durable (../peers/write-marks.ts)
  *     f <segment:4>                              a segment's size, and how much of it is live
  *     g <epoch:6>                                rebalance stats of one epoch; epoch 0 sums the dropped epochs
  *     s <partition:2>                            state record of one partition
@@ -46,6 +47,7 @@ export const BINARY = Object.freeze({ keyEncoding: 'view', valueEncoding: 'view'
 const TAG = Object.freeze({
   identity: 0x6d,
   checkpoint: 0x63,
+  marks: 0x72,
   segment: 0x66,
   rebalanceStats: 0x67,
   state: 0x73,
@@ -80,6 +82,10 @@ export interface Identity {
    * run's boot ID. If the machine has rebooted since, some acknowledged writes may be missing.
    */
   readonly unsynced?: string
+  /** The wall-clock time of the last view change. A recovery from a snapshot bounds the snapshot's age with it. */
+  readonly viewChangedAt?: number
+  /** Set once a peer has found that the directory was rolled back (rule S15). Only `restored` starts it again. */
+  readonly rolledBack?: boolean
   /** Damage that an earlier run found. If set, the directory must not be used again. */
   readonly damage?: string
   /** The highest cluster level whose records the directory may contain (rule U5). Absent for the first level. */
@@ -89,6 +95,8 @@ export interface Identity {
 export const identityKey: Uint8Array = Buffer.from([TAG.identity])
 
 export const checkpointKey: Uint8Array = Buffer.from([TAG.checkpoint])
+
+export const marksKey: Uint8Array = Buffer.from([TAG.marks])
 
 function numberedKey(tag: number, ...numbers: number[]): Uint8Array {
   const key = Buffer.allocUnsafe(1 + 4 * numbers.length)
@@ -372,11 +380,17 @@ export function decodeIdentity(record: Uint8Array): Identity {
       addresses: addresses.map(String),
       ...segments,
       ...unsynced,
+      ...(value.rolledBack === true ? { rolledBack: true } : {}),
+      ...(value.viewChangedAt === undefined ? {} : { viewChangedAt: natural(value.viewChangedAt, 'viewChangedAt') }),
       ...damage,
       ...(value.level === undefined ? {} : { level: natural(value.level, 'level') })
     }
   })
 }
+
+/** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
+export const decodeMarks = <Marks>(record: Uint8Array, check: (value: unknown) => Marks): Marks =>
+  decode(marksKey, record, 'the marks of its peers', check)
 
 /** Converts a partition's state to the record that is stored. The field names on disk are part of the layout. */
 export function stateRecord(state: DurableState): Record<string, unknown> {

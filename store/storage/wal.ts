@@ -101,6 +101,14 @@ export class Wal {
     return this.#end
   }
 
+  /**
+   * The durable end of the log as one number, which never falls (../peers/write-marks.ts). The offset is counted in
+   * units of 32 bytes, so that 2^30 segments fit in a safe integer.
+   */
+  get mark(): number {
+    return this.#end.segment * 2 ** 23 + Math.min(this.#synced >>> 5, 2 ** 23 - 1)
+  }
+
   /** True if a power failure could lose frames that have been written. */
   get hasUnsynced(): boolean {
     return this.#synced < this.#end.offset

@@ -3,36 +3,45 @@
  * Data that only those stores held is lost.
  *
  * Without `--accept-loss` this is a dry run. With it, exactly the printed plan is applied: the order takes effect in
- * the next configuration or not at all.
+ * the next configuration or not at all. It also works if the cluster has no quorum, or was started on snapshots.
  */
-import type { StoreId } from '../../../membership/model/index.ts'
+import { count, list } from '../../../membership/base/index.ts'
+import { createSystemClock } from '../../../membership/environment/index.ts'
+import { isVoter, type StoreId } from '../../../membership/model/index.ts'
+import { STATUS_TIMEOUT_MS } from '../../admin/cluster-report.ts'
+import { inquireForce, type InquiryComponents } from '../../admin/force-inquiry.ts'
+import type { ForcePlan } from '../../admin/force.ts'
 import { StoreError } from '../../errors.ts'
-import { type ForcePlan, planForce, type Survey } from '../../admin/force.ts'
+import { checkAddress } from '../../protocol/address.ts'
+import type { ForceOrder } from '../../protocol/force-order.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../command.ts'
-import { requireStatuses, fetchSurveys, parseTarget, type ClusterTarget, withClient } from '../connection.ts'
+import { type ClusterTarget, fetchStatuses, fetchSurveys, parseTarget, requireStatuses } from '../connection.ts'
 import { jsonLine } from '../text.ts'
 
-const WARNING = [
-  'Transactions that involve these partitions may end up applied in only some of their partitions. Their locks are released, and the nodes log a warning for the cases that they detect.',
+const LOST_WARNING = [
   'First make sure that these nodes are stopped and can never restart: a node that is merely partitioned from the others may still be serving clients.',
   'The cluster will permanently reject these store IDs. Add --accept-loss to proceed.'
 ]
 
+const RESTORED_WARNING = [
+  'First make sure that the nodes from which the snapshots were taken are stopped. Add --accept-loss to proceed.'
+]
+
 const TORN_TRANSACTIONS =
-  'Transactions and atomic batches that involve these partitions may be torn: applied in some partitions and lost in others. Their locks are released.'
+  'Transactions and atomic batches that involve these partitions may be torn: applied in some partitions and lost in others. Their locks are released, and the nodes log a warning for the cases that they detect.'
 
-const refuse = (message: string): never => {
-  throw new StoreError('STORE_FORCE_REFUSED', message)
-}
-
-/** Requests a survey of its replicas from every member. @throws {StoreError} if any member does not respond */
-async function surveyAll(target: ClusterTarget): Promise<Survey[]> {
-  const addresses = await withClient(target, async client => Object.values(client.view!.addresses).sort())
-  return await fetchSurveys(addresses, target)
+function connections(target: ClusterTarget): InquiryComponents {
+  const brief = { ...target, deadlineMs: Math.min(target.deadlineMs, STATUS_TIMEOUT_MS) }
+  return {
+    clock: createSystemClock(),
+    statuses: addresses => fetchStatuses(addresses, brief),
+    surveys: addresses => fetchSurveys(addresses, target)
+  }
 }
 
 function describePlan({ partitions, refused, more, order }: ForcePlan, terminal: Terminal): void {
-  terminal.out(`Abandoning ${order.abandoned.join(', ')} in epoch ${order.epoch}:`)
+  const { abandoned, epoch, recovery } = order
+  if (abandoned.length > 0) terminal.out(`Abandoning ${abandoned.join(', ')} in epoch ${epoch}:`)
   for (const { partition, survivor, empty, position } of partitions) {
     terminal.out(
       empty
@@ -40,10 +49,38 @@ function describePlan({ partitions, refused, more, order }: ForcePlan, terminal:
         : `partition ${partition}: store ${survivor} continues from its replica, which ends at log index ${position}; any later writes are lost`
     )
   }
-  if (partitions.length > 0) terminal.out(TORN_TRANSACTIONS)
   for (const { partition, reason } of refused) terminal.out(`partition ${partition}: cannot be forced: ${reason}`)
   if (more > 0) terminal.out(`${more} more partitions follow in the next round`)
+  if (partitions.length > 0) {
+    const emptied = partitions.filter(({ empty }) => empty).length
+    terminal.out(
+      `In total, ${count(partitions.length - emptied, 'partition')} may lose the latest writes, and ${count(emptied, 'partition')} will lose all data.`
+    )
+    terminal.out(TORN_TRANSACTIONS)
+  }
+  if (recovery === undefined) return
+  const addresses = recovery.members.map(({ address }) => address).sort()
+  const voters = recovery.members.filter(isVoter).map(({ address }) => address)
+  const cause = recovery.skippedVersions === undefined ? 'has lost its quorum' : 'was restored from snapshots'
+  terminal.out(`The cluster ${cause}. It continues with ${list(addresses)}.`)
+  if (voters.length < addresses.length || voters.length === 1)
+    terminal.out(`Only ${list(voters.sort())} will vote. Add voters before you stop a node that votes.`)
 }
+
+/** The `--json` fields of a recovery from a lost quorum. */
+const recoveryFields = ({ recovery }: ForceOrder): object =>
+  recovery === undefined
+    ? {}
+    : {
+        recovery: {
+          restored: recovery.skippedVersions !== undefined,
+          members: recovery.members.map(member => ({
+            storeId: member.storeId,
+            address: member.address,
+            votes: isVoter(member)
+          }))
+        }
+      }
 
 export const forceCommand: CliCommand = {
   name: 'force',
@@ -56,59 +93,63 @@ export const forceCommand: CliCommand = {
       type: 'string',
       multiple: true,
       value: 'id',
-      help: 'store ID of a lost node, as listed in a PARTITION_UNAVAILABLE error; repeatable'
+      help: 'store ID of a lost node, as printed by coterie status; repeatable'
+    },
+    lost: {
+      type: 'string',
+      multiple: true,
+      value: 'host:port',
+      help: 'last address of a lost node, instead of its store ID; repeatable'
+    },
+    restored: {
+      type: 'boolean',
+      help: 'recover nodes that were started on file-system snapshots with coterie start --restored'
     },
     'accept-loss': { type: 'boolean', help: 'apply the plan. Without this flag, only print what would be lost' }
   },
+  examples: [
+    'coterie force --lost 10.0.0.2:7000 --lost 10.0.0.3:7000 --node 10.0.0.1:7000',
+    'coterie force --restored --node 10.0.0.1:7000 --accept-loss'
+  ],
   async run(given, terminal) {
-    const stores = [...new Set(given.texts('store'))].sort() as StoreId[]
-    if (stores.length === 0)
+    const [addresses, isRestored] = [given.texts('lost'), given.flag('restored')]
+    const named = given.texts('store') as readonly StoreId[]
+    if (named.length + addresses.length === 0 && !isRestored)
       throw new UsageError(
-        '--store is required: the store ID of a node to abandon',
-        'coterie status shows which nodes are missing, and PARTITION_UNAVAILABLE errors list their store IDs'
+        '--store is required: the store ID of a node to abandon. --lost takes its address instead',
+        'coterie status shows which nodes are missing, and prints the exact command if a forced recovery is needed'
       )
+    for (const address of addresses) checkAddress('--lost', address)
     const target = parseTarget(given)
+    const inquiry = { nodes: target.nodes, stores: named, addresses, isRestored, patienceMs: target.deadlineMs }
     const acceptsLoss = given.flag('accept-loss')
     const json = given.flag('json')
     const done: ForcePlan['partitions'][number][] = []
     for (;;) {
-      const surveys = await surveyAll(target)
-      const plan = planForce(surveys, stores)
+      const plan = await inquireForce(connections(target), inquiry)
       const { partitions, refused, more, order } = plan
+      const result = { ok: true, carriedOut: acceptsLoss, stores: order.abandoned, ...recoveryFields(order) }
       if (!json) describePlan(plan, terminal)
-      if (!acceptsLoss || partitions.length === 0) {
-        if (acceptsLoss && refused.length > 0)
-          refuse(`partition ${refused[0]!.partition} cannot be forced: ${refused[0]!.reason}`)
-        if (!json)
-          for (const line of partitions.length > 0
-            ? WARNING
-            : ['No partition is waiting for these stores. Nothing to do.'])
-            terminal.out(line)
-        else
-          terminal.out(
-            jsonLine({ ok: true, carriedOut: acceptsLoss, epoch: order.epoch, stores, partitions, refused, more })
-          )
+      if (acceptsLoss && refused.length > 0) {
+        const { partition, reason } = refused[0]!
+        const unchanged = done.length === 0 ? 'nothing was changed: ' : ''
+        throw new StoreError('STORE_FORCE_REFUSED', `${unchanged}partition ${partition} cannot be forced: ${reason}`)
+      }
+      const isNeeded = partitions.length + refused.length > 0 || order.recovery !== undefined
+      if (!acceptsLoss || !isNeeded) {
+        const warning = order.abandoned.length === 0 ? RESTORED_WARNING : LOST_WARNING
+        if (json) terminal.out(jsonLine({ ...result, epoch: order.epoch, partitions, refused, more }))
+        else if (isNeeded) for (const line of warning) terminal.out(line)
+        else if (isRestored) terminal.out('No node is waiting to be restored. Nothing to do.')
+        else terminal.out('No partition is waiting for these stores. Nothing to do.')
         return EXIT.ok
       }
-      if (refused.length > 0)
-        refuse(`nothing was changed: partition ${refused[0]!.partition} cannot be forced: ${refused[0]!.reason}`)
-      const [address] = Object.values(surveys[0]!.members)
-      await requireStatuses({ ...target, nodes: [address!] }, { force: order })
+      await requireStatuses({ ...target, nodes: [plan.node] }, { force: order })
       done.push(...partitions)
-      if (!json) terminal.out(`applied in epoch ${order.epoch + 1}`)
+      const epoch = order.recovery?.epoch ?? order.epoch + 1
+      if (!json) terminal.out(`applied in epoch ${epoch}`)
       if (more > 0) continue
-      if (json)
-        terminal.out(
-          jsonLine({
-            ok: true,
-            carriedOut: true,
-            epoch: order.epoch + 1,
-            stores,
-            partitions: done,
-            refused: [],
-            more: 0
-          })
-        )
+      if (json) terminal.out(jsonLine({ ...result, epoch, partitions: done, refused: [], more: 0 }))
       return EXIT.ok
     }
   }

@@ -285,6 +285,10 @@ export const startCommand: CliCommand = {
       type: 'boolean',
       help: 'if the directory is damaged, move its files aside, start with a new store ID and recover the data from other nodes'
     },
+    restored: {
+      type: 'boolean',
+      help: 'the directories of all nodes were restored from file-system snapshots: wait for coterie force --restored instead of serving. Pass it for this start only'
+    },
     'rereplicate-after': {
       type: 'string',
       value: 'time',

@@ -97,6 +97,12 @@ const EXIT_BY_STATE: Readonly<Record<Health['state'], number>> = Object.freeze({
   unknown: EXIT.failed
 })
 
+/** The next step for a cluster in which keys are unavailable, as `coterie status` prints it. Otherwise undefined. */
+export async function adviceIfUnavailable(target: ClusterTarget): Promise<string | undefined> {
+  const { health } = await inspectCluster({ ...target, deadlineMs: STATUS_TIMEOUT_MS })
+  return health.findings.find(({ kind }) => kind === 'unavailable')?.next
+}
+
 /** Summarizes a node's state in a word or two. */
 function stateOf(status: NodeStatus): string {
   const { state, membership, drain, leaving, epoch, space } = status

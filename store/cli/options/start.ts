@@ -36,6 +36,7 @@ function read(given: Arguments): StartOptions {
     listen: given.text('listen') ?? DEFAULT_ADDRESS,
     seeds: given.texts('seed'),
     found: given.flag('found'),
+    ...(given.flag('restored') ? { restored: true } : {}),
     tags: parseTags(given.texts('tag')),
     standIn: standIn(given),
     allowedOrigins: given.texts('allow-origin'),

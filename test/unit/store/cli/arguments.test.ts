@@ -111,7 +111,7 @@ describe('usage errors', () => {
       /^check that a node is running and has joined with coterie status --node a:1/
     )
     const lost = new StoreError('PARTITION_UNAVAILABLE', 'x', { waitingFor: ['s1', 's2'] as never })
-    expect(nextStep(lost, { command: 'get', node: 'a:1' })).toContain('coterie force --store s1 --store s2 --node a:1')
+    expect(nextStep(lost, { command: 'get', node: 'a:1' })).toMatch(/^restart .* coterie status --node a:1$/)
     // The cause may be a full disk, and switching to another directory would abandon the data.
     expect(nextStep(new StoreError('STORE_DIRECTORY_INVALID', 'x'), { command: 'start', node: 'a:1' })).toMatch(
       /restart the node with this directory/

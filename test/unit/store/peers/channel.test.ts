@@ -11,6 +11,8 @@ import type { Address, Channel, Environment, Remote } from '../../../../membersh
 import { BodyBytes } from '../../../../store/log/body-bytes.ts'
 import type { GroupMessage } from '../../../../store/replication/protocol/messages.ts'
 import { PeerChannel } from '../../../../store/peers/channel.ts'
+import { WriteMarks, type WriteMarksComponents } from '../../../../store/peers/write-marks.ts'
+import type { StoreError } from '../../../../store/errors.ts'
 
 const PARTITIONS = 8
 const PREPARE: GroupMessage = {
@@ -30,7 +32,7 @@ class Stores {
   readonly sendErrors = new Map<number, Error>()
   readonly errors: unknown[] = []
 
-  add(name: string, port: number): PeerChannel {
+  add(name: string, port: number, marks: Partial<WriteMarksComponents> = {}): PeerChannel {
     const receivers = new Map<Channel, (message: unknown) => void>()
     this.#receivers.set(at(port), receivers)
     const transport = {
@@ -58,6 +60,10 @@ class Stores {
       environment: { transport, log } as unknown as Environment,
       self: name as StoreId,
       bodies: new BodyBytes(),
+      marks: new WriteMarks({ run: 1, start: 0, mark: () => 0, stored: undefined, ...marks }),
+      onRolledBack: error => {
+        this.received.push(`${name} stops: ${(error as StoreError).code}`)
+      },
       onMessage: (partition, from, message) => {
         this.received.push(`${name} < ${from} ${message.kind} ${partition}`)
       },
@@ -177,4 +183,27 @@ test('ignores messages for another cluster or an unknown partition, and before t
   a.flush()
   expect(stores.dropped).toEqual([expect.stringContaining('invalid packet: a partition')])
   expect(stores.received).toEqual([])
+})
+
+test('drops the messages of a process that started below the mark of its store, and tells it to stop', () => {
+  const stores = new Stores()
+  const b = stores.add('B', 2)
+  const restartA = (run: number, start: number, mark: number): string[] => {
+    const a = stores.add('A', 1, { run, start, mark: () => mark })
+    for (const channel of [a, b]) view(channel, { A: 1, B: 2 })
+    a.sendLease('B' as StoreId, { kind: 'ask', request: 1 })
+    return stores.received.splice(0)
+  }
+  expect(restartA(1, 0, 50)).toEqual(['B < A ask'])
+  expect(restartA(2, 50, 70)).toEqual(['B < A ask'])
+  expect(restartA(3, 69, 900)).toEqual(['A stops: STORE_ROLLED_BACK'])
+})
+
+test('does not stop a process because of a late message from its predecessor', () => {
+  const stores = new Stores()
+  const old = stores.add('A', 1, { run: 1, start: 0, mark: () => 50 })
+  const [a, b] = [stores.add('A', 1, { run: 2, start: 60, mark: () => 60 }), stores.add('B', 2)]
+  for (const channel of [old, a, b]) view(channel, { A: 1, B: 2 })
+  for (const channel of [a, old, a]) channel.sendLease('B' as StoreId, { kind: 'ask', request: 1 })
+  expect(stores.received).toEqual(['B < A ask', 'B < A ask'])
 })

@@ -1,0 +1,101 @@
+/**
+ * A survey: what one node knows about its partitions. force.ts plans a forced recovery from the surveys of all nodes.
+ *
+ * Pure. Surveys are plain data, and their field names are public.
+ */
+import type { Member, StoreId } from '../../membership/model/index.ts'
+import type { PartitionIndex, Placement } from '../../ring/index.ts'
+import type { LogPosition } from '../log/entries.ts'
+import type { Replica } from '../replication/replica.ts'
+import type { AwaitedQuorum } from './status.ts'
+
+/** What one node knows about one partition. */
+export interface SurveyRow {
+  /** The partition's index. */
+  readonly partition: number
+  /**
+   * The generation of the latest replica group that this node knows; -1 if it has a replica slot but knows no group.
+   */
+  readonly generation: number
+  /** The epoch of that group's last forced recovery; 0 if there was none. */
+  readonly forced: number
+  /** The members of that group; empty if the node knows no group. */
+  readonly members: readonly StoreId[]
+  /**
+   * How far this node's replica has got; null if it has none. `last` and `commit` are its last and its committed log
+   * position. `level` is true if the replica is complete for this generation, and `settled` if all of it is durable.
+   */
+  readonly copy: {
+    readonly last: LogPosition
+    readonly commit: number
+    readonly level: boolean
+    readonly settled: boolean
+  } | null
+  /** Set if the replica may have lost acknowledged entries in a power failure. */
+  readonly doubted?: true
+  /** Set if this node is the elected leader of the group. */
+  readonly leads?: true
+  /** On a node that has not rejoined since its restart: the next group, if the replica's log ends with a stop sign. */
+  readonly next?: readonly StoreId[]
+  /** The stores to which the current placement assigns the partition. */
+  readonly seats: readonly StoreId[]
+  /** The stores to which the partition was recently assigned. */
+  readonly former: readonly StoreId[]
+}
+
+/** What one node knows about its partitions: the result of `node.survey()`, and the input of `planForce`. */
+export interface Survey {
+  /** The store ID of the surveyed node. */
+  readonly storeId: StoreId
+  /** The epoch of the node's configuration. */
+  readonly epoch: number
+  /** The ID of the node's configuration. */
+  readonly configurationId: string
+  /** The address of each member of the configuration, by store ID. */
+  readonly members: Readonly<Record<string, string>>
+  /** The stores that earlier forced recoveries gave up on. */
+  readonly abandoned: readonly StoreId[]
+  /** The last address of stores that have left the cluster, as far as the node remembers them. */
+  readonly departed?: Readonly<Record<string, string>>
+  /** One row for each partition that the node holds or is assigned. With `awaitsQuorum`, one for every partition. */
+  readonly rows: readonly SurveyRow[]
+  /**
+   * Present if the node does not reach a majority of the voters. `self` is the running process, and `sinceViewChangeMs`
+   * is the wall-clock time since its directory last recorded a view change.
+   */
+  readonly awaitsQuorum?: AwaitedQuorum & { readonly self: Member; readonly sinceViewChangeMs: number }
+}
+
+/** @param allPartitions true to add a row for each partition that the node knows only from the placement */
+export function surveyRows(
+  replicas: ReadonlyMap<number, Replica>,
+  placement: Placement,
+  allPartitions = false
+): SurveyRow[] {
+  const partitions = allPartitions ? Array.from({ length: placement.partitions }).keys() : replicas.keys()
+  return [...partitions].map(index => {
+    const partition = index as PartitionIndex
+    const replica = replicas.get(partition)
+    return {
+      partition,
+      ...(replica === undefined ? { generation: -1, forced: 0, members: [], copy: null } : replicaFields(replica)),
+      seats: placement.seats(partition),
+      former: placement.formerHolders(partition)
+    }
+  })
+}
+
+function replicaFields({ state, out, leader }: Replica): Omit<SurveyRow, 'partition' | 'seats' | 'former'> {
+  const { group, data, hasBase: level, lastPosition: last, mayLackEntries: doubted, view } = state
+  const body =
+    view === undefined && data !== undefined && last.seq > data.commit ? data.log.entry(last.seq)?.body : undefined
+  return {
+    generation: group?.generation ?? -1,
+    forced: group?.forced ?? 0,
+    members: group?.members ?? [],
+    copy: data === undefined ? null : { last, commit: data.commit, level, settled: !out.hasPendingWrites },
+    ...(doubted ? { doubted: true } : {}),
+    ...(leader === undefined || leader.phase === 'candidate' || leader.phase === 'deferring' ? {} : { leads: true }),
+    ...(body?.kind === 'stop' ? { next: body.next.members } : {})
+  }
+}

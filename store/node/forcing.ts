@@ -1,0 +1,78 @@
+/**
+ * A node's part in a forced recovery: it reports what it has, and applies the order. Both also work on a node that
+ * cannot rejoin its cluster, from the latest configuration on its disk.
+ */
+import type { Clock, Fold, Membership } from '../../membership/index.ts'
+import { applyForceOrder } from '../admin/force.ts'
+import { awaitedQuorum } from '../admin/quorum-loss.ts'
+import { applyQuorumRecovery } from '../admin/recovery.ts'
+import type { AwaitedQuorum } from '../admin/status.ts'
+import { type Survey, surveyRows } from '../admin/survey.ts'
+import { StoreError } from '../errors.ts'
+import type { PartitionHost } from '../partitions/host.ts'
+import type { AgreedState } from '../protocol/agreed-state.ts'
+import type { ForceOrder } from '../protocol/force-order.ts'
+import type { DataDirectory } from './data-directory.ts'
+import type { PlacementTracker } from './placement-tracker.ts'
+
+export interface ForcingComponents {
+  readonly clock: Clock
+  readonly membership: Membership<AgreedState>
+  readonly fold: Fold<AgreedState>
+  readonly directory: DataDirectory
+  readonly host: Pick<PartitionHost, 'replicas'>
+  readonly placement: PlacementTracker
+}
+
+export class Forcing {
+  readonly #components: ForcingComponents
+  readonly #isRestored: boolean
+
+  /** @param isRestored true if the node was started on a file-system snapshot */
+  constructor(components: ForcingComponents, isRestored: boolean) {
+    this.#components = components
+    this.#isRestored = isRestored
+    if (isRestored) components.membership.hold()
+  }
+
+  /** See `NodeStatus.awaitsQuorum`. */
+  awaitsQuorum(): AwaitedQuorum | undefined {
+    const { membership, host, placement } = this.#components
+    const { status, stored } = membership
+    if (stored === undefined || (status !== 'isolated' && status !== 'joining' && status !== 'removed'))
+      return undefined
+    const isHeld = this.#isRestored && placement.view === undefined
+    return awaitedQuorum(stored.configuration, stored.state, host.replicas, isHeld)
+  }
+
+  /** See `StoreNode.survey`. */
+  survey(): Survey {
+    const { clock, membership, directory, host, placement } = this.#components
+    const quorum = this.awaitsQuorum()
+    const known = quorum === undefined ? placement.view : membership.stored
+    if (known?.state.placement === undefined)
+      throw new StoreError('NOT_READY', 'this node has not joined a cluster that has reached its expected size')
+    const { epoch, id, members, recovery } = known.configuration
+    const departed = [...(recovery?.fenced ?? []), ...placement.formerMembers.missing(clock.now())]
+    const { viewChangedAt = Infinity } = directory.identity.identity
+    const sinceViewChangeMs = Math.max(0, clock.wallNow() - viewChangedAt)
+    return {
+      storeId: directory.storeId,
+      epoch,
+      configurationId: id,
+      members: Object.fromEntries(members.map(({ storeId, address }) => [storeId, address])),
+      abandoned: known.state.abandoned,
+      departed: Object.fromEntries(departed.map(({ storeId, address }) => [storeId, address])),
+      rows: surveyRows(host.replicas, known.state.placement, quorum !== undefined),
+      ...(quorum && { awaitsQuorum: { ...quorum, self: membership.self, sinceViewChangeMs } })
+    }
+  }
+
+  /** See `StoreNode.force`. */
+  async force(order: ForceOrder, signal?: AbortSignal): Promise<void> {
+    const { membership, fold } = this.#components
+    if (order.recovery === undefined) return await applyForceOrder(membership, order, signal)
+    signal?.throwIfAborted()
+    await applyQuorumRecovery(membership, fold, order, order.recovery)
+  }
+}
