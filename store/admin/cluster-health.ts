@@ -10,7 +10,6 @@
 import { count, list, number } from '../../membership/base/index.ts'
 import { isUnderReplicated, type PartitionState } from './partition-states.ts'
 import type { StoreId } from '../../membership/model/index.ts'
-import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex } from '../../ring/index.ts'
 import {
   departingNodes,

@@ -146,8 +146,8 @@ export function joiningNodes(statuses: readonly StatusReport[], members: MemberS
       next: mentionsOtherVersion(reason ?? '')
         ? FULL_STOP_STEPS
         : joining.some(({ status }) => status.awaitsQuorum?.restored === true)
-        ? 'start all nodes with --restored, and run coterie status; to add one node to a running cluster, give it an empty directory instead'
-        : 'check that its seeds are running; after a power loss, start more than half of the nodes'
+          ? 'start all nodes with --restored, and run coterie status; to add one node to a running cluster, give it an empty directory instead'
+          : 'check that its seeds are running; after a power loss, start more than half of the nodes'
     }
   ]
 }
