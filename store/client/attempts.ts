@@ -183,12 +183,14 @@ export class Attempts {
     const { kind } = response
     const isOrdered = kind === 'written' || kind === 'committed' || kind === 'ran' || call.payload.kind === 'read'
     if (!('seq' in response) || response.seq >= call.seenIndex || !isOrdered || call.isFollowerRead) return undefined
+    // With durability 'os', the user has accepted that a power failure can take a partition back.
+    if (this.#router.view?.unsynced === true) return undefined
     const { seenIndexes } = this.#components
     if (seenIndexes.get(call.partition) === call.seenIndex) seenIndexes.set(call.partition, response.seq)
     const isRead = call.payload.kind === 'read'
     const message =
       `partition ${call.partition} is at version ${response.seq}, but this client has already seen version ${call.seenIndex}: ` +
-      "its nodes were restored from snapshots, or lost power with durability 'os'" +
+      'its nodes were restored from snapshots, or their disks lost synced data' +
       (isRead ? '' : '. The write was applied to the older state')
     return new StoreError('STORE_ROLLED_BACK', message, { definite: isRead })
   }

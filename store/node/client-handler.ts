@@ -21,7 +21,7 @@ import {
 } from '../protocol/client-messages.ts'
 import { clusterNumber, describeCluster, NO_CLUSTER } from '../protocol/cluster-number.ts'
 import { featureRefusal } from '../protocol/levels.ts'
-import type { ReplicaErrorResponse } from '../replication/protocol/effects.ts'
+import type { Durability, ReplicaErrorResponse } from '../replication/protocol/effects.ts'
 import { type AdminActions, AdminHandler } from './admin-handler.ts'
 import { bundledRemote } from './bundled-remote.ts'
 import { type DataRequest, isResponse } from './client-relay.ts'
@@ -40,6 +40,7 @@ export interface ClientHandlerComponents extends Omit<DataHandlerComponents, 're
 
 export interface ClientHandlerOptions extends DataHandlerOptions {
   readonly answerBytesMax: number
+  readonly durability?: Durability
   readonly replication: { readonly logEntriesMax: number }
 }
 
@@ -56,7 +57,7 @@ export class ClientHandler {
   readonly #components: ClientHandlerComponents
   readonly #responder: Responder
   readonly #gate: Gate
-  readonly #views = new ViewHandler()
+  readonly #views: ViewHandler
   readonly #routes: Routes
   /** Undefined until the node has joined. */
   #view: AgreedView | undefined
@@ -70,6 +71,7 @@ export class ClientHandler {
     const responder = new Responder(log, options.answerBytesMax)
     this.#components = components
     this.#responder = responder
+    this.#views = new ViewHandler(options.durability === 'os')
     this.#gate = new Gate(components.environment)
     this.data = new DataHandler({ ...components, responder }, options)
     this.watches = new WatchHandler(

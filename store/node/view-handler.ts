@@ -32,12 +32,18 @@ interface WaitingRequest {
 }
 
 export class ViewHandler {
+  readonly #isUnsynced: boolean
   #view: ClusterView | undefined
   #configuration: Configuration | undefined
   #state: AgreedState | undefined
   #cluster = NO_CLUSTER
   /** By connection ID, oldest first. A second request on a connection replaces the first, which gets no response. */
   readonly #waiting = new Map<number, WaitingRequest>()
+
+  /** @param isUnsynced true if this node acknowledges writes before it has synced them */
+  constructor(isUnsynced = false) {
+    this.#isUnsynced = isUnsynced
+  }
 
   changeView(configuration: Configuration, state: AgreedState): void {
     this.#configuration = configuration
@@ -98,7 +104,8 @@ export class ViewHandler {
       configurationId: configuration.id,
       addresses: Object.fromEntries(configuration.members.map(member => [member.storeId, member.address])),
       ...(agents.length === 0 ? {} : { agents }),
-      state: encodeAgreedState(state)
+      state: encodeAgreedState(state),
+      ...(this.#isUnsynced && { unsynced: true })
     })
   }
 }

@@ -379,7 +379,9 @@ export const ClusterView = object({
   /** The members that do not vote on membership changes. Absent if all members are voters. */
   agents: optional(list(storeId, 1 << 20)),
   /** The encoded agreed state (agreed-state.ts), which includes the placement. */
-  state: bytes(1 << 28)
+  state: bytes(1 << 28),
+  /** Set by a node with durability 'os', whose partitions may lose their latest entries in a power failure. */
+  unsynced: flag
 })
 export type ClusterView = wire.Infer<typeof ClusterView>
 
