@@ -5,19 +5,20 @@
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import type { Placement } from '../../ring/index.ts'
-import type { Health } from '../admin/cluster-health.ts'
+import type { Finding, Health } from '../admin/cluster-health.ts'
 import type { MemberStates } from '../admin/member-states.ts'
 import type { OperationStatus } from '../admin/operation-meter.ts'
 import type { PartitionState } from '../admin/partition-states.ts'
 import { isCatchingUp, type NodeStatus, type SpaceStatus } from '../admin/status.ts'
-import { type Load, loadOf } from './traffic-history.ts'
+import { type Load, loadOf, type TrafficHistory } from './traffic-history.ts'
 
-/** The first four conditions are those of `classifyMembers`, on which the cluster's health is based. */
+/** A member's most notable condition. It agrees with what the cluster's health reports about the member. */
 export type NodeCondition =
   | 'unreachable'
   | 'failed'
   | 'rejoining'
   | 'isolated'
+  | 'stalled'
   | 'disk full'
   | 'slow'
   | 'leaving'
@@ -67,17 +68,29 @@ export interface DeadNode {
   readonly partitions: readonly number[]
 }
 
-function conditionOf(store: StoreId, status: NodeStatus | undefined, states: MemberStates): NodeCondition {
+/** What has already been derived about the whole cluster. */
+export interface ClusterFacts {
+  readonly states: MemberStates
+  readonly health: Health
+  readonly placement: Placement | undefined
+  readonly traffic: TrafficHistory
+}
+
+function conditionOf(store: StoreId, status: NodeStatus | undefined, { states, health }: ClusterFacts): NodeCondition {
   if (status === undefined || states.silent.includes(store)) return 'unreachable'
   if (states.failed.includes(store)) return 'failed'
   if (states.rejoining.includes(store)) return 'rejoining'
   if (status.membership === 'isolated') return 'isolated'
+  // A leader can see that a follower is behind or stalled before the follower does.
+  const isNamedBy = (kind: Finding['kind']): boolean =>
+    health.findings.some(finding => finding.kind === kind && finding.nodes.includes(status.address))
+  if (isNamedBy('stalled')) return 'stalled'
   if (status.space.full) return 'disk full'
   if (status.slow?.state === 'slow') return 'slow'
   if (status.leaving !== undefined && status.leaving.state !== 'failed') return 'leaving'
   if (status.drain !== undefined && status.drain.state !== 'none')
     return status.drain.state === 'drained' ? 'drained' : 'draining'
-  if (isCatchingUp(status)) return 'catching up'
+  if (isCatchingUp(status) || isNamedBy('incomplete')) return 'catching up'
   return status.state === 'ready' ? 'ready' : 'waiting'
 }
 
@@ -85,15 +98,15 @@ function conditionOf(store: StoreId, status: NodeStatus | undefined, states: Mem
 export function nodeOverview(
   member: { readonly storeId: StoreId; readonly address: string; readonly leads: number },
   status: NodeStatus | undefined,
-  states: MemberStates,
-  placement: Placement | undefined
+  cluster: ClusterFacts
 ): NodeOverview {
+  const { placement, traffic } = cluster
   const { storeId } = member
   const known = {
     ...member,
     zone: placement?.zoneOf(storeId) ?? '',
     weight: placement?.weightOf(storeId) ?? 0,
-    condition: conditionOf(storeId, status, states),
+    condition: conditionOf(storeId, status, cluster),
     copies: status?.partitions.replicas ?? 0,
     assigned: placement?.partitionsOf(storeId).length ?? 0
   }
@@ -118,7 +131,7 @@ export function nodeOverview(
       space,
       operationsInFlight: status.operationsInFlight,
       operations,
-      load: loadOf(operations.recent)
+      load: loadOf(operations.recent, traffic)
     }
   }
 }

@@ -55,6 +55,8 @@ export interface Overview {
   /** Members, sorted by zone and address. */
   readonly nodes: readonly NodeOverview[]
   readonly dead: readonly DeadNode[]
+  /** The addresses of the nodes that listen beyond loopback without access control. */
+  readonly exposed: readonly string[]
   readonly replicas: number
   /** For each partition, the index of its leader in `nodes`, or -1 if it has none. */
   readonly leaders: readonly number[]
@@ -139,6 +141,11 @@ export function overviewOf(view: ClusterView | undefined, report: ClusterReport,
   const silent = new Set(members.flatMap(([store]) => (statusOf.has(store) ? [] : [store])))
   const rebalance =
     placement && rebalanceOf(epoch, statuses, addresses, of => movesDoneAt(silent, of, placement, partitionStates))
+  const traffic = sumTraffic(
+    local.status.operations.recent,
+    statuses.map(({ operations }) => operations.recent)
+  )
+  const facts = { states, health, placement, traffic }
 
   return {
     clusterName,
@@ -148,9 +155,10 @@ export function overviewOf(view: ClusterView | undefined, report: ClusterReport,
     servedBy: local.status.address,
     health,
     nodes: members.map(([storeId, address], index) =>
-      nodeOverview({ storeId, address, leads: leads.get(index) ?? 0 }, statusOf.get(storeId), states, placement)
+      nodeOverview({ storeId, address, leads: leads.get(index) ?? 0 }, statusOf.get(storeId), facts)
     ),
     dead: deadNodes(statuses, addresses, placement, partitionStates, health),
+    exposed: statuses.filter(({ access }) => access?.exposed === true).map(({ address }) => address),
     replicas,
     leaders,
     stuck: Object.fromEntries(
@@ -169,10 +177,7 @@ export function overviewOf(view: ClusterView | undefined, report: ClusterReport,
     ),
     activity: activityOf(movement, statuses),
     ...(rebalance === undefined ? {} : { rebalance }),
-    traffic: sumTraffic(
-      local.status.operations.recent,
-      statuses.map(({ operations }) => operations.recent)
-    ),
+    traffic,
     hottest: hottestPartitions(statuses),
     changes: local.changes
   }

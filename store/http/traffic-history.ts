@@ -12,7 +12,7 @@ import type { RecentOperations } from '../admin/operation-meter.ts'
 /** Complete windows only. Counts are sums over the nodes, and latencies are those of the slowest node. */
 export type TrafficHistory = RecentOperations
 
-/** A node's requests in its last complete window. */
+/** A node's requests in one window. */
 export interface Load {
   readonly requestsPerSecond: number
   readonly errorsPerSecond: number
@@ -53,8 +53,15 @@ export function sumTraffic(own: RecentOperations, members: readonly RecentOperat
 export const keepPeaks = (before: TrafficHistory | undefined, now: TrafficHistory): TrafficHistory =>
   before === undefined ? now : merged(now, before, Math.max, Infinity)
 
-export function loadOf({ windowMs, reads, writes, failed, p50Ms, p99Ms }: RecentOperations): Load {
-  const last = (values: readonly number[]): number => values.at(-2) ?? 0
+/**
+ * Returns a node's share of the last window of `history`. If the node's clock is so far off that it does not have that
+ * window, its own last complete window is used.
+ */
+export function loadOf(recent: RecentOperations, history: TrafficHistory): Load {
+  const { fromMs, windowMs, reads, writes, failed, p50Ms, p99Ms } = recent
+  const index = (history.fromMs - fromMs) / windowMs + history.reads.length - 1
+  const last = (values: readonly number[]): number =>
+    values[index >= 0 && index < values.length - 1 ? index : values.length - 2]!
   return {
     requestsPerSecond: ((last(reads) + last(writes)) * 1000) / windowMs,
     errorsPerSecond: (last(failed) * 1000) / windowMs,

@@ -2,46 +2,66 @@
  * Tests the dashboard in a real browser, on a cluster that is healthy, grows and then loses nodes. Also checks that it
  * works by keyboard and on a phone, and makes no third-party requests.
  */
-import { mkdtemp, rm } from 'node:fs/promises'
+import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Browser, Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { silentLog } from '../../membership/environment/system.ts'
 import type { Overview } from '../../store/http/overview.ts'
+import { type Client, connect, createToken } from '../../store/index.ts'
 import type { NodeOptions } from '../../store/node/options.ts'
 import { type CoterieNode, startNode } from '../../store/start.ts'
 import { CHROMIUM, launch } from './browser.ts'
 
 const PARTITIONS = 64
 const PATIENCE = { timeout: 60_000 }
+const SIZE = expect.stringMatching(/^[\d.,]+ (B|[KMGT]iB)$/) as string
 
 describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
   let directory: string
   const nodes: CoterieNode[] = []
+  let started = 0
+  let db: Client<Buffer | string, Buffer | string>
   let browser: Browser
   let page: Page
   /** The browser's console errors and warnings. */
   const consoleErrors: string[] = []
   const hosts = new Set<string>()
 
-  const start = async (options: Partial<NodeOptions>): Promise<void> => {
-    const index = nodes.length
-    nodes.push(
-      await startNode(
-        { directory: join(directory, String(index)), zone: `zone ${index}`, partitions: PARTITIONS, ...options },
-        { log: silentLog }
-      )
-    )
+  const start = async (options: Partial<NodeOptions> = { seeds: [nodes[0]!.address] }): Promise<CoterieNode> => {
+    const index = started++
+    const own = { directory: join(directory, String(index)), zone: `zone ${index}`, partitions: PARTITIONS }
+    nodes.push(await startNode({ ...own, ...options }, { log: silentLog }))
+    return nodes.at(-1)!
   }
-  const text = async (selector: string): Promise<string> => (await page.textContent(selector))!.replace(/\s+/g, ' ')
+  const text = async (selector: string, on = page): Promise<string> =>
+    (await on.textContent(selector))!.replace(/\s+/g, ' ').trim()
+  const texts = async (selector: string, on = page): Promise<string[]> =>
+    (await on.locator(selector).allTextContents()).map(cell => cell.trim())
+  const shows = (selector: string, on = page): ReturnType<typeof expect.poll<string>> =>
+    expect.poll(() => text(selector, on), PATIENCE)
+  const overviewAt = async ({ address }: CoterieNode): Promise<Overview> =>
+    (await (await fetch(`http://${address}/overview`)).json()) as Overview
+  /** Changes the overviews that the page receives, until `restore`. */
+  const alter = async (change: (overview: Overview) => object): Promise<void> => {
+    const json = change(await overviewAt(nodes[0]!))
+    await page.route('**/overview', route => route.fulfill({ json }))
+  }
+  const restore = (): Promise<void> => page.unroute('**/overview')
+  const search = async (prefix: string, on = page): Promise<void> => {
+    await on.fill('#key-list input', prefix)
+    await on.keyboard.press('Enter')
+  }
 
   beforeAll(async () => {
     directory = await mkdtemp(join(tmpdir(), 'coterie-page-'))
     await start({ found: true })
-    for (const _more of [1, 2]) await start({ seeds: [nodes[0]!.address] })
+    for (const _more of [1, 2]) await start()
+    const encodings = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
+    db = await connect<Buffer | string, Buffer | string>([nodes[0]!.address], { ...encodings, log: silentLog })
     browser = await launch()
-    page = await browser.newPage({ viewport: { width: 1200, height: 900 } })
+    page = await browser.newPage({ viewport: { width: 1200, height: 800 } })
     page.on('console', message => {
       if (message.type() === 'error' || message.type() === 'warning') consoleErrors.push(message.text())
     })
@@ -56,27 +76,38 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
 
   afterAll(async () => {
     await browser.close()
+    await db.close()
     await Promise.all(nodes.map(node => node.close()))
     await rm(directory, { recursive: true })
   })
 
-  test('shows that the cluster is healthy, and lists its members', async () => {
-    await page.waitForSelector('.health.healthy', PATIENCE)
+  test('shows that the cluster is healthy, and lists its members without scrolling', async () => {
     // Wait for the later nodes to receive their replicas.
-    await expect
-      .poll(() => text('.health h1'), PATIENCE)
-      .toBe(`healthy, 3 of 3 nodes, ${PARTITIONS} partitions on 3 replicas`)
+    await shows('.health h1').toBe(`healthy, 3 of 3 nodes, ${PARTITIONS} partitions on 3 replicas`)
     expect(await page.locator('#members tbody tr').count()).toBe(3)
+    const { y, height } = (await page.locator('#members').boundingBox())!
+    expect(y + height).toBeLessThan(800)
   })
 
-  test('shows the live data, used disk space and free disk space of each member', async () => {
-    const cells = async (selector: string): Promise<string[]> =>
-      (await page.locator(selector).allTextContents()).map(cell => cell.trim())
-    const first = (await cells('#members thead th')).indexOf('live data')
-    expect((await cells('#members thead th')).slice(first, first + 3)).toEqual(['live data', 'disk used', 'disk free'])
-    await expect
-      .poll(async () => (await cells('#members tbody tr:first-child > *')).slice(first, first + 3), PATIENCE)
-      .toEqual(new Array(3).fill(expect.stringMatching(/^[\d.,]+ (bytes|B|[KMGT]iB)$/)))
+  test('shows the role, version, uptime, data and disk space of each member', async () => {
+    const heads = await texts('#members thead th')
+    const firstRow = async (): Promise<object> =>
+      Object.fromEntries((await texts('#members tbody tr:first-child > *')).map((cell, at) => [heads[at]!, cell]))
+    await expect.poll(firstRow, PATIENCE).toMatchObject({
+      node: `${nodes[0]!.address} zone 0`,
+      state: 'ready',
+      role: 'voter',
+      version: nodes[0]!.status().version,
+      uptime: expect.stringMatching(/^[\d.]+ (s|min)$/) as string,
+      replicas: String(PARTITIONS),
+      data: SIZE,
+      'disk free': SIZE
+    })
+    await page.click('#members tr.node')
+    await shows('#members tr.details').toMatch(new RegExp(`store ID${nodes[0]!.storeId}.*disk used[\\d.]+ `))
+    expect(await text('#ring-text')).toMatch(/ leads \d+ partitions and holds 64 replicas\.$/)
+    await page.click('#members tr.node')
+    await page.mouse.move(0, 0)
   })
 
   test("shows a partition's replicas when it is selected with the arrow keys", async () => {
@@ -87,41 +118,99 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
       /^Partition 1: led by 127\.0\.0\.1:\d+, followers 127\.0\.0\.1:\d+ and 127\.0\.0\.1:\d+\.$/
     )
     await page.keyboard.press('Escape')
-    await expect.poll(() => text('#ring-text'), PATIENCE).toBe(`${PARTITIONS} partitions, each with a leader.`)
+    await shows('#ring-text').toBe(`${PARTITIONS} partitions, each with a leader.`)
   })
 
-  test('shows a rate below one request per second with a decimal', async () => {
-    await page.route('**/overview', async route => {
-      const response = await route.fetch()
-      const overview = (await response.json()) as Overview
-      // Two or three reads per five-second window.
-      const reads = overview.nodes[0]!.status!.operations.recent.reads as number[]
-      for (const index of reads.keys()) reads[index] = 2 + (index % 2)
-      await route.fulfill({ response, json: overview })
-    })
-    await expect.poll(() => text('#members tbody td:nth-last-child(2)'), PATIENCE).toBe('0.5')
-    await page.unroute('**/overview')
+  test('shows small rates with a decimal, sorts by them, and sums them in the summary', async () => {
+    await alter(overview => ({
+      ...overview,
+      nodes: overview.nodes.map((node, index) => ({
+        ...node,
+        status: { ...node.status, load: { ...node.status!.load, requestsPerSecond: 0.4 * (index + 1), p99Ms: index } }
+      }))
+    }))
+    await shows('#summary').toMatch(/2\.4 requests\/s.*p992\.0 ms/)
+    await page.getByRole('button', { name: 'req/s' }).click()
+    expect(await texts('#members td[data-label="req/s"]')).toEqual(['1.2', '0.8', '0.4'])
+    for (const _click of [1, 2]) await page.getByRole('button', { name: 'req/s' }).click()
+    await restore()
   })
 
-  test('previews what a change would move', async () => {
-    await page.fill('#what-if input', '1')
+  test('lists the hottest key and its partition, and opens the key in the browser', async () => {
+    await Promise.all(Array.from({ length: 20 }, () => db.put('hot', '{"id":12345678901234567890,"tags":[]}')))
+    const version = await db.putEntry('hot', '{"id":12345678901234567890,"tags":[]}', { ttlMs: 3 * 3_600_000 })
+    await page.click('#hot-keys button:text-is("hot")', PATIENCE)
+    await shows('#value dl').toMatch(new RegExp(`^version${version}TTL3 hsize37 Bpartition\\d+`))
+    expect(await page.textContent('#value pre')).toBe('{\n  "id": 12345678901234567890,\n  "tags": []\n}')
+    expect(await texts('#key-list tbody td')).toEqual(['hot', String(version), '3 h'])
+    expect(await text('#hot-partitions .partition')).toBe((await texts('#value dd'))[3])
+    await page.getByRole('button', { name: 'Hex' }).click()
+    expect(await text('#value pre')).toMatch(/^000000 7b 22 69 64 /)
+  })
+
+  test('pages through the keys of a prefix', async () => {
+    const keys = Array.from({ length: 53 }, (_, index) => `page/${100 + index}`)
+    await db.batch(keys.map(key => ({ type: 'put', key, value: '' })))
+    const listed = (): ReturnType<typeof expect.poll<string[]>> => expect.poll(() => texts('#key-list .name'), PATIENCE)
+    await search('page/')
+    await listed().toEqual(keys.slice(0, 50))
+    await page.getByRole('button', { name: 'Next' }).click()
+    await listed().toEqual(keys.slice(50))
+    expect(await page.getByRole('button', { name: 'Next' }).isDisabled()).toBe(true)
+    await page.getByRole('button', { name: 'Previous' }).click()
+    await listed().toEqual(keys.slice(0, 50))
+  })
+
+  test('shows HTML as text, binary keys with escapes, and only the start of a large value', async () => {
+    const markup = '<img src=x><b>bold</b>'
+    const large = Buffer.alloc(2 * 1024 * 1024, 1)
+    await db.put(markup, markup)
+    await db.put(Buffer.of(0xff, 0, 0x41), large)
+    await search('<')
+    await page.getByRole('button', { name: markup }).click(PATIENCE)
+    await shows('#value pre').toBe(markup)
+    expect(await page.locator('#keys-view img, #keys-view b').count()).toBe(0)
+    await search('\\xff')
+    await page.getByRole('button', { name: '\\xff\\x00A' }).click(PATIENCE)
+    await shows('#value').toContain('Showing the first 64 KiB of 2.0 MiB.')
+    const downloading = page.waitForEvent('download', PATIENCE)
+    await page.getByRole('button', { name: 'Download' }).click()
+    expect((await readFile(await (await downloading).path())).equals(large)).toBe(true)
+    await page.click('nav a[href="#overview"]')
+  })
+
+  test('previews what a change would move, and drops the preview when the form is edited', async () => {
     await page.click('#what-if button')
-    await page.waitForSelector('#what-if form + div p', PATIENCE)
-    expect(await text('#what-if form + div')).toMatch(
-      /^ ?\d+ replicas would move.* keeps at least 3 live replicas\. ?$/
-    )
+    await shows('#what-if form + div').toMatch(/^From epoch \d+, \d+ replicas would move.* at least 3 live replicas\.$/)
+    await page.fill('#what-if input', '1')
+    expect(await text('#what-if form + div')).toBe('')
+    await page.click('#what-if button')
+    await shows('#what-if form + div').toContain('replicas would move')
   })
 
-  test('shows one rebalance for a view change, and who reported the joining node', async () => {
-    await start({ seeds: [nodes[0]!.address] })
-    await expect
-      .poll(() => text('#rebalance'), PATIENCE)
-      .toContain(`: ${nodes[3]!.address} joined. Rebalance complete.`)
-    expect(await text('#rebalance')).toMatch(/moved twice ?0/)
+  test('shows one rebalance for a view change, who reported the joining node, and a new preview', async () => {
+    const joiner = await start()
+    await shows('#rebalance').toContain(`: ${joiner.address} joined. Rebalance complete.`)
+    expect(await text('#rebalance')).toMatch(/replicas to move(\d+)the minimum ?done\1 .*moved twice0/)
+    await shows('#what-if form + div').toMatch(new RegExp(`^From epoch ${joiner.status().epoch}, \\d+ replicas`))
     await page.click('.changes summary')
     expect(await text('.changes details')).toMatch(
       /votes?, decided in one round.*\(join\): \d+ reports? \(\d+ needed\) from 127/
     )
+  })
+
+  test('shows the same number of moving partitions in every panel, and draws their moves', async () => {
+    await alter(overview => {
+      const targets = [0, 1].map(partition => {
+        const members = overview.holders[partition]!
+        return [...members.slice(1), [0, 1, 2, 3].find(node => !members.includes(node))]
+      })
+      return { ...overview, activity: 'moving', moving: [0, 1], targets }
+    })
+    for (const panel of ['#summary', '#rebalance', '#ring-text']) await shows(panel).toContain('2 partitions moving')
+    expect(await text('#rebalance')).not.toContain('complete')
+    expect(await page.locator('#ring .flow').count()).toBeGreaterThan(0)
+    await restore()
   })
 
   test('reports an unresponsive node, and recovers when it responds again', async () => {
@@ -129,58 +218,125 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     await page.route('**/overview', () => {})
     await page.getByText('This node is not responding.').waitFor(PATIENCE)
     expect(await page.title()).toBe('unreachable: coterie, 4 nodes')
-    await page.unroute('**/overview')
+    await restore()
     await page.route('**/overview', async route => {
       await route.fulfill({ status: 503, contentType: 'text/plain', body: `${address} has no room for more.` })
     })
     await page.getByText(`${address} has no room for more.`).waitFor(PATIENCE)
-    await page.unroute('**/overview')
+    await restore()
     await page.waitForSelector('.health.healthy', PATIENCE)
-    expect(consoleErrors.splice(0)).toEqual([expect.stringContaining('503')])
+    expect(new Set(consoleErrors.splice(0))).toEqual(new Set([expect.stringContaining('503')]))
   })
 
   test('keeps working while its node restarts and is not in a cluster', async () => {
-    await page.route('**/overview', async route => {
-      const response = await route.fetch()
-      const { health, ...overview } = (await response.json()) as Overview
-      const nothing = { epoch: 0, nodes: [], leaders: [], holders: [], moving: [], changes: [], rebalance: undefined }
-      await route.fulfill({
-        response,
-        json: { ...overview, ...nothing, health: { ...health, state: 'waiting', summary: 'waiting for others' } }
-      })
-    })
+    const nothing = { epoch: 0, nodes: [], leaders: [], holders: [], hottest: [], changes: [], rebalance: undefined }
+    await alter(overview => ({
+      ...overview,
+      ...nothing,
+      health: { ...overview.health, state: 'waiting', summary: 'waiting for others' }
+    }))
     await page.waitForSelector('.health.waiting', PATIENCE)
-    await expect.poll(() => text('#members h2'), PATIENCE).toBe('0 members')
+    expect(await text('#members h2')).toBe('Nodes 0 members')
     expect(await text('#what-if')).toContain('There is nothing to move yet.')
-    await page.unroute('**/overview')
-    await expect.poll(() => text('#members h2'), PATIENCE).toBe('4 members')
+    await restore()
+    await shows('#members h2').toBe('Nodes 4 members')
   })
 
-  test('names a crashed node and gives advice', async () => {
+  test('warns of a node that is unprotected and listens beyond loopback', async () => {
+    expect(await page.locator('.health.exposed').count()).toBe(0)
+    await alter(overview => ({ ...overview, exposed: [nodes[1]!.address] }))
+    await shows('.health.exposed').toContain(`${nodes[1]!.address} is unprotected`)
+    await restore()
+  })
+
+  test('names a crashed node, gives advice, and shows nothing as moving during the grace period', async () => {
     const { address } = nodes[3]!
+    const before = (await overviewAt(nodes[0]!)).traffic
     await nodes.pop()!.kill()
-    // Until the node is removed, the dashboard may report leaderless partitions instead.
-    await page.locator('.health.degraded', { hasText: address }).waitFor(PATIENCE)
+    await shows('#members tr.node').toMatch(new RegExp(`^${address} zone 3 dead Removed .* not been replaced yet`))
+    await shows('#rebalance').toContain('Waiting: a missing node may return.')
+    await shows('.health.degraded').toContain(address)
     expect(await text('#health .next')).toMatch(/^Next: restart it with its data directory/)
+    const { moving, traffic } = await overviewAt(nodes[0]!)
+    expect(moving).toEqual([])
+    expect(Math.max(...traffic.writes)).toBeGreaterThanOrEqual(Math.max(...before.writes))
   })
 
-  test('shows the reason behind everything that is marked red', async () => {
-    await Promise.all(nodes.splice(1).map(node => node.kill()))
+  test('shows a replaced node as dead, also on a node that joined after its death', async () => {
+    const later = await browser.newPage()
+    await later.goto(`http://${(await start()).address}/`)
+    await shows('#members tr.node:last-child', later).toMatch(/zone 3 dead Removed .* have replaced its replicas/)
+    await shows('#summary', later).toMatch(/^Nodes4 of 41 dead and replaced/)
+    await shows('#rebalance', later).toContain('Rebalance complete.')
+    await later.close()
+  })
+
+  test('shows the reason behind everything that is marked red, and keeps a finished rebalance', async () => {
+    await shows('#rebalance').toContain('Rebalance complete.')
+    const finished = await text('#rebalance')
+    const [first, second, ...killed] = nodes
+    await Promise.all(killed.map(node => node.kill()))
     await page.waitForSelector('.health.unavailable', PATIENCE)
-    await page.locator('.why').getByText('unreachable', { exact: true }).first().click(PATIENCE)
-    expect(await text('.why[open] p')).toMatch(/do not respond: 127.* Next: restart them/)
-    // Move the pointer away, because the ring describes whichever member is under it.
+    expect(await text('#rebalance')).toBe(finished)
+    // This node has built no overview before, so it cannot remember the counts.
+    const { planned, done, superseded } = (await overviewAt(second!)).rebalance!
+    expect(done + superseded).toBe(planned)
+    nodes.splice(0, Infinity, first!, second!)
+    await page.locator('#members').getByText('unreachable', { exact: true }).first().click(PATIENCE)
+    await shows('.why').toMatch(/do not respond: 127.* Next: restart them/)
     await page.mouse.move(0, 0)
+    await page.focus('#ring')
+    await page.keyboard.press('Escape')
     await page.click('#ring-text button', PATIENCE)
-    await expect
-      .poll(() => text('#ring-text'), PATIENCE)
-      .toMatch(/^Partition \d+: no leader; quorum is lost without 127/)
+    await shows('#ring-text').toMatch(/^Partition \d+: no leader; quorum is lost without 127/)
   })
 
   test('fits a phone screen, and has contacted only its own node', async () => {
     await page.setViewportSize({ width: 375, height: 700 })
-    await expect.poll(() => page.evaluate('document.documentElement.scrollWidth')).toBeLessThanOrEqual(375)
-    expect([...hosts]).toEqual([nodes[0]!.address])
+    for (const view of ['keys', 'overview']) {
+      await page.click(`nav a[href="#${view}"]`)
+      await page.waitForSelector(`#${view}-view`, PATIENCE)
+      await expect.poll(() => page.evaluate('document.documentElement.scrollWidth'), PATIENCE).toBeLessThanOrEqual(375)
+    }
+    expect([...hosts].filter(host => host !== '')).toEqual([nodes[0]!.address])
     expect(consoleErrors).toEqual([])
+    await page.close()
+  })
+
+  test('asks for a token, keeps it for the tab, and shows what the token may not read', async () => {
+    const secret = 'a secret for the tests of the dashboard 0123456789'
+    const node = await start({ found: true, partitions: 4, replicas: 1, secret })
+    const own = await node.connect()
+    await own.put('shop/1', 'value')
+    await own.close()
+    const tab = await browser.newPage()
+    const signIn = async (token: string): Promise<void> => {
+      await tab.fill('#sign-in input', token, PATIENCE)
+      await tab.keyboard.press('Enter')
+    }
+    await tab.goto(`http://${node.address}/`)
+    await signIn('mistyped')
+    await tab.waitForSelector('#sign-in .problem', PATIENCE)
+
+    await signIn(createToken('watcher', { secret, monitor: true }))
+    await tab.waitForSelector('.health.healthy', PATIENCE)
+    await tab.reload()
+    await tab.waitForSelector('.health.healthy', PATIENCE)
+    await shows('#hot-keys', tab).toContain('This token may not read key names.')
+    expect(await tab.evaluate('[localStorage.length, document.cookie]')).toEqual([0, ''])
+
+    await tab.getByRole('button', { name: 'Use another token' }).click()
+    await signIn(createToken('shop', { secret, read: ['shop/'] }))
+    await shows('#health', tab).toContain("This token may not read the cluster's status.")
+    await tab.click('nav a[href="#keys"]')
+    await shows('#key-list', tab).toContain('This token may not read all keys')
+    await search('shop/', tab)
+    await tab.getByRole('button', { name: 'shop/1' }).click(PATIENCE)
+    await shows('#value pre', tab).toBe('value')
+
+    await tab.getByRole('button', { name: 'Sign out' }).click()
+    await tab.waitForSelector('#sign-in input', PATIENCE)
+    expect(await tab.evaluate('sessionStorage.length')).toBe(0)
+    expect(await text('main', tab)).not.toContain('shop/1')
   })
 })

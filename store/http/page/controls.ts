@@ -3,6 +3,7 @@
  * body, as `npm start -- --keep` does. Nodes never set it.
  */
 import { html, nothing, render } from 'lit-html'
+import { getJson, poll, request, RequestError } from './api.ts'
 
 interface Controls {
   readonly text: string
@@ -11,6 +12,8 @@ interface Controls {
 }
 
 const POLL_MS = 1000
+/** Starting a rack of nodes can take minutes on a small machine. */
+const ACTION_TIMEOUT_MS = 600_000
 
 class ControlPanel {
   readonly #path: string
@@ -30,25 +33,15 @@ class ControlPanel {
       const action = this.#controls.actions.find(({ key }) => key === event.key)
       if (action !== undefined && isShortcut && !this.#controls.isBusy) void this.#act(action.id)
     })
-    void this.#poll()
-  }
-
-  async #poll(): Promise<never> {
-    for (;;) {
-      if (document.visibilityState === 'visible') await this.#refresh()
-      await new Promise(resolve => {
-        setTimeout(resolve, POLL_MS)
-      })
-    }
+    poll(POLL_MS, () => this.#refresh())
   }
 
   async #refresh(): Promise<void> {
-    try {
-      const answer = (await (await fetch(this.#path)).json()) as Controls | { readonly message: string }
-      this.#controls = 'message' in answer ? { text: answer.message, actions: [], isBusy: false } : answer
-    } catch {
-      this.#controls = { text: 'The program that started this cluster has exited.', actions: [], isBusy: false }
-    }
+    const result = await getJson<Controls>(this.#path)
+    if (result instanceof RequestError) {
+      const text = result.status === 0 ? 'The program that started this cluster has exited.' : result.message
+      this.#controls = { text, actions: [], isBusy: false }
+    } else this.#controls = result
     this.#show()
   }
 
@@ -56,12 +49,9 @@ class ControlPanel {
     this.#result = '…'
     this.#controls = { ...this.#controls, isBusy: true }
     this.#show()
-    try {
-      const response = await fetch(`${this.#path}/${id}`, { method: 'POST', headers: { 'coterie-write': '1' } })
-      this.#result = ((await response.json()) as { readonly message: string }).message
-    } catch {
-      this.#result = 'No response.'
-    }
+    const options = { method: 'POST', timeoutMs: ACTION_TIMEOUT_MS }
+    const result = await request(`${this.#path}/${id}`, body => body.json() as Promise<{ message: string }>, options)
+    this.#result = result.message
     await this.#refresh()
   }
 

@@ -21,3 +21,13 @@ export const timeOfDay = (ms: number): string => new Date(ms).toLocaleTimeString
 /** Lists `names`, which are the first few of `total` names: `a, b and 3 more`. */
 export const truncatedList = (names: readonly string[], total: number): string =>
   list(total > names.length ? [...names, `${number(total - names.length)} more`] : names, Infinity)
+
+/** Turns an error message into a sentence. */
+export const sentence = (text: string): string =>
+  text.charAt(0).toUpperCase() + text.slice(1) + (/[.!?]$/.test(text) ? '' : '.')
+
+export const sum = <T>(items: readonly T[], read: (item: T) => number): number =>
+  items.reduce((total, item) => total + read(item), 0)
+
+/** Shown in place of a value that is unknown. */
+export const UNKNOWN = '–'

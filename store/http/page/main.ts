@@ -1,116 +1,130 @@
-/** The dashboard's entry point: polls the node for a cluster overview once a second while visible, and renders it. */
-import { html, render } from 'lit-html'
+/** The dashboard's entry point: polls the node while the tab is visible, and passes the results to the panels. */
+import { html, nothing, render } from 'lit-html'
+import type { HotKeyList } from '../hot-keys.ts'
 import type { Overview } from '../overview.ts'
+import { getJson, poll, RequestError, session } from './api.ts'
+import { changesPanel } from './changes.ts'
 import { showControls } from './controls.ts'
-import { count } from './format.ts'
+import { count, timeOfDay } from './format.ts'
+import { banner, healthPanel, navigationBar, type View } from './health.ts'
+import { hotKeysPanel, hotPartitionsPanel } from './hot-spots.ts'
+import { KeyBrowser } from './key-browser.ts'
 import { measured } from './measured.ts'
-import { changesPanel, healthPanel, membersPanel, rebalancePanel } from './panels.ts'
-import { type RingSelection, RingView } from './ring-view.ts'
-import { slowestPanel, TrafficCharts } from './traffic.ts'
+import { MemberTable } from './members.ts'
+import { PlacementPanel } from './placement.ts'
+import { rebalancePanel } from './rebalance.ts'
+import { askForToken, failureNotice } from './sign-in.ts'
+import { summaryPanel } from './summary.ts'
+import { TrafficCharts } from './traffic.ts'
 import { WhatIfPanel } from './what-if.ts'
 
-const POLL_MS = 1000
-/** Request timeout. The node itself waits up to 3 seconds for the other members. */
-const REQUEST_TIMEOUT_MS = 6000
+const OVERVIEW_POLL_MS = 1000
+const HOT_KEYS_POLL_MS = 3000
 
 const element = (id: string): HTMLElement => document.getElementById(id)!
 
 let overview: Overview | undefined
-let chosen: number | undefined
 
-const ring = new RingView(element('ring') as HTMLCanvasElement, element('ring-text'), (choice: RingSelection) => {
-  chosen = choice?.kind === 'member' ? choice.index : undefined
-  showMembers()
-})
+const placement: PlacementPanel = new PlacementPanel(storeId => members.reveal(storeId))
+const members = new MemberTable(element('members'), placement.select)
 const charts = new TrafficCharts(element('rates'), element('times'))
-const whatIf = new WhatIfPanel(() => {
-  if (overview !== undefined) render(whatIf.panel(overview), element('what-if'))
-})
+const whatIf = new WhatIfPanel(element('what-if'))
+const keys = new KeyBrowser(element('keys-view'))
 
-function showMembers(): void {
-  if (overview === undefined) return
-  render(
-    membersPanel(
-      overview,
-      index => ring.colorOf(index),
-      chosen,
-      index => {
-        ring.choose(index === undefined ? undefined : { kind: 'member', index })
-      }
-    ),
-    element('members')
-  )
+const currentView = (): View => (location.hash === '#keys' ? 'keys' : 'overview')
+
+function showView(): void {
+  const view = currentView()
+  render(navigationBar(overview, view), element('top'))
+  element('overview-view').hidden = view !== 'overview' || overview === undefined
+  element('keys-view').hidden = view !== 'keys'
+  if (view === 'keys') keys.start()
 }
+
+const nameOf = (known: Overview | undefined): string =>
+  known === undefined || known.nodes.length === 0
+    ? 'Coterie'
+    : `${known.clusterName}, ${count(known.nodes.length, 'node')}`
 
 function show(next: Overview): void {
   overview = next
-  measured('update', () => {
-    update(next)
-  })
-}
-
-function update(next: Overview): void {
   document.title = `${next.health.state === 'healthy' ? '' : `${next.health.state}: `}${nameOf(next)}`
-  ring.show(next)
-  charts.show(next)
+  element('overview-view').classList.remove('stale')
+  showView()
   render(healthPanel(next), element('health'))
+  render(summaryPanel(next), element('summary'))
+  members.show(next)
+  placement.show(next)
+  charts.show(next.traffic)
+  whatIf.show(next)
   render(rebalancePanel(next), element('rebalance'))
-  render(slowestPanel(next), element('slowest'))
+  render(hotPartitionsPanel(next, placement.select), element('hot-partitions'))
   render(changesPanel(next), element('changes'))
-  render(whatIf.panel(next), element('what-if'))
-  showMembers()
-}
-
-const nameOf = ({ clusterName, nodes }: Overview): string =>
-  nodes.length === 0 ? 'Coterie' : `${clusterName}, ${count(nodes.length, 'node')}`
-
-/** Fetches the overview. On failure, returns the message to display. */
-async function fetchOverview(): Promise<Overview | string> {
-  try {
-    const response = await fetch('overview', { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) })
-    const text = await response.text()
-    // A node that refuses the connection gives the reason as plain text.
-    if (response.headers.get('content-type')?.startsWith('application/json') !== true) return text
-    const answer = JSON.parse(text) as Overview | { readonly message: string }
-    return 'message' in answer ? answer.message : answer
-  } catch {
-    return 'This node is not responding. The dashboard will resume when it is back. Every other node serves the same dashboard.'
-  }
-}
-
-async function refresh(): Promise<void> {
-  const answer = await fetchOverview()
-  if (typeof answer === 'string') showError(answer)
-  // Even the serving node timed out querying itself, so this overview says nothing about the cluster.
-  else if (answer.health.state === 'unknown' && overview !== undefined)
-    showError('No node responded in time. Showing the last known state.')
-  else {
-    try {
-      show(answer)
-    } catch (error) {
-      console.error(error)
-      showError('Cannot display the response from this node, which may have been upgraded. Reload the page.')
-    }
-  }
 }
 
 function showError(message: string): void {
-  document.title = `unreachable: ${overview === undefined ? 'Coterie' : nameOf(overview)}`
+  document.title = `unreachable: ${nameOf(overview)}`
+  element('overview-view').classList.add('stale')
+  const age = overview === undefined ? nothing : html`<p>Showing the state at ${timeOfDay(overview.atMs)}.</p>`
+  render(banner('unknown', html`<h1>${message}</h1>${age}`), element('health'))
+}
+
+/** Removes the cluster's data, which the user may no longer see. */
+function showDenial(error: RequestError): void {
+  overview = undefined
+  document.title = nameOf(overview)
+  showView()
   render(
-    html`<div class="health unknown"><span class="sign" aria-hidden="true">?</span><div><h1>${message}</h1></div></div>`,
+    error.status === 401 && session.token !== undefined
+      ? nothing
+      : banner('unknown', failureNotice(error, "the cluster's status")),
     element('health')
   )
 }
 
-/** Polls only while the tab is visible. */
-async function poll(): Promise<never> {
-  for (;;) {
-    if (document.visibilityState === 'visible') await refresh()
-    await new Promise(resolve => {
-      setTimeout(resolve, POLL_MS)
-    })
+async function refreshOverview(): Promise<unknown> {
+  const result = await getJson<Overview>('overview')
+  if (result instanceof RequestError) {
+    const advice = ' The dashboard will resume when it is back. Every other node serves the same dashboard.'
+    if (result.isDenied) showDenial(result)
+    else showError(result.message + (result.status === 0 ? advice : ''))
+    return result
   }
+  try {
+    // Even the serving node timed out querying itself, so this overview says nothing about the cluster.
+    if (result.health.state === 'unknown' && overview !== undefined) showError('No node responded in time.')
+    else measured('update', () => show(result))
+  } catch (error) {
+    console.error(error)
+    showError('Cannot display the response from this node, which may have been upgraded. Reload the page.')
+  }
+  return result
 }
 
-void poll()
+function showHotKeys(result: HotKeyList | RequestError | undefined): void {
+  const panel = hotKeysPanel(result, key => {
+    location.hash = 'keys'
+    keys.reveal(key)
+  })
+  render(panel, element('hot-keys'))
+}
+
+async function refreshHotKeys(): Promise<unknown> {
+  // A node that has not joined has no cluster to query.
+  if (currentView() !== 'overview' || overview?.epoch === 0) return undefined
+  const result = await getJson<HotKeyList>('hot-keys', { isOptional: true })
+  showHotKeys(result)
+  return result
+}
+
+addEventListener('hashchange', showView)
+session.addEventListener('refusal', askForToken)
+session.addEventListener('token', () => {
+  showHotKeys(undefined)
+  showView()
+})
+showView()
+showHotKeys(undefined)
+poll(OVERVIEW_POLL_MS, refreshOverview)
+poll(HOT_KEYS_POLL_MS, refreshHotKeys)
 showControls()

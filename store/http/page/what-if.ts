@@ -1,48 +1,89 @@
-/** The "What if?" panel, which previews how much data a membership change would move. */
-import { html, nothing, type TemplateResult } from 'lit-html'
-import type { Overview } from '../overview.ts'
+/**
+ * The "What if?" panel, which previews how much data a membership change would move.
+ *
+ * A preview holds for one form and one view. It is removed when the form is edited, and requested again when the view
+ * changes.
+ */
+import { html, nothing, render, type TemplateResult } from 'lit-html'
+import { repeat } from 'lit-html/directives/repeat.js'
 import type { Forecast } from '../forecast.ts'
+import type { Overview } from '../overview.ts'
+import { getJson, RequestError } from './api.ts'
 import { binarySize, count, list, number } from './format.ts'
+import { failureNotice } from './sign-in.ts'
+
+/** Planning for a thousand new nodes takes several seconds. */
+const TIMEOUT_MS = 30_000
+
+interface Preview {
+  readonly query: string
+  /** The page's epoch when it sent the request. */
+  readonly epoch: number
+  /** Undefined while the request is in flight. */
+  result?: Forecast | RequestError
+}
 
 export class WhatIfPanel {
-  readonly #changed: () => void
-  #forecast: Forecast | { readonly error: string } | undefined
+  readonly #element: HTMLElement
+  #overview: Overview | undefined
+  #preview: Preview | undefined
 
-  /** @param changed called when the panel needs to be rendered again */
-  constructor(changed: () => void) {
-    this.#changed = changed
+  constructor(element: HTMLElement) {
+    this.#element = element
   }
 
-  #submit = (event: SubmitEvent): void => {
+  show(overview: Overview): void {
+    this.#overview = overview
+    this.#render()
+    const preview = this.#preview
+    if (preview === undefined || preview.epoch === overview.epoch) return
+    // The form changes by itself if a node that it names has left.
+    if (this.#query() === preview.query) void this.#request()
+    else this.#clear()
+  }
+
+  #query(): string | undefined {
+    const form = this.#element.querySelector('form')
+    if (form === null) return undefined
+    const fields = [...new FormData(form)].filter(([, value]) => value !== '' && value !== '0')
+    return new URLSearchParams(fields as [string, string][]).toString()
+  }
+
+  async #request(): Promise<void> {
+    const preview: Preview = { query: this.#query()!, epoch: this.#overview!.epoch }
+    this.#preview = preview
+    this.#render()
+    preview.result = await getJson<Forecast>(`forecast?${preview.query}`, { timeoutMs: TIMEOUT_MS })
+    this.#render()
+  }
+
+  readonly #submit = (event: SubmitEvent): void => {
     event.preventDefault()
-    const form = new FormData(event.target as HTMLFormElement)
-    const query = new URLSearchParams(
-      [...form].filter(([, value]) => value !== '' && value !== '0') as [string, string][]
-    )
-    void fetch(`forecast?${query.toString()}`)
-      .then(
-        async response => {
-          const answer = (await response.json()) as Forecast | { message: string }
-          this.#forecast = 'message' in answer ? { error: answer.message } : answer
-        },
-        () => {
-          this.#forecast = { error: 'The node is not responding.' }
-        }
-      )
-      .finally(this.#changed)
+    void this.#request()
   }
 
-  panel({ nodes, leaders }: Overview): TemplateResult {
+  readonly #clear = (): void => {
+    this.#preview = undefined
+    this.#render()
+  }
+
+  #render(): void {
+    render(this.#panel(this.#overview!), this.#element)
+  }
+
+  #panel({ nodes, leaders }: Overview): TemplateResult {
     if (leaders.length === 0) return html`<h2>What if?</h2><p class="quiet">There is nothing to move yet.</p>`
-    const options = [
-      html`<option value="">none</option>`,
-      ...nodes.map(({ address }) => html`<option value=${address}>${address}</option>`)
-    ]
+    // The options are keyed, so that a selection stays with its node when the list changes.
+    const options = html`<option value="">none</option>${repeat(
+      nodes,
+      ({ address }) => address,
+      ({ address }) => html`<option value=${address}>${address}</option>`
+    )}`
     // The field named 'remove' shadows the form's `remove()` method, which lit calls, so wrap the form in a div.
     return html`
-      <h2>What if?</h2>
+      <h2>What if? <small>a preview, which changes nothing</small></h2>
       <div>
-        <form @submit=${this.#submit}>
+        <form @submit=${this.#submit} @input=${this.#clear}>
           <label>add nodes <input type="number" name="join" min="0" max="1000" value="3"></label>
           <label>crash <select name="remove">${options}</select></label>
           <label>drain <select name="drain">${options}</select></label>
@@ -54,11 +95,11 @@ export class WhatIfPanel {
   }
 
   #result(): TemplateResult | typeof nothing {
-    const answer = this.#forecast
-    if (answer === undefined) return nothing
-    if ('error' in answer) return html`<p class="problem">${answer.error}</p>`
-    const { moves, lowerBound, bytes: moved, fewestLiveReplicas, withoutMajority, withoutRoom } = answer
-    return html`<p>${count(moves, 'replica')} would move${lowerBound === moves ? ' (the minimum possible)' : ` (minimum ${number(lowerBound)})`}${
+    const forecast = this.#preview?.result
+    if (forecast === undefined) return nothing
+    if (forecast instanceof RequestError) return failureNotice(forecast, 'previews')
+    const { epoch, moves, lowerBound, bytes: moved, fewestLiveReplicas, withoutMajority, withoutRoom } = forecast
+    return html`<p>From epoch ${epoch}, ${count(moves, 'replica')} would move${lowerBound === moves ? ' (the minimum possible)' : ` (minimum ${number(lowerBound)})`}${
       moved === undefined ? '' : `: about ${binarySize(moved)}`
     }. During the change each partition keeps at least ${count(fewestLiveReplicas, 'live replica')}${
       withoutMajority === 0

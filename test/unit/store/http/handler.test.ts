@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { readiness } from '../../../../store/http/health.ts'
+import type { Overview } from '../../../../store/http/overview.ts'
 import { createNode, type CoterieNode, startNode } from '../../../../store/start.ts'
 import { WIRE_LIMITS } from '../../../../store/protocol/client-messages.ts'
 
@@ -127,6 +128,18 @@ describe('probes and reports', () => {
       }
       for (const path of ['/status', '/overview'])
         expect(JSON.parse(String((await at(second, path)).body)), path).toMatchObject({ health })
+      // The headline and the dashboard count the same partitions, whether they are still moving or have stalled.
+      const overview = JSON.parse(String((await at(first, '/overview')).body)) as Overview
+      const inHeadline = (kind: string): number =>
+        Number(
+          /^(\d+) partition/.exec(overview.health.findings.find(found => found.kind === kind)?.message ?? '')?.[1] ?? 0
+        )
+      expect([inHeadline('moving'), inHeadline('standstill')]).toEqual([
+        overview.moving.length,
+        overview.stalled.length
+      ])
+      expect(Object.keys(overview.targets).length).toBeGreaterThan(0)
+      expect(overview.underReplicated).toHaveLength(overview.health.partitions.underReplicated)
     } finally {
       await Promise.all([first.close(), second.close()])
     }

@@ -25,6 +25,10 @@ test('keeps a past peak after the node that served it has stopped', () => {
   expect(keepPeaks(before, after)).toMatchObject({ fromMs: 55_000, reads: [501, 1, 2], p99Ms: [500, 1, 2] })
 })
 
-test("a node's load is the last point of its history", () => {
-  expect(loadOf(recent(0, [50, 2, 99]))).toEqual({ requestsPerSecond: 0.4, errorsPerSecond: 0, p50Ms: 2, p99Ms: 2 })
+test("a node's load is its share of the history's last point, even if it responded a window later", () => {
+  const history = sumTraffic(recent(100, [0, 0, 0]), [])
+  const load = { requestsPerSecond: 0.4, errorsPerSecond: 0, p50Ms: 2, p99Ms: 2 }
+  expect(loadOf(recent(100, [50, 2, 99]), history)).toEqual(load)
+  expect(loadOf(recent(101, [2, 50, 99]), history)).toEqual(load)
+  expect(loadOf(recent(0, [50, 2, 99]), history), 'with a wrong clock').toEqual(load)
 })

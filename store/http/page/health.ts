@@ -1,0 +1,57 @@
+/** The top of the dashboard: the navigation bar, and the headline with the cluster's health and the next step. */
+import { html, nothing, type TemplateResult } from 'lit-html'
+import type { Finding, Health } from '../../admin/cluster-health.ts'
+import type { Overview } from '../overview.ts'
+import { session } from './api.ts'
+import { list } from './format.ts'
+
+export type View = 'overview' | 'keys'
+
+const SIGNS: Readonly<Record<Health['state'], string>> = Object.freeze({
+  healthy: '✓',
+  degraded: '!',
+  unavailable: '✕',
+  waiting: '…',
+  unknown: '?'
+})
+
+export function navigationBar(overview: Overview | undefined, view: View): TemplateResult {
+  const { clusterName = '', epoch = 0, servedBy, nodes = [] } = overview ?? {}
+  const level = nodes.find(({ address }) => address === servedBy)?.status?.level
+  const tab = (name: View, label: string): TemplateResult =>
+    html`<a href="#${name}" aria-current=${view === name ? 'page' : 'false'}>${label}</a>`
+  return html`
+    <span class="brand">Coterie</span>
+    ${clusterName === '' ? nothing : html`<span class="cluster" title="The cluster's name">${clusterName}</span>`}
+    <nav>${tab('overview', 'Overview')}${tab('keys', 'Keys')}</nav>
+    <span class="facts">${epoch === 0 ? nothing : `epoch ${epoch}${level ? ` · level ${level}` : ''} · served by ${servedBy}`}</span>
+    ${session.token === undefined ? nothing : html`<button class="link" @click=${() => session.setToken(undefined)}>Sign out</button>`}`
+}
+
+export const findingText = ({ message, next }: Finding): TemplateResult =>
+  html`${message}.${next === undefined ? nothing : html`<span class="next"> Next: ${next}</span>`}`
+
+export const banner = (state: Health['state'], content: TemplateResult): TemplateResult =>
+  html`<div class="health ${state}"><span class="sign" aria-hidden="true">${SIGNS[state]}</span><div>${content}</div></div>`
+
+function exposureWarning(addresses: readonly string[]): TemplateResult | typeof nothing {
+  if (addresses.length === 0) return nothing
+  return html`<div class="health exposed"><span class="sign" aria-hidden="true">!</span><p>
+    <b>${list(addresses, 3)} ${addresses.length === 1 ? 'is' : 'are'} unprotected:</b> any program that can reach the port can read, write and administer the cluster.
+    Next: run <code>coterie secret > secret</code>, and restart the nodes with <code>--secret-file secret</code>.</p></div>`
+}
+
+export const healthPanel = ({ health, exposed }: Overview): TemplateResult =>
+  html`${headline(health)}${exposureWarning(exposed)}`
+
+function headline({ state, summary, findings }: Health): TemplateResult {
+  const others = findings.filter(({ message }) => !summary.includes(message))
+  const next = findings.find(({ message, next }) => summary.includes(message) && next !== undefined)?.next
+  return banner(
+    state,
+    html`
+    <h1>${summary}</h1>
+    ${next === undefined ? nothing : html`<p class="next">Next: ${next}</p>`}
+    ${others.length === 0 ? nothing : html`<ul>${others.map(finding => html`<li>${findingText(finding)}</li>`)}</ul>`}`
+  )
+}

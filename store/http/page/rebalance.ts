@@ -1,0 +1,73 @@
+/** The latest rebalance: what caused it, how far it is, and what it waits for. */
+import { html, nothing, type TemplateResult } from 'lit-html'
+import type { Overview } from '../overview.ts'
+import { whatChanged } from './changes.ts'
+import { binarySize, count, duration, number, sentence } from './format.ts'
+
+export interface RebalanceSummary {
+  /** A word, or the progress as a percentage. */
+  readonly value: string
+  readonly note: string
+  readonly tone: '' | 'move' | 'warn' | 'bad'
+}
+
+/** Describes the overview's `activity`, for both the summary and the panel. */
+export function rebalanceSummary({ activity, moving, stalled, rebalance, stuck }: Overview): RebalanceSummary {
+  const { planned = 0, done = 0, superseded = 0 } = rebalance ?? {}
+  const left = planned - done - superseded
+  const progress = left > 0 ? `${Math.floor((100 * (planned - left)) / planned)}%` : 'Running'
+  switch (activity) {
+    case 'moving':
+      return { value: progress, note: `${count(moving.length, 'partition')} moving`, tone: 'move' }
+    case 'building':
+      return { value: progress, note: 'replicas are being built', tone: 'move' }
+    case 'stalled':
+      return { value: 'Stalled', note: `${count(stalled.length, 'partition')} should move`, tone: 'bad' }
+    case 'grace':
+      return { value: 'Waiting', note: 'a missing node may return', tone: 'warn' }
+    case 'quorum':
+      return { value: 'Waiting', note: 'a quorum is missing', tone: 'bad' }
+    case 'idle':
+      if (left <= 0) return { value: 'Idle', note: 'nothing is moving', tone: '' }
+      // A partition without a quorum has no leader that could report its handover.
+      return Object.keys(stuck).length > 0
+        ? { value: 'Waiting', note: 'a quorum is missing', tone: 'bad' }
+        : { value: progress, note: `${count(left, 'replica')} not confirmed`, tone: '' }
+  }
+}
+
+const figure = (name: string, value: string, note = ''): TemplateResult =>
+  html`<div><dt>${name}</dt><dd>${value}${note === '' ? nothing : html`<small>${note}</small>`}</dd></div>`
+
+export function rebalancePanel(overview: Overview): TemplateResult {
+  const { rebalance, changes, activity, epoch: current } = overview
+  const { value, note } = rebalanceSummary(overview)
+  if (rebalance === undefined) {
+    const text =
+      current === 0
+        ? 'This node has not joined a cluster yet.'
+        : activity === 'idle'
+          ? 'Nothing is moving. The next rebalance will appear here.'
+          : sentence(note)
+    return html`<h2>Rebalance</h2><p class="quiet">${text}</p>`
+  }
+  const { epoch, planned, lowerBound, done, superseded, duplicates, bytes, bytesPerSecond, leftMs } = rebalance
+  const change = changes.find(change => change.epoch === epoch)
+  const left = Math.max(0, planned - done - superseded)
+  const isActive = activity === 'moving' || activity === 'building'
+  const inFlight = isActive ? Math.min(rebalance.underWay, left) : 0
+  const width = (replicas: number): string => `width: ${(100 * replicas) / Math.max(1, planned)}%`
+  const outcome = value === 'Idle' ? 'Rebalance complete.' : sentence(value === 'Waiting' ? `waiting: ${note}` : note)
+  return html`
+    <h2>Rebalance</h2>
+    <p>Epoch ${epoch}${change === undefined ? '' : `: ${whatChanged(change)}`}. ${outcome}</p>
+    <div class="bar" aria-hidden="true"><i class="done" style=${width(planned - left)}></i><i class="running" style=${width(inFlight)}></i></div>
+    <dl class="figures">
+      ${figure('replicas to move', number(planned), lowerBound === planned ? 'the minimum' : `minimum ${number(lowerBound)}`)}
+      ${figure('done', number(done), superseded === 0 ? '' : `${number(superseded)} no longer needed`)}
+      ${figure('in flight', number(inFlight), left === inFlight ? '' : `${number(left - inFlight)} waiting`)}
+      ${figure('transferred', binarySize(bytes), isActive && bytesPerSecond > 0 ? `${binarySize(bytesPerSecond)}/s` : '')}
+      ${figure('moved twice', number(duplicates))}
+      ${leftMs === undefined ? nothing : figure('time left', `about ${duration(leftMs)}`)}
+    </dl>`
+}
