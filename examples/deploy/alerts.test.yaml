@@ -1,0 +1,270 @@
+# Unit tests of the alerts: promtool test rules alerts.test.yaml
+#
+# Each test starts with a healthy cluster, and has one sample per minute. It checks that no alert fires early, and then
+# that exactly the expected alerts fire.
+rule_files:
+  - alerts.yaml
+
+tests:
+  - name: one node of two is down
+    interval: 1m
+    input_series:
+      - series: up{job="coterie", instance="a:7000"}
+        values: 1x9 0x40
+      - series: up{job="coterie", instance="b:7000"}
+        values: 1x50
+      - series: coterie_ready{job="coterie", instance="b:7000"}
+        values: 1x50
+      - series: up{job="other", instance="c:80"}
+        values: 0x50
+    promql_expr_test:
+      - { eval_time: 14m, expr: &firing 'count by (alertname, severity, instance) (ALERTS{alertstate="firing"})' }
+      - eval_time: 15m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieNodeDown", severity="warning", instance="a:7000"}' }
+
+  - name: the only node is down
+    interval: 1m
+    input_series:
+      - series: up{job="coterie", instance="a:7000"}
+        values: 1x9 0x40
+      - series: coterie_ready{job="coterie", instance="a:7000"}
+        values: 1x9 stale
+    promql_expr_test:
+      - { eval_time: 11m, expr: *firing }
+      - eval_time: 12m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieNoNodeReady", severity="critical"}' }
+
+  - name: one node of two is not ready
+    interval: 1m
+    input_series:
+      - series: coterie_ready{job="coterie", instance="a:7000"}
+        values: 1x9 0x40
+      - series: coterie_ready{job="coterie", instance="b:7000"}
+        values: 1x50
+    promql_expr_test:
+      - { eval_time: 24m, expr: *firing }
+      - eval_time: 25m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieNodeNotReady", severity="warning", instance="a:7000"}' }
+
+  - name: a node is cut off
+    interval: 1m
+    input_series:
+      - series: coterie_membership_is_isolated{job="coterie", instance="a:7000"}
+        values: 0x9 1x40
+    promql_expr_test:
+      - { eval_time: 11m, expr: *firing }
+      - eval_time: 12m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieNodeIsolated", severity="critical", instance="a:7000"}' }
+
+  - name: partitions lose their quorum
+    interval: 1m
+    input_series:
+      - series: coterie_partitions{job="coterie", instance="a:7000", state="unavailable"}
+        values: 0x9 3x40
+      - series: coterie_partitions{job="coterie", instance="b:7000", state="unavailable"}
+        values: 0x9 4x40
+      - series: coterie_partitions{job="coterie", instance="a:7000", state="leading"}
+        values: 9x50
+    promql_expr_test:
+      - { eval_time: 10m, expr: *firing }
+      - eval_time: 11m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoteriePartitionsUnavailable", severity="critical"}' }
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: CoteriePartitionsUnavailable
+        exp_alerts:
+          - exp_labels: { job: coterie, severity: critical }
+            exp_annotations:
+              summary: 7 partitions of coterie cannot be read or written.
+              description: Run coterie status, and restart the nodes that it names.
+
+  - name: a node leaves and does not return
+    interval: 1m
+    input_series:
+      - series: coterie_partitions{job="coterie", instance="a:7000", state="under_replicated"}
+        values: 0x9 5x40
+      - series: coterie_stores_missing{job="coterie", instance="a:7000"}
+        values: 0x9 1x40
+    promql_expr_test:
+      - { eval_time: 24m, expr: *firing }
+      - eval_time: 25m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoteriePartitionsUnderReplicated", severity="warning"}' }
+          - { value: 1, labels: '{alertname="CoterieNodeMissing", severity="warning"}' }
+
+  - name: a node is removed again and again
+    interval: 1m
+    input_series:
+      - series: coterie_membership_removals_total{job="coterie", instance="a:7000"}
+        values: 0x30 1x4 2x4 3x9
+    promql_expr_test:
+      - { eval_time: 40m, expr: *firing }
+      - eval_time: 41m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieMembershipUnstable", severity="warning"}' }
+
+  - name: a rebalance stops copying
+    interval: 1m
+    input_series:
+      - series: coterie_handovers_left{job="coterie", instance="a:7000"}
+        values: 8x50
+      - series: coterie_copies_done_total{job="coterie", instance="b:7000"}
+        values: 2x50
+      - series: coterie_copied_bytes_total{job="coterie", instance="b:7000"}
+        values: 0+1000x20 20000x29
+    promql_expr_test:
+      - { eval_time: 30m, expr: *firing }
+      - eval_time: 36m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieRebalanceStalled", severity="warning"}' }
+
+  - name: a tenth of the requests fail
+    interval: 1m
+    input_series:
+      - series: coterie_operations_total{job="coterie", instance="a:7000", kind="write", result="ok"}
+        values: 0+90x50
+      - series: coterie_operations_total{job="coterie", instance="a:7000", kind="write", result="error"}
+        values: 0+1x20 30+10x29
+    promql_expr_test:
+      - { eval_time: 25m, expr: *firing }
+      - eval_time: 35m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieRequestErrors", severity="warning"}' }
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: CoterieRequestErrors
+        exp_alerts:
+          - exp_labels: { job: coterie, severity: warning }
+            exp_annotations:
+              summary: 10% of the requests to coterie fail.
+              description: Run coterie status, and look for overload and full disks.
+
+  - name: writes become slow, and scans always are
+    interval: 1m
+    input_series:
+      - series: coterie_operation_duration_seconds_bucket{job="coterie", instance="a:7000", kind="write", le="0.004"}
+        values: 0+600x9 5400x40
+      - series: coterie_operation_duration_seconds_bucket{job="coterie", instance="a:7000", kind="write", le="1"}
+        values: 0+600x50
+      - series: coterie_operation_duration_seconds_bucket{job="coterie", instance="a:7000", kind="write", le="+Inf"}
+        values: 0+600x50
+      - series: coterie_operation_duration_seconds_bucket{job="coterie", instance="a:7000", kind="scan", le="0.004"}
+        values: 0x50
+      - series: coterie_operation_duration_seconds_bucket{job="coterie", instance="a:7000", kind="scan", le="1"}
+        values: 0+600x50
+      - series: coterie_operation_duration_seconds_bucket{job="coterie", instance="a:7000", kind="scan", le="+Inf"}
+        values: 0+600x50
+    promql_expr_test:
+      - { eval_time: 18m, expr: *firing }
+      - eval_time: 21m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieRequestsSlow", severity="warning", instance="a:7000"}' }
+
+  - name: a lock is not released
+    interval: 1m
+    input_series:
+      - series: coterie_transaction_oldest_lock_seconds{job="coterie", instance="a:7000"}
+        values: 1x9 60+60x40
+    promql_expr_test:
+      - { eval_time: 10m, expr: *firing }
+      - eval_time: 11m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieTransactionStuck", severity="warning", instance="a:7000"}' }
+
+  - name: a disk fills up
+    interval: 1m
+    input_series:
+      - series: coterie_disk_free_bytes{job="coterie", instance="a:7000"}
+        values: 4096x9 2048x40
+      - series: coterie_disk_reserve_bytes{job="coterie", instance="a:7000"}
+        values: 1024x50
+      - series: coterie_disk_full{job="coterie", instance="a:7000"}
+        values: 0x50
+    promql_expr_test:
+      - { eval_time: 19m, expr: *firing }
+      - eval_time: 20m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieDiskFillingUp", severity="warning", instance="a:7000"}' }
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: CoterieDiskFillingUp
+        exp_alerts:
+          - exp_labels: { job: coterie, severity: warning, instance: 'a:7000' }
+            exp_annotations:
+              summary: a:7000 has 2kiB of disk space left.
+              description: Delete keys, add disk space or add nodes.
+
+  - name: a full disk raises only the critical alert
+    interval: 1m
+    input_series:
+      - series: coterie_disk_free_bytes{job="coterie", instance="a:7000"}
+        values: 4096x9 1000x40
+      - series: coterie_disk_reserve_bytes{job="coterie", instance="a:7000"}
+        values: 1024x50
+      - series: coterie_disk_full{job="coterie", instance="a:7000"}
+        values: 0x9 1x40
+    promql_expr_test:
+      - { eval_time: 10m, expr: *firing }
+      - eval_time: 30m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieDiskFull", severity="critical", instance="a:7000"}' }
+
+  - name: fsync becomes slow
+    interval: 1m
+    input_series:
+      - series: coterie_disk_write_duration_seconds_bucket{job="coterie", instance="a:7000", synced="true", le="0.004"}
+        values: 0+600x9 5400x40
+      - series: coterie_disk_write_duration_seconds_bucket{job="coterie", instance="a:7000", synced="true", le="0.5"}
+        values: 0+600x50
+      - series: coterie_disk_write_duration_seconds_bucket{job="coterie", instance="a:7000", synced="true", le="+Inf"}
+        values: 0+600x50
+    promql_expr_test:
+      - { eval_time: 18m, expr: *firing }
+      - eval_time: 21m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieDiskSlow", severity="warning", instance="a:7000"}' }
+
+  - name: a node is short of CPU
+    interval: 1m
+    input_series:
+      - series: coterie_slow{job="coterie", instance="a:7000"}
+        values: 0x9 1x40
+    promql_expr_test:
+      - { eval_time: 14m, expr: *firing }
+      - eval_time: 15m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieNodeSlow", severity="warning", instance="a:7000"}' }
+
+  - name: connections approach their limit
+    interval: 1m
+    input_series:
+      - series: coterie_connections_open{job="coterie", instance="a:7000"}
+        values: 60x9 80x40
+      - series: coterie_connections_limit{job="coterie", instance="a:7000"}
+        values: 100x50
+    promql_expr_test:
+      - { eval_time: 14m, expr: *firing }
+      - eval_time: 15m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieConnectionsNearLimit", severity="warning", instance="a:7000"}' }

@@ -1,0 +1,139 @@
+# Prometheus alert rules for Coterie. A critical alert means that requests fail or data is at risk now. A warning can
+# wait for working hours. Raise the 15-minute delays if your nodes take longer to restart or to rebuild their replicas.
+#
+# After a change, run: promtool test rules alerts.test.yaml
+groups:
+  - name: coterie-availability
+    rules:
+      - alert: CoterieNodeDown
+        expr: up{job=~"coterie.*"} == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Prometheus cannot scrape {{ $labels.instance }}.'
+          description: Restart the node with its data directory. If it is running, check the network and the token of Prometheus.
+      - alert: CoterieNoNodeReady
+        expr: max by (job) (coterie_ready or 0 * up{job=~"coterie.*"}) == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: 'No node of {{ $labels.job }} is ready.'
+          description: Run coterie status. Start more than half of the nodes, each with its data directory.
+      - alert: CoterieNodeNotReady
+        expr: coterie_ready == 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} is not ready.'
+          description: Its /readyz has the reason. Do not stop another node meanwhile.
+      - alert: CoterieNodeIsolated
+        expr: coterie_membership_is_isolated == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} cannot reach a majority of the nodes.'
+          description: Restart the other nodes, or fix the network between them.
+      - alert: CoteriePartitionsUnavailable
+        expr: sum by (job) (coterie_partitions{state="unavailable"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $value }} partitions of {{ $labels.job }} cannot be read or written.'
+          description: Run coterie status, and restart the nodes that it names.
+      - alert: CoteriePartitionsUnderReplicated
+        expr: sum by (job) (coterie_partitions{state="under_replicated"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value }} partitions of {{ $labels.job }} have too few replicas.'
+          description: Run coterie status. Do not stop a node until the cluster is healthy.
+      - alert: CoterieNodeMissing
+        expr: max by (job) (coterie_stores_missing) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'A node has left {{ $labels.job }}, and has neither returned nor been replaced.'
+          description: Restart it with its data directory, or start a new node.
+      - alert: CoterieMembershipUnstable
+        expr: max by (job) (increase(coterie_membership_removals_total[30m])) > 2.5
+        labels: { severity: warning }
+        annotations:
+          summary: 'A running node of {{ $labels.job }} was removed three times in 30 minutes.'
+          description: Run coterie explain, and check the network and the CPU of the removed node.
+      - alert: CoterieRebalanceStalled
+        expr: >-
+          sum by (job) (coterie_handovers_left) > 0
+          unless sum by (job) (rate(coterie_copies_done_total[5m]) + rate(coterie_copied_bytes_total[5m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value }} partitions of {{ $labels.job }} should move, but no data is moving.'
+          description: Run coterie status, which reports what the handovers wait for.
+
+  - name: coterie-requests
+    rules:
+      - alert: CoterieRequestErrors
+        expr: >-
+          sum by (job) (rate(coterie_operations_total{result="error"}[5m]))
+          / sum by (job) (rate(coterie_operations_total[5m])) > 0.05
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the requests to {{ $labels.job }} fail.'
+          description: Run coterie status, and look for overload and full disks.
+      - alert: CoterieRequestsSlow
+        expr: >-
+          histogram_quantile(0.99,
+          sum by (job, instance, le) (rate(coterie_operation_duration_seconds_bucket{kind!="scan"}[5m]))) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The p99 latency of {{ $labels.instance }} is above 500 ms.'
+          description: Check its disk and CPU, and the hottest keys on its dashboard.
+      - alert: CoterieTransactionStuck
+        expr: coterie_transaction_oldest_lock_seconds > 15
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: 'A transaction has locked keys on {{ $labels.instance }} for over a minute.'
+          description: Run coterie status, and restore the quorum of the partition that it names.
+
+  - name: coterie-resources
+    rules:
+      - alert: CoterieDiskFull
+        expr: coterie_disk_full == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} rejects new data because its disk is nearly full.'
+          description: Delete keys, add disk space or add nodes.
+      - alert: CoterieDiskFillingUp
+        expr: coterie_disk_free_bytes < 3 * coterie_disk_reserve_bytes unless coterie_disk_full == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk space left.'
+          description: Delete keys, add disk space or add nodes.
+      - alert: CoterieDiskSlow
+        expr: >-
+          histogram_quantile(0.99,
+          sum by (job, instance, le) (rate(coterie_disk_write_duration_seconds_bucket{synced="true"}[5m]))) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The p99 fsync latency of {{ $labels.instance }} is above 100 ms.'
+          description: Check the disk, and what else uses it.
+      - alert: CoterieNodeSlow
+        expr: coterie_slow == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} is much slower than its peers.'
+          description: Check its CPU limit, and what else runs on its machine.
+      - alert: CoterieConnectionsNearLimit
+        expr: coterie_connections_open / coterie_connections_limit > 0.7
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections.'
+          description: Share one client per process, or raise connectionsMax and the limit on open files.

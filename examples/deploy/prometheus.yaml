@@ -1,0 +1,16 @@
+# Scrapes a three-node cluster, and loads the alerts. Give each cluster a job of its own, with a name that starts with
+# "coterie": the alerts and the Grafana dashboard tell clusters apart by their job.
+global:
+  scrape_interval: 15s
+  evaluation_interval: 15s
+
+rule_files:
+  - alerts.yaml
+
+scrape_configs:
+  - job_name: coterie
+    # For a cluster with a secret: coterie token prometheus --secret-file FILE --monitor > /etc/prometheus/coterie-token
+    # authorization:
+    #   credentials_file: /etc/prometheus/coterie-token
+    static_configs:
+      - targets: ['10.0.0.1:7000', '10.0.0.2:7000', '10.0.0.3:7000']
