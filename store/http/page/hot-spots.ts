@@ -4,7 +4,7 @@ import type { HotKeyList } from '../hot-keys.ts'
 import type { JsonKey } from '../key-browser.ts'
 import type { Overview } from '../overview.ts'
 import { RequestError } from './api.ts'
-import { keyText } from './bytes.ts'
+import { keyText } from '../byte-text.ts'
 import { latency, list, number, UNKNOWN } from './format.ts'
 import { failureNotice } from './sign-in.ts'
 

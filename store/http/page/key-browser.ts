@@ -16,7 +16,7 @@ import {
   percentEncoded,
   type ValueFormat,
   valueText
-} from './bytes.ts'
+} from '../byte-text.ts'
 import { binarySize, count, duration, number, timeOfDay, UNKNOWN } from './format.ts'
 import { failureNotice } from './sign-in.ts'
 

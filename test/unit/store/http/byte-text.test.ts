@@ -1,8 +1,8 @@
 /** How the key browser shows keys and values. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { jsonKey } from '../../../../../store/http/key-browser.ts'
-import { bytesOfKey, formatOf, keyText, parseKey, valueText } from '../../../../../store/http/page/bytes.ts'
+import { jsonKey } from '../../../../store/http/key-browser.ts'
+import { bytesOfKey, formatOf, keyText, parseKey, valueText } from '../../../../store/http/byte-text.ts'
 
 const anyKey = fc.oneof(
   fc.uint8Array(),

@@ -1,9 +1,9 @@
 /**
- * Converts keys and values, which are arbitrary bytes, to and from text that is safe to show.
+ * Converts keys and values, which are arbitrary bytes, to and from text that is safe to show in the dashboard.
  *
- * Pure.
+ * Pure. This module runs in the browser.
  */
-import type { JsonKey } from '../key-browser.ts'
+import type { JsonKey } from './key-browser.ts'
 
 export type ValueFormat = 'text' | 'json' | 'hex'
 
