@@ -22,6 +22,7 @@ export {
   type Violation
 } from './placement.ts'
 export { type Move, plan, type Plan } from './plan.ts'
+export { nextWithReplicas } from './resize.ts'
 export { Sharder, type SharderComponents, type SharderOptions } from './sharder.ts'
 export { DEPARTED_STORES_MAX, isActive, type StoreRecord, WEIGHT_MAX } from './stores.ts'
 export { identify, strategyOf } from './strategy-trial.ts'

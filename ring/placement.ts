@@ -19,7 +19,7 @@ import { checkPartitionCount, type PartitionIndex } from './partition.ts'
 /** The maximum number of replicas per partition. */
 export const REPLICAS_MAX = 16
 
-/** The dimensions of a placement, which are fixed for the life of a cluster. */
+/** The dimensions of a cluster's first placement. */
 export interface PlacementOptions {
   /**
    * The number of partitions, a power of two from 1 to 65,536. It is fixed when the cluster is bootstrapped. More
@@ -29,6 +29,7 @@ export interface PlacementOptions {
   readonly partitions?: number | undefined
   /**
    * The number of replicas per partition, from 1 to 16. A partition survives the loss of fewer than half of them.
+   * `nextWithReplicas` changes it later.
    * @default 3
    */
   readonly replicas?: number | undefined

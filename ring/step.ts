@@ -159,7 +159,7 @@ export function finishStep(step: Step, order: Order): PlacementTable {
 }
 
 /** Collects former holders per partition, most recent first, up to FORMER_HOLDERS_MAX. */
-class FormerBuilder {
+export class FormerBuilder {
   readonly #offsets: Uint32Array
   readonly #slots: number[] = []
   readonly #lostEpochs: number[] = []

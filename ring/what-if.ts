@@ -11,6 +11,7 @@ import { foldPlacement, type FoldState } from './fold-placement.ts'
 import type { PartitionIndex } from './partition.ts'
 import type { Placement, PlacementStrategy, RosterEntry } from './placement.ts'
 import { plan, type Plan } from './plan.ts'
+import { nextWithReplicas } from './resize.ts'
 
 /** A hypothetical cluster change, for {@link whatIf}. */
 export interface Change {
@@ -22,6 +23,8 @@ export interface Change {
   readonly drain?: readonly StoreId[] | undefined
   /** New weights for remaining stores. */
   readonly weights?: ReadonlyMap<StoreId, number> | undefined
+  /** A new number of replicas per partition. */
+  readonly replicas?: number | undefined
 }
 
 /** Options of {@link whatIf}. */
@@ -84,7 +87,7 @@ export function whatIf<S extends Placement>(
 export function whatIf<S extends Placement>(placement: S, change: Change, options: WhatIfOptions<S> = {}): WhatIf<S> {
   const { names, number } = optionChecks
   checkPlacement(placement, 'placement')
-  names(change ?? null, ['join', 'remove', 'drain', 'weights'], 'change')
+  names(change ?? null, ['join', 'remove', 'drain', 'weights', 'replicas'], 'change')
   names(options, ['strategy', 'partitionBytes'])
   if (options.strategy != null) checkStrategy(options.strategy, 'strategy')
   // Without a strategy, the overloads guarantee that the placement comes from the default strategy.
@@ -93,10 +96,12 @@ export function whatIf<S extends Placement>(placement: S, change: Change, option
   const bytesOf = (partition: PartitionIndex): number =>
     number(typeof partitionBytes === 'function' ? partitionBytes(partition) : partitionBytes, 'partitionBytes', 0)
   const removed = new Set(elementsOf(change.remove, 'remove'))
-  const after = strategy.next(placement, {
-    epoch: placement.epoch + 1,
-    members: rosterAfter(placement, change, removed)
-  })
+  const roster = { epoch: placement.epoch + 1, members: rosterAfter(placement, change, removed) }
+  // `nextWithReplicas` rejects a placement that is not a table.
+  const after =
+    change.replicas === undefined
+      ? strategy.next(placement, roster)
+      : (nextWithReplicas(strategy as never, placement as never, roster, change.replicas) as Placement as S)
   const planned = plan(placement, after)
 
   let fewestLiveReplicas = Infinity

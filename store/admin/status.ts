@@ -118,6 +118,8 @@ export interface NodeStatus {
   readonly dead: readonly MissingStore[]
   /** A hash of the placement. All nodes in one epoch have the same digest. */
   readonly placementDigest: string
+  /** The configured number of replicas of each partition; 0 until the node has joined. */
+  readonly replicationFactor: number
   /** Partition counts, as seen by this node. */
   readonly partitions: {
     /** The number of partitions in the cluster. */

@@ -36,6 +36,7 @@ import { parseTarget } from './connection.ts'
 import { nextStep } from './advice.ts'
 import { planCommand } from './commands/plan.ts'
 import { countCommand, scanCommand, watchCommand } from './commands/range.ts'
+import { replicasCommand } from './commands/replicas.ts'
 import { runCommand } from './commands/run.ts'
 import { forceCommand } from './commands/force.ts'
 import { startCommand } from './commands/start.ts'
@@ -57,6 +58,7 @@ export const COMMANDS: readonly CliCommand[] = [
   upgradeCommand,
   forceCommand,
   updateCommand,
+  replicasCommand,
   getCommand,
   putCommand,
   delCommand,

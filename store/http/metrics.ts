@@ -70,6 +70,12 @@ const FAMILIES: readonly Family[] = [
     read: (_status, { ready }) => one(Number(ready))
   },
   {
+    name: 'coterie_replication_factor',
+    type: 'gauge',
+    help: 'Configured number of replicas of each partition, or 0 before the node has joined.',
+    read: status => one(status.replicationFactor)
+  },
+  {
     name: 'coterie_slow',
     type: 'gauge',
     help: '1 if the node is much slower than its peers and is avoiding leadership, otherwise 0.',

@@ -12,15 +12,13 @@ export interface IgnoredOption {
   readonly message: string
 }
 
-const NEW_CLUSTER = 'to change it, export the data and import it into a new cluster'
-
 const FIXED: readonly (readonly [name: keyof StoreSettings, advice: string])[] = Object.freeze([
-  ['replicas', NEW_CLUSTER],
-  ['partitions', NEW_CLUSTER],
+  ['replicas', 'to change it, run coterie replicas'],
+  ['partitions', 'to change it, export the data and import it into a new cluster'],
   ['expect', 'it is not needed to join']
 ])
 
-/** Options that differ from the settings that were fixed when the cluster was bootstrapped. */
+/** Options that differ from the cluster's settings. They apply only when a cluster is bootstrapped. */
 export function ignoredSettings(
   options: Pick<ResolvedNodeOptions, keyof StoreSettings>,
   settings: StoreSettings
@@ -28,7 +26,7 @@ export function ignoredSettings(
   return FIXED.filter(([name]) => options[name] !== undefined && options[name] !== settings[name]).map(
     ([option, advice]) => ({
       option,
-      message: `the option ${option} ${options[option]} is ignored: the cluster was bootstrapped with ${option} ${settings[option]}; ${advice}`
+      message: `the option ${option} ${options[option]} is ignored: the cluster ${option === 'replicas' ? 'has' : 'was bootstrapped with'} ${option} ${settings[option]}; ${advice}`
     })
   )
 }

@@ -48,6 +48,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     missing: running?.placement.missingStores() ?? [],
     dead: running?.placement.deadStores() ?? [],
     placementDigest: placement?.digest ?? '',
+    replicationFactor: view?.state.replicas ?? 0,
     partitions: partitionCounts(placement, host?.replicas ?? new Map(), host?.deletions ?? 0),
     ...(view === undefined || drain === undefined ? {} : { drain: drain.status() }),
     ...(leaving?.status === undefined ? {} : { leaving: leaving.status }),

@@ -75,7 +75,8 @@ export interface NodeOptions extends AccessOptions {
    */
   readonly partitions?: number | undefined
   /**
-   * The number of replicas of each partition, from 1 to 16. It is fixed when the cluster is bootstrapped.
+   * The number of replicas of each partition, from 1 to 16. It applies only when the cluster is bootstrapped. To
+   * change it later, call `node.configure()` or run `coterie replicas`.
    * @default 3
    */
   readonly replicas?: number | undefined
@@ -402,12 +403,10 @@ export function membershipOptions(
   // A directory that already belongs to a cluster rejoins that cluster. `found` applies only to the first start.
   const isRejoining = identity.clusterId !== undefined
   const isBootstrapping = found && !isRejoining
-  const explicit = {
-    ...(partitions === undefined ? {} : { partitions }),
-    ...(replicas === undefined ? {} : { replicas })
-  }
-  // Rule R1: the cluster compares these settings, and refuses a node that would place partitions differently.
-  const defaults = { partitions: 1024, replicas: 3, expect: expect ?? 1 }
+  const explicit = partitions === undefined ? {} : { partitions }
+  // Rule R1: the cluster compares these settings, and refuses a node that would place partitions differently. The
+  // number of replicas can change later, so a node that joins does not state it.
+  const defaults = { partitions: 1024, replicas: replicas ?? 3, expect: expect ?? 1 }
   const settings = { placement: facts.placement, ...(isBootstrapping ? defaults : {}), ...explicit }
   const withoutSelf = (addresses: readonly Address[]): Address[] =>
     [...new Set(addresses)].filter(address => address !== facts.address)

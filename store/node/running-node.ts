@@ -27,8 +27,9 @@ import { LeaveController } from '../admin/leave.ts'
 import { ProgressReporter } from '../admin/rebalance-progress.ts'
 import { nodeExplanation, type NodeStatus } from '../admin/status.ts'
 import type { Commands } from '../commands/command.ts'
+import { StoreError } from '../errors.ts'
 import { PartitionHost } from '../partitions/host.ts'
-import { type AgreedState, placementIdOf, restrictToLevels } from '../protocol/agreed-state.ts'
+import { type AgreedState, type AgreedStateFold, placementIdOf, restrictToLevels, tryReplicas } from '../protocol/agreed-state.ts'
 import { CHANGE_TAG, type ClusterChange } from '../protocol/cluster-change.ts'
 import { keyLimitTags } from '../protocol/key-limit.ts'
 import { type LevelRange, levelTags, RECORDED_LEVEL_TAG } from '../protocol/levels.ts'
@@ -212,7 +213,17 @@ export class RunningNode {
   /** See `StoreNode.configure`. */
   async configure(change: ClusterChange): Promise<void> {
     const { membership } = this
+    if (change.kind === 'replicas') this.#checkReplicas(change.replicas)
     await configureCluster(membership, change, tag => ServiceTags.of(membership).set(CHANGE_TAG, tag))
+  }
+
+  /** @throws {StoreError} STORE_CHANGE_REFUSED if the placement plugin cannot place that many replicas */
+  #checkReplicas(replicas: number): void {
+    const { strategy } = this.#components.plugins.fold as Partial<AgreedStateFold>
+    const { state, configuration } = this.membership
+    if (strategy === undefined || state.placement === undefined) return
+    const result = tryReplicas(strategy, state.placement, configuration, replicas)
+    if (typeof result === 'string') throw new StoreError('STORE_CHANGE_REFUSED', result)
   }
 
   /** Stops the `progress` events and the periodic log message of a cluster that is still forming. */

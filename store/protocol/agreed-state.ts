@@ -17,6 +17,7 @@ import {
   encodeTable,
   foldPlacement,
   identify,
+  nextWithReplicas,
   type PartitionIndex,
   type PlacementStrategy,
   PlacementTable
@@ -30,7 +31,7 @@ import { keyLimitOf } from './key-limit.ts'
 import { activateLevel, initialLevel, levelMismatch, type LevelRange, levelsOf } from './levels.ts'
 import { FORMAT_VERSIONS } from './versions.ts'
 
-/** The store settings of a cluster. They are fixed at bootstrap. */
+/** The store settings of a cluster. They are set at bootstrap, and only `replicas` can change later. */
 export interface StoreSettings {
   /** Q: number of partitions, a power of two. */
   readonly partitions: number
@@ -80,6 +81,11 @@ interface FullState extends AgreedState {
 export interface AgreedStateFold extends Fold<AgreedState> {
   /** Identifies the placement strategy. It is a setting of the cluster. */
   readonly placementId: string
+  /**
+   * The placement strategy.
+   * @internal
+   */
+  readonly strategy?: PlacementStrategy<PlacementTable>
 }
 
 const VERSION = FORMAT_VERSIONS.agreedState
@@ -106,7 +112,7 @@ function stateOf(
     abandoned,
     forced,
     partitions: settings.partitions,
-    replicas: settings.replicas,
+    replicas: placement?.replicas ?? settings.replicas,
     expect: settings.expect,
     genesis,
     placement,
@@ -183,6 +189,38 @@ function genesis(
   return stateOf(settings, first, first, keyBytesMax, NO_FORCES, controls)
 }
 
+/**
+ * Computes the next placement, with the number of replicas in `controls`. If a custom strategy cannot place that many,
+ * the number stays as it is, because an error here would stop every node.
+ */
+function nextPlacement(
+  strategy: PlacementStrategy<PlacementTable>,
+  previous: PlacementTable,
+  configuration: Configuration,
+  controls: Controls
+): { readonly placement: PlacementTable; readonly controls: Controls } {
+  const { replicas = previous.replicas } = controls
+  if (replicas === previous.replicas) return { placement: strategy.next(previous, configuration), controls }
+  const resized = tryReplicas(strategy, previous, configuration, replicas)
+  return typeof resized === 'string'
+    ? { placement: strategy.next(previous, configuration), controls: { ...controls, replicas: previous.replicas } }
+    : { placement: resized, controls }
+}
+
+/** Returns the next placement with another number of replicas, or the reason why the strategy cannot compute it. */
+export function tryReplicas(
+  strategy: PlacementStrategy<PlacementTable>,
+  previous: PlacementTable,
+  configuration: Configuration,
+  replicas: number
+): PlacementTable | string {
+  try {
+    return nextWithReplicas(strategy, previous, { ...configuration, epoch: previous.epoch + 1 }, replicas)
+  } catch (error) {
+    return `the placement plugin cannot place ${replicas} replicas: ${error instanceof Error ? error.message : String(error)}`
+  }
+}
+
 /** Maximum number of configurations whose states a fold remembers. */
 const CACHED_STATES_MAX = 4
 
@@ -210,6 +248,7 @@ export function createAgreedStateFold(strategy: PlacementStrategy<PlacementTable
   }
   return {
     placementId,
+    strategy,
     initial: configuration => cached(configuration, () => genesis(strategy, settingsOf(configuration), configuration)),
     next: (state, configuration) =>
       cached(configuration, () => {
@@ -219,7 +258,8 @@ export function createAgreedStateFold(strategy: PlacementStrategy<PlacementTable
         const keyBytesMax = Math.min(before.keyBytesMax, keyLimitOf(configuration.members))
         const forces = applyForceOrder({ ...before, placement }, configuration)
         const controls = activateLevel(nextControls(before, configuration), configuration.members)
-        return stateOf(before, before.genesis, strategy.next(placement, configuration), keyBytesMax, forces, controls)
+        const next = nextPlacement(strategy, placement, configuration, controls)
+        return stateOf(before, before.genesis, next.placement, keyBytesMax, forces, next.controls)
       }),
     // Rule R3: a store whose directory was copied, or restored from an older state, starts with an incarnation that the
     // cluster has already seen.

@@ -14,7 +14,7 @@
  */
 import { wire } from '../../membership/base/index.ts'
 import type { Configuration } from '../../membership/model/index.ts'
-import type { PlacementTable } from '../../ring/index.ts'
+import { type PlacementTable, REPLICAS_MAX } from '../../ring/index.ts'
 import { RESERVED_TAGS } from './force-order.ts'
 import { FIRST_LEVEL, orderLevel } from './levels.ts'
 
@@ -25,11 +25,14 @@ export const CHANGE_TAG = `${RESERVED_TAGS}change`
 const REVOKED_MAX = 1024
 
 const tokenName = wire.text(64, 1)
+const replicaCount = wire.integer(1, REPLICAS_MAX)
 
 /** The wire form of a change. */
 export const ClusterChange = wire.union({
   /** Raises the cluster's level. `node.upgrade()` chooses the level, and waits until it is in effect. */
   upgrade: wire.object({ level: wire.integer(FIRST_LEVEL) }),
+  /** Sets the number of replicas of each partition, from 1 to 16. One rebalance follows. */
+  replicas: wire.object({ replicas: replicaCount }),
   /** Refuses all tokens with this name. */
   revoke: wire.object({ name: tokenName }),
   /** Accepts tokens with this name again. */
@@ -46,6 +49,8 @@ export const Controls = wire.object({
   level: wire.integer(FIRST_LEVEL),
   /** The level that an operator has ordered, until every member has recorded it. */
   nextLevel: wire.optional(wire.integer(FIRST_LEVEL)),
+  /** The number of replicas of each partition. Absent if it has not been changed since the bootstrap. */
+  replicas: wire.optional(replicaCount),
   /** The names of revoked tokens, sorted. */
   revoked: wire.list(tokenName, REVOKED_MAX)
 })
@@ -73,6 +78,8 @@ export function controlsAfter(
   switch (change.kind) {
     case 'upgrade':
       return orderLevel(controls, change.level, configuration.members)
+    case 'replicas':
+      return change.replicas === state.placement?.replicas ? controls : { ...controls, replicas: change.replicas }
     case 'revoke':
       if (controls.revoked.includes(change.name)) return controls
       if (controls.revoked.length === REVOKED_MAX) return `${REVOKED_MAX} names are revoked already: rotate the secret`

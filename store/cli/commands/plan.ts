@@ -1,5 +1,5 @@
 /**
- * `coterie plan`: estimates how much data a membership change would move and whether the nodes have room for it.
+ * `coterie plan`: estimates how much data a change of the cluster would move and whether the nodes have room for it.
  *
  * The estimate is computed locally from the current placement and node status. The cluster is not modified.
  */
@@ -16,6 +16,7 @@ import { fetchStatuses, parseTarget, type ClusterTarget, withClient } from '../c
 import { SPACE_HEAD, spaceCells } from '../space-columns.ts'
 import { table } from '../table.ts'
 import { jsonLine } from '../text.ts'
+import { parseReplicas, shortageWarning } from './replicas.ts'
 
 /** Upper limit for `--join`. */
 const JOIN_MAX = 10_000
@@ -80,7 +81,7 @@ async function fetchSpace({ addresses }: ClusterView, target: ClusterTarget): Pr
 export const planCommand: CliCommand = {
   name: 'plan',
   usage: '',
-  summary: 'preview how much data a membership change would move',
+  summary: 'preview how much data a change of nodes or replicas would move',
   positionals: [0, 0],
   options: {
     ...CLIENT_OPTIONS,
@@ -103,21 +104,24 @@ export const planCommand: CliCommand = {
       multiple: true,
       value: 'node',
       help: 'assume that this node (address or store ID) is drained; repeatable'
-    }
+    },
+    replicas: { type: 'string', value: 'n', help: 'change the number of replicas of each partition to n' }
   },
-  examples: ['coterie plan --join 2', 'coterie plan --drain 127.0.0.1:7001'],
+  examples: ['coterie plan --join 2', 'coterie plan --drain 127.0.0.1:7001', 'coterie plan --replicas 5'],
   async run(given, terminal) {
     const join = joiners(given)
-    if (join.length + given.texts('remove').length + given.texts('drain').length === 0) {
+    const wanted = given.text('replicas')
+    const replicas = wanted === undefined ? undefined : parseReplicas('--replicas', wanted)
+    if (replicas === undefined && join.length + given.texts('remove').length + given.texts('drain').length === 0) {
       throw new UsageError(
-        'expected: --join, --remove or --drain',
+        'expected: --join, --remove, --drain or --replicas',
         'describe the change: coterie plan --join 2, or coterie plan --drain host:port'
       )
     }
     const view = await withClient(parseTarget(given), async client => client.view!)
     const { placement } = decodeAgreedState(view.state)
     if (placement === undefined) throw new StoreError('NOT_READY', 'no partitions are assigned yet')
-    const change = { join, remove: storesOf(given, 'remove', view), drain: storesOf(given, 'drain', view) }
+    const change = { join, remove: storesOf(given, 'remove', view), drain: storesOf(given, 'drain', view), replicas }
     const strategy = strategyOf(placement)
     if (strategy === undefined) {
       throw withAdvice(
@@ -128,14 +132,14 @@ export const planCommand: CliCommand = {
         'call whatIf from coterie/ring in a program that includes this strategy'
       )
     }
-    const { plan, load, fewestLiveReplicas, withoutMajority } = whatIf(placement, change, { strategy })
+    const { after: next, plan, load, fewestLiveReplicas, withoutMajority } = whatIf(placement, change, { strategy })
     const nodes = await fetchSpace(view, parseTarget(given))
     const { bytes, incomingBytes, shortages } = forecastSpace(plan.moves, nodes)
-    const stores = load.map(({ store, replicas, leaders }) => ({
+    const stores = load.map(({ store, replicas: after, leaders }) => ({
       storeId: store,
       address: view.addresses[store] ?? null,
       before: placement.partitionsOf(store).length,
-      after: replicas,
+      after,
       leaders,
       space: nodes.find(({ storeId }) => storeId === store)?.space ?? null,
       incomingBytes: bytes === undefined ? null : (incomingBytes.get(store) ?? 0)
@@ -145,6 +149,7 @@ export const planCommand: CliCommand = {
       moves: plan.moves.length,
       lowerBound: plan.lowerBound,
       leaderChanges: plan.leaderChanges,
+      replicas: next.replicas,
       fewestLiveReplicas
     }
     if (given.flag('json')) {
@@ -164,6 +169,14 @@ export const planCommand: CliCommand = {
     terminal.out(
       `during the change every partition keeps at least ${count(fewestLiveReplicas, 'live replica')}, and ${safety}`
     )
+    if (replicas !== undefined) {
+      const survives = count((replicas - 1) >> 1, 'node')
+      terminal.out(
+        `partitions would have ${count(replicas, 'replica')} instead of ${placement.replicas}, enough to survive the loss of ${survives}`
+      )
+      const warning = shortageWarning(next)
+      if (warning !== undefined) terminal.out(warning)
+    }
     if (bytes !== undefined) terminal.out(`about ${binarySize(bytes)} of live data would move`)
     for (const { storeId, neededBytes, roomBytes } of shortages) {
       terminal.out(

@@ -247,7 +247,7 @@ export const startCommand: CliCommand = {
     replicas: {
       type: 'string',
       value: 'n',
-      help: 'replication factor: the number of nodes that store each key; fixed when the cluster is created (default 3)'
+      help: 'replication factor: the number of nodes that store each key in a new cluster; change it later with coterie replicas (default 3)'
     },
     zone: {
       type: 'string',

@@ -2,12 +2,18 @@
  * The conformance suite for `PlacementStrategy` plugins.
  *
  * Replication relies on every rule here: placement is deterministic, its encoding is complete and canonical, replica
- * groups never shrink, a slot keeps its epoch, and former holders, ordering and errors runScenario the interface.
+ * groups shrink only on request, a slot keeps its epoch, and former holders, ordering and errors follow the interface.
  *
  * Pure.
  */
 import { SeededRandom } from '../../../membership/environment/index.ts'
-import type { Placement, PlacementStrategy, RosterEntry } from '../../../ring/index.ts'
+import {
+  nextWithReplicas,
+  type Placement,
+  type PlacementStrategy,
+  PlacementTable,
+  type RosterEntry
+} from '../../../ring/index.ts'
 import { type Check, runChecks } from './check.ts'
 import { expect, expectError } from './expect.ts'
 import { entry, flat, partitionIndexes, racks, roster } from './rosters.ts'
@@ -61,7 +67,7 @@ export function violationsOfStep(before: Placement, after: Placement): string[] 
     const check = (holds: boolean, text: string): void => {
       if (!holds) faults.push(`partition ${partition}, held by ${old.join()} and then by ${seats.join()}: ${text}`)
     }
-    check(seats.length >= old.length, 'the group shrank')
+    check(seats.length >= Math.min(old.length, after.replicas), 'the group shrank')
     for (const [index, store] of seats.entries()) {
       const held = old.indexOf(store)
       check(
@@ -119,6 +125,30 @@ export const PLACEMENT_CHECKS: readonly Check<Strategy>[] = [
         if (before !== undefined)
           expect(violationsOfStep(before, after).slice(0, 3), `violations in epoch ${after.epoch}`).toEqual([])
       })
+    }
+  },
+  {
+    name: 'the number of replicas can rise and fall, even beyond the number of stores',
+    run: strategy => {
+      const last = runScenario(strategy)
+      // Only a table can be resized, and a node accepts no other kind of placement.
+      if (!(last instanceof PlacementTable)) return
+      const members = SCENARIO.at(-1)!
+      let before = last
+      for (const replicas of [5, 2, members.length + 1, 3, 1, 3]) {
+        const configuration = roster(before.epoch + 1, members)
+        const after = nextWithReplicas(strategy as PlacementStrategy<PlacementTable>, before, configuration, replicas)
+        const step = `going from ${before.replicas} to ${replicas} replicas`
+        expect(violationsOfStep(before, after).slice(0, 3), `violations when ${step}`).toEqual([])
+        for (const partition of partitionIndexes(after))
+          expect(after.seats(partition).length, `stores of partition ${partition} after ${step}`).toBe(
+            Math.min(replicas, members.length)
+          )
+        expect(strategy.decode(strategy.encode(after)).digest, `digest of the decoded state after ${step}`).toBe(
+          after.digest
+        )
+        before = after
+      }
     }
   },
   {

@@ -183,6 +183,7 @@ export class StoreCluster {
     node.on('view-change', change => {
       try {
         this.#views.saw(change)
+        this.oracle.replicasByEpoch.set(change.configuration.epoch, change.state.replicas)
       } catch (error) {
         // Fail the simulation directly, or the node would treat this as a listener's error.
         this.#failures.push(error as Error)

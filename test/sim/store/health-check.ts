@@ -62,7 +62,7 @@ export function checkHealth(cluster: StoreCluster): Health | undefined {
   const {
     oracle,
     simulation,
-    options: { partitions, replicas = 3 }
+    options: { partitions }
   } = cluster
   const nodes = new Map<StoreId, StoreNode>(running(cluster).map(node => [node.storeId, node]))
   const members = [...nodes.values()]
@@ -81,7 +81,7 @@ export function checkHealth(cluster: StoreCluster): Health | undefined {
     })
     const majority = majorityOf(group.members.length)
     const has = `partition ${partition} has ${holders.length} running replicas`
-    if (health.state === 'healthy' && holders.length < replicas) fail(has)
+    if (health.state === 'healthy' && holders.length < health.partitions.replicas) fail(has)
     // The leader that committed a new group may have stopped before any other store learned of it.
     if (generation < group.generation) {
       if (health.state === 'healthy') fail(`partition ${partition} has a later group`)

@@ -43,6 +43,8 @@ export class StoreOracle {
   leasedReads = 0
   /** By partition, the surviving stores of a forced recovery. The test declares them in advance. */
   readonly givenUp = new Map<number, { readonly others: readonly StoreId[] }>()
+  /** The configured number of replicas in each epoch. */
+  readonly replicasByEpoch = new Map<number, number>()
   /** Number of committed entries lost to forced recoveries or total power losses. */
   lost = 0
 
@@ -197,6 +199,12 @@ export class StoreOracle {
     )
   }
 
+  /** The lowest number of replicas that was configured from the epoch of one group to the epoch of the next. */
+  #fewestReplicas(before: Group, after: Group): number {
+    const counts = [...this.replicasByEpoch].filter(([epoch]) => epoch >= before.epoch && epoch <= after.epoch)
+    return Math.min(...counts.map(([, replicas]) => replicas))
+  }
+
   #checkGroup(partition: number, memory: PartitionMemory, group: Group): void {
     memory.comparedGroups.add(group)
     const known = memory.chain[group.generation]
@@ -211,7 +219,10 @@ export class StoreOracle {
       return
     }
     const before = memory.chain[group.generation - 1]
-    if (before !== undefined && before.members.length > group.members.length) {
+    if (
+      before !== undefined &&
+      group.members.length < Math.min(before.members.length, this.#fewestReplicas(before, group))
+    ) {
       throw new Error(`invariant 32: generation ${group.generation} has fewer members than the one before`)
     }
     const holders =

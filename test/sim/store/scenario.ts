@@ -80,6 +80,15 @@ function sizeOf(seed: number): number {
   return seed % 20 === 7 ? SIZE_LARGE + ((Math.floor(seed / 20) * 7) % 19) : 3 + (seed % 5)
 }
 
+/** Additions to a run, for tests of features that must work under the same faults. */
+export interface ScenarioExtras {
+  readonly replication?: StoreCluster['options']['replication']
+  /** Called before each fault. */
+  readonly beforeFault?: (cluster: StoreCluster) => void
+  /** Called once the faults have healed and the cluster is at rest, before the final checks. */
+  readonly atRest?: (cluster: StoreCluster) => Promise<void>
+}
+
 class Scenario {
   readonly cluster: StoreCluster
   readonly seed: number
@@ -87,7 +96,10 @@ class Scenario {
   /** Session and stale reads that were checked. */
   #localReads = 0
 
-  constructor(seed: number, durability: Durability) {
+  readonly #extras: ScenarioExtras
+
+  constructor(seed: number, durability: Durability, extras: ScenarioExtras) {
+    this.#extras = extras
     this.seed = seed
     const size = sizeOf(seed)
     // Small limits, so that compaction, windows and snapshot chunks all occur with little data.
@@ -121,7 +133,8 @@ class Scenario {
         logDiskBytes: [4000, 100_000, 16_000_000][Math.floor(seed / 7) % 3]!,
         // Some leases are long enough that every fault happens during one.
         leaseReadsMin: 1,
-        ...(seed % 4 === 1 ? {} : { leaseMs: 3000 })
+        ...(seed % 4 === 1 ? {} : { leaseMs: 3000 }),
+        ...extras.replication
       }
     })
     this.#faults = new StoreFaults(this.cluster)
@@ -199,6 +212,7 @@ class Scenario {
         random.between(...FAULT_PAUSE_MS) / (cluster.options.size < SIZE_LARGE ? 1 : LARGE_FAULTS)
       )
       checkHealth(cluster)
+      this.#extras.beforeFault?.(cluster)
       this.#faults.disturb()
       checkHealth(cluster)
     }
@@ -214,6 +228,7 @@ class Scenario {
     await simulation.run({ untilMs: simulation.nowMs + 120_000, until: () => victims.busy.size === 0, everyMs: 100 })
     await cluster.rest()
     if (victims.unexpected !== undefined) throw victims.unexpected
+    await this.#extras.atRest?.(cluster)
     await this.#restartAtRest(clients[0]!)
     const reads = await this.#readAll(clients[0]!)
     const check = checkHistory([...result.history, ...reads])
@@ -404,7 +419,8 @@ class Scenario {
 export async function runStoreScenario(
   seed: number,
   durationMs = 20_000,
-  durability: Durability = 'sync'
+  durability: Durability = 'sync',
+  extras: ScenarioExtras = {}
 ): Promise<ScenarioResult> {
-  return await new Scenario(seed, durability).run(durationMs)
+  return await new Scenario(seed, durability, extras).run(durationMs)
 }

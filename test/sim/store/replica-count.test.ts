@@ -1,0 +1,108 @@
+/** The number of replicas changes in a running cluster, with one view change and one minimal rebalance. */
+import { expect, test } from 'vitest'
+import { foldPlacement, type PlacementTable, type Roster } from '../../../ring/index.ts'
+import { StoreNode } from '../../../store/node/node.ts'
+import { createAgreedStateFold } from '../../../store/protocol/agreed-state.ts'
+import { CHANGE_TAG, encodeProposal } from '../../../store/protocol/cluster-change.ts'
+import { seedsToRun } from '../../effort.ts'
+import { StoreCluster } from './cluster.ts'
+import { expectHealthy } from './health-check.ts'
+import { runStoreScenario } from './scenario.ts'
+
+const PARTITIONS = 8
+const KEYS = Array.from({ length: 40 }, (_, index) => `key ${index}`)
+
+async function formed(size: number): Promise<StoreCluster> {
+  const cluster = new StoreCluster({ seed: 1, size, partitions: PARTITIONS, zones: 3 })
+  await cluster.form()
+  const client = cluster.client()
+  await cluster.simulation.settle(client.open())
+  await cluster.simulation.settle(Promise.all(KEYS.map(key => client.put(key, key))))
+  await cluster.rest()
+  return cluster
+}
+
+const statuses = (cluster: StoreCluster): ReturnType<StoreNode['status']>[] =>
+  [...cluster.nodes.values()].map(node => node.status())
+const replicasHeld = (cluster: StoreCluster): number =>
+  statuses(cluster).reduce((sum, { partitions }) => sum + partitions.replicas, 0)
+
+async function setReplicas(cluster: StoreCluster, replicas: number): Promise<void> {
+  await cluster.simulation.settle(cluster.nodes.get(1)!.configure({ kind: 'replicas', replicas }))
+  await cluster.rest()
+}
+
+test('each change takes one view change, and copies only the replicas that are added', async () => {
+  const cluster = await formed(6)
+  let before = 3
+  for (const replicas of [5, 2, 1, 3, 3]) {
+    const { epoch } = statuses(cluster)[0]!
+    await setReplicas(cluster, replicas)
+    const pages = statuses(cluster).flatMap(({ rebalances }) => rebalances.filter(page => page.epoch > epoch))
+    const total = (name: 'planned' | 'done' | 'duplicates'): number => pages.reduce((sum, page) => sum + page[name], 0)
+    const added = PARTITIONS * Math.max(0, replicas - before)
+    expect([total('planned'), total('done'), total('duplicates')]).toEqual([added, added, 0])
+    for (const status of statuses(cluster)) {
+      expect(status).toMatchObject({ epoch: epoch + Number(replicas !== before), replicationFactor: replicas })
+      expect(status.partitions.underReplicated).toBe(0)
+    }
+    expect(replicasHeld(cluster)).toBe(PARTITIONS * replicas)
+    await cluster.compareData()
+    await expectHealthy(cluster)
+    before = replicas
+  }
+})
+
+test('the number may exceed the nodes, and survives restarts and joins whose options name any number', async () => {
+  const cluster = await formed(3)
+  await setReplicas(cluster, 5)
+  expect(replicasHeld(cluster)).toBe(PARTITIONS * 3)
+  expect(statuses(cluster).reduce((sum, { partitions }) => sum + partitions.underReplicated, 0)).toBe(PARTITIONS)
+  for (const index of [0, 1, 2]) cluster.crash(index)
+  for (const index of [0, 1, 2]) cluster.start(index, { replicas: 3, found: index === 0 })
+  await cluster.simulation.settle(Promise.all(cluster.starts.values()))
+  cluster.start(3, { replicas: 3 })
+  cluster.start(4, { replicas: 5 })
+  await cluster.simulation.settle(Promise.all(cluster.starts.values()))
+  await cluster.rest()
+  expect(replicasHeld(cluster)).toBe(PARTITIONS * 5)
+  await cluster.compareData()
+})
+
+test('a number that the placement plugin cannot place is refused, and stops no node', async () => {
+  const { simulation } = new StoreCluster({ seed: 1, size: 1, partitions: PARTITIONS })
+  const next = (previous: PlacementTable, roster: Roster): PlacementTable => {
+    if (previous.replicas !== 3) throw new Error('three or nothing')
+    return foldPlacement.next(previous, roster)
+  }
+  const listen = '10.9.0.1:7000'
+  const node = new StoreNode(
+    { environment: simulation.host(listen).environment, fold: createAgreedStateFold({ ...foldPlacement, next }) },
+    { directory: 'data', listen, found: true, partitions: PARTITIONS }
+  )
+  await simulation.settle(node.start())
+  const change = { kind: 'replicas', replicas: 2 } as const
+  await expect(simulation.settle(node.configure(change))).rejects.toMatchObject({ code: 'STORE_CHANGE_REFUSED' })
+  await expect(node.configure({ ...change, replicas: 17 })).rejects.toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
+  // The plugin may also fail only in the configuration that carries the proposal.
+  const { revision } = node.membership.state.controls
+  await simulation.settle(node.membership.update({ tags: { [CHANGE_TAG]: encodeProposal({ revision, change }) } }))
+  expect(node.membership.state).toMatchObject({ replicas: 3, controls: { revision: revision + 1, replicas: 3 } })
+})
+
+test.each(seedsToRun(2))('seed %i: changes under faults lose no write and repeat no transfer', async seed => {
+  await runStoreScenario(seed, 6000, 'sync', {
+    beforeFault: ({ nodes, simulation: { random } }) => {
+      // The faults assume that a partition survives the loss of one node. A crash may abort the change.
+      const change = { kind: 'replicas', replicas: 3 + random.below(3) } as const
+      random
+        .pick([...nodes.values()])
+        .configure(change)
+        .catch(() => {})
+    },
+    atRest: async cluster => {
+      await cluster.simulation.settle([...cluster.nodes.values()][0]!.configure({ kind: 'replicas', replicas: 3 }))
+      await cluster.rest()
+    }
+  })
+})
