@@ -9,7 +9,7 @@ export const LONG_FILES = [
   'test/sim/membership/{bootstrap,centralized,confirm,joins,loss,membership,outage,random-histories,restart,update}',
   'test/sim/service/{handover,member-service,ownership,service}',
   'test/sim/store/{batches,blackout,determinism,disks,drain,force,gap,grace,list-append,locks,power,relay,restart}',
-  'test/sim/store/{scans,seeds,space,strangers,transactions,upgrade*,watches}',
+  'test/sim/store/{replica-count,scans,scrub,seeds,space,strangers,transactions,upgrade*,watches}',
   'test/sim/store/{file-snapshots,lost-quorum}',
   'test/unit/bench/membership-bench',
   'test/unit/membership/dissemination/broadcaster-conformance',

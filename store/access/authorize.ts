@@ -86,6 +86,7 @@ export function authorize(grants: Grants, request: GuardedRequest): MissingPermi
     case 'update':
     case 'force':
     case 'leave':
+    case 'scrub':
     case 'configure':
       return grants.role('admin')
     case 'twoPhase':

@@ -39,6 +39,7 @@ import {
 } from './member-states.ts'
 import { unfinishedUpgrade } from './upgrade-findings.ts'
 import { findQuorumLoss, forceCommandLine, isRunning, quorumLossAdvice } from './quorum-loss.ts'
+import { scrubFindings } from './scrub-status.ts'
 
 export type { Finding } from './findings.ts'
 export { type KnownCluster, type NodeReport, partitionStatesOf } from './member-states.ts'
@@ -129,6 +130,7 @@ function assessFindings(
     ...conflicts,
     ...memberFindings,
     ...goneNodes(missing, statuses, members, placement),
+    ...scrubFindings(statuses),
     ...fullDisks(statuses),
     ...stuckLocks(statuses),
     ...slowNodes(statuses),

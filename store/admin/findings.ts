@@ -57,6 +57,10 @@ export interface Finding {
     | 'slow'
     /** Nodes are nearly out of disk space, and reject new data. */
     | 'disk-full'
+    /** Scrubbing has found damage that is not repaired yet. */
+    | 'damaged'
+    /** Damage on a node was repaired within the last day. */
+    | 'repaired'
     /** A transaction has held a lock for much longer than a commit takes. */
     | 'stuck-lock'
     /** There are too few nodes for the configured number of replicas. */

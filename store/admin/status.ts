@@ -18,6 +18,7 @@ import type { DiskSpace } from '../partitions/disk-monitor.ts'
 import type { RebalanceStats, RebalanceCounts } from '../partitions/rebalance-stats.ts'
 import type { LevelRange } from '../protocol/levels.ts'
 import type { DiskTimes } from '../storage/writer.ts'
+import type { ScrubStatus } from './scrub-status.ts'
 
 /** One node's share of one rebalance. */
 export interface RebalanceStatus extends RebalanceCounts {
@@ -172,6 +173,8 @@ export interface NodeStatus {
   readonly operations: OperationStatus
   /** The commits, conflicts and locks of transactions. */
   readonly transactions: TransactionStatus
+  /** The progress of scrubbing, and the damage that it has found. */
+  readonly scrub: ScrubStatus
   /** Approximate memory use, in bytes. */
   readonly memory: {
     /**

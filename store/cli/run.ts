@@ -27,6 +27,7 @@ import { delCommand } from './commands/delete.ts'
 import { configCommand } from './commands/config.ts'
 import { configuredArguments } from './options/configuration.ts'
 import { nodesInEnvironment } from './options/variables.ts'
+import { checkCommand } from './commands/check.ts'
 import { drainCommand } from './commands/drain.ts'
 import { explainCommand } from './commands/explain.ts'
 import { exportCommand } from './commands/export.ts'
@@ -59,6 +60,7 @@ export const COMMANDS: readonly CliCommand[] = [
   forceCommand,
   updateCommand,
   replicasCommand,
+  checkCommand,
   getCommand,
   putCommand,
   delCommand,

@@ -22,6 +22,7 @@ import { compareKeys } from '../protocol/key-range.ts'
 import { isPageOf, NOT_COVERED, type ScanSpec } from '../protocol/scan-messages.ts'
 import { RESERVE_WAIT_MS_MAX } from '../protocol/transaction-parts.ts'
 import type { Consistency } from './options.ts'
+import type { ScrubJob } from '../protocol/scrub-messages.ts'
 
 type WithoutHeader<Request> = Request extends unknown ? Omit<Request, 'request' | 'cluster' | 'expects'> : never
 export type SnapshotCallBody = WithoutHeader<SnapshotRequest>
@@ -62,6 +63,7 @@ export type CallPayload =
       readonly explain?: number
       readonly survey?: boolean
       readonly hotKeys?: boolean
+      readonly scrub?: ScrubJob
     }
 
 export type SuccessResponse = Exclude<NodeResponse, { kind: 'error' | 'view' | 'progress' }>
@@ -296,6 +298,7 @@ export class Call {
         if (leave !== undefined) return { kind: 'leave', request, cluster, leave }
         if (configure !== undefined) return { kind: 'configure', request, cluster, change: configure }
         if (explain !== undefined) return { kind: 'explain', request, cluster, epoch: explain }
+        if (payload.scrub !== undefined) return { kind: 'scrub', request, cluster, job: payload.scrub }
         if (payload.hotKeys === true) return { kind: 'hotKeys', request, cluster }
         return { kind: survey === true ? 'survey' : 'status', request, cluster }
       }

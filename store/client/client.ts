@@ -96,6 +96,7 @@ import {
   readOne,
   writeOne
 } from './requests.ts'
+import { type CheckReport, ClusterCheck, type ClusterCheckOptions } from './check.ts'
 import { Runner } from './runner.ts'
 import { countKeys } from './count.ts'
 import { ClientIterator, type IteratorOptions } from './iterator.ts'
@@ -262,6 +263,23 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
     if (this.status === 'opening') await this.whenOpen()
     const response = await this.#openRunner().perform({ kind: 'status', address, survey: true }, -1, 0, options)
     return response.kind === 'status' ? response.status : undefined
+  }
+
+  /**
+   * Verifies all data in the cluster now, as background scrubbing does over a day. Every node verifies its checksums,
+   * and the replicas of every partition are compared. Damage is repaired where that is safe, and the call waits for the
+   * repairs. Reads and writes continue meanwhile. It needs the `admin` permission.
+   * @returns the report. Damage does not make the call fail, so test `report.ok`.
+   * @throws {StoreError} NOT_READY if the cluster is still forming; STORE_NO_SEED; STORE_FORBIDDEN; STORE_ABORTED;
+   * STORE_CLOSED; STORE_INVALID_OPTIONS
+   */
+  async check(options: ClusterCheckOptions = {}): Promise<CheckReport> {
+    refuseUnknownNames(options, [...CALL_NAMES, 'onProgress'])
+    if (options.onProgress !== undefined)
+      optionChecks.callable(options.onProgress, 'onProgress', 'receives the progress')
+    const deadlineMs = callDeadlineMs(options, this.#options.deadlineMs)
+    const { clock, random } = this.#components
+    return await new ClusterCheck({ runner: this.#openRunner(), clock, random }, { ...options, deadlineMs }).run()
   }
 
   /**

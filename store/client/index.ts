@@ -2,6 +2,8 @@
 /// <reference types="node" preserve="true" />
 export { tlsFromFiles } from '../../membership/transport/client.ts'
 export { Client, type ClientOptions } from './client.ts'
+export type { CheckProgress, CheckReport, ClusterCheckOptions } from './check.ts'
+export type { Damage } from '../protocol/scrub-messages.ts'
 export { type ClientComponents } from './components.ts'
 export { connect, type ConnectOptions } from './connect.ts'
 export { CoterieLevel, type CoterieLevelOptions } from './level.ts'

@@ -139,6 +139,36 @@ const FAMILIES: readonly Family[] = [
     read: status => one(status.operationsInFlight)
   },
   {
+    name: 'coterie_scrub_partitions_total',
+    type: 'counter',
+    help: 'Comparisons of replicas that this node has completed as the leader.',
+    read: ({ scrub }) => one(scrub.partitionsChecked)
+  },
+  {
+    name: 'coterie_scrub_read_bytes_total',
+    type: 'counter',
+    help: 'Bytes that this node has read for scrubbing.',
+    read: ({ scrub }) => one(scrub.bytesRead)
+  },
+  {
+    name: 'coterie_scrub_damage_total',
+    type: 'counter',
+    help: 'Damage that this node has found in its files or in the partitions that it leads.',
+    read: ({ scrub }) => one(scrub.damageFound)
+  },
+  {
+    name: 'coterie_scrub_repairs_total',
+    type: 'counter',
+    help: 'Repairs of the replicas and files on this node.',
+    read: ({ scrub }) => one(scrub.repairs)
+  },
+  {
+    name: 'coterie_scrub_unrepaired',
+    type: 'gauge',
+    help: 'Damage that is known to this node and not repaired yet.',
+    read: ({ scrub }) => one(scrub.unrepaired)
+  },
+  {
     name: 'coterie_transaction_commits_total',
     type: 'counter',
     help: 'Transactions and atomic batches across partitions that this node has committed as their coordinator.',

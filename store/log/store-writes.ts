@@ -36,6 +36,8 @@ export interface DurableState {
    * Set if a power loss may have cost this store entries that it acknowledged (see ../replication/leader/candidacy.ts).
    */
   readonly mayLackEntries?: true
+  /** Set if scrubbing has found the live items to be wrong. The log is unaffected. */
+  readonly isDamaged?: true
 }
 
 export type StoreWrite =

@@ -9,6 +9,7 @@ import { StoreError } from '../errors.ts'
 import type { ClientRequest, LeaveMode, NodeChange } from '../protocol/client-messages.ts'
 import type { ClusterChange } from '../protocol/cluster-change.ts'
 import type { ForceOrder } from '../protocol/force-order.ts'
+import type { ScrubJob, ScrubJobStatus } from '../protocol/scrub-messages.ts'
 import type { ReplicaResponse } from '../replication/protocol/effects.ts'
 import type { Responder } from './responder.ts'
 
@@ -22,6 +23,7 @@ export interface AdminActions {
   /** Returns null if the node did not see that epoch, or no longer remembers it. */
   explain(epoch: number): NodeExplanation | null
   survey(): Survey
+  scrub(job: ScrubJob): ScrubJobStatus
   hotKeys(): HotKey[]
   drain(): Promise<void>
   undrain(): Promise<void>
@@ -54,9 +56,17 @@ export class AdminHandler {
   }
 
   survey({ request }: RequestOf<'survey'>, remote: Remote): void {
+    this.#report(request, remote, () => this.#actions.survey())
+  }
+
+  scrub({ request, job }: RequestOf<'scrub'>, remote: Remote): void {
+    this.#report(request, remote, () => this.#actions.scrub(job))
+  }
+
+  #report(request: number, remote: Remote, collect: () => unknown): void {
     let response: ReplicaResponse
     try {
-      response = { kind: 'status', status: this.#actions.survey() }
+      response = { kind: 'status', status: collect() }
     } catch (error) {
       response = this.#toResponse(error)
     }

@@ -112,6 +112,7 @@ export class ClientHandler {
       force: (request, remote, isShort) => {
         ;(request.force.recovery === undefined ? force : recover)(request, remote, isShort)
       },
+      scrub: this.#ifMember(admin.scrub.bind(admin)),
       configure: this.#ifMember(admin.configure.bind(admin)),
       leave: this.#ifMember(admin.leave.bind(admin))
     }

@@ -3,6 +3,7 @@ import { RELEASE_VERSION } from '../../membership/base/index.ts'
 import { type Clock, roleOf } from '../../membership/index.ts'
 import { OperationMeter } from '../admin/operation-meter.ts'
 import { NO_TRANSFERS } from '../admin/rebalance-progress.ts'
+import { NO_SCRUBBING } from '../admin/scrub-status.ts'
 import { type NodeStatus, rebalanceStatus } from '../admin/status.ts'
 import { RebalanceStats } from '../partitions/rebalance-stats.ts'
 import type { DataDirectory } from './data-directory.ts'
@@ -57,6 +58,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     operationsInFlight: clients?.data.inFlight ?? 0,
     operations: (clients?.data.meter ?? new OperationMeter()).status(clock.wallNow()),
     transactions: (clients?.data.transactions ?? new TransactionMeter()).status(host?.replicas ?? [], clock.now()),
+    scrub: running?.scrubber.status() ?? NO_SCRUBBING,
     memory: { logBytes: host?.logMemory.bytes ?? 0, logBytesMax, unwrittenBytes: host?.unwrittenBytes ?? 0 },
     ...(host === undefined ? {} : { disk: host.diskTimes }),
     space: { liveBytes: host?.liveBytes ?? 0, full: false, ...host?.space.disk },

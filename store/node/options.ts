@@ -206,6 +206,7 @@ export interface NodeOptions extends AccessOptions {
 /** The defaults of the node option `replication`. On a small machine, `startNode` lowers `logMemoryBytesMax`. */
 export const REPLICATION_DEFAULTS: PartitionHostOptions = Object.freeze({
   tickMs: 100,
+  scrubIntervalMs: 23 * 60 * 60 * 1000,
   logMemoryBytesMax: 16 * 1024 * 1024,
   transfersMax: 16,
   transferBytesPerSecondMax: 64 * 1024 * 1024,
@@ -240,6 +241,7 @@ const REPLICATION_RANGES: Partial<Record<keyof PartitionHostOptions, readonly [m
     leaseMs: [0, LEASE_MS_MAX],
     leaseDriftPercent: [0, 50],
     rereplicateAfterMs: [0, 2 ** 31],
+    scrubIntervalMs: [0, 2 ** 31 - 1],
     batchEntriesMax: [1, 10_000],
     batchBytesMax: [1, 2 * 1024 * 1024],
     chunkBytes: [1, 1024 * 1024],

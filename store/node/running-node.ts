@@ -29,10 +29,18 @@ import { nodeExplanation, type NodeStatus } from '../admin/status.ts'
 import type { Commands } from '../commands/command.ts'
 import { StoreError } from '../errors.ts'
 import { PartitionHost } from '../partitions/host.ts'
-import { type AgreedState, type AgreedStateFold, placementIdOf, restrictToLevels, tryReplicas } from '../protocol/agreed-state.ts'
+import {
+  type AgreedState,
+  type AgreedStateFold,
+  placementIdOf,
+  restrictToLevels,
+  tryReplicas
+} from '../protocol/agreed-state.ts'
 import { CHANGE_TAG, type ClusterChange } from '../protocol/cluster-change.ts'
 import { keyLimitTags } from '../protocol/key-limit.ts'
 import { type LevelRange, levelTags, RECORDED_LEVEL_TAG } from '../protocol/levels.ts'
+import { DAMAGED_TAG } from '../scrub/replacement.ts'
+import { Scrubber } from '../scrub/scrubber.ts'
 import type { AdminActions } from './admin-handler.ts'
 import { ClientHandler } from './client-handler.ts'
 import type { DataDirectory } from './data-directory.ts'
@@ -86,6 +94,7 @@ export class RunningNode {
   readonly forcing: Forcing
   readonly leaving: LeaveController
   readonly progress: ProgressReporter
+  readonly scrubber: Scrubber
   /** On the monotonic clock. */
   readonly startedAt: number
   readonly levelRecorder: LevelRecorder
@@ -171,6 +180,13 @@ export class RunningNode {
       owner.emit('progress', status)
     })
     this.#formation = new FormationNotice(environment)
+    const announceDamage = (): void => {
+      ServiceTags.of(membership).setLater(DAMAGED_TAG, 'files')
+    }
+    host.scrubListener = this.scrubber = new Scrubber(
+      { environment, host, engine: directory.engine, address: components.address, announceDamage, fail: owner.fail },
+      options.replication.scrubIntervalMs
+    )
   }
 
   /** Applies a view change. Returns the rebalance that it causes, if any. */
@@ -192,6 +208,7 @@ export class RunningNode {
     } else {
       this.#formation.stop()
       this.progress.start()
+      this.scrubber.changeView(configuration, state.partitions)
     }
     return rebalance
   }
@@ -236,14 +253,17 @@ export class RunningNode {
   fail(error: Error): void {
     this.clients.fail(error)
     this.stopReporting()
+    void this.scrubber.stop()
     void this.host.stop()
     void this.membership.close()
   }
 
   async stop(): Promise<void> {
     this.clients.stop()
+    const scrubbed = this.scrubber.stop()
     await this.membership.close()
     await this.host.stop()
+    await scrubbed
   }
 
   #createMembership(): Membership<AgreedState> {
@@ -277,6 +297,7 @@ export class RunningNode {
     const admin: AdminActions = {
       status: () => ({ ...owner.status(), inventory: summarizeReplicas(this.host.replicas) }),
       explain: epoch => nodeExplanation(this.membership, this.placement.formerMembers, environment.clock.now(), epoch),
+      scrub: job => this.scrubber.poll(job),
       survey: () => this.forcing.survey(),
       hotKeys: () => this.clients.data.hotKeys.hottest(environment.clock.wallNow()),
       drain: () => this.drain.start(),

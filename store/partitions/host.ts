@@ -6,7 +6,7 @@
  *
  * Owns the replicas, the disk writer and the channel to other stores.
  */
-import { ADVICE } from '../../membership/base/index.ts'
+import { ADVICE, whenAborted } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { type Address, type CancelTimer, type Environment, inMicrotask } from '../../membership/environment/index.ts'
 import { BodyBytes } from '../log/body-bytes.ts'
@@ -45,6 +45,7 @@ import { Ticker } from './ticker.ts'
 import { TransferSchedule, type TransferScheduleOptions } from './transfer-schedule.ts'
 import { TransferWaker } from './transfer-waker.ts'
 import type { TwoPhaseMessage } from '../protocol/client-messages.ts'
+import type { ScrubMessage } from '../protocol/scrub-messages.ts'
 
 export interface PartitionHostComponents {
   readonly environment: Pick<Environment, 'clock' | 'transport' | 'log' | 'random'>
@@ -85,6 +86,11 @@ export interface PartitionHostOptions
     EngineOptions {
   /** Milliseconds between ticks, at which replicas check their timeouts. */
   readonly tickMs: number
+  /**
+   * How often background scrubbing verifies all data, in milliseconds. 0 turns it off. Use the same value on all nodes.
+   * @default 82800000 (23 hours, so that each partition's turn falls at another time every day)
+   */
+  readonly scrubIntervalMs: number
   /**
    * The memory budget for the logs of all partitions on this node, in bytes. Evicted entries are read from disk when a
    * returning replica, a resuming watch or a late retry needs them. A larger budget saves these reads, but the process
@@ -128,7 +134,19 @@ const delaysClose = ({ isTransferringLeadership, leader }: Replica): boolean =>
 /** The verifier's read of a partition has this ticket plus the partition. No client request gets that far. */
 const VERIFIER_TICKETS = 2 ** 52
 
+/** The calls from the host to the node's scrubber. They must not call `apply` for the partition that caused them. */
+export interface ScrubListener {
+  onMessage(from: StoreId, message: ScrubMessage): void
+  onDamagedFollower(partition: number): void
+  onRebuilt(partition: number): void
+  onSegmentSalvaged(what: string): void
+  /** Returns the error with which the node stops. It says whether a damaged directory may be replaced. */
+  classifyFailure(error: StoreError): Error
+}
+
 export class PartitionHost {
+  /** Set before `start`. */
+  scrubListener: ScrubListener | undefined
   /** Decides which snapshots this node sends, and how fast. */
   readonly schedule: TransferSchedule
   /** Keeps this store and its peers from running out of disk space. */
@@ -227,6 +245,9 @@ export class PartitionHost {
       },
       onFreeSpace: (from, headroomBytes) => {
         this.space.peerReported(from, headroomBytes)
+      },
+      onScrub: (from, message) => {
+        if (!this.#stopped) this.scrubListener?.onMessage(from, message)
       },
       onDelay: (from, message) => {
         this.slow.receive(from, message)
@@ -355,6 +376,9 @@ export class PartitionHost {
     this.#components.engine.start({
       dropValues: ({ partition, dataId, seq }) => {
         this.replica(partition)?.dropValues(dataId, seq)
+      },
+      salvaged: what => {
+        this.scrubListener?.onSegmentSalvaged(what)
       },
       failed: error => {
         this.#fail('an operation on the disk failed', error)
@@ -536,6 +560,22 @@ export class PartitionHost {
     })
   }
 
+  sendScrub(to: StoreId, message: ScrubMessage): void {
+    if (!this.#stopped) this.#peers.sendScrub(to, message)
+  }
+
+  /** Resolves when everything handed to the disk so far is durable, or when `signal` is aborted. */
+  async sync(signal: AbortSignal): Promise<void> {
+    if (signal.aborted) return
+    let unlisten = (): void => {}
+    await new Promise<void>(resolve => {
+      unlisten = whenAborted(signal, resolve)
+      this.#writer.persist(0, [], resolve)
+      this.#schedule()
+    })
+    unlisten()
+  }
+
   /** Reads log entries from the disk. Entries that the log has dropped meanwhile are missing, or have no values. */
   readLog(...read: Parameters<DiskTasks['readLog']>): void {
     if (!this.#stopped) this.#diskTasks.readLog(...read)
@@ -596,6 +636,12 @@ export class PartitionHost {
         this.#components.call(effect.partition, effect.message, response => {
           this.apply(partition, { kind: 'called', token: effect.token, response })
         })
+        return
+      case 'compareReplicas':
+        this.scrubListener?.onDamagedFollower(partition)
+        return
+      case 'rebuilt':
+        this.scrubListener?.onRebuilt(partition)
         return
       case 'warn':
         log.warn({ partition, ...effect.fields }, effect.message)
@@ -729,7 +775,8 @@ export class PartitionHost {
     const code =
       cause instanceof StoreError ? cause.code : isCorruption(cause) ? 'STORE_DIRECTORY_DAMAGED' : 'STORE_FAILED'
     const reason = cause instanceof Error ? fatalDiskMessage(cause) : String(cause)
-    this.#components.failed(new StoreError(code, `${what}: ${reason}`, { cause }))
+    const error = new StoreError(code, `${what}: ${reason}`, { cause })
+    this.#components.failed(this.scrubListener?.classifyFailure(error) ?? error)
   }
 
   /** Stops serving immediately. Resolves when the disk is no longer in use. */

@@ -21,6 +21,7 @@ import { DelayMessage } from './delay-messages.ts'
 import { type PartitionMessage, type Packet, unpack } from './packets.ts'
 import { PeerOutbox } from './outbox.ts'
 import { rolledBackError, type WriteMarks } from './write-marks.ts'
+import { ScrubMessage } from '../protocol/scrub-messages.ts'
 
 export interface PeerChannelComponents {
   readonly environment: Pick<Environment, 'transport' | 'log'>
@@ -37,6 +38,7 @@ export interface PeerChannelComponents {
   /** Called when another node reports its free disk space (../replication/state/disk-quotas.ts). */
   readonly onFreeSpace: (from: StoreId, freeBytes: number) => void
   readonly onDelay: (from: StoreId, message: DelayMessage) => void
+  readonly onScrub: (from: StoreId, message: ScrubMessage) => void
 }
 
 const { named, natural, optional } = wire
@@ -59,6 +61,7 @@ export const Envelope = wire.object({
   closing: named('e', optional(natural(NUMBER_MAX))),
   /** The free space on the sender's disk. */
   freeBytes: named('r', optional(natural(NUMBER_MAX))),
+  scrub: named('u', optional(ScrubMessage)),
   delay: named('d', optional(DelayMessage))
 })
 type Envelope = wire.Infer<typeof Envelope>
@@ -162,12 +165,16 @@ export class PeerChannel {
     this.#sendNow(to, { delay: message })
   }
 
+  sendScrub(to: StoreId, message: ScrubMessage): void {
+    this.#sendNow(to, { scrub: message })
+  }
+
   /** Notifies another node that this process is about to close. Later messages to that node arrive after the notice. */
   sendClosing(to: StoreId, incarnation: number): void {
     this.#sendNow(to, { closing: incarnation })
   }
 
-  #sendNow(to: StoreId, content: Pick<Envelope, 'lease' | 'closing' | 'freeBytes' | 'delay' | 'rolledBack'>): void {
+  #sendNow(to: StoreId, content: Pick<Envelope, 'scrub' | 'lease' | 'closing' | 'freeBytes' | 'delay' | 'rolledBack'>): void {
     const address = this.#addresses.get(to)
     if (address === undefined) return
     const { self, marks } = this.#components
@@ -217,10 +224,10 @@ export class PeerChannel {
     let messages: readonly PartitionMessage[] = []
     try {
       received = envelopes.decode(raw)
-      const { cluster, to, packet, lease, closing, freeBytes, delay, rolledBack } = received
+      const { cluster, to, packet, scrub, lease, closing, freeBytes, delay, rolledBack } = received
       if (cluster !== this.#clusterId) throw new TypeError('the message is for another cluster')
       if (to !== this.#components.self) throw new TypeError('the message is for another store ID')
-      if ((lease ?? closing ?? freeBytes ?? delay ?? rolledBack) === undefined)
+      if ((scrub ?? lease ?? closing ?? freeBytes ?? delay ?? rolledBack) === undefined)
         messages = unpack(packet, this.#components.bodies, this.#partitions)
     } catch (error) {
       this.#components.environment.log.warn(
@@ -233,6 +240,7 @@ export class PeerChannel {
     if (received.lease !== undefined) this.#components.onLease(received.from, received.lease)
     if (received.closing !== undefined) this.#components.onClosing(received.from, received.closing)
     if (received.freeBytes !== undefined) this.#components.onFreeSpace(received.from, received.freeBytes)
+    if (received.scrub !== undefined) this.#components.onScrub(received.from, received.scrub)
     if (received.delay !== undefined) this.#components.onDelay(received.from, received.delay)
     for (const { partition, message } of messages) this.#components.onMessage(partition, received.from, message)
   }

@@ -24,6 +24,7 @@ import { FORMAT_VERSIONS } from './versions.ts'
 import { bound, Page, ScanSpec } from './scan-messages.ts'
 import { snapshotId, SnapshotResult, SnapshotStep } from './snapshot-messages.ts'
 import { WIRE_LIMITS } from './wire-limits.ts'
+import { ScrubJob } from './scrub-messages.ts'
 
 export const CLIENT_PROTOCOL_VERSION: number = FORMAT_VERSIONS.client
 
@@ -340,6 +341,8 @@ export const ClientRequest = union({
   survey: object(header),
   /** Requests the keys that the node has served most often (admin/hot-keys.ts). */
   hotKeys: object(inCluster),
+  /** Starts or polls a job of `coterie check`. */
+  scrub: object({ ...inCluster, job: ScrubJob }),
   /** Starts or stops moving all data off the node. The node responds once the cluster has agreed. */
   drain: object({ ...inCluster, drain: boolean }),
   /** Changes the node's metadata. Absent fields keep their values. The node responds once the cluster has agreed. */

@@ -27,9 +27,10 @@ export class FollowerReads {
 
   /** Returns false if this replica cannot serve the read. */
   request(request: ReadRequest): boolean {
-    const { data, isMember, hasBase, fenced } = this.#state
+    const { data, isMember, hasBase, fenced, isDamaged } = this.#state
     if (
       fenced ||
+      isDamaged ||
       request.after === undefined ||
       data?.readable !== true ||
       !isMember ||

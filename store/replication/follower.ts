@@ -20,6 +20,9 @@ import type { ReplicaHost } from './state/host.ts'
 import type { ReplicaState } from './state/replica-state.ts'
 import type { ReplicaSlot } from './transfer/replica-slot.ts'
 
+/** A damaged follower repeats its report after this many times `retryMs`. */
+const REPORT_RETRIES = 3
+
 export class Follower {
   readonly #state: ReplicaState
   readonly #disk: ReplicaDisk
@@ -30,6 +33,8 @@ export class Follower {
   mayBeBehind: boolean
   /** Since when committed entries have been waiting to be applied. */
   #unappliedSince = 0
+  /** The latest report of damage: the leader's ballot, and the time. */
+  #reported: { readonly ballot: Ballot; readonly at: number } | undefined
 
   constructor(state: ReplicaState, disk: ReplicaDisk, out: EffectQueue, host: ReplicaHost, slot: ReplicaSlot) {
     this.#state = state
@@ -125,6 +130,7 @@ export class Follower {
     const raised = compareBallots(ballot, state.promised) > 0
     if (raised) state.promise(ballot)
     this.#host.heardFromLeader()
+    if (state.isDamaged) this.#reportDamage(now)
     const { data, incarnation } = state
     if (data === undefined || !state.hasBase) {
       if (raised) disk.persist([])
@@ -174,6 +180,21 @@ export class Follower {
     this.#advance(now, data, commit)
   }
 
+  /** Tells the leader that this replica is marked as damaged, unless that leader was told recently. */
+  #reportDamage(now: number): void {
+    const { promised: ballot, group, isMember, self, options } = this.#state
+    const last = this.#reported
+    if (!isMember || ballot.store === self) return
+    if (
+      last !== undefined &&
+      compareBallots(last.ballot, ballot) === 0 &&
+      now - last.at < REPORT_RETRIES * options.retryMs
+    )
+      return
+    this.#reported = { ballot, at: now }
+    this.#out.send(ballot.store, { kind: 'damaged', generation: group!.generation, ballot })
+  }
+
   /** True if the entry at `seq` has this ballot. */
   #hasEntry(ballot: Ballot, seq: number): boolean {
     const own = this.#state.ballotAt(seq)
@@ -210,7 +231,8 @@ export class Follower {
 
   /** Applies committed entries that no other batch has applied within `applyDelayMs`. */
   tick(now: number): void {
-    const { data, options } = this.#state
+    const { data, options, isDamaged } = this.#state
+    if (isDamaged) this.#reportDamage(now)
     if (data?.hasUnapplied === true && !this.#host.isLeading && now - this.#unappliedSince >= options.applyDelayMs)
       this.#disk.applyCommitted()
   }

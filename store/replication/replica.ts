@@ -223,6 +223,17 @@ export class Replica implements ReplicaHost {
       case 'read':
         this.#request(now, input)
         break
+      case 'markDamaged':
+        if (this.data?.id !== input.dataId) break
+        this.state.markDamaged()
+        this.disk.persist([])
+        this.#leader?.handover.tick(now)
+        break
+      case 'compared':
+        if (this.#leader?.ballot !== input.ballot) break
+        this.#leader.handover.damaged.compared(input.damaged, input.isLeaderGood)
+        this.#leader.handover.tick(now)
+        break
       case 'flush':
         this.#leader?.flush(now)
         break
@@ -398,7 +409,7 @@ export class Replica implements ReplicaHost {
 
   /** True if ticks have nothing to do until the next input. */
   get idle(): boolean {
-    return this.state.data?.hasUnapplied !== true && (this.#leader ?? this.#election).idle
+    return this.state.data?.hasUnapplied !== true && !this.state.isDamaged && (this.#leader ?? this.#election).idle
   }
 
   /** True if a tick would only do work that can wait: applying entries, sending the commit index, or polling. */

@@ -68,3 +68,19 @@ export function verifyChecksum(key: Uint8Array, record: Uint8Array, what: string
     `${what}${partition === undefined ? '' : ` of partition ${partition}`} ${end < 0 ? 'is cut off' : 'does not match its checksum'}`
   )
 }
+
+/** Returns what a STORE_DIRECTORY_DAMAGED error says is damaged, and rethrows any other error. */
+export function damageIn(error: unknown): string {
+  if (!(error instanceof StoreError) || error.code !== 'STORE_DIRECTORY_DAMAGED') throw error
+  return error.message.slice(error.message.indexOf(': ') + 2)
+}
+
+/** Returns the result of `decode`, or undefined if the record is damaged. */
+export function unlessDamaged<Result>(decode: () => Result): Result | undefined {
+  try {
+    return decode()
+  } catch (error) {
+    damageIn(error)
+    return undefined
+  }
+}

@@ -11,15 +11,20 @@
  * 4. The segment is durably removed from the segment table, and is deleted once the reads that may still use it have
  *    finished.
  *
+ * The live values are normally found in the segment's frames. If a frame is invalid, or the segment's count of live
+ * bytes is wrong, they are found by reading all data records instead. A damaged value keeps its checksum when it moves,
+ * so it is still detected.
+ *
  * Owns: the value segment being filled, and the timer that throttles collection.
  */
-import type { Clock } from '../../membership/environment/index.ts'
+import type { Clock, Database } from '../../membership/environment/index.ts'
 import { forEachChange } from '../log/encoded-write.ts'
 import { ItemCursor } from '../log/item-block.ts'
-import { damaged } from './checksum.ts'
+import { pagesOf } from './batches.ts'
+import { unlessDamaged } from './checksum.ts'
 import { retryTransient } from './disk-errors.ts'
 import { FrameBuilder, frameAt, visitFrame } from './frames.ts'
-import { replicaOf, dataKey, decodeValue, encodeValue, isPointer, userKeyLength, userKeyOf } from './layout.ts'
+import { replicaOf, dataKey, decodeValue, encodeValue, isPointer, ranges, userKeyLength, userKeyOf } from './layout.ts'
 import type { LogEntryId } from './log-index.ts'
 import { planCollection, segmentBytesFor, type CollectionContext } from './retention.ts'
 import { type SegmentAppender, segmentName, type SegmentStore, VALUE_SEGMENTS } from './segment-store.ts'
@@ -32,6 +37,7 @@ const STEP = Object.freeze({ values: 1024, bytes: 2 * 1024 * 1024 })
 const PAUSE_MS_MAX = 1000
 
 export interface CollectorComponents {
+  readonly database: Database
   readonly store: SegmentStore
   readonly index: StoreIndex
   readonly clock: Clock
@@ -43,6 +49,8 @@ export interface CollectorComponents {
   readonly dropValues: (entry: LogEntryId) => void
   /** Deletes a segment once no read uses it. */
   readonly remove: (segment: number) => Promise<void>
+  /** Reports damage in a segment that has been collected nevertheless. */
+  readonly salvaged: (what: string) => void
 }
 
 /** A value in the segment being collected. It is live if its key's record points to it. */
@@ -60,6 +68,8 @@ interface Output {
 
 export class Collector {
   readonly #components: CollectorComponents
+  /** The damaged segments, which are collected whatever their share of garbage. */
+  readonly #condemned = new Set<number>()
   #output: Output | undefined
   #lastOutput = VALUE_SEGMENTS
   #pauseFactor = 0
@@ -71,12 +81,18 @@ export class Collector {
     for (const { segment } of components.index.segments.all) this.#lastOutput = Math.max(this.#lastOutput, segment)
   }
 
+  condemn(segment: number): void {
+    this.#condemned.add(segment)
+  }
+
   /** Collects segments until no more are worth collecting. Calls must not overlap. */
   async run(): Promise<void> {
     const { index, context: context, isUnapplied } = this.#components
     while (!this.#stopped) {
-      const { victims, pauseFactor } = planCollection([...index.segments.all], context())
-      const victim = victims.find(segment => !index.logs.lastEntriesIn(segment).some(isUnapplied))
+      const current = context()
+      const { victims, pauseFactor } = planCollection([...index.segments.all], current)
+      const condemned = [...this.#condemned].filter(segment => segment !== current.active)
+      const victim = [...condemned, ...victims].find(segment => !index.logs.lastEntriesIn(segment).some(isUnapplied))
       if (victim === undefined) return
       this.#pauseFactor = pauseFactor
       await this.#collect(victim)
@@ -84,25 +100,33 @@ export class Collector {
   }
 
   async #collect(segment: number): Promise<void> {
-    const { index, dropValues, remove } = this.#components
+    const { index, dropValues, remove, salvaged } = this.#components
     for (const entry of index.logs.lastEntriesIn(segment)) dropValues(entry)
     if (this.#output?.segment === segment) await this.#closeOutput()
     await index.checkpoint()
-    await this.#evacuate(segment)
+    const usage = index.segments.get(segment)!
+    await this.#evacuate(segment, bytes => this.#candidatesIn(segment, bytes))
+    const isDamaged = usage.live > 0
+    if (isDamaged && !this.#stopped) await this.#evacuate(segment, () => this.#pointersInto(segment))
     if (this.#stopped) return
     await index.update(() => {
       index.segments.remove(segment)
     })
+    if (!this.#condemned.delete(segment) && isDamaged)
+      salvaged(`${segmentName(segment)} had an invalid frame, or values whose records were lost`)
     await remove(segment)
   }
 
-  async #evacuate(segment: number): Promise<void> {
+  async #evacuate(
+    segment: number,
+    find: (bytes: Buffer) => Iterable<Candidate[]> | AsyncIterable<Candidate[]>
+  ): Promise<void> {
     const { store, index, clock } = this.#components
     const usage = index.segments.get(segment)!
     if (usage.live === 0) return
     const bytes = await retryTransient(clock, () => readSegment(store, segment, usage.size))
     const frame = new FrameBuilder()
-    for (const candidates of this.#candidatesIn(segment, bytes)) {
+    for await (const candidates of find(bytes)) {
       const startedAt = clock.now()
       await index.update(update => this.#move(update, frame, segment, bytes, candidates))
       if (usage.live === 0) return
@@ -111,7 +135,19 @@ export class Collector {
     }
   }
 
-  /** Yields the large values of a segment, one step's worth at a time. */
+  /** Yields the values in a segment that data records point to. */
+  async *#pointersInto(segment: number): AsyncGenerator<Candidate[]> {
+    for await (const page of pagesOf(this.#components.database, { ...ranges.data, fillCache: false })) {
+      if (this.#stopped) return
+      const candidates = page.flatMap(([key, record]) => {
+        const value = unlessDamaged(() => decodeValue(key, record))?.value
+        return value !== undefined && isPointer(value) && value.segment === segment ? [{ key, ...value }] : []
+      })
+      if (candidates.length > 0) yield candidates
+    }
+  }
+
+  /** Yields the large values of a segment up to its first invalid frame, one step's worth at a time. */
   *#candidatesIn(segment: number, bytes: Buffer): Generator<Candidate[]> {
     const {
       salt,
@@ -121,7 +157,7 @@ export class Collector {
     let stepBytes = 0
     for (let offset = 0; offset < bytes.length; ) {
       const frame = frameAt(bytes, { salt, segment, offset })
-      if (frame === undefined) throw damaged(`${segmentName(segment)} has an invalid frame at offset ${offset}`)
+      if (frame === undefined) break
       const found = (
         partition: number,
         dataId: number,
@@ -178,7 +214,8 @@ export class Collector {
     const live = candidates.flatMap(({ key, offset }, position) => {
       const record = records[position]
       if (record === undefined) return []
-      const stored = decodeValue(key, record)
+      const stored = unlessDamaged(() => decodeValue(key, record))
+      if (stored === undefined) return []
       const pointer = stored.value
       return isPointer(pointer) && pointer.segment === from && pointer.offset === offset
         ? [{ key, record, stored, pointer }]

@@ -20,6 +20,7 @@ import { Collector } from './collector.ts'
 import { Compactor } from './compactor.ts'
 import { Deleter } from './deleter.ts'
 import { saltOf } from './frames.ts'
+import { Inspector } from './inspector.ts'
 import { Journal } from './journal.ts'
 import { BINARY, checkpointKey, chunkKey, decodeNumbers, ranges } from './layout.ts'
 import type { LogEntryId } from './log-index.ts'
@@ -65,6 +66,8 @@ export interface EngineOptions {
 export interface EngineHost {
   /** The values of a replica's entries up to `entry` are about to be deleted. */
   dropValues(entry: LogEntryId): void
+  /** The collector has replaced a damaged segment. */
+  salvaged?(what: string): void
   /** Background work has failed, and the engine has stopped writing. */
   failed(error: unknown): void
 }
@@ -82,6 +85,7 @@ export class StorageEngine {
   readonly pins: Pins
   /** The value of `mark` right after recovery. */
   readonly startMark: number
+  readonly inspector: Inspector
   readonly #components: EngineComponents
   readonly #options: EngineOptions
   readonly #index: StoreIndex
@@ -127,7 +131,9 @@ export class StorageEngine {
       remove: segment => this.#remove(segment),
       run: work => this.#run(work)
     })
+    this.inspector = new Inspector({ database, index, store: segments, values: this.#values, salt: saltOf(storeId) })
     this.#collector = new Collector({
+      database,
       store: segments,
       index,
       clock,
@@ -140,7 +146,10 @@ export class StorageEngine {
       dropValues: entry => {
         this.#host?.dropValues(entry)
       },
-      remove: segment => this.#remove(segment)
+      remove: segment => this.#remove(segment),
+      salvaged: what => {
+        this.#host?.salvaged?.(what)
+      }
     })
   }
 
@@ -254,6 +263,17 @@ export class StorageEngine {
   limitGarbage(roomBytes: number): void {
     this.#roomBytes = roomBytes
     this.pins.checkDisk(roomBytes === 0)
+  }
+
+  /** Has the collector replace a damaged segment. If that is the active segment, the next commit ends it. */
+  condemn(segment: number): void {
+    if (!this.hasSegment(segment)) return
+    if (segment === this.#wal.end.segment) this.journal.endSegment()
+    this.#collector.condemn(segment)
+  }
+
+  hasSegment(segment: number): boolean {
+    return this.#index.segments.get(segment) !== undefined
   }
 
   /** Resolves when everything in the log is durable in the database. */

@@ -15,6 +15,7 @@ import { checksumOf } from './checksum.ts'
 import { FrameBuilder } from './frames.ts'
 import {
   replicaKey,
+  batchKey,
   dataKey,
   encodeExpiring,
   encodePositions,
@@ -49,6 +50,7 @@ export class Journal {
   /** The frame being written, or the next frame to reuse. */
   #spare = new FrameBuilder()
   /** Where `#frame` will be written. */
+  #endsSegment = false
   #position: WalPosition
   /** The unapplied entries that may contain large values, by replica and log index. */
   readonly #unapplied = new Map<number, Map<number, LoggedBody>>()
@@ -168,6 +170,13 @@ export class Journal {
     this.#unapplied.delete(replicaKey(partition, dataId))
   }
 
+  /** Makes the next commit end the active segment. */
+  endSegment(): void {
+    this.#endsSegment = true
+    // An empty frame is not written, so add a change without effect: batch numbers start at 1.
+    this.remove(batchKey(0))
+  }
+
   /**
    * Writes everything added so far as one frame. Commits must not overlap.
    * @param sync whether to make this frame and all earlier frames durable
@@ -177,7 +186,8 @@ export class Journal {
     const { wal, segmentBytes } = this.#components
     const frame = this.#frame
     if (frame.length === 0) return sync && wal.hasUnsynced ? wal.sync() : undefined
-    const isLast = this.#position.offset + frame.length >= segmentBytes()
+    const isLast = this.#endsSegment || this.#position.offset + frame.length >= segmentBytes()
+    this.#endsSegment = false
     this.#position = positionAfter(this.#position, frame.length, isLast)
     this.#frame = this.#spare
     this.#spare = frame
@@ -202,4 +212,5 @@ const differsOnlyInPositions = (a: DurableState, b: DurableState): boolean =>
   a.dataId === b.dataId &&
   a.nextDataId === b.nextDataId &&
   a.slot === b.slot &&
-  a.mayLackEntries === b.mayLackEntries
+  a.mayLackEntries === b.mayLackEntries &&
+  a.isDamaged === b.isDamaged

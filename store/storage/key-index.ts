@@ -64,7 +64,7 @@ export function decodeIndexRecord(key: Uint8Array, record: Uint8Array): IndexEnt
   return entries
 }
 
-function encodeIndexRecord(key: Uint8Array, entries: readonly IndexEntry[]): Uint8Array {
+export function encodeIndexRecord(key: Uint8Array, entries: readonly IndexEntry[]): Uint8Array {
   const record = Buffer.allocUnsafe(entries.length * ENTRY_BYTES + CHECKSUM_BYTES)
   let at = 0
   for (const { partition, dataId, sizeClass } of entries) {

@@ -394,7 +394,7 @@ export const decodeMarks = <Marks>(record: Uint8Array, check: (value: unknown) =
 
 /** Converts a partition's state to the record that is stored. The field names on disk are part of the layout. */
 export function stateRecord(state: DurableState): Record<string, unknown> {
-  const record = {
+  const record: Record<string, unknown> = {
     group: state.group,
     promised: state.promised,
     copy: state.dataId,
@@ -404,7 +404,9 @@ export function stateRecord(state: DurableState): Record<string, unknown> {
     applied: state.applied,
     seat: state.slot
   }
-  return state.mayLackEntries === true ? { ...record, doubted: true } : record
+  if (state.mayLackEntries === true) record.doubted = true
+  if (state.isDamaged === true) record.damaged = true
+  return record
 }
 
 /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
@@ -424,7 +426,8 @@ export function decodeState(key: Uint8Array, record: Uint8Array): DurableState {
         slot == null
           ? undefined
           : { epoch: natural(slot.epoch, 'the epoch of a replica slot'), completed: slot.completed === true },
-      ...(value.doubted === true ? { mayLackEntries: true as const } : {})
+      ...(value.doubted === true ? { mayLackEntries: true as const } : {}),
+      ...(value.damaged === true ? { isDamaged: true as const } : {})
     }
   })
 }

@@ -1,6 +1,6 @@
 /**
- * The default storage: LevelDB with extra safeguards. It checks the directory before opening it (level-directory.ts),
- * and retries writes that fail because no file descriptor is free.
+ * The default storage: LevelDB with extra safeguards. It checks the directory before opening it (level-directory.ts,
+ * level-tables.ts), and retries writes that fail because no file descriptor is free.
  *
  * LevelDB starts a new log every 16 MiB. If it cannot open that log, it has written none of the batch, so a retry is
  * safe. If it cannot open a table in the background, however, it fails all later writes until it is reopened. The
@@ -15,13 +15,16 @@
 import { closeSync, existsSync, mkdirSync, openSync, realpathSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { createRequire } from 'node:module'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Level } from 'level'
 import { createRealClock, type Database, type StorageFactory } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
 import { LOG_BYTES } from './batch-chain.ts'
+import { damaged } from './checksum.ts'
 import { diskMessage, retryTransient } from './disk-errors.ts'
 import { whileHidden } from './foreign-files.ts'
 import { checkLevelDirectory } from './level-directory.ts'
+import { type Pace, type TableDamage, type VerifiesTables, verifyLevelTables } from './level-tables.ts'
 
 /**
  * How many file descriptors must be free before LevelDB opens. That is more than enough for its lock, info log, log,
@@ -124,6 +127,19 @@ function checkFreeDescriptors(directory: string): void {
 }
 
 /**
+ * Verifies the tables of a database before it is opened, and describes the flipped bits that were corrected.
+ * @throws {StoreError} STORE_DIRECTORY_DAMAGED if a table has other damage
+ */
+async function requireIntactTables(directory: string): Promise<string[]> {
+  const found = await verifyLevelTables(directory, async () => {
+    await nextTurn()
+  })
+  const remaining = found.find(({ isCorrected }) => !isCorrected)
+  if (remaining !== undefined) throw damaged(`${directory}: ${remaining.message}`)
+  return found.map(({ message }) => message)
+}
+
+/**
  * Returns true if a process has the database open. The probe sets `errorIfExists` without `createIfMissing`, so it
  * cannot change any data.
  */
@@ -142,14 +158,20 @@ async function isLocked(directory: string): Promise<boolean> {
 type LevelConstructor = new (...parameters: ConstructorParameters<HookedLevel>) => object
 
 const defineStoreLevel = (): LevelConstructor =>
-  class StoreLevel extends loadLevel() {
+  class StoreLevel extends loadLevel() implements VerifiesTables {
+    correctedAtOpen: readonly string[] = []
     readonly #clock = createRealClock()
 
     override async _open(options: object): Promise<void> {
       const foreign = await checkLevelDirectory(this.location, () => isLocked(this.location))
       mkdirSync(this.location, { recursive: true })
       checkFreeDescriptors(this.location)
+      this.correctedAtOpen = await requireIntactTables(this.location)
       await whileHidden(this.location, foreign, () => super._open(options))
+    }
+
+    verifyTables(pace: Pace): Promise<TableDamage[]> {
+      return verifyLevelTables(this.location, pace)
     }
 
     override _put(key: unknown, value: unknown, options: object): Promise<void> {

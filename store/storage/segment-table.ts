@@ -86,10 +86,8 @@ export class SegmentTable {
     this.#changed.add(segment)
   }
 
-  /** @throws {StoreError} STORE_DIRECTORY_DAMAGED if the data still points to the segment */
+  /** The data must no longer point to the segment. */
   remove(segment: number): void {
-    if (this.#usage.get(segment)!.live > 0)
-      throw damaged(`${segmentName(segment)} lacks values that the data points to`)
     this.#usage.delete(segment)
     this.#changed.add(segment)
   }

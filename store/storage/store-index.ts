@@ -17,7 +17,7 @@ import { ItemCursor } from '../log/item-block.ts'
 import { readSummaries } from '../log/entry-summary.ts'
 import type { BatchChain } from './batch-chain.ts'
 import { type DatabaseChange, writeBatch } from './batches.ts'
-import { checksumOf } from './checksum.ts'
+import { checksumOf, unlessDamaged } from './checksum.ts'
 import type { Compactor } from './compactor.ts'
 import { retryTransient } from './disk-errors.ts'
 import { type FrameVisitor, isLastFrame, visitFrame } from './frames.ts'
@@ -327,7 +327,9 @@ export class StoreIndex {
   }
 
   #count(key: Uint8Array, record: Uint8Array, sign: 1 | -1): void {
-    const { value } = decodeValue(key, record)
+    // A damaged record must stay deletable, or its replica could not be rebuilt. Its bytes then remain counted as live.
+    const value = unlessDamaged(() => decodeValue(key, record))?.value
+    if (value === undefined) return
     this.#liveBytes += sign * (userKeyLength(key) + value.length)
     this.#recordBytes += sign * (key.length + record.length)
     if (isPointer(value)) this.segments.count(value.segment, sign * weightOf(userKeyLength(key), value))

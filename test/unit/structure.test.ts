@@ -186,8 +186,17 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
     'store/replication/',
     'store/partitions'
   ],
+  'store/scrub': [
+    'store/protocol',
+    'store/log',
+    'store/storage',
+    'store/replication/',
+    'store/partitions',
+    'store/admin'
+  ],
   'store/commands': ['store/protocol', 'store/log', 'store/replication/protocol', 'store/replication/state'],
   'store/node': [
+    'store/scrub',
     'store/access',
     'store/commands',
     'store/protocol',

@@ -4,6 +4,8 @@
  * On SIGINT, SIGTERM or SIGHUP the node hands over the partitions it leads and shuts down gracefully. It keeps its
  * data, and rejoins the cluster when it is restarted with the same directory.
  *
+ * If a running node finds its directory damaged and the cluster can do without it, a new store takes its place.
+ *
  * Owns: the node.
  */
 import { createSystemClock } from '../../../membership/environment/index.ts'
@@ -27,6 +29,7 @@ import { addressWarnings, checkRepair, directoryOf, withOrigin, startOptions } f
 import { engineFilesOf, loadStorage } from '../storage.ts'
 import { jsonLine } from '../text.ts'
 import { NODE_TLS_OPTIONS, parseTls } from '../options/tls.ts'
+import { ReplaceableDamage } from '../../scrub/replacement.ts'
 
 /**
  * Prints one line on standard output per lifecycle event. Scripts parse these lines, so their text must not change.
@@ -100,6 +103,9 @@ class Reporter {
   }
 }
 
+/** The most members that a replacement store tries as seeds. */
+const SEEDS_MAX = 128
+
 /** Loaded lazily so that the other commands start faster. */
 const loadNode = async () => await import('../../start.ts')
 
@@ -114,14 +120,19 @@ async function start(given: Arguments, terminal: Terminal): Promise<number> {
   const commands = file === undefined ? {} : await loadCommands(file)
   const engine = given.text('storage')
   const loaded = { commands, storage: await loadStorage(engine ?? 'level', options.directory) }
-  try {
-    return await run(given, options, loaded, terminal)
-  } catch (error) {
-    if (!given.flag('repair') || codeOf(error) !== 'STORE_DIRECTORY_DAMAGED') throw error
-    terminal.error(
-      `${formatError(error)}; moved to ${(await loadNode()).setAside(options.directory, engineFilesOf(engine))}, starting with an empty directory`
-    )
-    return await run(given, options, loaded, terminal)
+  let next: NodeOptions = options
+  for (let mayRepair = given.flag('repair'); ; mayRepair = false) {
+    try {
+      return await run(given, next, loaded, terminal)
+    } catch (error) {
+      // The new store must join the cluster, even if the flags tell a node with an empty directory to bootstrap one.
+      if (error instanceof ReplaceableDamage)
+        next = { ...options, found: false, expect: undefined, seeds: error.seeds.slice(0, SEEDS_MAX) }
+      else if (!mayRepair || codeOf(error) !== 'STORE_DIRECTORY_DAMAGED') throw error
+      terminal.error(
+        `${formatError(error)}; moved to ${(await loadNode()).setAside(options.directory, engineFilesOf(engine))}, starting with an empty directory`
+      )
+    }
   }
 }
 
@@ -300,6 +311,12 @@ export const startCommand: CliCommand = {
       value: 'time',
       time: 'milliseconds',
       help: 'alias of --rereplicate-after'
+    },
+    'scrub-interval': {
+      type: 'string',
+      value: 'time',
+      time: 'seconds',
+      help: 'how often to verify all data in the background, such as 168h; 0 turns it off (default 23h)'
     },
     'join-timeout': {
       type: 'string',

@@ -42,6 +42,7 @@ function read(given: Arguments): StartOptions {
     allowedOrigins: given.texts('allow-origin'),
     http: given.text('http') === 'off' ? false : given.text('http') === 'on' ? true : (given.text('http') ?? true),
     replication: present<NonNullable<NodeOptions['replication']>>({
+      scrubIntervalMs: given.time('scrub-interval'),
       rereplicateAfterMs: given.time('rereplicate-after', 'rereplicate-after-ms')
     }),
     membership: present<NonNullable<NodeOptions['membership']>>({

@@ -365,7 +365,7 @@ export class Leader implements Term {
     }
     const missing = this.missing()
     if (missing !== undefined) this.#out.respond(request.ticket, unavailable(this.#state, missing))
-    else if (!this.serving) this.wait(request)
+    else if (!this.serving || this.handover.mustYield) this.wait(request)
     else if (request.kind === 'write' || request.kind === 'commandRead') this.#writes.request(request)
     else if (request.kind === 'reserve') this.#transactions.reserve(request)
     else if (request.kind === 'transaction' || request.kind === 'twoPhase' || request.kind === 'validate')
@@ -468,6 +468,10 @@ export class Leader implements Term {
           this.members.lagging(from)
           this.handover.tick(now)
         }
+        break
+      case 'damaged':
+        if (!this.group.members.includes(from) || !this.view.live.has(from)) return
+        if (this.handover.damaged.report(from)) this.#out.push({ kind: 'compareReplicas' })
         break
       case 'transferAck':
         this.#learnCommit(message)
@@ -585,6 +589,8 @@ export class Leader implements Term {
       return
     }
     for (const module of this.#modules) module.tick?.(now)
+    // A damaged leader serves the waiting requests after all if no other member is left to take over.
+    if (this.#phase === 'serving' && this.#waiting.length > 0 && !this.handover.mustYield) this.resume(now)
     if (this.data.hasUnapplied) this.#disk.applyCommitted()
     this.progress(now)
     if (this.hasUnsent && !this.#ended) this.flush(now)

@@ -133,6 +133,10 @@ export type Effect =
   | { readonly kind: 'warn'; readonly fields: Readonly<Record<string, unknown>>; readonly message: string }
   /** Sends a message to the leader of another partition. Exactly one `called` input responds, perhaps with an error. */
   | { readonly kind: 'call'; readonly token: number; readonly partition: number; readonly message: TwoPhaseMessage }
+  /** Asks the scrubber to compare the replicas, because a follower has reported that it is marked as damaged. */
+  | { readonly kind: 'compareReplicas' }
+  /** Reports that a snapshot has replaced damaged data. */
+  | { readonly kind: 'rebuilt' }
   /** Adds to a counter in `RebalanceStats`. */
   | { readonly kind: 'count'; readonly epoch: number; readonly field: RebalanceCounter; readonly amount: number }
 

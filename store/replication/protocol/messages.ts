@@ -163,6 +163,8 @@ export const GroupMessage = union({
   mismatch: object({ ...ofFollower, prev: number, commit: number }),
   /** The follower lacks the base of the generation, so it needs a delta or a snapshot. */
   lagging: object(underBallot),
+  /** The follower's items are marked as damaged, so it needs a snapshot. It keeps following the log meanwhile. */
+  damaged: object(underBallot),
   /** Leader to follower: asks whether the follower still follows this ballot. */
   confirm: object({ ...underBallot, round: number }),
   /** Follower to leader: confirms all rounds up to `round`. */

@@ -86,6 +86,15 @@ export type ReplicaInput =
   | { readonly kind: 'expiryIndexRead'; readonly token: number; readonly records: readonly ExpiryRecord[] }
   | { readonly kind: 'logRead'; readonly token: number; readonly entries: readonly Entry[] }
   | { readonly kind: 'called'; readonly token: number; readonly response: ReplicaResponse }
+  /** Scrubbing has found the items of this data to be wrong. */
+  | { readonly kind: 'markDamaged'; readonly dataId: number }
+  /** The leader of `ballot` has compared the replicas. See ../transfer/damaged-members.ts. */
+  | {
+      readonly kind: 'compared'
+      readonly ballot: Ballot
+      readonly damaged: readonly StoreId[]
+      readonly isLeaderGood: boolean
+    }
   /** The end of a turn. The replica emits one message per follower and one disk batch. */
   | { readonly kind: 'flush' }
   | { readonly kind: 'tick' }

@@ -169,6 +169,7 @@ export class ReplicaState implements ReplicaContext {
   #nextDataId = 1
   #incarnation = 0
   #mayLackEntries = false
+  #isDamaged = false
   #slot: DurableState['slot']
   /** The epoch of the placement for which a leader last started a transfer to this store. */
   #placementEpoch = 0
@@ -195,6 +196,7 @@ export class ReplicaState implements ReplicaContext {
     this.#nextDataId = state.nextDataId
     this.#slot = state.slot
     this.#mayLackEntries = state.mayLackEntries === true
+    this.#isDamaged = state.isDamaged === true
     if (state.dataId !== undefined)
       this.#data = new ReplicaData(
         state.dataId,
@@ -250,6 +252,13 @@ export class ReplicaState implements ReplicaContext {
    */
   get mayLackEntries(): boolean {
     return this.#mayLackEntries
+  }
+  /**
+   * True if scrubbing has found the live items to be wrong. The log is intact, so the replica still votes and
+   * acknowledges entries. It serves no reads and avoids leading until a snapshot has replaced its data (rule D3).
+   */
+  get isDamaged(): boolean {
+    return this.#isDamaged
   }
   /** This store's replica slot, and whether its transfer is complete (see ../transfer/replica-slot.ts). */
   get slot(): DurableState['slot'] {
@@ -356,7 +365,8 @@ export class ReplicaState implements ReplicaContext {
       applied,
       slot: this.#slot
     }
-    return this.#mayLackEntries ? { ...state, mayLackEntries: true } : state
+    const marked = this.#isDamaged ? ({ ...state, isDamaged: true } as const) : state
+    return this.#mayLackEntries ? { ...marked, mayLackEntries: true } : marked
   }
 
   /** True if `record` matches the current state, ignoring the log and applied positions. */
@@ -367,6 +377,7 @@ export class ReplicaState implements ReplicaContext {
       record.dataId === this.#data?.id &&
       record.nextDataId === this.#nextDataId &&
       record.slot === this.#slot &&
+      (record.isDamaged === true) === this.#isDamaged &&
       (record.mayLackEntries === true) === this.#mayLackEntries
     )
   }
@@ -420,6 +431,12 @@ export class ReplicaState implements ReplicaContext {
   /** The caller must delete the old data. */
   replaceData(data: ReplicaData | undefined): void {
     this.#data = data
+    this.#isDamaged = false
+  }
+
+  /** The caller must persist the mark. */
+  markDamaged(): void {
+    this.#isDamaged = true
   }
 
   /** Returns a new data id. Ids are never reused, so a late deletion cannot hit newer data. */

@@ -19,6 +19,7 @@ import { type Group, sameMembers } from '../../log/entries.ts'
 import type { GroupMessage } from '../protocol/messages.ts'
 import type { PartitionView, ReplicaState } from '../state/replica-state.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
+import { DamagedMembers } from './damaged-members.ts'
 import { graceOf } from './grace-period.ts'
 import type { ReplicaSlot } from './replica-slot.ts'
 import { TransferSender, type SenderState } from './sender.ts'
@@ -55,6 +56,7 @@ interface Target {
 }
 
 export class Handover implements LeaderModule {
+  readonly damaged = new DamagedMembers()
   readonly #state: ReplicaState
   readonly #term: Term
   readonly #out: EffectQueue
@@ -170,9 +172,13 @@ export class Handover implements LeaderModule {
     )
   }
 
-  /** True if every member durably has this generation's base, so that older replicas are no longer needed. */
+  /**
+   * True if every member durably has this generation's base and none awaits a rebuild, so that older replicas are no
+   * longer needed.
+   */
   allHaveBase(): boolean {
     const { group } = this.#term
+    if (this.damaged.needLeader || this.mustYield) return false
     return group.members.every(member => this.#term.members.matchIndex(member) >= group.base)
   }
 
@@ -189,6 +195,7 @@ export class Handover implements LeaderModule {
   }
 
   viewChanged(now: number): void {
+    this.damaged.viewChanged(this.#term.view.live)
     this.#wantedSince = now
     this.#retryAt = -Infinity
     this.#pauseMs = this.#state.options.pauseMsMax
@@ -211,7 +218,7 @@ export class Handover implements LeaderModule {
   get #isParked(): boolean {
     const { now, self } = this.#state
     const { view } = this.#term
-    if (this.#chosenFor !== view || this.#isClosing) return false
+    if (this.#chosenFor !== view || this.#isClosing || this.mustYield) return false
     let isIncomplete = false
     for (const sender of this.#senders.values()) {
       if (!sender.isParked) return false
@@ -238,10 +245,26 @@ export class Handover implements LeaderModule {
 
   /**
    * True if moving leadership takes priority over changing the group: the group matches the placement, or this store is
-   * closing and cannot wait.
+   * closing or damaged and cannot wait.
    */
   get #transfersLeadershipFirst(): boolean {
-    return this.#inPlace || this.#isClosing
+    return this.#inPlace || this.#isClosing || this.mustYield
+  }
+
+  /** True if this leader's data is damaged and another member can lead. It then serves nothing (rule D3). */
+  get mustYield(): boolean {
+    return this.#state.isDamaged && this.#undamagedLeader !== undefined
+  }
+
+  /** The best leader among the members that are not known to be damaged, if there is any. */
+  get #undamagedLeader(): StoreId | undefined {
+    const { self, isDamaged, closing } = this.#state
+    const { group, view, members } = this.#term
+    const mayLead = (store: StoreId): boolean =>
+      view.live.has(store) &&
+      !closing.stores.has(store) &&
+      (store === self ? !isDamaged : this.damaged.treatmentOf(store) === undefined && !members.isLagging(store))
+    return [this.#target.preferred ?? self, self, ...group.members].find(mayLead)
   }
 
   get #isClosing(): boolean {
@@ -250,13 +273,14 @@ export class Handover implements LeaderModule {
 
   /** The store that should lead the group. */
   get #preferred(): StoreId | undefined {
-    return this.#target.preferred
+    if (this.damaged.isEmpty && !this.#state.isDamaged) return this.#target.preferred
+    return this.#undamagedLeader ?? (this.#isClosing ? this.#target.preferred : this.#state.self)
   }
 
   tick(now: number): void {
     if (this.settledEpoch > 0) this.#slot.leadsPlacement(this.settledEpoch)
-    // The common case: the group matches the placement, and no member is lagging.
-    if (this.#senders.size === 0 && this.#inPlace && !this.#term.members.someLagging) return
+    // The common case: the group matches the placement, and no member is lagging or damaged.
+    if (this.#senders.size === 0 && this.#inPlace && !this.#term.members.someLagging && this.damaged.isEmpty) return
     this.#chooseReceivers(now)
     for (const sender of this.#senders.values()) sender.tick(now)
   }
@@ -295,7 +319,8 @@ export class Handover implements LeaderModule {
     /** By store, the epoch in which it got its slot. */
     const needed = new Map<StoreId, number>()
     for (const member of group.members)
-      if (member !== self && members.isLagging(member)) needed.set(member, group.epoch)
+      if (member !== self && (members.isLagging(member) || this.damaged.treatmentOf(member) === 'rebuild'))
+        needed.set(member, group.epoch)
     // A leader whose configuration is older than its group must not act on that outdated placement.
     if (view.epoch >= group.epoch && this.#term.serving) {
       this.#chosenFor = view
@@ -306,6 +331,7 @@ export class Handover implements LeaderModule {
           needed.set(store, view.slotEpochs[index]!)
       })
     }
+    if (this.mustYield) needed.clear()
     for (const [store, sender] of this.#senders) {
       // A restarted receiver may not have what its previous process had.
       if (!needed.has(store) || view.live.get(store) !== sender.incarnation) this.#stopSender(sender)
@@ -328,6 +354,7 @@ export class Handover implements LeaderModule {
     sender.learned(now, message)
     const { members } = this.#term
     if (!this.#term.group.members.includes(from) || sender.matchIndex < 0) return
+    this.damaged.rebuilt(from)
     members.caughtUp(now, from, sender.matchIndex)
     if (!members.isLagging(from)) this.#stopSender(sender)
   }
@@ -419,11 +446,14 @@ export class Handover implements LeaderModule {
 
   /**
    * True while leases to earlier leaders, or leases granted before a restart, may still be valid. The next leader would
-   * have to wait for them if a member were down by then, as in a rolling restart. A closing store cannot wait.
+   * have to wait for them if a member were down by then, as in a rolling restart. A closing or damaged store
+   * cannot wait.
    */
   #mayHaveOldLeases(now: number): boolean {
     const { leaseMs, leaseDriftPercent } = this.#state.leases.options
-    return now - this.#wantedSince < leaseMs * (1 + leaseDriftPercent / 100) && !this.#isClosing
+    return (
+      now - this.#wantedSince < leaseMs * (1 + leaseDriftPercent / 100) && !this.#isClosing && !this.#state.isDamaged
+    )
   }
 
   /**
@@ -442,6 +472,8 @@ export class Handover implements LeaderModule {
     }
     const { live, slots } = view
     if (slots.some(this.#lacksSpace)) return undefined
+    // The next group might keep the damaged replicas and drop the last good replica.
+    if (this.damaged.needLeader) return undefined
     const majority = majorityOf(slots.length)
     const present = slots.filter(store => live.has(store))
     if (present.length < majority) return undefined

@@ -9,6 +9,9 @@
  * the catch-up entries cover every entry that the chunks may reflect. Until then it does not count, and a restart
  * discards it. So the live data is always a prefix of the history (rule S2).
  *
+ * Live data that is marked as damaged does not count as progress. It keeps following the log while the snapshot
+ * arrives, and its last entries are carried over, so the store never loses an entry that it acknowledged (rule D3).
+ *
  * Pure.
  */
 import type { StoreId } from '../../../membership/model/index.ts'
@@ -99,6 +102,11 @@ export class TransferReceiver {
     return this.#partial?.data
   }
 
+  /** The live data, unless it is marked as damaged. */
+  get #intactData(): ReplicaData | undefined {
+    return this.#state.isDamaged ? undefined : this.#state.data
+  }
+
   /**
    * Drops a partial snapshot whose slot is gone. Live data stays until a leader releases it, because a quorum may
    * depend on it.
@@ -114,7 +122,8 @@ export class TransferReceiver {
   tick(): void {
     const partial = this.#partial
     if (partial === undefined) return
-    const { view, data } = this.#state
+    const { view } = this.#state
+    const data = this.#intactData
     const isOvertaken = data !== undefined && data.commit >= partial.data.commit
     if (!isOvertaken && (view === undefined || this.#state.isWanted(view))) return
     this.#drop(partial)
@@ -210,7 +219,7 @@ export class TransferReceiver {
    * later misses a generation keeps only the entries that it knows to be committed.
    */
   #report(to: StoreId): void {
-    const live = this.#state.data
+    const live = this.#intactData
     if (this.#partial !== undefined && live !== undefined && live.commit >= this.#partial.data.commit)
       this.#drop(this.#partial)
     const partial = this.#partial
@@ -284,7 +293,7 @@ export class TransferReceiver {
     const before = this.#partial
     if (before !== undefined && before.data.commit >= start)
       return before.start === start && before.data.log.compactedIndex === compactedIndex && before.cursor === null
-    const live = this.#state.data
+    const live = this.#intactData
     // The message is late: the live data already covers the snapshot.
     if (live !== undefined && live.commit >= start) return false
     const archive = this.#dedupRecords(message)
@@ -345,15 +354,18 @@ export class TransferReceiver {
     if (!partial.scanned || partial.data.commit < partial.coversUpTo) return
     const live = this.#state.data
     const end = partial.data.commit
-    this.#partial = undefined
     const common =
       live !== undefined &&
       live.log.last >= end &&
       (live.commit >= end || compareBallots(live.log.ballotAt(end)!, partial.data.log.ballotAt(end)!) === 0)
-    if (common) {
+    const { isDamaged } = this.#state
+    if (common && isDamaged && !carryOverLog(live, partial.data, writes)) return
+    this.#partial = undefined
+    if (common && !isDamaged) {
       live.advanceCommit(end)
       this.#disk.deleteData(partial.data)
     } else this.#disk.makeLive(partial.data, writes)
+    if (isDamaged) this.#out.push({ kind: 'rebuilt' })
     this.#slot.dataChanged()
   }
 
@@ -457,6 +469,22 @@ export class TransferReceiver {
   #count(bytes: number): void {
     if (bytes > 0) this.#out.count(this.#slotEpoch, this.#slot.completed ? 'repaired' : 'bytes', bytes)
   }
+}
+
+/**
+ * Appends the entries that `live` has beyond a snapshot to the snapshot's log. Returns false if some are no longer in
+ * memory. These entries are committed, so catch-up entries will bring the snapshot past them.
+ */
+function carryOverLog(live: ReplicaData, snapshot: ReplicaData, writes: StoreWrite[]): boolean {
+  const { log } = live
+  if (snapshot.commit < Math.max(log.archivedIndex, log.valuesCompactedIndex)) return false
+  for (let seq = snapshot.commit + 1; seq <= log.last; seq++) {
+    const entry = log.entry(seq)!
+    snapshot.log.append(entry)
+    writes.push({ kind: 'entry', dataId: snapshot.id, entry })
+  }
+  snapshot.advanceCommit(live.commit)
+  return true
 }
 
 /** Removes the items of a chunk for which a catch-up entry has already delivered the same or a newer version. */

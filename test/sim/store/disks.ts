@@ -20,6 +20,8 @@ export interface DiskContents {
 }
 
 export class StoreDisks {
+  /** The stores whose records a test has corrupted. Their counts of live bytes are no longer exact. */
+  readonly corrupted = new Set<StoreId>()
   readonly #contents: DiskContents
   readonly #readers = { disk: new Map<StoreId, DiskReader>(), synced: new Map<StoreId, DiskReader>() }
   readonly #former = new Map<StoreId, DiskReader>()
@@ -102,7 +104,7 @@ export class StoreDisks {
    */
   data(partition: number, store: StoreId, copy: number): Map<string, string> {
     const disk = this.#read(store)!
-    const miscount = disk.miscount()
+    const miscount = this.corrupted.has(store) ? undefined : disk.miscount()
     if (miscount !== undefined) throw new Error(`the disk of ${store} has ${miscount}`)
     const found = new Map<string, string>()
     for (const { key, value, seq, expires } of disk.items(partition, copy)) {

@@ -265,6 +265,11 @@ export class StoreOracle {
     history.recount()
   }
 
+  /** Called when a test corrupts a record on a store's disk. */
+  corrupts(store: StoreId): void {
+    this.#disks.corrupted.add(store)
+  }
+
   /** Called when a store loses power. */
   losesPower(store: StoreId, content: SortedMap): void {
     this.#disks.losesPower(store, content)

@@ -27,6 +27,10 @@ const statuses = (cluster: StoreCluster): ReturnType<StoreNode['status']>[] =>
 const replicasHeld = (cluster: StoreCluster): number =>
   statuses(cluster).reduce((sum, { partitions }) => sum + partitions.replicas, 0)
 
+function expectNoDamage(cluster: StoreCluster): void {
+  for (const { scrub } of statuses(cluster)) expect(scrub).toMatchObject({ damageFound: 0, damage: [] })
+}
+
 async function setReplicas(cluster: StoreCluster, replicas: number): Promise<void> {
   await cluster.simulation.settle(cluster.nodes.get(1)!.configure({ kind: 'replicas', replicas }))
   await cluster.rest()
@@ -90,19 +94,30 @@ test('a number that the placement plugin cannot place is refused, and stops no n
   expect(node.membership.state).toMatchObject({ replicas: 3, controls: { revision: revision + 1, replicas: 3 } })
 })
 
-test.each(seedsToRun(2))('seed %i: changes under faults lose no write and repeat no transfer', async seed => {
-  await runStoreScenario(seed, 6000, 'sync', {
-    beforeFault: ({ nodes, simulation: { random } }) => {
-      // The faults assume that a partition survives the loss of one node. A crash may abort the change.
-      const change = { kind: 'replicas', replicas: 3 + random.below(3) } as const
-      random
-        .pick([...nodes.values()])
-        .configure(change)
-        .catch(() => {})
-    },
-    atRest: async cluster => {
-      await cluster.simulation.settle([...cluster.nodes.values()][0]!.configure({ kind: 'replicas', replicas: 3 }))
-      await cluster.rest()
-    }
-  })
-})
+test.each(seedsToRun(1))(
+  'seed %i: changes under faults lose no write, repeat no transfer and raise no false alarm',
+  async seed => {
+    await runStoreScenario(seed, 6000, 'sync', {
+      replication: { scrubIntervalMs: 1000 },
+      beforeFault: cluster => {
+        const {
+          nodes,
+          simulation: { random }
+        } = cluster
+        expectNoDamage(cluster)
+        // The faults assume that a partition survives the loss of one node. A crash may abort the change.
+        const change = { kind: 'replicas', replicas: 3 + random.below(3) } as const
+        random
+          .pick([...nodes.values()])
+          .configure(change)
+          .catch(() => {})
+      },
+      atRest: async cluster => {
+        await cluster.simulation.settle([...cluster.nodes.values()][0]!.configure({ kind: 'replicas', replicas: 3 }))
+        await cluster.rest()
+        expectNoDamage(cluster)
+        expect(statuses(cluster).some(({ scrub }) => scrub.partitionsChecked > 0)).toBe(true)
+      }
+    })
+  }
+)

@@ -76,6 +76,7 @@ class Stores {
       onFreeSpace: (from, roomBytes) => {
         this.received.push(`${name} < ${from} room ${roomBytes}`)
       },
+      onScrub: () => {},
       onDelay: (from, message) => {
         this.received.push(`${name} < ${from} ${message.kind}`)
       }

@@ -141,6 +141,7 @@ const kinds: Record<GroupMessage['kind'], fc.Arbitrary<object>> = {
   transferLeader: fc.record({ generation: said.generation, seen: ballot, releaseId: number }),
   prepare: fc.record(said),
   lagging: fc.record(said),
+  damaged: fc.record(said),
   leading: fc.record(said),
   promise: fc.record({
     ...said,

@@ -1,0 +1,91 @@
+/** `coterie check`: verifies all data in the cluster now, reports damage, and waits for its repair. */
+import { binarySize, count, list, number } from '../../../membership/base/index.ts'
+import { DAMAGE_ADVICE } from '../../admin/scrub-status.ts'
+import type { CheckProgress, CheckReport } from '../../client/check.ts'
+import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal } from '../command.ts'
+import { parseTarget, withClient } from '../connection.ts'
+import { jsonLine } from '../text.ts'
+
+/** The time between progress lines if standard error is not a terminal. */
+const PROGRESS_LINE_MS = 2000
+
+function progressText({ phase, done, total, bytes, damage }: CheckProgress): string {
+  const step =
+    phase === 'files'
+      ? `verifying files: ${number(done)} of ${count(total, 'node')}`
+      : `comparing replicas: ${number(done)} of ${count(total, 'partition')}`
+  return `${step}, ${binarySize(bytes)} read${damage.length === 0 ? '' : `, ${number(damage.length)} damaged`}`
+}
+
+function progressPrinter({ statusLine, error }: Terminal): (progress: CheckProgress) => void {
+  let printedAt = performance.now()
+  return progress => {
+    if (statusLine !== undefined) statusLine(columns => progressText(progress).slice(0, columns - 1))
+    else if (performance.now() - printedAt >= PROGRESS_LINE_MS) {
+      printedAt = performance.now()
+      error(progressText(progress))
+    }
+  }
+}
+
+/** One line for each reason why something was not checked. */
+function uncheckedLines({ unchecked }: CheckReport): string[] {
+  const byReason = new Map<string, string[]>()
+  const lines: string[] = []
+  for (const { node, partition, reason } of unchecked) {
+    if (node !== undefined) lines.push(`not checked: the files of ${node}: ${reason}`)
+    else if (byReason.has(reason)) byReason.get(reason)!.push(String(partition))
+    else byReason.set(reason, [String(partition)])
+  }
+  for (const [reason, partitions] of byReason)
+    lines.push(`not fully checked: ${count(partitions.length, 'partition')} (${list(partitions)}): ${reason}`)
+  return lines
+}
+
+/** Describes a report that is not ok, like an error. */
+function failureOf({ damage }: CheckReport): { code: string; message: string; next: string } {
+  const open = damage.filter(({ state }) => state !== 'repaired')
+  if (open.length === 0) {
+    const next = 'run coterie status, start the nodes that are absent, and run the check again'
+    return { code: 'CHECK_INCOMPLETE', message: 'some data could not be checked', next }
+  }
+  const state = open.some(found => found.state === 'unrepairable') ? 'unrepairable' : 'repairing'
+  return {
+    code: 'CHECK_FOUND_DAMAGE',
+    message: `damage remains in ${count(open.length, 'place')}`,
+    next: DAMAGE_ADVICE[state]
+  }
+}
+
+export const checkCommand: CliCommand = {
+  name: 'check',
+  usage: '',
+  summary: 'verify all checksums, compare all replicas and repair damage; exits with 1 if damage remains',
+  positionals: [0, 0],
+  options: CLIENT_OPTIONS,
+  examples: ['coterie check', 'coterie check --json'],
+  async run(given, terminal) {
+    let report: CheckReport
+    try {
+      report = await withClient(parseTarget(given), client => client.check({ onProgress: progressPrinter(terminal) }))
+    } finally {
+      terminal.statusLine?.(() => '')
+    }
+    const { ok, partitions, keys, bytes, damage } = report
+    const failure = ok ? undefined : failureOf(report)
+    if (given.flag('json')) terminal.out(jsonLine({ ...report, ...failure }))
+    else {
+      for (const { state, message } of damage) terminal.out(`${state}: ${message}`)
+      for (const line of uncheckedLines(report)) terminal.out(line)
+      const result = damage.length === 0 ? 'no damage' : `${count(damage.length, 'repair')}`
+      if (ok)
+        terminal.out(
+          `ok: ${count(keys, 'key')} in ${count(partitions, 'partition')}, ${binarySize(bytes)} read, ${result}`
+        )
+    }
+    if (failure === undefined) return EXIT.ok
+    terminal.error(`${failure.code}: ${failure.message}`)
+    terminal.error(`next: ${failure.next}`)
+    return EXIT.failed
+  }
+}

@@ -1,0 +1,158 @@
+/**
+ * One comparison of a partition's replicas, run by its leader. It walks through the keys a page at a time, and then
+ * starts the repair of the replicas that turned out to be damaged.
+ *
+ * For each page, the leader pins its data, which tracks every change after its applied index. A follower reads once it
+ * knows that index to be committed, and lists its own unapplied changes. Together they name every key that can
+ * legitimately differ between the pages (rule D1).
+ *
+ * Owns: the pin, for the duration of one page.
+ */
+import { count, list } from '../../membership/base/index.ts'
+import type { StoreId } from '../../membership/model/index.ts'
+import type { PartitionHost } from '../partitions/host.ts'
+import { type Damage, FINGERPRINT_BYTES, type ScrubResult } from '../protocol/scrub-messages.ts'
+import type { Leader } from '../replication/leader/leader.ts'
+import type { ItemRange } from '../storage/inspector.ts'
+import type { Pace } from '../storage/level-tables.ts'
+import { changedKeyHashes, type ReplicaPages } from './replica-pages.ts'
+import { type Fault, type ReplicaPage, Tally } from './tally.ts'
+
+export interface ComparisonComponents {
+  readonly host: Pick<PartitionHost, 'self' | 'apply'>
+  readonly pages: ReplicaPages
+  /** Undefined for a store that is not in the configuration. */
+  readonly addressOf: (store: StoreId) => string | undefined
+  readonly pace: Pace
+}
+
+function describeFault(fault: Fault): string {
+  if (fault.kind === 'checksum') return fault.message
+  if (fault.kind === 'marked') return 'an earlier check found it to be damaged'
+  const counts = (['missing', 'extra', 'different'] as const).filter(name => fault[name] > 0)
+  return `it has ${counts.map(name => count(fault[name], `${name} key`)).join(', ') || 'different keys'}`
+}
+
+export class Comparison {
+  readonly #components: ComparisonComponents
+  readonly #partition: number
+  readonly #leader: Leader
+  readonly #tally: Tally
+  /** The data ID of each member that has returned a page. */
+  readonly #dataIds = new Map<StoreId, number>()
+  /** The members that are left out, with the reason. */
+  readonly #skipped = new Map<StoreId, { readonly reason: string; readonly isFinal: boolean }>()
+  #keys = 0
+
+  /** @param leader must be serving */
+  constructor(components: ComparisonComponents, partition: number, leader: Leader) {
+    this.#components = components
+    this.#partition = partition
+    this.#leader = leader
+    this.#tally = new Tally(leader.group.members.length)
+  }
+
+  async run(): Promise<ScrubResult> {
+    let after: Uint8Array | null = null
+    do {
+      const end = await this.#comparePage({ after, upTo: null })
+      if (end === undefined) return this.#result('retry', 'its leader changed', [])
+      after = end
+    } while (after !== null)
+    return await this.#conclude()
+  }
+
+  get #members(): StoreId[] {
+    return this.#leader.group.members.filter(member => !this.#skipped.has(member))
+  }
+
+  /** Compares the start of a range. Returns the page's last key, null after the last page, or undefined if deposed. */
+  async #comparePage(range: ItemRange): Promise<Uint8Array | null | undefined> {
+    const { host, pages, pace } = this.#components
+    const leader = this.#leader
+    if (leader.ended) return undefined
+    const { data } = leader
+    const commit = data.applied
+    const unpin = data.pin()
+    const found = new Map<StoreId, ReplicaPage>()
+    let own: Awaited<ReturnType<ReplicaPages['read']>>
+    let upTo: Uint8Array | null
+    try {
+      own = await pages.read(this.#partition, range, 1)
+      upTo = own.stoppedAt ?? range.upTo
+      const covered = { after: range.after, upTo }
+      const followers = this.#members.filter(member => member !== host.self)
+      const fetched = await Promise.all(followers.map(member => this.#fetch(member, covered, commit)))
+      // A follower that is ahead of this leader follows a later leader, whose changes the pin has not seen.
+      if (leader.ended || fetched.some(page => page !== undefined && page.commit > data.commit)) return undefined
+      found.set(host.self, { ...own, stoppedAt: null, changed: changedKeyHashes(data, covered) })
+      for (const [index, page] of fetched.entries()) if (page !== undefined) found.set(followers[index]!, page)
+    } finally {
+      unpin()
+    }
+    await pace(own.bytes)
+    const [shorter] = [...found.values()].flatMap(({ stoppedAt }) => stoppedAt ?? []).sort(Buffer.compare)
+    if (shorter !== undefined) return await this.#comparePage({ after: range.after, upTo: shorter })
+    this.#dataIds.set(host.self, own.dataId)
+    this.#keys += own.fingerprints.length / FINGERPRINT_BYTES
+    this.#tally.add(found)
+    return upTo
+  }
+
+  /** Returns undefined if the follower is left out from now on. */
+  async #fetch(member: StoreId, range: ItemRange, commit: number): Promise<ReplicaPage | undefined> {
+    const { view, group } = this.#leader
+    const read = { kind: 'read', partition: this.#partition, generation: group.generation, ...range, commit } as const
+    const response = view.live.has(member) ? await this.#components.pages.request(member, read) : undefined
+    if (response?.kind === 'page' && (this.#dataIds.get(member) ?? response.dataId) === response.dataId) {
+      this.#dataIds.set(member, response.dataId)
+      return response
+    }
+    if (response === undefined) this.#skipped.set(member, { reason: 'is absent', isFinal: true })
+    else this.#skipped.set(member, response.kind === 'declined' ? response : { reason: 'was rebuilt', isFinal: false })
+    return undefined
+  }
+
+  async #conclude(): Promise<ScrubResult> {
+    const { host, pages } = this.#components
+    const [partition, { ballot }] = [this.#partition, this.#leader]
+    const good = this.#tally.goodReplicas(this.#members)
+    const damaged = [...this.#tally.faults.keys()]
+    const followers = damaged.filter(store => store !== host.self)
+    const mayRetry = [...this.#skipped.values()].some(({ isFinal }) => !isFinal)
+    if (good.length > 0 && damaged.length > 0) {
+      // Followers are marked first, so that a damaged leader does not hand over to a damaged follower.
+      await Promise.all(
+        followers.map(store => pages.request(store, { kind: 'mark', partition, dataId: this.#dataIds.get(store)! }))
+      )
+      if (good.includes(host.self)) host.apply(partition, { kind: 'compared', ballot, damaged, isLeaderGood: true })
+      else await pages.mark(partition, this.#dataIds.get(host.self)!)
+      return this.#result('repairing', 'a replica is being rebuilt', this.#damage('repairing'))
+    }
+    if (!mayRetry) host.apply(partition, { kind: 'compared', ballot, damaged: followers, isLeaderGood: false })
+    const reasons = [...this.#skipped].map(([store, { reason }]) => `${this.#nameOf(store)} ${reason}`)
+    const outcome = mayRetry ? 'retry' : reasons.length > 0 ? 'partial' : 'checked'
+    return this.#result(outcome, reasons.join(', '), this.#damage('unrepairable'))
+  }
+
+  #nameOf(store: StoreId): string {
+    return this.#components.addressOf(store) ?? `store ${store}`
+  }
+
+  #damage(state: Damage['state']): Damage[] {
+    const partition = this.#partition
+    const found = [...this.#tally.faults].map(([storeId, fault]): Damage => {
+      const node = this.#nameOf(storeId)
+      const message = `the replica of partition ${partition} on ${node} is damaged: ${describeFault(fault)}`
+      return { kind: fault.kind === 'checksum' ? 'checksum' : 'differs', partition, storeId, node, message, state }
+    })
+    if (!this.#tally.hasConflict) return found
+    const nodes = list([...this.#dataIds.keys()].map(store => this.#nameOf(store)).sort())
+    const message = `the replicas of partition ${partition} on ${nodes} differ, and no majority of them agrees`
+    return [...found, { kind: 'conflict', partition, message, state }]
+  }
+
+  #result(outcome: ScrubResult['outcome'], reason: string, damage: readonly Damage[]): ScrubResult {
+    return { partition: this.#partition, outcome, ...(reason === '' ? {} : { reason }), damage, keys: this.#keys }
+  }
+}

@@ -1,0 +1,152 @@
+/**
+ * The requests of a comparison: reads pages of this node's replicas, serves them to leaders, and fetches them from
+ * followers. Also marks replicas as damaged.
+ *
+ * Owns: the requests in flight, and their timers.
+ */
+import { type Clock, delay } from '../../membership/environment/index.ts'
+import type { StoreId } from '../../membership/model/index.ts'
+import { write32 } from '../log/big-endian.ts'
+import type { ReplicaData } from '../log/replica-data.ts'
+import type { PartitionHost } from '../partitions/host.ts'
+import { successor } from '../protocol/key-range.ts'
+import type { ScrubMessage } from '../protocol/scrub-messages.ts'
+import { type Inspector, type ItemRange, keyHashOf } from '../storage/inspector.ts'
+import type { ReplicaPage } from './tally.ts'
+
+/** A request is repeated after this long without a response. */
+const RESEND_MS = 1000
+/** The delay before asking a follower again that was not ready. It learns the commit index within a second. */
+const NOT_READY_MS = 200
+/** A leader keeps the partition's changes in memory while it waits for a page, so it does not wait longer than this. */
+const WAIT_MS_MAX = 8000
+
+type Message<Kind> = Extract<ScrubMessage, { readonly kind: Kind }>
+type ScrubRequest = Omit<Message<'read'>, 'request'> | Omit<Message<'mark'>, 'request'>
+export type ScrubResponse = Message<'page' | 'marked' | 'declined'>
+
+export interface ReplicaPagesComponents {
+  readonly clock: Clock
+  readonly host: Pick<PartitionHost, 'replica' | 'apply' | 'sync' | 'sendScrub'>
+  readonly inspector: Inspector
+  /** Aborted when the node stops. */
+  readonly signal: AbortSignal
+  /** Runs disk work in the background. */
+  readonly run: (work: () => Promise<void>) => void
+  /** False if the database's files are damaged, so that reading through it is unsafe. */
+  readonly isReadable: () => boolean
+  readonly countRead: (bytes: number) => void
+}
+
+/** Returns the hashes of the keys in a range that have unapplied or pinned changes. */
+export function changedKeyHashes(data: ReplicaData, { after, upTo }: ItemRange): Uint8Array {
+  const changes = data.changesWithin({ from: after ?? new Uint8Array(0), to: upTo === null ? null : successor(upTo) })
+  const hashes = Buffer.allocUnsafe(4 * changes.length)
+  changes.forEach(({ key }, index) => write32(hashes, 4 * index, keyHashOf(key)))
+  return hashes
+}
+
+export class ReplicaPages {
+  readonly #components: ReplicaPagesComponents
+  readonly #pending = new Map<number, { readonly from: StoreId; readonly resolve: (response: ScrubResponse) => void }>()
+  /** The requests that this node is serving, so that a repeated request does not start a second read. */
+  readonly #serving = new Set<string>()
+  #lastRequest: number
+
+  /** @param firstRequest must exceed the request numbers of this store's earlier processes */
+  constructor(components: ReplicaPagesComponents, firstRequest: number) {
+    this.#components = components
+    this.#lastRequest = firstRequest
+  }
+
+  /**
+   * Reads a page of one of this node's replicas.
+   * @param steps the size limit, in steps of the inspector
+   */
+  async read(partition: number, range: ItemRange, steps: number): Promise<ReplicaPage & { readonly bytes: number }> {
+    const { host, inspector, countRead } = this.#components
+    const { state } = host.replica(partition)!
+    const data = state.data!
+    const changed = changedKeyHashes(data, range)
+    const { damage, ...items } = await inspector.fingerprints(partition, data.id, range, steps)
+    countRead(items.bytes)
+    return {
+      ...items,
+      ...(damage === undefined ? {} : { damage }),
+      changed,
+      dataId: data.id,
+      isMarked: state.isDamaged,
+      commit: data.commit
+    }
+  }
+
+  /** Marks one of this node's replicas as damaged. Resolves when the mark is durable, or when the node stops. */
+  async mark(partition: number, dataId: number): Promise<void> {
+    const { host, signal } = this.#components
+    host.apply(partition, { kind: 'markDamaged', dataId })
+    await host.sync(signal)
+  }
+
+  /** Sends a request until it succeeds, is declined for good, or times out. */
+  async request(to: StoreId, message: ScrubRequest): Promise<ScrubResponse> {
+    const { clock, host, signal } = this.#components
+    const request = ++this.#lastRequest
+    let latest: ScrubResponse = { kind: 'declined', request, reason: 'does not respond', isFinal: false }
+    const isSettled = (): boolean => latest.kind !== 'declined' || latest.isFinal
+    let wait = new AbortController()
+    const resolve = (response: ScrubResponse): void => {
+      if (!isSettled()) latest = response
+      wait.abort()
+    }
+    const onStop = (): void => wait.abort()
+    this.#pending.set(request, { from: to, resolve })
+    signal.addEventListener('abort', onStop)
+    for (const endsAt = clock.now() + WAIT_MS_MAX; !isSettled() && clock.now() < endsAt && !signal.aborted; ) {
+      wait = new AbortController()
+      host.sendScrub(to, { ...message, request })
+      await delay(clock, RESEND_MS, wait.signal)
+      if (wait.signal.aborted && !isSettled()) await delay(clock, NOT_READY_MS, signal)
+    }
+    signal.removeEventListener('abort', onStop)
+    this.#pending.delete(request)
+    return latest
+  }
+
+  receive(from: StoreId, message: ScrubMessage): void {
+    if (message.kind !== 'read' && message.kind !== 'mark') {
+      const pending = this.#pending.get(message.request)
+      if (pending?.from === from) pending.resolve(message)
+      return
+    }
+    const { host, run, signal } = this.#components
+    const name = `${from}/${message.request}`
+    if (this.#serving.has(name)) return
+    this.#serving.add(name)
+    run(async () => {
+      try {
+        const response = await this.#serve(message)
+        if (!signal.aborted) host.sendScrub(from, response)
+      } finally {
+        this.#serving.delete(name)
+      }
+    })
+  }
+
+  async #serve(message: Message<'read' | 'mark'>): Promise<ScrubResponse> {
+    const { request, partition } = message
+    if (message.kind === 'mark') {
+      await this.mark(partition, message.dataId)
+      return { kind: 'marked', request }
+    }
+    const { host, isReadable } = this.#components
+    if (!isReadable()) return { kind: 'declined', request, reason: 'has damaged files', isFinal: true }
+    const notReady = { kind: 'declined', request, reason: 'is catching up', isFinal: false } as const
+    const state = host.replica(partition)?.state
+    const data = state?.data
+    const isCurrent = state?.group?.generation === message.generation && state.hasBase && !state.fenced
+    if (!isCurrent || data?.readable !== true || data.commit < message.commit) return notReady
+    // Twice the leader's limit, so that the same range fits unless the replicas differ greatly.
+    const { bytes: _, ...page } = await this.read(partition, message, 2)
+    return state.data === data ? { kind: 'page', request, ...page } : notReady
+  }
+}

@@ -1,0 +1,335 @@
+/**
+ * Runs the scrubbing of one node: in the background, for `coterie check`, and when a follower reports that it is
+ * damaged. ../docs/internals/scrubbing.md describes the design.
+ *
+ * Owns: its tasks and their timers, from the constructor to `stop`.
+ */
+import { setMaxListeners } from 'node:events'
+import { type Environment, delay } from '../../membership/environment/index.ts'
+import type { Configuration, StoreId } from '../../membership/model/index.ts'
+import type { ScrubStatus } from '../admin/scrub-status.ts'
+import { StoreError } from '../errors.ts'
+import type { PartitionHost, ScrubListener } from '../partitions/host.ts'
+import type { Damage, ScrubJob, ScrubJobStatus, ScrubMessage, ScrubResult } from '../protocol/scrub-messages.ts'
+import { checksumOf, damaged, isCorruption } from '../storage/checksum.ts'
+import { diskErrorIn, diskMessage } from '../storage/disk-errors.ts'
+import type { StorageEngine } from '../storage/engine.ts'
+import type { Pace } from '../storage/level-tables.ts'
+import { Comparison } from './comparison.ts'
+import { DamageLog } from './damage-log.ts'
+import { checkFiles, type FileDamage } from './file-check.ts'
+import { isExpendable, isNextToStop, ReplaceableDamage } from './replacement.ts'
+import { ReplicaPages } from './replica-pages.ts'
+import { nextPartition, nextTurn } from './schedule.ts'
+
+/** The read rate of each background task. Followers read as much as their leader. */
+const BACKGROUND_BYTES_PER_MS = 8 * 1024
+/** How many partitions a job, or the search for a reported damage, compares at a time. */
+const COMPARISONS_AT_ONCE = 4
+/** A job is abandoned after this long without a poll. */
+const JOB_TIMEOUT_MS = 30_000
+const JOBS_MAX = 8
+/** How often the replacement of a segment is polled, and how many times. */
+const REWRITE_POLL = Object.freeze({ ms: 100, count: 300 })
+/** How often a node with damaged files checks whether it may stop. A running check gets its result before that. */
+const REPLACEMENT_POLL_MS = 2000
+
+export interface ScrubberComponents {
+  readonly environment: Pick<Environment, 'clock' | 'log'>
+  readonly host: PartitionHost
+  readonly engine: StorageEngine
+  readonly address: string
+  /** Sets `DAMAGED_TAG` on this member. */
+  readonly announceDamage: () => void
+  readonly fail: (error: Error) => void
+}
+
+interface Job {
+  readonly results: ScrubResult[]
+  bytes: number
+  isDone: boolean
+  polledAt: number
+}
+
+/** Thrown by a `Pace` to end a task. */
+class Cancelled extends Error {}
+
+export class Scrubber implements ScrubListener {
+  readonly #components: ScrubberComponents
+  readonly #intervalMs: number
+  readonly #stop = new AbortController()
+  readonly #tasks = new Set<Promise<void>>()
+  readonly #pages: ReplicaPages
+  readonly #damage: DamageLog
+  readonly #jobs = new Map<number, Job>()
+  /** The partitions that are being compared because a follower has reported its mark. */
+  readonly #reported = new Set<number>()
+  #configuration: Configuration | undefined
+  /** Describes damage to the database's files. Once it is set, nothing is read through the database any more. */
+  #unreadable: string | undefined
+  #partitionsChecked = 0
+  #bytesRead = 0
+
+  /** @param intervalMs 0 disables background scrubbing */
+  constructor(components: ScrubberComponents, intervalMs: number) {
+    const { environment, host, engine } = components
+    const { clock } = environment
+    this.#components = components
+    this.#intervalMs = intervalMs
+    setMaxListeners(0, this.#stop.signal)
+    this.#damage = new DamageLog(environment)
+    this.#pages = new ReplicaPages(
+      {
+        clock,
+        host,
+        inspector: engine.inspector,
+        signal: this.#stop.signal,
+        run: work => this.#run(work),
+        isReadable: () => this.#unreadable === undefined,
+        countRead: bytes => {
+          this.#bytesRead += bytes
+        }
+      },
+      Math.max(0, Math.floor(clock.wallNow())) * 1000
+    )
+    for (const message of engine.inspector.correctedAtOpen)
+      this.#damage.add(this.#own({ kind: 'table', message, state: 'repaired' }))
+  }
+
+  /** The first call starts background scrubbing. */
+  changeView(configuration: Configuration, partitions: number): void {
+    const { host } = this.#components
+    const isFirst = this.#configuration === undefined
+    this.#configuration = configuration
+    this.#damage.forget(partition => host.replica(partition)?.isMember !== true)
+    if (!isFirst || this.#intervalMs === 0) return
+    this.#run(() => this.#comparePartitionsForever(partitions))
+    this.#run(() => this.#checkFilesForever())
+  }
+
+  status(): ScrubStatus {
+    const { host, address: node } = this.#components
+    const marked: Damage[] = []
+    for (const [partition, { state }] of host.replicas) {
+      if (!state.isDamaged || !state.isMember) continue
+      const message = `the replica of partition ${partition} on ${node} is damaged`
+      marked.push({ kind: 'differs', partition, storeId: host.self, node, message, state: 'repairing' })
+    }
+    return { partitionsChecked: this.#partitionsChecked, bytesRead: this.#bytesRead, ...this.#damage.status(marked) }
+  }
+
+  /**
+   * Starts a job if it is new, and returns its progress.
+   * @throws {StoreError} STORE_OVERLOADED if too many jobs are running
+   */
+  poll({ id, task, partitions, received }: ScrubJob): ScrubJobStatus {
+    const now = this.#components.environment.clock.now()
+    for (const [other, { polledAt }] of this.#jobs) if (now - polledAt > JOB_TIMEOUT_MS) this.#jobs.delete(other)
+    let job = this.#jobs.get(id)
+    if (job === undefined) {
+      if ([...this.#jobs.values()].filter(({ isDone }) => !isDone).length >= JOBS_MAX)
+        throw new StoreError('STORE_OVERLOADED', `${JOBS_MAX} checks are already running on this node`)
+      const started: Job = (job = { results: [], bytes: 0, isDone: false, polledAt: now })
+      this.#jobs.set(id, started)
+      this.#run(() => this.#runJob(started, task, partitions))
+    }
+    job.polledAt = now
+    return { isDone: job.isDone, results: job.results.slice(received), bytes: job.bytes }
+  }
+
+  onMessage(from: StoreId, message: ScrubMessage): void {
+    if (message.kind === 'read') this.#damage.forget(partition => partition === message.partition)
+    this.#pages.receive(from, message)
+  }
+
+  /** The follower repeats its report, so a report that finds the node busy can be dropped. */
+  onDamagedFollower(partition: number): void {
+    if (this.#reported.has(partition) || this.#reported.size >= COMPARISONS_AT_ONCE) return
+    this.#reported.add(partition)
+    this.#run(async () => {
+      // The caller is performing the effects of this partition's replica, which must not get another input meanwhile.
+      await this.#sleep(0)
+      await this.#compare(partition, () => this.#sleep(0)).finally(() => this.#reported.delete(partition))
+    })
+  }
+
+  onRebuilt(partition: number): void {
+    this.#damage.repaired(`the replica of partition ${partition} was rebuilt from the other replicas`)
+  }
+
+  onSegmentSalvaged(message: string): void {
+    this.#damage.add(this.#own({ kind: 'segment', message, state: 'repaired' }))
+  }
+
+  classifyFailure(error: StoreError): Error {
+    const { self, replicas } = this.#components.host
+    const configuration = this.#configuration
+    const isDamage = error.code === 'STORE_DIRECTORY_DAMAGED' && configuration !== undefined
+    return isDamage && isExpendable(self, configuration, replicas.values())
+      ? new ReplaceableDamage(error, self, configuration)
+      : error
+  }
+
+  /** Resolves when the disk is no longer in use. */
+  async stop(): Promise<void> {
+    this.#stop.abort()
+    await Promise.all(this.#tasks)
+  }
+
+  #run(work: () => Promise<void>): void {
+    if (this.#stop.signal.aborted) return
+    const task = work()
+      .catch((error: unknown) => {
+        if (!(error instanceof Cancelled) && !this.#stop.signal.aborted) this.#onReadError(error)
+      })
+      .finally(() => this.#tasks.delete(task))
+    this.#tasks.add(task)
+  }
+
+  /** @throws {Cancelled} if the node stops */
+  async #sleep(ms: number): Promise<void> {
+    await delay(this.#components.environment.clock, ms, this.#stop.signal)
+    if (this.#stop.signal.aborted) throw new Cancelled()
+  }
+
+  readonly #backgroundPace: Pace = bytes => this.#sleep(bytes / BACKGROUND_BYTES_PER_MS)
+
+  /** After a partition that outlasts its turn, the next partitions follow without a delay until they are on time. */
+  async #comparePartitionsForever(partitions: number): Promise<never> {
+    const { clock } = this.#components.environment
+    const intervalMs = this.#intervalMs
+    let partition = nextPartition(clock.wallNow(), intervalMs, partitions)
+    let dueAt = clock.now() + nextTurn(clock.wallNow(), intervalMs, partition / partitions) - clock.wallNow()
+    for (; ; partition = (partition + 1) % partitions, dueAt += intervalMs / partitions) {
+      await this.#sleep(Math.max(0, dueAt - clock.now()))
+      await this.#compare(partition, this.#backgroundPace)
+    }
+  }
+
+  /** Each node has its own turn, so that the nodes do not all read their files at once. */
+  async #checkFilesForever(): Promise<never> {
+    const { environment, host } = this.#components
+    const fraction = checksumOf(Buffer.from(host.self)) / 2 ** 32
+    for (;;) {
+      const wallMs = environment.clock.wallNow()
+      await this.#sleep(nextTurn(wallMs, this.#intervalMs, fraction) - wallMs)
+      await this.#checkFiles(this.#backgroundPace)
+    }
+  }
+
+  async #runJob(job: Job, task: ScrubJob['task'], partitions: readonly number[]): Promise<void> {
+    const { clock } = this.#components.environment
+    const pace: Pace = async bytes => {
+      job.bytes += bytes
+      if (clock.now() - job.polledAt > JOB_TIMEOUT_MS) throw new Cancelled()
+      await this.#sleep(0)
+    }
+    const left = partitions.values()
+    const compareRest = async (): Promise<void> => {
+      for (const partition of left) {
+        const result = await this.#compare(partition, pace)
+        if (result !== undefined) job.results.push(result)
+      }
+    }
+    if (task === 'files') job.results.push(await this.#checkFiles(pace))
+    else await Promise.allSettled(Array.from({ length: COMPARISONS_AT_ONCE }, compareRest))
+    job.isDone = true
+  }
+
+  /** Returns undefined if this node does not lead the partition. @throws {Cancelled} and nothing else */
+  async #compare(partition: number, pace: Pace): Promise<ScrubResult | undefined> {
+    const { host, address } = this.#components
+    const leader = host.replica(partition)?.leader
+    if (leader?.serving !== true) return undefined
+    const skip = (outcome: ScrubResult['outcome'], reason: string): ScrubResult => ({
+      partition,
+      outcome,
+      reason,
+      damage: [],
+      keys: 0
+    })
+    if (this.#unreadable !== undefined) return skip('partial', `${address} has damaged files`)
+    if (leader.handover.damaged.isRebuilding || leader.handover.mustYield)
+      return skip('repairing', 'a replica is being rebuilt')
+    const addressOf = (store: StoreId): string | undefined =>
+      this.#configuration?.members.find(({ storeId }) => storeId === store)?.address
+    try {
+      const result = await new Comparison({ host, pages: this.#pages, addressOf, pace }, partition, leader).run()
+      if (result.outcome === 'retry') return result
+      this.#partitionsChecked++
+      this.#damage.record(partition, result.damage)
+      return result
+    } catch (error) {
+      return skip('retry', this.#onReadError(error))
+    }
+  }
+
+  /** @throws {Cancelled} and nothing else */
+  async #checkFiles(pace: Pace): Promise<ScrubResult> {
+    const counted: Pace = bytes => {
+      this.#bytesRead += bytes
+      return pace(bytes)
+    }
+    let found: FileDamage[] = []
+    try {
+      if (this.#unreadable === undefined) found = await checkFiles(this.#components.engine, this.#rewrite, counted)
+    } catch (error) {
+      const reason = this.#onReadError(error)
+      if (this.#unreadable === undefined) return { outcome: 'retry', reason, damage: [], keys: 0 }
+    }
+    const fatal = found.find(({ state }) => state === 'unrepairable')
+    if (fatal !== undefined) this.#giveUpFiles(fatal.message)
+    const damage = [...found.filter(({ state }) => state !== 'unrepairable').map(this.#own), ...this.#fatalDamage()]
+    this.#damage.record('files', damage)
+    return { outcome: 'checked', damage, keys: 0 }
+  }
+
+  readonly #own = ({ kind, message, state }: FileDamage): Damage => {
+    const { host, address: node } = this.#components
+    return { kind, storeId: host.self, node, message: `on ${node}, ${message}`, state }
+  }
+
+  readonly #rewrite = async (segment: number): Promise<boolean> => {
+    const { engine, host } = this.#components
+    engine.condemn(segment)
+    await host.sync(this.#stop.signal)
+    for (let polls = 0; polls < REWRITE_POLL.count && engine.hasSegment(segment); polls++)
+      await this.#sleep(REWRITE_POLL.ms)
+    return !engine.hasSegment(segment)
+  }
+
+  /**
+   * Handles an error of a read, and returns its description. The node keeps serving, because no client needs the data.
+   * @throws {Cancelled} if the error is one, or if the node is stopping
+   */
+  #onReadError(error: unknown): string {
+    if (error instanceof Cancelled || this.#stop.signal.aborted) throw new Cancelled()
+    const reason = diskMessage(error as Error)
+    if (isCorruption(error) || diskErrorIn(error)?.code === 'EIO') this.#giveUpFiles(reason)
+    else this.#components.environment.log.warn({ error }, 'scrubbing could not read the disk, and will try again')
+    return `${this.#components.address} cannot read its disk: ${reason}`
+  }
+
+  #fatalDamage(): Damage[] {
+    const { host } = this.#components
+    if (this.#unreadable === undefined) return []
+    const state = isExpendable(host.self, this.#configuration!, host.replicas.values()) ? 'repairing' : 'unrepairable'
+    return [this.#own({ kind: 'table', message: this.#unreadable, state })]
+  }
+
+  /** Stops the node once the cluster can do without it (rule D5). */
+  #giveUpFiles(what: string): void {
+    if (this.#unreadable !== undefined) return
+    const { host, announceDamage, fail } = this.#components
+    this.#unreadable = what
+    this.#damage.record('files', this.#fatalDamage())
+    announceDamage()
+    this.#run(async () => {
+      const mayStop = (configuration: Configuration): boolean =>
+        isNextToStop(host.self, configuration) && isExpendable(host.self, configuration, host.replicas.values())
+      do await this.#sleep(REPLACEMENT_POLL_MS)
+      while (!mayStop(this.#configuration!))
+      fail(new ReplaceableDamage(damaged(what), host.self, this.#configuration!))
+    })
+  }
+}

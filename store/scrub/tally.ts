@@ -1,0 +1,95 @@
+/**
+ * Decides which replicas of a partition are damaged, from the pages that they return for the same key ranges.
+ *
+ * Rule D1. Replicas read a range at different log indexes, so keys that changed in between are left out. All other keys
+ * are identical on intact replicas.
+ *
+ * Rule D2. A replica is damaged if it fails its own checksums, or if a majority of the whole group agrees against it.
+ * Without such a majority, no replica counts as good.
+ *
+ * Pure.
+ */
+import { majorityOf, type StoreId } from '../../membership/model/index.ts'
+import { read32 } from '../log/big-endian.ts'
+import { FINGERPRINT_BYTES, type ScrubMessage } from '../protocol/scrub-messages.ts'
+
+export type ReplicaPage = Omit<ScrubMessage & { kind: 'page' }, 'kind' | 'request'>
+
+/** Why a replica counts as damaged. `marked` means that an earlier comparison found it. */
+export type Fault =
+  | { readonly kind: 'checksum'; readonly message: string }
+  | { readonly kind: 'differs'; missing: number; extra: number; different: number }
+  | { readonly kind: 'marked' }
+
+/** A page without the fingerprints of changed keys. */
+function withoutKeys(fingerprints: Uint8Array, changed: ReadonlySet<number>): Buffer {
+  const kept = Buffer.from(fingerprints)
+  let end = 0
+  for (let at = 0; at < kept.length; at += FINGERPRINT_BYTES)
+    if (!changed.has(read32(kept, at)))
+      end += at === end ? FINGERPRINT_BYTES : kept.copy(kept, end, at, at + FINGERPRINT_BYTES)
+  return kept.subarray(0, end)
+}
+
+function contentsByKey(fingerprints: Uint8Array): Map<number, number> {
+  const contents = new Map<number, number>()
+  for (let at = 0; at < fingerprints.length; at += FINGERPRINT_BYTES)
+    contents.set(read32(fingerprints, at), read32(fingerprints, at + 4))
+  return contents
+}
+
+export class Tally {
+  readonly faults = new Map<StoreId, Fault>()
+  /** True if replicas with valid checksums differ, and no majority agrees. */
+  hasConflict = false
+  readonly #majority: number
+
+  /** @param groupSize the number of members, including members that are absent */
+  constructor(groupSize: number) {
+    this.#majority = majorityOf(groupSize)
+  }
+
+  /** Compares the pages of one range. */
+  add(pages: ReadonlyMap<StoreId, ReplicaPage>): void {
+    const changed = new Set<number>()
+    for (const page of pages.values())
+      for (let at = 0; at < page.changed.length; at += 4) changed.add(read32(page.changed, at))
+    const versions: { readonly fingerprints: Buffer; readonly stores: StoreId[] }[] = []
+    for (const [store, page] of pages) {
+      if (page.isMarked && !this.faults.has(store)) this.faults.set(store, { kind: 'marked' })
+      if (page.damage !== undefined) {
+        this.faults.set(store, { kind: 'checksum', message: page.damage })
+        continue
+      }
+      const fingerprints = withoutKeys(page.fingerprints, changed)
+      const same = versions.find(version => version.fingerprints.equals(fingerprints))
+      if (same === undefined) versions.push({ fingerprints, stores: [store] })
+      else same.stores.push(store)
+    }
+    if (versions.length <= 1) return
+    const agreed = versions.find(({ stores }) => stores.length >= this.#majority)
+    if (agreed === undefined) this.hasConflict = true
+    else {
+      for (const { fingerprints, stores } of versions.filter(version => version !== agreed))
+        for (const store of stores) this.#countDifferences(store, fingerprints, agreed.fingerprints)
+    }
+  }
+
+  #countDifferences(store: StoreId, fingerprints: Uint8Array, agreed: Uint8Array): void {
+    const known = this.faults.get(store)
+    if (known?.kind === 'checksum') return
+    const fault = known?.kind === 'differs' ? known : { kind: 'differs' as const, missing: 0, extra: 0, different: 0 }
+    this.faults.set(store, fault)
+    const [found, expected] = [contentsByKey(fingerprints), contentsByKey(agreed)]
+    for (const key of expected.keys()) if (!found.has(key)) fault.missing++
+    for (const [key, content] of found) {
+      if (!expected.has(key)) fault.extra++
+      else if (expected.get(key) !== content) fault.different++
+    }
+  }
+
+  /** Of the replicas that returned every page, returns those from which the others may be rebuilt. */
+  goodReplicas(complete: Iterable<StoreId>): StoreId[] {
+    return this.hasConflict ? [] : [...complete].filter(store => !this.faults.has(store))
+  }
+}
