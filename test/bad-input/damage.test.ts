@@ -336,6 +336,16 @@ const refused: readonly (readonly [string, string, () => Promise<void>])[] = [
     }
   ],
   ['a garbled table', DAMAGED, () => eachTable(async path => writeFile(path, withGarbledBlocks(await readFile(path))))],
+  [
+    'a table with one garbled data block',
+    DAMAGED,
+    () =>
+      eachTable(async path => {
+        const table = await readFile(path)
+        const offsets = blockTypeOffsets(table)
+        await writeFile(path, withGarbledBlocks(table, [offsets[(offsets.length >> 1) - 1]!]))
+      })
+  ],
   ['a table cut in half', DAMAGED, () => eachTable(cutInHalf)],
   ['an empty table', DAMAGED, () => eachTable(truncate)],
   ['a missing table', DAMAGED, () => eachTable(rm)],
@@ -434,41 +444,7 @@ describe('a directory with many segments is refused', () => {
   })
 })
 
-/** Whether the directory opens although some of its data is unreadable. */
-async function onlyDataIsDamaged(): Promise<boolean> {
-  const opened = await StoppedDirectory.open(directory).catch(() => undefined)
-  if (opened === undefined) return false
-  let unreadable = false
-  for (const [partition, { state }] of opened.partitions)
-    await opened.data(partition, state.dataId!).catch(() => {
-      unreadable = true
-    })
-  // Startup also reads the first key of each replica.
-  const starts = await opened.orphans().then(
-    () => true,
-    () => false
-  )
-  await opened.close()
-  return unreadable && starts
-}
-
-const unnoticed: typeof refused = [
-  ['a value with a wrong checksum', DAMAGED, () => garbleRecord(ranges.data)],
-  [
-    'a table with a garbled data block',
-    DAMAGED,
-    async () => {
-      await compact()
-      const [path] = await filesLike(/\.ldb$/)
-      const table = await readFile(path!)
-      for (const offset of blockTypeOffsets(table)) {
-        await writeFile(path!, withGarbledBlocks(table, [offset]))
-        if (await onlyDataIsDamaged()) return
-      }
-      throw new Error('no block of the table has only values')
-    }
-  ]
-]
+const unnoticed: typeof refused = [['a value with a wrong checksum', DAMAGED, () => garbleRecord(ranges.data)]]
 
 async function expectStop(code: string, file = ''): Promise<void> {
   unchanged = false

@@ -1,8 +1,5 @@
 /**
- * Finds the blocks of a LevelDB table, so that a test can damage one in a way that LevelDB always reports.
- *
- * LevelDB does not verify a block's checksum on reads. Random damage inside a block can therefore decode into a
- * malformed key, which fails an assertion and aborts the process, and the test run with it.
+ * Finds the blocks of a LevelDB table by their checksums, without its index, so that a test can damage a chosen block.
  */
 
 const CRC_TABLE = Uint32Array.from({ length: 256 }, (_, byte) => {

@@ -205,7 +205,7 @@ describe('a check', () => {
   })
 
   test('raises no false alarm under writes, expiry, transactions and a slow follower', async () => {
-    const scene = await Scene.create({ replication: { logEntriesMax: 8 } })
+    const scene = await Scene.create({ replication: { logEntriesMax: 64 } })
     const { client, cluster } = scene
     const { simulation } = cluster
     simulation.network.faults.setEverywhere({ lossProbability: 0.03, reorderProbability: 0.1 })
@@ -303,13 +303,15 @@ describe('a marked replica', () => {
   })
 
   test('keeps the entries that it acknowledges during its rebuild', async () => {
-    const scene = await marked(1)
+    const scene = await marked(1, { replication: { chunkBytes: 1 } })
     const { cluster, client } = scene
+    cluster.simulation.network.faults.setEverywhere({ latencyMs: 20 })
     await scene.until(() => scene.replica(1).receiver.active)
     // Every write now depends on the damaged replica.
     cluster.crash(scene.index(2))
     let isStopped = false
     const writers = Array.from({ length: 3 }, async (_, writer) => {
+      await delay(cluster.simulation.clock, 25 * writer)
       while (!isStopped) await client.put(`{cold}hot ${writer}`, '')
     })
     cluster.onMessage = () => {
@@ -320,7 +322,7 @@ describe('a marked replica', () => {
       expect(scene.replica(1).data!.log.last).toBeGreaterThanOrEqual(last)
       last = scene.replica(1).data!.log.last
     })
-    cluster.simulation.network.faults.setEverywhere({ delayMs: 40 })
+    await scene.until(() => isStopped)
     await cluster.simulation.settle(Promise.all(writers))
     cluster.start(scene.index(2))
     await scene.expectIntact()

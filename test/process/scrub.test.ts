@@ -1,0 +1,84 @@
+/** `coterie check` finds bits that were flipped in the files of running processes, and the cluster repairs them. */
+import { execFile } from 'node:child_process'
+import { open, readdir, readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { expect, onTestFinished, test } from 'vitest'
+import type { CheckReport } from '../../store/client/check.ts'
+import { connect } from '../../store/client/connect.ts'
+import { checkDisks } from '../../store/testing/verify/disk-check.ts'
+import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
+
+const MAIN = join(import.meta.dirname, '../../dist/store/cli/main.js')
+const PARTITIONS = 4
+const KEYS = Array.from({ length: 200 }, (_, index) => `key ${index}`)
+/** Large enough to stay in a segment. */
+const valueOf = (key: string): string => `<${key}>`.repeat(60)
+
+async function flip(
+  directory: string,
+  extension: string,
+  mask: number,
+  offsetIn: (bytes: Buffer) => number
+): Promise<void> {
+  const path = join(directory, (await readdir(directory)).sort().findLast(name => name.endsWith(extension))!)
+  const bytes = await readFile(path)
+  const offset = offsetIn(bytes)
+  const file = await open(path, 'r+')
+  await file.write(Buffer.of(bytes[offset]! ^ mask), 0, 1, offset)
+  await file.close()
+}
+
+test('repairs flipped bits in segments and tables, and changes the number of replicas', async () => {
+  const cluster = await ProcessCluster.form({ nodes: 3, partitions: PARTITIONS })
+  onTestFinished(() => cluster.close())
+  const client = await connect([1, 2].map(index => cluster.address(index)))
+  onTestFinished(() => client.close())
+  const coterie = (...args: string[]): Promise<{ code: unknown; out: string }> =>
+    new Promise(resolve => {
+      execFile(process.execPath, [MAIN, ...args, '--node', cluster.address(1)], (error, out, errors) => {
+        resolve({ code: error?.code ?? 0, out: out + errors })
+      })
+    })
+  await Promise.all(KEYS.map(key => client.put(key, valueOf(key))))
+  await cluster.idle(client)
+  // A restart turns LevelDB's log into a table.
+  cluster.node(0).signal('SIGTERM')
+  await cluster.node(0).exit()
+  await cluster.restart(0).event('joined')
+  const { storeId } = (await cluster.settled(client))[0]!
+  await cluster.idle(client)
+
+  for (const index of [1, 2])
+    await flip(cluster.directory(index), '.wal', 1, bytes => bytes.indexOf(valueOf(KEYS[index]!)) + 5)
+  await flip(cluster.directory(0), '.ldb', 1, bytes => bytes.length >> 1)
+  const first = await coterie('check', '--json')
+  expect(first.code, first.out).toBe(0)
+  const { damage } = JSON.parse(first.out.split('\n')[0]!) as CheckReport
+  expect(damage.map(({ kind, state }) => `${kind} ${state}`).sort()).toEqual(
+    ['checksum', 'checksum', 'segment', 'segment', 'table'].map(kind => `${kind} repaired`)
+  )
+  expect(cluster.node(0).errors).toContain('had a flipped bit')
+  expect((await coterie('status')).out).toContain('needed 1 repair')
+  const metrics = await (await fetch(`http://${cluster.address(1)}/metrics`)).text()
+  expect(metrics).toMatch(/^coterie_scrub_repairs_total\S* 2$/m)
+
+  // Several flipped bits cannot be corrected, so a new store replaces the node that bootstrapped the cluster.
+  await flip(cluster.directory(0), '.ldb', 0x55, bytes => bytes.length >> 1)
+  const second = await coterie('check')
+  expect(second).toMatchObject({ code: 0, out: expect.stringMatching(/^repaired: .*\.ldb has/m) as string })
+  const statuses = await cluster.settled(client)
+  expect(statuses[0]).toMatchObject({ members: 3, partitions: { replicas: PARTITIONS } })
+  expect(statuses[0]!.storeId).not.toBe(storeId)
+  expect(await client.getMany(KEYS)).toEqual(KEYS.map(valueOf))
+
+  expect((await coterie('plan', '--replicas', '1')).out).toContain('0 replicas would move')
+  expect(await coterie('replicas', '1')).toMatchObject({
+    code: 0,
+    out: expect.stringContaining('changed from 3') as string
+  })
+  await cluster.idle(client)
+  expect((await coterie('replicas', '3')).code).toBe(0)
+  await cluster.idle(client)
+  await cluster.killAll()
+  expect(await checkDisks(cluster, [0, 1, 2], PARTITIONS)).toMatchObject({ problems: [], values: 3 * KEYS.length })
+})
