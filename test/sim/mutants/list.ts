@@ -6,6 +6,7 @@ import { NODE_MUTANTS } from './node.ts'
 import { OVERLOAD_MUTANTS } from './overload.ts'
 import { REPLICATION_MUTANTS } from './replication.ts'
 import { SCAN_MUTANTS } from './scans.ts'
+import { SCRUB_MUTANTS } from './scrub.ts'
 import { SERVICE_MUTANTS } from './service.ts'
 import { STORAGE_MUTANTS } from './storage.ts'
 import { TRANSACTION_MUTANTS } from './transactions.ts'
@@ -19,6 +20,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...OVERLOAD_MUTANTS,
   ...REPLICATION_MUTANTS,
   ...SCAN_MUTANTS,
+  ...SCRUB_MUTANTS,
   ...SERVICE_MUTANTS,
   ...STORAGE_MUTANTS,
   ...TRANSACTION_MUTANTS,

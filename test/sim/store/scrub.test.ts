@@ -1,11 +1,13 @@
-/** Scrubbing finds damaged replicas, and rebuilds them from replicas that are known to be good (rules D1 to D3). */
-import { describe, expect, test } from 'vitest'
+/** Scrubbing finds damaged replicas, and rebuilds them from replicas that are known to be good (rules D1 to D5). */
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { delay } from '../../../membership/environment/index.ts'
 import { partitionOf } from '../../../ring/index.ts'
 import { scrubFindings } from '../../../store/admin/scrub-status.ts'
 import type { CheckReport } from '../../../store/client/check.ts'
 import type { Client } from '../../../store/client/client.ts'
 import type { Replica } from '../../../store/replication/replica.ts'
+import { ReplaceableDamage } from '../../../store/scrub/replacement.ts'
+import { Inspector } from '../../../store/storage/inspector.ts'
 import {
   dataKey,
   decodeValue,
@@ -336,6 +338,25 @@ describe('a marked replica', () => {
     await cluster.simulation.settle(Promise.all(nodes.map(node => node.drain())))
     await scene.expectIntact()
   })
+})
+
+test('stores with damaged databases stop one at a time, and only while every group keeps its majority', async () => {
+  const scene = await Scene.create()
+  const { cluster } = scene
+  const corruption = Object.assign(new Error('bad block'), { code: 'LEVEL_CORRUPTION' })
+  const verifyTables = vi.spyOn(Inspector.prototype, 'verifyTables')
+  verifyTables.mockRejectedValueOnce(corruption).mockRejectedValueOnce(corruption)
+  onTestFinished(() => verifyTables.mockRestore())
+  for (const index of [0, 1, 2]) cluster.mayFail.add(index)
+  const abort = new AbortController()
+  const check = scene.client.check({ signal: abort.signal }).catch((error: unknown) => error)
+  await scene.until(() => cluster.failed.size > 0)
+  abort.abort()
+  await cluster.simulation.settle(check)
+  await cluster.simulation.runFor(15_000)
+  expect([...cluster.failed.values()]).toEqual([expect.any(ReplaceableDamage)])
+  expect(await cluster.simulation.settle(scene.client.getMany(KEYS))).toEqual(KEYS.map(valueOf))
+  expect(scene.findings).toEqual(['damaged', 'damaged'])
 })
 
 test('background scrubbing repairs cold data, although nodes restart more often than it makes a round', async () => {
