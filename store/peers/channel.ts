@@ -174,7 +174,10 @@ export class PeerChannel {
     this.#sendNow(to, { closing: incarnation })
   }
 
-  #sendNow(to: StoreId, content: Pick<Envelope, 'scrub' | 'lease' | 'closing' | 'freeBytes' | 'delay' | 'rolledBack'>): void {
+  #sendNow(
+    to: StoreId,
+    content: Pick<Envelope, 'scrub' | 'lease' | 'closing' | 'freeBytes' | 'delay' | 'rolledBack'>
+  ): void {
     const address = this.#addresses.get(to)
     if (address === undefined) return
     const { self, marks } = this.#components

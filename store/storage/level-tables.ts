@@ -6,7 +6,7 @@
  *
  * A block has a CRC-32C, which also locates a single flipped bit. Such a bit is corrected in the file. Random damage
  * looks like a single flip with a probability of about 1 in 100,000 for a block of 4 KiB, and the checksums of the
- * records in the block still apply then. The file format is in LevelDB's `doc/table_format.md`.
+ * records in the block still apply then. LevelDB documents the format of its tables.
  *
  * Owns: the files that it opens, each of which is closed before the next.
  */
