@@ -11,6 +11,7 @@ export const LONG_FILES = [
   'test/sim/store/{batches,blackout,determinism,disks,drain,force,gap,grace,list-append,locks,power,relay,restart}',
   'test/sim/store/{replica-count,scans,scrub,seeds,space,strangers,transactions,upgrade*,watches}',
   'test/sim/store/{file-snapshots,lost-quorum}',
+  'test/{sim/store/snapshots,unit/store/client/snapshot/snapshot}',
   'test/unit/bench/membership-bench',
   'test/unit/membership/dissemination/broadcaster-conformance',
   'test/unit/store/{client/quadstore,large-transactions,testing/cluster}',

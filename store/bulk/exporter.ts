@@ -1,32 +1,117 @@
 /**
  * Reads the keys with a prefix in order, with their values and remaining TTLs, for `coterie export`.
  *
- * Owns nothing: the runner makes the calls.
+ * An export reads from a snapshot, but completing matters more than that. If the snapshot is lost, the export starts
+ * over if its destination allows that, and otherwise continues after the last key. If no snapshot can be taken, it is
+ * an ordinary scan. It warns whenever the result may not be one moment.
+ *
+ * Owns: the snapshot while `items` runs.
  */
 import { countKeys } from '../client/count.ts'
-import { PageFetcher } from '../client/page-fetcher.ts'
+import { type FetchOptions, PageFetcher, type Pages, type ScanComponents } from '../client/page-fetcher.ts'
 import type { Runner } from '../client/runner.ts'
 import { MergedScan, type ScanItem } from '../client/scan.ts'
+import type { PinSet } from '../client/snapshot/pin-set.ts'
+import { SnapshotPages, tagOfRange } from '../client/snapshot/reads.ts'
+import { takeSnapshot } from '../client/snapshot/take.ts'
+import { StoreError } from '../errors.ts'
 
 const ITEMS_AT_ONCE = 1000
+/** After losing this many snapshots, an export continues without one. */
+const SNAPSHOTS_MAX = 3
+
+export interface ExportOptions {
+  readonly deadlineMs: number
+  readonly signal: AbortSignal
+  /** Discards the items so far. Undefined if the destination cannot take them back. */
+  readonly restart?: (() => Promise<void>) | undefined
+  readonly warn: (message: string) => void
+}
+
+/** An ordinary scan gets around a node that hangs, so a timeout counts as a loss too. */
+const isLoss = (error: unknown): error is StoreError =>
+  error instanceof StoreError && (error.code === 'SNAPSHOT_LOST' || error.code === 'STORE_DEADLINE_EXCEEDED')
 
 export class Exporter {
-  readonly #pages: PageFetcher
+  readonly #components: ScanComponents
+  readonly #options: ExportOptions
+  readonly #bounds: FetchOptions
+  readonly #current: PageFetcher
+  /** The last key that was returned. */
+  #last: Buffer | undefined
+  #isConsistent = true
 
   /** @throws {StoreError} STORE_INVALID_KEY for a prefix that is longer than any key */
-  constructor(
-    runner: Runner,
-    prefix: Buffer,
-    { deadlineMs, signal }: { readonly deadlineMs: number; readonly signal: AbortSignal }
-  ) {
-    this.#pages = new PageFetcher({ runner, closing: signal, deadlineMs }, { encodedPrefix: prefix })
+  constructor(runner: Runner, prefix: Buffer, options: ExportOptions) {
+    const { deadlineMs, signal } = options
+    this.#components = { runner, closing: signal, deadlineMs }
+    this.#options = options
+    this.#bounds = { encodedPrefix: prefix, deadlineMs, signal }
+    this.#current = new PageFetcher(this.#components, this.#bounds)
+  }
+
+  /** True while all items are from one moment. */
+  get isConsistent(): boolean {
+    return this.#isConsistent
   }
 
   /** @throws {StoreError} as an iterator of the client */
   async *items(): AsyncGenerator<ScanItem[]> {
-    const scan = new MergedScan(this.#pages, { reverse: false, values: true, ttls: true, limit: Infinity })
-    for (let items = await scan.take(ITEMS_AT_ONCE); items.length > 0; items = await scan.take(ITEMS_AT_ONCE))
+    const { runner } = this.#components
+    const { restart, warn } = this.#options
+    const tag = tagOfRange(this.#current.range)
+    for (let snapshots = 1; snapshots <= SNAPSHOTS_MAX; snapshots++) {
+      const pins = await this.#takeSnapshot(tag)
+      if (pins === undefined) break
+      try {
+        return yield* this.#read(new SnapshotPages({ runner, tag, pins, taken: Promise.resolve(pins) }, this.#rest()))
+      } catch (error) {
+        if (!isLoss(error)) throw error
+        const reason = `the snapshot was lost (${error.message.replace(/\. Take a new snapshot$/, '')})`
+        if (snapshots === SNAPSHOTS_MAX || (restart === undefined && this.#last !== undefined))
+          this.#giveUpMoment(reason)
+        else if (restart !== undefined && this.#last !== undefined) {
+          warn(`${reason}, so the export starts over`)
+          await restart()
+          this.#last = undefined
+        }
+      } finally {
+        await pins.close()
+      }
+    }
+    yield* this.#read(new PageFetcher(this.#components, this.#rest()))
+  }
+
+  async #takeSnapshot(tag: Uint8Array | undefined): Promise<PinSet | undefined> {
+    const { runner } = this.#components
+    const { deadlineMs, signal } = this.#options
+    try {
+      return await takeSnapshot(runner, { tag, signal, remainingMs: runner.countdown({ deadlineMs }) })
+    } catch (error) {
+      if (!(error instanceof StoreError) || error.code !== 'SNAPSHOT_FAILED') throw error
+      this.#giveUpMoment(error.message)
+      return undefined
+    }
+  }
+
+  #giveUpMoment(reason: string): void {
+    if (this.#isConsistent)
+      this.#options.warn(
+        `${reason}. The export continues, but its records may be from different moments: run it again if you need one moment`
+      )
+    this.#isConsistent = false
+  }
+
+  #rest(): FetchOptions {
+    return { ...this.#bounds, gt: this.#last }
+  }
+
+  async *#read(pages: Pages): AsyncGenerator<ScanItem[], void> {
+    const scan = new MergedScan(pages, { reverse: false, values: true, ttls: true, limit: Infinity })
+    for (let items = await scan.take(ITEMS_AT_ONCE); items.length > 0; items = await scan.take(ITEMS_AT_ONCE)) {
+      this.#last = items.at(-1)![0]
       yield items
+    }
   }
 
   /**
@@ -35,6 +120,6 @@ export class Exporter {
    * @throws as `items`
    */
   estimateKeys(): Promise<number> {
-    return countKeys(this.#pages)
+    return countKeys(this.#current)
   }
 }

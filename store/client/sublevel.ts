@@ -51,7 +51,7 @@ import type {
 import { clearOptions, encodeCountOptions, storedKey, withEncodedPrefix } from './range.ts'
 import { type Snapshot, type SnapshotOptions, snapshotOptions } from './snapshot/snapshot.ts'
 import { TransactionRun } from './transactions/run.ts'
-import type { Transaction } from './transactions/transaction.ts'
+import type { AnySublevel, Transaction } from './transactions/transaction.ts'
 import { lengthOf, readEntries, readEntry, type VersionedEntry, writeEntries } from './versions.ts'
 import type { SyncEvent, SyncWatchOptions, WatchOptions } from './watch/events.ts'
 import type { Watcher } from './watch/watcher.ts'
@@ -461,7 +461,10 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
   async transaction<T>(body: (tx: Transaction<K, V>) => T | Promise<T>, options?: CallOptions): Promise<T> {
     const client = this.db as unknown as Pick<SublevelMethods<unknown, unknown>, 'transaction'>
     // The client rejects anything but a function.
-    return await client.transaction(typeof body === 'function' ? tx => body(tx.sublevel<K, V>(this)) : body, options)
+    return await client.transaction(
+      typeof body === 'function' ? tx => body(tx.sublevel(this as object as AnySublevel<K, V>)) : body,
+      options
+    )
   }
 
   /** @internal Holds back the `write` events of a transaction until it has committed. */

@@ -29,6 +29,7 @@ import { largeValuesBench } from './store/large-values.ts'
 import { memoryBench } from './store/memory.ts'
 import { rangesBench } from './store/ranges.ts'
 import { rebalanceBench } from './store/rebalance.ts'
+import { snapshotBench } from './store/snapshot.ts'
 import { WATCH_PARTS, watchesBench } from './store/watches.ts'
 
 const OPTIONS = {
@@ -204,6 +205,10 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   memory: {
     summary: 'memory of a node with many keys, and after millions of writes (--only TEXT)',
     run: values => memoryBench(values.only)
+  },
+  snapshot: {
+    summary: 'the longest wait of a write while a snapshot is taken (--n NODES,..., --runs SNAPSHOTS)',
+    run: values => snapshotBench(listOption(values), integerOption(values, 'runs', undefined))
   },
   ranges: {
     summary: 'time per key of scans, clear and batches (--n KEYS, --only TEXT)',

@@ -3,7 +3,7 @@
  *
  * Owns: the output file while the command runs.
  */
-import { open, realpath, rename, rm, stat } from 'node:fs/promises'
+import { open, realpath, rename, rm, stat, truncate } from 'node:fs/promises'
 import { sep } from 'node:path'
 import { Exporter } from '../../bulk/exporter.ts'
 import { nativeFields } from '../../bulk/records.ts'
@@ -15,6 +15,8 @@ import { jsonLine, printableLine } from '../text.ts'
 
 interface Destination {
   write(bytes: Buffer): Promise<void>
+  /** Discards what has been written. Only a regular file can do that. */
+  readonly restart?: () => Promise<void>
   /** Called after the last write of a successful export. */
   commit(): Promise<void>
   /** Always called last. Removes the file unless it was committed. */
@@ -27,7 +29,7 @@ const OTHER_FORMATS = /\.(csv|tsv|xlsx?|gz|zst|xz|bz2|zip)$/i
 export const exportCommand: CliCommand = {
   name: 'export',
   usage: '[file]',
-  summary: 'export keys, values and remaining TTLs as JSON Lines to a file or standard output',
+  summary: 'export a snapshot of keys, values and remaining TTLs as JSON Lines to a file or standard output',
   positionals: [0, 1],
   options: {
     prefix: { type: 'string', value: 'text', help: 'only keys with this prefix' },
@@ -38,7 +40,7 @@ export const exportCommand: CliCommand = {
     },
     deadline: {
       ...CLIENT_OPTIONS.deadline!,
-      help: 'timeout for connecting and for reading each page (default 10s)'
+      help: 'timeout for connecting, for the snapshot and for reading each page (default 10s)'
     }
   },
   examples: ['coterie export backup.jsonl', 'coterie export --prefix user: | gzip > users.jsonl.gz'],
@@ -64,11 +66,17 @@ export const exportCommand: CliCommand = {
       // Standard output needs no cleanup and may be blocked by its reader, so let a signal kill the process.
       const signal = file === '-' ? new AbortController().signal : terminal.interruption()
       const destination = file === '-' ? standardOutput(terminal) : await openFile(file)
+      const done = { records: 0, bytes: 0 }
+      const restart = async (): Promise<void> => {
+        await destination.restart!()
+        Object.assign(done, { records: 0, bytes: 0 })
+      }
       const exporter = new Exporter(runner, Buffer.from(given.text('prefix') ?? ''), {
         deadlineMs: target.deadlineMs,
-        signal
+        signal,
+        restart: destination.restart && restart,
+        warn: message => bar.print(`warning: ${printableLine(message)}`)
       })
-      const done = { records: 0, bytes: 0 }
       let total: number | undefined
       // The progress bar would garble records printed to the same terminal.
       const hasBar = terminal.statusLine !== undefined && !(file === '-' && terminal.interactive === true)
@@ -106,7 +114,13 @@ export const exportCommand: CliCommand = {
         await destination.close()
       }
       const summary = given.flag('json')
-        ? jsonLine({ ok: true, exported: done.records, bytes: done.bytes, elapsedMs: bar.elapsedMs })
+        ? jsonLine({
+            ok: true,
+            exported: done.records,
+            bytes: done.bytes,
+            consistent: exporter.isConsistent,
+            elapsedMs: bar.elapsedMs
+          })
         : `exported ${count(done.records, 'record')} (${size(done.bytes)}) in ${duration(bar.elapsedMs)}`
       if (file === '-') terminal.error(summary)
       else terminal.out(summary)
@@ -149,11 +163,13 @@ async function openFile(given: string): Promise<Destination> {
   }
   const path = existing === undefined ? given : await realpath(given)
   const partial = `${path}.${process.pid}.partial`
-  const handle = await open(partial, 'wx', existing?.mode).catch((error: Error) => {
+  // In append mode, writes start from the beginning again after a truncation.
+  const handle = await open(partial, 'ax', existing?.mode).catch((error: Error) => {
     throw withAdvice(error, `check that the directory of '${printableLine(given)}' exists and is writable`)
   })
   return {
     write: bytes => handle.writeFile(bytes),
+    restart: () => truncate(partial),
     async commit() {
       await handle.sync()
       await handle.close()

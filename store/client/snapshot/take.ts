@@ -91,7 +91,7 @@ export async function takeSnapshot(runner: Runner, options: TakeOptions): Promis
 const failed = (reason: string): StoreError =>
   new StoreError('SNAPSHOT_FAILED', `no snapshot could be taken before the deadline: ${reason}`)
 
-/** Waits until partitions are served, and teaches the router their leaders. It fails as a read of them would. */
+/** Waits until partitions are served, and teaches the router their leaders. */
 async function findLeaders(runner: Runner, partitions: readonly number[], options: TakeOptions): Promise<void> {
   if (partitions.length === 0) return
   const calls = partitions.map(partition => ({ payload: { kind: 'lookup' } as const, partition, bytes: 0 }))
@@ -99,8 +99,7 @@ async function findLeaders(runner: Runner, partitions: readonly number[], option
   const errors = outcomes.filter(outcome => outcome instanceof StoreError)
   const error = errors.find(({ code }) => code === 'PARTITION_UNAVAILABLE') ?? errors[0]
   if (error === undefined) return
-  const isUnexplained = error.code === 'STORE_DEADLINE_EXCEEDED' && error.waitingFor.length === 0
-  throw isUnexplained && runner.router.ready ? failed(error.message) : error
+  throw error.code === 'STORE_DEADLINE_EXCEEDED' && runner.router.ready ? failed(error.message) : error
 }
 
 class SnapshotAttempt {

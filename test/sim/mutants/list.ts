@@ -8,6 +8,7 @@ import { REPLICATION_MUTANTS } from './replication.ts'
 import { SCAN_MUTANTS } from './scans.ts'
 import { SCRUB_MUTANTS } from './scrub.ts'
 import { SERVICE_MUTANTS } from './service.ts'
+import { SNAPSHOT_MUTANTS } from './snapshots.ts'
 import { STORAGE_MUTANTS } from './storage.ts'
 import { TRANSACTION_MUTANTS } from './transactions.ts'
 import { TRANSPORT_MUTANTS } from './transport.ts'
@@ -22,6 +23,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...SCAN_MUTANTS,
   ...SCRUB_MUTANTS,
   ...SERVICE_MUTANTS,
+  ...SNAPSHOT_MUTANTS,
   ...STORAGE_MUTANTS,
   ...TRANSACTION_MUTANTS,
   ...TRANSPORT_MUTANTS,

@@ -38,6 +38,11 @@ export interface StoreClusterOptions extends SimulationOptions {
    */
   readonly segmentFiles?: boolean
   /**
+   * Whether the databases have explicit snapshots.
+   * @default true
+   */
+  readonly engineSnapshots?: boolean
+  /**
    * The maximum drift between two nodes' clocks. Each host's rate is drawn once.
    * @default 2
    */
@@ -79,6 +84,15 @@ function overheard(environment: Environment, heard: (partition: number, message:
   })
   return { ...environment, transport: tapped }
 }
+
+const withoutSnapshots = (environment: Environment): Environment => ({
+  ...environment,
+  storage: directory => {
+    const database = environment.storage(directory)
+    Object.assign(database.supports, { explicitSnapshots: false })
+    return database
+  }
+})
 
 export class StoreCluster {
   readonly simulation: Simulation
@@ -156,7 +170,10 @@ export class StoreCluster {
     }
     const diskGauge = (): Promise<DiskGauge | undefined> => Promise.resolve(gauge?.(index))
     const components = {
-      environment: overheard(environment, heard),
+      environment: overheard(
+        this.options.engineSnapshots === false ? withoutSnapshots(environment) : environment,
+        heard
+      ),
       bootId: host.bootId,
       commands: BANK_COMMANDS,
       levels: this.levels.get(index) ?? LEVELS,

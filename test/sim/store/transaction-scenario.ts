@@ -62,6 +62,7 @@ class TransactionScenario {
       partitions: seed % 5 === 0 ? 2 : 4,
       durability,
       segmentFiles: seed % 7 < 5,
+      engineSnapshots: seed % 11 < 6,
       disk: { rotationProbability: durability === 'sync' ? 0.05 : 0, readsAtOnce: seed % 4 === 1 },
       // Small limits, so that records travel in snapshots and deltas, and finishes leave the dedup window.
       replication: {

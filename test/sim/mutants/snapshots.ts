@@ -1,0 +1,104 @@
+/** Mutants of snapshots. The rules are in store/docs/internals/snapshots.md. */
+import type { Mutant } from './mutant.ts'
+
+const SIMULATED = 'test/sim/store/snapshots.test.ts'
+const PINS = 'test/unit/store/storage/pin.test.ts'
+const HOLDS = 'store/partitions/snapshots/holds.ts'
+const SERVER = 'store/partitions/snapshots/snapshot-server.ts'
+const PINNED = 'store/partitions/snapshots/pinned-partitions.ts'
+const SHARED = 'store/client/snapshot/shared-snapshot.ts'
+
+const mutant = (rule: string, name: string, file: string, find: string, replace: string, test = SIMULATED): Mutant => ({
+  name: `cluster snapshot: ${name}`,
+  rule,
+  file,
+  find,
+  replace,
+  test
+})
+
+export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
+  mutant(
+    'B1',
+    'writes are acknowledged between two pins',
+    'store/replication/leader/leader.ts',
+    '&& !this.hold.stopsCommits',
+    ''
+  ),
+  mutant('B2', 'an expired hold still counts', HOLDS, '() => this.cancel(id)', '() => this.resumeCommits(partitions)'),
+  mutant('B2', 'a hold never expires', HOLDS, '() => this.cancel(id)', '() => {}'),
+  mutant('B2', 'holds have no budget', HOLDS, 'this.#budgetMs < -DEBT_MS_MAX ||', ''),
+  mutant(
+    'B2',
+    'a deposed leader is not noticed',
+    SERVER,
+    'this.#confirm(held, partitions =>',
+    ';((then: (all: number[]) => void) => then(held.map(({ partition }) => partition)))(partitions =>'
+  ),
+  mutant('B3', 'a pin lacks unapplied entries', PINNED, 'data.applied < data.commit', 'false'),
+  mutant(
+    'B3',
+    'a pin lacks the memtable',
+    'store/storage/pin.ts',
+    'index.bufferedChanges()',
+    'index.bufferedChanges().slice(0, 0)',
+    PINS
+  ),
+  mutant(
+    'B3',
+    'a pin reads the current database after its replica has moved',
+    'store/storage/pin.ts',
+    'recordsOf(database, this.#snapshot)',
+    'recordsOf(database)'
+  ),
+  mutant(
+    'B3',
+    'the undo log misses new keys',
+    'store/storage/pins.ts',
+    'if (pin.mayRead(key)) pin.undo!',
+    'if (pin.mayRead(key) && records[index] !== undefined) pin.undo!',
+    PINS
+  ),
+  mutant(
+    'B3',
+    'the collector deletes a pinned segment',
+    'store/storage/engine.ts',
+    'if (this.pins.keeps(segment)) return',
+    ''
+  ),
+  mutant(
+    'B3',
+    'a pin never expires',
+    SERVER,
+    'if (leftMs > 0) pin.cancelTimer',
+    'if (leftMs <= 0) return; else if (leftMs > 0) pin.cancelTimer'
+  ),
+  mutant(
+    'B3',
+    'a pin expires while it is renewed',
+    SERVER,
+    'if (pin !== undefined) pin.usedAt = this.#components.clock.now()',
+    ''
+  ),
+  mutant('B3', 'pins are unlimited', SERVER, 'return this.#pins.size >= SNAPSHOT_LIMITS.pinsMax ||', 'return'),
+  mutant('B4', 'a decided transaction is left unfinished', PINNED, 'names.has(nameOf(part))', 'false'),
+  mutant('B4', 'a transaction counts if its home decides later', PINNED, 'names.has(nameOf(part))', 'true'),
+  mutant(
+    'B4',
+    'an uncommitted decision counts',
+    'store/replication/leader/transactions/decisions.ts',
+    '|| seq > this.#context.term.data.commit',
+    ''
+  ),
+  mutant('B6', "a backup's positions are not synced", SERVER, 'durable && held.some', 'false && held.some'),
+  mutant(
+    'B6',
+    'a position ignores the transactions that count',
+    'store/client/snapshot/backup-snapshot.ts',
+    '+= `+${seq}`',
+    "+= ''"
+  ),
+  mutant('B9', 'a snapshot of a tag ignores locks', SERVER, 'homesOf(current, step.tag).length > 0', 'false'),
+  mutant('B9', "the client's later writes do not wait", SHARED, 'runner.writes.add(this.#barrier)', ''),
+  mutant('B9', 'a call shares a snapshot that has started', SHARED, '!this.#isStarted &&', '')
+]
