@@ -92,6 +92,7 @@ export async function openDataDirectory(
       { directory, clusterName, levels, durability, bootId, logDiskBytes: replication.logDiskBytes }
     )
     resources.engine = store.engine
+    if (traits?.hasBrokenSnapshots === true) store.engine.pins.avoidEngineSnapshots()
     resources.identity = new IdentityRecord(database, store.identity, failed)
     if (store.identity.rolledBack === true) {
       if (!restored) throw rolledBackError('an earlier start found')

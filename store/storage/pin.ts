@@ -88,7 +88,7 @@ export class Pin {
   readonly #reads = new Set<Promise<unknown>>()
 
   /** Call this in the same turn in which `replicas` was captured. */
-  constructor(components: PinComponents, replicas: readonly ReplicaToPin[]) {
+  constructor(components: PinComponents, replicas: readonly ReplicaToPin[], usesEngineSnapshot: boolean) {
     const { database, index, segments, clock, hasPointers } = components
     this.#components = components
     for (const { partition, dataId } of replicas) this.#dataIds.set(partition, dataId)
@@ -100,7 +100,7 @@ export class Pin {
       for (const { key, value } of unapplied) bytes += CHANGE_OVERHEAD_BYTES + key.length + (value?.length ?? 0)
     this.#capturedBytes = bytes
     this.segments = new Set(hasPointers ? Array.from(index.segments.all, ({ segment }) => segment) : [])
-    this.#snapshot = database.supports.explicitSnapshots ? database.snapshot() : undefined
+    this.#snapshot = usesEngineSnapshot ? database.snapshot() : undefined
     this.undo = this.#snapshot === undefined ? new UndoLog(recordsOf(database)) : undefined
     this.#records = this.undo ?? recordsOf(database, this.#snapshot)
     this.#pages = new PageReader(this.#records, NO_MEMTABLE, segments, clock)

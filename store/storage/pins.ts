@@ -22,30 +22,35 @@ export interface PinsComponents extends PinComponents {
 
 export class Pins {
   readonly #components: PinsComponents
-  readonly #bytesMax: number
   /** Each open pin, with the function to call if it is revoked. */
   readonly #open = new Map<Pin, (reason: string) => void>()
   /** The open pins, and the closed pins that still have reads in progress. */
   readonly #inUse = new Set<Pin>()
   readonly #keptSegments = new Set<number>()
+  #usesEngineSnapshots: boolean
   #isDiskFull = false
   #stopped = false
 
-  constructor(components: PinsComponents, bytesMax = PINS_BYTES_MAX) {
+  constructor(components: PinsComponents) {
     this.#components = components
-    this.#bytesMax = bytesMax
+    this.#usesEngineSnapshots = components.database.supports.explicitSnapshots
+  }
+
+  /** Makes later pins use undo logs, although the database declares explicit snapshots. */
+  avoidEngineSnapshots(): void {
+    this.#usesEngineSnapshots = false
   }
 
   /** True if the pins have used up their memory. */
   get isFull(): boolean {
     let bytes = 0
     for (const pin of this.#open.keys()) bytes += pin.bytes
-    return bytes > this.#bytesMax
+    return bytes > PINS_BYTES_MAX
   }
 
   /** @param revoked called if the pin is closed to free memory or disk space */
   open(replicas: readonly ReplicaToPin[], revoked: (reason: string) => void): Pin {
-    const pin = new Pin(this.#components, replicas)
+    const pin = new Pin(this.#components, replicas, this.#usesEngineSnapshots)
     this.#open.set(pin, revoked)
     this.#inUse.add(pin)
     return pin

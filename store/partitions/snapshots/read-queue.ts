@@ -5,8 +5,10 @@
  */
 import type { CancelTimer, Clock } from '../../../membership/environment/index.ts'
 
-/** Maximum number of queued reads. */
-export const QUEUED_READS_MAX = 16_384
+/** Maximum memory of the queued reads, in bytes. A single read may be larger. */
+const QUEUED_BYTES_MAX = 32 * 1024 * 1024
+/** The approximate memory of a read without its keys. */
+const READ_BYTES = 2048
 const DELAY_MS_MAX = 100
 
 export interface ReadQueueComponents {
@@ -22,7 +24,9 @@ export interface ReadQueueComponents {
 
 export class ReadQueue {
   readonly #components: ReadQueueComponents
-  readonly #queue = new Set<() => Promise<void>>()
+  /** The queued reads in order, with their sizes. */
+  readonly #queue = new Map<() => Promise<void>, number>()
+  #queuedBytes = 0
   readonly #timers = new Set<CancelTimer>()
   #free: number
 
@@ -32,18 +36,21 @@ export class ReadQueue {
   }
 
   /** Returns false if too many reads are queued. */
-  add(read: () => Promise<void>): boolean {
-    if (this.#queue.size >= QUEUED_READS_MAX) return false
-    this.#queue.add(read)
+  add(read: () => Promise<void>, keyBytes: number): boolean {
+    const bytes = READ_BYTES + keyBytes
+    if (this.#queue.size > 0 && this.#queuedBytes + bytes > QUEUED_BYTES_MAX) return false
+    this.#queue.set(read, bytes)
+    this.#queuedBytes += bytes
     this.#startReads()
     return true
   }
 
   #startReads(): void {
     const { clock, runOnDisk, foregroundCount } = this.#components
-    for (const read of this.#queue) {
+    for (const [read, bytes] of this.#queue) {
       if (this.#free <= 0) return
       this.#queue.delete(read)
+      this.#queuedBytes -= bytes
       this.#free--
       const [startedAt, count] = [clock.now(), foregroundCount?.()]
       runOnDisk(async () => {

@@ -24,10 +24,12 @@ import type { Pins } from '../../storage/pins.ts'
 import type { LeaderVerifier } from '../leader-verifier.ts'
 import { type HeldPartition, Holds } from './holds.ts'
 import { decidedRecords, PinnedPartitions } from './pinned-partitions.ts'
-import { QUEUED_READS_MAX, ReadQueue } from './read-queue.ts'
+import { ReadQueue } from './read-queue.ts'
 
 /** Partitions whose leadership is not confirmed within this time are left out of a pin's result. */
 export const CONFIRM_MS_MAX = 1000
+/** The approximate memory of a queued key, without its bytes. */
+const KEY_OVERHEAD_BYTES = 150
 /** The number of lost pins whose reasons are remembered for error messages. */
 const REASONS_MAX = 1024
 
@@ -83,11 +85,6 @@ export class SnapshotServer {
     this.#keyReads = new ReadQueue({ clock, runOnDisk }, 4)
     this.#pageReads = new ReadQueue({ clock, runOnDisk }, 2)
     this.#backupReads = new ReadQueue({ clock, runOnDisk, foregroundCount: responseCount }, 2)
-  }
-
-  /** The number of open pins. */
-  get pinCount(): number {
-    return this.#pins.size
   }
 
   /** @param partitionOf returns the partition of a tag */
@@ -226,7 +223,8 @@ export class SnapshotServer {
 
   readKeys(id: string, wanted: readonly PartitionKey[], keysOnly: boolean, respond: Respond): void {
     const partitions = wanted.map(({ partition }) => partition)
-    this.#read(id, partitions, this.#keyReads, state => state.values(wanted, keysOnly), respond)
+    const keyBytes = wanted.reduce((sum, { key }) => sum + KEY_OVERHEAD_BYTES + key.length, 0)
+    this.#read(id, partitions, this.#keyReads, state => state.values(wanted, keysOnly), respond, keyBytes)
   }
 
   readPage(id: string, scan: ScanSpec, respond: Respond): void {
@@ -242,16 +240,19 @@ export class SnapshotServer {
     partitions: readonly number[],
     queue: ReadQueue,
     read: (state: PinnedPartitions) => Promise<ReplicaResponse>,
-    respond: Respond
+    respond: Respond,
+    keyBytes = 0
   ): void {
     const state = this.#use(id)
     if (state === undefined) return respond(this.#lost(id))
     const missing = partitions.find(partition => !state.has(partition))
     if (missing !== undefined)
       return respond(errorOf('STORE_INVALID_MESSAGE', `this part of the snapshot does not have partition ${missing}`))
-    const isQueued = queue.add(async () => respond(this.#pins.has(id) ? await read(state) : this.#lost(id)))
-    if (!isQueued)
-      respond(errorOf('STORE_OVERLOADED', `${QUEUED_READS_MAX} reads of snapshots are waiting at this node`))
+    const isQueued = queue.add(
+      async () => respond(this.#pins.has(id) ? await read(state) : this.#lost(id)),
+      keyBytes + 8 * partitions.length
+    )
+    if (!isQueued) respond(errorOf('STORE_OVERLOADED', 'too many reads of snapshots are waiting at this node'))
   }
 
   /** Returns a pin if it is open, and postpones its expiry. */

@@ -18,11 +18,19 @@ function withoutSnapshots(): Database {
   return database
 }
 
+/** Declares explicit snapshots, but ignores them in iterators. */
+function withBrokenSnapshots(): Database {
+  const database = memoryDatabase()
+  const iterator = database.iterator.bind(database)
+  return Object.assign(database, { iterator: (options: object) => iterator({ ...options, snapshot: undefined }) })
+}
+
 const ENGINES: Record<string, StorageFactory> = {
   LevelDB: levelStorage,
   SQLite: sqliteStorage,
   LMDB: lmdbStorage,
-  'an engine without snapshots': withoutSnapshots
+  'an engine without snapshots': withoutSnapshots,
+  'an engine whose snapshots do not work': withBrokenSnapshots
 }
 
 test.each(Object.keys(ENGINES))('keeps old values after the database has changed, with %s', async name => {
