@@ -5,9 +5,9 @@
  * leader has changed, retries until the deadline, and has every write carried out once however often it was sent (rule
  * S9).
  *
- * There are a few differences from a local database. `getMany` is linearizable for each key, but no snapshot. An
- * iterator is linearizable for each page that it reads (iterator.ts), and `clear` deletes the keys that it finds in the
- * same way.
+ * There are a few differences from a local database. Without a snapshot, `getMany` is linearizable only for each key.
+ * An iterator is linearizable for each page that it reads (iterator.ts), and `clear` deletes the keys that it finds in
+ * the same way.
  *
  * Owns: its transport, and one timer in `Runner`.
  */

@@ -206,7 +206,7 @@ describe('many keys', () => {
     const late = watch(fixture.client.getMany(keys, { deadlineMs: 900 }))
     const one = await fixture.one('read')
     await fixture.clock.advance(500)
-    fixture.answer(one, values(1, 'A'))
+    fixture.answer(one, values(3, 'A'))
     await fixture.one('read')
     await fixture.clock.advance(399)
     expect(late.state).toBe('pending')
