@@ -22,6 +22,11 @@ export const verifyCommand: CliCommand = {
       help: 'how long to run, such as 90s or 0.5 (default 1)'
     },
     churn: { type: 'boolean', help: 'kill, pause, add, remove and permanently lose nodes during the run' },
+    'upgrade-from': {
+      type: 'string',
+      value: 'directory',
+      help: 'start with the Coterie package in this directory, and upgrade to this release during the run'
+    },
     seed: { type: 'string', value: 'n', help: 'random seed for the workload and churn (default 1)' },
     storage: {
       type: 'string',
@@ -44,6 +49,9 @@ export const verifyCommand: CliCommand = {
     if (!(durationMs > 0 && durationMs <= MINUTES_MAX * MINUTE_MS))
       throw new UsageError(`--minutes must be above 0 and at most ${MINUTES_MAX}`, 'for example: --minutes 10')
     const engine = given.text('storage')
+    const upgradeFrom = given.text('upgrade-from')
+    if (upgradeFrom !== undefined && given.flag('churn'))
+      throw new UsageError('--upgrade-from cannot be combined with --churn', 'run them one after the other')
     // Loaded lazily so that the other commands start faster.
     const { verify } = await import('../../testing/verify/verify.ts')
     const report = await verify({
@@ -56,6 +64,7 @@ export const verifyCommand: CliCommand = {
         terminal.error(line)
       },
       ...(engine === undefined ? {} : { storage: { option: engine, factory: await loadStorage(engine) } }),
+      ...(upgradeFrom === undefined ? {} : { upgradeFrom }),
       ...(history === undefined ? {} : { historyFile: history })
     })
     if (given.flag('json')) {
@@ -80,6 +89,12 @@ export const verifyCommand: CliCommand = {
           .map(([event, count]) => `${event} ${count}`)
           .join(', ')}`
       )
+      if (report.upgrade !== undefined) {
+        const { from, to, restarts } = report.upgrade
+        terminal.out(
+          `upgraded from ${from.version} at level ${from.level} to ${to.version} at level ${to.level}, with ${restarts} restarts`
+        )
+      }
       for (const problem of report.problems) terminal.out(`PROBLEM: ${problem}`)
       terminal.out(report.ok ? 'All checks passed.' : 'Some checks FAILED.')
     }

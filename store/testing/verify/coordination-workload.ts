@@ -12,7 +12,7 @@
 import type { Clock, Random } from '../../../membership/environment/index.ts'
 import type { Client } from '../../client/client.ts'
 import type { Lock } from '../../client/coordination.ts'
-import { StoreError } from '../../errors.ts'
+import { isStoreError } from './installed-release.ts'
 
 export interface CoordinationWorkloadComponents {
   readonly clock: Clock
@@ -30,7 +30,7 @@ const CLOCK_RATE_MIN = 0.98
 
 /** A command may time out on a busy node. Any other failure of a built-in command is a bug. */
 const isExpected = (error: unknown): boolean =>
-  error instanceof StoreError &&
+  isStoreError(error) &&
   (error.code !== 'COMMAND_FAILED' || (error.cause as Error | undefined)?.name === 'TimeoutError')
 
 export class CoordinationWorkload {
@@ -43,6 +43,8 @@ export class CoordinationWorkload {
   /** Increments with an unknown outcome. */
   #unknownIncrements = 0
   #locks = 0
+  /** The errors of the calls that failed before `stop`. */
+  readonly errors: string[] = []
 
   constructor(components: CoordinationWorkloadComponents) {
     this.#components = components
@@ -96,6 +98,7 @@ export class CoordinationWorkload {
           this.stop()
           throw error
         }
+        if (!this.#abort.signal.aborted) this.errors.push(String(error))
       }
       await this.#sleep(20 + 400 * this.#components.random.next())
     }
@@ -124,7 +127,7 @@ export class CoordinationWorkload {
       if (this.#numbers.has(number)) throw new Error(`the counter returned ${number} twice`)
       this.#numbers.add(number)
     } catch (error) {
-      if (error instanceof StoreError && !error.definite) this.#unknownIncrements++
+      if (isStoreError(error) && !error.definite) this.#unknownIncrements++
       throw error
     }
   }

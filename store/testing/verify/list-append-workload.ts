@@ -6,7 +6,7 @@
  * Owns the history of one set of keys.
  */
 import type { Client } from '../../client/client.ts'
-import { StoreError } from '../../errors.ts'
+import { isStoreError } from './installed-release.ts'
 import type { ListOperation, ListTransaction } from './list-append.ts'
 import type { WorkloadComponents } from './workload.ts'
 
@@ -98,7 +98,7 @@ export class ListAppendWorkload {
       this.history.push({ operations, outcome: 'ok', start, end: clock.now() })
       return true
     } catch (error) {
-      if (!(error instanceof StoreError)) throw error
+      if (!isStoreError(error)) throw error
       const operations = plan.filter(({ kind }) => kind === 'append')
       this.history.push({ operations, outcome: error.definite ? 'failed' : 'unknown', start, end: clock.now() })
       return false

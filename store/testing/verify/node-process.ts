@@ -54,11 +54,16 @@ const STDIN_CONTROL = `data:text/javascript,${encodeURIComponent(`
  */
 const NOHUP_ENV = Object.freeze({ _: 'nohup' })
 
-function launch(nodeArgs: readonly string[], args: readonly string[], variables: NodeJS.ProcessEnv = {}): ChildProcess {
-  if (!existsSync(CLI)) throw new Error(`${CLI} is missing: run npm run build first`)
+function launch(
+  nodeArgs: readonly string[],
+  args: readonly string[],
+  variables: NodeJS.ProcessEnv = {},
+  cli = CLI
+): ChildProcess {
+  if (!existsSync(cli)) throw new Error(`${cli} is missing: run npm run build first`)
   // Inside a real node's container, the COTERIE_* variables would make the test nodes join the real cluster.
   const inherited = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^COTERIE_/i.test(name)))
-  return spawn(process.execPath, [...nodeArgs, CLI, ...args], {
+  return spawn(process.execPath, [...nodeArgs, cli, ...args], {
     stdio: ['pipe', 'pipe', 'pipe'],
     env: { ...inherited, ...variables }
   })
@@ -105,12 +110,14 @@ export class NodeProcess {
   /**
    * @param args extra arguments for `coterie start --json`
    * @param nodeArgs Node.js options
+   * @param cli the CLI of the release to run
    */
-  constructor(args: readonly string[], nodeArgs: readonly string[] = []) {
+  constructor(args: readonly string[], nodeArgs: readonly string[] = [], cli = CLI) {
     const child = (this.#child = launch(
       [...nodeArgs, '--import', STDIN_CONTROL],
       ['start', '--json', ...args],
-      NOHUP_ENV
+      NOHUP_ENV,
+      cli
     ))
     // Writing to a process that has just exited fails. The `close` handler below reports the exit.
     child.stdin!.on('error', () => {})

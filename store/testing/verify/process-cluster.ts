@@ -9,7 +9,7 @@ import { join, resolve } from 'node:path'
 import type { Client } from '../../client/client.ts'
 import { countUnsettled, type NodeStatus } from '../../admin/status.ts'
 import { eventually, WAIT_TIMEOUT_MS } from './eventually.ts'
-import { type NodeEvent, NodeProcess, runCli } from './node-process.ts'
+import { CLI, type NodeEvent, NodeProcess, runCli } from './node-process.ts'
 
 export interface ClusterOptions {
   readonly nodes: number
@@ -21,6 +21,10 @@ export interface ClusterOptions {
   readonly nodeArgs?: readonly string[]
   /** Data directories outside the cluster's root, by node index. The caller removes them. */
   readonly directories?: ReadonlyMap<number, string>
+  /** The CLI of the release that the nodes run. By default it is this release. */
+  readonly cli?: string
+  /** Keeps the default delay before a missing node's replicas are rebuilt. Otherwise there is no delay. */
+  readonly waitsForMissingNodes?: boolean
 }
 
 export class ProcessCluster {
@@ -30,10 +34,13 @@ export class ProcessCluster {
   readonly #args: readonly string[]
   readonly #nodeArgs: readonly string[]
   readonly #directories: ReadonlyMap<number, string>
+  readonly #cli: string
 
-  private constructor(root: string, { args = [], nodeArgs = [], directories = new Map() }: ClusterOptions) {
+  private constructor(root: string, options: ClusterOptions) {
+    const { args = [], nodeArgs = [], directories = new Map(), cli = CLI, waitsForMissingNodes = false } = options
     this.root = root
-    this.#args = args
+    this.#cli = cli
+    this.#args = waitsForMissingNodes ? args : ['--rereplicate-after-ms', '0', ...args]
     this.#nodeArgs = nodeArgs
     this.#directories = directories
   }
@@ -83,10 +90,9 @@ export class ProcessCluster {
     return this.#nodes.get(index)!
   }
 
-  #launch(index: number, listen: string, args: readonly string[]): NodeProcess {
-    // Re-replicate a missing node's data immediately, without the default delay.
-    const fixed = ['--listen', listen, '--directory', this.directory(index), '--rereplicate-after-ms', '0']
-    const node = new NodeProcess([...fixed, ...this.#args, ...args], this.#nodeArgs)
+  #launch(index: number, listen: string, args: readonly string[], cli = this.#cli): NodeProcess {
+    const fixed = ['--listen', listen, '--directory', this.directory(index)]
+    const node = new NodeProcess([...fixed, ...this.#args, ...args], this.#nodeArgs, cli)
     this.#nodes.set(index, node)
     return node
   }
@@ -118,6 +124,11 @@ export class ProcessCluster {
   /** Restarts a node on its data directory, which holds the addresses of its peers. */
   restart(index: number, listen = this.address(index)): NodeProcess {
     return this.#launch(index, listen, [])
+  }
+
+  /** Like `restart`, with the CLI of another release. */
+  restartWith(index: number, cli: string): NodeProcess {
+    return this.#launch(index, this.address(index), [], cli)
   }
 
   /** Restarts a node, possibly at a different address. Call `joined` afterwards. */

@@ -9,6 +9,7 @@ import type { ChurnEvent } from './churn.ts'
 import type { HistoryOperation } from './history.ts'
 import type { ReplicaComparison } from './replica-comparison.ts'
 import type { CoordinationWorkload } from './coordination-workload.ts'
+import type { UpgradeReport } from './rolling-upgrade.ts'
 import type { WorkloadResult } from './workload.ts'
 
 export interface VerifyReport {
@@ -49,6 +50,8 @@ export interface VerifyReport {
   readonly copies: number
   /** Values in the compared replicas. */
   readonly values: number
+  /** Present with `--upgrade-from`. */
+  readonly upgrade?: UpgradeReport
 }
 
 /** The input to `reportOf`. */

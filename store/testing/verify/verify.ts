@@ -11,12 +11,15 @@
  * - At the end, all nodes agree on the configuration and placement, every replica is where it belongs, and the replicas
  *   of each partition are byte-identical.
  *
+ * With `upgradeFrom`, the cluster is upgraded during the run (rolling-upgrade.ts), and no operation may fail.
+ *
  * The workload runs in rounds. Each round uses its own keys and is checked as soon as it ends. After the last round,
  * all keys are read again and the reads are added to their rounds' histories. Finally all processes are killed and
  * their data directories are compared.
  *
  * Owns: the processes, their directories, the clients and the history file. It releases them all before it returns.
  */
+import { count, list } from '../../../membership/base/index.ts'
 import { createSystemClock, SeededRandom, type StorageFactory } from '../../../membership/environment/index.ts'
 import { connect } from '../../client/connect.ts'
 import type { Client } from '../../client/client.ts'
@@ -25,12 +28,14 @@ import { Churn } from './churn.ts'
 import { checkDisks } from './disk-check.ts'
 import type { HistoryOperation } from './history.ts'
 import { HistoryFile } from './history-file.ts'
+import { type InstalledRelease, loadRelease } from './installed-release.ts'
 import { checkListAppend } from './list-append.ts'
 import { ListAppendWorkload } from './list-append-workload.ts'
 import { readLast } from './last-reads.ts'
 import { checkPages } from './pages.ts'
 import { ProcessCluster } from './process-cluster.ts'
 import { reportOf, type VerifyReport } from './report.ts'
+import { RollingUpgrade, type UpgradeReport } from './rolling-upgrade.ts'
 import { CoordinationWorkload } from './coordination-workload.ts'
 import { checkVersions } from './versions.ts'
 import { runWorkload, type WorkloadResult } from './workload.ts'
@@ -61,6 +66,11 @@ export interface VerifyOptions {
   readonly historyFile?: string
   /** The nodes' storage engine: its value for `--storage`, and the same engine loaded. By default it is LevelDB. */
   readonly storage?: { readonly option: string; readonly factory: StorageFactory }
+  /**
+   * The directory of an earlier release's package. The nodes and clients start on that release, and the nodes are then
+   * upgraded to this one. The run lasts at least until that is done, and has no churn.
+   */
+  readonly upgradeFrom?: string
   readonly signal?: AbortSignal
   /** Receives progress messages. */
   readonly progress?: (line: string) => void
@@ -89,8 +99,8 @@ const TTL_MS_MAX = 2000
 /** A round this long has a few thousand operations, which take under a second to check. */
 const ROUND_MS = 10_000
 
-type ResolvedOptions = Required<Omit<VerifyOptions, 'historyFile' | 'signal' | 'storage'>> &
-  Pick<VerifyOptions, 'signal' | 'storage'>
+type ResolvedOptions = Required<Omit<VerifyOptions, 'historyFile' | 'signal' | 'storage' | 'upgradeFrom'>> &
+  Pick<VerifyOptions, 'signal' | 'storage'> & { readonly oldRelease: InstalledRelease | undefined }
 
 class Verification {
   readonly #options: ResolvedOptions
@@ -127,9 +137,10 @@ class Verification {
   }
 
   async run(): Promise<VerifyReport> {
-    const { churn, durationMs, signal } = this.#options
+    const { churn, durationMs, signal, oldRelease } = this.#options
     const endMs = this.#clock.now() + durationMs
-    const isDone = (): boolean => this.#clock.now() >= endMs || signal?.aborted === true
+    let isUpgrading = oldRelease !== undefined
+    const isDone = (): boolean => (this.#clock.now() >= endMs && !isUpgrading) || signal?.aborted === true
     let stopped = false
     const load = Promise.all([
       this.#runRounds(() => stopped || isDone()).finally(() => {
@@ -137,14 +148,42 @@ class Verification {
       }),
       ...this.#clients.map(client => this.#coordinate(client))
     ])
+    let upgrade: UpgradeReport | undefined
     try {
-      while (churn && !isDone()) await this.#churn.step()
+      if (oldRelease !== undefined) upgrade = await this.#upgradeFrom(oldRelease)
+      else while (churn && !isDone()) await this.#churn.step()
     } finally {
-      stopped = churn
+      stopped = isUpgrading ? upgrade === undefined : churn
+      isUpgrading = false
       await load
     }
     signal?.throwIfAborted()
-    return await this.#finalChecks()
+    if (upgrade === undefined) return await this.#finalChecks()
+    this.#requireNoFailures()
+    return { ...(await this.#finalChecks()), moves: upgrade.moves, upgrade }
+  }
+
+  #upgradeFrom({ cli }: InstalledRelease): Promise<UpgradeReport> {
+    const { signal, progress } = this.#options
+    const problem = (sentence: string): void => {
+      this.#problems.push(sentence)
+    }
+    const client = this.#clients[0]!
+    return new RollingUpgrade({ cluster: this.#cluster, client, oldCli: cli, signal, progress, problem }).run()
+  }
+
+  #requireNoFailures(): void {
+    const failures = [
+      ...this.#rounds.flatMap(({ result, lists }) => [
+        ...Object.entries(result.errors).flatMap(([code, times]) => Array<string>(times).fill(code)),
+        ...lists.history.flatMap(({ outcome }) => (outcome === 'ok' ? [] : `a transaction (${outcome})`))
+      ]),
+      ...this.#coordination.errors
+    ]
+    if (failures.length === 0) return
+    this.#problems.push(
+      `${count(failures.length, 'operation')} failed during the upgrade: ${list([...new Set(failures)])}`
+    )
   }
 
   /** Runs the coordination workload on a client, and records any violation. */
@@ -247,20 +286,23 @@ class Verification {
 
 /**
  * Starts a local cluster, runs the workload and reports the result.
- * @throws {StoreError} STORE_INVALID_OPTIONS if the history file cannot be written
+ * @throws {StoreError} STORE_INVALID_OPTIONS if the history file cannot be written, or `upgradeFrom` holds no release
  * @throws {Error} if the cluster does not settle, which also counts as a failed verification
  * @throws the reason of `signal` if it is aborted
  */
 export async function verify(options: VerifyOptions = {}): Promise<VerifyReport> {
-  const resolved = { nodes: 5, durationMs: 60_000, churn: false, seed: 1, progress: () => {}, ...options }
+  const oldRelease = options.upgradeFrom === undefined ? undefined : await loadRelease(options.upgradeFrom)
+  const resolved = { nodes: 5, durationMs: 60_000, churn: false, seed: 1, progress: () => {}, ...options, oldRelease }
   const file = options.historyFile === undefined ? undefined : await HistoryFile.create(options.historyFile)
   try {
     resolved.progress(`starting a cluster of ${resolved.nodes} processes`)
     const args = options.storage === undefined ? [] : ['--storage', options.storage.option]
-    const cluster = await ProcessCluster.form({ nodes: resolved.nodes, args })
+    const upgrading = oldRelease === undefined ? {} : { cli: oldRelease.cli, waitsForMissingNodes: true }
+    const cluster = await ProcessCluster.form({ nodes: resolved.nodes, args, ...upgrading })
     const clients: Client[] = []
     try {
-      for (let index = 0; index < CLIENTS; index++) clients.push(await connect([...cluster.addresses]))
+      for (let index = 0; index < CLIENTS; index++)
+        clients.push(await (oldRelease?.connect ?? connect)([...cluster.addresses]))
       return await new Verification(resolved, cluster, clients, file).run()
     } finally {
       await Promise.all(clients.map(client => client.close()))

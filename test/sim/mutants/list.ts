@@ -12,6 +12,7 @@ import { SNAPSHOT_MUTANTS } from './snapshots.ts'
 import { STORAGE_MUTANTS } from './storage.ts'
 import { TRANSACTION_MUTANTS } from './transactions.ts'
 import { TRANSPORT_MUTANTS } from './transport.ts'
+import { UPGRADE_MUTANTS } from './upgrades.ts'
 import { WATCH_MUTANTS } from './watches.ts'
 
 export const MUTANTS: readonly Mutant[] = [
@@ -27,5 +28,6 @@ export const MUTANTS: readonly Mutant[] = [
   ...STORAGE_MUTANTS,
   ...TRANSACTION_MUTANTS,
   ...TRANSPORT_MUTANTS,
+  ...UPGRADE_MUTANTS,
   ...WATCH_MUTANTS
 ]

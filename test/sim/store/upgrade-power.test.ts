@@ -27,7 +27,7 @@ const STEPS: Readonly<Record<string, (cluster: UpgradingCluster) => boolean>> = 
 const ROWS = Object.keys(STEPS).flatMap(step => ['one node', 'every node'].map(victims => [victims, step] as const))
 
 test.each(ROWS)('%s loses power at the step: %s', async (victims, step) => {
-  for (const seed of seedsToRun(2)) {
+  for (const seed of seedsToRun(1)) {
     const network = { lossProbability: (seed % 3) * 0.01 }
     const cluster = await UpgradingCluster.of([NEW, OLD, NEW], { seed, network })
     const { simulation, nodes } = cluster

@@ -40,11 +40,15 @@ test('goes old, mixed, old, new and raised without a failed operation or a moved
   expect(await nodes.get(0)!.upgrade({ dryRun: true })).toEqual({ from: 1, to: 2, olderNodes: [] })
   expect(cluster.reportedLevels).toEqual([1, 1, 1, 1])
 
+  // The slowest disk decides when the level may take effect.
+  const slowDisk = simulation.disk(cluster.addressOf(3), 'data')
+  slowDisk.slowness = 100
   const upgrades = Promise.all([nodes.get(0)!.upgrade(), nodes.get(1)!.upgrade()])
   await simulation.run({ until: () => nodes.get(0)!.status().nextLevel === 2 })
   expect(findings(cluster)).toEqual([expect.stringContaining('the level rises from 1 to 2')])
   expect(await simulation.settle(upgrades)).toMatchObject([{ to: 2 }, { to: 2 }])
   expect(nodes.get(0)!.status().level).toBe(2)
+  slowDisk.slowness = 1
   await cluster.install(2, NEW)
   expect(cluster.reportedLevels).toEqual([2, 2, 2, 2])
   expect(findings(cluster)).toEqual([])

@@ -1,0 +1,42 @@
+/** Loads another installation of Coterie, whose nodes and clients take part in `coterie verify --upgrade-from`. */
+import { readFile } from 'node:fs/promises'
+import { resolve } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { FULL_STOP_STEPS } from '../../../membership/base/index.ts'
+import type { connect } from '../../client/connect.ts'
+import { StoreError } from '../../errors.ts'
+
+export interface InstalledRelease {
+  /** The path of its CLI. */
+  readonly cli: string
+  readonly connect: typeof connect
+}
+
+interface Manifest {
+  readonly name?: string
+  readonly version: string
+  readonly bin: { readonly coterie: string }
+  readonly exports: { readonly '.': { readonly default: string } }
+}
+
+/**
+ * @param directory the directory of the package
+ * @throws {StoreError} STORE_INVALID_OPTIONS
+ */
+export async function loadRelease(directory: string): Promise<InstalledRelease> {
+  try {
+    const manifest = JSON.parse(await readFile(resolve(directory, 'package.json'), 'utf8')) as Manifest
+    if (manifest.name !== 'coterie') throw new Error('it holds another package')
+    if (manifest.version === '0.1.0') throw new Error(`0.1.0 has no rolling upgrade: ${FULL_STOP_STEPS}`)
+    const entry = pathToFileURL(resolve(directory, manifest.exports['.'].default))
+    const { connect } = (await import(entry.href)) as Pick<InstalledRelease, 'connect'>
+    return { cli: resolve(directory, manifest.bin.coterie), connect }
+  } catch (cause) {
+    const message = `cannot upgrade from the Coterie package in ${directory}: ${(cause as Error).message}`
+    throw new StoreError('STORE_INVALID_OPTIONS', message, { cause })
+  }
+}
+
+/** True for a `StoreError` of any installation. Each installation has its own class. */
+export const isStoreError = (error: unknown): error is StoreError =>
+  error instanceof Error && error.name === 'StoreError'

@@ -1,0 +1,127 @@
+/**
+ * The steps of `coterie verify --upgrade-from`, which run while clients of the old release keep the cluster busy.
+ *
+ * The cluster starts on the old release. Half of the nodes are upgraded and rolled back, then all are upgraded, and
+ * `coterie upgrade` runs. If that raises the level, the old release must be refused as a joiner and on a member's
+ * directory. No replica may move at any step.
+ */
+import { join } from 'node:path'
+import { RELEASE_VERSION } from '../../../membership/base/index.ts'
+import { isCatchingUp, type NodeStatus } from '../../admin/status.ts'
+import type { Client } from '../../client/client.ts'
+import { WAIT_TIMEOUT_MS } from './eventually.ts'
+import { CLI, NodeProcess, runCli } from './node-process.ts'
+import type { ProcessCluster } from './process-cluster.ts'
+
+/** The field `upgrade` of the report. */
+export interface UpgradeReport {
+  readonly from: { readonly version: string; readonly level: number }
+  readonly to: { readonly version: string; readonly level: number }
+  readonly restarts: number
+  /** The replicas that were copied to a node. */
+  readonly moves: number
+}
+
+export interface RollingUpgradeComponents {
+  readonly cluster: ProcessCluster
+  readonly client: Pick<Client, 'nodeStatus'>
+  /** The path of the old release's CLI. */
+  readonly oldCli: string
+  readonly signal: AbortSignal | undefined
+  readonly progress: (line: string) => void
+  readonly problem: (sentence: string) => void
+}
+
+/** A node that returns gets its replica slots back, which counts as moves although only the missed writes are sent. */
+const copiedReplicas = (statuses: readonly NodeStatus[]): number =>
+  statuses.reduce((sum, { rebalanceTotals }) => sum + rebalanceTotals.snapshots, 0)
+
+export class RollingUpgrade {
+  readonly #components: RollingUpgradeComponents
+  #restarts = 0
+
+  constructor(components: RollingUpgradeComponents) {
+    this.#components = components
+  }
+
+  /** @throws {Error} if a node does not start or stop, or the cluster does not settle */
+  async run(): Promise<UpgradeReport> {
+    const { cluster, oldCli, progress, problem } = this.#components
+    const all = cluster.addresses.map((_, index) => index)
+    const half = all.slice(0, Math.floor(all.length / 2))
+    const before = await this.#healthy()
+    const { version, level } = before[0]!
+    progress(`the nodes run ${version} at level ${level}: ${cluster.addresses.join(' ')}`)
+    for (const index of half) await this.#install(index, CLI, `upgrade node ${index}`)
+    for (const index of half) await this.#install(index, oldCli, `roll back node ${index}`)
+    for (const index of all) await this.#install(index, CLI, `upgrade node ${index}`)
+    if ((await this.#healthy()).some(status => status.level !== level)) problem('the level rose before coterie upgrade')
+
+    progress('run coterie upgrade')
+    const { code, stderr } = await runCli([
+      'upgrade',
+      '--node',
+      cluster.address(0),
+      '--deadline',
+      `${WAIT_TIMEOUT_MS}ms`
+    ])
+    if (code !== 0) throw new Error(`coterie upgrade exited with code ${code}: ${stderr}`)
+    const raised = await this.#healthy()
+    const { max } = raised[0]!.levels
+    if (raised.some(status => status.level !== max)) problem(`coterie upgrade did not raise the level to ${max}`)
+    if (max > before[0]!.levels.max) await this.#tryOldRelease()
+
+    const moves = copiedReplicas(await this.#healthy()) - copiedReplicas(before)
+    if (moves !== 0) problem(`the upgrade moved ${moves} replicas`)
+    return { from: { version, level }, to: { version: RELEASE_VERSION, level: max }, restarts: this.#restarts, moves }
+  }
+
+  async #tryOldRelease(): Promise<void> {
+    const { cluster, oldCli, progress } = this.#components
+    progress('start a new node with the old release')
+    const args = ['--listen', '127.0.0.1:0', '--directory', join(cluster.root, 'joiner'), '--seed', cluster.address(0)]
+    await this.#expectRefusal(new NodeProcess(args, [], oldCli), 'MEMBERSHIP_JOIN_REFUSED')
+    progress('restart node 0 with the old release')
+    await this.#stop(0)
+    await this.#expectRefusal(cluster.restartWith(0, oldCli), 'STORE_DIRECTORY_INVALID')
+    await this.#start(0, CLI)
+  }
+
+  async #expectRefusal(node: NodeProcess, code: string): Promise<void> {
+    try {
+      await node.exit()
+    } finally {
+      await node.kill()
+    }
+    const line = node.errors.split('\n').find(line => line.startsWith(code))
+    if (line?.includes('level') === true) this.#components.progress(line)
+    else this.#components.problem(`the old release was not refused with ${code}: ${node.errors}`)
+  }
+
+  async #install(index: number, cli: string, step: string): Promise<void> {
+    this.#components.signal?.throwIfAborted()
+    this.#components.progress(step)
+    await this.#stop(index)
+    await this.#start(index, cli)
+  }
+
+  async #stop(index: number): Promise<void> {
+    const node = this.#components.cluster.node(index)
+    node.signal('SIGTERM')
+    await node.exit()
+  }
+
+  async #start(index: number, cli: string): Promise<void> {
+    await this.#components.cluster.restartWith(index, cli).event('ready')
+    this.#restarts++
+    await this.#healthy()
+  }
+
+  /** Waits until the next node may be stopped. */
+  #healthy(): Promise<NodeStatus[]> {
+    const { cluster, client } = this.#components
+    return cluster.settled(client, undefined, WAIT_TIMEOUT_MS, statuses =>
+      statuses.some(isCatchingUp) ? 'a node is catching up' : undefined
+    )
+  }
+}
