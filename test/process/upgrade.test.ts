@@ -21,7 +21,7 @@ import { NEXT_LEVEL, NEXT_VERSION, packNextRelease } from './next-release.ts'
 
 const MARK_INTERVAL_MS = 100
 
-/** Sends the new request to a node again and again. Returns its outcomes so far, without repetitions. */
+/** Sends the new request to a node until it succeeds. Returns its outcomes so far, without repetitions. */
 async function keepMarking(address: string): Promise<string[]> {
   const outcomes: string[] = []
   const transport = createWebSocketTransport({ clock: createSystemClock(), log: silentLog })
@@ -33,6 +33,8 @@ async function keepMarking(address: string): Promise<string[]> {
       return
     const outcome = response.kind === 'error' ? `${response.code}: ${response.message}` : response.kind
     if (outcome !== outcomes.at(-1)) outcomes.push(outcome)
+    // The final checks need an idle cluster.
+    if (outcome === 'done') clearInterval(timer)
   })
   let request = 0
   const timer = setInterval(() => {
