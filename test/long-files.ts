@@ -5,7 +5,7 @@
  */
 export const LONG_FILES = [
   'test/{bad-input,examples,page,process}/**/*',
-  'test/docs/{reference,samples}',
+  'test/docs/{reference,runbook,samples}',
   'test/sim/membership/{bootstrap,centralized,confirm,joins,loss,membership,outage,random-histories,restart,update}',
   'test/sim/service/{handover,member-service,ownership,service}',
   'test/sim/store/{batches,blackout,determinism,disks,drain,force,gap,grace,list-append,locks,power,relay,restart}',

@@ -4,6 +4,7 @@ import { MEMBERSHIP_MUTANTS } from './membership.ts'
 import type { Mutant } from './mutant.ts'
 import { NODE_MUTANTS } from './node.ts'
 import { OVERLOAD_MUTANTS } from './overload.ts'
+import { RECOVERY_MUTANTS } from './recovery.ts'
 import { REPLICATION_MUTANTS } from './replication.ts'
 import { SCAN_MUTANTS } from './scans.ts'
 import { SCRUB_MUTANTS } from './scrub.ts'
@@ -20,6 +21,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...MEMBERSHIP_MUTANTS,
   ...NODE_MUTANTS,
   ...OVERLOAD_MUTANTS,
+  ...RECOVERY_MUTANTS,
   ...REPLICATION_MUTANTS,
   ...SCAN_MUTANTS,
   ...SCRUB_MUTANTS,
