@@ -21,7 +21,7 @@ import type { AgreedState } from '../protocol/agreed-state.ts'
 import { fitsInTags, type ForceOrder, type Survivor, withOrder } from '../protocol/force-order.ts'
 import { isQuorum } from '../replication/leader/candidacy.ts'
 import { latestSurvey, planQuorumRecovery } from './recovery.ts'
-import type { Survey, SurveyRow } from './survey.ts'
+import { possibleHolders, type Survey, type SurveyRow } from './survey.ts'
 
 /** A partition that a forced recovery makes available again. */
 export interface ForcedPartition {
@@ -140,9 +140,13 @@ export function planForce(surveys: readonly Survey[], abandoned: readonly StoreI
   let era = 0
   for (const [partition, reported] of rowsByPartition(surveys)) {
     // Survivors may be in different epochs, so the slots come from the latest placement.
-    const { seats, former } = (reported.find(({ from }) => from === newest.storeId) ?? reported[0]!).row
+    const {
+      seats,
+      former,
+      formerEpochs = []
+    } = (reported.find(({ from }) => from === newest.storeId) ?? reported[0]!).row
     const latestGroup = reported.map(({ row }) => row).reduce((a, b) => (compareGroups(a, b) >= 0 ? a : b))
-    const latest = { ...latestGroup, seats, former }
+    const latest = { ...latestGroup, seats, former, formerEpochs }
     const holders = new Set([...latest.members, ...seats, ...former])
     // If no remaining store has been in any group of this partition, the replica slots show whether the lost stores
     // were.
@@ -217,8 +221,9 @@ function chooseSurvivor(
   lost: ReadonlySet<StoreId>,
   fallback: StoreId | undefined
 ): (Omit<Survivor, 'partition'> & { readonly position: number }) | string {
-  const { members, seats, former } = latest
-  const away = [...new Set([...members, ...seats, ...former])].filter(store => !live.has(store) && !lost.has(store))
+  const { seats } = latest
+  const hasBase = reported.some(({ row }) => compareGroups(row, latest) === 0 && row.copy?.level === true)
+  const away = possibleHolders(latest, hasBase).filter(store => !live.has(store) && !lost.has(store))
   if (away.length > 0)
     return `these stores may also hold it, and are not in the cluster: ${away.join(', ')}. Start them, or give up on them as well`
   const copies = reported.filter(({ row }) => row.copy !== null)
@@ -229,8 +234,10 @@ function chooseSurvivor(
       ? 'no node is assigned to it: add a node'
       : { store: successor, empty: true, position: 0 }
   }
-  // Of equal replicas, the one with the first slot continues, which spreads the partitions over the survivors.
-  const slot = ({ from }: ReportedRow): number => (seats.includes(from) ? seats.indexOf(from) : seats.length)
+  // Of equally advanced replicas, an undamaged one continues. The order of the slots spreads the partitions over the
+  // stores.
+  const slot = ({ from, row }: ReportedRow): number =>
+    row.damaged === true ? seats.length + 1 : seats.includes(from) ? seats.indexOf(from) : seats.length
   const best = copies.reduce((a, b) => ((compareReplicas(latest, a.row, b.row) || slot(b) - slot(a)) >= 0 ? a : b))
   return { store: best.from, empty: false, position: best.row.copy!.last.seq }
 }

@@ -6,11 +6,11 @@
  * Pure.
  */
 import { type Configuration, isVoter, majorityOf, type StoreId } from '../../membership/model/index.ts'
-import type { PartitionIndex } from '../../ring/index.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { NodeReport, StatusReport } from './member-states.ts'
 import type { AwaitedQuorum, NodeStatus } from './status.ts'
+import { possibleHolders, surveyRows } from './survey.ts'
 
 /** Describes the latest configuration on a node's disk. */
 export function awaitedQuorum(
@@ -20,11 +20,8 @@ export function awaitedQuorum(
   isRestored: boolean
 ): AwaitedQuorum | undefined {
   if (placement === undefined) return undefined
-  const holders = new Set([...replicas.values()].flatMap(({ group }) => group?.members ?? []))
-  for (let index = 0; index < placement.partitions; index++) {
-    const partition = index as PartitionIndex
-    for (const store of [...placement.seats(partition), ...placement.formerHolders(partition)]) holders.add(store)
-  }
+  const rows = surveyRows(replicas, placement, true)
+  const holders = new Set(rows.flatMap(row => possibleHolders(row, row.copy?.level === true)))
   for (const store of [...members.map(({ storeId }) => storeId), ...abandoned]) holders.delete(store)
   return {
     clusterId,

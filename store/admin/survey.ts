@@ -4,7 +4,7 @@
  * Pure. Surveys are plain data, and their field names are public.
  */
 import type { Member, StoreId } from '../../membership/model/index.ts'
-import type { PartitionIndex, Placement } from '../../ring/index.ts'
+import type { PartitionIndex, PlacementTable } from '../../ring/index.ts'
 import type { LogPosition } from '../log/entries.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { AwaitedQuorum } from './status.ts'
@@ -33,6 +33,8 @@ export interface SurveyRow {
   } | null
   /** Set if the replica may have lost acknowledged entries in a power failure. */
   readonly doubted?: true
+  /** Set if a check has found that the replica differs from the others. */
+  readonly damaged?: true
   /** Set if this node is the elected leader of the group. */
   readonly leads?: true
   /** On a node that has not rejoined since its restart: the next group, if the replica's log ends with a stop sign. */
@@ -41,6 +43,10 @@ export interface SurveyRow {
   readonly seats: readonly StoreId[]
   /** The stores to which the partition was recently assigned. */
   readonly former: readonly StoreId[]
+  /** For each of `former`, the first epoch without its slot. */
+  readonly formerEpochs?: readonly number[]
+  /** The epoch of the placement that the group implements. */
+  readonly groupEpoch?: number
 }
 
 /** What one node knows about its partitions: the result of `node.survey()`, and the input of `planForce`. */
@@ -69,9 +75,10 @@ export interface Survey {
 /** @param allPartitions true to add a row for each partition that the node knows only from the placement */
 export function surveyRows(
   replicas: ReadonlyMap<number, Replica>,
-  placement: Placement,
+  placement: PlacementTable,
   allPartitions = false
 ): SurveyRow[] {
+  const { offsets, lostEpochs } = placement.data.former
   const partitions = allPartitions ? Array.from({ length: placement.partitions }).keys() : replicas.keys()
   return [...partitions].map(index => {
     const partition = index as PartitionIndex
@@ -80,9 +87,23 @@ export function surveyRows(
       partition,
       ...(replica === undefined ? { generation: -1, forced: 0, members: [], copy: null } : replicaFields(replica)),
       seats: placement.seats(partition),
-      former: placement.formerHolders(partition)
+      former: placement.formerHolders(partition),
+      formerEpochs: [...lostEpochs.subarray(offsets[partition], offsets[partition + 1])]
     }
   })
+}
+
+/**
+ * The stores that may have the latest data of a partition.
+ * @param hasBase true if a surveyed store has the base of the row's group. Later groups implement later placements, so
+ * a store that had lost its slot before that group can then have nothing that the survey lacks.
+ */
+export function possibleHolders(
+  { members, seats, former, formerEpochs, groupEpoch }: SurveyRow,
+  hasBase: boolean
+): StoreId[] {
+  const isReplaced = (index: number): boolean => hasBase && (formerEpochs?.[index] ?? Infinity) <= (groupEpoch ?? 0)
+  return [...new Set([...members, ...seats, ...former.filter((_, index) => !isReplaced(index))])]
 }
 
 function replicaFields({ state, out, leader }: Replica): Omit<SurveyRow, 'partition' | 'seats' | 'former'> {
@@ -93,8 +114,10 @@ function replicaFields({ state, out, leader }: Replica): Omit<SurveyRow, 'partit
     generation: group?.generation ?? -1,
     forced: group?.forced ?? 0,
     members: group?.members ?? [],
+    ...(group && { groupEpoch: group.epoch }),
     copy: data === undefined ? null : { last, commit: data.commit, level, settled: !out.hasPendingWrites },
     ...(doubted ? { doubted: true } : {}),
+    ...(state.isDamaged ? { damaged: true } : {}),
     ...(leader === undefined || leader.phase === 'candidate' || leader.phase === 'deferring' ? {} : { leads: true }),
     ...(body?.kind === 'stop' ? { next: body.next.members } : {})
   }

@@ -2,7 +2,7 @@
  * A node's part in a forced recovery: it reports what it has, and applies the order. Both also work on a node that
  * cannot rejoin its cluster, from the latest configuration on its disk.
  */
-import type { Clock, Fold, Membership } from '../../membership/index.ts'
+import type { Clock, Configuration, Fold, Membership } from '../../membership/index.ts'
 import { applyForceOrder } from '../admin/force.ts'
 import { awaitedQuorum } from '../admin/quorum-loss.ts'
 import { applyQuorumRecovery } from '../admin/recovery.ts'
@@ -27,6 +27,8 @@ export interface ForcingComponents {
 export class Forcing {
   readonly #components: ForcingComponents
   readonly #isRestored: boolean
+  /** Computing it visits every partition, and the status is polled. It is dropped when the node has a quorum. */
+  #awaited: { readonly configuration: Configuration; readonly quorum: AwaitedQuorum | undefined } | undefined
 
   /** @param isRestored true if the node was started on a file-system snapshot */
   constructor(components: ForcingComponents, isRestored: boolean) {
@@ -40,9 +42,17 @@ export class Forcing {
     const { membership, host, placement } = this.#components
     const { status, stored } = membership
     if (stored === undefined || (status !== 'isolated' && status !== 'joining' && status !== 'removed'))
-      return undefined
-    const isHeld = this.#isRestored && placement.view === undefined
-    return awaitedQuorum(stored.configuration, stored.state, host.replicas, isHeld)
+      return (this.#awaited = undefined)
+    const { configuration, state } = stored
+    if (this.#awaited?.configuration !== configuration) {
+      // A node that has stored a recovery is no longer held, although it has not entered that configuration yet.
+      const isHeld =
+        this.#isRestored &&
+        placement.view === undefined &&
+        !configuration.members.some(({ id }) => id === membership.self.id)
+      this.#awaited = { configuration, quorum: awaitedQuorum(configuration, state, host.replicas, isHeld) }
+    }
+    return this.#awaited.quorum
   }
 
   /** See `StoreNode.survey`. */

@@ -6,7 +6,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { cpSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, test } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { fetchStatuses } from '../../store/cli/connection.ts'
 import { type Client, connect } from '../../store/index.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
@@ -102,6 +102,15 @@ beforeAll(async () => {
   await expectData()
 }, 2 * WAIT_TIMEOUT_MS)
 
+// Each procedure needs the cluster that the previous one has left.
+let hasFailed = false
+beforeEach(({ onTestFailed, skip }) => {
+  if (hasFailed) skip()
+  onTestFailed(() => {
+    hasFailed = true
+  })
+})
+
 afterAll(async () => {
   await kill(...NAMES)
   project[Symbol.dispose]()
@@ -114,7 +123,8 @@ test('replaces a lost disk', async () => {
   await expectData()
 })
 
-test('repairs a damaged directory', async () => {
+test('checks the replicas, and repairs a damaged directory', async () => {
+  await runBlock('Repair a damaged directory')
   await kill('b')
   for (const file of readdirSync(directoryOf('b')))
     if (file.startsWith('MANIFEST')) writeFileSync(join(directoryOf('b'), file), 'garbage')

@@ -139,6 +139,7 @@ export const forceCommand: CliCommand = {
       if (!acceptsLoss || !isNeeded) {
         const warning = order.abandoned.length === 0 ? RESTORED_WARNING : LOST_WARNING
         if (json) terminal.out(jsonLine({ ...result, epoch: order.epoch, partitions, refused, more }))
+        else if (refused.length > 0) terminal.out('This plan cannot be applied while a partition cannot be forced.')
         else if (isNeeded) for (const line of warning) terminal.out(line)
         else if (isRestored) terminal.out('No node is waiting to be restored. Nothing to do.')
         else terminal.out('No partition is waiting for these stores. Nothing to do.')
