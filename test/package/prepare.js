@@ -2,23 +2,81 @@
  * Builds the package from scratch. npm runs this as `prepare`: after `npm ci` in a clone, before `npm pack` and
  * `npm publish`, and on installation from a git URL.
  *
- * It empties `dist/` first, so that the output of deleted sources is not published.
+ * After `npm ci` it runs the whole build. Otherwise it builds only what is published, without checking types. That
+ * build has no source maps, no comments in the JavaScript, and only the declarations that the exports refer to.
+ *
+ * Old output is removed first, so that the output of deleted sources is not published.
  */
 import { execSync } from 'node:child_process'
-import { existsSync, rmSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
-const root = fileURLToPath(new URL('../..', import.meta.url))
+const root = resolve(fileURLToPath(new URL('../..', import.meta.url)))
+const dist = join(root, 'dist')
+const { env } = process
 const run = command => execSync(command, { cwd: root, stdio: ['ignore', 'inherit', 'inherit'] })
 const hasCompiler = () => existsSync(`${root}/node_modules/typescript-native`)
 
-const omitsCompiler =
-  (process.env.npm_config_omit ?? '').split(/[\s,]+/).includes('dev') || process.env.NODE_ENV === 'production'
-const isPacking = ['pack', 'publish'].includes(process.env.npm_command ?? '')
+const omitsCompiler = (env.npm_config_omit ?? '').split(/[\s,]+/).includes('dev') || env.NODE_ENV === 'production'
+const isPacking = ['pack', 'publish'].includes(env.npm_command ?? '')
+/** For a git URL, npm runs `npm install` in a clone with this variable, and then runs `prepare` a second time. */
+const isInGitClone = env._PACOTE_NO_PREPARE_ !== undefined
+/** Tells that second run that the first has built the package. */
+const BUILT_MARKER = join(dist, '.built-for-git')
+
+const filesIn = folder =>
+  readdirSync(folder, { withFileTypes: true }).flatMap(entry =>
+    entry.isDirectory() ? filesIn(join(folder, entry.name)) : join(folder, entry.name)
+  )
+
+function removeUnusedDeclarations(folders) {
+  const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
+  const used = new Set(Object.values(exports).flatMap(({ types }) => (types === undefined ? [] : join(root, types))))
+  for (const file of used) {
+    for (const [, path] of readFileSync(file, 'utf8').matchAll(/(?:from |import[ (])['"](\.[^'"]*)\.[jt]s['"]/g))
+      used.add(join(dirname(file), `${path}.d.ts`))
+  }
+  for (const file of folders.flatMap(filesIn)) if (file.endsWith('.d.ts') && !used.has(file)) rmSync(file)
+}
+
+/** Indents with tabs, and removes the comments from JavaScript. Names and line breaks stay, for stack traces. */
+async function shrink(folders) {
+  const { minifySync } = await import('rolldown/utils')
+  const options = { module: true, compress: false, mangle: false, codegen: { removeWhitespace: false } }
+  for (const file of folders.flatMap(filesIn)) {
+    const text = readFileSync(file, 'utf8')
+    if (file.endsWith('.d.ts')) {
+      writeFileSync(
+        file,
+        text.replace(/^(?: {4})+/gm, spaces => '\t'.repeat(spaces.length / 4))
+      )
+      continue
+    }
+    const { code, errors } = minifySync(file, text, options)
+    if (errors.length > 0) throw new Error(`${file}: ${errors[0].message}`)
+    writeFileSync(file, code)
+  }
+}
+
+/** Keeps the built tests and examples of a clone. The next `npm run build` rebuilds everything. */
+async function buildPublished() {
+  const folders = ['membership', 'ring', 'store'].map(name => join(dist, name))
+  for (const path of [...folders, join(dist, '.tsbuildinfo')]) rmSync(path, { recursive: true, force: true })
+  run('node node_modules/typescript-native/bin/tsc -p test/package/tsconfig.package.json')
+  removeUnusedDeclarations(folders)
+  await shrink(folders)
+  run('npm run bundle --silent')
+}
 
 if (!hasCompiler() && isPacking) run('npm ci --ignore-scripts --include=dev --no-audit --no-fund --loglevel=error')
-if (hasCompiler()) {
-  rmSync(`${root}/dist`, { recursive: true, force: true })
+if (existsSync(BUILT_MARKER)) {
+  rmSync(BUILT_MARKER)
+} else if (hasCompiler() && (isPacking || isInGitClone)) {
+  await buildPublished()
+  if (!isPacking) writeFileSync(BUILT_MARKER, '')
+} else if (hasCompiler()) {
+  rmSync(dist, { recursive: true, force: true })
   run('npm run build --silent')
 } else if (omitsCompiler) {
   console.error(

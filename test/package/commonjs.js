@@ -1,0 +1,47 @@
+/**
+ * Builds a CommonJS copy of the package in `dist/commonjs/`, from the ES modules in `dist/`.
+ *
+ * It serves loaders that cannot `require()` an ES module: Node.js before 20.19 and 22.12, and Jest. Later releases of
+ * Node.js apply the `module-sync` condition in the `exports` of package.json, so `import` and `require()` share one
+ * copy.
+ */
+import { readFileSync } from 'node:fs'
+import { isAbsolute, join, relative } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { build } from 'rolldown'
+
+const root = fileURLToPath(new URL('../..', import.meta.url))
+const dir = join(root, 'dist/commonjs')
+const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
+const entries = Object.values(exports).filter(target => target.require !== undefined)
+
+/** Gives each module the URL of its original, beside which it finds the dashboard and the worker script. */
+const originalUrls = {
+  name: 'original-urls',
+  transform: {
+    filter: { code: 'import.meta.url' },
+    handler(code, id) {
+      const path = `require('node:path').join(__dirname, ${JSON.stringify(relative(dir, id))})`
+      return code.replaceAll('import.meta.url', `require('node:url').pathToFileURL(${path}).href`)
+    }
+  }
+}
+
+await build({
+  input: Object.fromEntries(entries.map(target => [/([^/]+)\.cjs$/.exec(target.require)[1], target.default])),
+  cwd: root,
+  platform: 'node',
+  external: id => !id.startsWith('.') && !isAbsolute(id),
+  plugins: [originalUrls],
+  output: {
+    dir,
+    cleanDir: true,
+    format: 'cjs',
+    entryFileNames: '[name].cjs',
+    chunkFileNames: 'shared-[hash].cjs',
+    // For `require()`, msgpackr/pack is the entry point that loads native code.
+    paths: { 'msgpackr/pack': 'msgpackr/index-no-eval' },
+    minify: true,
+    keepNames: true
+  }
+})
