@@ -15,12 +15,7 @@ function memoryStorage(): StorageFactory {
   return directory => {
     let database = databases.get(directory)
     if (database === undefined) {
-      // Nodes store raw bytes. The cast is needed because TypeScript cannot infer that from the encodings.
-      database = new MemoryLevel({
-        storeEncoding: 'view',
-        keyEncoding: 'view',
-        valueEncoding: 'view'
-      }) as unknown as Database
+      database = new MemoryLevel<Uint8Array, Uint8Array>({ storeEncoding: 'view' })
       databases.set(directory, database)
     }
     return database

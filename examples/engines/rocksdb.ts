@@ -11,7 +11,7 @@ import { mkdirSync, readdirSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { promisify } from 'node:util'
 import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel } from 'abstract-level'
-import type { Database, StorageFactory } from 'coterie/membership'
+import type { StorageFactory } from 'coterie/membership'
 
 type Entry = [key: Buffer, value: Buffer]
 type Range = AbstractIteratorOptions<Buffer, Buffer>
@@ -140,4 +140,4 @@ class RocksLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   }
 }
 
-export const rocksdbStorage: StorageFactory = directory => new RocksLevel(directory) as unknown as Database
+export const rocksdbStorage: StorageFactory = directory => new RocksLevel(directory)

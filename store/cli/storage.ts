@@ -47,8 +47,8 @@ const ENGINES: readonly BuiltInEngine[] = [
   }
 ]
 
-const NAMES = ENGINES.map(({ name }) => name)
-const CHOICES = `${NAMES.join(', ')}, or the path of a module`
+export const ENGINE_NAMES = ENGINES.map(({ name }) => name)
+const CHOICES = `${ENGINE_NAMES.join(', ')}, or the path of a module`
 const EXPECTED_EXPORT =
   'export one function from a directory to an abstract-level database, such as export default directory => new MyLevel(directory)'
 
@@ -57,6 +57,7 @@ export const STORAGE_OPTION: OptionSpecs = {
   storage: {
     type: 'string',
     value: 'engine',
+    choices: ENGINE_NAMES,
     help: `storage engine that wrote the directory: ${CHOICES} (default: the built-in engine whose files it has)`
   }
 }
@@ -69,7 +70,7 @@ function builtInEngine(value: string): BuiltInEngine | undefined {
   const name = value.toLowerCase().replace(/^leveldb$/, 'level')
   const engine = ENGINES.find(engine => engine.name === name)
   if (engine !== undefined || /[./\\]/.test(value)) return engine
-  const meant = nearest(name, NAMES)
+  const meant = nearest(name, ENGINE_NAMES)
   throw new UsageError(
     `--storage must be ${CHOICES}, not '${value}'${meant === undefined ? '' : `; did you mean ${meant}?`}`,
     'for example: --storage sqlite, or --storage ./my-engine.mjs'

@@ -1,84 +1,103 @@
 #!/usr/bin/env bash
-# Installs the package as users do, from a packed tarball and from a git URL. Then uses it through import, require(),
-# TypeScript and the command line, runs the README's example twice, and tests custom plugins. Runs on the current
-# Node.js and on the newest release that npm offers.
+# Installs the package as users do, from a packed tarball and from a git URL, and uses it outside the checkout. The
+# tarball runs on the current Node.js, and the git install on the newest release that npm offers.
 #
 # The package comes from a fresh clone, so it contains only committed changes.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 here=$root/test/package
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+trap 'wait; rm -rf "$work"' EXIT
 [ -z "$(git -C "$root" status --porcelain)" ] || echo 'note: changes that are not committed are not in the package that is checked'
 
-install () { npm install --silent --no-audit --no-fund "$@"; }
-project () { mkdir -p "$work/$1" && cd "$work/$1" && printf '{ "private": true }\n' > package.json; }
+# The third-party packages of package.json are installed here once. The projects inside this folder can import them.
+tools=$work/tools
+tsc=$tools/node_modules/.bin/tsc
 
-echo '== packed from a fresh clone'
+quiet=(--loglevel=error --no-audit --no-fund --prefer-offline)
+install () { npm install "${quiet[@]}" "$@" > /dev/null; }
+project () { mkdir -p "$1" && cd "$1" && printf '{ "private": true, "type": "module" }\n' > package.json; }
+step () { echo "== [${SECONDS} s] $*"; }
+
+# What needs no other package: import, require(), the README's example twice, the command line, the page and services.
+check_basics () {
+  cp "$here"/user/* .
+  node import.mjs
+  node require.cjs
+  node --no-experimental-require-module require.cjs
+  node extract-example.mjs "$root/README.md" > readme-example.mjs
+  for run in first second; do
+    answer=$(node readme-example.mjs)
+    [ "$answer" = hello ] || { echo "the $run run of the README's example printed: $answer"; exit 1; }
+  done
+  npx coterie --help > /dev/null
+  node service.mjs
+  node rooms.mjs
+  node --test-reporter spec cli.test.mjs
+}
+
+# What needs other packages: bundlers, libraries for Level, storage engines, and the adapters while a node is killed.
+check_ecosystem () {
+  cp "$here"/user/* "$here"/adapters/* .
+  for name in bundles level-libraries engines; do node --test-reporter spec "$name.test.mjs"; done
+  "$tools"/node_modules/.bin/vitest run adapters
+}
+
 git clone --quiet "$root" "$work/clone"
+mkdir "$tools"
+
+# npm installs the development dependencies too, and builds. That is the slowest step, so it runs in the background.
+(
+  # The newest release, as a binary that npm has for this platform.
+  project "$work/newest"
+  npm install --silent --no-audit --no-fund "node-$(node -p 'process.platform + "-" + process.arch')"
+  project "$tools/git"
+  PATH="$work/newest/node_modules/.bin:$PATH" install "git+file://$work/clone"
+) &
+git_install=$!
+
+step 'packing a fresh clone'
 cd "$work/clone"
 npm pack --silent --pack-destination "$work" > /dev/null
 tarball=$(echo "$work"/coterie-*.tgz)
 
-echo '== installed from the tarball'
-project user
+step "from the tarball alone, on Node.js $(node --version)"
+project "$work/alone"
 install "$tarball"
-cp "$here"/user/* .
-node extract-example.mjs "$root/README.md" > readme-example.mjs
+check_basics
+node --test-reporter spec missing-engines.test.mjs
 
-# The newest release, as a binary that npm has for this platform.
-project newest
-install "node-$(node -p 'process.platform + "-" + process.arch')"
-newest=$work/newest/node_modules/.bin/node
+step 'installing the third-party packages'
+cp "$here"/package.json "$here"/package-lock.json "$tools"
+cd "$tools"
+# With scripts, npm would compile rocksdb and sqlite3 for many minutes. @keyv/test-suite does not use its sqlite3.
+npm ci "${quiet[@]}" --ignore-scripts > /dev/null
 
-cd "$work/user"
-for node in "$(command -v node)" "$newest"; do
-  echo "== Node.js $("$node" --version): import, require, the example of the README twice, the command line, services"
-  "$node" import.mjs
-  "$node" require.cjs
-  rm -rf data
-  for run in first second; do
-    answer=$("$node" readme-example.mjs)
-    [ "$answer" = hello ] || { echo "the $run run of the README's example printed: $answer"; exit 1; }
-  done
-  "$node" node_modules/coterie/dist/store/cli/main.js --help > /dev/null
-  "$node" service.mjs
-  "$node" rooms.mjs
-done
-npx coterie --help > /dev/null
+step 'TypeScript, strict, without skipLibCheck'
+cd "$work/alone"
+"$tsc" -p tsconfig.json
+"$tsc" -p tsconfig.bundler.json
 
-echo '== TypeScript, strict, without skipLibCheck'
-install typescript@"$(node -p "require('$root/package.json').devDependencies.typescript")"
-npx tsc -p tsconfig.json
-npx tsc -p tsconfig.bundler.json
+step 'from the tarball, with other packages'
+project "$tools/packed"
+cp -r "$work/alone/node_modules" .
+check_ecosystem
+"$root"/node_modules/typescript-native/bin/tsc --ignoreConfig --noEmit --strict --module nodenext types.mts
 
-echo "== custom plugins: storage engines, a transport, a detector, a placement"
-project plugins
-npm pkg set type=module
-version () { echo "$1@$(node -p "require('$root/package.json').devDependencies['$1']")"; }
-install "$tarball" abstract-level "$(version typescript)" "$(version libsql)" "$(version lmdb)"
-install --ignore-scripts rocksdb@5
+step 'custom plugins: storage engines, a transport, a detector, a placement'
+project "$tools/packed/plugins"
 cp "$here"/plugins/*.ts "$here"/plugins/tsconfig.json .
 # Copies the example adapters, as a user would.
-cp -r node_modules/coterie/examples/engines .
-npx tsc
-wc -l ./*.ts engines/*.ts
+cp -r ../node_modules/coterie/examples/engines .
+"$tsc"
 node --test built/*.js
 
-echo '== the adapters, with Keyv and Express, while a node is killed'
-project adapters
-cp "$here"/adapters/* .
-# @keyv/test-suite depends on sqlite3, but does not use it.
-install --ignore-scripts "$tarball"
-npx vitest run
-"$root"/node_modules/typescript-native/bin/tsc --noEmit --strict --module nodenext types.mts
+wait "$git_install"
+PATH="$work/newest/node_modules/.bin:$PATH"
+step "from a git URL, on Node.js $(node --version)"
+cd "$tools/git"
+diff -r "$work/alone/node_modules/coterie" node_modules/coterie
+check_basics
+check_ecosystem
 
-# npm then installs the development dependencies, too, and builds.
-echo '== installed from a git address, with the newest Node.js'
-project git
-PATH="$(dirname "$newest"):$PATH" install "git+file://$work/clone"
-cp "$here/user/import.mjs" .
-node import.mjs
-diff <(cd "$work/user/node_modules/coterie" && find . -type f | sort) <(cd node_modules/coterie && find . -type f | sort)
-
-echo 'the package installs, compiles and runs'
+step 'the package installs, compiles and runs'

@@ -26,7 +26,7 @@ import {
 } from '../command.ts'
 import { loadCommands } from '../commands-file.ts'
 import { addressWarnings, checkRepair, directoryOf, withOrigin, startOptions } from '../options/start.ts'
-import { engineFilesOf, loadStorage } from '../storage.ts'
+import { ENGINE_NAMES, engineFilesOf, loadStorage } from '../storage.ts'
 import { jsonLine } from '../text.ts'
 import { NODE_TLS_OPTIONS, parseTls } from '../options/tls.ts'
 import { ReplaceableDamage } from '../../scrub/replacement.ts'
@@ -218,6 +218,7 @@ export const startCommand: CliCommand = {
     storage: {
       type: 'string',
       value: 'engine',
+      choices: ENGINE_NAMES,
       help: 'storage engine: level, sqlite (needs the package libsql), lmdb (needs the package lmdb), or the path of a module that exports a storage function. A directory cannot change engines (default level)'
     },
     found: {

@@ -1,6 +1,6 @@
 /** `coterie verify`: runs a local cluster of real processes under a random workload and checks every response. */
 import { type CliCommand, EXIT, UsageError } from '../command.ts'
-import { loadStorage } from '../storage.ts'
+import { ENGINE_NAMES, loadStorage } from '../storage.ts'
 import { jsonLine } from '../text.ts'
 
 const MINUTE_MS = 60_000
@@ -31,6 +31,7 @@ export const verifyCommand: CliCommand = {
     storage: {
       type: 'string',
       value: 'engine',
+      choices: ENGINE_NAMES,
       help: 'storage engine of the nodes, as for coterie start (default level)'
     },
     history: {

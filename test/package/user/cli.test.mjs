@@ -1,0 +1,57 @@
+// Uses the command line, the page and the simulator of the installed package.
+import { createTestWorld } from 'coterie/testing'
+import assert from 'node:assert/strict'
+import { readdirSync } from 'node:fs'
+import { test } from 'node:test'
+import { coterie, withNode } from './cli.mjs'
+
+test('the command line operates a node, which serves the page and its files', async () => {
+  await withNode(['--directory', 'cli'], {}, async address => {
+    const run = async (...args) => {
+      const { code, stdout, stderr } = await coterie(...args, '--node', address)
+      assert.equal(code, 0, stderr)
+      return stdout
+    }
+    await run('status', '--wait', 'available')
+    await run('put', 'user:ada', 'Ada')
+    assert.deepEqual(await Promise.all([run('get', 'user:ada'), run('count', '--prefix', 'user:')]), ['Ada\n', '1\n'])
+
+    const page = await (await fetch(`http://${address}/`)).text()
+    const files = [...page.matchAll(/(?:src|href)="\.\/([^"]+\.(?:js|css))"/g)].map(([, file]) => file)
+    assert.ok(files.length >= 2, page)
+    for (const file of [...files, 'metrics']) {
+      const response = await fetch(`http://${address}/${file}`)
+      assert.equal(response.status, 200, file)
+      assert.notEqual(await response.text(), '')
+    }
+  })
+})
+
+test('the command line prints shell completion', async () => {
+  assert.match((await coterie('completion', 'bash')).stdout, /--storage/)
+})
+
+test('the simulator runs commands and crashes clients', async () => {
+  const world = createTestWorld(1)
+  await world.run(async () => {
+    await world.startNode('a', { partitions: 4 }, { commands: { echo: (_store, input) => input } })
+    const [first, second] = [await world.connect(), await world.connect()]
+    assert.equal(await first.run('echo', 'hello', { tag: 'a' }), 'hello')
+    await first.lock('job')
+    world.crash(first)
+    await second.lock('job')
+  })
+})
+
+test('the package has the monitoring examples, and no source maps', () => {
+  const files = readdirSync('node_modules/coterie', { recursive: true })
+  assert.deepEqual(
+    files.filter(file => file.endsWith('.map')),
+    []
+  )
+  for (const pattern of [/^examples\/deploy\/.*grafana/, /^examples\/deploy\/.*alerts/])
+    assert.ok(
+      files.some(file => pattern.test(file)),
+      String(pattern)
+    )
+})
