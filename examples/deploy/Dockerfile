@@ -18,10 +18,12 @@ COPY --from=build /build/package.json /opt/coterie/
 COPY --from=build /build/node_modules /opt/coterie/node_modules
 COPY --from=build /build/dist /opt/coterie/dist
 RUN ln -s /opt/coterie/dist/store/cli/main.js /usr/local/bin/coterie \
- && install -d -o 1000 -g 1000 -m 750 /var/lib/coterie
+ && install -d -o 1000 -g 1000 -m 750 /var/lib/coterie /etc/coterie
+# A node does not start until a secret is mounted at COTERIE_SECRET_FILE. Commands in its container use the secret too.
 ENV NODE_ENV=production \
     COTERIE_DIRECTORY=/var/lib/coterie \
     COTERIE_LISTEN=0.0.0.0:7000 \
+    COTERIE_SECRET_FILE=/etc/coterie/secret \
     COTERIE_LOG=json
 # The base image's "node" user. The ID is numeric so that Kubernetes can verify runAsNonRoot.
 USER 1000:1000

@@ -1,5 +1,7 @@
 # Three identical nodes in Kubernetes: kubectl apply -f kubernetes.yaml
 # First push the Dockerfile's image to your registry and set its name below. Clients in the cluster use the seed dns:coterie:7000.
+# The pods wait for the cluster secret:
+#   coterie secret | kubectl create secret generic coterie --from-file=secret=/dev/stdin
 
 apiVersion: v1
 kind: Service
@@ -93,6 +95,12 @@ spec:
             capabilities: { drop: ["ALL"] }
           volumeMounts:
             - { name: data, mountPath: /var/lib/coterie }
+            # The whole directory is mounted, because a file that is mounted with subPath would not follow a rotation.
+            - { name: secret, mountPath: /etc/coterie, readOnly: true }
+      volumes:
+        - name: secret
+          # 288 is the mode 0440.
+          secret: { secretName: coterie, defaultMode: 288 }
   volumeClaimTemplates:
     - metadata:
         name: data

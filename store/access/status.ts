@@ -8,6 +8,8 @@ export interface AccessStatus {
   readonly exposed: boolean
   /** The public fingerprints of the node's secrets, in the order of its secret file; empty if it has no secret. */
   readonly secretIds: readonly string[]
+  /** True from a change of the secrets until the node has proved them on its open connections to other nodes. */
+  readonly rotating: boolean
   /** True if the node tells the certificates of nodes from those of clients. */
   readonly nodeCertificates: boolean
   /** What a peer without credentials may do. */
@@ -28,6 +30,7 @@ export function accessStatus(transport: Transport): AccessStatus | undefined {
   return {
     exposed: access.isExposed,
     secretIds: settings.keyring?.secrets.map(({ id }) => id) ?? [],
+    rotating: access.isRotating(),
     nodeCertificates: settings.nodeCertificateName !== undefined,
     anonymous: settings.anonymous,
     anonymousConnections: access.anonymousConnections(),

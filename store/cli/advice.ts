@@ -60,6 +60,9 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
     `check that a node is running and has joined with coterie status --node ${node}; ${TLS}; choose another node with --node host:port, or run one with coterie start`,
   STORE_WRONG_CLUSTER:
     'pass --node addresses from a single cluster; coterie members shows which cluster a node belongs to',
+  STORE_UNAUTHENTICATED:
+    'pass a valid token with --token-file or COTERIE_TOKEN, or none if the cluster has no secret; coterie token creates one',
+  STORE_FORBIDDEN: 'use a token with the permission that the message names; see coterie token --help',
   STORE_DEADLINE_EXCEEDED: afterUnknownOutcome,
   STORE_ABORTED: afterUnknownOutcome,
   STORE_OVERLOADED: 'try again in a moment, with fewer concurrent operations',

@@ -298,6 +298,17 @@ export const CLIENT_OPTIONS: OptionSpecs = Object.freeze({
     help: 'timeout, such as 500ms or 30s (default 10s). Setting it also waits for a node that is not listening yet'
   },
   'deadline-ms': { type: 'string', value: 'time', time: 'milliseconds', help: 'alias of --deadline' },
+  token: {
+    type: 'string',
+    value: 'token',
+    help: 'token from coterie token. Other users can see a command line, so prefer COTERIE_TOKEN or --token-file'
+  },
+  'token-file': { type: 'string', value: 'file', help: 'file that contains the token' },
+  'secret-file': {
+    type: 'string',
+    value: 'file',
+    help: 'act as an admin by means of the cluster secret, without a token'
+  },
   'tls-ca': { type: 'string', value: 'file', help: 'enable TLS and trust node certificates signed by this CA' },
   'tls-cert': { type: 'string', value: 'file', help: 'client certificate, if the nodes require one' },
   'tls-key': { type: 'string', value: 'file', help: 'private key for --tls-cert' },

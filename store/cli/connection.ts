@@ -5,7 +5,7 @@
  * Owns: the connections, for the duration of each call.
  */
 import { createSystemClock, createSystemRandom, silentLog } from '../../membership/environment/index.ts'
-import { createWebSocketTransport, type TlsSource } from '../../membership/transport/index.ts'
+import { createWebSocketTransport, type TlsSource, type TokenSource } from '../../membership/transport/index.ts'
 import { checkAddress } from '../protocol/address.ts'
 import type { Client } from '../client/client.ts'
 import type { CallPayload } from '../client/call.ts'
@@ -16,6 +16,7 @@ import { StoreError, type StoreErrorCode } from '../errors.ts'
 import type { Survey } from '../admin/survey.ts'
 import type { NodeExplanation, NodeStatus } from '../admin/status.ts'
 import { type Arguments, DEFAULT_ADDRESS } from './command.ts'
+import { parseToken } from './options/access.ts'
 import { parseTls } from './options/tls.ts'
 import { unlessRefused } from './refusal.ts'
 
@@ -26,9 +27,12 @@ export interface ClusterTarget {
   /** Whether refused connections are retried until the deadline. @default false */
   readonly waitsForNodes?: boolean
   readonly tls?: TlsSource | undefined
+  readonly token?: TokenSource | undefined
 }
 
-/** Reads `--node`, `--deadline` and the TLS options. @throws {UsageError}; {StoreError} STORE_INVALID_OPTIONS */
+/**
+ * Reads `--node`, `--deadline`, the token and the TLS options. @throws {UsageError}; {StoreError} STORE_INVALID_OPTIONS
+ */
 export function parseTarget(given: Arguments): ClusterTarget {
   const nodes = given.texts('node').length === 0 ? [DEFAULT_ADDRESS] : given.texts('node')
   for (const node of nodes) checkAddress('--node', node)
@@ -37,7 +41,8 @@ export function parseTarget(given: Arguments): ClusterTarget {
     nodes,
     deadlineMs: callDeadlineMs({ deadlineMs }, 10_000),
     waitsForNodes: deadlineMs !== undefined,
-    tls: parseTls(given)
+    tls: parseTls(given),
+    token: parseToken(given)
   }
 }
 
@@ -59,7 +64,7 @@ async function useClient<K, T>(
   // Loaded lazily so that `coterie start` uses less memory.
   const { connect } = await import('../client/connect.ts')
   const client = await reach(target, 'STORE_NO_SEED', signal =>
-    connect<K, Buffer>(nodes, { deadlineMs, keyEncoding, valueEncoding: 'buffer', tls, signal })
+    connect<K, Buffer>(nodes, { deadlineMs, keyEncoding, valueEncoding: 'buffer', tls, token: target.token, signal })
   )
   try {
     return await work(client)
@@ -137,11 +142,11 @@ export async function fetchExplanation(
 /** Runs `work` with a new runner, which has not fetched the cluster view yet, and then closes it. */
 export async function withRunner<T>(
   nodes: readonly string[],
-  { deadlineMs, tls }: ClusterTarget,
+  { deadlineMs, tls, token }: ClusterTarget,
   work: (runner: Runner) => Promise<T>
 ): Promise<T> {
   const clock = createSystemClock()
-  const transport = createWebSocketTransport({ clock, log: silentLog, ...(tls === undefined ? {} : { tls }) })
+  const transport = createWebSocketTransport({ clock, log: silentLog, tls, token })
   await transport.start()
   const { Runner } = await import('../client/runner.ts')
   const runner = new Runner(

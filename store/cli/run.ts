@@ -20,6 +20,7 @@ import {
   type Terminal,
   UsageError
 } from './command.ts'
+import { revokeCommand, secretCommand, tokenCommand } from './commands/access.ts'
 import { membersCommand, ringCommand } from './commands/cluster.ts'
 import { completionCommand } from './commands/completion.ts'
 import { getCommand, putCommand } from './commands/data.ts'
@@ -61,6 +62,9 @@ export const COMMANDS: readonly CliCommand[] = [
   updateCommand,
   replicasCommand,
   checkCommand,
+  secretCommand,
+  tokenCommand,
+  revokeCommand,
   getCommand,
   putCommand,
   delCommand,

@@ -169,6 +169,24 @@ const FAMILIES: readonly Family[] = [
     read: ({ scrub }) => one(scrub.unrepaired)
   },
   {
+    name: 'coterie_access_refusals_total',
+    type: 'counter',
+    help: 'Connections and requests that were refused for lack of credentials or permissions.',
+    read: ({ access }) => one(access?.refusals ?? 0)
+  },
+  {
+    name: 'coterie_access_anonymous_connections',
+    type: 'gauge',
+    help: 'Open connections to nodes and clients that have proved no credentials.',
+    read: ({ access }) => one(access?.anonymousConnections ?? 0)
+  },
+  {
+    name: 'coterie_access_exposed',
+    type: 'gauge',
+    help: '1 if this node listens beyond loopback without access control, otherwise 0.',
+    read: ({ access }) => one(access?.exposed === true ? 1 : 0)
+  },
+  {
     name: 'coterie_transaction_commits_total',
     type: 'counter',
     help: 'Transactions and atomic batches across partitions that this node has committed as their coordinator.',

@@ -22,6 +22,7 @@ import { inScratchDirectory } from './scratch.ts'
 import { enginesBench } from './store/engines.ts'
 import { failoverBench } from './store/failover.ts'
 import { handoverBench } from './store/handover.ts'
+import { accessCostBench } from './store/access-cost.ts'
 import { httpCostBench } from './store/http-cost.ts'
 import { idleBench } from './store/idle.ts'
 import { kvBench } from './store/kv.ts'
@@ -181,6 +182,10 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   http: {
     summary: 'puts and gets with and without the HTTP server (--runs TURNS)',
     run: values => httpCostBench(integerOption(values, 'runs', undefined))
+  },
+  access: {
+    summary: 'puts and gets with and without access control (--runs TURNS)',
+    run: values => accessCostBench(integerOption(values, 'runs', undefined))
   },
   engines: {
     summary: 'puts, gets and scans on LevelDB, SQLite, LMDB and RocksDB (--runs N)',

@@ -14,6 +14,7 @@ import { afterAll, describe, expect, test } from 'vitest'
 import { parse, parseAllDocuments } from 'yaml'
 import { freePorts } from '../../examples/hundred-nodes/ports.ts'
 import { PRESETS } from '../../membership/model/options.ts'
+import { createSecret } from '../../membership/index.ts'
 import { EXIT } from '../../store/cli/command.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { CLI, NodeProcess } from '../../store/testing/verify/node-process.ts'
@@ -33,6 +34,7 @@ interface ComposeService {
   readonly image: string
   readonly build?: object
   readonly pull_policy: string
+  readonly volumes: readonly string[]
 }
 const compose = parse(read('compose.yaml'), { merge: true }) as {
   readonly services: Readonly<Record<string, ComposeService>>
@@ -43,6 +45,8 @@ const [service, budget, nodes] = documents as [IService, IPodDisruptionBudget, I
 const pod = nodes.spec!.template.spec!
 const container = pod.containers[0]!
 const command = container.args!
+
+const { 'create-secret': secretService, ...composeNodes } = compose.services
 
 const SEED = 'dns:coterie:7000'
 
@@ -59,11 +63,11 @@ test('the Kubernetes manifest matches its schemas', () => {
 
 test('all files start nodes with the same command, and define the DNS name that it uses as the seed', () => {
   expect(command).toEqual(['start', '--expect', '3', '--seed', SEED])
-  for (const node of Object.values(compose.services)) {
+  for (const node of Object.values(composeNodes)) {
     expect(node.command).toEqual(command)
     expect(node.networks.default.aliases).toEqual(['coterie'])
   }
-  expect(Object.keys(compose.services)).toHaveLength(3)
+  expect(Object.keys(composeNodes)).toHaveLength(3)
   expect(service).toMatchObject({
     metadata: { name: 'coterie' },
     spec: { clusterIP: 'None', publishNotReadyAddresses: true }
@@ -77,8 +81,17 @@ test('compose builds the image once, and never pulls it', () => {
   ).toEqual([
     ['coterie', true, 'build'],
     ['coterie', false, 'never'],
+    ['coterie', false, 'never'],
     ['coterie', false, 'never']
   ])
+})
+
+test('every setup requires a secret, and supplies it at the path that the nodes read', () => {
+  for (const file of [dockerfile, unit]) expect(file).toContain('COTERIE_SECRET_FILE=/etc/coterie/secret')
+  expect(secretService!.volumes).toEqual(['secret:/etc/coterie'])
+  for (const node of Object.values(composeNodes)) expect(node.volumes).toContain('secret:/etc/coterie:ro')
+  expect(container.volumeMounts).toContainEqual({ name: 'secret', mountPath: '/etc/coterie', readOnly: true })
+  expect(pod.volumes).toEqual([{ name: 'secret', secret: { secretName: 'coterie', defaultMode: 0o440 } }])
 })
 
 test('the README scales Kubernetes through the file, so that applying it never stops pods by surprise', () => {
@@ -92,7 +105,9 @@ test('three nodes with that command bootstrap a cluster, pass all probes and exi
   const addresses = (await freePorts(3)).map(port => `127.0.0.1:${port}`)
   const seeds = join(folder, 'seeds')
   writeFileSync(seeds, addresses.join('\n'))
-  const options = command.slice(1).map(word => (word === SEED ? `file:${seeds}` : word))
+  const secret = join(folder, 'secret')
+  writeFileSync(secret, createSecret())
+  const options = [...command.slice(1).map(word => (word === SEED ? `file:${seeds}` : word)), '--secret-file', secret]
   const processes = addresses.map(
     (listen, index) => new NodeProcess([...options, '--listen', listen, '--directory', join(folder, String(index))])
   )
@@ -107,6 +122,7 @@ test('three nodes with that command bootstrap a cluster, pass all probes and exi
       await expect
         .poll(async () => (await fetch(`http://${addresses[0]}${path}`)).status, { timeout: WAIT_TIMEOUT_MS })
         .toBe(200)
+    expect((await fetch(`http://${addresses[0]}/status`)).status).toBe(401)
     for (const node of processes) node.signal('SIGTERM')
     const graceMs = 1000 * pod.terminationGracePeriodSeconds!
     expect(await Promise.all(processes.map(node => node.exit(graceMs)))).toEqual(

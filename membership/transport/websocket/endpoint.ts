@@ -35,6 +35,8 @@ export interface TransportAccess {
   isExposed: boolean
   /** The number of open connections whose peers have proved no credentials. */
   anonymousConnections(): number
+  /** True while a connection to another node has not been proved again since the secrets changed. */
+  isRotating(): boolean
 }
 
 /** A transport over WebSockets. {@link createWebSocketTransport} creates it. */
@@ -84,7 +86,12 @@ export class WebSocketEndpoint implements WebSocketTransport {
     this.#address = settings.listen === undefined ? undefined : settings.advertise
     const authenticator = new Authenticator(settings, settings.access)
     const isExposed = settings.listen !== undefined && isExposedAt(settings.listen.host, settings.access, settings.tls)
-    this.access = { authenticator, isExposed, anonymousConnections: () => this.#peers.anonymousConnections }
+    this.access = {
+      authenticator,
+      isExposed,
+      anonymousConnections: () => this.#peers.anonymousConnections,
+      isRotating: () => this.#peers.hasOldProofs
+    }
     this.#peers = new Peers(settings, authenticator, {
       address: () => this.#address,
       emit: event => {

@@ -149,10 +149,18 @@ export class Peers implements ConnectionOwner {
           `closed a connection: ${lapse.reason}`
         )
         connection.terminate()
-      } else if (connection.isOpen && authentication.secrets !== undefined) {
-        if (authentication.secrets !== authenticator.settings.keyring!.secrets) this.#migrations.onStalled(connection)
-      }
+      } else if (this.#hasOldProof(connection)) this.#migrations.onStalled(connection)
     }
+  }
+
+  /** True for an open connection to a node that was proved before the secrets last changed. */
+  #hasOldProof({ isOpen, hello, authentication }: Connection): boolean {
+    const secrets = isOpen && hello?.address !== undefined ? authentication?.secrets : undefined
+    return secrets !== undefined && secrets !== this.authenticator.settings.keyring!.secrets
+  }
+
+  get hasOldProofs(): boolean {
+    return [...this.#connections].some(connection => this.#hasOldProof(connection))
   }
 
   queuedBytes(to: Address): number {

@@ -35,8 +35,7 @@ async function startProblems(given: Arguments, options: StartOptions): Promise<s
     () => {
       checkRepair(given)
     },
-    () => parseTls(given),
-    () => createNode({ ...options, directory: '.' }, { log: silentLog }),
+    () => createNode({ ...options, directory: '.' }, { log: silentLog, tls: parseTls(given) }),
     () => {
       if (storage !== undefined && !existsSync(storage))
         throw new UsageError(`the storage module does not exist: ${storage}`)

@@ -28,6 +28,7 @@ import { loadCommands } from '../commands-file.ts'
 import { addressWarnings, checkRepair, directoryOf, withOrigin, startOptions } from '../options/start.ts'
 import { ENGINE_NAMES, engineFilesOf, loadStorage } from '../storage.ts'
 import { jsonLine } from '../text.ts'
+import { NODE_ACCESS_OPTIONS } from '../options/access.ts'
 import { NODE_TLS_OPTIONS, parseTls } from '../options/tls.ts'
 import { ReplaceableDamage } from '../../scrub/replacement.ts'
 
@@ -356,6 +357,7 @@ export const startCommand: CliCommand = {
       value: 'where',
       help: 'where to serve the dashboard, health checks, metrics and HTTP API: on (the --listen port), off, or a separate host:port (default on)'
     },
+    ...NODE_ACCESS_OPTIONS,
     ...NODE_TLS_OPTIONS,
     ...LOG_OPTIONS,
     config: {

@@ -9,6 +9,7 @@ import { STATUS_TIMEOUT_MS, plainReport, reportCluster } from '../../admin/clust
 import { StoreError } from '../../errors.ts'
 import { isCatchingUp, type NodeStatus } from '../../admin/status.ts'
 import { count, duration } from '../../../membership/base/index.ts'
+import { accessLines } from '../access-summary.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError, withAdvice } from '../command.ts'
 import { fetchStatuses, parseTarget, type ClusterTarget, withClient } from '../connection.ts'
 import { SPACE_HEAD, spaceCells } from '../space-columns.ts'
@@ -43,9 +44,14 @@ interface Inspection {
   readonly health: Health
 }
 
+const isAccessError = ({ code }: { readonly code: string }): boolean =>
+  code === 'STORE_UNAUTHENTICATED' || code === 'STORE_FORBIDDEN'
+
 /** Queries the named nodes and then the rest of their cluster, because health depends on every member. */
 async function inspectCluster(target: ClusterTarget): Promise<Inspection> {
   const named = await fetchStatuses(target.nodes, target)
+  const refusal = named.find(report => 'error' in report && isAccessError(report.error))
+  if (refusal !== undefined && 'error' in refusal && named.every(report => 'error' in report)) throw refusal.error
   const others = { ...target, deadlineMs: Math.min(target.deadlineMs, STATUS_TIMEOUT_MS) }
   const { nodes, health } = await reportCluster(
     await viewOf(named, others),
@@ -174,7 +180,14 @@ const LEGEND: readonly (readonly [string, string])[] = [
 
 function row(answer: NodeReport, verbose: boolean): string[] {
   if ('error' in answer)
-    return [answer.node, answer.error.code === 'STORE_NOT_SUPPORTED' ? 'incompatible version' : 'unreachable']
+    return [
+      answer.node,
+      answer.error.code === 'STORE_NOT_SUPPORTED'
+        ? 'incompatible version'
+        : isAccessError(answer.error)
+          ? 'access refused'
+          : 'unreachable'
+    ]
   const { status } = answer
   const { membership, epoch, members, operationsInFlight, transfers, partitions, storeId } = status
   const { replicas, leading, settled, leftovers, unavailable } = partitions
@@ -240,6 +253,8 @@ function printText({ named, all, health }: Inspection, terminal: Terminal, listA
     terminal.out(`${count(all.length - listed.length, 'ready node')} not shown; use --all to list every node`)
   const totals = [levelLine(all), transactionsLine(all)].filter(line => line !== undefined)
   if (totals.length > 0) for (const line of ['', ...totals]) terminal.out(line)
+  const access = accessLines(all.flatMap(report => ('status' in report ? (report.status.access ?? []) : [])))
+  if (access.length > 0) for (const line of ['', ...access]) terminal.out(line)
   if (verbose) for (const line of ['', ...definitionList(LEGEND, terminal.columns)]) terminal.out(line)
 }
 

@@ -6,6 +6,7 @@
  */
 import { splitLines, decodeText } from '../../../membership/base/index.ts'
 import { type OptionSpec, type OptionSpecs, type Setting, UsageError } from '../command.ts'
+import { containsCredential } from '../../../membership/transport/index.ts'
 import { suggestOption } from './names.ts'
 import { parseBoolean, type Warn } from './values.ts'
 
@@ -107,7 +108,10 @@ export function fileSettings(specs: OptionSpecs, path: string, read: (path: stri
     }
     const spec = specs[name]!
     const setting = { name, source: 'file', origin: `'${name}' in ${path}` } as const
-    const refuse = (next: string): never => fail(`has '${name}': ${JSON.stringify(value)}`, next)
+    const shown = containsCredential(JSON.stringify(value)) ? 'a secret or a token' : JSON.stringify(value)
+    const refuse = (next: string): never => fail(`has '${name}': ${shown}`, next)
+    // Ignoring it would start the node without protection.
+    if (value === '' && name === 'secret-file') refuse('write the path of the secret file, or remove the option')
     if (value === '') warn(`${setting.origin} is empty and was ignored`)
     if (value === null || value === '') return []
     if (spec.type === 'boolean') {

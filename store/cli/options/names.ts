@@ -39,6 +39,7 @@ const SYNONYMS: Readonly<Record<string, readonly string[]>> = Object.freeze({
   node: ['address', 'addr', 'url', 'host', 'endpoint', 'server'],
   'allow-origin': ['allowedorigin', 'origin', 'corsorigin'],
   'connections-max': ['maxconnection'],
+  'secret-file': ['secret', 'clustersecret', 'sharedsecret'],
   'tls-cert': ['tls', 'cert', 'certificate', 'tlscrt', 'tlscertificate'],
   'tls-key': ['key', 'tlsprivatekey'],
   'tls-ca': ['ca', 'cacert', 'tlscacert', 'tlstrustedca'],

@@ -63,6 +63,9 @@ function read(given: Arguments): StartOptions {
         | 'durability'
         | 'commandTimeoutMs'
         | 'connectionsMax'
+        | 'secretFile'
+        | 'anonymous'
+        | 'nodeCertificateName'
       >
     >({
       advertise: given.text('advertise'),
@@ -75,7 +78,10 @@ function read(given: Arguments): StartOptions {
       role: given.text('role') as 'voter' | undefined,
       durability: given.text('durability') as 'sync' | undefined,
       commandTimeoutMs: given.time('command-timeout'),
-      connectionsMax: given.integer('connections-max')
+      connectionsMax: given.integer('connections-max'),
+      secretFile: given.text('secret-file'),
+      anonymous: given.text('anonymous') as 'none' | undefined,
+      nodeCertificateName: given.text('tls-node-name')
     })
   }
 }

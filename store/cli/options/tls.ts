@@ -15,6 +15,11 @@ export const NODE_TLS_OPTIONS: OptionSpecs = Object.freeze({
   'tls-verify': {
     type: 'boolean',
     help: 'require a certificate signed by --tls-ca on every connection, including from browsers (mutual TLS)'
+  },
+  'tls-node-name': {
+    type: 'string',
+    value: 'name',
+    help: 'with --tls-verify: DNS name or common name that only node certificates have. Any other certificate belongs to a client'
   }
 })
 
@@ -34,6 +39,8 @@ export function parseTls(given: Arguments): (() => TransportTls) | undefined {
       'pass the certificate and key of this node, and the CA that signs client certificates'
     )
   }
+  if (given.text('tls-node-name') !== undefined && !requestCert)
+    throw new UsageError('--tls-node-name needs --tls-verify', 'turn on mutual TLS, or omit --tls-node-name')
   if (ca === undefined && cert === undefined) {
     if (servername !== undefined)
       throw new UsageError('--tls-name needs --tls-ca or --tls-cert', 'pass the TLS files, or omit --tls-name')

@@ -5,6 +5,7 @@
  * Pure: the caller supplies access to the file system.
  */
 import { join } from 'node:path'
+import { containsCredential } from '../../../membership/transport/index.ts'
 import { type OptionSpec, type Setting, UsageError } from '../command.ts'
 
 /** Reports a setting that is ignored or looks like a mistake. */
@@ -20,7 +21,7 @@ export interface ValueContext {
 const PLACEHOLDER =
   /\$\{.*?\}|\$\(\w+\)|\$[A-Z_][A-Z0-9_]+|%[A-Za-z_]\w+%|\{\{.*?\}\}|<no value>|<nil>|^(undefined|null|None)(?=[:/\\]|$)/
 /** Options whose value is one of a few lower-case words. */
-const KEYWORDS: readonly string[] = ['role', 'durability', 'preset', 'log', 'log-level']
+const KEYWORDS: readonly string[] = ['role', 'durability', 'preset', 'log', 'log-level', 'anonymous']
 
 /** Removes surrounding white space and one pair of quotation marks. */
 export const unquote = (text: string): string =>
@@ -81,6 +82,14 @@ function cleanValue(
 ): string[] {
   const { warn } = context
   const plain = unquote(text)
+  if (name === 'token') return [plain]
+  // The value would be printed in messages and by `coterie config`.
+  if (containsCredential(text)) {
+    throw new UsageError(
+      `${origin} contains a secret or a token`,
+      'write it to a file, and pass the path of that file to --secret-file or --token-file'
+    )
+  }
   if (spec.value === 'path' || spec.value === 'file' || spec.value === 'engine') return [pathOf(text, origin, context)]
   if (spec.value === 'name=value')
     return [checkedText(source === 'command line' ? text.replace(/\r$/, '') : text, origin, warn)]

@@ -4,6 +4,7 @@
  * Pure.
  */
 import { type OptionSpecs, type Setting, UsageError } from '../command.ts'
+import { CREDENTIAL_OPTIONS } from './access.ts'
 import { suggestOption } from './names.ts'
 import { parseBoolean, unquote, type Warn } from './values.ts'
 import { nearest } from '../text.ts'
@@ -12,8 +13,8 @@ const PREFIX = 'COTERIE_'
 /** Also matches near misses: lower case, another separator, or a byte order mark left by an environment file. */
 const LOOSE_PREFIX = /^\W*coterie[_.-]/i
 
-/** The options that client commands read from the environment. The TLS variables are shared with nodes. */
-const CLIENT_VARIABLES: readonly string[] = ['node', 'tls-ca', 'tls-cert', 'tls-key', 'tls-name']
+/** The options that client commands read from the environment. Nodes share the secret and TLS variables. */
+const CLIENT_VARIABLES: readonly string[] = ['node', ...CREDENTIAL_OPTIONS, 'tls-ca', 'tls-cert', 'tls-key', 'tls-name']
 
 const variableOf = (name: string): string => PREFIX + name.toUpperCase().replaceAll('-', '_')
 
@@ -69,11 +70,23 @@ export function nodeVariables(specs: OptionSpecs, environment: NodeJS.ProcessEnv
   return ownVariables(environment).flatMap(([variable, text]) => {
     const name = names.find(known => variableOf(known) === variable)
     if (unquote(text) === '') {
+      // Ignoring it would start the node without protection.
+      if (name === 'secret-file')
+        throw new UsageError(`${variable} is empty`, 'set it to the path of the secret file, or unset it')
       if (name?.startsWith('tls-') === true) warn(`${variable} is empty and was ignored`)
       return []
     }
     if (name !== undefined) return settingOf(name, specs, variable, text)
     if (CLIENT_VARIABLES.some(known => variableOf(known) === variable)) return []
+    // Client commands in the node's container read these.
+    if (CLIENT_VARIABLES.some(client => variableOf(client) === variable)) return []
+    const isMeantAsSecret = suggestOption(variable.replace(LOOSE_PREFIX, ''), names) === 'secret-file'
+    if (isMeantAsSecret && environment[variableOf('secret-file')] === undefined) {
+      throw new UsageError(
+        `unknown variable ${variable}; did you mean ${variableOf('secret-file')}?`,
+        `write the secret to a file, and set ${variableOf('secret-file')} to its path`
+      )
+    }
     const misspelt = variable.startsWith(PREFIX)
       ? nearest(variable.slice(PREFIX.length).toLowerCase().replaceAll('_', '-'), names)
       : undefined

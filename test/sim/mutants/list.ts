@@ -1,4 +1,5 @@
 /** All mutants. */
+import { ACCESS_MUTANTS } from './access.ts'
 import { CLIENT_MUTANTS } from './client.ts'
 import { MEMBERSHIP_MUTANTS } from './membership.ts'
 import type { Mutant } from './mutant.ts'
@@ -17,6 +18,7 @@ import { UPGRADE_MUTANTS } from './upgrades.ts'
 import { WATCH_MUTANTS } from './watches.ts'
 
 export const MUTANTS: readonly Mutant[] = [
+  ...ACCESS_MUTANTS,
   ...CLIENT_MUTANTS,
   ...MEMBERSHIP_MUTANTS,
   ...NODE_MUTANTS,

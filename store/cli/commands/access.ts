@@ -1,0 +1,112 @@
+/** `coterie secret`, `coterie token` and `coterie revoke`: create credentials, and withdraw them. */
+import { createSecret } from '../../../membership/transport/index.ts'
+import { checkTokenName, createToken } from '../../access/permissions.ts'
+import { decodeAgreedState } from '../../protocol/agreed-state.ts'
+import { CLIENT_OPTIONS, type CliCommand, EXIT, type OptionSpec, UsageError } from '../command.ts'
+import { fetchStatuses, parseTarget, withClient } from '../connection.ts'
+import { jsonLine } from '../text.ts'
+
+const repeatable = (value: string, help: string): OptionSpec => ({
+  type: 'string',
+  multiple: true,
+  value,
+  help: `${help}; repeatable`
+})
+
+export const secretCommand: CliCommand = {
+  name: 'secret',
+  usage: '',
+  summary: 'print a new cluster secret, for coterie start --secret-file',
+  positionals: [0, 0],
+  options: { json: CLIENT_OPTIONS.json! },
+  examples: ['(umask 077; coterie secret > secret)'],
+  async run(given, terminal) {
+    const secret = createSecret()
+    terminal.out(given.flag('json') ? jsonLine({ ok: true, secret }) : secret)
+    return EXIT.ok
+  }
+}
+
+export const tokenCommand: CliCommand = {
+  name: 'token',
+  usage: '<name>',
+  summary: 'print a signed token that grants permissions to a client',
+  positionals: [1, 1],
+  options: {
+    'secret-file': { type: 'string', value: 'file', help: 'cluster secret; the first secret in it signs; required' },
+    read: repeatable('prefix', "allow reading, scanning and watching the keys with this prefix; '' for all keys"),
+    write: repeatable(
+      'prefix',
+      'allow writing and reading the keys with this prefix, and the locks, elections and jobs whose names have it'
+    ),
+    run: repeatable('command', "allow running this server-side command; '*' for all"),
+    monitor: { type: 'boolean', help: 'allow status reports, metrics and the dashboard' },
+    backup: { type: 'boolean', help: 'allow backups, which includes reading all keys and --monitor' },
+    admin: { type: 'boolean', help: 'allow everything, including drain, force, restore and revoke' },
+    for: {
+      type: 'string',
+      value: 'time',
+      time: 'seconds',
+      help: 'how long the token is valid, such as 90d (default: until it is revoked or its secret is removed)'
+    },
+    json: CLIENT_OPTIONS.json!
+  },
+  examples: [
+    'coterie token shop --secret-file secret --read catalog/ --write orders/ --for 90d',
+    'coterie token prometheus --secret-file secret --monitor'
+  ],
+  async run(given, terminal) {
+    const [name, file, ttlMs] = [given.positionals[0]!, given.text('secret-file'), given.time('for')]
+    if (file === undefined)
+      throw new UsageError('--secret-file is required', 'pass the file that the nodes were started with')
+    if (ttlMs === 0) throw new UsageError('--for must be longer than 0', 'for example: --for 90d')
+    const token = createToken(name, {
+      secret: `file:${file}`,
+      read: given.texts('read'),
+      write: given.texts('write'),
+      run: given.texts('run'),
+      monitor: given.flag('monitor'),
+      backup: given.flag('backup'),
+      admin: given.flag('admin'),
+      ttlMs
+    })
+    // An unset shell variable would otherwise grant every key unnoticed.
+    for (const access of ['read', 'write'])
+      if (given.texts(access).includes('')) terminal.error(`note: --${access} '' covers all keys`)
+    terminal.out(given.flag('json') ? jsonLine({ ok: true, name, token }) : token)
+    return EXIT.ok
+  }
+}
+
+export const revokeCommand: CliCommand = {
+  name: 'revoke',
+  usage: '[name]',
+  summary: 'refuse all tokens with a name and close their connections, or list the revoked names',
+  positionals: [0, 1],
+  options: { ...CLIENT_OPTIONS, undo: { type: 'boolean', help: 'accept tokens with this name again' } },
+  examples: ['coterie revoke shop --token-file admin.token', 'coterie revoke --secret-file secret'],
+  async run(given, terminal) {
+    const [[name], undo] = [given.positionals, given.flag('undo')]
+    if (name === undefined && undo)
+      throw new UsageError('--undo needs a name', 'for example: coterie revoke shop --undo')
+    if (name !== undefined) checkTokenName(name)
+    const target = parseTarget(given)
+    if (name === undefined) {
+      const { revoked } = await withClient(target, async ({ view }) => decodeAgreedState(view!.state).controls)
+      if (given.flag('json')) terminal.out(jsonLine({ ok: true, revoked }))
+      else for (const line of revoked.length === 0 ? ['no name is revoked'] : revoked) terminal.out(line)
+      return EXIT.ok
+    }
+    // The change is idempotent, and holds for the whole cluster once any node has confirmed it.
+    const results = await fetchStatuses(target.nodes, target, {
+      configure: { kind: undo ? 'unrevoke' : 'revoke', name }
+    })
+    const result = results.find(one => 'status' in one) ?? results[0]!
+    if ('error' in result) throw result.error
+    const { epoch, access } = result.status
+    if (access?.secretIds.length === 0) terminal.error('warning: the node has no secret, so it checks no tokens')
+    if (given.flag('json')) terminal.out(jsonLine({ ok: true, name, epoch, revoked: access?.revoked }))
+    else terminal.out(`tokens named ${name} are ${undo ? 'accepted again' : 'refused'} from epoch ${epoch}`)
+    return EXIT.ok
+  }
+}

@@ -1,0 +1,45 @@
+/** The options of access control: the secret of a node, and the token of a client command. */
+import { createToken } from '../../access/permissions.ts'
+import { checkToken } from '../../../membership/transport/client.ts'
+import type { TokenSource } from '../../../membership/transport/index.ts'
+import { optionChecks } from '../../checks.ts'
+import { type Arguments, type OptionSpecs, UsageError } from '../command.ts'
+
+/** The access options of `coterie start`. Client commands declare theirs in `CLIENT_OPTIONS`. */
+export const NODE_ACCESS_OPTIONS: OptionSpecs = Object.freeze({
+  'secret-file': {
+    type: 'string',
+    value: 'file',
+    help: 'cluster secret from coterie secret, the same on all nodes. Other nodes must prove it, and clients need a token. The file is reloaded when it changes'
+  },
+  anonymous: {
+    type: 'string',
+    value: 'level',
+    help: 'what a peer without a token may do: none, monitor, read, write, or all, which includes joining as a node (default none with --secret-file)'
+  }
+})
+
+/** The options that supply a client's credentials, in order of precedence. */
+export const CREDENTIAL_OPTIONS = Object.freeze(['token', 'token-file', 'secret-file'] as const)
+
+/** The name of the admin token that a client command signs for itself, as it appears in the logs of nodes. */
+const SECRET_FILE_TOKEN = 'secret-file'
+
+/**
+ * Returns the token of a client command. The command line takes precedence over the environment.
+ * @throws {UsageError}; {StoreError} STORE_INVALID_OPTIONS
+ */
+export function parseToken(given: Arguments): TokenSource | undefined {
+  const set = CREDENTIAL_OPTIONS.filter(name => given.text(name) !== undefined)
+  const typed = set.filter(name => given.settings.some(one => one.name === name && one.source === 'command line'))
+  if (typed.length > 1)
+    throw new UsageError(`--${typed[0]} and --${typed[1]} cannot be combined`, 'pass only one of them')
+  const name = typed[0] ?? set[0]
+  if (name === undefined) return undefined
+  const text = given.text(name)!
+  // Signed for each connection, so that a command that runs for a long time follows a rotation.
+  const sign = (): string => createToken(SECRET_FILE_TOKEN, { secret: `file:${text}`, admin: true })
+  const token = name === 'secret-file' ? sign() : name === 'token-file' ? `file:${text}` : text
+  checkToken(token, optionChecks)
+  return name === 'secret-file' ? sign : token
+}

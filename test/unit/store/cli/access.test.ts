@@ -1,0 +1,84 @@
+/** Tests `coterie secret`, `token` and `revoke`, and the credentials of the other commands. */
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import { run } from '../../../../store/cli/run.ts'
+import { SecuredCluster } from '../access/cluster.ts'
+
+const cluster = new SecuredCluster()
+beforeAll(() => cluster.form(1))
+afterAll(() => cluster.close())
+
+async function coterie(args: string[], environment = {}): Promise<{ code: number; out: string; errors: string }> {
+  const [out, errors]: [string[], string[]] = [[], []]
+  const code = await run(args, {
+    environment: { COTERIE_NODE: cluster.addresses[0], ...environment },
+    out: line => out.push(line),
+    write: bytes => out.push(Buffer.from(bytes).toString()),
+    error: line => errors.push(line),
+    input: async () => new Uint8Array(0),
+    interruption: () => new AbortController().signal
+  })
+  return { code, out: out.join('\n').trim(), errors: errors.join('\n') }
+}
+
+const withSecret = ['--secret-file', cluster.secretFile]
+
+test('secret prints a new secret each time', async () => {
+  const [first, second] = [await coterie(['secret']), await coterie(['secret'])]
+  expect(first.out).toMatch(/^coterie-secret-[\w-]{43}$/)
+  expect(second.out).not.toBe(first.out)
+})
+
+test('a token works as a flag, a file and a variable, and the command line wins', async () => {
+  const { out: token } = await coterie(['token', 'app', ...withSecret, '--read', 'r/', '--write', 'a/', '--for', '90d'])
+  const file = cluster.write('token', token)
+  expect(await coterie(['put', 'a/1', 'x', '--token', token])).toMatchObject({ code: 0 })
+  expect(await coterie(['get', 'a/1', '--token-file', file], { COTERIE_TOKEN: 'stale' })).toMatchObject({ out: 'x' })
+  expect(await coterie(['get', 'a/1'], { COTERIE_TOKEN: `${token}\r` })).toMatchObject({ out: 'x', errors: '' })
+  expect(await coterie(['get', 'a/1'], { COTERIE_TOKEN_FILE: file })).toMatchObject({ out: 'x' })
+  for (const args of [['put', 'r/1', 'x'], ['scan'], ['status'], ['drain'], ['leave'], ['revoke', 'ops']]) {
+    const result = await coterie(args, { COTERIE_TOKEN: token, COTERIE_SECRET_FILE: cluster.secretFile })
+    expect(result, args[0]).toMatchObject({ code: 1, errors: expect.stringMatching(/^STORE_FORBIDDEN/) })
+  }
+})
+
+test.each([['status'], ['members'], ['get', 'a'], ['drain'], ['explain']])('%s needs a token', async (...args) => {
+  expect(await coterie(args)).toMatchObject({ code: 1, errors: expect.stringMatching(/^STORE_UNAUTHENTICATED/) })
+})
+
+test('revoke refuses a name, is logged with the name of the admin, and can be undone', async () => {
+  const [ops, app] = [cluster.token('ops', { admin: true }), cluster.token('gone', { monitor: true })]
+  expect(await coterie(['revoke', 'gone', '--token', ops])).toMatchObject({ code: 0 })
+  expect(cluster.logged).toContainEqual(
+    expect.objectContaining({ action: 'revoke', name: 'gone', caller: expect.stringMatching(/^ops at /) })
+  )
+  expect((await coterie(['status', '--token', app])).errors).toContain('has been revoked')
+  expect((await coterie(['revoke', ...withSecret])).out).toBe('gone')
+  expect((await coterie(['status', ...withSecret])).out).toMatch(
+    /secret \w{8}, anonymous none on 1 node\n.*revoked gone/
+  )
+  await coterie(['revoke', 'gone', '--undo', ...withSecret])
+  expect(await coterie(['status', '--token', app])).toMatchObject({ code: 0 })
+})
+
+test.each([
+  [['token', 'app', '--admin'], {}, '--secret-file is required'],
+  [['token', 'app', ...withSecret], {}, 'at least one permission'],
+  [['token', 'two words', '--admin', ...withSecret], {}, 'the name of a token'],
+  [['token', 'app', '--run', 'coterie.lock', ...withSecret], {}, 'built-in'],
+  [['token', 'app', '--admin', '--secret-file', cluster.secret], {}, 'not its contents'],
+  [['get', 'a', '--token', cluster.secret], {}, 'it is the cluster secret'],
+  [['config', '--secret-file', cluster.secret], {}, 'contains a secret'],
+  [['config'], { COTERIE_SECRET: cluster.secret }, 'did you mean COTERIE_SECRET_FILE'],
+  [['config'], { COTERIE_SECRET_FILE: '' }, 'is empty']
+])('rejects a mistake without printing the secret (%#)', async (args, environment, problem) => {
+  const { code, out, errors } = await coterie(args, environment)
+  expect({ code, errors }).toEqual({ code: 2, errors: expect.stringContaining(problem) })
+  expect(out + errors).not.toContain(cluster.secret)
+})
+
+test('config prints the path of the secret, and neither the secret nor a token', async () => {
+  const token = cluster.token('ops', { admin: true })
+  const { out, errors } = await coterie(['config', ...withSecret], { COTERIE_TOKEN: token })
+  expect(out).toContain(cluster.secretFile)
+  expect(out + errors).not.toMatch(/coterie-(secret|token)-/)
+})
