@@ -13,7 +13,7 @@ export const LONG_FILES = [
   'test/sim/store/{file-snapshots,lost-quorum}',
   'test/{sim/store/snapshots,unit/store/client/snapshot/snapshot}',
   'test/unit/bench/membership-bench',
-  'test/unit/store/access/rotation',
+  'test/unit/store/access/{cluster,rotation}',
   'test/unit/membership/dissemination/broadcaster-conformance',
   'test/unit/store/{client/quadstore,large-transactions,testing/cluster}',
   'test/unit/store/storage/{engine-crashes,level-directory,migration}'

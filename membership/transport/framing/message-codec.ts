@@ -170,6 +170,9 @@ export function checkLength(bytes: Uint8Array, frameBytesMax: number): void {
   )
 }
 
+/** `validateValue` does not check the keys of maps. The decoder rejects a key that is a map or an array. */
+const undecodable = (cause: unknown): Error => withCode(new TypeError('The bytes are not a valid message', { cause }))
+
 /**
  * Validates and decodes the bytes that {@link encodeMessage} returned.
  * @throws {TypeError} TRANSPORT_MESSAGE_INVALID if the bytes are not exactly one message
@@ -177,7 +180,11 @@ export function checkLength(bytes: Uint8Array, frameBytesMax: number): void {
 export function decodeMessage(bytes: Uint8Array): unknown {
   if (!(bytes instanceof Uint8Array) || !isMessage(bytes))
     throw withCode(new TypeError('The bytes are not a valid message'))
-  return packr.unpack(bytes) as unknown
+  try {
+    return packr.unpack(bytes) as unknown
+  } catch (cause) {
+    throw undecodable(cause)
+  }
 }
 
 /**
@@ -204,10 +211,18 @@ function copySmallArrays(value: unknown, bytes: number): unknown {
 
 /** Decodes the value between two offsets, which `validateValue` must have accepted. */
 export function unpackBetween(bytes: Uint8Array, start: number, end: number): unknown {
-  return packr.unpack(bytes, { start, end }) as unknown
+  try {
+    return packr.unpack(bytes, { start, end }) as unknown
+  } catch (cause) {
+    throw undecodable(cause)
+  }
 }
 
 /** Decodes a sequence of values, all of which `validateValue` must have accepted. */
 export function unpackAll(bytes: Uint8Array): unknown[] {
-  return bytes.length === 0 ? [] : (packr.unpackMultiple(bytes) as unknown[])
+  try {
+    return bytes.length === 0 ? [] : (packr.unpackMultiple(bytes) as unknown[])
+  } catch (cause) {
+    throw undecodable(cause)
+  }
 }

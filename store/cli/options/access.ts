@@ -15,6 +15,7 @@ export const NODE_ACCESS_OPTIONS: OptionSpecs = Object.freeze({
   anonymous: {
     type: 'string',
     value: 'level',
+    choices: ['none', 'monitor', 'read', 'write', 'all'],
     help: 'what a peer without a token may do: none, monitor, read, write, or all, which includes joining as a node (default none with --secret-file)'
   }
 })

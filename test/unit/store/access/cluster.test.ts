@@ -161,6 +161,18 @@ describe('a token with prefixes', () => {
     expect(await root.get('a/log')).toBe('a/copy')
   })
 
+  test('reads a snapshot only within a prefix', async () => {
+    const snapshot = app.snapshot()
+    onTestFinished(() => snapshot.close())
+    expect(await app.get('r/1', { snapshot })).toBe('hidden')
+    expect(await app.keys({ prefix: 'r/', snapshot }).all()).toEqual(['r/1'])
+    expect(await app.sublevel('users').keys({ snapshot }).all()).not.toContain('')
+    await expect(app.get('z/private', { snapshot })).rejects.toMatchObject(FORBIDDEN)
+    await expect(app.keys({ snapshot }).all()).rejects.toMatchObject(FORBIDDEN)
+    const monitor = await cluster.as('monitor', { monitor: true })
+    await expect(monitor.get('r/1', { snapshot: monitor.snapshot() })).rejects.toMatchObject(FORBIDDEN)
+  })
+
   test('runs built-in commands on its keys, and user commands by name', async () => {
     expect(await app.increment('a/counter')).toBe(1)
     expect(await app.run('peek', null, { tag: 'z/private' })).toBe('hidden')
@@ -180,13 +192,13 @@ describe('a token with prefixes', () => {
     await held.release()
     await (await waiting).release()
     await app.elect('a/leader', { value: 'me' })
-    expect(await app.leader('a/leader')).toBe('me')
+    expect(await app.elected('a/leader')).toBe('me')
     const job = new AbortController()
     await app.oncePer('a/job', 1000, () => job.abort(), { signal: job.signal })
     for (const refused of [
       () => app.lock('r/lock'),
       () => app.elect('z'),
-      () => app.leader('z'),
+      () => app.elected('z'),
       () => app.oncePer('z', 1000, () => {})
     ])
       await expect(refused()).rejects.toMatchObject(FORBIDDEN)
@@ -210,7 +222,7 @@ describe('a token with prefixes', () => {
 
 test('services work between nodes, and an admin token cannot call them', async () => {
   const calls: unknown[] = []
-  const options = { name: 'echo', partitions: 4, handle: (_held: unknown, message: unknown) => calls.push(message) }
+  const options = { name: 'echo', partitions: 4, acquire: () => null, call: (message: unknown) => calls.push(message) }
   const services = await Promise.all(cluster.nodes.map(node => createService(node, options)))
   for (const key of ['a', 'b', 'c', 'd']) await services[0]!.call(key, key)
   const transport = createWebSocketTransport({ token: cluster.token('caller', { admin: true }) })
@@ -339,6 +351,6 @@ test.each([
 })
 
 test('refuses a secret together with a transport plugin, which could not prove it', () => {
-  const transport = createMemoryHub().createTransport('127.0.0.1:1')
+  const transport = createMemoryHub().transport('127.0.0.1:1')
   expect(() => createNode({ directory: 'unused', secret: cluster.secret }, { transport })).toThrow('configure that')
 })

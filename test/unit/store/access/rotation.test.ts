@@ -52,7 +52,7 @@ test('rotates the secret under traffic, without a failed operation or a closed c
   const [old, next] = [cluster.secret, createSecret()]
   const files = ['a', 'b', 'c']
   for (const [index, name] of files.entries()) {
-    const joining = index === 0 ? { found: true, expect: 3, partitions: 8 } : { seeds: cluster.addresses }
+    const joining = index === 0 ? { found: true, partitions: 8 } : { seeds: cluster.addresses }
     cluster.nodes.push(await cluster.start({ ...joining, secretFile: cluster.write(name, old), standIn: true }))
   }
   const oldToken = cluster.token('app', { write: ['a/'] })
