@@ -89,7 +89,9 @@ export function withEncodedPrefix<Options extends object>(db: KeyEncoder, option
 export function clearOptions<Options extends object>(db: KeyEncoder, options: Options | undefined): Options {
   if (options != null && Object.hasOwn(options, 'prefix') && (options as { prefix?: unknown }).prefix === undefined)
     optionChecks.fail('prefix is undefined: leave it out to clear keys with any prefix')
-  return withEncodedPrefix(db, options)
+  refuseMisspeltRange(options)
+  // Other options stay as they are, because the `clear` event reports them.
+  return options != null && 'prefix' in options ? withEncodedPrefix(db, options) : options!
 }
 
 const COUNT_NAMES = Object.freeze([

@@ -424,6 +424,13 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
     await super.clear(clearOptions(this, options))
   }
 
+  /** @internal */
+  async _clear(options: object): Promise<void> {
+    // abstract-level implements this method, but does not declare it.
+    const inherited = Object.getPrototypeOf(Sublevel.prototype) as Pick<this, '_clear'>
+    await inherited._clear.call(this, withEncodedPrefix(this, options))
+  }
+
   override snapshot(options?: SnapshotOptions): Snapshot {
     return super.snapshot(snapshotOptions(options)) as Snapshot
   }
