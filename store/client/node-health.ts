@@ -21,6 +21,7 @@ interface AddressHealth {
   connectFailedAt: number | undefined
   /** The transport's reason for that failure, if it gave one. */
   reason: string | undefined
+  isDenied: boolean
   /** True if the last response came from a node of another cluster. */
   foreign: boolean
 }
@@ -70,8 +71,11 @@ export class NodeHealth {
     this.#entryOf(address).respondedAt = now
   }
 
-  /** @param reason the transport's reason for a failed connection */
-  failed(now: number, address: Address, failure: FailureKind, reason?: string): void {
+  /**
+   * @param reason the transport's reason for a failed connection
+   * @param isDenied true if the connection failed because credentials were not accepted
+   */
+  failed(now: number, address: Address, failure: FailureKind, reason?: string, isDenied = false): void {
     const entry = this.#entryOf(address)
     entry.failure = failure
     this.#suspects.add(address)
@@ -79,6 +83,7 @@ export class NodeHealth {
     if (failure === 'refused' || failure === 'unreachable') {
       entry.connectFailedAt = now
       entry.reason = reason
+      entry.isDenied = isDenied
     }
     if (failure === 'refused' || failure === 'unreachable' || failure === 'silent') this.#unreachable.add(address)
     else this.#unreachable.delete(address)
@@ -92,6 +97,7 @@ export class NodeHealth {
     if (entry === undefined) return
     entry.connectFailedAt = undefined
     entry.reason = undefined
+    entry.isDenied = false
     if (entry.failure !== 'refused' && entry.failure !== 'unreachable') return
     entry.failure = 'closed'
     this.#unreachable.delete(address)
@@ -116,6 +122,7 @@ export class NodeHealth {
       failure: undefined,
       connectFailedAt: undefined,
       reason: undefined,
+      isDenied: false,
       foreign: false
     }
     this.#entries.set(address, entry)
@@ -137,6 +144,11 @@ export class NodeHealth {
   /** The transport's reason for the last failed connection attempt, unless a later attempt succeeded. */
   reason(address: Address): string | undefined {
     return this.#entries.get(address)?.reason
+  }
+
+  /** True if the last connection attempt failed because credentials were not accepted. */
+  isDenied(address: Address): boolean {
+    return this.#entries.get(address)?.isDenied === true
   }
 
   isSuspect(address: Address): boolean {

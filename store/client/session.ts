@@ -280,7 +280,7 @@ export class Session {
   #onLink(now: number, event: LinkEvent): void {
     const { address } = event
     if (event.kind === 'opened') return this.#health.connected(address)
-    this.#health.failed(now, address, event.kind, event.reason)
+    this.#health.failed(now, address, event.kind, event.reason, event.isDenied)
     if (event.otherVersion !== undefined) this.#failStatusCalls(now, address, event.otherVersion)
     this.#views.disconnected(now, address, rejectionOf(event))
     if (event.isDenied === true) this.#failDeniedCalls(now, event)
@@ -288,13 +288,18 @@ export class Session {
   }
 
   /**
-   * Fails the calls to a member that has refused this client's credentials. The other members would refuse them too.
+   * Fails the calls to an address that has refused this client's credentials. One such member is only avoided while
+   * others may be working, because a process of another cluster may have taken over its address.
    */
   #failDeniedCalls(now: number, event: LinkEvent): void {
     const { address, reason } = event
-    const isMember = this.#router.isMember(address)
+    const others = this.#router.members.filter(member => member !== address)
+    const isFinal =
+      this.#router.isMember(address) &&
+      (others.some(member => this.#health.isDenied(member)) ||
+        others.every(member => this.#health.lastFailure(member) !== undefined))
     for (const call of [...this.#limiter.running]) {
-      if (call.attempt?.to !== address || !(isMember || call.payload.kind === 'status')) continue
+      if (call.attempt?.to !== address || !(isFinal || call.payload.kind === 'status')) continue
       this.#attempts.neverSent(call, address)
       this.#fail(call, call.error('STORE_UNAUTHENTICATED', `${address} ${reason}`))
     }

@@ -427,7 +427,7 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
   /** @internal */
   async _clear(options: object): Promise<void> {
     // abstract-level implements this method, but does not declare it.
-    const inherited = Object.getPrototypeOf(WatchableSublevel.prototype) as Pick<this, '_clear'>
+    const inherited = Object.getPrototypeOf(WatchableSublevel.prototype) as { _clear(options: object): Promise<void> }
     await inherited._clear.call(this, withEncodedPrefix(this, options))
   }
 

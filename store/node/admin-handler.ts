@@ -40,6 +40,8 @@ export class AdminHandler {
   readonly #actions: AdminActions
   readonly #responder: Responder
   readonly #log: Log
+  /** The latest job of each connection. A client polls its job, which is logged once. */
+  readonly #scrubJobs = new WeakMap<Remote, number>()
 
   constructor(actions: AdminActions, responder: Responder, log: Log) {
     this.#actions = actions
@@ -60,6 +62,9 @@ export class AdminHandler {
   }
 
   scrub({ request, job }: RequestOf<'scrub'>, remote: Remote): void {
+    if (this.#scrubJobs.get(remote) !== job.id)
+      this.#log.info({ action: 'check', caller: callerOf(remote), task: job.task }, 'asked to check the data')
+    this.#scrubJobs.set(remote, job.id)
     this.#report(request, remote, () => this.#actions.scrub(job))
   }
 

@@ -16,6 +16,8 @@ export class SnapshotHandler {
   readonly #server: SnapshotServer
   readonly #responder: Responder
   readonly #log: Log
+  /** The connections that have read a backup. Each is logged once. */
+  readonly #backups = new WeakSet<Remote>()
 
   constructor(server: SnapshotServer, responder: Responder, log: Log) {
     this.#server = server
@@ -46,8 +48,12 @@ export class SnapshotHandler {
       const message = `a key has ${largeKey.length} bytes, but the storage engine of some nodes in this cluster allows at most ${keyBytesMax}`
       return respond(responder.error('STORE_INVALID_KEY', message))
     }
-    if (request.kind === 'backupRead')
+    if (request.kind === 'backupRead') {
+      if (!this.#backups.has(remote))
+        this.#log.info({ action: 'backup', caller: callerOf(remote) }, 'asked for a backup')
+      this.#backups.add(remote)
       return server.readBackupPage(request.pin, request.of, request.from, request.filter, respond)
+    }
     if (keys.some(isInternalKey))
       return respond(responder.error('STORE_INVALID_KEY', 'a key is reserved for internal records'))
     const wanted = keys.map(key => ({ partition: partitionOf(key, partitions), key }))

@@ -113,6 +113,7 @@ const TABLE: Record<GuardedRequest['kind'], readonly Case[]> = {
   hotKeys: [[{}, READERS_OF_ALL]],
   status: [[{}, MONITORS]],
   explain: [[{}, MONITORS]],
+  scrub: [[{}, ADMINS]],
   survey: [[{}, ADMINS]],
   drain: [[{}, ADMINS]],
   update: [[{}, ADMINS]],

@@ -85,6 +85,20 @@ test('rotates the secret under traffic, without a failed operation or a closed c
   expect((await cluster.fetch('/status', cluster.token('ops', { monitor: true }, next))).status).toBe(200)
 })
 
+test('a client avoids a single node that does not know its secret yet', async () => {
+  const cluster = createCluster()
+  const next = createSecret()
+  await cluster.form(2, { secretFile: cluster.write('both', `${next}\n${cluster.secret}`) })
+  const behind = await cluster.start({ seeds: cluster.addresses })
+  const db = await cluster.connect({ token: cluster.token('app', { write: ['a/'] }, next) })
+  cluster.nodes.push(behind)
+  await eventually(() => expect(behind.status().partitions.leading).toBeGreaterThan(0))
+  const traffic = await startTraffic(db, 'a/')
+  await traffic.progress()
+  await traffic.stop()
+  expect(behind.status().access!.refusals).toBeGreaterThan(0)
+})
+
 test('an expired token ends its connection, and a client with a function continues with the next token', async () => {
   const cluster = createCluster()
   await cluster.form(1)
