@@ -102,6 +102,20 @@ export const STORE_ERROR_CODES = Object.freeze([
   'SNAPSHOT_FAILED',
   /** A node that had a part of the snapshot has stopped, restarted or released it. Take a new snapshot. */
   'SNAPSHOT_LOST',
+  /** A backup is being restored into the cluster, which serves no applications until that has finished. */
+  'STORE_RESTORING',
+  /** A backup was not restored, because the cluster already has keys. */
+  'STORE_NOT_EMPTY',
+  /** The directory has no finished backup. */
+  'BACKUP_NOT_FOUND',
+  /** A file of the backup is missing, truncated, corrupt or from another backup. The message names the file. */
+  'BACKUP_DAMAGED',
+  /** The backup has a later format than this release can read. */
+  'BACKUP_TOO_NEW',
+  /** The directory for a new backup already has a finished backup, or other files. It was not changed. */
+  'BACKUP_EXISTS',
+  /** The file system returned an error, which is the `cause`. For example, the disk is full. */
+  'BACKUP_IO_FAILED',
   /** Handled inside the client: the request went to a node that has no replica of the partition. */
   'NOT_OWNER',
   /** Handled inside the client: the node does not lead the partition. */

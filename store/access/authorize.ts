@@ -62,7 +62,7 @@ export function authorize(grants: Grants, request: GuardedRequest): MissingPermi
     case 'read':
       return authorizeReads(grants, request.keys)
     case 'write':
-      return authorizeSteps(grants, request.operations)
+      return request.restore === undefined ? authorizeSteps(grants, request.operations) : grants.role('admin')
     case 'transaction':
     case 'validate':
     case 'reserve':

@@ -40,6 +40,7 @@ import {
 import { unfinishedUpgrade } from './upgrade-findings.ts'
 import { findQuorumLoss, forceCommandLine, isRunning, quorumLossAdvice } from './quorum-loss.ts'
 import { scrubFindings } from './scrub-status.ts'
+import { RESTORE_ADVICE } from '../protocol/restore-state.ts'
 
 export type { Finding } from './findings.ts'
 export { type KnownCluster, type NodeReport, partitionStatesOf } from './member-states.ts'
@@ -185,7 +186,11 @@ function summarize(formed: FormedCluster, findings: Finding[]): Health {
   const recovering = partitions.filter(({ state }) => state === 'recovering').length
   const isDiskFull = findings.some(({ kind }) => kind === 'disk-full')
   const hasStuckLock = findings.some(({ kind }) => kind === 'stuck-lock')
-  const impact = clientImpact(placement.partitions, unavailable.length, recovering, isDiskFull, hasStuckLock)
+  const isRestoring = formed.statuses.some(({ status }) => status.restoring === true)
+  if (isRestoring) findings.unshift(problem('restoring', [], 'A backup is being restored', RESTORE_ADVICE))
+  const impact = isRestoring
+    ? 'Applications cannot read or write until the restore has finished'
+    : clientImpact(placement.partitions, unavailable.length, recovering, isDiskFull, hasStuckLock)
   const nodes = { present: members - down.size, total: members + missing.length }
   const missingAddresses = missing.map(({ address }) => address)
   const gone = [...down].map(store => cluster.addresses[store] ?? store).concat(missingAddresses)
@@ -201,7 +206,8 @@ function summarize(formed: FormedCluster, findings: Finding[]): Health {
     )
   }
   findings.sort((a, b) => Number(a.severity === 'note') - Number(b.severity === 'note'))
-  const state = unavailable.length > 0 ? 'unavailable' : findings[0]?.severity === 'problem' ? 'degraded' : 'healthy'
+  const state =
+    unavailable.length > 0 || isRestoring ? 'unavailable' : findings[0]?.severity === 'problem' ? 'degraded' : 'healthy'
   const size = `${number(nodes.present)} of ${count(nodes.total, 'node')}, ${count(placement.partitions, 'partition')} on ${count(placement.replicas, 'replica')}`
   const moving = findings.some(({ kind }) => kind === 'moving') ? ', data is moving' : ''
   const underReplicated = partitions.filter(partition => isUnderReplicated(partition, placement.replicas)).length

@@ -35,6 +35,8 @@ export interface Finding {
     | 'joining'
     /** The cluster has not reached its expected size. */
     | 'too-few-nodes'
+    /** A restore is unfinished. */
+    | 'restoring'
     /** Partitions have lost the majority of their replicas. */
     | 'unavailable'
     /** Partitions temporarily have no leader, or no majority of complete replicas. */

@@ -87,6 +87,8 @@ export interface NodeStatus {
   readonly level: number
   /** The level that `coterie upgrade` has ordered. It is present until every member has recorded it on disk. */
   readonly nextLevel?: number
+  /** Present while a restore is unfinished. The cluster serves no applications then. */
+  readonly restoring?: true
   /** `waiting` means that the node has joined a cluster that has not reached its expected size yet. */
   readonly state: 'joining' | 'ready' | 'waiting' | 'failed' | 'closed'
   /** Whether the node votes on view changes; absent until it has joined. */

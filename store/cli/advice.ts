@@ -80,6 +80,13 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
   COMMAND_UNKNOWN: 'check the command name, and start all nodes with the same --commands module',
   CONDITION_FAILED: 'read the key again with coterie get --json, and retry with its current version',
   WATCH_TOO_OLD: 'add --initial, which prints the current keys and then the changes',
+  STORE_RESTORING: checkStatus,
+  STORE_NOT_EMPTY: "restore into a new cluster, or add --prefix '' to write only the keys that this cluster lacks",
+  BACKUP_NOT_FOUND: 'pass the directory of a finished backup; to finish one, run the coterie backup command again',
+  BACKUP_DAMAGED: 'copy that file again from an intact copy of this backup, or use another backup',
+  BACKUP_TOO_NEW: 'use the release of Coterie that wrote the backup, or a later release',
+  BACKUP_EXISTS: 'choose a new directory; to write only the changes since an earlier backup, pass that with --from',
+  BACKUP_IO_FAILED: 'fix the problem in the message, such as a full disk, and run the same command again to resume',
   NOT_OWNER: RETRY,
   NOT_LEADER: RETRY,
   NOT_READY: ({ node }) =>

@@ -48,6 +48,7 @@ import { jsonLine, nearest, printableLine } from './text.ts'
 import { updateCommand } from './commands/update.ts'
 import { upgradeCommand } from './commands/upgrade.ts'
 import { verifyCommand } from './commands/verify.ts'
+import { backupCommand, restoreCommand } from './commands/backup.ts'
 
 export const COMMANDS: readonly CliCommand[] = [
   startCommand,
@@ -71,6 +72,8 @@ export const COMMANDS: readonly CliCommand[] = [
   scanCommand,
   countCommand,
   watchCommand,
+  backupCommand,
+  restoreCommand,
   importCommand,
   exportCommand,
   runCommand,

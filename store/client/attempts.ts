@@ -450,6 +450,9 @@ export class Attempts {
         if (hints[0] !== undefined) this.#router.learnLeader(call.partition, hints[0])
         return this.#next(now, call)
       }
+      case 'STORE_RESTORING':
+        // The node may be behind the others, and the restore may be about to finish.
+        return this.#backOff(now, call)
       case 'NOT_READY':
       case 'STORE_OVERLOADED':
         // A node that is cut off from the other replicas may return this forever, so try the others from time to time.
@@ -481,6 +484,7 @@ export class Attempts {
       case 'STORE_DISK_FULL':
       case 'STORE_UNAUTHENTICATED':
       case 'STORE_FORBIDDEN':
+      case 'STORE_CHANGE_REFUSED':
       case 'COMMAND_UNKNOWN':
       case 'SNAPSHOT_FAILED':
       case 'SNAPSHOT_LOST':

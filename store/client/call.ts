@@ -35,7 +35,12 @@ export type CallPayload =
       readonly keysOnly?: true
       readonly bytesMax?: number
     }
-  | { readonly kind: 'write'; readonly operations: readonly Operation[]; readonly isBatch?: true }
+  | {
+      readonly kind: 'write'
+      readonly operations: readonly Operation[]
+      readonly isBatch?: true
+      readonly restore?: number
+    }
   | { readonly kind: 'run'; readonly command: string; readonly tag: Uint8Array; readonly input: Uint8Array }
   | {
       readonly kind: 'transaction'
@@ -237,6 +242,9 @@ export class Call {
       case 'write': {
         const id = { client: clientId, number: this.number!, base: this.base }
         const operations = this.base < 0 && this.bytes > BASELESS_BYTES_MAX ? [] : payload.operations
+        const { restore } = payload
+        if (restore !== undefined)
+          return { kind: 'write', request, cluster, partition, id, operations, restore, ...relaying }
         return { kind: 'write', request, cluster, partition, id, operations, ...relaying }
       }
       case 'transaction': {

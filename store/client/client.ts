@@ -125,6 +125,7 @@ import { WATCH_SOURCE, type WatchSource, type WatchSourceOptions } from './watch
 import type { ReadRange } from './watch/sync-source.ts'
 import { createWatcher, type Watcher } from './watch/watcher.ts'
 import type { WithEncoding, WithKeyEncoding, WithValueEncoding } from './typing.ts'
+import { type ClientInternals, INTERNALS } from './internals.ts'
 
 export type ClientOptions<K = string, V = string> = Omit<SessionOptions, 'seeds'> &
   Pick<AbstractDatabaseOptions<K, V>, 'keyEncoding' | 'valueEncoding'>
@@ -1030,6 +1031,11 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
 
   _clear(options: ClearOptions): Promise<void> {
     return clearRange(this.#scanComponents(), options)
+  }
+
+  /** @internal */
+  [INTERNALS](): ClientInternals {
+    return { runner: this.#openRunner(), clock: this.#components.clock }
   }
 
   #scanComponents(): ScanComponents {

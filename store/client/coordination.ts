@@ -90,6 +90,7 @@ const TRANSIENT_CODES: readonly StoreErrorCode[] = Object.freeze([
   'PARTITION_UNAVAILABLE',
   'OPERATION_EXPIRED',
   'STORE_OVERLOADED',
+  'STORE_RESTORING',
   'STORE_DISK_FULL'
 ])
 

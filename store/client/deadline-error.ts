@@ -79,6 +79,7 @@ export function deadlineError(call: Call, context: DeadlineContext): StoreError 
   const fail = (why: string, waitingFor: readonly StoreId[] = []): StoreError =>
     call.error('STORE_DEADLINE_EXCEEDED', `${late}: ${why}${last}`, { waitingFor })
   if (call.address !== undefined) return nodeError(call.address, context, fail)
+  if (lastError?.code === 'STORE_RESTORING') return call.error(lastError.code, lastError.message)
   if (lastError?.code === 'STORE_WRONG_CLUSTER') {
     return call.error(
       'STORE_WRONG_CLUSTER',

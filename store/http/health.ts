@@ -10,6 +10,7 @@ import { StoreError } from '../errors.ts'
 import type { PartitionState } from '../admin/partition-states.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import { count } from '../../membership/base/index.ts'
+import { RESTORE_ADVICE } from '../protocol/restore-state.ts'
 
 export interface ProbeResult {
   readonly ok: boolean
@@ -36,6 +37,7 @@ export function readiness(status: NodeStatus): ProbeResult {
       ok: false,
       reason: `The cluster has ${count(members, 'member')} and is waiting for more before it accepts data.`
     }
+  if (status.restoring === true) return { ok: false, reason: `A backup is being restored: ${RESTORE_ADVICE}.` }
   if (partitions.unavailable > 0) {
     return {
       ok: false,

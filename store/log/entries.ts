@@ -13,6 +13,7 @@ import type { OperationId } from '../protocol/client-messages.ts'
 import type { FailedCondition } from '../errors.ts'
 import { EncodedWrite } from './encoded-write.ts'
 import { operationFingerprint } from './fingerprint.ts'
+import { ERA_NUMBERS } from '../protocol/force-order.ts'
 
 /**
  * Identifies one leader's term within a generation. Ballots are ordered by epoch, then attempt, then store ID. No
@@ -54,7 +55,10 @@ export interface Group {
   readonly generation: number
   /** In order of preference: the first live member should lead. */
   readonly members: readonly StoreId[]
-  /** The index of the stop sign that this generation starts from, or 0 for generation 0. */
+  /**
+   * The index of the stop sign that this generation starts from, or 0 for generation 0. A restore or a forced recovery
+   * makes one up.
+   */
   readonly base: number
   /**
    * The position just before the stop sign, in the previous generation. A store whose durable log has this position
@@ -278,7 +282,7 @@ export const ownOperation = (seq: number): OperationId => ({ client: '', number:
 export const operationName = (id: OperationId): string => `${id.client}/${id.number}`
 
 /** Log indexes per era. A forced partition continues at the start of a later era (../protocol/force-order.ts). */
-export const ERA_NUMBERS = 2 ** 32
+export { ERA_NUMBERS }
 
 export const eraOf = (seq: number): number => Math.floor(seq / ERA_NUMBERS)
 

@@ -145,6 +145,7 @@ export class ClientHandler {
     this.watches.changeView({
       number: this.#responder.cluster,
       partitions: state.partitions,
+      isRestoring: state.controls.restore?.phase === 'writing',
       members: new Set(configuration.members.map(({ address }) => address))
     })
   }

@@ -33,6 +33,7 @@ import { TransactionMeter } from './transaction-status.ts'
 import type { AgreedView } from './view-handler.ts'
 import { PART_BYTES_MAX, splitTransaction } from '../protocol/transaction-parts.ts'
 import { isRecordKey } from '../protocol/transaction-records.ts'
+import { restoreRejection } from './restore-gate.ts'
 
 export interface DataHandlerComponents {
   readonly environment: Pick<Environment, 'transport' | 'log' | 'clock'>
@@ -161,7 +162,10 @@ export class DataHandler {
   handle(request: DataRequest, remote: Remote, isShort: boolean, view: AgreedView): void {
     const { kind, partition } = request
     const bytes = bytesOf(request)
-    const rejection = this.#validate(request, view.state) ?? this.#checkLimits(request, remote, bytes)
+    const rejection =
+      this.#validate(request, view.state) ??
+      this.#checkRestore(request, view) ??
+      this.#checkLimits(request, remote, bytes)
     if (rejection !== undefined) {
       this.#responder.send(remote, request.request, rejection)
       return
@@ -278,6 +282,11 @@ export class DataHandler {
     if (largeKey === undefined) return undefined
     const message = `a key has ${largeKey.length} bytes, but the storage engine of some nodes in this cluster allows at most ${keyBytesMax}`
     return this.#responder.error('STORE_INVALID_KEY', message)
+  }
+
+  #checkRestore(request: DataRequest, view: AgreedView): ReplicaErrorResponse | undefined {
+    const rejection = restoreRejection(request, view, this.#host.replica(request.partition)?.group?.forced ?? 0)
+    return rejection === undefined ? undefined : this.#responder.error(...rejection)
   }
 
   #checkLimits(request: DataRequest, remote: Remote, bytes: number): ReplicaErrorResponse | undefined {

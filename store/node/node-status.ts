@@ -10,6 +10,7 @@ import type { DataDirectory } from './data-directory.ts'
 import { partitionCounts } from './partition-counts.ts'
 import type { RunningNode } from './running-node.ts'
 import { TransactionMeter } from './transaction-status.ts'
+import { isRestoring } from '../protocol/restore-state.ts'
 
 export interface StatusSources extends Pick<NodeStatus, 'storeId' | 'address' | 'state' | 'levels'> {
   readonly access: NodeStatus['access']
@@ -39,6 +40,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     state,
     ...(self === undefined ? {} : { role: roleOf(self) }),
     uptimeMs: running === undefined ? 0 : Math.round(clock.now() - running.startedAt),
+    ...(isRestoring(view?.state.controls.restore) ? { restoring: true } : {}),
     membership: membership?.status ?? 'idle',
     ...(waitsFor === undefined ? {} : { waitsFor }),
     ...(awaitsQuorum === undefined ? {} : { awaitsQuorum }),

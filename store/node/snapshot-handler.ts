@@ -11,6 +11,7 @@ import { isInternalKey } from '../protocol/internal-keys.ts'
 import { clampRange } from '../protocol/key-limit.ts'
 import type { Responder } from './responder.ts'
 import type { AgreedView } from './view-handler.ts'
+import { RESTORING } from './restore-gate.ts'
 
 export class SnapshotHandler {
   readonly #server: SnapshotServer
@@ -35,6 +36,8 @@ export class SnapshotHandler {
         request.request,
         response.kind === 'error' ? { ...response, epoch: responder.epoch } : response
       )
+    const isClose = request.kind === 'snapshot' && request.step.kind === 'close'
+    if (state.controls.restore?.phase === 'writing' && !isClose) return respond(responder.error(...RESTORING))
     if (request.kind === 'snapshot') return server.step(request.step, tag => partitionOf(tag, partitions), respond)
     const overBudget = request.expects === undefined ? undefined : responder.checkBudget(remote, request.expects)
     if (overBudget !== undefined) return respond(overBudget)

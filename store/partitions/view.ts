@@ -5,8 +5,8 @@
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex, Placement } from '../../ring/index.ts'
-import type { AgreedState } from '../protocol/agreed-state.ts'
-import { type Group, NO_BALLOT } from '../log/entries.ts'
+import type { AgreedState, ForcedRecovery } from '../protocol/agreed-state.ts'
+import { eraOf, type Group, NO_BALLOT } from '../log/entries.ts'
 import type { PartitionView } from '../replication/state/replica-state.ts'
 
 /** The last argument is the same for all partitions. */
@@ -16,13 +16,7 @@ export function partitionView(
   partition: PartitionIndex,
   { epoch, live, departed }: Pick<PartitionView, 'epoch' | 'live' | 'departed'>
 ): PartitionView {
-  const genesis: Group = {
-    generation: 0,
-    members: state.genesisMembers(partition),
-    base: 0,
-    previous: { ballot: NO_BALLOT, seq: 0 },
-    epoch: state.genesisEpoch
-  }
+  const genesis = genesisGroup(state, partition)
   const [slots, slotEpochs] = [placement.seats(partition), placement.seatEpochs(partition)]
   // No spread here: V8 gives each object literal that starts with a spread its own hidden class, which makes field
   // access slow.
@@ -35,9 +29,24 @@ export function partitionView(
     slotEpochs,
     digest: placement.digest,
     genesis,
-    forced: state.forced.get(partition)
+    forced: state.forced.get(partition) ?? restartOf(genesis)
   }
 }
+
+/**
+ * The first group of the partition's history. After a restore, it has the form of a forced group with all its members.
+ */
+function genesisGroup(state: AgreedState, partition: PartitionIndex): Group {
+  const [members, epoch] = [state.genesisMembers(partition), state.genesisEpoch]
+  const base = state.controls.restore?.base ?? 0
+  return base === 0
+    ? { generation: 0, members, base, previous: { ballot: NO_BALLOT, seq: 0 }, epoch }
+    : { generation: epoch, members, base, previous: { ballot: NO_BALLOT, seq: base - 1 }, epoch, forced: epoch }
+}
+
+/** A restore ends the earlier history of a partition like a forced recovery that keeps no data. */
+const restartOf = ({ forced, base, members }: Group): ForcedRecovery | undefined =>
+  forced === undefined ? undefined : { epoch: forced, era: eraOf(base), store: members[0]!, empty: true }
 
 /** The partitions in which a store has a slot, had one in the first placement, or was chosen by a force. */
 export function partitionsConcerning(store: StoreId, state: AgreedState, placement: Placement): ReadonlySet<number> {

@@ -5,7 +5,8 @@
  * It is a fold (membership/model/fold.ts), so it is identical in every process, and a joining node receives it with the
  * configuration. Genesis is the first epoch with the expected number of members. Generation 0 of every partition is the
  * placement of that epoch. It stays in the state forever (rule S1), so that a store of that epoch can distinguish a
- * partition that starts empty from a partition whose data is lost.
+ * partition that starts empty from a partition whose data is lost. Only a restore replaces genesis, when it starts a
+ * new history (restore-state.ts).
  *
  * Pure.
  */
@@ -26,7 +27,7 @@ import { checks, type Checks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { WIRE_LIMITS } from './client-messages.ts'
 import { Controls, INITIAL_CONTROLS, nextControls } from './cluster-change.ts'
-import { eraAfter, ordersOf } from './force-order.ts'
+import { ERA_NUMBERS, eraAfter, ordersOf } from './force-order.ts'
 import { keyLimitOf } from './key-limit.ts'
 import { activateLevel, initialLevel, levelMismatch, type LevelRange, levelsOf } from './levels.ts'
 import { FORMAT_VERSIONS } from './versions.ts'
@@ -153,7 +154,7 @@ function settingsOf(configuration: Configuration): StoreSettings {
  * several orders only the first applies, because the others were planned without it.
  */
 function applyForceOrder(
-  { abandoned, forced, placement, partitions }: FullState & { readonly placement: PlacementTable },
+  { abandoned, forced, placement, partitions, controls }: FullState & { readonly placement: PlacementTable },
   configuration: Configuration
 ): ForceResults {
   const { epoch, members } = configuration
@@ -170,8 +171,9 @@ function applyForceOrder(
   const all = [...new Set([...abandoned, ...order.abandoned])].sort()
   if (all.length > ABANDONED_MAX) return { abandoned, forced }
   const next = new Map(forced)
+  const firstEra = Math.floor((controls.restore?.base ?? 0) / ERA_NUMBERS)
   for (const { partition, store, empty } of order.survivors) {
-    next.set(partition, { epoch, era: eraAfter(order, forced.get(partition)?.era ?? 0), store, empty })
+    next.set(partition, { epoch, era: eraAfter(order, forced.get(partition)?.era ?? firstEra), store, empty })
   }
   return { abandoned: all, forced: next }
 }
@@ -259,7 +261,11 @@ export function createAgreedStateFold(strategy: PlacementStrategy<PlacementTable
         const forces = applyForceOrder({ ...before, placement }, configuration)
         const controls = activateLevel(nextControls(before, configuration), configuration.members)
         const next = nextPlacement(strategy, placement, configuration, controls)
-        return stateOf(before, before.genesis, next.placement, keyBytesMax, forces, next.controls)
+        if ((controls.restore?.base ?? 0) === (before.controls.restore?.base ?? 0))
+          return stateOf(before, before.genesis, next.placement, keyBytesMax, forces, next.controls)
+        // Rule B8: a restore starts a new history from this placement, which supersedes all forced recoveries.
+        const kept = { ...forces, forced: NO_FORCES.forced }
+        return stateOf(before, next.placement, next.placement, keyBytesMax, kept, next.controls)
       }),
     // Rule R3: a store whose directory was copied, or restored from an older state, starts with an incarnation that the
     // cluster has already seen.

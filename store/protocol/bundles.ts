@@ -39,7 +39,7 @@ const { fail, integer, natural } = checks(
 
 /** The bytes that a request takes in a bundle; Infinity if a bundle cannot carry it. */
 function bundledBytes(request: ClientRequest): number {
-  if (request.kind !== 'write' || request.relay !== undefined) return Infinity
+  if (request.kind !== 'write' || request.relay !== undefined || request.restore !== undefined) return Infinity
   let bytes = WRITE_NUMBERS_BYTES
   for (const operation of request.operations) {
     if (operation.ifVersion !== undefined || (operation.kind === 'put' && operation.keepTtl === true)) return Infinity

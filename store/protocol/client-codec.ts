@@ -48,9 +48,9 @@ export function encodeRequest(message: ClientRequest): unknown {
     if (keys.length === 1 && (after ?? keysOnly ?? bytesMax ?? expects ?? relay) === undefined)
       return [GET, request, cluster, partition, keys[0]]
   } else if (message.kind === 'write' && message.operations.length === 1) {
-    const { request, cluster, partition, id, operations, relay } = message
+    const { request, cluster, partition, id, operations, relay, restore } = message
     const put = operations[0]!
-    if (put.kind === 'put' && (put.ifVersion ?? put.ttlMs ?? put.keepTtl ?? relay) === undefined) {
+    if (put.kind === 'put' && (put.ifVersion ?? put.ttlMs ?? put.keepTtl ?? relay ?? restore) === undefined) {
       return [PUT, request, cluster, partition, put.key, put.value, id.client, id.number, id.base]
     }
   }

@@ -260,8 +260,14 @@ export const ClientRequest = union({
   }),
   /** Writes keys of one partition atomically. A write without a base may be empty, since it only requests a base. */
   write: refine(
-    object({ ...toPartition, id: clientOperationId, operations: list(Operation, WIRE_LIMITS.operationsPerWriteMax) }),
-    ({ id, operations }) => operations.length > 0 || id.base < 0,
+    object({
+      ...toPartition,
+      id: clientOperationId,
+      operations: list(Operation, WIRE_LIMITS.operationsPerWriteMax),
+      /** Marks a write of a restore, which may be empty too. It is the `epoch` of the restore (restore-state.ts). */
+      restore: optional(natural())
+    }),
+    ({ id, operations, restore }) => operations.length > 0 || id.base < 0 || restore !== undefined,
     'a write has no operations'
   ),
   /**

@@ -17,6 +17,7 @@ import type { Configuration } from '../../membership/model/index.ts'
 import { type PlacementTable, REPLICAS_MAX } from '../../ring/index.ts'
 import { RESERVED_TAGS } from './force-order.ts'
 import { FIRST_LEVEL, orderLevel } from './levels.ts'
+import { type ForcedEras, RESTORE_CHANGES, restoreAfter, RestoreState } from './restore-state.ts'
 
 /** The tag that holds a member's latest proposal, as JSON. Membership limits a tag to 512 characters. */
 export const CHANGE_TAG = `${RESERVED_TAGS}change`
@@ -33,6 +34,7 @@ export const ClusterChange = wire.union({
   upgrade: wire.object({ level: wire.integer(FIRST_LEVEL) }),
   /** Sets the number of replicas of each partition, from 1 to 16. One rebalance follows. */
   replicas: wire.object({ replicas: replicaCount }),
+  ...RESTORE_CHANGES,
   /** Refuses all tokens with this name. */
   revoke: wire.object({ name: tokenName }),
   /** Accepts tokens with this name again. */
@@ -51,6 +53,8 @@ export const Controls = wire.object({
   nextLevel: wire.optional(wire.integer(FIRST_LEVEL)),
   /** The number of replicas of each partition. Absent if it has not been changed since the bootstrap. */
   replicas: wire.optional(replicaCount),
+  /** The latest restore; absent if there has been none. */
+  restore: wire.optional(RestoreState),
   /** The names of revoked tokens, sorted. */
   revoked: wire.list(tokenName, REVOKED_MAX)
 })
@@ -63,6 +67,7 @@ export const INITIAL_CONTROLS: Controls = Object.freeze({ revision: 0, level: FI
 export interface ControlledState {
   readonly controls: Controls
   readonly placement: PlacementTable | undefined
+  readonly forced: ForcedEras
 }
 
 /**
@@ -80,6 +85,14 @@ export function controlsAfter(
       return orderLevel(controls, change.level, configuration.members)
     case 'replicas':
       return change.replicas === state.placement?.replicas ? controls : { ...controls, replicas: change.replicas }
+    case 'restoreCheck':
+    case 'restoreStart':
+    case 'restoreProgress':
+    case 'restoreFinish':
+    case 'restoreAbort': {
+      const restore = restoreAfter(change, controls.restore, state.forced, configuration)
+      return typeof restore === 'string' ? restore : { ...controls, restore }
+    }
     case 'revoke':
       if (controls.revoked.includes(change.name)) return controls
       if (controls.revoked.length === REVOKED_MAX) return `${REVOKED_MAX} names are revoked already: rotate the secret`

@@ -67,6 +67,7 @@ export interface ForceOrder {
 
 /** Log indexes have 46 bits. An era is a range of 2^32 indexes. */
 export const ERAS = 2 ** 14
+export const ERA_NUMBERS = 2 ** 32
 /** A force skips this fraction of the remaining eras: one in 64. */
 const SKIP_DIVISOR = 64
 
@@ -80,8 +81,11 @@ export function eraAfter(order: ForceOrder, before: number): number {
   // A stored order must give the same result as when it was agreed on.
   if (order.era === undefined) return before + 1
   const reached = Math.max(before, order.era)
-  return reached + Math.max(1, Math.floor((ERAS - reached) / SKIP_DIVISOR))
+  return reached + erasSkipped(reached)
 }
+
+/** The number of eras that a force skips in a partition that has reached this era. */
+export const erasSkipped = (reached: number): number => Math.max(1, Math.floor((ERAS - reached) / SKIP_DIVISOR))
 
 function encode({ epoch, abandoned, survivors, era }: ForceOrder): string {
   const stores = [...new Set(survivors.map(({ store }) => store))]

@@ -18,6 +18,8 @@ export const FORMAT_VERSIONS = Object.freeze({
   layout: 5,
   /** The oldest layout that is still migrated when a directory is opened. */
   layoutOldest: 2,
+  /** Stored by operators: the files of a backup (../backup/manifest.ts). */
+  backup: 1,
   /** Stored by applications: the cursor of a watch (../client/watch/cursor.ts). */
   watchCursor: 3,
   /** The oldest cursor that can still be read. */

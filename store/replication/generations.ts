@@ -17,6 +17,9 @@
  * indexes. Its old data stays on disk, unread, until the snapshot replaces it. If the chosen store is lost before then,
  * another force can choose this replica.
  *
+ * **Restore.** A restore fences all replicas in the same way, but its group has all of the partition's slots. Each
+ * member discards its data and enters that group independently, as at genesis (rule B8).
+ *
  * Pure.
  */
 import { ReplicaData } from '../log/replica-data.ts'
@@ -51,6 +54,13 @@ export class Generations {
     if (before !== undefined && group.generation <= before.generation) return
     const forceEpoch = group.forced ?? 0
     if (forceEpoch < (view?.forced?.epoch ?? 0)) return
+    // Only a restore creates a forced group with several members. Its base is empty, so a member needs no transfer.
+    if (group.generation === forceEpoch && group.members.length > 1 && group.members.includes(this.#state.self)) {
+      this.#host.stepDown(now)
+      this.#receiver.forget()
+      this.#startEmpty(now, group, known)
+      return
+    }
     if (data !== undefined && data.commit > group.base) {
       const message = `generation ${group.generation} starts at ${group.base}, before the commit index ${data.commit}`
       this.#out.push({ kind: 'fault', message })
@@ -78,6 +88,11 @@ export class Generations {
   applyForce(now: number, force: ForcedRecovery): void {
     this.#host.stepDown(now)
     this.#receiver.forget()
+    const { genesis } = this.#state.view!
+    if (genesis.forced === force.epoch) {
+      if (genesis.members.includes(this.#state.self)) this.#startEmpty(now, genesis, NO_BALLOT)
+      return
+    }
     if (force.store !== this.#state.self) return
     // The whole log is about to count as committed and become readable. Sync it first, or a restart could lose data
     // that was read.
@@ -86,17 +101,22 @@ export class Generations {
     })
   }
 
+  /** Enters a forced generation that starts without any data. */
+  #startEmpty(now: number, group: Group, known: Ballot): void {
+    const state = this.#state
+    if (state.data !== undefined) this.#disk.deleteData(state.data)
+    const forced = forcedData(state.takeDataId(), group, state.options)
+    state.replaceData(forced.data)
+    this.#host.enterGeneration(now, group, known, forced.writes)
+  }
+
   /** Starts the forced generation with this store as its only member. */
   #continueAlone(now: number, force: ForcedRecovery): void {
     const state = this.#state
     const { data, options } = state
     const group = forcedGroup(force)
-    if (force.empty) {
-      if (data !== undefined) this.#disk.deleteData(data)
-      const forced = forcedData(state.takeDataId(), group, options)
-      state.replaceData(forced.data)
-      this.#host.enterGeneration(now, group, NO_BALLOT, forced.writes)
-    } else if (data !== undefined) {
+    if (force.empty) this.#startEmpty(now, group, NO_BALLOT)
+    else if (data !== undefined) {
       const forced = carryOver(data, group, options)
       data.close()
       state.replaceData(forced.data)

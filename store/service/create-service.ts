@@ -110,7 +110,8 @@ async function onNode<Held, Message, Answer>(
         open: receiver => node.openService(name, receiver),
         tag: NODE_SERVICE_TAGS + name,
         client,
-        ownsClient
+        ownsClient,
+        epochOffset: () => membership.state.controls.restore?.epochOffset ?? 0
       },
       options
     )

@@ -41,6 +41,8 @@ export interface OwnershipDriverComponents {
   readonly tag: string
   /** Undefined if the service does not run on a node. */
   readonly states: StateStore | undefined
+  /** Returns the `epochOffset` of the cluster's latest restore, or 0. */
+  readonly epochOffset: () => number
   readonly runUserCode: (effect: UserCodeEffect) => void
   /** Called when the owners have changed or a lease has been renewed. */
   readonly ownershipChanged: () => void
@@ -278,7 +280,8 @@ export class OwnershipDriver {
       kind: 'view',
       assignment,
       self: { id: instanceId(self.id, this.#announcement.instance), storeId: self.storeId },
-      follows
+      follows,
+      epochOffset: this.#components.epochOffset()
     })
     ownershipChanged()
   }

@@ -42,6 +42,8 @@ export type OwnershipInput =
       readonly assignment: Assignment
       readonly self: Pick<Instance, 'id' | 'storeId'>
       readonly follows: boolean
+      /** Lifts the tokens of a restored cluster above those of the original cluster (rule B8). @default 0 */
+      readonly epochOffset?: number
     }
   /** A quorum confirmed that `epoch` was the latest epoch at the moment `requested`, or later. */
   | { readonly kind: 'confirmed'; readonly requested: Moment; readonly epoch: number }
@@ -90,6 +92,7 @@ export class OwnershipProtocol {
   readonly #active = new Map<number, OwnershipTerm>()
   /** Messages for an epoch that this instance has not reached yet. */
   readonly #buffered = new Map<string, { readonly from: Address; readonly message: OwnershipMessage }>()
+  #epochOffset = 0
 
   constructor(leaseMs: number) {
     this.#leaseMs = leaseMs
@@ -206,7 +209,8 @@ export class OwnershipProtocol {
 
   // View changes
 
-  #changeView(at: Moment, { assignment, self, follows }: OwnershipInput & { kind: 'view' }): void {
+  #changeView(at: Moment, { assignment, self, follows, epochOffset = 0 }: OwnershipInput & { kind: 'view' }): void {
+    this.#epochOffset = epochOffset
     const isSameInstance = self.id === this.#outbox.self
     if (!follows || !isSameInstance) this.#orphanTerms()
     if (!isSameInstance) {
@@ -311,7 +315,10 @@ export class OwnershipProtocol {
     }
     const { partition, from, state } = term
     if (this.#leases.timeLeft(at, term) <= 0 || this.#active.has(partition)) return
-    const token = Math.max(term.token + 1, TOKEN_BASE + this.#assignment!.epoch * TOKENS_PER_EPOCH)
+    const token = Math.max(
+      term.token + 1,
+      TOKEN_BASE + (this.#assignment!.epoch + this.#epochOffset) * TOKENS_PER_EPOCH
+    )
     Object.assign(term, { phase: 'active', token, isStopped: false, isReleasing: false, state: undefined })
     this.#active.set(partition, term)
     this.#outbox.emit({ kind: 'acquire', partition, token, from, state })

@@ -36,6 +36,8 @@ export interface ServiceComponents {
   readonly client?: AnyClient
   /** True if the service closes the client when it stops. */
   readonly ownsClient?: boolean
+  /** Returns the `epochOffset` of the cluster's latest restore. Absent if the service does not run on a node. */
+  readonly epochOffset?: () => number
 }
 
 /** `close` aborts the signals of user code that is still running after this many leases. */
@@ -96,6 +98,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
         port,
         tag,
         states: client === undefined ? undefined : new StateStore(client, port.clock, name, partitions),
+        epochOffset: components.epochOffset ?? (() => 0),
         runUserCode: effect => {
           this.#runUserCode(effect)
         },

@@ -19,6 +19,7 @@ import { TRANSACTION_PARTS, transactionsBench } from './peers/transactions.ts'
 import { placementBench } from './placement.ts'
 import { formationBench } from './processes/formation.ts'
 import { inScratchDirectory } from './scratch.ts'
+import { backupBench } from './store/backup.ts'
 import { enginesBench } from './store/engines.ts'
 import { failoverBench } from './store/failover.ts'
 import { handoverBench } from './store/handover.ts'
@@ -171,6 +172,18 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
           parts: choicesOption(values, SCAN_PARTS),
           windowMs: durationOption(values, 'seconds'),
           runs: integerOption(values, 'runs', undefined),
+          progress
+        })
+      )
+  },
+  backup: {
+    summary:
+      'backup compared with a scan, restore compared with a bulk load, client latency and incremental size (--gigabytes SIZE, --n VALUE_BYTES)',
+    run: values =>
+      inScratchDirectory(() =>
+        backupBench({
+          bytes: values.gigabytes === undefined ? undefined : positiveNumber('gigabytes', values.gigabytes) * 1e9,
+          valueBytes: integerOption(values, 'n', undefined),
           progress
         })
       )

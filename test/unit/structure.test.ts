@@ -210,6 +210,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   // Only for the type of a node's status.
   'store/client': ['store/protocol', 'store/admin/status.ts'],
   'store/adapters': ['store/protocol', 'store/client'],
+  'store/backup': ['store/protocol', 'store/client'],
   'store/bulk': ['store/protocol', 'store/client'],
   'store/service': ['store/protocol', 'store/client', 'store/node'],
   'store/http': ['store/access', 'store/protocol', 'store/client', 'store/node', 'store/admin'],

@@ -43,7 +43,7 @@ export const exportCommand: CliCommand = {
       help: 'timeout for connecting, for the snapshot and for reading each page (default 10s)'
     }
   },
-  examples: ['coterie export backup.jsonl', 'coterie export --prefix user: | gzip > users.jsonl.gz'],
+  examples: ['coterie export data.jsonl', 'coterie export --prefix user: | gzip > users.jsonl.gz'],
   async run(given, terminal) {
     const [path = '-'] = given.positionals
     // These paths may resolve to a file that the shell opened for appending, which must not be replaced.
@@ -51,13 +51,13 @@ export const exportCommand: CliCommand = {
     if (file === '' || file.endsWith('/') || file.endsWith(sep)) {
       throw new UsageError(
         `'${printableLine(file)}' is not a file name`,
-        'use a name such as backup.jsonl, or - for standard output'
+        'use a name such as data.jsonl, or - for standard output'
       )
     }
     if (OTHER_FORMATS.test(file)) {
       throw new UsageError(
         `exports are uncompressed JSON Lines, but the name '${printableLine(file)}' implies another format`,
-        'name it *.jsonl, or pipe it, as in: coterie export | gzip > backup.jsonl.gz'
+        'name it *.jsonl, or pipe it, as in: coterie export | gzip > data.jsonl.gz'
       )
     }
     const target = parseTarget(given)
@@ -156,7 +156,7 @@ async function openFile(given: string): Promise<Destination> {
     return undefined
   })
   if (existing?.isDirectory() === true)
-    throw new UsageError(`'${printableLine(given)}' is a directory`, 'pass a file name, such as backup.jsonl')
+    throw new UsageError(`'${printableLine(given)}' is a directory`, 'pass a file name, such as data.jsonl')
   if (existing !== undefined && !existing.isFile()) {
     const device = await open(given, 'w')
     return { write: bytes => device.writeFile(bytes), commit: async () => {}, close: () => device.close() }

@@ -52,9 +52,9 @@ export const importCommand: CliCommand = {
     }
   },
   examples: [
-    'coterie import backup.jsonl',
+    'coterie import data.jsonl',
     "coterie import cities.csv --key '${country}/${name}' --prefix city:",
-    'zcat backup.jsonl.gz | coterie import -'
+    'zcat data.jsonl.gz | coterie import -'
   ],
   async run(given, terminal) {
     const [file = '-'] = given.positionals
@@ -144,7 +144,7 @@ async function* counting<T>(items: AsyncIterable<T>, onItem: (item: T) => void):
 function standardInput(terminal: Terminal): Input {
   const input = terminal.inputStream?.()
   if (input === undefined)
-    throw new UsageError('pass a file, or pipe records to standard input', 'for example: coterie import backup.jsonl')
+    throw new UsageError('pass a file, or pipe records to standard input', 'for example: coterie import data.jsonl')
   return input
 }
 

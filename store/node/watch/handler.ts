@@ -44,6 +44,8 @@ export interface WatchedCluster {
   readonly number: number
   readonly partitions: number
   readonly members: ReadonlySet<Address>
+  /** True while a restore is writing, whose changes applications must not see (rule B7). */
+  readonly isRestoring?: boolean
 }
 
 interface OpenStream {
@@ -65,6 +67,7 @@ const EXPIRY_GRACE_MS = 15_000
 const PROGRESS_SHARE = 1 / 4
 /** Heartbeats arrive with jitter. One that is slightly early must still trigger an audit. */
 const AUDIT_SHARE = 0.9
+const RESTORING = 'a backup is being restored'
 
 export class WatchHandler {
   readonly #components: WatchHandlerComponents
@@ -101,6 +104,7 @@ export class WatchHandler {
 
   changeView(cluster: WatchedCluster): void {
     this.#cluster = cluster
+    if (cluster.isRestoring === true) for (const open of this.#all()) this.#reset(open, RESTORING)
   }
 
   replicaChanged(partition: number): void {
@@ -198,6 +202,7 @@ export class WatchHandler {
     if (this.#stopped) return 'the node has stopped'
     if (this.#cluster === undefined) return 'the node is not a member of a cluster yet'
     if (cluster !== this.#cluster.number) return 'the node belongs to another cluster'
+    if (this.#cluster.isRestoring === true) return RESTORING
     if (relayTo !== undefined && !this.#cluster.members.has(relayTo)) return `${relayTo} is not a member`
     if (this.#bytes > 0 && this.#bytes + bytes > this.#options.bytesMax)
       return `the node is overloaded: its watch streams already take ${this.#bytes} bytes`

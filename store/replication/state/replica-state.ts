@@ -91,7 +91,7 @@ export interface PartitionView {
   readonly digest: string
   /** The absent stores that are still within their grace period. */
   readonly departed: ReadonlyMap<StoreId, Absence>
-  /** The group of generation 0. */
+  /** The first group of the history: generation 0, unless a restore has started a new history. */
   readonly genesis: Group
   /** The partition's latest forced recovery, if any (see ../generations.ts). */
   readonly forced?: ForcedRecovery | undefined

@@ -45,6 +45,8 @@ export class StoreOracle {
   readonly givenUp = new Map<number, { readonly others: readonly StoreId[] }>()
   /** The configured number of replicas in each epoch. */
   readonly replicasByEpoch = new Map<number, number>()
+  /** The first log indexes of the histories that restores have started. */
+  readonly #restoreBases = new Set<number>()
   /** Number of committed entries lost to forced recoveries or total power losses. */
   lost = 0
 
@@ -127,6 +129,8 @@ export class StoreOracle {
     leases.tell(now, clock.wallNow())
     if (answered === 0 && !leader.lease.valid(now)) return
     const { served, chain } = memory
+    // A restore does not wait for the leases of the history that it ends. It has stopped the reads instead.
+    if (answered === 0 && this.#wasEndedByRestore(memory, group)) return
     const what = answered > 0 ? 'answered under' : 'has'
     const name = `${group.generation}/${ballotText(leader.ballot)}`
     if (chain.length > group.generation + 1)
@@ -141,6 +145,7 @@ export class StoreOracle {
 
   #checkReplica(partition: number, memory: PartitionMemory, replica: Replica): void {
     const { group, data: copy, leader } = replica
+    if (replica.view?.genesis.forced !== undefined) this.#restoreBases.add(replica.view.genesis.base)
     // A generation that a force has ended is no longer part of the history.
     if (group === undefined || (group.forced ?? 0) < memory.forced) return
     if (!memory.comparedGroups.has(group)) this.#checkGroup(partition, memory, group)
@@ -214,6 +219,12 @@ export class StoreOracle {
       return
     }
     memory.chain[group.generation] = group
+    if ((group.forced ?? 0) > memory.forced && this.#isRestoreStart(group)) {
+      memory.forced = group.forced!
+      for (const [seq] of memory.history.inOrder()) memory.history.forget(seq)
+      memory.history.recount()
+      return
+    }
     if ((group.forced ?? 0) > memory.forced) {
       this.#checkForce(partition, memory, group)
       return
@@ -234,6 +245,16 @@ export class StoreOracle {
         `invariant 22: generation ${group.generation} began while only ${holders.length} of its ${group.members.length} members held ${group.base - 1}`
       )
     }
+  }
+
+  #wasEndedByRestore({ chain }: PartitionMemory, group: Group | undefined): boolean {
+    if (this.#restoreBases.size === 0 || group === undefined) return false
+    return chain.slice(group.generation + 1).some(later => later !== undefined && this.#isRestoreStart(later))
+  }
+
+  /** True for the first group of a history that a restore has started, which discards the earlier history. */
+  #isRestoreStart({ generation, forced, base }: Group): boolean {
+    return generation === forced && this.#restoreBases.has(base)
   }
 
   /**
@@ -309,7 +330,7 @@ export class StoreOracle {
    */
   checkData(partition: number, store: StoreId): void {
     const state = this.#disks.state(partition, store)
-    if (state?.dataId === undefined) return
+    if (state?.dataId === undefined || this.#wasEndedByRestore(this.#memory(partition), state.group)) return
     const sorted = (map: Map<string, string>): string => JSON.stringify([...map].sort())
     if (
       sorted(this.#disks.data(partition, store, state.dataId)) ===

@@ -1,0 +1,99 @@
+/** `checkBackup`: reads a whole backup and verifies it, without a cluster. Every restore starts with the same check. */
+import { createRealClock } from '../../membership/environment/index.ts'
+import { checkSize, locate, type LocatedFile } from './data-file.ts'
+import { type Manifest, readManifest } from './manifest.ts'
+import { mergeFiles } from './merge.ts'
+import { type BackupProgress, ProgressMeter } from './progress.ts'
+import { abortable, checkOptions, checkPath, inParallel, type WorkOptions } from './work.ts'
+
+const WORKERS = 4
+
+/** Describes a finished backup. */
+export interface BackupSummary {
+  /** Identifies the backup. It is the checksum of the manifest. */
+  readonly id: string
+  /** The ID of the cluster that was backed up. */
+  readonly clusterId: string
+  /** The name of that cluster. */
+  readonly clusterName: string
+  /** The moment that the backup shows, as an ISO 8601 time, by the clock of the machine that took it. */
+  readonly takenAt: string
+  /** The number of partitions of that cluster. */
+  readonly partitions: number
+  /** The number of keys, including the records of jobs and saved service states. */
+  readonly keys: number
+  /** The size of their keys and values. */
+  readonly bytes: number
+  /** The size of all data files, including files that are shared with other backups. */
+  readonly fileBytes: number
+}
+
+/** The options of {@link checkBackup}. */
+export interface CheckBackupOptions {
+  /** Stops the check. */
+  readonly signal?: AbortSignal | null | undefined
+  /** Called after each block that was read. */
+  readonly onProgress?: ((progress: BackupProgress) => void) | undefined
+}
+
+/**
+ * Reads every file of a backup and verifies its checksums. It needs no cluster.
+ * @param directory the directory of the backup
+ * @throws {StoreError} BACKUP_DAMAGED, which names the file; BACKUP_NOT_FOUND; BACKUP_TOO_NEW; BACKUP_IO_FAILED;
+ * STORE_ABORTED; STORE_INVALID_OPTIONS
+ */
+export async function checkBackup(directory: string, options: CheckBackupOptions = {}): Promise<BackupSummary> {
+  checkPath(directory, 'the directory')
+  const work = checkOptions(options, ['signal', 'onProgress'])
+  return await abortable(work.signal, 'the check', async () => {
+    const manifest = await readManifest(directory)
+    await verifyFiles(directory, manifest, work)
+    return summaryOf(manifest)
+  })
+}
+
+export const filesOf = (directory: string, { partitions }: Manifest, partition: number): LocatedFile[] =>
+  partitions[partition]!.files.map(file => locate(directory, partition, file))
+
+/**
+ * @param inspect called with each key of the backup
+ * @throws {StoreError} BACKUP_DAMAGED; BACKUP_IO_FAILED
+ */
+export async function verifyFiles(
+  directory: string,
+  manifest: Manifest,
+  { signal, onProgress }: WorkOptions,
+  inspect?: (key: Uint8Array) => void
+): Promise<void> {
+  const partitions = manifest.partitions.map((_, partition) => filesOf(directory, manifest, partition))
+  // An incomplete copy is the most common damage, and this finds it without reading anything.
+  await inParallel(partitions.flat(), WORKERS, signal, checkSize)
+  const meter = new ProgressMeter(createRealClock(), 'verify', onProgress)
+  const total = summaryOf(manifest).bytes
+  let [keys, bytes] = [0, 0]
+  await inParallel(partitions, WORKERS, signal, async (files, signal) => {
+    for await (const records of mergeFiles(files)) {
+      signal.throwIfAborted()
+      keys += records.length
+      for (const { key, value } of records) {
+        bytes += key.length + value!.length
+        inspect?.(key)
+      }
+      meter.report(keys, bytes, total === 0 ? 1 : bytes / total)
+    }
+  })
+}
+
+export function summaryOf({ checksum, clusterId, clusterName, takenAt, partitions }: Manifest): BackupSummary {
+  const sum = (numbers: readonly number[]): number => numbers.reduce((total, number) => total + number, 0)
+  return {
+    id: checksum,
+    clusterId,
+    clusterName,
+    takenAt: new Date(takenAt).toISOString(),
+    partitions: partitions.length,
+    keys: sum(partitions.map(({ keys }) => keys)),
+    bytes: sum(partitions.map(({ bytes }) => bytes)),
+    fileBytes: sum(partitions.flatMap(({ files }) => files.map(({ bytes }) => bytes)))
+  }
+}

@@ -1,0 +1,191 @@
+/**
+ * The directory of a backup while it is being written.
+ *
+ * A journal gets a line for each partition that is complete, from which an interrupted backup resumes. It needs no
+ * fsync: each line has a checksum, and its files are verified before they are reused.
+ *
+ * There is no lock, which a killed process would leave behind. Instead, data files are named after their contents, only
+ * one process can create the manifest, and only that process removes data files. If two processes write to the same
+ * directory, one fails and the backup is intact.
+ *
+ * Owns the journal's file handle, until `close`.
+ */
+import { copyFile, type FileHandle, link, mkdir, open, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
+import { basename, dirname, join, resolve } from 'node:path'
+import { list, wire } from '../../membership/base/index.ts'
+import { StoreError } from '../errors.ts'
+import { checkSize, isDataFileName, locate, type LocatedFile } from './data-file.ts'
+import { codeOf, ifExists, isTemporaryName, onFile, syncDirectory, temporaryPath } from './files.ts'
+import {
+  checksumOf,
+  encodeManifest,
+  JOURNAL,
+  MANIFEST,
+  type Manifest,
+  type ManifestContents,
+  PartitionEntry
+} from './manifest.ts'
+
+const JournalLine = wire.object({
+  clusterId: wire.text(4096),
+  partition: wire.natural(),
+  entry: PartitionEntry,
+  checksum: wire.text(64)
+})
+const journalLines = wire.codec(JournalLine, problem => new SyntaxError(problem))
+
+/** Names that file systems and file managers put into an otherwise empty directory. */
+const HARMLESS_NAMES = new Set(['lost+found', '.DS_Store', 'Thumbs.db', 'desktop.ini', '.gitkeep'])
+/** The errors of `link` on file systems without hard links, or between two file systems. */
+const NO_LINK_CODES = new Set<unknown>(['EXDEV', 'EPERM', 'EMLINK', 'ENOTSUP', 'ENOSYS', 'EINVAL', 'EACCES'])
+
+/** Its methods throw BACKUP_IO_FAILED. */
+export class BackupDirectory {
+  readonly path: string
+  /** The latest complete entry of each partition, from this run or an earlier run. */
+  readonly entries: Map<number, PartitionEntry>
+  readonly #clusterId: string
+  readonly #journal: FileHandle
+
+  /** @throws {StoreError} BACKUP_EXISTS unless the directory is new, is empty or has an unfinished backup */
+  static async open(path: string, clusterId: string): Promise<BackupDirectory> {
+    return await onFile('write', path, async () => {
+      if ((await ifExists(stat(path)))?.isDirectory() === false)
+        throw new StoreError('BACKUP_EXISTS', `${path} is a file, but a backup needs a directory`)
+      await createDirectory(resolve(path))
+      const names = await readdir(path)
+      if (names.includes(MANIFEST)) throw alreadyFinished(path)
+      const others = names.filter(name => !HARMLESS_NAMES.has(name))
+      if (others.length > 0 && !names.includes(JOURNAL))
+        throw new StoreError('BACKUP_EXISTS', `${path} is not empty: it has ${list(others, 3)}`)
+      for (const name of names.filter(isTemporaryName)) await rm(join(path, name), { force: true })
+      const text = (await ifExists(readFile(join(path, JOURNAL), 'utf8'))) ?? ''
+      const journal = await open(join(path, JOURNAL), 'a')
+      return new BackupDirectory(path, clusterId, journal, entriesOf(text, clusterId))
+    })
+  }
+
+  private constructor(path: string, clusterId: string, journal: FileHandle, entries: Map<number, PartitionEntry>) {
+    this.path = path
+    this.#clusterId = clusterId
+    this.#journal = journal
+    this.entries = entries
+  }
+
+  /** Records that the files of a partition are complete and synced. */
+  async record(partition: number, entry: PartitionEntry): Promise<void> {
+    const fields = { clusterId: this.#clusterId, partition, entry }
+    // The line break comes first, because an earlier process may have been killed in the middle of a line.
+    const line = `\n${JSON.stringify({ ...fields, checksum: checksumOf(fields) })}`
+    await onFile('write', join(this.path, JOURNAL), () => this.#journal.appendFile(line))
+    this.entries.set(partition, entry)
+  }
+
+  /**
+   * Makes a file of an earlier backup a part of this backup, so that either can be deleted without the other.
+   * @returns the number of bytes written: 0 for a hard link, or the size of the file if it had to be copied
+   */
+  async adopt(partition: number, file: LocatedFile): Promise<number> {
+    const { path } = locate(this.path, partition, file)
+    if (path === file.path) return 0
+    const temporary = temporaryPath(this.path)
+    return await onFile('write', path, async () => {
+      try {
+        const isLinked = await tryLink(file.path, temporary)
+        if (!isLinked) {
+          await copyFile(file.path, temporary)
+          await syncFile(temporary, 'r+')
+        }
+        await rename(temporary, path)
+        return isLinked ? 0 : file.bytes
+      } finally {
+        // A rename leaves both names if they are links to the same file.
+        await rm(temporary, { force: true })
+      }
+    })
+  }
+
+  /**
+   * Finishes the backup by writing its manifest, then removes all files that the manifest does not need.
+   * @throws {StoreError} BACKUP_EXISTS if another process has finished it; BACKUP_DAMAGED if a file has disappeared
+   */
+  async finish(contents: ManifestContents): Promise<{ readonly manifest: Manifest; readonly bytes: number }> {
+    const files = contents.partitions.flatMap(({ files }, index) => files.map(file => locate(this.path, index, file)))
+    for (const file of files) await checkSize(file)
+    const { text, manifest } = encodeManifest(contents)
+    const [path, temporary] = [join(this.path, MANIFEST), temporaryPath(this.path)]
+    await onFile('write', path, async () => {
+      try {
+        await syncFile(temporary, 'wx', text)
+        await syncDirectory(this.path)
+        // Unlike a rename, a link fails if the manifest exists.
+        if (!(await tryLink(temporary, path))) {
+          if ((await ifExists(stat(path))) !== undefined) throw alreadyFinished(this.path)
+          await rename(temporary, path)
+        }
+      } catch (error) {
+        throw codeOf(error) === 'EEXIST' ? alreadyFinished(this.path) : error
+      } finally {
+        await rm(temporary, { force: true })
+      }
+      await syncDirectory(this.path)
+      await this.close()
+      const needed = new Set(files.map(({ path }) => basename(path)))
+      for (const name of await readdir(this.path)) {
+        if (name === JOURNAL || (isDataFileName(name) && !needed.has(name)))
+          await rm(join(this.path, name), { force: true })
+      }
+    })
+    return { manifest, bytes: Buffer.byteLength(text) }
+  }
+
+  async close(): Promise<void> {
+    await this.#journal.close()
+  }
+}
+
+const alreadyFinished = (path: string): StoreError =>
+  new StoreError('BACKUP_EXISTS', `${path} already has a finished backup`)
+
+/** Creates a directory and its parents durably. @param path an absolute path */
+async function createDirectory(path: string): Promise<void> {
+  const first = await mkdir(path, { recursive: true })
+  if (first === undefined) return
+  for (let created = path; created.length >= first.length; created = dirname(created))
+    await syncDirectory(dirname(created))
+}
+
+async function syncFile(path: string, flags: 'r+' | 'wx', text?: string): Promise<void> {
+  const handle = await open(path, flags)
+  try {
+    if (text !== undefined) await handle.writeFile(text)
+    await handle.sync()
+  } finally {
+    await handle.close()
+  }
+}
+
+/** Returns false if the file system cannot create this link. */
+async function tryLink(existing: string, path: string): Promise<boolean> {
+  try {
+    await link(existing, path)
+    return true
+  } catch (error) {
+    if (NO_LINK_CODES.has(codeOf(error))) return false
+    throw error
+  }
+}
+
+/** Skips lines that are torn, corrupt or from another cluster. Their partitions are read again. */
+function entriesOf(journal: string, clusterId: string): Map<number, PartitionEntry> {
+  const entries = new Map<number, PartitionEntry>()
+  for (const line of journal.split('\n')) {
+    try {
+      const { checksum, ...fields } = journalLines.decode(JSON.parse(line))
+      if (checksum === checksumOf(fields) && fields.clusterId === clusterId) entries.set(fields.partition, fields.entry)
+    } catch (error) {
+      if (!(error instanceof SyntaxError)) throw error
+    }
+  }
+  return entries
+}

@@ -1,0 +1,54 @@
+/** The file operations and the errors that the files of a backup have in common. */
+import { randomUUID } from 'node:crypto'
+import { open } from 'node:fs/promises'
+import { join } from 'node:path'
+import { StoreError } from '../errors.ts'
+
+export const damaged = (path: string, problem: string): StoreError =>
+  new StoreError('BACKUP_DAMAGED', `the backup file ${path} ${problem}`)
+
+export const codeOf = (error: unknown): string | undefined => (error as NodeJS.ErrnoException | undefined)?.code
+
+/**
+ * Runs a file operation, and converts a system error to an error that names the file.
+ * @throws {StoreError} BACKUP_IO_FAILED
+ */
+export async function onFile<T>(verb: 'read' | 'write', path: string, operation: () => Promise<T>): Promise<T> {
+  try {
+    return await operation()
+  } catch (cause) {
+    if (cause instanceof StoreError || codeOf(cause) === undefined) throw cause
+    const isFull = codeOf(cause) === 'ENOSPC' || codeOf(cause) === 'EDQUOT'
+    const reason = isFull ? `the disk is full (${codeOf(cause)})` : (cause as Error).message
+    throw new StoreError('BACKUP_IO_FAILED', `cannot ${verb} ${path}: ${reason}`, { cause })
+  }
+}
+
+/** Resolves to undefined if the operation fails because a path does not exist. */
+export async function ifExists<T>(operation: Promise<T>): Promise<T | undefined> {
+  try {
+    return await operation
+  } catch (error) {
+    if (codeOf(error) === 'ENOENT' || codeOf(error) === 'ENOTDIR') return undefined
+    throw error
+  }
+}
+
+/** A unique name for a file that is renamed once it is complete. */
+export const temporaryPath = (directory: string): string => join(directory, `${randomUUID()}.partial`)
+
+export const isTemporaryName = (name: string): boolean => /^[\da-f-]{36}\.partial$/.test(name)
+
+/** Makes the names in a directory durable. Windows cannot open directories, and does not need to. */
+export async function syncDirectory(path: string): Promise<void> {
+  if (process.platform === 'win32') return
+  const handle = await open(path, 'r')
+  try {
+    await handle.sync()
+  } catch (error) {
+    // Some network file systems cannot sync a directory.
+    if (codeOf(error) !== 'EINVAL' && codeOf(error) !== 'ENOTSUP') throw error
+  } finally {
+    await handle.close()
+  }
+}

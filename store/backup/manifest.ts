@@ -1,0 +1,120 @@
+/**
+ * The manifest of a backup: a JSON file that describes the snapshot, and lists each data file with its checksum
+ * (../docs/reference/backup-format.md).
+ *
+ * Rule B5. The manifest is written last, so a directory has a finished backup if and only if it has a manifest.
+ */
+import { createHash } from 'node:crypto'
+import { readdir, readFile, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { decodeText, wire } from '../../membership/base/index.ts'
+import { PARTITIONS_MAX } from '../../ring/index.ts'
+import { StoreError } from '../errors.ts'
+import { FORMAT_VERSIONS } from '../protocol/versions.ts'
+import { DataFile, isDataFileName } from './data-file.ts'
+import { damaged, ifExists, onFile } from './files.ts'
+
+export const MANIFEST = 'manifest.json'
+/** Exists while a backup is unfinished (directory.ts). */
+export const JOURNAL = 'unfinished.jsonl'
+
+/** Maximum number of data files of one partition. Reading a partition keeps one block of each in memory. */
+export const FILES_MAX = 8
+
+const FORMAT = 'coterie-backup'
+/** More than the manifest of the most partitions with the most files, even if it has been indented. */
+const MANIFEST_BYTES_MAX = 256 * 1024 * 1024
+
+export const PartitionEntry = wire.object({
+  /** The number of keys in the partition. */
+  keys: wire.natural(),
+  /** The size of their keys and values. */
+  bytes: wire.natural(),
+  /** No record in the files has a higher version. */
+  version: wire.natural(),
+  /** The partition time at the snapshot. */
+  time: wire.natural(),
+  /** See `ClusterSnapshot.positions`. */
+  position: wire.text(4096),
+  /** Oldest first. A record replaces the records of its key in earlier files. */
+  files: wire.list(DataFile, FILES_MAX)
+})
+export type PartitionEntry = wire.Infer<typeof PartitionEntry>
+
+const Contents = wire.object({
+  /** The release of Coterie that wrote the backup. */
+  release: wire.text(64),
+  clusterId: wire.text(4096),
+  clusterName: wire.text(4096),
+  /** The moment of the snapshot, in milliseconds since the Unix epoch. */
+  takenAt: wire.natural(8.64e15),
+  /** See `ClusterSnapshot.highestVersion`. */
+  highestVersion: wire.natural(),
+  /** The epoch from which services computed their fencing tokens at the snapshot. */
+  tokenEpoch: wire.natural(),
+  partitions: wire.list(PartitionEntry, PARTITIONS_MAX)
+})
+export type ManifestContents = wire.Infer<typeof Contents>
+
+/** The checksum also serves as the ID of the backup. */
+export type Manifest = ManifestContents & { readonly checksum: string }
+
+/** Hashes JSON without whitespace and with sorted keys, so that the checksum survives reformatting. */
+export function checksumOf(value: unknown): string {
+  const sorted = (_name: string, item: unknown): unknown =>
+    typeof item === 'object' && item !== null && !Array.isArray(item)
+      ? Object.fromEntries(Object.entries(item).sort(([a], [b]) => (a < b ? -1 : 1)))
+      : item
+  return createHash('sha256').update(JSON.stringify(value, sorted)).digest('hex')
+}
+
+export function encodeManifest(contents: ManifestContents): { readonly text: string; readonly manifest: Manifest } {
+  const fields = { format: FORMAT, formatVersion: FORMAT_VERSIONS.backup, ...contents }
+  const checksum = checksumOf(fields)
+  return { text: `${JSON.stringify({ ...fields, checksum })}\n`, manifest: { ...contents, checksum } }
+}
+
+/** @throws {StoreError} BACKUP_NOT_FOUND; BACKUP_DAMAGED; BACKUP_TOO_NEW; BACKUP_IO_FAILED */
+export async function readManifest(directory: string): Promise<Manifest> {
+  const path = join(directory, MANIFEST)
+  return await onFile('read', path, async () => {
+    const stats = await ifExists(stat(path))
+    if (stats === undefined) throw await absenceOf(directory)
+    if (!stats.isFile() || stats.size > MANIFEST_BYTES_MAX) throw damaged(path, 'is not a manifest')
+    return decodeManifest(await readFile(path), path)
+  })
+}
+
+function decodeManifest(bytes: Buffer, path: string): Manifest {
+  let parsed: Record<string, unknown> | null
+  try {
+    parsed = JSON.parse(decodeText(bytes)) as Record<string, unknown> | null
+  } catch (error) {
+    if (error instanceof SyntaxError) throw damaged(path, 'is truncated, or is not JSON')
+    throw error
+  }
+  if (parsed?.['format'] !== FORMAT) throw damaged(path, 'is not the manifest of a Coterie backup')
+  const { checksum, ...fields } = parsed
+  const { formatVersion } = fields
+  // A later format may compute its checksum differently.
+  if (typeof formatVersion === 'number' && formatVersion > FORMAT_VERSIONS.backup) {
+    throw new StoreError(
+      'BACKUP_TOO_NEW',
+      `${path} has backup format ${formatVersion}, but this release of Coterie reads only up to format ${FORMAT_VERSIONS.backup}`
+    )
+  }
+  if (checksum !== checksumOf(fields)) throw damaged(path, 'does not match its checksum: it was edited or corrupted')
+  return { ...wire.codec(Contents, problem => damaged(path, `is invalid: ${problem}`)).decode(fields), checksum }
+}
+
+/** Explains why a directory has no manifest. */
+async function absenceOf(directory: string): Promise<StoreError> {
+  const notFound = (reason: string): StoreError => new StoreError('BACKUP_NOT_FOUND', reason)
+  const stats = await ifExists(stat(directory))
+  if (stats === undefined) return notFound(`the directory ${directory} does not exist`)
+  if (!stats.isDirectory()) return notFound(`${directory} is a file, but a backup is a directory with a ${MANIFEST}`)
+  const names = await readdir(directory)
+  if (names.includes(JOURNAL)) return notFound(`the backup in ${directory} is unfinished: it has no ${MANIFEST} yet`)
+  if (names.some(isDataFileName)) return damaged(join(directory, MANIFEST), 'is missing')
+  return notFound(`${directory} is not a backup: it has no ${MANIFEST}`)
+}

@@ -1,0 +1,257 @@
+/**
+ * Backs up one partition of a snapshot, starting from the files of an earlier snapshot if there are any.
+ *
+ * Rule B6. Resuming and incremental backups are the same mechanism. A partition whose position has not changed keeps
+ * its files. Any other partition gets one more file, with the records that are newer and a tombstone for each deleted
+ * key. The digest in each page proves that the remaining records equal the node's. If it does not match, the next of
+ * these methods is tried:
+ *
+ * 1. Assume that no key was deleted.
+ * 2. Find the deleted keys by the fingerprints of the remaining keys.
+ * 3. Read everything. This is needed after a collision of fingerprints, or if the partition has lost writes.
+ */
+import { createHash } from 'node:crypto'
+import type { ClusterSnapshot } from '../client/snapshot/cluster-snapshot.ts'
+import { StoreError } from '../errors.ts'
+import {
+  type BackupFilter,
+  type BackupItem,
+  type BackupPage,
+  type BackupRecord,
+  decodeRecords,
+  DIGEST_BYTES,
+  encodeRecords,
+  FINGERPRINT_BYTES,
+  fingerprintOf
+} from '../protocol/backup-page.ts'
+import { compareKeys, EVERYTHING, isBelow } from '../protocol/key-range.ts'
+import { DataFileWriter, locate, type LocatedFile } from './data-file.ts'
+import type { BackupDirectory } from './directory.ts'
+import { FILES_MAX, type PartitionEntry } from './manifest.ts'
+import { mergeFiles } from './merge.ts'
+
+/** A partition in an earlier backup, or in an earlier attempt at this backup. */
+export interface EarlierPartition {
+  readonly directory: string
+  readonly entry: PartitionEntry
+}
+
+export interface PartitionBackupComponents {
+  readonly snapshot: ClusterSnapshot
+  readonly directory: BackupDirectory
+  readonly signal: AbortSignal
+  /** Called after each page, with its size on the network and the totals so far. It may wait, to limit the rate. */
+  readonly received: (bytes: number, totals: Totals) => Promise<void>
+  readonly wrote: (bytes: number) => void
+}
+
+export type Totals = Pick<PartitionEntry, 'keys' | 'bytes' | 'version'>
+
+interface Contents extends Totals {
+  readonly files: readonly LocatedFile[]
+}
+
+/** All files are merged into one when the later files exceed this share of the first, which bounds the wasted space. */
+const LATER_FILES_SHARE = 1 / 2
+
+export class PartitionBackup {
+  readonly #components: PartitionBackupComponents
+  readonly #partition: number
+
+  constructor(components: PartitionBackupComponents, partition: number) {
+    this.#components = components
+    this.#partition = partition
+  }
+
+  /**
+   * Writes the partition's files, and records them in the journal.
+   * @throws {StoreError} BACKUP_DAMAGED for a file of `earlier`; BACKUP_IO_FAILED; the errors of `readPage`
+   */
+  async run(earlier: EarlierPartition | undefined): Promise<PartitionEntry> {
+    const { snapshot, directory, wrote } = this.#components
+    const partition = this.#partition
+    const updated = earlier === undefined ? undefined : await this.#update(earlier)
+    // Without earlier files there is no digest that could differ.
+    const { keys, bytes, version, files } = updated ?? (await this.#fetch([], { since: 0, fingerprints: false }))!
+    const kept = await this.#compact(files)
+    for (const file of kept) wrote(await directory.adopt(partition, file))
+    const entry = {
+      keys,
+      bytes,
+      version,
+      time: snapshot.times[partition]!,
+      position: snapshot.positions[partition]!,
+      files: kept.map(({ sha256, bytes }) => ({ sha256, bytes }))
+    }
+    await directory.record(partition, entry)
+    return entry
+  }
+
+  /** Returns undefined if the partition must be read in full. */
+  async #update({ directory, entry }: EarlierPartition): Promise<Contents | undefined> {
+    const { snapshot, signal } = this.#components
+    const files = entry.files.map(file => locate(directory, this.#partition, file))
+    if (entry.position === snapshot.positions[this.#partition]) {
+      // Reading the files verifies them.
+      for await (const _ of mergeFiles(files)) signal.throwIfAborted()
+      return { ...entry, files }
+    }
+    if (entry.keys === 0) return undefined
+    const since = entry.version
+    return (
+      (await this.#fetch(files, { since, fingerprints: false })) ??
+      (await this.#fetch(files, { since, fingerprints: true }))
+    )
+  }
+
+  /** Adds a file that turns `files` into the snapshot's contents. Returns undefined if a digest does not match. */
+  async #fetch(files: readonly LocatedFile[], filter: BackupFilter): Promise<Contents | undefined> {
+    const { snapshot, directory, signal, received } = this.#components
+    const writer = new DataFileWriter(directory.path, this.#partition)
+    const earlier = new RecordCursor(files)
+    const totals = { keys: 0, bytes: 0, version: filter.since }
+    try {
+      for (let from: Uint8Array | null = EVERYTHING.from; from !== null; ) {
+        signal.throwIfAborted()
+        const { page, next } = await snapshot.readPage(this.#partition, from, filter)
+        const difference = new PageDifference(page, filter, totals)
+        for await (const records of earlier.before(next)) await writer.append(difference.compare(records))
+        await writer.append(difference.rest())
+        await received(page.records.length + page.fingerprints.length + page.digest.length, totals)
+        if (!difference.matches()) return undefined
+        from = next
+      }
+      return { ...totals, files: [...files, ...(await this.#finish(writer))] }
+    } finally {
+      await earlier.close()
+      await writer.close()
+    }
+  }
+
+  /** Merges files if there are too many, or if they have too many outdated records. */
+  async #compact(files: readonly LocatedFile[]): Promise<readonly LocatedFile[]> {
+    const [first, ...later] = files
+    if (first === undefined) return files
+    const laterBytes = later.reduce((sum, { bytes }) => sum + bytes, 0)
+    if (laterBytes > first.bytes * LATER_FILES_SHARE) return await this.#merge(files, false)
+    return files.length > FILES_MAX ? [first, ...(await this.#merge(later, true))] : files
+  }
+
+  async #merge(files: readonly LocatedFile[], keepsTombstones: boolean): Promise<LocatedFile[]> {
+    const { directory, signal } = this.#components
+    const writer = new DataFileWriter(directory.path, this.#partition)
+    try {
+      for await (const records of mergeFiles(files, keepsTombstones)) {
+        signal.throwIfAborted()
+        await writer.append(encodeRecords(records))
+      }
+      return await this.#finish(writer)
+    } finally {
+      await writer.close()
+    }
+  }
+
+  async #finish(writer: DataFileWriter): Promise<LocatedFile[]> {
+    const file = await writer.finish()
+    if (file === undefined) return []
+    this.#components.wrote(file.bytes)
+    return [file]
+  }
+}
+
+/** Reads the records of some files, one key range after another. */
+class RecordCursor {
+  readonly #batches: AsyncGenerator<BackupRecord[], void>
+  #unread: BackupRecord[] = []
+
+  constructor(files: readonly LocatedFile[]) {
+    this.#batches = mergeFiles(files)
+  }
+
+  /** Yields the remaining records whose keys are below `end`. */
+  async *before(end: Uint8Array | null): AsyncGenerator<BackupRecord[], void> {
+    while (true) {
+      const index = this.#unread.findIndex(({ key }) => !isBelow(key, end))
+      yield this.#unread.splice(0, index < 0 ? Infinity : index)
+      if (index >= 0) return
+      const { value } = await this.#batches.next()
+      if (value === undefined) return
+      this.#unread = value
+    }
+  }
+
+  async close(): Promise<void> {
+    await this.#batches.return()
+  }
+}
+
+/** Compares a page with the earlier records of its key range, and adds the page's keys to the totals. */
+class PageDifference {
+  readonly #page: BackupPage
+  readonly #changed: readonly BackupRecord[]
+  /** Undefined if no key is assumed to be deleted. */
+  readonly #fingerprints: Buffer | undefined
+  readonly #totals: { -readonly [Name in keyof Totals]: number }
+  readonly #unchanged = createHash('sha256')
+  #nextChanged = 0
+  #nextFingerprint = 0
+
+  /** @throws {StoreError} STORE_INVALID_MESSAGE */
+  constructor(page: BackupPage, filter: BackupFilter, totals: Totals) {
+    const changed = decodeRecords(page.records)
+    if (changed === undefined || page.fingerprints.length % FINGERPRINT_BYTES !== 0)
+      throw new StoreError('STORE_INVALID_MESSAGE', 'a node sent an invalid page of a backup')
+    this.#page = page
+    this.#changed = changed
+    this.#fingerprints = filter.fingerprints ? Buffer.from(page.fingerprints) : undefined
+    this.#totals = totals
+    for (const record of changed) this.#count(record)
+  }
+
+  /** Returns the encoded changes and tombstones up to the last of these earlier records. */
+  compare(earlier: readonly BackupRecord[]): Uint8Array {
+    const changes: BackupItem[] = []
+    for (const record of earlier) {
+      const { key } = record
+      let order = -1
+      while (order < 0 && this.#nextChanged < this.#changed.length) {
+        order = compareKeys(this.#changed[this.#nextChanged]!.key, key)
+        if (order <= 0) changes.push(this.#changed[this.#nextChanged++]!)
+      }
+      if (order === 0) continue
+      if (this.#takeFingerprint(key)) {
+        this.#unchanged.update(record.encoded)
+        this.#count(record)
+      } else changes.push({ key, value: null, version: 0, expires: 0 })
+    }
+    return encodeRecords(changes)
+  }
+
+  /** Returns the encoded changes that follow all earlier records. */
+  rest(): Uint8Array {
+    return this.#nextChanged === 0 ? this.#page.records : encodeRecords(this.#changed.slice(this.#nextChanged))
+  }
+
+  /** True if the earlier records that were kept are exactly the items that the node left out. */
+  matches(): boolean {
+    return this.#unchanged.digest().subarray(0, DIGEST_BYTES).equals(this.#page.digest)
+  }
+
+  /** True if the node appears to still have this key. */
+  #takeFingerprint(key: Uint8Array): boolean {
+    const fingerprints = this.#fingerprints
+    if (fingerprints === undefined) return true
+    const at = this.#nextFingerprint
+    if (at === fingerprints.length || fingerprints.readUIntBE(at, FINGERPRINT_BYTES) !== fingerprintOf(key))
+      return false
+    this.#nextFingerprint += FINGERPRINT_BYTES
+    return true
+  }
+
+  #count({ key, value, version }: BackupRecord): void {
+    const totals = this.#totals
+    totals.keys++
+    totals.bytes += key.length + (value?.length ?? 0)
+    totals.version = Math.max(totals.version, version)
+  }
+}

@@ -1,0 +1,94 @@
+/** Reads and changes the agreed state of a restore (../protocol/restore-state.ts) through any member of the cluster. */
+import { delay } from '../../membership/environment/index.ts'
+import type { ClientInternals } from '../client/internals.ts'
+import { readState } from '../client/router.ts'
+import { StoreError, type StoreErrorCode } from '../errors.ts'
+import type { AgreedState } from '../protocol/agreed-state.ts'
+import type { RestoreChange, RestoreState } from '../protocol/restore-state.ts'
+import { inParallel, repeatIfExpired, type WorkOptions } from './work.ts'
+
+/** How long to wait for one member before the change is sent to the next. Changes are idempotent. */
+const MEMBER_TIMEOUT_MS = 3000
+const POLL_MS = 10
+/** The number of partitions that are flushed at once. */
+const FLUSH_WORKERS = 256
+/** The errors of one member, which another member may not have. */
+const MEMBER_ERRORS: readonly StoreErrorCode[] = ['STORE_DEADLINE_EXCEEDED', 'STORE_WRONG_CLUSTER']
+
+export class RestoreControl {
+  readonly #client: ClientInternals
+  readonly #options: WorkOptions
+  /** Selects the member that gets the next change. */
+  #member = 0
+
+  constructor(client: ClientInternals, options: WorkOptions) {
+    this.#client = client
+    this.#options = options
+  }
+
+  /** @throws {StoreError} the errors of `Client.refresh` */
+  async state(): Promise<AgreedState> {
+    return readState(await this.#client.runner.refresh(this.#options.deadlineMs))
+  }
+
+  /**
+   * Has the cluster agree on a change, and returns the state of the restore after it.
+   * @throws {StoreError} STORE_CHANGE_REFUSED; STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_CLOSED
+   */
+  async change(configure: RestoreChange): Promise<RestoreState> {
+    const { runner, clock } = this.#client
+    const { deadlineMs, signal } = this.#options
+    const deadline = clock.now() + deadlineMs
+    const epoch = await this.#send(configure, deadline)
+    // The view may come from a member that is behind.
+    for (let view = await runner.refresh(deadlineMs); ; view = await runner.refresh(deadlineMs)) {
+      if (view.epoch >= epoch) return readState(view).controls.restore!
+      signal.throwIfAborted()
+      if (clock.now() > deadline)
+        throw new StoreError('STORE_DEADLINE_EXCEEDED', `no node returned epoch ${epoch} in time`, { definite: false })
+      await delay(clock, POLL_MS, signal)
+    }
+  }
+
+  /**
+   * Commits an empty write of the restore in every partition. Each leader then knows of the restore, and has committed
+   * all writes that it accepted before.
+   * @returns the highest log index
+   */
+  async flush(epoch: number): Promise<number> {
+    const { runner } = this.#client
+    const { deadlineMs, signal } = this.#options
+    const payload = { kind: 'write', operations: [], restore: epoch } as const
+    const partitions = Array.from({ length: runner.router.partitions }, (_, partition) => partition)
+    let highest = 0
+    await inParallel(partitions, FLUSH_WORKERS, signal, async (partition, signal) => {
+      const response = await repeatIfExpired(() => runner.perform(payload, partition, 0, { deadlineMs, signal }))
+      if (response.kind === 'written') highest = Math.max(highest, response.seq)
+    })
+    return highest
+  }
+
+  /** Returns an epoch in which the change is in effect. */
+  async #send(configure: RestoreChange, deadline: number): Promise<number> {
+    const { runner, clock } = this.#client
+    const { deadlineMs, signal } = this.#options
+    for (; ; this.#member++) {
+      const { members } = runner.router
+      const payload = {
+        kind: 'status',
+        address: members[this.#member % members.length]!,
+        change: { configure }
+      } as const
+      try {
+        const response = await runner.perform(payload, -1, 0, {
+          deadlineMs: Math.min(deadlineMs, MEMBER_TIMEOUT_MS),
+          signal
+        })
+        return (response as { readonly status: { readonly epoch: number } }).status.epoch
+      } catch (error) {
+        if (!(error instanceof StoreError && MEMBER_ERRORS.includes(error.code)) || clock.now() > deadline) throw error
+      }
+      await runner.refresh(deadlineMs)
+    }
+  }
+}

@@ -1,0 +1,240 @@
+/**
+ * `restore` and `abortRestore`: bring a backup into an empty cluster, or a part of it into a running cluster
+ * (../docs/internals/backup.md).
+ *
+ * A full restore takes the cluster through the phases of ../protocol/restore-state.ts. All its state is in the cluster,
+ * so any process that has the backup can resume it.
+ */
+import { optionChecks } from '../checks.ts'
+import type { ClientInternals } from '../client/internals.ts'
+import { StoreError } from '../errors.ts'
+import { isWithin, type KeyRange, prefixEnd } from '../protocol/key-range.ts'
+import { BASE_MAX, eraAbove, isRestoring, RESTORE_ENDED, type RestoreState } from '../protocol/restore-state.ts'
+import { type BackupSummary, summaryOf, verifyFiles } from './check.ts'
+import { readManifest } from './manifest.ts'
+import type { BackupProgress } from './progress.ts'
+import { RestoreControl } from './restore-control.ts'
+import { restoreFloor } from './restore-floor.ts'
+import { type RestoreSource, RestoreWriter } from './restore-writer.ts'
+import { abortable, type AnyClient, checkOptions, checkPath, internalsOf, type WorkOptions } from './work.ts'
+
+/** The options of {@link restore}. */
+export interface RestoreOptions {
+  /**
+   * Restores only the keys with this prefix, into a cluster that keeps serving. Keys that exist are left alone, and no
+   * key is deleted. A string is encoded as UTF-8, whatever the client's encoding is. An empty prefix selects all keys.
+   * @default the whole backup, into an empty cluster
+   */
+  readonly prefix?: string | Uint8Array | undefined
+  /**
+   * With `prefix`: also replaces the keys that exist with their values in the backup.
+   * @default false
+   */
+  readonly overwrite?: boolean | undefined
+  /**
+   * Gives each key the TTL that it had left at the backup. Otherwise the age of the backup is deducted, and keys that
+   * have expired since are not restored.
+   * @default false
+   */
+  readonly keepTtl?: boolean | undefined
+  /**
+   * A version or lock token that all new versions must exceed. It is needed only if the old cluster went through more
+   * than two forced recoveries after the backup, or if this machine's clock is behind.
+   */
+  readonly versionsAbove?: number | undefined
+  /**
+   * Limits the bytes per second that the restore writes.
+   * @default no limit
+   */
+  readonly bytesPerSecond?: number | undefined
+  /**
+   * The deadline for each request, in milliseconds.
+   * @default 60000
+   */
+  readonly deadlineMs?: number | undefined
+  /** Interrupts the restore. Call `restore` with the same backup to resume it. */
+  readonly signal?: AbortSignal | null | undefined
+  /** Called after each block that was verified, and after each batch that was written. */
+  readonly onProgress?: ((progress: BackupProgress) => void) | undefined
+}
+
+/** The result of {@link restore}. The counts cover this call, and not an earlier call that it resumed. */
+export interface RestoreResult {
+  /** The backup that was restored. */
+  readonly backup: BackupSummary
+  /** The number of keys that were written. */
+  readonly keys: number
+  /** The size of their keys and values. */
+  readonly bytes: number
+  /** The number of keys that were left out because their TTL has run out since the backup. */
+  readonly expired: number
+  /** With `prefix`: the number of keys that were left alone because they exist. */
+  readonly kept: number
+  /** True if this call continued an interrupted restore. */
+  readonly resumed: boolean
+}
+
+const CALL_NAMES = Object.freeze(['deadlineMs', 'signal'])
+const OPTION_NAMES = [...CALL_NAMES, 'prefix', 'overwrite', 'keepTtl', 'versionsAbove', 'bytesPerSecond', 'onProgress']
+/** The interval at which progress is recorded in the cluster. Each record costs a view change. */
+const CHECKPOINT_MS = 15_000
+
+/**
+ * Restores a backup into an empty cluster of any size, partition count and storage engine. The whole backup is verified
+ * before anything is written. The cluster serves no applications until the restore has finished, even if this process
+ * dies; call `restore` again to resume, or {@link abortRestore}. Versions and fencing tokens continue above those of
+ * the old cluster.
+ *
+ * With `prefix`, it instead writes a part of the backup into a running cluster, with ordinary writes.
+ * @param db a client of the cluster
+ * @param directory the directory of the backup
+ * @throws {StoreError} STORE_NOT_EMPTY; STORE_CHANGE_REFUSED if another restore is unfinished, if this restore was
+ * aborted, or if a service is running; STORE_INVALID_KEY if the cluster's storage engine cannot store a key; the errors
+ * of {@link checkBackup} and of `Client.put`
+ */
+export async function restore(db: AnyClient, directory: string, options: RestoreOptions = {}): Promise<RestoreResult> {
+  checkPath(directory, 'the directory')
+  const work = checkOptions(options, OPTION_NAMES)
+  const { range, overwrite, keepTtl, versionsAbove } = checkRestoreOptions(options)
+  const client = await internalsOf(db)
+  return await abortable(work.signal, 'the restore', async () => {
+    const source = { directory, manifest: await readManifest(directory), keepTtl }
+    const run = new Restore(db, client, source, work)
+    return await (range === undefined ? run.intoEmptyCluster(versionsAbove) : run.intoRange(range, overwrite))
+  })
+}
+
+/**
+ * Abandons an unfinished restore. The cluster discards the partial data, and serves applications again. A process that
+ * is still restoring fails.
+ * @param db a client of the cluster
+ * @returns false if no restore is unfinished, in which case nothing is changed
+ * @throws {StoreError} STORE_CHANGE_REFUSED if the restore has just finished; STORE_DEADLINE_EXCEEDED; STORE_ABORTED;
+ * STORE_INVALID_OPTIONS
+ */
+export async function abortRestore(
+  db: AnyClient,
+  options: Pick<RestoreOptions, 'deadlineMs' | 'signal'> = {}
+): Promise<boolean> {
+  const work = checkOptions(options, CALL_NAMES)
+  const control = new RestoreControl(await internalsOf(db), work)
+  return await abortable(work.signal, 'the abort', async () => {
+    const { restore } = (await control.state()).controls
+    if (!isRestoring(restore)) return false
+    await control.change({ kind: 'restoreAbort', number: restore.number })
+    return true
+  })
+}
+
+function checkRestoreOptions({ prefix, overwrite = false, keepTtl = false, versionsAbove }: RestoreOptions): {
+  readonly range: KeyRange | undefined
+  readonly overwrite: boolean
+  readonly keepTtl: boolean
+  readonly versionsAbove: number
+} {
+  const { boolean, fail, integer } = optionChecks
+  if (prefix !== undefined && typeof prefix !== 'string' && !(prefix instanceof Uint8Array))
+    fail('prefix must be a string or bytes')
+  if (boolean(overwrite, 'overwrite') && prefix === undefined)
+    fail('overwrite needs a prefix; an empty prefix selects all keys')
+  if (versionsAbove !== undefined && prefix !== undefined) fail('versionsAbove cannot be combined with a prefix')
+  const from = prefix === undefined ? undefined : Buffer.from(prefix)
+  return {
+    range: from === undefined ? undefined : { from, to: prefixEnd(from) },
+    overwrite,
+    keepTtl: boolean(keepTtl, 'keepTtl'),
+    versionsAbove: integer(versionsAbove ?? 0, 'versionsAbove', 0, BASE_MAX)
+  }
+}
+
+class Restore {
+  readonly #db: AnyClient
+  readonly #client: ClientInternals
+  readonly #source: RestoreSource
+  readonly #options: WorkOptions
+  readonly #control: RestoreControl
+
+  constructor(db: AnyClient, client: ClientInternals, source: RestoreSource, options: WorkOptions) {
+    this.#db = db
+    this.#client = client
+    this.#source = source
+    this.#options = options
+    this.#control = new RestoreControl(client, options)
+  }
+
+  async intoRange(range: KeyRange, overwrite: boolean): Promise<RestoreResult> {
+    await this.#verify(range)
+    const writer = new RestoreWriter(this.#client, this.#source, { kind: 'range', range, overwrite }, this.#options)
+    await writer.run()
+    return { backup: summaryOf(this.#source.manifest), ...writer.counts, resumed: false }
+  }
+
+  async intoEmptyCluster(versionsAbove: number): Promise<RestoreResult> {
+    const { clock } = this.#client
+    const { manifest } = this.#source
+    const control = this.#control
+    const { restore: before } = (await control.state()).controls
+    // This check protects a cluster that is in use from being closed.
+    if (!isRestoring(before) && (await this.#hasKeys())) throw this.#notEmpty(before)
+    await this.#verify(undefined)
+    const floor = restoreFloor(manifest, clock.wallNow(), versionsAbove)
+    const number = isRestoring(before) ? before.number : (before?.number ?? 0) + 1
+    const checked = await control.change({ kind: 'restoreCheck', number, backup: this.#id })
+    if (checked.phase === 'checking') floor.base = Math.max(floor.base, await this.#confirmEmpty(checked))
+    const { epoch, done, base, ...started } = await control.change({ kind: 'restoreStart', number, ...floor })
+    if (started.number !== number || started.phase !== 'writing')
+      throw new StoreError('STORE_CHANGE_REFUSED', RESTORE_ENDED)
+    if (base < versionsAbove) {
+      const message = `the unfinished restore has versions from ${base}, not above ${versionsAbove}: abort it first`
+      throw new StoreError('STORE_CHANGE_REFUSED', message)
+    }
+    const writer = new RestoreWriter(this.#client, this.#source, { kind: 'cluster', epoch, done }, this.#options)
+    let recordedAt = clock.now()
+    await writer.run(async done => {
+      if (clock.now() - recordedAt < CHECKPOINT_MS) return
+      recordedAt = clock.now()
+      await control.change({ kind: 'restoreProgress', epoch, done })
+    })
+    await control.change({ kind: 'restoreFinish', epoch })
+    return { backup: summaryOf(manifest), ...writer.counts, resumed: isRestoring(before) }
+  }
+
+  /** Runs with the same ID write the same data, so one can resume another. */
+  get #id(): string {
+    const { manifest, keepTtl } = this.#source
+    return `${manifest.checksum.slice(0, 32)}${keepTtl ? '+ttl' : ''}`
+  }
+
+  /** Verifies the whole backup, and that the cluster can store the keys in the range. */
+  async #verify(range: KeyRange | undefined): Promise<void> {
+    const { directory, manifest } = this.#source
+    const { keyBytesMax } = await this.#control.state()
+    await verifyFiles(directory, manifest, this.#options, key => {
+      if (key.length <= keyBytesMax || (range !== undefined && !isWithin(key, range))) return
+      const message = `the backup has a key of ${key.length} bytes, but the storage engine of some nodes in this cluster allows at most ${keyBytesMax}`
+      throw new StoreError('STORE_INVALID_KEY', message)
+    })
+  }
+
+  async #hasKeys(): Promise<boolean> {
+    const { deadlineMs, signal } = this.#options
+    return (await this.#db.count({ limit: 1, deadlineMs, signal })) > 0
+  }
+
+  /**
+   * Checks again that the cluster is empty, now that applications cannot write. If it is not, the restore is aborted.
+   * @returns a log index above the cluster's present history
+   */
+  async #confirmEmpty({ number, epoch }: RestoreState): Promise<number> {
+    const highest = await this.#control.flush(epoch)
+    if (!(await this.#hasKeys())) return eraAbove(highest)
+    await this.#control.change({ kind: 'restoreAbort', number })
+    throw this.#notEmpty(undefined)
+  }
+
+  #notEmpty(last: RestoreState | undefined): StoreError {
+    const isRestored = last?.phase === 'finished' && last.backup === this.#id
+    const reason = isRestored ? 'this backup has already been restored into it' : 'a restore needs an empty cluster'
+    return new StoreError('STORE_NOT_EMPTY', `the cluster has keys: ${reason}`)
+  }
+}

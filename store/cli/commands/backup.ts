@@ -1,0 +1,201 @@
+/** `coterie backup` and `coterie restore`. */
+import { count, duration, size } from '../../../membership/base/index.ts'
+import type { BackupSummary } from '../../backup/check.ts'
+import type { RestoreResult } from '../../backup/restore.ts'
+import { withProgress } from '../backup-progress.ts'
+import {
+  type Arguments,
+  CLIENT_OPTIONS,
+  type CliCommand,
+  codeOf,
+  EXIT,
+  type OptionSpecs,
+  type Terminal,
+  UsageError,
+  withAdvice
+} from '../command.ts'
+import { parseTarget, withBytesClient } from '../connection.ts'
+import { jsonLine } from '../text.ts'
+
+const SHARED_OPTIONS: OptionSpecs = {
+  rate: { type: 'string', value: 'size', help: 'limit the bytes per second, such as 20MB (default: no limit)' },
+  ...CLIENT_OPTIONS,
+  deadline: {
+    ...CLIENT_OPTIONS.deadline!,
+    help: 'timeout for connecting (default 10s) and for each request (default 60s)'
+  }
+}
+
+/** After these errors, the same command continues where it stopped. */
+const RESUMABLE_CODES = new Set([
+  'STORE_ABORTED',
+  'STORE_DEADLINE_EXCEEDED',
+  'STORE_NO_SEED',
+  'STORE_DISK_FULL',
+  'PARTITION_UNAVAILABLE',
+  'OPERATION_EXPIRED',
+  'SNAPSHOT_FAILED',
+  'SNAPSHOT_LOST'
+])
+
+export const backupCommand: CliCommand = {
+  name: 'backup',
+  usage: '<directory>',
+  summary: 'write a consistent backup of the cluster to a directory, or verify a backup',
+  positionals: [1, 1],
+  options: {
+    from: { type: 'string', value: 'directory', help: 'transfer and write only the changes since this earlier backup' },
+    check: { type: 'boolean', help: 'verify the backup in the directory instead; needs no cluster' },
+    ...SHARED_OPTIONS
+  },
+  examples: [
+    'coterie backup backups/monday',
+    'coterie backup backups/tuesday --from backups/monday',
+    'coterie backup backups/tuesday --check'
+  ],
+  async run(given, terminal) {
+    const [directory = ''] = given.positionals
+    if (given.flag('check')) return await check(directory, given, terminal)
+    const options = { ...sharedOptions(given), from: given.text('from') }
+    const { backup } = await import('../../backup/backup.ts')
+    const { result, elapsedMs } = await withBytesClient(parseTarget(given), db =>
+      withProgress(terminal, progress => backup(db, directory, { ...options, ...progress })).catch((error: unknown) => {
+        if (codeOf(error) === 'STORE_WRONG_CLUSTER') throw withAdvice(error as Error, 'run the command without --from')
+        throw resumable(error, 'run the same command again to resume the backup')
+      })
+    )
+    for (const warning of result.warnings) terminal.error(`warning: ${warning}; the new backup does not use that file`)
+    terminal.out(
+      given.flag('json')
+        ? jsonLine({ ok: true, directory, ...result, elapsedMs })
+        : `backed up ${describe(result)} to ${directory} in ${duration(elapsedMs)}; ` +
+            `transferred ${size(result.transferredBytes)}, wrote ${size(result.writtenBytes)}`
+    )
+    return EXIT.ok
+  }
+}
+
+async function check(directory: string, given: Arguments, terminal: Terminal): Promise<number> {
+  refuseOptions(given, '--check', ['from', 'rate'])
+  const { checkBackup } = await import('../../backup/check.ts')
+  const { result, elapsedMs } = await withProgress(terminal, progress => checkBackup(directory, progress))
+  terminal.out(
+    given.flag('json')
+      ? jsonLine({ ok: true, directory, ...result, elapsedMs })
+      : `the backup in ${directory} is intact: ${describe(result)}`
+  )
+  return EXIT.ok
+}
+
+export const restoreCommand: CliCommand = {
+  name: 'restore',
+  usage: '<directory>',
+  summary: 'restore a backup into an empty cluster, or the keys with a prefix into a running cluster',
+  positionals: [0, 1],
+  options: {
+    prefix: {
+      type: 'string',
+      value: 'text',
+      help: "restore only the missing keys with this prefix, while the cluster keeps serving; '' selects all keys"
+    },
+    overwrite: { type: 'boolean', help: 'with --prefix: also replace the keys that exist' },
+    'keep-ttl': { type: 'boolean', help: 'do not deduct the age of the backup from TTLs' },
+    'versions-above': { type: 'string', value: 'number', help: 'start versions and lock tokens above this number too' },
+    abort: { type: 'boolean', help: 'abandon an unfinished restore and discard its data; takes no directory' },
+    ...SHARED_OPTIONS
+  },
+  examples: [
+    'coterie restore backups/monday',
+    'coterie restore backups/monday --prefix user:',
+    'coterie restore --abort'
+  ],
+  async run(given, terminal) {
+    if (given.flag('abort')) return await abort(given, terminal)
+    const [directory] = given.positionals
+    if (directory === undefined)
+      throw new UsageError('expected: coterie restore <directory>', 'for example: coterie restore backups/monday')
+    const prefix = given.text('prefix')
+    const overwrite = given.flag('overwrite')
+    if (prefix !== undefined) refuseOptions(given, '--prefix', ['versions-above'])
+    else if (overwrite) throw new UsageError('--overwrite needs --prefix', "use --prefix '' to select all keys")
+    const options = {
+      ...sharedOptions(given),
+      prefix,
+      overwrite,
+      keepTtl: given.flag('keep-ttl'),
+      versionsAbove: given.integer('versions-above')
+    }
+    const target = parseTarget(given)
+    const { restore } = await import('../../backup/restore.ts')
+    // A wrong path is reported first, and even if the cluster is down.
+    await (await import('../../backup/manifest.ts')).readManifest(directory)
+    const next =
+      prefix === undefined
+        ? 'run the same command again to resume the restore, or empty the cluster with coterie restore --abort'
+        : 'run the same command again to restore the remaining keys'
+    const { result, elapsedMs } = await withBytesClient(target, db =>
+      withProgress(terminal, progress => restore(db, directory, { ...options, ...progress })).catch(
+        (error: unknown) => {
+          throw resumable(error, next)
+        }
+      )
+    )
+    if (given.flag('json')) terminal.out(jsonLine({ ok: true, directory, ...result, elapsedMs }))
+    else for (const line of restoreLines(result, elapsedMs)) terminal.out(line)
+    return EXIT.ok
+  }
+}
+
+async function abort(given: Arguments, terminal: Terminal): Promise<number> {
+  refuseOptions(given, '--abort', ['prefix', 'overwrite', 'keep-ttl', 'versions-above', 'rate'])
+  if (given.positionals.length > 0) throw new UsageError('--abort takes no directory', 'run coterie restore --abort')
+  const { abortRestore } = await import('../../backup/restore.ts')
+  const { deadlineMs } = sharedOptions(given)
+  const aborted = await withBytesClient(parseTarget(given), db => abortRestore(db, { deadlineMs }))
+  const text = aborted
+    ? 'aborted the restore: its data is discarded, and the cluster serves applications again'
+    : 'no restore is unfinished, so nothing was changed'
+  terminal.out(given.flag('json') ? jsonLine({ ok: true, aborted }) : text)
+  return EXIT.ok
+}
+
+const describe = ({ keys, bytes, clusterName, takenAt }: BackupSummary): string =>
+  `${count(keys, 'key')} (${size(bytes)}) of cluster ${clusterName} as of ${takenAt}`
+
+function restoreLines({ backup, keys, bytes, expired, kept, resumed }: RestoreResult, elapsedMs: number): string[] {
+  const lines = [
+    `${resumed ? 'resumed the restore, and ' : ''}restored ${count(keys, 'key')} (${size(bytes)}) ` +
+      `from the backup of ${backup.takenAt} in ${duration(elapsedMs)}`
+  ]
+  if (expired > 0)
+    lines.push(`left out ${count(expired, 'key')} that expired after the backup; --keep-ttl restores such keys`)
+  if (kept > 0) lines.push(`kept the current value of ${count(kept, 'key')}; --overwrite replaces such keys`)
+  return lines
+}
+
+/** @throws {UsageError} */
+function refuseOptions(given: Arguments, mode: string, names: readonly string[]): void {
+  const other = given.settings.find(({ name, isOff }) => names.includes(name) && isOff !== true)
+  if (other !== undefined) throw new UsageError(`--${other.name} cannot be combined with ${mode}`)
+}
+
+const sharedOptions = (given: Arguments): { deadlineMs: number | undefined; bytesPerSecond: number | undefined } => ({
+  deadlineMs: given.time('deadline', 'deadline-ms'),
+  bytesPerSecond: parseRate(given.text('rate'))
+})
+
+/** Parses a size such as `20MB`, `1.5 GiB/s` or `500k`. @throws {UsageError} */
+function parseRate(text: string | undefined): number | undefined {
+  if (text === undefined) return undefined
+  const [, amount, unit = '', binary] = /^(\d+(?:\.\d+)?) ?(?:([kmg])(i)?)?b?(?:\/s)?$/i.exec(text) ?? []
+  const power = unit === '' ? 0 : 1 + 'kmg'.indexOf(unit.toLowerCase())
+  const rate = Math.round(Number(amount) * (binary === undefined ? 1000 : 1024) ** power)
+  if (rate >= 1000 && Number.isSafeInteger(rate)) return rate
+  throw new UsageError(
+    `--rate must be a size of at least 1kB, not '${text}'`,
+    'use a value such as 500kB, 20MB or 1GiB'
+  )
+}
+
+const resumable = (error: unknown, next: string): unknown =>
+  RESUMABLE_CODES.has(codeOf(error)) ? withAdvice(error as Error, next) : error

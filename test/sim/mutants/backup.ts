@@ -1,0 +1,131 @@
+/** Mutants of backup and restore (store/docs/internals/backup.md). */
+import type { Mutant } from './mutant.ts'
+
+const CHECK = 'test/unit/store/backup/check.test.ts'
+const PARTITION = 'test/unit/store/backup/partition-backup.test.ts'
+const RESTORE = 'test/unit/store/backup/restore.test.ts'
+const SIMULATED = 'test/sim/store/restore.test.ts'
+
+export const BACKUP_MUTANTS: readonly Mutant[] = [
+  {
+    name: 'a backup accepts an intact data file from another backup',
+    rule: 'B5',
+    file: 'store/backup/data-file.ts',
+    find: "if (isLast && hash.digest('hex') !== file.sha256)",
+    replace: 'if (false)',
+    test: CHECK
+  },
+  {
+    name: 'a backup accepts an edited manifest',
+    rule: 'B5',
+    file: 'store/backup/manifest.ts',
+    find: 'if (checksum !== checksumOf(fields))',
+    replace: 'if (false)',
+    test: CHECK
+  },
+  {
+    name: 'a restore writes before it has verified the backup',
+    rule: 'B5',
+    file: 'store/backup/restore.ts',
+    find: 'await this.#verify(undefined)',
+    replace: '',
+    test: RESTORE
+  },
+  {
+    name: 'an incremental backup trusts versions, and ignores the digest',
+    rule: 'B6',
+    file: 'store/backup/partition-backup.ts',
+    find: 'if (!difference.matches()) return undefined',
+    replace: '',
+    test: PARTITION
+  },
+  {
+    name: 'a resumed backup keeps partitions of the earlier snapshot',
+    rule: 'B6',
+    file: 'store/backup/partition-backup.ts',
+    find: 'if (entry.position === snapshot.positions[this.#partition]) {',
+    replace:
+      'if (directory === this.#components.directory.path || entry.position === snapshot.positions[this.#partition]) {',
+    test: 'test/unit/store/backup/backup.test.ts'
+  },
+  {
+    name: 'merging the later files of a backup drops their tombstones',
+    rule: 'B6',
+    file: 'store/backup/partition-backup.ts',
+    find: 'this.#merge(later, true)',
+    replace: 'this.#merge(later, false)',
+    test: PARTITION
+  },
+  {
+    name: 'nodes serve reads during a restore',
+    rule: 'B7',
+    file: 'store/node/restore-gate.ts',
+    find: 'if (!isRestoring(restore)) return undefined',
+    replace: "if (!isRestoring(restore) || request.kind === 'read') return undefined",
+    test: RESTORE
+  },
+  {
+    name: 'a restore checks for keys only before it closes the cluster',
+    rule: 'B7',
+    file: 'store/backup/restore.ts',
+    find: 'if (!(await this.#hasKeys())) return eraAbove(highest)',
+    replace: 'return eraAbove(highest)',
+    test: RESTORE
+  },
+  {
+    name: 'an aborted restore keeps its keys',
+    rule: 'B7',
+    file: 'store/protocol/restore-state.ts',
+    find: "return { ...restore, phase: 'aborted', epoch, base }",
+    replace: "return { ...restore, phase: 'aborted', epoch }",
+    test: RESTORE
+  },
+  {
+    name: 'a restore finishes after a forced recovery',
+    rule: 'B7',
+    file: 'store/protocol/restore-state.ts',
+    find: 'if (forced.size > 0) return',
+    replace: 'if (false) return',
+    test: SIMULATED
+  },
+  {
+    name: 'a restore ignores the versions of the backup',
+    rule: 'B8',
+    file: 'store/backup/restore-floor.ts',
+    find: 'let forced = highestVersion',
+    replace: 'let forced = 0',
+    test: 'test/unit/store/backup/restore-floor.test.ts'
+  },
+  {
+    name: 'services ignore the epochs before a restore',
+    rule: 'B8',
+    file: 'store/service/ownership-protocol.ts',
+    find: 'this.#epochOffset = epochOffset',
+    replace: '',
+    test: RESTORE
+  },
+  {
+    name: 'TTLs stop while a backup waits for its restore',
+    rule: 'B10',
+    file: 'store/backup/restore-writer.ts',
+    find: 'Math.max(1, expires - time)) - ageMs',
+    replace: 'Math.max(1, expires - time))',
+    test: RESTORE
+  },
+  {
+    name: 'a backup includes locks',
+    rule: 'B10',
+    file: 'store/protocol/backup-page.ts',
+    find: 'if (isBackedUp(item.key))',
+    replace: 'if (true)',
+    test: PARTITION
+  },
+  {
+    name: 'a restore keeps the epoch in the owner record of a service',
+    rule: 'B10',
+    file: 'store/backup/restore-writer.ts',
+    find: '{ ...record, epoch: 0 }',
+    replace: 'record',
+    test: RESTORE
+  }
+]
