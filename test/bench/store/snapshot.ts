@@ -5,12 +5,9 @@
  * yields its slowest put, so the difference between the two kinds is the cost of a snapshot. Small clusters are
  * processes. Large clusters run in this process, so their nodes take turns on one CPU, which makes holds longer.
  */
-import { join } from 'node:path'
-import { tmpdir } from 'node:os'
 import { setTimeout as delay } from 'node:timers/promises'
-import { MemoryLevel } from 'memory-level'
-import { type Database, silentLog } from '../../../membership/environment/index.ts'
-import { type Client, connect, startNode } from '../../../store/index.ts'
+import { type Client, connect } from '../../../store/index.ts'
+import { TestCluster } from '../../../store/testing/test-cluster.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { median, rounded } from '../samples.ts'
 
@@ -27,34 +24,39 @@ export interface SnapshotRow {
 }
 
 const PARTITIONS = 1024
+const KEYS = 1024
 const WRITERS = 8
 const PROCESSES_MAX = 5
 
-async function startCluster(nodes: number): Promise<{ addresses: string[]; close(): Promise<unknown> }> {
+const CLIENT_OPTIONS = Object.freeze({ deadlineMs: 60_000, attemptTimeoutMs: 10_000 })
+
+async function startCluster(nodes: number): Promise<{ connect(): Promise<Client>; close(): Promise<unknown> }> {
   if (nodes <= PROCESSES_MAX) {
-    const cluster = await ProcessCluster.form({ nodes, partitions: PARTITIONS })
-    return { addresses: [...cluster.addresses], close: () => cluster.close() }
+    const processes = await ProcessCluster.form({ nodes, partitions: PARTITIONS })
+    return { connect: () => connect(processes.addresses, CLIENT_OPTIONS), close: () => processes.close() }
   }
-  const storage = (): Database => new MemoryLevel({ storeEncoding: 'view' }) as unknown as Database
-  const start = (index: number, options: object) =>
-    startNode({ directory: join(tmpdir(), `node-${index}`), ...options }, { storage, log: silentLog })
-  const founder = await start(0, { found: true, expect: nodes, partitions: PARTITIONS })
-  const others = Array.from({ length: nodes - 1 }, (_, index) => start(index + 1, { seeds: [founder.address] }))
-  const all = [founder, ...(await Promise.all(others))]
-  return { addresses: [founder.address], close: () => Promise.all(all.map(node => node.kill())) }
+  const cluster = new TestCluster({})
+  // All nodes share one CPU, so the test preset would mistake slow nodes for crashed nodes.
+  const options = { membership: { preset: 'wan' } } as const
+  const founder = cluster.startNode({ ...options, found: true, expect: nodes, partitions: PARTITIONS })
+  const others = Array.from({ length: nodes - 1 }, () => cluster.startNode({ ...options, seeds: ['node-1:7000'] }))
+  await Promise.all([founder, ...others])
+  return {
+    connect: () => cluster.connect(CLIENT_OPTIONS),
+    close: () => Promise.all(cluster.nodes.map(node => node.kill()))
+  }
 }
 
 async function measure(writer: Client, reader: Client, nodes: number, snapshots: number): Promise<SnapshotRow> {
   const windowMs = nodes <= PROCESSES_MAX ? 200 : 1000
-  for (let index = 0; index < 4; index++)
-    await Promise.all(Array.from({ length: 1024 }, (_, key) => writer.put(`key ${index * 1024 + key}`, 'value')))
+  await Promise.all(Array.from({ length: KEYS }, (_, key) => writer.put(`key ${key}`, 'value')))
   let [slowestMs, keys, isRunning] = [0, 0, true]
   const writers = Array.from({ length: WRITERS }, async () => {
     while (isRunning) {
       const startedAt = performance.now()
-      await writer.put(`key ${keys++ % 4096}`, 'value')
+      await writer.put(`key ${keys++ % KEYS}`, 'value')
       slowestMs = Math.max(slowestMs, performance.now() - startedAt)
-      await delay(nodes <= PROCESSES_MAX ? 5 : 20)
+      await delay(nodes <= PROCESSES_MAX ? 5 : 50)
     }
   })
   const [takes, waits, baselines]: [number[], number[], number[]] = [[], [], []]
@@ -91,11 +93,7 @@ export async function snapshotBench(sizes = [3, 100], snapshots?: number): Promi
   const rows: SnapshotRow[] = []
   for (const nodes of sizes) {
     const cluster = await startCluster(nodes)
-    const options = { deadlineMs: 60_000 }
-    const [writer, reader] = await Promise.all([
-      connect(cluster.addresses, options),
-      connect(cluster.addresses, options)
-    ])
+    const [writer, reader] = await Promise.all([cluster.connect(), cluster.connect()])
     try {
       rows.push(await measure(writer, reader, nodes, snapshots ?? (nodes <= PROCESSES_MAX ? 20 : 6)))
     } finally {
