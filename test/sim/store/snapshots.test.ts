@@ -338,11 +338,13 @@ describe('transactions', () => {
 
 describe('the client', () => {
   test('keeps its later writes out of a snapshot, and its earlier writes in', async () => {
-    const { settle, reader, keys, read } = await formed()
+    const { simulation, settle, reader, transport, keys, read } = await formed()
+    const deliver = keepBack(transport, (_, { kind }) => kind === 'snapshot')
     const [all, ofTag] = [reader.snapshot(), reader.snapshot({ tag: keys[0] })]
-    await settle(
-      Promise.all([reader.put(keys[0], 'new'), reader.batch(keys.map(key => ({ type: 'put', key, value: 'new' })))])
-    )
+    const writes = [reader.put(keys[0], 'new'), reader.batch(keys.map(key => ({ type: 'put', key, value: 'new' })))]
+    await simulation.runFor(300)
+    deliver()
+    await settle(Promise.all(writes))
     expect([await read(all), await read(ofTag, [keys[0]])]).toEqual([ALL_OLD, ['old']])
   })
 
