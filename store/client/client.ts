@@ -280,6 +280,7 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
       optionChecks.callable(options.onProgress, 'onProgress', 'receives the progress')
     const deadlineMs = callDeadlineMs(options, this.#options.deadlineMs)
     const { clock, random } = this.#components
+    if (this.status === 'opening') await this.whenOpen()
     return await new ClusterCheck({ runner: this.#openRunner(), clock, random }, { ...options, deadlineMs }).run()
   }
 

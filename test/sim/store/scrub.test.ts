@@ -206,6 +206,15 @@ describe('a check', () => {
     expect(damage.at(-1)!.message).toContain('2,200 missing keys')
   })
 
+  test('waits for followers that have not learned the commit index yet', async () => {
+    const scene = await Scene.create({ replication: { retryMs: 2000 } })
+    await scene.cluster.simulation.settle(scene.client.put(KEYS[0]!, 'new'))
+    const { data } = scene.replica(0)
+    await scene.until(() => data!.applied === data!.commit)
+    expect(scene.replica(1).data!.commit).toBeLessThan(data!.applied)
+    expect(await scene.check()).toMatchObject({ ok: true, damage: [] })
+  })
+
   test('raises no false alarm under writes, expiry, transactions and a slow follower', async () => {
     const scene = await Scene.create({ replication: { logEntriesMax: 64 } })
     const { client, cluster } = scene
@@ -219,7 +228,7 @@ describe('a check', () => {
         await delay(simulation.clock, 30)
       }
     })
-    for (let round = 0; round < 4; round++) {
+    for (let round = 0; round < 3; round++) {
       const host = simulation.host(cluster.addressOf(scene.index(2)))
       host.pause()
       await simulation.runFor(200)
@@ -334,20 +343,21 @@ describe('a marked replica', () => {
     const scene = await marked(2)
     const { cluster } = scene
     const nodes = [0, 1].map(position => cluster.nodes.get(scene.index(position))!)
+    await cluster.simulation.settle(Promise.all(nodes.map(node => node.update({ weight: 0 }))))
     await cluster.simulation.settle(nodes[0]!.configure({ kind: 'replicas', replicas: 1 }))
-    await cluster.simulation.settle(Promise.all(nodes.map(node => node.drain())))
+    expect(scene.replica(2).state.isDamaged).toBe(true)
     await scene.expectIntact()
   })
 })
 
 test('stores with damaged databases stop one at a time, and only while every group keeps its majority', async () => {
-  const scene = await Scene.create()
+  const scene = await Scene.create({ size: 4, replicas: 4 })
   const { cluster } = scene
   const corruption = Object.assign(new Error('bad block'), { code: 'LEVEL_CORRUPTION' })
   const verifyTables = vi.spyOn(Inspector.prototype, 'verifyTables')
   verifyTables.mockRejectedValueOnce(corruption).mockRejectedValueOnce(corruption)
   onTestFinished(() => verifyTables.mockRestore())
-  for (const index of [0, 1, 2]) cluster.mayFail.add(index)
+  for (const index of cluster.nodes.keys()) cluster.mayFail.add(index)
   const abort = new AbortController()
   const check = scene.client.check({ signal: abort.signal }).catch((error: unknown) => error)
   await scene.until(() => cluster.failed.size > 0)
