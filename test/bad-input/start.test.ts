@@ -249,7 +249,7 @@ describe('the command line', () => {
       ['put', 'a', 'b', '--ttl', 'soon'],
       /--ttl must be a duration, not 'soon'\nnext: .*500ms, 30s.* plain number of seconds/
     ],
-    ['a plan without a change', ['plan'], /expected: --join, --remove or --drain/],
+    ['a plan without a change', ['plan'], /expected: --join, --remove, --drain or --replicas/],
     ['an invalid epoch', ['explain', 'now'], /expected: an epoch/],
     ['leave with a positional argument', ['leave', 'n1'], /expected: coterie leave/]
   ]

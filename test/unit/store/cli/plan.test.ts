@@ -1,4 +1,7 @@
-/** Tests `coterie plan`, `explain`, `status` and the warning of `leave` against an in-process cluster. */
+/**
+ * Tests `coterie plan`, `replicas`, `check`, `explain`, `status` and the warning of `leave` against an in-process
+ * cluster.
+ */
 import { MemoryLevel } from 'memory-level'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { Database } from '../../../../membership/environment/environment.ts'
@@ -98,6 +101,23 @@ test('plan prints a readable summary', async () => {
   expect(lines).toHaveLength(4 + 5)
 })
 
+test('plan previews another number of replicas, and replicas prints the current number', async () => {
+  expect(JSON.parse((await plan('--replicas', '4', '--json')).lines[0]!)).toMatchObject({
+    moves: PARTITIONS,
+    replicas: 4
+  })
+  expect((await plan('--replicas', '5')).lines).toContainEqual(expect.stringContaining('only 4 nodes can hold data'))
+  expect(await coterie('replicas')).toMatchObject({ code: 0, lines: ['3 replicas of each partition'] })
+  for (const wrong of ['0', '17', '2.5', 'many']) {
+    expect(await plan('--replicas', wrong), wrong).toMatchObject({ code: 2, lines: [] })
+    expect(await coterie('replicas', wrong), wrong).toMatchObject({ code: 2, lines: [] })
+  }
+})
+
+test('check finds no damage in an intact cluster', async () => {
+  expect(await coterie('check')).toMatchObject({ code: 0, lines: [expect.stringMatching(/^ok: .* no damage$/)] })
+})
+
 test('plan rejects invalid changes', async () => {
   expect(await plan()).toMatchObject({ code: 2, lines: [] })
   expect(await plan('--join', '-1')).toMatchObject({ code: 2 })
@@ -180,4 +200,9 @@ test('status and explain name a removed node by its address', async () => {
   expect(status.health.summary).toMatch(
     new RegExp(`^1 of 4 nodes has been missing for .*: ${gone.address}\\. All keys can be read and written\\.$`)
   )
+})
+
+test('check fails while a node that holds replicas is absent', async () => {
+  const { code, lines } = await coterie('check', '--json')
+  expect([code, JSON.parse(lines[0]!)]).toMatchObject([1, { ok: false, code: 'CHECK_INCOMPLETE', damage: [] }])
 })
