@@ -26,8 +26,10 @@ export class DamageLog {
     for (const damage of found) {
       if (!known.some(({ message, state }) => message === damage.message && state === damage.state)) this.add(damage)
     }
-    // A replica that is being rebuilt is listed by its own node, which knows when the rebuild ends.
-    const open = found.filter(({ state }) => state === 'unrepairable' || (state === 'repairing' && subject === 'files'))
+    // Other repairs end without another result. A replica that is being rebuilt is listed by its own node.
+    const open = found.filter(
+      ({ kind, state }) => state === 'unrepairable' || (state === 'repairing' && kind === 'table')
+    )
     if (open.length === 0) this.#open.delete(subject)
     else this.#open.set(subject, open)
   }

@@ -34,6 +34,16 @@ const FLAWS: readonly (readonly [what: string, rejectedBy: RegExp, strategy: Str
     })
   ],
   [
+    'works only with three replicas',
+    /rise and fall/,
+    flawed({
+      next: (state, configuration) =>
+        state.replicas === 3
+          ? foldPlacement.next(state, configuration)
+          : foldPlacement.first(configuration, { partitions: state.partitions, replicas: 3 })
+    })
+  ],
+  [
     'depends on the order of the members',
     /order of members/,
     flawed({
