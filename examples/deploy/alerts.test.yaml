@@ -268,3 +268,69 @@ tests:
         expr: *firing
         exp_samples:
           - { value: 1, labels: '{alertname="CoterieConnectionsNearLimit", severity="warning", instance="a:7000"}' }
+
+  - name: damage is found and repaired
+    interval: 1m
+    input_series:
+      - series: coterie_scrub_damage_total{job="coterie", instance="a:7000"}
+        values: 0x9 1x40
+      - series: coterie_scrub_unrepaired{job="coterie", instance="a:7000"}
+        values: 0x9 1x2 0x37
+    promql_expr_test:
+      - { eval_time: 9m, expr: *firing }
+      - eval_time: 30m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieDamageFound", severity="warning", instance="a:7000"}' }
+
+  - name: damage is not repaired
+    interval: 1m
+    input_series:
+      - series: coterie_scrub_unrepaired{job="coterie", instance="a:7000"}
+        values: 0x9 1x40
+    promql_expr_test:
+      - { eval_time: 24m, expr: *firing }
+      - eval_time: 25m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieDamageUnrepaired", severity="critical", instance="a:7000"}' }
+
+  - name: a node restarts without its secret
+    interval: 1m
+    input_series:
+      - series: coterie_access_exposed{job="coterie", instance="a:7000"}
+        values: 0x9 1x40
+    promql_expr_test:
+      - { eval_time: 14m, expr: *firing }
+      - eval_time: 15m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieNodeUnprotected", severity="warning", instance="a:7000"}' }
+
+  - name: a client keeps using an expired token
+    interval: 1m
+    input_series:
+      - series: coterie_access_refusals_total{job="coterie", instance="a:7000"}
+        values: 0+1x9 70+60x40
+    promql_expr_test:
+      - { eval_time: 19m, expr: *firing }
+      - eval_time: 22m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieAccessRefused", severity="warning", instance="a:7000"}' }
+
+  - name: an upgrade stops halfway
+    interval: 1m
+    input_series:
+      - series: coterie_build_info{job="coterie", instance="a:7000", version="1.0.0"}
+        values: 1x140
+      - series: coterie_build_info{job="coterie", instance="b:7000", version="1.0.0"}
+        values: 1x9 stale
+      - series: coterie_build_info{job="coterie", instance="b:7000", version="1.1.0"}
+        values: _x10 1x130
+    promql_expr_test:
+      - { eval_time: 129m, expr: *firing }
+      - eval_time: 130m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieMixedVersions", severity="warning"}' }

@@ -137,3 +137,43 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections.'
           description: Share one client per process, or raise connectionsMax and the limit on open files.
+
+  - name: coterie-integrity
+    rules:
+      - alert: CoterieDamageUnrepaired
+        expr: coterie_scrub_unrepaired > 0
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} knows of damaged data that has not been repaired.'
+          description: Run coterie status, and do not stop another node.
+      - alert: CoterieDamageFound
+        expr: increase(coterie_scrub_damage_total[6h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} has found damaged data in the last 6 hours.'
+          description: Its log names the damaged node. Check the disk and memory there.
+
+  - name: coterie-operations
+    rules:
+      - alert: CoterieNodeUnprotected
+        expr: coterie_access_exposed == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} listens beyond loopback without access control.'
+          description: Create a secret with coterie secret, and restart the nodes with --secret-file.
+      - alert: CoterieAccessRefused
+        expr: rate(coterie_access_refusals_total[5m]) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} keeps refusing connections or requests.'
+          description: Its log names the callers. Look for an expired or revoked token.
+      - alert: CoterieMixedVersions
+        expr: count by (job) (count by (job, version) (coterie_build_info)) > 1
+        for: 120m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The nodes of {{ $labels.job }} have run different releases for two hours.'
+          description: Finish the upgrade, or roll it back.

@@ -24,13 +24,13 @@ export const percentEncoded = (bytes: Uint8Array): string => [...bytes].map(byte
 
 /**
  * Shows a key so that different keys look different. A backslash is doubled. Bytes that are not text, and invisible
- * characters such as those that reverse the writing direction, become `\xNN`. `parseKey` is the inverse.
+ * characters such as a trailing space or a change of writing direction, become `\xNN`. `parseKey` is the inverse.
  */
 export function keyText({ key, keyEncoding }: JsonKey): string {
   if (keyEncoding === undefined)
-    return key.replace(/\\|(?! )[\p{C}\p{Z}]/gu, found => (found === '\\' ? '\\\\' : escaped(encode(found))))
+    return key.replace(/\\| $|(?! )[\p{C}\p{Z}]/gu, found => (found === '\\' ? '\\\\' : escaped(encode(found))))
   const text = (byte: number): string =>
-    byte === 0x5c ? '\\\\' : isPrintable(byte) ? String.fromCharCode(byte) : escaped([byte])
+    byte === 0x5c ? '\\\\' : isPrintable(byte) && byte !== 0x20 ? String.fromCharCode(byte) : escaped([byte])
   return [...fromBase64(key)].map(text).join('')
 }
 

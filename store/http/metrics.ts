@@ -76,6 +76,18 @@ const FAMILIES: readonly Family[] = [
     read: status => one(status.replicationFactor)
   },
   {
+    name: 'coterie_build_info',
+    type: 'gauge',
+    help: 'Always 1. The label is the release that this node runs.',
+    read: ({ version }) => by('version', { [version]: 1 })
+  },
+  {
+    name: 'coterie_cluster_level',
+    type: 'gauge',
+    help: 'The level of the cluster, or 0 before the node has joined.',
+    read: ({ level }) => one(level)
+  },
+  {
     name: 'coterie_slow',
     type: 'gauge',
     help: '1 if the node is much slower than its peers and is avoiding leadership, otherwise 0.',

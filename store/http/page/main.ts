@@ -74,12 +74,7 @@ function showDenial(error: RequestError): void {
   overview = undefined
   document.title = nameOf(overview)
   showView()
-  render(
-    error.status === 401 && session.token !== undefined
-      ? nothing
-      : banner('unknown', failureNotice(error, "the cluster's status")),
-    element('health')
-  )
+  render(banner('unknown', failureNotice(error, "the cluster's status")), element('health'))
 }
 
 async function refreshOverview(): Promise<unknown> {

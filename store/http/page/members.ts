@@ -130,6 +130,7 @@ function details(row: Row, overview: Overview): TemplateResult {
   const known = <T>(value: T | undefined, format: (value: T) => string): string | undefined =>
     value === undefined ? undefined : format(value)
   const facts = Object.entries({
+    address: row.address,
     'store ID': row.storeId,
     weight: known(weight, number),
     'assigned replicas': known(assigned, number),

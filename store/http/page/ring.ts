@@ -104,6 +104,9 @@ function label(arc: Arc, text: string, id: string): TemplateResult | typeof noth
     <text class="label"><textPath href="#${id}" startOffset="50%">${text.length > fits ? `…${text.slice(1 - fits)}` : text}</textPath></text>`
 }
 
+/** Shortens `db-1.example.com:7000` to `db-1:7000`. IP addresses stay as they are. */
+const withoutDomain = (address: string): string => address.replace(/^([a-z][^.:]*)\.[^:]*/i, '$1')
+
 function labels(segments: readonly Segment[]): unknown[] {
   const zones = new Map<string, Arc>()
   for (const { zone, from, to } of segments) zones.set(zone, { from: zones.get(zone)?.from ?? from, to })
@@ -111,7 +114,7 @@ function labels(segments: readonly Segment[]): unknown[] {
     ({ from, to }) => svg`<path class="zone" d="M${point(from, RADII.zone)}${arcTo(from, to, RADII.zone)}"></path>`
   )
   if (segments.length <= ADDRESSES_MAX)
-    return [lines, segments.map((segment, index) => label(segment, segment.address, `label-${index}`))]
+    return [lines, segments.map((segment, index) => label(segment, withoutDomain(segment.address), `label-${index}`))]
   return zones.size < 2
     ? []
     : [lines, [...zones].map(([zone, arc], index) => label(arc, zone || 'no zone', `label-${index}`))]
@@ -121,7 +124,7 @@ function labels(segments: readonly Segment[]): unknown[] {
 function curves(flows: readonly Flow[], segments: readonly Segment[]): unknown[] {
   const angles = new Map(segments.map(segment => [segment.index, middle(segment)]))
   const most = Math.max(...flows.map(({ replicas }) => replicas))
-  const widthMax = Math.max(0.5, Math.min(7, 9 / Math.sqrt(flows.length)))
+  const widthMax = Math.max(0.5, Math.min(6, 1 + most / 2, 100 / flows.length))
   const byWidth = new Map<number, string>()
   for (const { from, to, replicas } of flows) {
     const width = Math.ceil((4 * widthMax * replicas) / most) / 4

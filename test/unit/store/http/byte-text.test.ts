@@ -19,7 +19,7 @@ test('shows every key as visible text that parses back to the same bytes', () =>
       expect(keyText(key)).not.toMatch(/\p{C}/u)
     })
   )
-  expect(keyText({ key: 'größe \u202e\n' })).toBe('größe \\xe2\\x80\\xae\\x0a')
+  expect(keyText({ key: 'größe \u202e\n ' })).toBe('größe \\xe2\\x80\\xae\\x0a\\x20')
 })
 
 test('indents JSON as JSON.stringify does, and bounds the indentation', () => {
