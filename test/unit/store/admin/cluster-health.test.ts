@@ -102,6 +102,7 @@ function up(
     members: of.length,
     placementDigest: 'digest',
     missing: [],
+    scrub: { damage: [], unrepaired: 0, repairs: 0 },
     transactions: { commits: 0, conflicts: 0, locks: 0 },
     drain: { state: 'none', leading: 0, members: 0, copies: 0 },
     partitions: {
