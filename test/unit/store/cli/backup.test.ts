@@ -1,0 +1,43 @@
+/** The arguments and the output of `coterie backup` and `coterie restore`. test/process/backup.test.ts runs them. */
+import { describe, expect, test } from 'vitest'
+import { progressText } from '../../../../store/cli/backup-progress.ts'
+import { run } from '../../../../store/cli/run.ts'
+import { FIXTURE } from '../backup/scratch.ts'
+
+async function coterie(...args: string[]): Promise<{ code: number; text: string }> {
+  const lines: string[] = []
+  const code = await run([...args, '--node=127.0.0.1:0'], {
+    out: line => lines.push(line),
+    write: () => {},
+    error: line => lines.push(line),
+    input: () => Promise.resolve(new Uint8Array()),
+    interruption: () => new AbortController().signal
+  })
+  return { code, text: lines.join('\n') }
+}
+
+describe('coterie backup and coterie restore', () => {
+  test('--check needs no cluster', async () => {
+    const { code, text } = await coterie('backup', FIXTURE, '--check')
+    expect({ code, text }).toEqual({ code: 0, text: expect.stringContaining('is intact: 45 keys') as string })
+  })
+
+  test.each([
+    ['backup a --check --from b', '--from cannot be combined with --check'],
+    ['backup a --rate fast', '--rate must be a size'],
+    ['backup a --rate 20', 'at least 1kB'],
+    ['restore', 'expected: coterie restore <directory>'],
+    ['restore a --abort', '--abort takes no directory'],
+    ['restore --abort --prefix a', '--prefix cannot be combined with --abort'],
+    ['restore a --overwrite', '--overwrite needs --prefix'],
+    ['restore a --prefix b --versions-above 5', '--versions-above cannot be combined with --prefix']
+  ])('refuses %s', async (line, message) => {
+    expect(await coterie(...line.split(' '))).toEqual({ code: 2, text: expect.stringContaining(message) as string })
+  })
+
+  test('shows the time left, in a line that fits the terminal', () => {
+    const progress = { phase: 'backup', keys: 1200, bytes: 5e6, fraction: 0.25, leftMs: 12_000 } as const
+    expect(progressText(progress)).toMatch(/^backing up {2}25% {2}1,200 keys {2}5.* MB {2}12 s left$/)
+    for (const columns of [20, 60, 80]) expect(progressText(progress, columns).length).toBeLessThan(columns)
+  })
+})
