@@ -127,12 +127,13 @@ export async function applyQuorumRecovery(
 }
 
 /** The forced recoveries of the state, with those of the order added. */
-function forcedPartitions({ forced }: AgreedState, order: ForceOrder, epoch: number): AgreedState['forced'] {
+function forcedPartitions({ forced, controls }: AgreedState, order: ForceOrder, epoch: number): AgreedState['forced'] {
   const { skippedVersions = 0 } = order.recovery!
   const offset = skippedVersions % ERA_NUMBERS
   const next = new Map(forced)
+  const firstEra = Math.floor((controls.restore?.base ?? 0) / ERA_NUMBERS)
   for (const { partition, store, empty } of order.survivors) {
-    const era = eraAfter(order, forced.get(partition)?.era ?? 0) + Math.floor(skippedVersions / ERA_NUMBERS)
+    const era = eraAfter(order, forced.get(partition)?.era ?? firstEra) + Math.floor(skippedVersions / ERA_NUMBERS)
     if (era >= ERAS - 1) refuse(`partition ${partition} has run out of versions: restore a backup into a new cluster`)
     next.set(partition, { epoch, era, store, empty, ...(offset === 0 ? {} : { offset }) })
   }

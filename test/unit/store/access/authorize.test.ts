@@ -79,6 +79,7 @@ const TABLE: Record<GuardedRequest['kind'], readonly Case[]> = {
   read: [...READS, [{ keys: [] }, EVERY_CALLER]],
   write: [
     [{ operations: [put] }, WRITERS],
+    [{ operations: [put], restore: 5 }, ADMINS],
     [{ operations: [put, { kind: 'del', key: bytes('z') }] }, [...ADMINS, 'anonymousWrite']]
   ],
   transaction: STEPS,
