@@ -102,7 +102,7 @@ export type FetchMessage = wire.OfKind<ConsensusMessage, 'fetch'>
 export type ValueMessage = wire.OfKind<ConsensusMessage, 'value'>
 
 /** The state that a voter must keep across a restart (rule M4). It is stored on disk under these field names. */
-const ConsensusRecord = object({
+export const ConsensusRecord = object({
   ...header,
   /** The voter takes part in no lower ballot. Invariant: promised >= accepted.ballot. */
   promised: ballot,

@@ -37,7 +37,7 @@ const AcceptedFounding = object({ ballot, configuration })
 export type AcceptedFounding = wire.Infer<typeof AcceptedFounding>
 
 /** The state that a blank process must keep across a restart. It is stored on disk under these field names. */
-const FoundingRecord = object({
+export const FoundingRecord = object({
   /** The process takes part in no lower ballot. Invariant: promised >= accepted.ballot. */
   promised: ballot,
   /** The value that it accepted in the highest ballot. */

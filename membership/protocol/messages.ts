@@ -82,7 +82,7 @@ const report = refine<Report>(
 )
 
 /** The decision of one configuration, which leads to the next. It is stored on disk under these field names. */
-const DecisionRecord = object({
+export const DecisionRecord = object({
   /** The configuration that decided. */
   previousId: configurationId,
   /** The epoch of the next configuration. */

@@ -202,7 +202,7 @@ export interface NodeStatus {
   readonly rebalanceTotals: RebalanceCounts
   /**
    * A summary of this node's replicas, from which the cluster's health is computed. It is present only in responses to
-   * clients, and its format may change.
+   * clients, and is not meant for programs.
    */
   readonly inventory?: ReplicaSummary
 }

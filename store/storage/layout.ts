@@ -44,7 +44,8 @@ const OLDEST_LAYOUT_VERSION = FORMAT_VERSIONS.layoutOldest
 /** Options that make the database use raw bytes, regardless of its default encodings. */
 export const BINARY = Object.freeze({ keyEncoding: 'view', valueEncoding: 'view' } as const)
 
-const TAG = Object.freeze({
+/** The first byte of each kind of key. */
+export const TAG = Object.freeze({
   identity: 0x6d,
   checkpoint: 0x63,
   marks: 0x72,

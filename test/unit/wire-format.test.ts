@@ -1,33 +1,36 @@
 /**
- * Records the wire format in wire-format.txt: the versions, the wire names, types and bounds of every message, and the
- * bytes of the hand-written encodings.
+ * Compares every message and disk record with the fixtures of each cluster level, in test/fixtures/level-N/:
+ *
+ * - fields.txt has the versions, the error codes, and the wire name, type and bounds of every field of every schema.
+ * - bytes.txt has the bytes of a sample of every kind, which must be decoded and encoded as they were.
+ *
+ * `npm run record-formats` rewrites the fixtures of the highest level. Later releases may only add to a lower level's.
  */
-import { readFileSync, writeFileSync } from 'node:fs'
-import { expect, test } from 'vitest'
-import type { wire } from '../../membership/base/index.ts'
-import type { StoreId } from '../../membership/model/index.ts'
-import { MembershipMessage } from '../../membership/protocol/messages.ts'
-import { encodeMessage } from '../../membership/transport/index.ts'
-import { encodeHello, encodeMove } from '../../membership/transport/websocket/hello.ts'
-import { BodyBytes } from '../../store/log/body-bytes.ts'
-import { encodeBody } from '../../store/log/entry-codec.ts'
-import { Envelope } from '../../store/peers/channel.ts'
-import { PacketBuilder } from '../../store/peers/packets.ts'
-import { bundleRequests, packResponses } from '../../store/protocol/bundles.ts'
-import { encodeRequest, encodeResponse, type WriteRequest } from '../../store/protocol/client-codec.ts'
-import { ClientRequest, NodeResponse } from '../../store/protocol/client-messages.ts'
-import { ServiceMessage } from '../../store/protocol/service-messages.ts'
-import { GroupMessage } from '../../store/replication/protocol/messages.ts'
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { resolve } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { beforeAll, describe, expect, test } from 'vitest'
+import { wire } from '../../membership/base/index.ts'
+import { decodeMessage, encodeMessage } from '../../membership/transport/index.ts'
+import { STORE_ERROR_CODES } from '../../store/errors.ts'
+import { EncodedWrite } from '../../store/log/encoded-write.ts'
+import { LEVELS } from '../../store/protocol/levels.ts'
 import { FORMAT_VERSIONS } from '../../store/protocol/versions.ts'
-import { packEntry } from '../../store/protocol/packed-changes.ts'
-import { WatchRequest, WatchResponse } from '../../store/protocol/watch-messages.ts'
+import type { Sample } from './formats/format.ts'
+import { MESSAGES } from './formats/messages.ts'
+import { RECORDS } from './formats/records.ts'
+import { kindPaths, sampleOf } from './formats/samples.ts'
+import { SCHEMAS } from './formats/schemas.ts'
 
-const RECORD = 'test/unit/wire-format.txt'
-const HOW_TO_UPDATE = `The wire format has changed.
+const ADVICE = `A message or disk record has changed.
 If you only renamed a field or kind, keep its wire name with wire.named('oldName', ...).
-If the change is intended, raise the versions (store/protocol/versions.ts) unless this release already has, and run
-  UPDATE_WIRE_FORMAT=1 npx vitest run test/unit/wire-format.test.ts
+If the level is not released yet, run npm run record-formats. Otherwise see "Add a feature behind a new level" in
+CONTRIBUTING.md.
 `
+
+const fixture = (level: number, name: string): string => `test/fixtures/level-${level}/${name}.txt`
+const read = (level: number, name: string): string[] => readFileSync(fixture(level, name), 'utf8').trimEnd().split('\n')
+const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 
 /** One line per field, sorted, since the order of declarations does not matter on the wire. */
 const linesOf = (path: string, format: wire.Format): string[] =>
@@ -39,87 +42,94 @@ const linesOf = (path: string, format: wire.Format): string[] =>
           .sort()
           .flatMap(name => linesOf(`${path} ${name}`, format[name]!))
 
-/** Every field has a different value, so that swapping two fields changes the bytes. */
-function handWritten(): Record<string, unknown> {
-  const [key, value] = [Uint8Array.of(0xaa), Uint8Array.of(0xbb)]
-  const header = { request: 11, cluster: 12 }
-  const id = { client: 'c', number: 14, base: 15 }
-  const operations = [{ kind: 'put', key, value }] as const
-  const put: WriteRequest = { kind: 'write', ...header, partition: 13, id, operations }
-  const written = encodeResponse({ kind: 'written', ...header, seq: 16 }, true)
-  const bundles: unknown[] = []
-  const batch = [
-    { kind: 'del', key },
-    { ...operations[0], ttlMs: 17 }
-  ] as const
-  bundleRequests([put, { ...put, request: 18, operations: batch }], bundle => bundles.push(bundle))
+const FIELDS = [
+  ...Object.entries(FORMAT_VERSIONS).map(([name, version]) => `version ${name}: ${version}`),
+  ...[...STORE_ERROR_CODES].sort().map(code => `error code ${code}`),
+  ...Object.entries(SCHEMAS).flatMap(([name, { format }]) => linesOf(name, format))
+]
 
-  const ballot = { epoch: 21, attempt: 22, store: 's' as StoreId }
-  const round = { generation: 23, ballot, round: 24 }
-  const follower = { generation: 23, ballot, incarnation: 25, commit: 26, settled: 27 }
-  const packet = (message: GroupMessage): unknown => {
-    const builder = new PacketBuilder(new BodyBytes())
-    builder.add(13, message)
-    return builder.build()
-  }
-  const entries = [{ seq: 29, ballot, body: { kind: 'write', id, operations } }] as const
-  const next = {
-    generation: 1,
-    members: [ballot.store],
-    base: 29,
-    previous: { ballot, seq: 28 },
-    epoch: 33,
-    forced: 34
-  }
-  const extras = { failed: { operation: 0, version: 35 }, outcome: value, time: 36, swept: 37 }
-  return {
-    hello: encodeHello({ address: 'a:1', run: 'r', connection: 'c', received: 1 }),
-    move: encodeMove({ received: 1, from: 2 }),
-    get: encodeRequest({ kind: 'read', ...header, partition: 13, keys: [key] }),
-    put: encodeRequest(put),
-    value: encodeResponse({ kind: 'values', ...header, seq: 16, values: [value], versions: [17], ttlsMs: [18] }, true),
-    written,
-    'bundled writes': bundles,
-    'bundled responses': packResponses([written]),
-    append: packet({ kind: 'append', ...follower, prev: { ballot, seq: 28 }, entries }),
-    appended: packet({ kind: 'appended', ...follower, seq: 28, lease: 30, unsynced: true }),
-    confirm: packet({ kind: 'confirm', ...round }),
-    confirmed: packet({ kind: 'confirmed', ...round, lease: 30 }),
-    'watched entry': packEntry(29, true, [
-      { key, value },
-      { key, value: null }
-    ]),
-    'noop entry': encodeBody({ kind: 'noop', time: 36 }),
-    'stop entry': encodeBody({ kind: 'stop', next }),
-    'write entry': encodeBody({
-      kind: 'write',
-      id,
-      operations: [{ ...operations[0], expires: 38 }, batch[0]],
-      ...extras
-    }),
-    'keys-only entry': encodeBody({ kind: 'write', id, operations: null, changed: { keys: [key], bytes: 39 } })
-  }
+const HAND_WRITTEN = new Map<string, Sample>(Object.entries({ ...MESSAGES, ...RECORDS }))
+
+/** The schema and the path of each derived sample, by the sample's name. */
+const DERIVED = new Map(
+  Object.entries(SCHEMAS).flatMap(([name, schema]) => {
+    const paths = kindPaths(schema.format)
+    return (paths.length === 0 ? [''] : paths).map(path => [`${name}/${path}`, { name, schema, path }] as const)
+  })
+)
+
+/** Makes values comparable, whichever class holds their bytes. */
+function plain(value: unknown): unknown {
+  if (value instanceof Uint8Array) return `bytes ${hex(value)}`
+  if (value instanceof EncodedWrite) return plain(value.decoded())
+  if (typeof value !== 'object' || value === null) return value
+  if (Symbol.iterator in value) return Array.from(value as Iterable<unknown>, plain)
+  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, plain(item)]))
 }
 
-test('the wire format equals its record', () => {
-  const schemas = {
-    membership: MembershipMessage,
-    request: ClientRequest,
-    response: NodeResponse,
-    'watch request': WatchRequest,
-    'watch response': WatchResponse,
-    service: ServiceMessage,
-    envelope: Envelope,
-    replica: GroupMessage
+beforeAll(async () => {
+  if (process.env['UPDATE_WIRE_FORMAT'] !== '1') return
+  const samples: string[] = []
+  for (const [label, { name, schema, path }] of DERIVED)
+    samples.push(`${label}: ${hex(encodeMessage(sampleOf(name, schema, path)))}`)
+  for (const [label, { encode }] of HAND_WRITTEN) samples.push(`${label}: ${hex(await encode())}`)
+  mkdirSync(`test/fixtures/level-${LEVELS.max}`, { recursive: true })
+  writeFileSync(fixture(LEVELS.max, 'fields'), `${FIELDS.join('\n')}\n`)
+  writeFileSync(fixture(LEVELS.max, 'bytes'), `${samples.join('\n')}\n`)
+})
+
+const ALL_LEVELS = Array.from({ length: LEVELS.max - LEVELS.min + 1 }, (_, index) => LEVELS.min + index)
+
+describe.each(ALL_LEVELS)('level %i', level => {
+  test('every recorded field still has its name, type and bounds', () => {
+    const current = new Set(FIELDS)
+    const missing = read(level, 'fields').filter(line => !current.has(line))
+    expect(missing, ADVICE).toEqual([])
+  })
+
+  test('every recorded sample is decoded and encoded as it was', async () => {
+    for (const line of read(level, 'bytes')) {
+      const [label = '', recorded = ''] = line.split(': ')
+      const [bytes, advice] = [Buffer.from(recorded, 'hex'), `${label}: ${ADVICE}`]
+      const handWritten = HAND_WRITTEN.get(label)
+      if (handWritten !== undefined) {
+        expect.soft(hex(await handWritten.encode()), advice).toBe(recorded)
+        expect.soft(plain(await handWritten.decode?.(bytes)), advice).toEqual(plain(handWritten.value))
+        continue
+      }
+      const codec = wire.codec(SCHEMAS[label.split('/')[0]!]!, problem => new Error(`${problem} in ${advice}`))
+      const received = decodeMessage(bytes)
+      expect.soft(hex(encodeMessage(received)), advice).toBe(recorded)
+      expect.soft(plain(codec.encode(codec.decode(received))), advice).toEqual(plain(received))
+    }
+  })
+})
+
+test('the fixtures of the highest level have every field, and a sample of every kind', () => {
+  expect(FIELDS, ADVICE).toEqual(read(LEVELS.max, 'fields'))
+  const labels = read(LEVELS.max, 'bytes').map(line => line.split(': ')[0])
+  expect([...DERIVED.keys(), ...HAND_WRITTEN.keys()], ADVICE).toEqual(labels)
+})
+
+test('every exported schema is part of a recorded schema', async () => {
+  const covered = new Set<string>()
+  const cover = (format: wire.Format): void => {
+    covered.add(JSON.stringify(format))
+    if (typeof format !== 'string') Object.values(format).forEach(cover)
   }
-  const lines = [
-    ...Object.entries(FORMAT_VERSIONS).map(([name, version]) => `version ${name}: ${version}`),
-    ...Object.entries(schemas).flatMap(([name, { format }]) => linesOf(name, format)),
-    ...Object.entries(handWritten()).map(
-      ([name, message]) => `bytes ${name}: ${Buffer.from(encodeMessage(message)).toString('hex')}`
-    )
-  ]
-  const text = `${lines.join('\n')}\n`
-  if (process.env['UPDATE_WIRE_FORMAT'] === '1') writeFileSync(RECORD, text)
-  expect(text, HOW_TO_UPDATE).toBe(readFileSync(RECORD, 'utf8'))
+  for (const { format } of Object.values(SCHEMAS)) cover(format)
+  const missing: string[] = []
+  for (const folder of ['membership', 'store']) {
+    for (const name of readdirSync(folder, { recursive: true, encoding: 'utf8' })) {
+      const file = `${folder}/${name}`
+      if (!file.endsWith('.ts') || !/^export const .* = (wire\.)?(union|object)\(/m.test(readFileSync(file, 'utf8')))
+        continue
+      const path = resolve(`dist/${file.replace(/ts$/, 'js')}`)
+      for (const [exported, value] of Object.entries((await import(pathToFileURL(path).href)) as object)) {
+        const { format } = (value ?? {}) as Partial<wire.Schema<unknown>>
+        if (typeof format === 'object' && !covered.has(JSON.stringify(format))) missing.push(`${file}: ${exported}`)
+      }
+    }
+  }
+  expect(missing, 'add these to test/unit/formats/schemas.ts').toEqual([])
 })

@@ -81,7 +81,7 @@ const NO_NODE_CERTIFICATE = 'does not have the certificate of a node'
 
 const createNonce = (): string => randomBytes(16).toString('hex')
 
-const transcript = (role: 'dialler' | 'acceptor', offer: Offer, challenge: Challenge): string =>
+export const transcript = (role: 'dialler' | 'acceptor', offer: Offer, challenge: Challenge): string =>
   JSON.stringify([role, offer.nonce, challenge.nonce, offer.address, challenge.address, offer.claims])
 
 const proves = (given: readonly Uint8Array[], key: Uint8Array, text: string): boolean => {

@@ -52,7 +52,7 @@ export const UPGRADE_MUTANTS: readonly Mutant[] = [
     file: 'store/node/level-recorder.ts',
     find: 'try { await this.#identity.update({ level })',
     replace: 'try { this.#advertise(level); await this.#identity.update({ level })',
-    test: SIMULATION
+    test: 'test/unit/store/node/level-recorder.test.ts'
   },
   {
     name: 'upgrade: a joiner applies its view before the level is on disk',

@@ -1,0 +1,178 @@
+/** Samples of the messages that are encoded by hand. */
+import { decodeStandInMessage, encodeStandInMessage } from '../../../membership/detection/stand-in/messages.ts'
+import { CHANNELS } from '../../../membership/environment/index.ts'
+import { decodeAccessFrame, encodeAccessFrame, transcript } from '../../../membership/transport/access/handshake.ts'
+import { parseSecrets } from '../../../membership/transport/access/secrets.ts'
+import { decodeClaims, splitToken } from '../../../membership/transport/access/tokens.ts'
+import { FrameDecoder, FrameEncoder, type FramePart } from '../../../membership/transport/framing/frame-codec.ts'
+import { encodeMessage } from '../../../membership/transport/index.ts'
+import { decodeHello, decodeMove, encodeHello, encodeMove } from '../../../membership/transport/websocket/hello.ts'
+import { partitionOf } from '../../../ring/index.ts'
+import type { ReplicaSummary } from '../../../store/admin/replica-summary.ts'
+import { decodeCursor, encodeCursor } from '../../../store/client/watch/cursor.ts'
+import { createToken } from '../../../store/index.ts'
+import { BodyBytes } from '../../../store/log/body-bytes.ts'
+import { PacketBuilder, unpack } from '../../../store/peers/packets.ts'
+import { decodeRecords, encodeRecords } from '../../../store/protocol/backup-page.ts'
+import type { ClaimInput, IncrementInput, TouchInput } from '../../../store/protocol/built-in-inputs.ts'
+import { bundleRequests, packResponses, unpackResponses, unpackWrites } from '../../../store/protocol/bundles.ts'
+import {
+  decodeRequest,
+  decodeResponse,
+  encodeRequest,
+  encodeResponse,
+  type WriteRequest
+} from '../../../store/protocol/client-codec.ts'
+import type { NodeResponse } from '../../../store/protocol/client-messages.ts'
+import { clusterNumber } from '../../../store/protocol/cluster-number.ts'
+import { decodeOutcome, encodeFailure, encodeResult } from '../../../store/protocol/command-outcome.ts'
+import type { LockRefusal, TakeInput } from '../../../store/protocol/lock-records.ts'
+import { ChangeReader, packEntry } from '../../../store/protocol/packed-changes.ts'
+import { decodeUserValue, encodeUserValue } from '../../../store/protocol/user-values.ts'
+import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
+import { ballot, computed, del, id, key, message, put, type Sample, sample, value } from './format.ts'
+
+const header = { request: 11, cluster: 12 }
+const write: WriteRequest = { kind: 'write', ...header, partition: 13, id, operations: [put] }
+const written: NodeResponse = { kind: 'written', ...header, seq: 16 }
+const short = (response: NodeResponse): unknown => encodeResponse(response, true)
+const round = { generation: 23, ballot, round: 24 }
+const follower = { generation: 23, ballot, incarnation: 25, commit: 26, settled: 27 }
+const SECRET = 'the secret of the recorded samples'
+const offer = { kind: 'offer', nonce: 'a'.repeat(32), address: 'a:1', claims: 'c' } as const
+const scope = { clusterId: 'c', prefix: key, partitions: [0, 1] }
+
+const packet = (sent: GroupMessage): Sample =>
+  message(
+    sent,
+    () => {
+      const builder = new PacketBuilder(new BodyBytes())
+      builder.add(13, sent)
+      return builder.build()
+    },
+    received => unpack(received, new BodyBytes())[0]!.message
+  )
+
+function bundle(writes: readonly WriteRequest[]): unknown {
+  const bundles: unknown[] = []
+  bundleRequests(writes, sent => bundles.push(sent))
+  return bundles[0]
+}
+
+/** Frames with a whole message, a delta from it, and a message in two segments. */
+function frames([first, second, third]: readonly string[]): Uint8Array[] {
+  const large = encodeMessage(third)
+  const segment = (offset: number, end: number): FramePart => ({
+    channel: CHANNELS.bulk,
+    bytes: large.subarray(offset, end),
+    segment: { slot: 1, total: large.length, offset }
+  })
+  const whole = [first, second].map(text => ({ channel: CHANNELS.membership, bytes: encodeMessage(text) }))
+  const encoder = new FrameEncoder()
+  return [encoder.encode([...whole, segment(0, 2)], 200), encoder.encode([segment(2, large.length)], 200)]
+}
+
+export const MESSAGES: Readonly<Record<string, Sample>> = {
+  // The transport
+  hello: sample({ address: 'a:1', run: 'r', connection: 'c', received: 1 }, encodeHello, decodeHello),
+  move: sample({ received: 1, from: 2 }, encodeMove, decodeMove),
+  channels: computed(() => CHANNELS),
+  frames: message(['a probe with the number 1', 'a probe with the number 2', 'large'], frames, (sent: Uint8Array[]) => {
+    const decoder = new FrameDecoder(1000)
+    return sent.flatMap(bytes => decoder.decode(bytes)).filter(item => typeof item === 'string')
+  }),
+  'stand-in datagram': sample(
+    { kind: 'question', token: 'ab'.repeat(16), ticket: 1, blockedMs: 2 } as const,
+    datagram => encodeStandInMessage(datagram, { keys: [key], acceptsUnsigned: false }),
+    bytes => decodeStandInMessage(bytes, { keys: [key], acceptsUnsigned: false })
+  ),
+
+  // Access control
+  'authentication frame': sample(offer, encodeAccessFrame, decodeAccessFrame),
+  'keys of a secret': computed(() => parseSecrets(SECRET)),
+  'signed transcript': computed(() => transcript('dialler', offer, { kind: 'challenge', nonce: 'b', address: 'b:2' })),
+  token: sample(
+    'app',
+    name => Buffer.from(createToken(name, { secret: SECRET, read: ['r/'], write: ['w/'], run: ['c'], monitor: true })),
+    bytes => decodeClaims(splitToken(bytes.toString())!.claims)!.name
+  ),
+
+  // Between clients and nodes
+  routing: computed(() => [partitionOf('key', 1024), partitionOf('a{tag}b', 1024), clusterNumber('cluster' as never)]),
+  get: message({ kind: 'read', ...header, partition: 13, keys: [key] } as const, encodeRequest, decodeRequest),
+  put: message(write, encodeRequest, decodeRequest),
+  value: message<NodeResponse>(
+    { kind: 'values', ...header, seq: 16, values: [value], versions: [17], ttlsMs: [18] },
+    short,
+    decodeResponse
+  ),
+  written: message(written, short, decodeResponse),
+  'bundled writes': message(
+    [write, { ...write, request: 18, operations: [del, { ...put, ttlMs: 17 }] }],
+    bundle,
+    unpackWrites
+  ),
+  'bundled responses': message(
+    [written],
+    responses => packResponses(responses.map(short)),
+    received => unpackResponses(received).map(decodeResponse)
+  ),
+  'watched entry': sample(
+    [value, null].map(value => ({ key, value, seq: 29, expired: true })),
+    changes => packEntry(29, true, changes),
+    bytes => {
+      const reader = new ChangeReader(bytes, 0, bytes.length)
+      return [reader.next(), reader.next()]
+    }
+  ),
+  'watch cursor': sample(
+    { positions: Float64Array.of(5, 6), skips: new Map([[1, 2]]) },
+    place => Buffer.from(encodeCursor(scope, place)),
+    bytes => decodeCursor(bytes.toString(), scope)
+  ),
+  'backup records': sample(
+    [value, null].map(value => ({ key, value, version: 5, expires: value === null ? 0 : 6 })),
+    encodeRecords,
+    bytes => decodeRecords(bytes)!.map(({ encoded: _, ...item }) => item)
+  ),
+  'user value': sample(
+    { text: 't', bytes: key, list: [1, 2.5, null, true] },
+    input => encodeUserValue(input, 'a sample'),
+    decodeUserValue
+  ),
+  'command result': sample({ value: [1] }, ({ value }) => encodeResult(value), decodeOutcome),
+  'command failure': sample(
+    { error: { name: 'Error', message: 'm', code: 'C' } },
+    ({ error }) => encodeFailure(Object.assign(new Error(), error)),
+    decodeOutcome
+  ),
+  'built-in commands': computed(() => [
+    { key, by: 1, ttlMs: 2, keepTtl: true } satisfies Required<IncrementInput>,
+    { key, ttlMs: 2 } satisfies Required<TouchInput>,
+    { key: 'k', claimant: 'c', periodMs: 1, nowMs: 2 } satisfies Required<ClaimInput>,
+    { act: 'take', key: 'k', holder: 'h', ttlMs: 1, value: 'v', wait: true, ticket: 2 } satisfies Required<TakeInput>,
+    { ticket: 2, value: 'v' } satisfies Required<LockRefusal>
+  ]),
+  'replica summary': computed(
+    (): ReplicaSummary => ({
+      stores: [ballot.store],
+      entries: [
+        { partitions: [1], forced: 2, generation: 3, members: [0], condition: 'leading', behind: [], stalled: [] }
+      ]
+    })
+  ),
+
+  // Between replicas
+  append: packet({
+    kind: 'append',
+    ...follower,
+    prev: { ballot, seq: 28 },
+    entries: [
+      { seq: 29, ballot, body: { kind: 'write', id, operations: [put] } },
+      { seq: 30, ballot, body: { kind: 'noop' } }
+    ]
+  }),
+  appended: packet({ kind: 'appended', ...follower, seq: 28, lease: 30, unsynced: true }),
+  confirm: packet({ kind: 'confirm', ...round }),
+  confirmed: packet({ kind: 'confirmed', ...round, lease: 30 })
+}

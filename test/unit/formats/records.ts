@@ -1,0 +1,366 @@
+/** Samples of everything in a data directory: database records, segments, log entries and internal values. */
+import { MemoryLevel } from 'memory-level'
+import { createSystemClock, type Database } from '../../../membership/environment/index.ts'
+import {
+  type ClusterId,
+  type Configuration,
+  type Cut,
+  cutDigest,
+  foundingConfiguration,
+  type Member,
+  nextConfiguration,
+  type StoreId
+} from '../../../membership/model/configuration.ts'
+import { MemberStorage } from '../../../membership/view-change/storage.ts'
+import { foldPlacement, type PlacementStrategy, type PlacementTable, tokenRing } from '../../../ring/index.ts'
+import { claim } from '../../../store/commands/claim.ts'
+import type { Entry, EntryBody, Group } from '../../../store/log/entries.ts'
+import { decodeBody, encodeBody } from '../../../store/log/entry-codec.ts'
+import { entryOf, readSummaries, storedForm, SummaryWriter } from '../../../store/log/entry-summary.ts'
+import { packItems, unpackItems } from '../../../store/log/item-block.ts'
+import type { DurableState } from '../../../store/log/store-writes.ts'
+import type { RebalanceCounts } from '../../../store/partitions/rebalance-stats.ts'
+import { StoredMarks } from '../../../store/peers/write-marks.ts'
+import { createAgreedStateFold, decodeAgreedState, encodeAgreedState } from '../../../store/protocol/agreed-state.ts'
+import { CHANGE_TAG, encodeProposal } from '../../../store/protocol/cluster-change.ts'
+import { ordersOf, withOrder } from '../../../store/protocol/force-order.ts'
+import { keyLimitTags } from '../../../store/protocol/key-limit.ts'
+import { levelTags } from '../../../store/protocol/levels.ts'
+import * as locks from '../../../store/protocol/lock-records.ts'
+import * as transactions from '../../../store/protocol/transaction-records.ts'
+import { StateStore } from '../../../store/service/state-store.ts'
+import { FrameBuilder, frameAt, type FrameVisitor, saltOf, visitFrame } from '../../../store/storage/frames.ts'
+import { decodeIndexRecord, encodeIndexRecord } from '../../../store/storage/key-index.ts'
+import * as layout from '../../../store/storage/layout.ts'
+import type { Checkpoint } from '../../../store/storage/store-index.ts'
+import { ballot, computed, del, id, key, message, put, type Sample, sample, value } from './format.ts'
+
+// The types below make the compiler ask for a sample of each new kind or field.
+
+/** A database record, as its key and its value. */
+const record = <Value>(
+  recordKey: Uint8Array,
+  content: Value,
+  encode: (key: Uint8Array, content: Value) => Uint8Array,
+  decode: (key: Uint8Array, record: Uint8Array) => unknown
+): Sample =>
+  message(
+    content,
+    () => [recordKey, encode(recordKey, content)],
+    (stored: [Uint8Array, Uint8Array]) => decode(...stored)
+  )
+
+const numbers = (recordKey: Uint8Array, content: object): Sample =>
+  record(recordKey, content, layout.encodeRecord, layout.decodeNumbers)
+
+const data = (content: layout.DataRecord): Sample =>
+  record(
+    layout.dataKey(1, 2, key),
+    content,
+    (recordKey, { seq, value, expires }) => layout.encodeValue(recordKey, seq, value, expires),
+    layout.decodeValue
+  )
+
+const group: Required<Group> = {
+  generation: 1,
+  members: [ballot.store],
+  base: 29,
+  previous: { ballot, seq: 28 },
+  epoch: 33,
+  forced: 34
+}
+const positions = { compactedIndex: 41, time: 42, applied: 43 }
+
+/** Layout 2's log is only ever read, from the fixtures of that layout. */
+const DATABASE: Readonly<Record<Exclude<keyof typeof layout.TAG, 'oldLog'>, Sample>> = {
+  identity: record<Required<layout.Identity>>(
+    layout.identityKey,
+    {
+      version: 5,
+      segments: 'files',
+      storeId: 's',
+      clusterName: 'n',
+      clusterId: 'c',
+      incarnation: 2,
+      addresses: ['a:1'],
+      unsynced: 'boot',
+      viewChangedAt: 3,
+      rolledBack: true,
+      damage: 'd',
+      level: 4
+    },
+    layout.encodeRecord,
+    (_, stored) => layout.decodeIdentity(stored)
+  ),
+  checkpoint: numbers(layout.checkpointKey, {
+    segment: 1,
+    offset: 2,
+    liveBytes: 3,
+    recordBytes: 4
+  } satisfies Required<Checkpoint>),
+  marks: record<StoredMarks>(
+    layout.marksKey,
+    { recovery: 1, peers: [{ store: ballot.store, run: 2, start: 3, mark: 4 }] },
+    layout.encodeRecord,
+    (_, stored) => layout.decodeMarks(stored, marks => StoredMarks.decode(marks, 'marks'))
+  ),
+  segment: numbers(layout.segmentKey(1), { size: 2, live: 3, overhead: 4 }),
+  rebalanceStats: numbers(layout.rebalanceStatsKey(1), {
+    planned: 2,
+    done: 3,
+    superseded: 4,
+    snapshots: 5,
+    restarted: 6,
+    repaired: 7,
+    duplicates: 8,
+    bytes: 9,
+    delta: 10
+  } satisfies RebalanceCounts),
+  state: record<Required<DurableState>>(
+    layout.stateKey(1),
+    {
+      group,
+      promised: ballot,
+      dataId: 2,
+      nextDataId: 3,
+      ...positions,
+      slot: { epoch: 4, completed: true },
+      mayLackEntries: true,
+      isDamaged: true
+    },
+    (recordKey, state) => layout.encodeRecord(recordKey, layout.stateRecord(state)),
+    layout.decodeState
+  ),
+  positions: record(layout.positionsKey(1), positions, layout.encodePositions, layout.decodePositions),
+  log: record(
+    layout.logKey(1, 2, 3),
+    { first: 4, summaries: value },
+    (recordKey, { first, summaries }) => layout.encodeLogBlock(recordKey, first, summaries),
+    layout.decodeLogBlock
+  ),
+  data: data({ seq: 3, value }),
+  expiry: record(
+    layout.expiryKey(1, 2, 3, key),
+    { expires: 3, key, seq: 4 },
+    (recordKey, { seq }) => layout.encodeExpiring(recordKey, seq),
+    layout.decodeExpiring
+  ),
+  index: record(
+    layout.indexKey(key),
+    [{ partition: 1, dataId: 2, sizeClass: 3 }],
+    encodeIndexRecord,
+    decodeIndexRecord
+  ),
+  batch: computed(() => [layout.batchKey(1), layout.encodeRecord(layout.batchKey(1), null)]),
+  chunk: computed(() => layout.chunkKey(1, 2))
+}
+
+type BodyOf<Kind> = Extract<EntryBody, { readonly kind: Kind }>
+
+const ordinary: EntryBody = { kind: 'write', id, operations: [put, del] }
+const BODIES: { readonly [Kind in EntryBody['kind']]: Required<Omit<BodyOf<Kind>, 'changed'>> } = {
+  noop: { kind: 'noop', time: 36 },
+  stop: { kind: 'stop', next: group },
+  write: {
+    kind: 'write',
+    id,
+    operations: [{ ...put, expires: 38 }, del],
+    failed: { operation: 0, version: 35 },
+    outcome: value,
+    time: 36,
+    swept: 37
+  }
+}
+const keysOnly: EntryBody = { kind: 'write', id, operations: null, changed: { keys: [key, key], bytes: 3 } }
+
+const item = { key, value, seq: 5, expires: 6 }
+const entry: Entry = { seq: 7, ballot, body: BODIES.write }
+const place = { salt: saltOf('s'), segment: 1, offset: 2 }
+
+/** For each kind of record in a segment: how it is written, and the arguments that its reader gets. */
+const FRAMES: Readonly<Record<keyof FrameVisitor, readonly [(frame: FrameBuilder) => unknown, unknown]>> = {
+  entry: [frame => frame.entry(1, 2, entry, storedForm(entry, encodeBody(entry.body))), [1, 2, entry]],
+  truncate: [frame => frame.truncate(1, 2, 3), [1, 2, 3]],
+  drop: [frame => frame.drop(1, 2, 3), [1, 2, 3]],
+  summaries: [frame => frame.summaries(1, 2, 3, value), [1, 2, 3, value]],
+  items: [frame => frame.item(1, 2, item), [1, 2, [item]]],
+  change: [frame => [frame.change(key, value), frame.change(key, null)], [key, value, key, null]]
+}
+
+function readFrame(bytes: Buffer): unknown[] {
+  const read: unknown[] = []
+  const push = (...values: unknown[]): void => void read.push(...values)
+  visitFrame(frameAt(bytes, place, 0)!, {
+    entry: (partition, dataId, { seq, ballot, bodyStart, bodyEnd }) =>
+      push(partition, dataId, { seq, ballot, body: decodeBody(bytes.subarray(bodyStart, bodyEnd)) }),
+    truncate: push,
+    drop: push,
+    summaries: push,
+    items: (partition, dataId, block) => push(partition, dataId, unpackItems(block)),
+    change: push
+  })
+  return read
+}
+
+const frame = ([write, read]: (typeof FRAMES)[keyof FrameVisitor]): Sample =>
+  sample(
+    read,
+    () => {
+      const builder = new FrameBuilder()
+      write(builder)
+      return builder.finish(place, 3, true)
+    },
+    readFrame
+  )
+
+function summaries(): Uint8Array {
+  const [writer, encoded] = [new SummaryWriter(), Buffer.from(encodeBody(ordinary))]
+  writer.addOrdinary(ballot, 1, encoded, 0, encoded.length)
+  writer.add({ ballot, offset: 2, length: 3, lacksOutcome: true, body: encodeBody(keysOnly) })
+  return writer.block
+}
+
+const TRANSACTIONS: { readonly [Kind in transactions.TransactionRecord['kind']]: transactions.TransactionRecord } = {
+  prepared: {
+    kind: 'prepared',
+    attempt: 'a',
+    home: 1,
+    age: 2,
+    steps: [{ ...put, ttlMs: 3, keepTtl: true }, del, { kind: 'checkRange', key, to: value, since: 0 }]
+  },
+  decision: { kind: 'decision', attempt: 'a', operation: 'o', votes: new Map([[1, 2]]) }
+}
+
+// Membership and the agreed state
+
+const member = (name: string, zone = '', tags = {}): Member =>
+  ({
+    id: name,
+    address: `${name}:1`,
+    storeId: `store-${name}`,
+    incarnation: 1,
+    metadata: { zone, weight: 1, tags },
+    metadataVersion: 0
+  }) as Member
+
+const NO_CHANGE: Cut = { joins: [], removals: [], updates: [] }
+const order = {
+  epoch: 4,
+  abandoned: ['store-a' as StoreId],
+  survivors: [{ partition: 1, store: 'store-b' as StoreId, empty: true }],
+  era: 1
+}
+const proposal = { [CHANGE_TAG]: encodeProposal({ revision: 0, change: { kind: 'revoke', name: 'app' } }) }
+const CUTS: readonly Cut[] = [
+  { ...NO_CHANGE, joins: [member('b', 'x'), member('c', 'y', keyLimitTags(1000))] },
+  { ...NO_CHANGE, joins: [member('d', 'y', proposal), member('e')] },
+  { ...NO_CHANGE, removals: [member('a').id] },
+  {
+    ...NO_CHANGE,
+    updates: [{ member: member('b').id, version: 1, metadata: { zone: 'x', weight: 2, tags: withOrder({}, order) } }]
+  }
+]
+const first = foundingConfiguration('c' as ClusterId, 'n', { partitions: 8, replicas: 2, expect: 3 }, member('a', 'x'))
+const configurations = CUTS.reduce<Configuration[]>(
+  (all, cut) => [...all, nextConfiguration(all.at(-1)!, cut)],
+  [first]
+)
+
+/** Rule U7: every release computes the same state, and so the same placement, from these configurations. */
+function agreedState(strategy: PlacementStrategy<PlacementTable>): Sample {
+  const fold = createAgreedStateFold(strategy)
+  const state = configurations.slice(1).reduce((state, next) => fold.next(state, next), fold.initial(first))
+  return sample(
+    encodeAgreedState(state),
+    bytes => bytes,
+    bytes => encodeAgreedState(decodeAgreedState(bytes))
+  )
+}
+
+const stored = {
+  configuration: configurations[1]!,
+  origin: {
+    previousId: first.id,
+    epoch: 2,
+    id: configurations[1]!.id,
+    cut: CUTS[0]!,
+    ballot: { round: 1, member: 0 },
+    voters: [member('a').id]
+  }
+}
+
+async function writeMembership(): Promise<unknown> {
+  const database = new MemoryLevel<string, Uint8Array>({ valueEncoding: 'view' })
+  const storage = new MemberStorage<undefined>(database as unknown as Database, undefined)
+  await storage.write({ kind: 'configuration', state: undefined, ...stored } as never)
+  await storage.write({ kind: 'acceptor', record: {} as never })
+  await storage.write({ kind: 'founding', record: {} as never })
+  return await database.iterator().all()
+}
+
+/** The operations with which a service saves a partition's state, and its next owner takes it. */
+async function serviceRecords(): Promise<unknown> {
+  const batches: unknown[] = []
+  const client = {
+    getEntry: () => Promise.resolve(),
+    batch: (operations: unknown) => Promise.resolve(batches.push(operations))
+  }
+  const store = new StateStore(client as never, createSystemClock(), 'name', 4)
+  await store.save(1, 2, { from: ballot.store, state: value })
+  await store.take(1, 3)
+  return batches
+}
+
+async function claimRecord(): Promise<unknown> {
+  const puts: unknown[] = []
+  const store = { get: () => Promise.resolve(), put: (_key: string, claimed: unknown) => puts.push(claimed) }
+  await claim(store as never, { key: 'k', claimant: 'c', periodMs: 1, nowMs: 2 })
+  return puts
+}
+
+const named = <Item>(prefix: string, items: Readonly<Record<string, Item>>, sampleOf: (item: Item) => Sample) =>
+  Object.fromEntries(Object.entries(items).map(([name, item]) => [`${prefix} ${name}`, sampleOf(item)]))
+
+export const RECORDS: Readonly<Record<string, Sample>> = {
+  ...named('record', DATABASE, same => same),
+  'record data with a pointer': data({ seq: 3, expires: 4, value: { segment: 5, offset: 6, length: 7, checksum: 8 } }),
+  ...named('frame', FRAMES, frame),
+  ...named<EntryBody>('entry', { ...BODIES, ordinary, keysOnly }, body => sample(body, encodeBody, decodeBody)),
+  'block of items': sample([item], packItems, unpackItems),
+  'block of summaries': sample([keysOnly, keysOnly], summaries, bytes =>
+    readSummaries(bytes, 1).map(summary => entryOf(summary).body)
+  ),
+
+  // Values of internal keys
+  ...named('transaction', TRANSACTIONS, stored => sample(stored, transactions.encodeRecord, transactions.decodeRecord)),
+  'transaction slots': computed(() => [
+    transactions.SLOT_COUNT_KEY,
+    transactions.encodeSlotCount(3),
+    transactions.slotKey(2)
+  ]),
+  lock: sample<Required<locks.LockRecord>>(
+    { phase: 'offer', holder: 'h', value: 'v', ttlMs: 1, lastTicket: 2 },
+    lock => Buffer.from(JSON.stringify(lock)),
+    bytes => locks.decodeLock(bytes.toString())
+  ),
+  'lock queue': sample(
+    [{ id: locks.waiterId('g', 1), ticket: 2, hasAnswered: true, isSuspect: false }],
+    queue => Buffer.from(locks.encodeQueue(queue)),
+    bytes => locks.decodeQueue(bytes.toString())
+  ),
+  'lock keys': computed(() => [locks.queueKey('k'), locks.wakeKey('k', 'w')]),
+  claim: computed(claimRecord),
+  service: computed(serviceRecords),
+
+  // Membership
+  'membership records': computed(writeMembership),
+  'membership hashes': computed(() => [configurations.map(({ id }) => id), CUTS.map(cutDigest)]),
+  'reserved tags': computed(() => [levelTags({ min: 1, max: 2 }, 2), keyLimitTags(1000), proposal]),
+  'force order': message(
+    [order],
+    ([sent]) => withOrder({}, sent!),
+    (tags: object) => ordersOf({ members: [member('a', '', tags)] })
+  ),
+  'agreed state': agreedState(foldPlacement),
+  'agreed state with a token ring': agreedState(tokenRing)
+}

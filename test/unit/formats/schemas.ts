@@ -1,0 +1,34 @@
+/** The schemas that are sent or stored as a whole, by their names in the fixtures. */
+import type { wire } from '../../../membership/base/index.ts'
+import { ConsensusRecord } from '../../../membership/protocol/consensus-messages.ts'
+import { configuration } from '../../../membership/protocol/fields.ts'
+import { FoundingRecord } from '../../../membership/protocol/founding-messages.ts'
+import { DecisionRecord, MembershipMessage } from '../../../membership/protocol/messages.ts'
+import { AccessFrame } from '../../../membership/transport/access/handshake.ts'
+import { Envelope } from '../../../store/peers/channel.ts'
+import { StoredMarks } from '../../../store/peers/write-marks.ts'
+import { ClientRequest, NodeResponse } from '../../../store/protocol/client-messages.ts'
+import { Controls } from '../../../store/protocol/cluster-change.ts'
+import { OwnershipMessage } from '../../../store/protocol/ownership-messages.ts'
+import { ServiceMessage } from '../../../store/protocol/service-messages.ts'
+import { WatchRequest, WatchResponse } from '../../../store/protocol/watch-messages.ts'
+import { GroupMessage } from '../../../store/replication/protocol/messages.ts'
+
+export const SCHEMAS: Readonly<Record<string, wire.Schema<unknown>>> = {
+  membership: MembershipMessage,
+  request: ClientRequest,
+  response: NodeResponse,
+  'watch request': WatchRequest,
+  'watch response': WatchResponse,
+  service: ServiceMessage,
+  envelope: Envelope,
+  replica: GroupMessage,
+  authentication: AccessFrame,
+  ownership: OwnershipMessage,
+  configuration,
+  controls: Controls,
+  'stored acceptor': ConsensusRecord,
+  'stored bootstrap vote': FoundingRecord,
+  'stored decision': DecisionRecord,
+  'stored marks': StoredMarks
+}
