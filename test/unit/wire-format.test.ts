@@ -122,6 +122,8 @@ test('every exported schema is part of a recorded schema', async () => {
   for (const folder of ['membership', 'store']) {
     for (const name of readdirSync(folder, { recursive: true, encoding: 'utf8' })) {
       const file = `${folder}/${name}`
+      // The files of backups have their own format version and fixtures.
+      if (file.startsWith('store/backup')) continue
       if (!file.endsWith('.ts') || !/^export const .* = (wire\.)?(union|object)\(/m.test(readFileSync(file, 'utf8')))
         continue
       const path = resolve(`dist/${file.replace(/ts$/, 'js')}`)

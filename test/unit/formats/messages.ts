@@ -4,7 +4,14 @@ import { CHANNELS } from '../../../membership/environment/index.ts'
 import { decodeAccessFrame, encodeAccessFrame, transcript } from '../../../membership/transport/access/handshake.ts'
 import { parseSecrets } from '../../../membership/transport/access/secrets.ts'
 import { decodeClaims, splitToken } from '../../../membership/transport/access/tokens.ts'
-import { FrameDecoder, FrameEncoder, type FramePart } from '../../../membership/transport/framing/frame-codec.ts'
+import { FrameDecoder, FrameEncoder } from '../../../membership/transport/framing/frame-codec.ts'
+import {
+  SEGMENT_BYTES,
+  SEGMENT_HEADER_BYTES,
+  SLOTS,
+  UNSEGMENTED_BYTES_MAX,
+  writeSegmentHeader
+} from '../../../membership/transport/framing/segments.ts'
 import { encodeMessage } from '../../../membership/transport/index.ts'
 import { decodeHello, decodeMove, encodeHello, encodeMove } from '../../../membership/transport/websocket/hello.ts'
 import { partitionOf } from '../../../ring/index.ts'
@@ -59,17 +66,17 @@ function bundle(writes: readonly WriteRequest[]): unknown {
   return bundles[0]
 }
 
-/** Frames with a whole message, a delta from it, and a message in two segments. */
-function frames([first, second, third]: readonly string[]): Uint8Array[] {
-  const large = encodeMessage(third)
-  const segment = (offset: number, end: number): FramePart => ({
-    channel: CHANNELS.bulk,
-    bytes: large.subarray(offset, end),
-    segment: { slot: 1, total: large.length, offset }
-  })
-  const whole = [first, second].map(text => ({ channel: CHANNELS.membership, bytes: encodeMessage(text) }))
-  const encoder = new FrameEncoder()
-  return [encoder.encode([...whole, segment(0, 2)], 200), encoder.encode([segment(2, large.length)], 200)]
+/** A frame with a whole message, and a delta from it. */
+const frame = (texts: readonly string[]): Uint8Array =>
+  new FrameEncoder().encode(
+    texts.map(text => ({ channel: CHANNELS.membership, bytes: encodeMessage(text) })),
+    200
+  )
+
+function segmentHeader(): unknown {
+  const bytes = Buffer.alloc(SEGMENT_HEADER_BYTES)
+  writeSegmentHeader(bytes, 0, CHANNELS.bulk, { slot: 1, total: 2, offset: 3 })
+  return [bytes, SEGMENT_BYTES, UNSEGMENTED_BYTES_MAX, SLOTS]
 }
 
 export const MESSAGES: Readonly<Record<string, Sample>> = {
@@ -77,10 +84,10 @@ export const MESSAGES: Readonly<Record<string, Sample>> = {
   hello: sample({ address: 'a:1', run: 'r', connection: 'c', received: 1 }, encodeHello, decodeHello),
   move: sample({ received: 1, from: 2 }, encodeMove, decodeMove),
   channels: computed(() => CHANNELS),
-  frames: message(['a probe with the number 1', 'a probe with the number 2', 'large'], frames, (sent: Uint8Array[]) => {
-    const decoder = new FrameDecoder(1000)
-    return sent.flatMap(bytes => decoder.decode(bytes)).filter(item => typeof item === 'string')
-  }),
+  'transport frame': sample(['a probe with the number 1', 'a probe with the number 2'], frame, bytes =>
+    new FrameDecoder(1000).decode(bytes).filter(item => typeof item === 'string')
+  ),
+  'transport segment': computed(segmentHeader),
   'stand-in datagram': sample(
     { kind: 'question', token: 'ab'.repeat(16), ticket: 1, blockedMs: 2 } as const,
     datagram => encodeStandInMessage(datagram, { keys: [key], acceptsUnsigned: false }),

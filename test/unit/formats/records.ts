@@ -303,7 +303,7 @@ async function serviceRecords(): Promise<unknown> {
   const batches: unknown[] = []
   const client = {
     getEntry: () => Promise.resolve(),
-    batch: (operations: unknown) => Promise.resolve(batches.push(operations))
+    batchEntries: (operations: unknown) => Promise.resolve(batches.push(operations))
   }
   const store = new StateStore(client as never, createSystemClock(), 'name', 4)
   await store.save(1, 2, { from: ballot.store, state: value })
