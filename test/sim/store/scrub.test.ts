@@ -5,6 +5,7 @@ import { partitionOf } from '../../../ring/index.ts'
 import { scrubFindings } from '../../../store/admin/scrub-status.ts'
 import type { CheckReport } from '../../../store/client/check.ts'
 import type { Client } from '../../../store/client/client.ts'
+import { Follower } from '../../../store/replication/follower.ts'
 import type { Replica } from '../../../store/replication/replica.ts'
 import { ReplaceableDamage } from '../../../store/scrub/replacement.ts'
 import { Inspector } from '../../../store/storage/inspector.ts'
@@ -207,11 +208,14 @@ describe('a check', () => {
   })
 
   test('waits for followers that have not learned the commit index yet', async () => {
-    const scene = await Scene.create({ replication: { retryMs: 2000 } })
+    const scene = await Scene.create()
     await scene.cluster.simulation.settle(scene.client.put(KEYS[0]!, 'new'))
+    const append = vi.spyOn(Follower.prototype, 'append').mockImplementation(() => {})
+    onTestFinished(() => append.mockRestore())
     const { data } = scene.replica(0)
     await scene.until(() => data!.applied === data!.commit)
     expect(scene.replica(1).data!.commit).toBeLessThan(data!.applied)
+    scene.cluster.simulation.clock.setTimer(2000, () => append.mockRestore())
     expect(await scene.check()).toMatchObject({ ok: true, damage: [] })
   })
 
