@@ -197,6 +197,7 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
           ...SUBLEVEL_METHODS,
           nodeStatus: true,
           nodeSurvey: true,
+          check: true,
           refresh: true,
           run: true,
           runEntry: true,
