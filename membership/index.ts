@@ -49,6 +49,7 @@ export {
   type Log,
   type Random,
   type Remote,
+  type AnyDatabase,
   type StorageFactory,
   type Transport
 } from './environment/environment.ts'

@@ -29,7 +29,7 @@ export async function withFreePorts(text: string): Promise<string> {
 
 /** True for a sample that connects to a cluster without starting one. */
 export const needsCluster = ({ code }: Sample): boolean =>
-  /(?<!\.)\bconnect[<(]/.test(code) && !/\b(?:startNode|createNode)\(/.test(code)
+  /(?<!\.)\b(?:connect|CoterieLevel)[<(]/.test(code) && !/\b(?:startNode|createNode)\(/.test(code)
 
 /** Strips the types, and points relative imports of sources at the build. */
 function toJavaScript(code: string, page: string): string {
