@@ -35,7 +35,14 @@ export { type ClientComponents } from './client/components.ts'
 export { connect, type ConnectOptions } from './client/connect.ts'
 export { CoterieLevel, type CoterieLevelOptions } from './client/level.ts'
 export { type ClientSublevel, type SublevelMethods } from './client/sublevel.ts'
-export { type AnyCommands, type CommandEntry, type CommandInput, type CommandName, type CommandResult, type RunOptions } from './client/commands.ts'
+export {
+  type AnyCommands,
+  type CommandEntry,
+  type CommandInput,
+  type CommandName,
+  type CommandResult,
+  type RunOptions
+} from './client/commands.ts'
 export type {
   Command,
   CommandEncoding,

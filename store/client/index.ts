@@ -8,7 +8,14 @@ export { type ClientComponents } from './components.ts'
 export { connect, type ConnectOptions } from './connect.ts'
 export { CoterieLevel, type CoterieLevelOptions } from './level.ts'
 export { type ClientSublevel, type SublevelMethods } from './sublevel.ts'
-export { type AnyCommands, type CommandEntry, type CommandInput, type CommandName, type CommandResult, type RunOptions } from './commands.ts'
+export {
+  type AnyCommands,
+  type CommandEntry,
+  type CommandInput,
+  type CommandName,
+  type CommandResult,
+  type RunOptions
+} from './commands.ts'
 export { type Lock, type LockOptions, type OnceOptions, type JobContext, type Turn } from './coordination.ts'
 export type {
   AnySublevel,

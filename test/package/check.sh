@@ -38,7 +38,7 @@ check_basics () {
 
 # What needs other packages: bundlers, libraries for Level, storage engines, and the adapters while a node is killed.
 check_ecosystem () {
-  cp "$here"/user/* "$here"/adapters/* .
+  cp "$here"/user/*.mjs "$here"/adapters/* .
   for name in bundles level-libraries engines; do node --test-reporter spec "$name.test.mjs"; done
   "$tools"/node_modules/.bin/vitest run adapters
 }
