@@ -5,10 +5,9 @@
  */
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
-import { list } from '../../membership/base/index.ts'
 import type { StorageFactory } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
-import { type Arguments, messageOf, type OptionSpecs, UsageError } from './command.ts'
+import { messageOf, UsageError } from './command.ts'
 import { nearest } from './text.ts'
 import { isObject, loadUserModule } from './user-module.ts'
 
@@ -51,16 +50,6 @@ export const ENGINE_NAMES = ENGINES.map(({ name }) => name)
 const CHOICES = `${ENGINE_NAMES.join(', ')}, or the path of a module`
 const EXPECTED_EXPORT =
   'export one function from a directory to an abstract-level database, such as export default directory => new MyLevel(directory)'
-
-/** `--storage` for the commands that open the directory of a stopped node. See `storageOf`. */
-export const STORAGE_OPTION: OptionSpecs = {
-  storage: {
-    type: 'string',
-    value: 'engine',
-    choices: ENGINE_NAMES,
-    help: `storage engine that wrote the directory: ${CHOICES} (default: the built-in engine whose files it has)`
-  }
-}
 
 /**
  * Returns the built-in engine that a value of `--storage` names, or undefined if the value is the path of a module.
@@ -133,23 +122,5 @@ export async function loadStorage(value: string, directory?: string): Promise<St
       next: `pass --storage ${name}. To change engines, start a node with an empty directory, and drain the old node`
     })
   }
-  return await engine.load()
-}
-
-/**
- * Returns the engine for an existing directory: the engine that `--storage` selects, or else the built-in engine whose
- * files the directory has.
- * @throws {UsageError} if the engine cannot be determined; {StoreError} STORE_DIRECTORY_INVALID
- */
-export async function storageOf(given: Arguments, directory: string): Promise<StorageFactory> {
-  const value = given.text('storage')
-  if (value !== undefined) return await loadStorage(value, directory)
-  const found = enginesIn(directory)
-  const { ENGINE_MARKER } = await import('../storage/engine-guard.ts')
-  const next = 'pass the --storage that the node was started with'
-  if (found.length > 1) throw new UsageError(`${directory} has files of ${list(found.map(({ title }) => title))}`, next)
-  const [engine = LEVEL] = found
-  if (engine === LEVEL && existsSync(join(directory, ENGINE_MARKER)))
-    throw new UsageError(`${directory} was written by a storage plugin (it has the file ${ENGINE_MARKER})`, next)
   return await engine.load()
 }

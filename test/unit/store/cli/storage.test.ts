@@ -7,7 +7,7 @@ import { afterAll, expect, test } from 'vitest'
 import { Arguments } from '../../../../store/cli/command.ts'
 import { startCommand } from '../../../../store/cli/commands/start.ts'
 import { checkRepair } from '../../../../store/cli/options/start.ts'
-import { engineFilesOf, loadStorage, storageOf } from '../../../../store/cli/storage.ts'
+import { engineFilesOf, loadStorage } from '../../../../store/cli/storage.ts'
 import { lmdbStorage } from '../../../../store/engines/lmdb.ts'
 import { loadPeer } from '../../../../store/engines/peer.ts'
 import { sqliteStorage } from '../../../../store/engines/sqlite.ts'
@@ -59,14 +59,6 @@ test('refuses the directory of another built-in engine, and names the right one'
     code: 'STORE_DIRECTORY_INVALID',
     next: expect.stringContaining('--storage sqlite')
   })
-})
-
-test("detects a stopped node's engine, unless its files are ambiguous", async () => {
-  const detect = (files: Record<string, string>) => storageOf(flags(), folderWith(files))
-  expect(await detect({ CURRENT: '' })).toBe(levelStorage)
-  expect(await detect({ 'data.lmdb': '', 'STORAGE-PLUGIN': '' })).toBe(lmdbStorage)
-  await expect(detect({ 'my.db': '', 'STORAGE-PLUGIN': '' })).rejects.toThrow('written by a storage plugin')
-  await expect(detect({ CURRENT: '', 'data.sqlite': '' })).rejects.toThrow('has files of LevelDB and SQLite')
 })
 
 test('--repair moves the files of a built-in engine, and is refused with a module', () => {
