@@ -12,6 +12,11 @@
  * nonces, both addresses and the claims, so it cannot be replayed or reflected. A node sends one MAC per secret, and
  * one secret in common is enough. A client's key is the signature of its token. Neither crosses the network.
  *
+ * Only the start of a connection is authenticated. A process at a stale address could therefore pass the handshake on
+ * to a real node, and then take over the connection. So the secret is proved only to a peer that states the dialled
+ * address. If it states another, as the node behind a DNS alias does, the dialler starts again at that address. Tokens
+ * are exempt, because a client may reach a node only through a tunnel.
+ *
  * A dialler without credentials starts with its hello, which the acceptor may answer with `refuse`.
  *
  * Pure, except for the nonces and for rereading the secrets.
@@ -20,6 +25,7 @@ import { randomBytes } from 'node:crypto'
 import type { Duplex } from 'node:stream'
 import * as wire from '../../base/schema.ts'
 import { WIRE_VERSIONS } from '../../base/versions.ts'
+import { isAddress } from '../../environment/address.ts'
 import type { Address } from '../../environment/environment.ts'
 import { decodeMessage, encodeMessage } from '../framing/message-codec.ts'
 import { type Authentication, type Authenticator, type Denial, hasNodeRights, isDenial, NODE } from './authenticator.ts'
@@ -65,6 +71,8 @@ export function decodeAccessFrame(bytes: Uint8Array): AccessFrame | undefined {
 /** The reaction to a frame: a frame to send, and the result if the handshake is over. */
 export interface HandshakeStep {
   readonly send?: AccessFrame
+  /** The dialler must close this WebSocket, and dial the address that the peer has stated. */
+  readonly redial?: Address
   /** On the dialling side, the reason of a denial completes a sentence that starts with the peer's address. */
   readonly result?: Authentication | Denial
 }
@@ -100,13 +108,15 @@ const unexpected = ({ kind }: AccessFrame): TypeError => new TypeError(`sent an 
 /** The dialling side of one handshake. */
 export class DiallerHandshake {
   readonly #side: HandshakeSide
+  readonly #to: Address
   readonly #token: SplitToken | undefined
   readonly #secrets: readonly Secret[]
   #offer: Offer | undefined
   #challenge: Challenge | undefined
   #result: Authentication | Denial | undefined
 
-  constructor(side: HandshakeSide, token: SplitToken | undefined) {
+  constructor(side: HandshakeSide, to: Address, token: SplitToken | undefined) {
+    this.#to = to
     this.#side = side
     this.#token = token
     this.#secrets = side.authenticator.settings.keyring?.reload() ?? []
@@ -140,6 +150,10 @@ export class DiallerHandshake {
         : this.#finish({ reason: 'has no cluster secret, so it cannot verify a token: connect without one' })
     }
     if (frame.kind !== 'challenge') throw unexpected(frame)
+    if (!isAddress(frame.address)) throw new TypeError('the challenge has no valid address')
+    // A process refuses a connection that has its own address, so a proof for that address gives nothing away.
+    const isDirect = frame.address === this.#to || frame.address === this.#side.address
+    if (this.#token === undefined && !isDirect) return { redial: frame.address }
     this.#challenge = frame
     const text = transcript('dialler', this.#offer, frame)
     const keys = this.#token === undefined ? this.#secrets.map(({ nodeKey }) => nodeKey) : [this.#token.signature]

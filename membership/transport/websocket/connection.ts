@@ -120,6 +120,9 @@ export interface AcceptedFrom {
   readonly onAdmitted: (isMember: boolean) => void
 }
 
+/** Starts a dial, and returns a function that aborts it. */
+type StartDial = (to: Address, events: DialEvents) => () => void
+
 /** How a connection was started. */
 export interface ConnectionOrigin {
   /** On the dialling side: the peer's address. */
@@ -170,6 +173,8 @@ export class Connection {
   #state: 'handshake' | 'open' | 'closed' = 'handshake'
   /** Undefined until the TCP connection is open. */
   #socket: ConnectionSocket | undefined
+  /** On the dialling side: how to dial, and the address of the current WebSocket. */
+  #dialler: { readonly start: StartDial; readonly to: Address } | undefined
   #abortDial: () => void = () => {}
   #cancelHelloTimeout: CancelTimer = () => {}
   /** Undefined until the WebSocket is open and the token is known. */
@@ -240,9 +245,9 @@ export class Connection {
 
   // Handshake
 
-  /** @param start starts the dial, and returns a function that aborts it */
-  dial(start: (events: DialEvents) => () => void): void {
-    this.#abortDial = start({
+  dial(to: Address, start: StartDial): void {
+    this.#dialler = { start, to }
+    this.#abortDial = start(to, {
       connected: socket => {
         if (this.#state === 'closed') socket.terminate()
         this.attach(socket)
@@ -285,16 +290,29 @@ export class Connection {
       return this.#deny({ reason: `was not sent a token, because the token cannot be used: ${problem}` })
     }
     if (this.isClosed) return
-    const handshake = (this.#handshake = new DiallerHandshake(side, token))
+    const handshake = (this.#handshake = new DiallerHandshake(side, this.#dialler!.to, token))
     this.#takeStep(handshake.start())
   }
 
-  #takeStep({ send, result }: HandshakeStep): void {
+  #takeStep({ send, redial, result }: HandshakeStep): void {
+    if (redial !== undefined) return this.#redial(redial)
     if (send !== undefined) this.#sendHandshakeFrame(encodeAccessFrame(send))
     if (result === undefined) return
     if (isDenial(result)) return this.#deny(result)
     this.authentication = result
     if (this.dialled !== undefined) this.sendHello()
+  }
+
+  /** Continues at the address that the peer has stated, once. The dialled address becomes an alias of that address. */
+  #redial(to: Address): void {
+    const { start, to: previous } = this.#dialler!
+    if (previous !== this.dialled) return this.#deny({ reason: `leads to ${previous}, which states the address ${to}` })
+    this.#cancelHelloTimeout()
+    this.#socket!.abandon()
+    this.#socket = undefined
+    this.#handshake = undefined
+    this.#hasSentFrame = false
+    this.dial(to, start)
   }
 
   /** Closes the connection because credentials were not accepted. The accepting side first sends the reason. */

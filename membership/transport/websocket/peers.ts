@@ -221,8 +221,8 @@ export class Peers implements ConnectionOwner {
       frameBytesMax,
       tls
     }
-    connection.dial(({ connected, failed }) =>
-      dial(to, options, {
+    connection.dial(to, (target, { connected, failed }) =>
+      dial(target, options, {
         connected: socket => {
           this.#dialledSockets++
           socket.once('close', () => {

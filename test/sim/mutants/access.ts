@@ -35,6 +35,14 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/membership/transport/access/handshake.test.ts'
   },
   {
+    name: 'a node proves the secret through a process that passes the handshake on',
+    rule: 'A1',
+    file: 'membership/transport/access/handshake.ts',
+    find: 'if (this.#token === undefined && !isDirect) return { redial: frame.address }',
+    replace: 'void isDirect',
+    test: 'test/unit/membership/transport/access/transport.test.ts'
+  },
+  {
     name: 'a token holder may claim the address of a node',
     rule: 'A1',
     file: 'membership/transport/access/handshake.ts',

@@ -45,9 +45,13 @@ const authenticatorOf = (secret: string | undefined): Authenticator =>
 const acceptorOf = (authenticator = authenticatorOf(ONE)): AcceptorHandshake =>
   new AcceptorHandshake({ authenticator, address: ACCEPTOR, socket: undefined })
 const nodeOf = (authenticator = authenticatorOf(ONE)): DiallerHandshake =>
-  new DiallerHandshake({ authenticator, address: DIALLER, socket: undefined }, undefined)
+  new DiallerHandshake({ authenticator, address: DIALLER, socket: undefined }, ACCEPTOR, undefined)
 const clientOf = (token = TOKEN, address?: string): DiallerHandshake =>
-  new DiallerHandshake({ authenticator: authenticatorOf(undefined), address, socket: undefined }, splitToken(token))
+  new DiallerHandshake(
+    { authenticator: authenticatorOf(undefined), address, socket: undefined },
+    ACCEPTOR,
+    splitToken(token)
+  )
 
 interface Exchange {
   readonly frames: AccessFrame[]
@@ -120,8 +124,13 @@ describe.each([
   })
 
   test('and its acceptor reject an address that differs from the proved address', () => {
-    const moved = replacing(1, (_earlier, frame) => ({ ...frame, address: '127.0.0.1:3' }) as AccessFrame)
-    expect(kinds(exchange(dialler(), acceptorOf(), moved))[1]).toBe('denied')
+    const elsewhere = new AcceptorHandshake({
+      authenticator: authenticatorOf(ONE),
+      address: '127.0.0.1:3',
+      socket: undefined
+    })
+    const disguise = replacing(1, (_earlier, frame) => ({ ...frame, address: ACCEPTOR }) as AccessFrame)
+    expect(kinds(exchange(dialler(), elsewhere, disguise))[1]).toBe('denied')
     const [first, second] = [dialler(), acceptorOf()]
     exchange(first, second)
     expect(() => first.onHello('127.0.0.1:3')).toThrow('another address')

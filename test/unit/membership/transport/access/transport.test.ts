@@ -1,6 +1,6 @@
 /** Tests access control on WebSocket transports on loopback, without a store. */
 import { once } from 'node:events'
-import { connect } from 'node:net'
+import { type AddressInfo, connect, createServer } from 'node:net'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { WebSocket } from 'ws'
 import { parseAddress } from '../../../../../membership/environment/index.ts'
@@ -77,6 +77,28 @@ test('a node sends nothing to a process without the secret, unless anonymous pee
   const open = await start({ listen })
   expect(await send({ listen, secret }, open, CHANNELS.store)).toBe('denied')
   expect(await send({ listen, secret, anonymous: 'all' }, open, CHANNELS.store)).toBe('anonymous')
+})
+
+test('a node proves the secret only at the address of its peer, while a client may use a tunnel', async () => {
+  const node = await start({ listen, secret })
+  let forwarded = ''
+  const tunnel = createServer(socket => {
+    const onward = connect(parseAddress(node.address))
+    socket.on('data', chunk => (forwarded += chunk.toString('latin1')))
+    for (const [from, to] of [
+      [socket, onward],
+      [onward, socket]
+    ] as const)
+      from.on('error', () => to.destroy()).pipe(to)
+  }).listen(0, '127.0.0.1')
+  onTestFinished(() => void tunnel.close())
+  await once(tunnel, 'listening')
+  const alias = { ...node, address: `127.0.0.1:${(tunnel.address() as AddressInfo).port}` }
+  expect(await send({ listen, secret }, alias, CHANNELS.store)).toBe('node')
+  expect(forwarded).toContain('offer')
+  expect(forwarded).not.toContain('proof')
+  expect(await send({ token }, alias, CHANNELS.client)).toBe('token')
+  expect(forwarded).toContain('proof')
 })
 
 test('a connection cannot move to a WebSocket that was authenticated differently', async () => {
