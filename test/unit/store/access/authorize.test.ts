@@ -80,6 +80,7 @@ const TABLE: Record<GuardedRequest['kind'], readonly Case[]> = {
   write: [
     [{ operations: [put] }, WRITERS],
     [{ operations: [put], restore: 5 }, ADMINS],
+    [{ operations: [put], restore: 0 }, ADMINS],
     [{ operations: [put, { kind: 'del', key: bytes('z') }] }, [...ADMINS, 'anonymousWrite']]
   ],
   transaction: STEPS,

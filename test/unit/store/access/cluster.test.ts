@@ -3,7 +3,9 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vit
 import { CHANNELS, createMemoryHub, createWebSocketTransport } from '../../../../membership/index.ts'
 import { HTTP_ROUTES, type HttpRoute } from '../../../../store/access/authorize.ts'
 import {
+  backup,
   type Client,
+  restore,
   type Commands,
   connect,
   createNode,
@@ -142,7 +144,8 @@ describe('a token with prefixes', () => {
       since = event.cursor
       break
     }
-    for (const refused of [app.watch(''), app.watch('z/', { since }), app.watch('z/', { initial: true })]) {
+    await root.put('z/later', 'hidden')
+    for (const refused of [app.watch('z/', { since }), app.watch(''), app.watch('z/', { initial: true })]) {
       await expect(async () => {
         for await (const event of refused) expect(event).not.toHaveProperty('key')
       }).rejects.toMatchObject(FORBIDDEN)
@@ -233,6 +236,17 @@ test('services work between nodes, and an admin token cannot call them', async (
   await eventually(() => expect(cluster.logged.filter(line => line.request === 'service')).toHaveLength(3))
   expect(calls).toHaveLength(4)
   await Promise.all(services.map(service => service.close()))
+})
+
+test('a backup needs its permission, and so does every key of a restore', async () => {
+  const [directory, keeper] = [`${cluster.folder}/backup`, await cluster.as('keeper', { backup: true })]
+  const reader = await cluster.as('reader', { read: [''], monitor: true })
+  await expect(backup(reader, `${cluster.folder}/refused`)).rejects.toMatchObject(FORBIDDEN)
+  await backup(keeper, directory)
+  expect(cluster.logged).toContainEqual(
+    expect.objectContaining({ action: 'backup', caller: expect.stringMatching(/^keeper at /) })
+  )
+  await expect(restore(app, directory, { prefix: 'z/' })).rejects.toMatchObject(FORBIDDEN)
 })
 
 describe('HTTP', () => {
