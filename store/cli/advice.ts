@@ -96,7 +96,10 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
     context.command === 'start'
       ? 'to bootstrap a cluster, pass --found to one node, or the same --expect and --seed to all nodes; to join a cluster, pass --seed with the address of a member; see coterie start --help'
       : seeHelp(context),
-  MEMBERSHIP_JOIN_REFUSED: 'change the options named in the message, or install the release that the other nodes run',
+  MEMBERSHIP_JOIN_REFUSED: (_, error) =>
+    /abandoned by a forced recovery|is a copy/.test((error as Error).message)
+      ? 'start the node with an empty --directory and a --seed; it copies its data from the other nodes'
+      : 'change the options named in the message, or install the release that the other nodes run',
   MEMBERSHIP_JOIN_TIMEOUT: `check that the --seed nodes are running and reachable from here; ${TLS}; then restart this node. If its cluster has lost a majority for good, add --join-timeout 1h and run coterie status`,
   MEMBERSHIP_ALREADY_FOUNDED:
     'start the node without --found, and pass --seed with the address of a member of that cluster',

@@ -4,13 +4,12 @@
  *
  * - The node stops with an error code and refuses to start again.
  * - If LevelDB silently drops the end of its log, the node recovers from the write-ahead log. If that is truncated too,
- *   the node starts from an older state and catches up.
+ *   the node has lost acknowledged entries, and its peers make it stop (rule S15).
  * - No client ever reads a wrong value, and after the repair all three replicas are byte-identical.
  *
  * Mutations caught: LevelDB read errors after opening are passed through unclassified; a directory without an identity
  * gets a new one; corruption reported at run time, or an unreadable membership record, is not treated as damage;
- * detected damage is not recorded for the next start; batch numbers or checksums are not compared; a leader neither
- * rechecks a restarted follower's log nor forgets its earlier acks.
+ * detected damage is not recorded for the next start; batch numbers or checksums are not compared.
  */
 import { cp, type FileHandle, open, readdir, readFile, rm, stat, truncate, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
@@ -571,19 +570,25 @@ describe('a store whose LevelDB has lost the end of its log', () => {
   })
 
   test.each(ends)(
-    '%s, and the write-ahead log truncated too: starts from an older state and catches up',
+    '%s, and the write-ahead log truncated too: is stopped by its peers, and refuses to start again',
     async (_name, damage) => {
       const whole = await logIndexes()
       // The last checkpoints may cover no new entries, so continue until the store has really lost some.
       await loseCheckpoint(damage, async offset => {
         await truncate(join(directory, '000001.wal'), offset + 10)
         const left = await logIndexes()
-        return [...whole].some(
-          ([partition, { last, applied }]) =>
-            (left.get(partition)?.last ?? 0) < last || left.get(partition)!.applied < applied
-        )
+        return [...whole].some(([partition, { last }]) => (left.get(partition)?.last ?? 0) < last)
       })
-      await expectReturn()
+      unchanged = false
+      await writeAgain()
+      const again = nodes.create({ directory, seeds: survivors.map(({ address }) => address) })
+      const failure = new Promise(resolve => again.once('failed', resolve))
+      await again.start()
+      expect(await failure).toMatchObject({ code: 'STORE_ROLLED_BACK' })
+      await again.close()
+      await expectCorrectReads()
+      await expectRefusal('STORE_ROLLED_BACK')
+      await expectRepair()
     }
   )
 })

@@ -133,6 +133,21 @@ test('checks the replicas, and repairs a damaged directory', async () => {
   await expectData()
 })
 
+test('brings back keys after an accidental clear', async () => {
+  await runBlock('Undo a deletion')
+  await db.clear()
+  await runBlock('Undo a deletion')
+  await expectData()
+})
+
+test('rebuilds a lost cluster from the backup', async () => {
+  await db.close()
+  await lose(...NAMES)
+  await runBlock('Rebuild the cluster from a backup')
+  db = await connect(Object.values(addresses), { deadlineMs: WAIT_TIMEOUT_MS })
+  await expectData()
+})
+
 test('continues with one survivor of three, which was restarted', async () => {
   // The survivor must have the last write, or that write would be lost.
   await eventually(WAIT_TIMEOUT_MS, async () => {
