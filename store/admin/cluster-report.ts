@@ -73,7 +73,21 @@ async function reportOnce(
   const partitionStates = withoutHandovers(earlier, partitionStatesOf(nodes, cluster))
   const all = [...nodes, ...nonMembers]
   all.push(...(await queryAwaited(all, query)))
+  const mayNeedForce =
+    partitionStates.some(({ state }) => state === 'unavailable') ||
+    all.some(report => 'status' in report && report.status.awaitsQuorum !== undefined)
+  if (mayNeedForce) all.push(...(await queryMissing(all, query)))
   return { nodes, health: assessHealth(all, cluster, partitionStates), partitionStates }
+}
+
+/** Finds the removed nodes that are running, so that the advice does not name them as lost. */
+async function queryMissing(reports: readonly NodeReport[], query: QueryNodes): Promise<NodeReport[]> {
+  const missing = reports.flatMap(report => ('status' in report ? report.status.missing : []))
+  const queried = new Set(reports.map(report => ('status' in report ? report.status.address : report.node)))
+  const others = [...new Set(missing.map(({ address }) => address))].filter(address => !queried.has(address))
+  if (others.length === 0) return []
+  const stores = new Set<string>(missing.map(({ storeId }) => storeId))
+  return (await query(others)).filter(report => 'status' in report && stores.has(report.status.storeId))
 }
 
 /** Queries the other members that nodes without a quorum know of. Only they can show whether the quorum is lost. */

@@ -15,7 +15,7 @@ import { memberSchema } from '../../membership/internal.ts'
 import { type Fold, type Member, type StoreId, withVoters } from '../../membership/model/index.ts'
 import { PlacementTable } from '../../ring/index.ts'
 import { StoreError } from '../errors.ts'
-import { ERA_NUMBERS, eraOf } from '../log/entries.ts'
+import { ERA_NUMBERS } from '../log/entries.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { eraAfter, ERAS, type ForceOrder, type QuorumRecovery } from '../protocol/force-order.ts'
 import { VERSIONS_PER_SECOND } from '../protocol/version-floor.ts'
@@ -130,7 +130,6 @@ export async function applyQuorumRecovery(
 function forcedPartitions({ forced, controls }: AgreedState, order: ForceOrder, epoch: number): AgreedState['forced'] {
   const { skippedVersions = 0 } = order.recovery!
   const offset = skippedVersions % ERA_NUMBERS
-  const firstEra = eraOf(controls.restore?.base ?? 0)
   const next = new Map(forced)
   const firstEra = Math.floor((controls.restore?.base ?? 0) / ERA_NUMBERS)
   for (const { partition, store, empty } of order.survivors) {

@@ -132,12 +132,14 @@ export class Disaster {
       })
     )
 
-  /** The `coterie force` command that `coterie status` prints, if any. */
+  /** The `coterie force` command that `coterie status` prints for a node, if any. */
   async recommendation(index: number): Promise<Omit<Inquiry, 'addresses' | 'patienceMs'> | undefined> {
     const node = this.nodes.get(index)!
-    const named = await this.#statuses([node.address])
+    // A restarted node does not remember the addresses of removed nodes, so the operator has to list all nodes.
+    const isMember = node.status().epoch > 0
+    const named = await this.#statuses((isMember ? [node] : [...this.nodes.values()]).map(({ address }) => address))
     let view
-    if (node.status().epoch > 0) {
+    if (isMember) {
       const { configuration, state } = node.membership
       const addresses = Object.fromEntries(configuration.members.map(({ storeId, address }) => [storeId, address]))
       view = { ...configuration, configurationId: configuration.id, addresses, state: encodeAgreedState(state) }
