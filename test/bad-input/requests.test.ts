@@ -112,7 +112,7 @@ const prepare = (home: number, step: object): Record<string, unknown> => ({
 })
 
 const invalid: readonly (readonly [string, Record<string, unknown>])[] = [
-  ['an unknown kind', { kind: 'format' }],
+  ['a kind that is not a name', { kind: 'format all' }],
   ['no kind', {}],
   ['a key over the limit', { kind: 'read', partition, keys: [Buffer.alloc(WIRE_LIMITS.keyBytesMax + 1)] }],
   ['a key that is a string', { kind: 'read', partition, keys: ['a'] }],
@@ -176,6 +176,12 @@ const invalid: readonly (readonly [string, Record<string, unknown>])[] = [
     { kind: 'write', partition, id: { ...id, client: 'c'.repeat(5000) }, operations: [put] }
   ]
 ]
+
+test('the node refuses an unknown kind as a request of a later release', async () => {
+  stranger.send(frame(CLIENT, { kind: 'format', cluster, request: 7 }))
+  expect(await stranger.answer(7)).toMatchObject({ kind: 'error', code: 'STORE_NOT_SUPPORTED', definite: true })
+  await expectServing()
+})
 
 test.each(invalid)('the node rejects %s with STORE_INVALID_MESSAGE and changes nothing', async (_name, request) => {
   stranger.send(frame(CLIENT, { ...request, cluster, request: 7 }))
