@@ -13,7 +13,7 @@ export const LONG_FILES = [
   'test/sim/store/{file-snapshots,lost-quorum}',
   'test/{sim/store/snapshots,unit/store/client/snapshot/snapshot}',
   'test/sim/store/restore',
-  'test/unit/store/backup/{restore,under-faults}',
+  'test/unit/store/backup/{backup,restore,under-faults}',
   'test/unit/bench/membership-bench',
   'test/unit/store/access/{cluster,rotation}',
   'test/unit/membership/dissemination/broadcaster-conformance',
