@@ -19,7 +19,7 @@ import {
 } from '../../environment/environment.ts'
 import { onNextTurn } from '../../environment/system.ts'
 import { isAddress } from '../../environment/address.ts'
-import { type Authenticator } from '../access/authenticator.ts'
+import type { Authenticator } from '../access/authenticator.ts'
 import { StallClock } from './stall-clock.ts'
 import { PING_TICKS, STALL_TICKS } from './stall-detector.ts'
 import { InboundBudget, OutboundBudget } from './client-memory.ts'
