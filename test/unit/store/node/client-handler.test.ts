@@ -103,7 +103,7 @@ function service(bytesInFlightMax: number, answerBytesMax = 1000): Service {
   made.start()
   made.changeView(
     { epoch: 3, clusterId: 'c1', clusterName: 'test', members: [] } as unknown as Configuration,
-    { placement: {}, partitions: 1 } as unknown as AgreedState
+    { placement: {}, partitions: 1, controls: { level: 1, revoked: [] } } as unknown as AgreedState
   )
   return {
     put: (request, valueBytes) => {
