@@ -26,9 +26,9 @@ import type { Survey } from './survey.ts'
  * A recovery skips this many epochs for each store that it abandons. If the survivor that stored a recovery is lost
  * before the others learn of it, the next recovery abandons one store more, and so gets a much higher epoch.
  */
-const EPOCHS_PER_LOST_STORE = 100_000
+export const EPOCHS_PER_LOST_STORE = 100_000
 /** A recovery from snapshots also skips this many epochs, and one for each second of the snapshots' age. */
-const EPOCHS_AFTER_SNAPSHOT = 1_000_000
+export const EPOCHS_AFTER_SNAPSHOT = 1_000_000
 /** A snapshot counts as at most four years old, so that a wrong clock cannot use up the 46 bits of a log index. */
 const SNAPSHOT_SECONDS_MAX = 2 ** 27
 

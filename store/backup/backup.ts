@@ -218,14 +218,15 @@ class Backup {
       partition
     )
     try {
-      return await work.run(this.#earlierPartition(partition))
+      return await work.run(this.#earlierPartition(partition)).catch((error: unknown) => {
+        if (codeOf(error) !== 'BACKUP_DAMAGED') throw error
+        if (this.#warnings.length < WARNINGS_MAX) this.#warnings.push((error as Error).message)
+        return work.run(undefined)
+      })
     } catch (error) {
+      if (codeOf(error) !== 'STORE_DEADLINE_EXCEEDED') throw error
       // The node may hang. If it does, the next snapshot comes from the nodes that replace it.
-      if (codeOf(error) === 'STORE_DEADLINE_EXCEEDED')
-        throw new StoreError('SNAPSHOT_LOST', (error as Error).message, { cause: error })
-      if (codeOf(error) !== 'BACKUP_DAMAGED') throw error
-      if (this.#warnings.length < WARNINGS_MAX) this.#warnings.push((error as Error).message)
-      return await work.run(undefined)
+      throw new StoreError('SNAPSHOT_LOST', (error as Error).message, { cause: error })
     }
   }
 

@@ -22,7 +22,8 @@ import {
   DIGEST_BYTES,
   encodeRecords,
   FINGERPRINT_BYTES,
-  fingerprintOf
+  fingerprintOf,
+  NUMBERS_BYTES_MAX
 } from '../protocol/backup-page.ts'
 import { compareKeys, EVERYTHING, isBelow } from '../protocol/key-range.ts'
 import { DataFileWriter, locate, type LocatedFile } from './data-file.ts'
@@ -51,8 +52,10 @@ interface Contents extends Totals {
   readonly files: readonly LocatedFile[]
 }
 
-/** All files are merged into one when the later files exceed this share of the first, which bounds the wasted space. */
+/** All files are merged into one when the later files exceed this share of the first. */
 const LATER_FILES_SHARE = 1 / 2
+/** They are also merged when the current records take less than this share of them, because tombstones are small. */
+const CURRENT_SHARE = 1 / 2
 
 export class PartitionBackup {
   readonly #components: PartitionBackupComponents
@@ -72,8 +75,9 @@ export class PartitionBackup {
     const partition = this.#partition
     const updated = earlier === undefined ? undefined : await this.#update(earlier)
     // Without earlier files there is no digest that could differ.
-    const { keys, bytes, version, files } = updated ?? (await this.#fetch([], { since: 0, fingerprints: false }))!
-    const kept = await this.#compact(files)
+    const contents = updated ?? (await this.#fetch([], { since: 0, fingerprints: false }))!
+    const { keys, bytes, version } = contents
+    const kept = await this.#compact(contents)
     for (const file of kept) wrote(await directory.adopt(partition, file))
     const entry = {
       keys,
@@ -129,11 +133,12 @@ export class PartitionBackup {
   }
 
   /** Merges files if there are too many, or if they have too many outdated records. */
-  async #compact(files: readonly LocatedFile[]): Promise<readonly LocatedFile[]> {
+  async #compact({ files, keys, bytes }: Contents): Promise<readonly LocatedFile[]> {
     const [first, ...later] = files
-    if (first === undefined) return files
+    if (first === undefined || later.length === 0) return files
     const laterBytes = later.reduce((sum, { bytes }) => sum + bytes, 0)
-    if (laterBytes > first.bytes * LATER_FILES_SHARE) return await this.#merge(files, false)
+    const isMostlyOutdated = bytes + keys * NUMBERS_BYTES_MAX < (first.bytes + laterBytes) * CURRENT_SHARE
+    if (isMostlyOutdated || laterBytes > first.bytes * LATER_FILES_SHARE) return await this.#merge(files, false)
     return files.length > FILES_MAX ? [first, ...(await this.#merge(later, true))] : files
   }
 

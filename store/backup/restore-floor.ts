@@ -17,8 +17,11 @@ import type { ManifestContents } from './manifest.ts'
 const FORCES = 2
 /** At this rate the tokens of services last about as long as the versions do: 34 years. */
 const EPOCHS_PER_SECOND = 8
-/** Allows for a clock that is behind, as the extra era does for versions. */
-const EPOCHS_MARGIN = 2 ** 16
+/**
+ * Allows for a clock that is behind, and for the epochs that recoveries without a quorum skip (../admin/recovery.ts):
+ * enough for about 300 lost nodes, or for file-system snapshots that are a year old.
+ */
+const EPOCHS_MARGIN = 2 ** 25
 
 /**
  * @param nowMs the wall-clock time

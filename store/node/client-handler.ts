@@ -21,7 +21,7 @@ import {
 } from '../protocol/client-messages.ts'
 import { clusterNumber, describeCluster, NO_CLUSTER } from '../protocol/cluster-number.ts'
 import { featureRefusal } from '../protocol/levels.ts'
-import type { Durability, ReplicaErrorResponse } from '../replication/protocol/effects.ts'
+import type { ReplicaErrorResponse } from '../replication/protocol/effects.ts'
 import { type AdminActions, AdminHandler } from './admin-handler.ts'
 import { bundledRemote } from './bundled-remote.ts'
 import { type DataRequest, isResponse } from './client-relay.ts'
@@ -40,7 +40,6 @@ export interface ClientHandlerComponents extends Omit<DataHandlerComponents, 're
 
 export interface ClientHandlerOptions extends DataHandlerOptions {
   readonly answerBytesMax: number
-  readonly durability?: Durability
   readonly replication: { readonly logEntriesMax: number }
 }
 

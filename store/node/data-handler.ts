@@ -23,7 +23,7 @@ import type { PartitionHost } from '../partitions/host.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { operationBytes, stepsBytes, type TransactionStep } from '../protocol/client-messages.ts'
 import { clampRange } from '../protocol/key-limit.ts'
-import type { ReplicaErrorResponse, ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
+import type { Durability, ReplicaErrorResponse, ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
 import { type DataRequest, Relay } from './client-relay.ts'
 import { RequestControl } from './request-control.ts'
 import { responseBytes } from './response-budget.ts'
@@ -46,6 +46,7 @@ export interface DataHandlerOptions {
   readonly operationsInFlightMax: number
   readonly bytesInFlightMax: number
   readonly commandTimeoutMs: number
+  readonly durability?: Durability
 }
 
 interface PendingRequest {
@@ -67,6 +68,8 @@ interface PendingRequest {
   /** Set if the request counts toward the hot keys. */
   readonly sample: KeySample | undefined
   forwards: number
+  /** True for a write of a restore with durability 'os', until this node has synced it. */
+  needsSync: boolean
 }
 
 /** The approximate memory overhead of each operation in a batch, after the first. */
@@ -183,7 +186,8 @@ export class DataHandler {
       isShort,
       relayable: request.relay === undefined ? undefined : request,
       sample: this.hotKeys.isDue() ? this.hotKeys.sample(keysOf(request)) : undefined,
-      forwards: 0
+      forwards: 0,
+      needsSync: kind === 'write' && request.restore !== undefined && this.#options.durability === 'os'
     })
     this.#bytes[kind] += bytes
     this.#counts[kind]++
@@ -203,6 +207,11 @@ export class DataHandler {
     }
     const pending = this.#pending.get(ticket)
     if (pending === undefined) return this.calls.respond(ticket, response)
+    if (pending.needsSync && response.kind === 'written') {
+      // Rule B7. The restore would not notice if a power failure lost this write, and would finish without its keys.
+      pending.needsSync = false
+      return this.#host.afterSync(() => this.respond(ticket, response))
+    }
     const { kind, relayable, bytes } = pending
     const { cancelled } = this.#host
     const isCancelled = cancelled.size > 0 && cancelled.delete(ticket)

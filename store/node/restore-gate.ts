@@ -32,8 +32,10 @@ export function restoreRejection(
       : ['STORE_CHANGE_REFUSED', RESTORE_ENDED]
   }
   if (!isRestoring(restore)) return undefined
-  // In `checking`, the restore counts the keys, and transactions in flight can end. Reads must stop already, because a
-  // leader that misses the next phase keeps its read lease for a while.
-  const isPartOfCheck = request.kind === 'twoPhase' || (request.kind === 'scan' && request.scan.returns === 'count')
+  // In `checking`, the restore counts the keys, and prepared transactions can end. A later prepare could commit after
+  // the count. Reads must stop already, because a leader that misses the next phase keeps its read lease for a while.
+  const isPartOfCheck =
+    (request.kind === 'twoPhase' && request.message.kind !== 'prepare') ||
+    (request.kind === 'scan' && request.scan.returns === 'count')
   return restore.phase === 'checking' && isPartOfCheck ? undefined : RESTORING
 }

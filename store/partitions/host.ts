@@ -362,10 +362,7 @@ export class PartitionHost {
       pins: components.engine.pins,
       verifier: this.verifier,
       resume: partition => this.#resume(partition),
-      sync: done => {
-        this.#writer.persist(0, [], done)
-        this.#schedule()
-      },
+      sync: done => this.afterSync(done),
       runOnDisk: work => this.#diskTasks.run(work),
       responseCount: () => this.#responseCount
     })
@@ -564,14 +561,19 @@ export class PartitionHost {
     if (!this.#stopped) this.#peers.sendScrub(to, message)
   }
 
+  /** Calls `done` when everything handed to the disk so far is durable. */
+  afterSync(done: () => void): void {
+    this.#writer.persist(0, [], done)
+    this.#schedule()
+  }
+
   /** Resolves when everything handed to the disk so far is durable, or when `signal` is aborted. */
   async sync(signal: AbortSignal): Promise<void> {
     if (signal.aborted) return
     let unlisten = (): void => {}
     await new Promise<void>(resolve => {
       unlisten = whenAborted(signal, resolve)
-      this.#writer.persist(0, [], resolve)
-      this.#schedule()
+      this.afterSync(resolve)
     })
     unlisten()
   }

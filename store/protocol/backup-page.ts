@@ -80,7 +80,7 @@ export function encodeBackupPage(items: readonly BackupItem[], { since, fingerpr
 }
 
 /** The most bytes that the numbers of a record take: 2 and 4 for the lengths, and 8 for each of the other two. */
-const NUMBERS_BYTES_MAX = 22
+export const NUMBERS_BYTES_MAX = 22
 
 export function encodeRecords(items: readonly BackupItem[]): Buffer {
   let bytesMax = 0

@@ -81,6 +81,8 @@ export const SnapshotResult = union({
   pinned: refine(
     object({
       pin: optional(snapshotId),
+      /** Set for a `durable` release: a random ID that changes whenever the node starts. */
+      run: optional(snapshotId),
       partitions,
       logIndexes: list(natural(), PARTITIONS_MAX),
       /** The partition times, to which expiry times refer. */

@@ -3,8 +3,10 @@
  *
  * Owns nothing: the snapshot owns its pins until it is closed.
  */
+import { createHash } from 'node:crypto'
 import type { Runner } from '../runner.ts'
 import type { ClusterSnapshot, ClusterSnapshotOptions } from './cluster-snapshot.ts'
+import type { RemotePin } from './pin-set.ts'
 import { takeSnapshot } from './take.ts'
 
 /**
@@ -21,12 +23,10 @@ export async function takeClusterSnapshot(
   let highestVersion = 0
   for (const pin of pins.pins) {
     for (const [index, partition] of pin.partitions.entries()) {
-      positions[partition] = String(pin.logIndexes[index])
+      positions[partition] = positionOf(pin, index)
       times[partition] = pin.times[index]!
       highestVersion = Math.max(highestVersion, pin.logIndexes[index]!)
     }
-    // At the same log index, a prepared transaction may count in one snapshot and not in an earlier one.
-    for (const { partition, seq } of pin.applied.toSorted((a, b) => a.seq - b.seq)) positions[partition] += `+${seq}`
   }
   return {
     clusterId: runner.router.view!.clusterId,
@@ -44,4 +44,15 @@ export async function takeClusterSnapshot(
     },
     close: () => pins.close()
   }
+}
+
+/**
+ * Identifies the contents of the partition at `index` in a pin. The log index is not enough for that. A prepared
+ * transaction may count in one snapshot and not in an earlier one, and nodes that are rolled back to file-system
+ * snapshots use log indexes again. The hash keeps the position short, however many transactions count.
+ */
+function positionOf({ run, partitions, logIndexes, applied }: RemotePin, index: number): string {
+  const seqs = applied.filter(({ partition }) => partition === partitions[index]).map(({ seq }) => seq)
+  const hash = createHash('sha256').update([run, ...seqs.sort((a, b) => a - b)].join())
+  return `${logIndexes[index]}:${hash.digest('base64url').slice(0, 12)}`
 }

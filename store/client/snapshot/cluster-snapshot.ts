@@ -32,7 +32,7 @@ export interface ClusterSnapshot {
   readonly takenAt: number
   /**
    * Indexed by partition. If two snapshots of one cluster have equal positions for a partition, it has the same keys,
-   * versions and values in both. Positions are opaque, and stay valid through restarts and power losses.
+   * versions and values in both. Positions are opaque, and hold through power losses and rollbacks of nodes.
    */
   readonly positions: readonly string[]
   /** No key has had a higher version up to the snapshot, including keys that have been deleted. */

@@ -76,6 +76,8 @@ export class SnapshotServer {
   readonly #keyReads: ReadQueue
   readonly #pageReads: ReadQueue
   readonly #backupReads: ReadQueue
+  /** Identifies this run of the node in the positions of backups. The first backup creates it. */
+  #run: string | undefined
   #stopped = false
 
   constructor(components: SnapshotServerComponents) {
@@ -186,6 +188,7 @@ export class SnapshotServer {
     this.#pins.set(id, { state, usedAt: clock.now(), cancelTimer })
     const records = decidedRecords(held, decided)
     const mustSync = durable && held.some(({ leader }) => leader.members.stableIndex < leader.data.commit)
+    const run = durable ? { run: (this.#run ??= random.id()) } : {}
     const isOpen = (): boolean => this.#pins.has(id)
     const complete = (partitions: readonly number[]): void =>
       runOnDisk(async () => {
@@ -194,7 +197,8 @@ export class SnapshotServer {
         if (!isOpen()) return done(NOTHING_PINNED)
         const logIndexes = partitions.map(partition => state.logIndexOf(partition))
         const times = partitions.map(partition => state.timeOf(partition))
-        done({ kind: 'pinned', pin: id, partitions, logIndexes, times, applied: records.map(({ part }) => part) })
+        const applied = records.map(({ part }) => part)
+        done({ kind: 'pinned', pin: id, ...run, partitions, logIndexes, times, applied })
       })
     this.#confirm(held, partitions => (mustSync ? sync(() => complete(partitions)) : complete(partitions)))
   }

@@ -89,6 +89,30 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     test: SIMULATED
   },
   {
+    name: "a restore with durability 'os' does not sync its writes",
+    rule: 'B7',
+    file: 'store/node/data-handler.ts',
+    find: "if (pending.needsSync && response.kind === 'written')",
+    replace: 'if (false)',
+    test: SIMULATED
+  },
+  {
+    name: 'a transaction can prepare while a restore checks for keys',
+    rule: 'B7',
+    file: 'store/node/restore-gate.ts',
+    find: "&& request.message.kind !== 'prepare'",
+    replace: '',
+    test: 'test/unit/store/node/restore-gate.test.ts'
+  },
+  {
+    name: 'an incremental backup trusts log indexes after a rollback',
+    rule: 'B6',
+    file: 'store/partitions/snapshots/snapshot-server.ts',
+    find: '(this.#run ??= random.id())',
+    replace: "'run'",
+    test: 'test/sim/store/file-snapshots.test.ts'
+  },
+  {
     name: 'a restore ignores the versions of the backup',
     rule: 'B8',
     file: 'store/backup/restore-floor.ts',

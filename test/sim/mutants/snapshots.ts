@@ -95,8 +95,8 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     'B6',
     'a position ignores the transactions that count',
     'store/client/snapshot/backup-snapshot.ts',
-    '+= `+${seq}`',
-    "+= ''"
+    '[run, ...seqs.sort((a, b) => a - b)]',
+    '[run]'
   ),
   mutant('B9', 'a snapshot of a tag ignores locks', SERVER, 'homesOf(current, step.tag).length > 0', 'false'),
   mutant('B9', "the client's later writes do not wait", SHARED, 'runner.writes.add(this.#barrier)', ''),

@@ -1,5 +1,7 @@
 /** Data directories that are rolled back to file-system snapshots: detection (rule S15) and recovery (rule S14). */
 import { expect, test } from 'vitest'
+import { INTERNALS } from '../../../store/client/internals.ts'
+import { takeClusterSnapshot } from '../../../store/client/snapshot/backup-snapshot.ts'
 import type { SortedMap } from '../../../store/testing/world/sorted-map.ts'
 import { seedsToRun } from '../../effort.ts'
 import { Disaster, KEYS } from './disaster.ts'
@@ -94,6 +96,26 @@ test('a client reports once that nodes were rolled back to the same moment', asy
     status: 'rejected',
     reason: expect.objectContaining({ ...ROLLED_BACK, definite: false }) as unknown
   })
+})
+
+test('an incremental backup is not misled by log indexes that are used again after a rollback', async () => {
+  const disaster = await Disaster.form(3, 3)
+  const { cluster, simulation } = disaster
+  const snapshots = [0, 1, 2].map(index => diskOf(disaster, index).content)
+  const positionsAfter = async (value: string): Promise<readonly string[]> => {
+    for (const index of [0, 1, 2]) rollBack(disaster, index, snapshots[index]!)
+    for (const index of [0, 1, 2]) disaster.startUnobserved(index)
+    await simulation.runFor(5000)
+    const client = cluster.client()
+    await simulation.settle(Promise.all(KEYS.map(key => client.put(key, value))))
+    const { positions } = await simulation.settle(
+      takeClusterSnapshot(client[INTERNALS]().runner, { deadlineMs: 10_000 })
+    )
+    await simulation.settle(client.close())
+    return positions
+  }
+  const [first, second] = [await positionsAfter('one history'), await positionsAfter('another')]
+  expect(second.filter((position, partition) => position === first[partition])).toEqual([])
 })
 
 for (const seed of seedsToRun(2)) {

@@ -13,7 +13,7 @@ import type { Client } from '../../../store/client/client.ts'
 import { INTERNALS } from '../../../store/client/internals.ts'
 import type { RestoreChange, RestoreState } from '../../../store/protocol/restore-state.ts'
 import { seedsToRun } from '../../effort.ts'
-import { StoreCluster } from './cluster.ts'
+import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 
 const PARTITIONS = 8
 const BASE = 2 ** 42 + 12_345
@@ -28,9 +28,9 @@ class Target {
     this.client = cluster.client(120_000)
   }
 
-  static async form(seed: number, size: number): Promise<Target> {
+  static async form(seed: number, size: number, options: Partial<StoreClusterOptions> = {}): Promise<Target> {
     const replication = { rereplicateAfterMs: 2000, logEntriesMax: 24 }
-    const target = new Target(new StoreCluster({ seed, size, partitions: PARTITIONS, replication }))
+    const target = new Target(new StoreCluster({ seed, size, partitions: PARTITIONS, replication, ...options }))
     await target.cluster.form()
     await target.settle(target.client.open())
     return target
@@ -136,6 +136,19 @@ describe('a restore', () => {
     expect(await target.settle(client.keys().all())).toEqual([])
     await cluster.rest()
     await cluster.compareData()
+  })
+
+  test("loses no key in a power loss with durability 'os'", async () => {
+    const target = await Target.form(1, 3, { durability: 'os' })
+    const { cluster } = target
+    const epoch = await target.settle(target.start())
+    await cluster.rest()
+    await target.settle(target.write(epoch))
+    for (const index of [0, 1, 2]) cluster.crash(index)
+    for (const index of [0, 1, 2]) cluster.start(index)
+    await cluster.rest()
+    await target.settle(target.change({ kind: 'restoreFinish', epoch }))
+    await target.expectRestored()
   })
 
   test('cannot finish after a forced recovery, and starts over when it is repeated', async () => {

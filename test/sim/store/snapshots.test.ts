@@ -330,9 +330,21 @@ describe('transactions', () => {
   })
 
   test("a partition's position shows whether a prepared transaction counts", async () => {
-    const { settle, keys, runner } = await stalledAt('finish')
-    const { positions } = await settle(takeClusterSnapshot(await runner(), { deadlineMs: 10_000 }))
-    expect(positions.map(position => position.includes('+'))).toEqual(KEYS.map(key => key === keys[1]))
+    const { simulation, settle, keys, runner, resume, committing, addressOf } = await stalledAt('prepare')
+    const backups = await runner()
+    const partition = KEYS.indexOf(keys[1])
+    const position = async (): Promise<string[]> =>
+      (await settle(takeClusterSnapshot(backups, { deadlineMs: 10_000 }))).positions[partition]!.split(':')
+    const undecided = await position()
+    const { transport } = simulation.host(addressOf(keys[0])).environment
+    resume()
+    const finish = keepBack(transport, (_, { message }) => message?.kind === 'finish')
+    await simulation.runFor(60)
+    const decided = await position()
+    expect([decided[0] === undecided[0], decided[1] === undecided[1]]).toEqual([true, false])
+    expect(await position()).toEqual(decided)
+    finish()
+    await settle(committing)
   })
 })
 

@@ -110,6 +110,13 @@ describe('an incremental backup of a partition', () => {
     }
   })
 
+  test('drops the values of deleted keys once they take most of the space', async () => {
+    const partition = new Partition(200)
+    await partition.backUp()
+    for (let key = 0; key < 190; key++) partition.delete(key)
+    expect((await partition.backUp()).files).toBe(1)
+  })
+
   test('leaves out the records of locks', async () => {
     const partition = new Partition(1)
     partition.put('coterie.lock/{a}')

@@ -1,5 +1,6 @@
 /** Where the versions and tokens of a restored cluster start (rule B8). */
 import { describe, expect, test } from 'vitest'
+import { EPOCHS_AFTER_SNAPSHOT, EPOCHS_PER_LOST_STORE } from '../../../../store/admin/recovery.ts'
 import { restoreFloor } from '../../../../store/backup/restore-floor.ts'
 import { ERA_NUMBERS, eraAfter } from '../../../../store/protocol/force-order.ts'
 
@@ -14,6 +15,11 @@ describe('the floor of a restore', () => {
       const { base } = restoreFloor({ ...backup, highestVersion: era * ERA_NUMBERS + 5 }, 130 * DAY_MS, 0)
       expect(base).toBeGreaterThan(reached)
     }
+  })
+
+  test('is above the epochs of a cluster that recovered twice from the loss of 100 nodes after the backup', () => {
+    const reached = backup.tokenEpoch + 2 * (100 * EPOCHS_PER_LOST_STORE + EPOCHS_AFTER_SNAPSHOT + 30 * 86_400)
+    expect(restoreFloor(backup, backup.takenAt + 60_000, 0).tokenEpoch).toBeGreaterThan(reached)
   })
 
   test('rises from one restore of a backup to the next', () => {

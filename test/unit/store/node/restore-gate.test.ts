@@ -8,10 +8,12 @@ const checking = { configuration: { epoch: 5 }, state: { controls: { restore: { 
 const codeOf = (request: object, historyEpoch = 0): string | undefined =>
   restoreRejection(request as DataRequest, checking as AgreedView, historyEpoch)?.[0]
 
-test('serves only counts and two-phase messages while the restore checks for keys', () => {
+test('serves only counts and the ends of prepared transactions while the restore checks for keys', () => {
   expect(codeOf({ kind: 'scan', scan: { returns: 'count' } })).toBeUndefined()
   expect(codeOf({ kind: 'scan', scan: { returns: 'keys' } })).toBe('STORE_RESTORING')
-  expect(codeOf({ kind: 'twoPhase' })).toBeUndefined()
+  for (const kind of ['finish', 'abort', 'resolve'])
+    expect(codeOf({ kind: 'twoPhase', message: { kind } })).toBeUndefined()
+  expect(codeOf({ kind: 'twoPhase', message: { kind: 'prepare' } })).toBe('STORE_RESTORING')
   for (const kind of ['read', 'write', 'run', 'transaction']) expect(codeOf({ kind })).toBe('STORE_RESTORING')
 })
 
