@@ -1,7 +1,7 @@
 /** The file operations and the errors that the files of a backup have in common. */
-import { randomUUID } from 'node:crypto'
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
+import { createSystemRandom } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
 
 export const damaged = (path: string, problem: string): StoreError =>
@@ -35,9 +35,9 @@ export async function ifExists<T>(operation: Promise<T>): Promise<T | undefined>
 }
 
 /** A unique name for a file that is renamed once it is complete. */
-export const temporaryPath = (directory: string): string => join(directory, `${randomUUID()}.partial`)
+export const temporaryPath = (directory: string): string => join(directory, `${createSystemRandom().id()}.partial`)
 
-export const isTemporaryName = (name: string): boolean => /^[\da-f-]{36}\.partial$/.test(name)
+export const isTemporaryName = (name: string): boolean => /^[\da-f]{32}\.partial$/.test(name)
 
 /** Makes the names in a directory durable. Windows cannot open directories, and does not need to. */
 export async function syncDirectory(path: string): Promise<void> {

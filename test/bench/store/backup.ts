@@ -64,7 +64,6 @@ async function timed(work: () => Promise<unknown>): Promise<number> {
   return performance.now() - before
 }
 
-// eslint-disable-next-line @typescript-eslint/require-await -- an `Importer` takes an asynchronous iterable
 async function* records(keys: number, valueBytes: number): AsyncGenerator<InputRecord> {
   for (let from = 0; from < keys; from += 1000) {
     const bytes = randomBytes(1000 * valueBytes)

@@ -87,7 +87,6 @@ describe('backup', () => {
     const handle = await open(FIXTURE)
     const prototype = Object.getPrototypeOf(handle) as typeof handle
     await handle.close()
-    // eslint-disable-next-line @typescript-eslint/unbound-method -- it is called with `this`
     const { writeFile } = prototype
     let writes = 0
     // Each of the 16 partitions takes one write, and the manifest is next.
