@@ -21,12 +21,12 @@
  *
  * Pure, except for the nonces and for rereading the secrets.
  */
-import { randomBytes } from 'node:crypto'
 import type { Duplex } from 'node:stream'
 import * as wire from '../../base/schema.ts'
 import { WIRE_VERSIONS } from '../../base/versions.ts'
 import { isAddress } from '../../environment/address.ts'
 import type { Address } from '../../environment/environment.ts'
+import { createSystemRandom } from '../../environment/system.ts'
 import { decodeMessage, encodeMessage } from '../framing/message-codec.ts'
 import { type Authentication, type Authenticator, type Denial, hasNodeRights, isDenial, NODE } from './authenticator.ts'
 import { isSameMac, mac, MAC_BYTES, type Secret, SECRETS_MAX } from './secrets.ts'
@@ -87,7 +87,8 @@ export interface HandshakeSide {
 
 const NO_NODE_CERTIFICATE = 'does not have the certificate of a node'
 
-const createNonce = (): string => randomBytes(16).toString('hex')
+/** Does not use the transport's `random`, which a user may have seeded. */
+const createNonce = (): string => createSystemRandom().id()
 
 export const transcript = (role: 'dialler' | 'acceptor', offer: Offer, challenge: Challenge): string =>
   JSON.stringify([role, offer.nonce, challenge.nonce, offer.address, challenge.address, offer.claims])

@@ -6,12 +6,13 @@
  *
  * Owns the secrets in memory, and reads the secret file.
  */
-import { createHmac, hkdfSync, randomBytes, timingSafeEqual } from 'node:crypto'
+import { createHmac, hkdfSync, timingSafeEqual } from 'node:crypto'
 import { readFileSync } from 'node:fs'
-import { type Checks } from '../../base/checks.ts'
+import type { Checks } from '../../base/checks.ts'
 import { optionChecks } from '../../base/option-checks.ts'
 import { decodeText, splitLines } from '../../base/text-file.ts'
 import type { Log } from '../../environment/environment.ts'
+import { createSystemRandom } from '../../environment/system.ts'
 
 /**
  * The cluster secret: its text, `file:path` for a file that contains it, or a function that returns the text. Files and
@@ -44,7 +45,8 @@ export interface Secret {
 
 /** Returns a new cluster secret of 256 random bits, like `coterie secret`. */
 export function createSecret(): string {
-  return SECRET_PREFIX + randomBytes(32).toString('base64url')
+  const random = createSystemRandom()
+  return SECRET_PREFIX + Buffer.from(random.id() + random.id(), 'hex').toString('base64url')
 }
 
 /** HMAC-SHA-256. */

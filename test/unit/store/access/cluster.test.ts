@@ -329,11 +329,11 @@ test('revoking a name ends its operations, watches and change streams on every n
     expect(stream.text()).rejects.toThrow()
   ])
   await cluster.nodes[1]!.configure({ kind: 'revoke', name: 'leaked' })
-  await ended
   await eventually(() => expect(cluster.nodes.flatMap(node => node.status().access!.revoked)).toHaveLength(3))
+  await expect(cluster.connect({ token })).rejects.toThrow("the token 'leaked' has been revoked")
+  await ended
   await expect(db.put('a/revoked', '2')).rejects.toMatchObject({ code: 'STORE_UNAUTHENTICATED' })
   await expect(db.put('a/revoked', '2')).rejects.toMatchObject(UNAUTHENTICATED)
-  await expect(cluster.connect({ token })).rejects.toThrow("the token 'leaked' has been revoked")
   expect((await cluster.fetch('/kv/a/revoked', token)).status).toBe(401)
   expect(await app.get('a/revoked')).toBe('1')
   await cluster.nodes[1]!.configure({ kind: 'unrevoke', name: 'leaked' })
