@@ -127,26 +127,10 @@ export function formatSummary(summary: Summary, crashedSize: number): string {
 }
 
 export const WHERE_NEXT = `Where to go next
-<<<<<<< main
   store/docs/getting-started.md             start your own three-node cluster
   store/docs/guides/reading-and-writing.md  read and write data
   store/docs/operations/deploy.md           run a cluster in production
   store/docs/internals/overview.md          follow one put, one crash and one join through the code
   examples/README.md                        smaller programs to copy from
   npm start -- --help                       rerun with more nodes, more keys, or one process per node
-||||||| base
-  README.md                 how to install Coterie, and start a cluster of three nodes
-  store/docs/guides/reading-and-writing.md      read and write data
-  store/docs/operations/deploy.md   run a cluster
-  store/docs/internals/overview.md    how one put, one crash and one join go through the code
-  examples/README.md        smaller programs to copy from
-  npm start -- --help       the same with more nodes, more keys, or a process for each node
-=======
-  README.md                                 how to install Coterie, and start a cluster of three nodes
-  store/docs/guides/reading-and-writing.md  read and write data
-  store/docs/operations/deploy.md           run a cluster
-  store/docs/internals/overview.md          how one put, one crash and one join go through the code
-  examples/README.md                        smaller programs to copy from
-  npm start -- --help                       the same with more nodes, more keys, or a process for each node
->>>>>>> yours
 `

@@ -393,6 +393,11 @@ describe('files', () => {
     }
   })
 
+  test('contain no unresolved merge conflicts', () => {
+    const texts = paths.filter(path => /\.(?:[cm]?[jt]s|md|json|ya?ml|sh|css|html)$/.test(path))
+    expect(texts.filter(path => /^[<>]{7} /m.test(read(path)))).toEqual([])
+  })
+
   test('contain no machine-specific paths', () => {
     const place = new RegExp(['/wo', 'rk/(main|shared|\\.library)|/ho', 'me/\\w'].join(''))
     const texts = paths.filter(path => /\.(ts|js|json|md|sh|yml)$/.test(path) || path.startsWith('.ci/'))
