@@ -93,6 +93,8 @@ describe('after a random loss of the quorum', () => {
         disaster.crash(index)
         disaster.start(index)
       }
+      // A node that has not opened its directory yet cannot be told from a lost node.
+      await simulation.runFor(200)
 
       let plan = await disaster.followAdvice(survivors[0]!)
       if (plan.order.recovery !== undefined && random.chance(0.5)) {
@@ -250,7 +252,7 @@ describe('a forced recovery is neither recommended nor planned', () => {
     for (const other of others) simulation.host(other).resume()
     await disaster.until('it has a quorum', () => node.status().membership === 'member')
     expect(node.status().epoch).toBe(order.epoch)
-    await expect(node.force(order)).rejects.toMatchObject(REFUSED)
+    await expect(simulation.settle(node.force(order))).rejects.toMatchObject(REFUSED)
     await disaster.writeAll()
   })
 })
