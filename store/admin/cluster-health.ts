@@ -250,8 +250,11 @@ function recoveryAdvice(
 ): string {
   const { addresses, abandoned = [], forced } = cluster
   const isMember = (store: string): boolean => Object.hasOwn(addresses, store)
-  // A partition that has just been forced is about to continue without the stores of its old group.
-  const waiting = unavailable.filter(({ partition, generation }) => (forced?.get(partition)?.epoch ?? -1) <= generation)
+  // A partition that has just been forced is about to continue without its old group, unless the chosen store is gone.
+  const waiting = unavailable.filter(({ partition, generation }) => {
+    const force = forced?.get(partition)
+    return force === undefined || force.epoch <= generation || !isMember(force.store)
+  })
   const lost = new Set(waiting.flatMap(({ absent }) => absent).filter(store => !isMember(store)))
   if (lost.size + down.size === 0) return 'check the network between the nodes, and their disks'
   const restart = 'restart the nodes that are gone, each with its data directory'

@@ -4,8 +4,9 @@
  * and reports what is lost. `applyForceOrder` has the cluster agree on the resulting order.
  *
  * A partition is forced if, without the lost stores, its latest known group has no majority, or has too few members
- * whose disks are known to be complete (see replication/leader/candidacy.ts). The store with the most advanced replica
- * then continues alone, and the other stores in the placement copy from it.
+ * whose disks are known to be complete (see replication/leader/candidacy.ts), or is waiting for a lost store that an
+ * earlier recovery chose. The store with the most advanced replica then continues alone, and the other stores in the
+ * placement copy from it.
  *
  * The plan needs a survey from every member of one configuration. Every non-member that may hold data of the partition
  * must be given up too, because a store that is merely absent could know a later group or have a longer log.
@@ -197,6 +198,8 @@ function canContinue(reported: readonly ReportedRow[], latest: SurveyRow, lost: 
   const ofLatest = new Map(
     reported.filter(({ row }) => compareGroups(row, latest) === 0).map(({ from, row }) => [from, row])
   )
+  // A fenced group never serves again, however many of its members are left.
+  for (const { forcedTo } of ofLatest.values()) if (forcedTo !== undefined && lost.has(forcedTo)) return false
   const left = latest.members.filter(member => !lost.has(member))
   if (left.length < majorityOf(latest.members.length)) return false
   // The group would commit a stop sign that it finds in a log, and then depend on the next group.

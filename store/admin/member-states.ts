@@ -32,7 +32,7 @@ export interface KnownCluster {
   /** The stores that an operator has given up on. */
   readonly abandoned?: readonly StoreId[]
   /** The last forced recovery of each partition. */
-  readonly forced?: ReadonlyMap<number, { readonly epoch: number }>
+  readonly forced?: ReadonlyMap<number, { readonly epoch: number; readonly store: string }>
 }
 
 export type KnownPlacement = PlacementSlots & Pick<Placement, 'replicas' | 'partitionsOf' | 'weightOf' | 'violations'>

@@ -15,12 +15,12 @@ import { possibleHolders, surveyRows } from './survey.ts'
 /** Describes the latest configuration on a node's disk. */
 export function awaitedQuorum(
   { clusterId, epoch, members }: Configuration,
-  { placement, abandoned }: AgreedState,
+  { placement, abandoned, forced }: AgreedState,
   replicas: ReadonlyMap<number, Replica>,
   isRestored: boolean
 ): AwaitedQuorum | undefined {
   if (placement === undefined) return undefined
-  const rows = surveyRows(replicas, placement, true)
+  const rows = surveyRows(replicas, placement, forced, true)
   const holders = new Set(rows.flatMap(row => possibleHolders(row, row.copy?.level === true)))
   for (const store of [...members.map(({ storeId }) => storeId), ...abandoned]) holders.delete(store)
   return {
@@ -33,7 +33,10 @@ export function awaitedQuorum(
   }
 }
 
-/** True if a majority of the voters is among `stores`. Such nodes form a quorum without an operator. */
+/**
+ * True if a majority of the voters is among `stores`. Such nodes form a quorum without an operator.
+ * @param stores the running nodes, except those that were started on snapshots and therefore do not vote
+ */
 export function hasQuorum({ members }: AwaitedQuorum, stores: ReadonlySet<string>): boolean {
   const voters = members.filter(({ votes }) => votes)
   return voters.filter(({ storeId }) => stores.has(storeId)).length >= majorityOf(voters.length)
@@ -89,8 +92,9 @@ export function findQuorumLoss(reports: readonly NodeReport[]): QuorumLoss | und
   )
   const surviving = new Set(survivors.map(({ status }) => status.storeId))
   if (latest.members.some(({ storeId, address }) => !surviving.has(storeId) && !queried.has(address))) return undefined
-  const isRestored = survivors.some(({ status }) => status.awaitsQuorum!.restored)
-  if (!isRestored && hasQuorum(latest, surviving)) return undefined
+  const voting = survivors.filter(({ status }) => !status.awaitsQuorum!.restored)
+  if (hasQuorum(latest, new Set(voting.map(({ status }) => status.storeId)))) return undefined
+  const isRestored = voting.length < survivors.length
   const known = [
     ...latest.members.map(({ storeId }) => storeId),
     ...survivors.flatMap(({ status }) => status.awaitsQuorum!.departed)

@@ -27,7 +27,10 @@ import type { Survey } from './survey.ts'
  * before the others learn of it, the next recovery abandons one store more, and so gets a much higher epoch.
  */
 export const EPOCHS_PER_LOST_STORE = 100_000
-/** A recovery from snapshots also skips this many epochs, and one for each second of the snapshots' age. */
+/**
+ * A recovery from snapshots skips as many epochs as if it abandoned every member, so that it passes any recovery that
+ * the snapshots have forgotten. It also skips this many, and one for each second of the snapshots' age.
+ */
 export const EPOCHS_AFTER_SNAPSHOT = 1_000_000
 /** A snapshot counts as at most four years old, so that a wrong clock cannot use up the 46 bits of a log index. */
 const SNAPSHOT_SECONDS_MAX = 2 ** 27
@@ -59,8 +62,9 @@ export function planQuorumRecovery(surveys: readonly Survey[], abandoned: readon
       refuse(`the node at ${self.address} was abandoned by an earlier forced recovery: stop it`)
     addresses.set(storeId, self.address)
   }
-  const isRestored = surveys.some(({ awaitsQuorum }) => awaitsQuorum!.restored)
-  if (!isRestored && hasQuorum(quorum, new Set(addresses.keys())))
+  const voting = surveys.filter(({ awaitsQuorum }) => !awaitsQuorum!.restored)
+  const isRestored = voting.length < surveys.length
+  if (hasQuorum(quorum, new Set(voting.map(({ storeId }) => storeId))))
     refuse('a majority of the voters is running, so the cluster recovers by itself once they reach each other')
   for (const { storeId, address } of quorum.members) {
     if (!addresses.has(storeId) && !abandoned.includes(storeId))
@@ -69,7 +73,9 @@ export function planQuorumRecovery(surveys: readonly Survey[], abandoned: readon
   const ageMs = Math.max(...surveys.map(({ awaitsQuorum }) => awaitsQuorum!.sinceViewChangeMs))
   const seconds = Math.min(Math.ceil(ageMs / 1000), SNAPSHOT_SECONDS_MAX)
   const newlyLost = abandoned.filter(store => !latest.abandoned.includes(store)).length
-  const skipped = newlyLost * EPOCHS_PER_LOST_STORE + (isRestored ? EPOCHS_AFTER_SNAPSHOT + seconds : 0)
+  const skipped = isRestored
+    ? quorum.members.length * EPOCHS_PER_LOST_STORE + EPOCHS_AFTER_SNAPSHOT + seconds
+    : newlyLost * EPOCHS_PER_LOST_STORE
   return {
     configurationId: latest.configurationId,
     epoch: latest.epoch + skipped,

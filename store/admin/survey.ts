@@ -6,6 +6,7 @@
 import type { Member, StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex, PlacementTable } from '../../ring/index.ts'
 import type { LogPosition } from '../log/entries.ts'
+import type { AgreedState } from '../protocol/agreed-state.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { AwaitedQuorum } from './status.ts'
 
@@ -39,6 +40,8 @@ export interface SurveyRow {
   readonly leads?: true
   /** On a node that has not rejoined since its restart: the next group, if the replica's log ends with a stop sign. */
   readonly next?: readonly StoreId[]
+  /** If a forced recovery has ended that group and this node knows no later one: the store that was chosen. */
+  readonly forcedTo?: StoreId
   /** The stores to which the current placement assigns the partition. */
   readonly seats: readonly StoreId[]
   /** The stores to which the partition was recently assigned. */
@@ -76,6 +79,7 @@ export interface Survey {
 export function surveyRows(
   replicas: ReadonlyMap<number, Replica>,
   placement: PlacementTable,
+  forced: AgreedState['forced'],
   allPartitions = false
 ): SurveyRow[] {
   const { offsets, lostEpochs } = placement.data.former
@@ -83,9 +87,12 @@ export function surveyRows(
   return [...partitions].map(index => {
     const partition = index as PartitionIndex
     const replica = replicas.get(partition)
+    const [group, force] = [replica?.group, forced.get(partition)]
+    const isFenced = group !== undefined && force !== undefined && force.epoch > (group.forced ?? 0)
     return {
       partition,
       ...(replica === undefined ? { generation: -1, forced: 0, members: [], copy: null } : replicaFields(replica)),
+      ...(isFenced && { forcedTo: force.store }),
       seats: placement.seats(partition),
       former: placement.formerHolders(partition),
       formerEpochs: [...lostEpochs.subarray(offsets[partition], offsets[partition + 1])]

@@ -73,7 +73,7 @@ export class Forcing {
       members: Object.fromEntries(members.map(({ storeId, address }) => [storeId, address])),
       abandoned: known.state.abandoned,
       departed: Object.fromEntries(departed.map(({ storeId, address }) => [storeId, address])),
-      rows: surveyRows(host.replicas, known.state.placement, quorum !== undefined),
+      rows: surveyRows(host.replicas, known.state.placement, known.state.forced, quorum !== undefined),
       ...(quorum && { awaitsQuorum: { ...quorum, self: membership.self, sinceViewChangeMs } })
     }
   }

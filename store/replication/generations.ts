@@ -7,10 +7,11 @@
  *
  * **Forced recovery.** When an operator gives up so many stores that a partition has no majority, the configuration
  * names one store that continues with the data it has (rule S12). That store alone forms the new group. The generation
- * number is the epoch of the force. It exceeds all earlier generations, because each of them implemented the placement
- * of an earlier epoch. Log indexes continue above all earlier indexes, so a version or cursor of a lost write is never
- * confused with a later one. The new log has no operation ids, so a retry of an earlier write fails with an unknown
- * outcome.
+ * number is the epoch of the force, which exceeds all earlier generations. A group that implements the placement of
+ * epoch e has a generation of at most e + 1, and had a majority in that epoch. So a force of it is planned in epoch e +
+ * 1 at the earliest, and takes effect in e + 2. Log indexes continue above all earlier indexes, so a version or cursor
+ * of a lost write is never confused with a later one. The new log has no operation ids, so a retry of an earlier write
+ * fails with an unknown outcome.
  *
  * Every other replica is *fenced*: it does not serve, follow or lead until it learns of a group that descends from the
  * force. It then discards its uncommitted entries and needs a full snapshot, because no delta spans the gap in the

@@ -6,8 +6,8 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
     name: 'a recovery without a quorum skips no epochs',
     rule: 'M17',
     file: 'store/admin/recovery.ts',
-    find: 'const skipped = newlyLost * EPOCHS_PER_LOST_STORE +',
-    replace: 'const skipped = Math.min(newlyLost, 1) +',
+    find: ': newlyLost * EPOCHS_PER_LOST_STORE',
+    replace: ': Math.min(newlyLost, 1)',
     test: 'test/sim/store/lost-quorum.test.ts'
   },
   {
@@ -62,7 +62,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
     name: 'a recovery is planned although a majority of the voters is restarting',
     rule: 'S14',
     file: 'store/admin/recovery.ts',
-    find: '!isRestored && hasQuorum(quorum, new Set(addresses.keys()))',
+    find: 'hasQuorum(quorum, new Set(voting.map(({ storeId }) => storeId)))',
     replace: 'false',
     test: 'test/sim/store/lost-quorum.test.ts'
   },
@@ -89,6 +89,22 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
     find: '<= (groupEpoch ?? 0)',
     replace: '<= (groupEpoch ?? 0) + 1',
     test: 'test/unit/store/admin/recovery.test.ts'
+  },
+  {
+    name: 'a recovery ignores partitions that wait for a lost store that an earlier recovery chose',
+    rule: 'S12',
+    file: 'store/admin/force.ts',
+    find: 'forcedTo !== undefined && lost.has(forcedTo)',
+    replace: 'forcedTo !== undefined && lost.size === 0',
+    test: 'test/sim/store/file-snapshots.test.ts'
+  },
+  {
+    name: 'a second recovery from snapshots skips fewer epochs if it abandons fewer stores',
+    rule: 'S14',
+    file: 'store/admin/recovery.ts',
+    find: 'quorum.members.length * EPOCHS_PER_LOST_STORE',
+    replace: 'newlyLost * EPOCHS_PER_LOST_STORE',
+    test: 'test/sim/store/file-snapshots.test.ts'
   },
   {
     name: 'a client follows the lost nodes after a recovery',

@@ -2,6 +2,7 @@
 import { expect, test } from 'vitest'
 import { INTERNALS } from '../../../store/client/internals.ts'
 import { takeClusterSnapshot } from '../../../store/client/snapshot/backup-snapshot.ts'
+import { planForce } from '../../../store/admin/force.ts'
 import type { SortedMap } from '../../../store/testing/world/sorted-map.ts'
 import { seedsToRun } from '../../effort.ts'
 import { Disaster, KEYS } from './disaster.ts'
@@ -10,9 +11,9 @@ const ROLLED_BACK = { code: 'STORE_ROLLED_BACK' }
 
 const diskOf = ({ cluster, simulation }: Disaster, index: number) => simulation.disk(cluster.addressOf(index), 'data')
 
-/** Stops a node, and replaces the content of its disk. */
+/** Stops a node if it is running, and replaces the content of its disk. */
 function rollBack(disaster: Disaster, index: number, snapshot: SortedMap): void {
-  disaster.crash(index)
+  if (disaster.nodes.has(index)) disaster.crash(index)
   const disk = diskOf(disaster, index)
   for (const [key] of disk.content.entries(undefined, false)) disk.corrupt(key, undefined)
   for (const [key, value] of snapshot.entries(undefined, false)) disk.corrupt(key, value)
@@ -163,4 +164,66 @@ test('a node that is started as restored in a running cluster is not forced into
   expect(await disaster.recommendation(2)).toBeUndefined()
   await expect(disaster.plan({ nodes: [node.address], isRestored: true })).rejects.toThrow(/empty directory/)
   await disaster.writeAll()
+})
+
+/** Stops all nodes, and starts the given ones on the snapshots with `restored`. */
+async function hold(disaster: Disaster, snapshots: readonly SortedMap[], indexes: readonly number[]): Promise<void> {
+  for (const index of [...disaster.nodes.keys()]) disaster.crash(index)
+  for (const index of indexes) {
+    rollBack(disaster, index, snapshots[index]!)
+    disaster.startUnobserved(index, { restored: true })
+  }
+  await disaster.simulation.runFor(2000)
+}
+
+test('a node that is lost before it learns of a recovery can be given up afterwards', async () => {
+  const disaster = await Disaster.form(5, 3)
+  const { cluster, simulation } = disaster
+  const snapshots = [0, 1, 2].map(index => diskOf(disaster, index).content)
+  await hold(disaster, snapshots, [0, 1, 2])
+  const plan = await disaster.followAdvice(0)
+  const [lost, { storeId }] = [...disaster.nodes].find(
+    ([, node]) => node.address !== plan.node && plan.partitions.some(({ survivor }) => survivor === node.storeId)
+  )!
+  const survivor = (lost + 1) % 3
+  disaster.crash(lost)
+  await simulation.settle(disaster.apply(plan))
+  await disaster.until('it is removed', () => disaster.nodes.get(survivor)!.status().members === 2)
+
+  const again = await disaster.plan({ nodes: [cluster.addressOf(survivor)], stores: [storeId] })
+  expect(again.partitions.map(({ partition }) => partition)).toEqual(
+    plan.partitions.filter(chosen => chosen.survivor === storeId).map(({ partition }) => partition)
+  )
+  expect(await disaster.recommendation(survivor)).toMatchObject({ stores: [storeId], isRestored: false })
+  await simulation.settle(disaster.apply(again))
+  expect(await disaster.rounds()).toEqual(KEYS.map(() => disaster.round))
+  await disaster.writeAll()
+})
+
+test('a second recovery from the snapshots gets a later epoch, although the first gave up on a node', async () => {
+  const disaster = await Disaster.form(6, 3)
+  const snapshots = [0, 1, 2].map(index => diskOf(disaster, index).content)
+  let epoch = 0
+  for (const indexes of [
+    [0, 1],
+    [0, 1, 2]
+  ]) {
+    await hold(disaster, snapshots, indexes)
+    const plan = await disaster.followAdvice(0)
+    expect(plan.order.recovery!.epoch).toBeGreaterThan(epoch)
+    await disaster.simulation.settle(disaster.apply(plan))
+    await disaster.simulation.runFor(2000)
+    ;({ epoch } = disaster.nodes.get(0)!.status())
+  }
+})
+
+test('one restored node causes no recovery while a majority is restarting normally', async () => {
+  const disaster = await Disaster.form(7, 3)
+  for (const index of [0, 1, 2]) disaster.crash(index)
+  for (const index of [0, 1]) disaster.start(index)
+  disaster.startUnobserved(2, { restored: true })
+  await disaster.simulation.runFor(1000)
+  expect(await disaster.recommendation(0)).toBeUndefined()
+  const surveys = [...disaster.nodes.values()].map(node => node.survey())
+  expect(() => planForce(surveys, [])).toThrow(/a majority of the voters is running/)
 })

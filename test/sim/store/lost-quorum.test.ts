@@ -7,6 +7,7 @@ import type { StoreId } from '../../../membership/model/configuration.ts'
 import { majorityOf } from '../../../membership/model/voters.ts'
 import { partitionOf } from '../../../ring/index.ts'
 import { planForce } from '../../../store/admin/force.ts'
+import type { ClusterChange } from '../../../store/protocol/cluster-change.ts'
 import { seedsToRun } from '../../effort.ts'
 import { Disaster, KEYS, PARTITIONS } from './disaster.ts'
 
@@ -140,6 +141,28 @@ describe('after a random loss of the quorum', () => {
       expect(await disaster.recommendation(survivors[0]!)).toBeUndefined()
     })
   }
+})
+
+test('the controls survive a forced recovery and a restart of the whole cluster', async () => {
+  const disaster = await Disaster.form(7, 3)
+  const { cluster, simulation } = disaster
+  const changes: ClusterChange[] = [
+    { kind: 'revoke', name: 'leaked' },
+    { kind: 'replicas', replicas: 2 },
+    { kind: 'restoreCheck', number: 1, backup: 'nightly' }
+  ]
+  for (const change of changes) await simulation.settle(cluster.nodes.get(0)!.configure(change))
+  await cluster.rest()
+  const { controls } = cluster.nodes.get(0)!.membership.state
+  expect(controls).toMatchObject({ revoked: ['leaked'], replicas: 2, restore: { phase: 'checking' } })
+  for (const index of [0, 1, 2]) disaster.crash(index)
+  disaster.start(0)
+  await simulation.settle(disaster.apply(await disaster.followAdvice(0)))
+  await untilRecovered(disaster, [0])
+  disaster.crash(0)
+  const node = disaster.start(0)
+  await untilRecovered(disaster, [0])
+  expect(node.membership.state).toMatchObject({ controls, replicas: 2 })
 })
 
 describe('the lost nodes', () => {
