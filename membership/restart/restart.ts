@@ -21,9 +21,9 @@
  * Messages may be lost, duplicated or reordered. Each is self-contained and retransmitted with backoff. A process that
  * crashes during the restart returns with a higher incarnation and replaces its predecessor.
  *
- * A copied or rolled-back disk is detected only by its incarnation, which must increase with each start (rule R3). Two
- * processes started at the same time on copies of one disk are indistinguishable until one becomes a member. A disk
- * rolled back to an earlier point of the same run is not detected.
+ * Membership detects a copied or rolled-back disk only by its incarnation, which must increase with each start (rule
+ * R3). Two processes started at the same time on copies of one disk are indistinguishable until one becomes a member. A
+ * disk rolled back to an earlier point of the same run is left to the store to detect (rule S15).
  *
  * Pure: time is an argument.
  */

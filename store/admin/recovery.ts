@@ -136,10 +136,13 @@ export async function applyQuorumRecovery(
 function forcedPartitions({ forced, controls }: AgreedState, order: ForceOrder, epoch: number): AgreedState['forced'] {
   const { skippedVersions = 0 } = order.recovery!
   const offset = skippedVersions % ERA_NUMBERS
+  // A recovery that no survivor knows of may have served writes. It skipped fewer epochs, and therefore fewer eras.
+  const skippedEras =
+    Math.floor((epoch - order.epoch) / EPOCHS_PER_LOST_STORE) + Math.floor(skippedVersions / ERA_NUMBERS)
   const next = new Map(forced)
   const firstEra = Math.floor((controls.restore?.base ?? 0) / ERA_NUMBERS)
   for (const { partition, store, empty } of order.survivors) {
-    const era = eraAfter(order, forced.get(partition)?.era ?? firstEra) + Math.floor(skippedVersions / ERA_NUMBERS)
+    const era = eraAfter(order, forced.get(partition)?.era ?? firstEra) + skippedEras
     if (era >= ERAS - 1) refuse(`partition ${partition} has run out of versions: restore a backup into a new cluster`)
     next.set(partition, { epoch, era, store, empty, ...(offset === 0 ? {} : { offset }) })
   }

@@ -19,6 +19,14 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
     test: 'test/sim/store/lost-quorum.test.ts'
   },
   {
+    name: 'a repeated recovery without a quorum reuses the versions of the first',
+    rule: 'S14',
+    file: 'store/admin/recovery.ts',
+    find: 'Math.floor((epoch - order.epoch) / EPOCHS_PER_LOST_STORE)',
+    replace: '0',
+    test: 'test/sim/store/lost-quorum.test.ts'
+  },
+  {
     name: 'survivors of a recovery do not look for the lost nodes',
     rule: 'M17',
     file: 'membership/view-change/fence.ts',

@@ -227,6 +227,11 @@ describe('the lost nodes', () => {
     await simulation.runFor(10_000)
     await simulation.settle(node.force(planForce([disaster.nodes.get(0)!.survey(), node.survey()], stores).order))
     const { epoch } = node.status()
+    // It serves the partitions that were forced to it. The next recovery must continue above those versions.
+    const client = disaster.cluster.client(4000)
+    await simulation.settle(client.open())
+    for (let round = 0; round < 2; round++)
+      expect((await simulation.settle(disaster.write(client))).length).toBeLessThan(KEYS.length)
     disaster.crash(1)
     simulation.network.faults.heal()
     await simulation.settle(disaster.apply(await disaster.followAdvice(0)))
