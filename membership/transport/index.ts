@@ -20,5 +20,5 @@ export {
 } from './access/authenticator.ts'
 export { type AccessOptions, type AccessSettings, isExposedAt, resolveAccessOptions } from './access/options.ts'
 export { RefusalLog } from './access/refusal-log.ts'
-export { containsCredential, createSecret, Keyring, type SecretSource } from './access/secrets.ts'
+export { containsCredential, createSecret, hideCredentials, Keyring, type SecretSource } from './access/secrets.ts'
 export { isTokenName, signToken, TOKEN_LENGTH_MAX, type TokenSource } from './access/tokens.ts'

@@ -5,6 +5,7 @@
  * All I/O goes through the `Terminal`.
  */
 import { RELEASE_VERSION } from '../../membership/base/index.ts'
+import { hideCredentials } from '../../membership/transport/index.ts'
 import type { CommandError } from '../protocol/command-outcome.ts'
 import {
   type Arguments,
@@ -231,7 +232,12 @@ export async function run(args: readonly string[], terminal: Terminal): Promise<
     if (command !== startCommand) for (const warning of given.warnings) terminal.error(`warning: ${warning}`)
     return await runWithAdvice(command, given, terminal)
   } catch (error) {
-    report(error, command, rest, json, terminal)
+    // A message may quote a misplaced argument, such as a `--token=...` before the command.
+    report(error, command, rest, json, {
+      environment: terminal.environment ?? {},
+      out: line => terminal.out(hideCredentials(line)),
+      error: line => terminal.error(hideCredentials(line))
+    })
     return exitCodeOf(error)
   }
 }
@@ -256,7 +262,7 @@ function report(
   command: CliCommand | undefined,
   args: readonly string[],
   json: boolean,
-  terminal: Terminal
+  terminal: Pick<Terminal, 'environment' | 'out' | 'error'>
 ): void {
   const node = args.flatMap((arg, index) =>
     arg === '--node' ? args.slice(index + 1, index + 2) : arg.startsWith('--node=') ? [arg.slice(7)] : []

@@ -4,6 +4,9 @@
  * The routes use the node's own client, which may do anything. So each route must pass what it is about to do to
  * `require` first. A request whose token lapses while it is being served, such as a change stream, is disconnected.
  *
+ * That client also keeps working while the node learns of no revocation, because it has failed, was removed or is
+ * isolated. Such a node therefore serves no keys to tokens. It still serves reports, which operators then need most.
+ *
  * Owns the list of requests in progress that have a token.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
@@ -16,7 +19,7 @@ import {
   remoteAddressOf,
   type TransportAccess
 } from '../../membership/transport/index.ts'
-import type { HttpAccess } from '../access/authorize.ts'
+import { HTTP_ROUTES, type HttpAccess, type HttpRoute } from '../access/authorize.ts'
 import { Gate } from '../access/gate.ts'
 import { HttpError } from './responses.ts'
 
@@ -24,10 +27,19 @@ import { HttpError } from './responses.ts'
 export type RequireAccess = (access: HttpAccess) => void
 
 export interface HttpGateComponents {
+  readonly node: { readonly followsCluster: boolean }
   readonly transport: { readonly access: TransportAccess }
   readonly clock: Clock
   readonly log: Log
 }
+
+interface TokenRequest {
+  readonly authentication: Authentication
+  readonly usesKeys: boolean
+}
+
+const NOT_FOLLOWING =
+  'This node is not an active member of the cluster, so it cannot tell whether the token is revoked. Use another node.'
 
 /** Closing the connection keeps a stranger from sending a body of any size. */
 const unauthenticated = (message: string): HttpError =>
@@ -37,27 +49,32 @@ const unauthenticated = (message: string): HttpError =>
   })
 
 export class HttpGate {
+  readonly #node: HttpGateComponents['node']
   readonly #authenticator: Authenticator
   readonly #gate: Gate
   readonly #log: Log
-  readonly #inProgress = new Map<ServerResponse, Authentication>()
+  readonly #inProgress = new Map<ServerResponse, TokenRequest>()
   #hasWarned = false
 
   constructor(components: HttpGateComponents) {
     this.#authenticator = components.transport.access.authenticator
+    this.#node = components.node
     this.#gate = new Gate(components)
     this.#log = components.log
     this.#authenticator.onAudit(() => {
-      for (const [response, authentication] of this.#inProgress)
-        if (this.#authenticator.lapseOf(authentication) !== undefined) response.destroy()
+      for (const [response, { authentication, usesKeys }] of this.#inProgress) {
+        const isUnverifiable = usesKeys && !this.#node.followsCluster
+        if (isUnverifiable || this.#authenticator.lapseOf(authentication) !== undefined) response.destroy()
+      }
     })
   }
 
   /**
    * Identifies the sender of a request, and returns the check of its permissions.
-   * @throws {HttpError} 401 if its token is invalid, or it needs a token and has none
+   * @throws {HttpError} 401 if its token is invalid, or it needs a token and has none; 503 if the route uses keys, and
+   * this node might not know that the token is revoked
    */
-  admit(request: IncomingMessage, response: ServerResponse): RequireAccess {
+  admit(route: HttpRoute, request: IncomingMessage, response: ServerResponse): RequireAccess {
     const authenticator = this.#authenticator
     if (!authenticator.isEnabled) return () => {}
     const origin = remoteAddressOf(request.socket)
@@ -72,7 +89,10 @@ export class HttpGate {
     }
     if (result.principal.kind === 'token') {
       this.#warnIfUnencrypted(request, result.principal.name)
-      this.#inProgress.set(response, result)
+      const usesKeys = HTTP_ROUTES[route] === 'keys'
+      if (usesKeys && !this.#node.followsCluster)
+        throw new HttpError(503, 'NOT_READY', NOT_FOLLOWING, { 'retry-after': '1' })
+      this.#inProgress.set(response, { authentication: result, usesKeys })
       response.once('close', () => this.#inProgress.delete(response))
     }
     const caller = { principal: result.principal, origin }

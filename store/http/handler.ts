@@ -46,7 +46,7 @@ import { findPageFile } from './page-files.ts'
 import { Transfer } from './transfer.ts'
 
 export interface HttpHandlerComponents {
-  readonly node: Pick<StoreNode, 'status' | 'on' | 'off'>
+  readonly node: Pick<StoreNode, 'status' | 'on' | 'off' | 'followsCluster'>
   readonly transport: Sources['transport'] & HttpGateComponents['transport']
   /** Opens a client for the node's cluster. The signal aborts the attempt. */
   readonly connect: (signal: AbortSignal) => Promise<ByteClient>
@@ -160,7 +160,7 @@ export class HttpHandler {
     if (!methods.includes(method))
       throw new HttpError(405, 'METHOD_NOT_ALLOWED', `Use one of ${methods.join(', ')}.`, { allow: allowed(methods) })
     if (route === undefined || HTTP_ROUTES[route] === 'open') return await handle(transfer, query, refuseAll)
-    const requireAccess = this.#gate.admit(request, response)
+    const requireAccess = this.#gate.admit(route, request, response)
     requireAccess({ kind: 'httpRoute', route })
     await handle(transfer, query, requireAccess)
   }

@@ -151,6 +151,15 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   }
 
   /**
+   * True while the node learns of the cluster's view changes, and so of revoked tokens.
+   * @internal
+   */
+  get followsCluster(): boolean {
+    const status = this.#hasFailed ? undefined : this.#running?.membership.status
+    return status === 'member' || status === 'leaving'
+  }
+
+  /**
    * Connects a service to the service of the same name on other nodes. Called by `createService`.
    * @throws {StoreError} STORE_INVALID_OPTIONS if the name is taken on this node; STORE_CLOSED
    * @internal

@@ -60,6 +60,10 @@ export const isSameMac = (a: Uint8Array, b: Uint8Array): boolean => a.length ===
 export const containsCredential = (text: string): boolean =>
   new RegExp(`(${SECRET_PREFIX}|${TOKEN_PREFIX})[\\w-]{43}`).test(text)
 
+/** Replaces the generated secrets and the tokens in a text that will be printed. */
+export const hideCredentials = (text: string): string =>
+  text.replace(new RegExp(`(${SECRET_PREFIX}|${TOKEN_PREFIX})[\\w-]{43}[\\w-]*(\\.[\\w-]+)?`, 'g'), '$1<hidden>')
+
 function deriveKeys(text: string): Secret {
   const derive = (purpose: string, bytes = MAC_BYTES): Buffer =>
     Buffer.from(hkdfSync('sha256', text, 'coterie', purpose, bytes))

@@ -147,6 +147,14 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/access/cluster.test.ts'
   },
   {
+    name: 'a node that learns of no revocation serves keys to tokens over HTTP',
+    rule: 'A5',
+    file: 'store/http/access.ts',
+    find: 'if (usesKeys && !this.#node.followsCluster)',
+    replace: 'if (usesKeys && this.#node === undefined)',
+    test: 'test/unit/store/access/failed-node.test.ts'
+  },
+  {
     name: 'nodes do not prove a new secret on their open connections',
     rule: 'A5',
     file: 'membership/transport/websocket/peers.ts',

@@ -76,6 +76,33 @@ test.each([
   expect(out + errors).not.toContain(cluster.secret)
 })
 
+test('an error hides a token or a secret that it would quote', async () => {
+  for (const credential of [cluster.token('ops', { admin: true }), cluster.secret]) {
+    for (const args of [[`--token=${credential}`, 'status'], [credential], ['get', 'a', `--token${credential}`]]) {
+      const { out, errors } = await coterie([...args, '--json'])
+      for (const text of [out, errors]) {
+        expect(text).toContain('-<hidden>')
+        expect(text).not.toContain(credential.slice(-20))
+      }
+    }
+  }
+})
+
+test('data commands need only the permission for their prefix', async () => {
+  const [reader, writer] = [cluster.token('reader', { read: ['p/'] }), cluster.token('writer', { write: ['p/'] })]
+  const [file, directory] = [`${cluster.folder}/p.jsonl`, `${cluster.folder}/backup`]
+  for (const [token, ...args] of [
+    [writer, 'put', 'p/1', 'x'],
+    [reader, 'export', file, '--prefix', 'p/'],
+    [reader, 'watch', 'p/', '--initial', '--count', '1'],
+    [cluster.token('keeper', { backup: true }), 'backup', directory],
+    [writer, 'del', '--prefix', 'p/', '--yes'],
+    [writer, 'restore', directory, '--prefix', 'p/'],
+    [writer, 'import', file]
+  ])
+    expect(await coterie(args, { COTERIE_TOKEN: token }), args[0]).toMatchObject({ code: 0 })
+})
+
 test('config prints the path of the secret, and neither the secret nor a token', async () => {
   const token = cluster.token('ops', { admin: true })
   const { out, errors } = await coterie(['config', ...withSecret], { COTERIE_TOKEN: token })
