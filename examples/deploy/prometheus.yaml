@@ -9,8 +9,9 @@ rule_files:
 
 scrape_configs:
   - job_name: coterie
-    # For a cluster with a secret: coterie token prometheus --secret-file FILE --monitor > /etc/prometheus/coterie-token
-    # authorization:
-    #   credentials_file: /etc/prometheus/coterie-token
+    # Create the token with: coterie token prometheus --secret-file FILE --monitor > /etc/prometheus/coterie-token
+    # For a cluster without a secret, remove these two lines.
+    authorization:
+      credentials_file: /etc/prometheus/coterie-token
     static_configs:
       - targets: ['10.0.0.1:7000', '10.0.0.2:7000', '10.0.0.3:7000']
