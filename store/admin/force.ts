@@ -34,6 +34,8 @@ export interface ForcedPartition {
   readonly empty: boolean
   /** The log index of the survivor's last write. Later writes exist only on the lost stores, and are lost. */
   readonly position: number
+  /** Present if scrubbing has found the survivor's replica to be damaged. No intact replica is as advanced. */
+  readonly damaged?: true
   /** The lost stores that may have held the partition. */
   readonly lost: readonly StoreId[]
 }
@@ -170,7 +172,15 @@ export function planForce(surveys: readonly Survey[], abandoned: readonly StoreI
     }
     era = reached
     const { store: survivor, empty, position } = chosen
-    partitions.push({ partition, survivor, empty, position, lost: [...holders].filter(store => lost.has(store)) })
+    const isDamaged = reported.some(({ from, row }) => from === survivor && row.damaged === true)
+    partitions.push({
+      partition,
+      survivor,
+      empty,
+      position,
+      ...(isDamaged && { damaged: true }),
+      lost: [...holders].filter(store => lost.has(store))
+    })
   }
   // Every partition of a snapshot must get new versions before it serves again.
   if (forcesAll && refused.length > 0)

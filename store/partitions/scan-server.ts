@@ -139,7 +139,7 @@ export class ScanServer {
 
   #servingLeader(partition: number): Leader | undefined {
     const leader = this.#components.replica(partition)?.leader
-    return leader?.serving === true ? leader : undefined
+    return leader?.serving === true && !leader.handover.mustYield ? leader : undefined
   }
 
   /** Confirms the partitions that have a valid lease, and requests leases for the others. */

@@ -3,7 +3,7 @@
  *
  * Rule D5. Such files may have held promises and acknowledged entries, so the store cannot be repaired under its own
  * ID. It stops only if it is expendable. It announces its damage in a tag, and only the first member with that tag may
- * stop, so two damaged nodes never stop together.
+ * stop, so scrubbing never stops two nodes together. A node that hits damage while it serves cannot wait for its turn.
  *
  * Pure.
  */
@@ -28,16 +28,22 @@ export class ReplaceableDamage extends StoreError {
   }
 }
 
-/** True if the voters, and the group of every partition on this store, are complete and can lose this store. */
+/** True if the voters and all partitions on this store keep a majority and their data without this store. */
 export function isExpendable(self: StoreId, { members }: Configuration, replicas: Iterable<Replica>): boolean {
   const voters = members.filter(({ role }) => role !== 'agent')
   if (voters.length < GROUP_SIZE_MIN && voters.some(({ storeId }) => storeId === self)) return false
   const live = new Set(members.map(({ storeId }) => storeId))
-  for (const { data, group, isMember } of replicas) {
+  for (const { data, group, isMember, leader, state, view } of replicas) {
     // A group may still need the replica of a former member.
     if (!isMember && data !== undefined) return false
-    if (isMember && (group!.members.length < GROUP_SIZE_MIN || !group!.members.every(member => live.has(member))))
-      return false
+    if (!isMember) continue
+    // A crashed store stays in the configuration for a while. A client's retry may reach this store sooner.
+    const isRunning = (member: StoreId): boolean => live.has(member) && !state.crashed.has(member)
+    if (group!.members.length < GROUP_SIZE_MIN || !group!.members.every(isRunning)) return false
+    // The group may already have shrunk to its slots without this store's knowledge.
+    if (view === undefined || view.slots.length < GROUP_SIZE_MIN) return false
+    // This store may have the last good replica.
+    if (leader?.handover.damaged.isRebuilding === true) return false
   }
   return true
 }

@@ -5,7 +5,8 @@
  * are identical on intact replicas.
  *
  * Rule D2. A replica is damaged if it fails its own checksums, or if a majority of the whole group agrees against it.
- * Without such a majority, no replica counts as good.
+ * Without such a majority, no replica counts as good. A marked replica is no witness against an unmarked replica,
+ * because its damage may have been copied to the replicas that agree with it.
  *
  * Pure.
  */
@@ -67,7 +68,13 @@ export class Tally {
       else same.stores.push(store)
     }
     if (versions.length <= 1) return
-    const agreed = versions.find(({ stores }) => stores.length >= this.#majority)
+    const unmarked = [...pages]
+      .filter(([, page]) => !page.isMarked && page.damage === undefined)
+      .map(([store]) => store)
+    const agreed = versions.find(({ stores }) => {
+      const convictsUnmarked = unmarked.some(store => !stores.includes(store))
+      return (convictsUnmarked ? stores.filter(store => unmarked.includes(store)) : stores).length >= this.#majority
+    })
     if (agreed === undefined) this.hasConflict = true
     else {
       for (const { fingerprints, stores } of versions.filter(version => version !== agreed))

@@ -74,6 +74,8 @@ test.each(ROWS)('layout %i: %s', async (layout, _name, cluster) => {
     )
     expect(await client.getMany(expected.map(([key]) => key))).toEqual(expected.map(([, value]) => value))
     expect(nodes[0]!.status().level).toBe(1)
+    // Each node has migrated on its own, which scrubbing must not mistake for damage.
+    if (start === 0) expect(await client.check()).toMatchObject({ ok: true, damage: [] })
     await client.put('~', 'written by this build')
     await client.close()
     await Promise.all(nodes.map(node => node.close()))

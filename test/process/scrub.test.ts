@@ -1,8 +1,9 @@
 /** `coterie check` finds bits that were flipped in the files of running processes, and the cluster repairs them. */
 import { execFile } from 'node:child_process'
-import { open, readdir, readFile } from 'node:fs/promises'
+import { open, readdir, readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
+import { RejoinFile } from '../../store/cli/rejoin-file.ts'
 import type { CheckReport } from '../../store/client/check.ts'
 import { connect } from '../../store/client/connect.ts'
 import { checkDisks } from '../../store/testing/verify/disk-check.ts'
@@ -70,6 +71,19 @@ test('repairs flipped bits in segments and tables, and changes the number of rep
   expect(statuses[0]).toMatchObject({ members: 3, partitions: { replicas: PARTITIONS } })
   expect(statuses[0]!.storeId).not.toBe(storeId)
   expect(await client.getMany(KEYS)).toEqual(KEYS.map(valueOf))
+
+  expect(await readdir(cluster.directory(0))).not.toContain('REJOIN')
+
+  // A process that is killed while it moves the files finishes the replacement, and ignores `--found`.
+  await cluster.idle(client)
+  cluster.node(0).signal('SIGKILL')
+  await cluster.node(0).exit()
+  new RejoinFile(cluster.directory(0)).write([cluster.address(1)])
+  await rm(join(cluster.directory(0), 'CURRENT'))
+  cluster.move(0, cluster.address(0), ['--found'])
+  await cluster.joined(0)
+  expect((await cluster.settled(client))[0]).toMatchObject({ members: 3, clusterId: statuses[0]!.clusterId })
+  expect(await readdir(cluster.directory(0))).not.toContain('REJOIN')
 
   expect((await coterie('plan', '--replicas', '1')).out).toContain('0 replicas would move')
   expect(await coterie('replicas', '1')).toMatchObject({

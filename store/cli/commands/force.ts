@@ -42,12 +42,14 @@ function connections(target: ClusterTarget): InquiryComponents {
 function describePlan({ partitions, refused, more, order }: ForcePlan, terminal: Terminal): void {
   const { abandoned, epoch, recovery } = order
   if (abandoned.length > 0) terminal.out(`Abandoning ${abandoned.join(', ')} in epoch ${epoch}:`)
-  for (const { partition, survivor, empty, position } of partitions) {
+  for (const { partition, survivor, empty, position, damaged } of partitions) {
     terminal.out(
       empty
         ? `partition ${partition}: no replica is left. ALL of its data is lost; store ${survivor} starts with an empty replica`
         : `partition ${partition}: store ${survivor} continues from its replica, which ends at log index ${position}; any later writes are lost`
     )
+    if (damaged === true)
+      terminal.out(`partition ${partition}: this replica is DAMAGED, so some of its keys may be wrong or missing`)
   }
   for (const { partition, reason } of refused) terminal.out(`partition ${partition}: cannot be forced: ${reason}`)
   if (more > 0) terminal.out(`${more} more partitions follow in the next round`)

@@ -26,7 +26,8 @@ import {
 } from '../command.ts'
 import { loadCommands } from '../commands-file.ts'
 import { addressWarnings, checkRepair, directoryOf, withOrigin, startOptions } from '../options/start.ts'
-import { ENGINE_NAMES, engineFilesOf, loadStorage } from '../storage.ts'
+import { ENGINE_NAMES, engineFilesOf, loadStorage, storageModuleOf } from '../storage.ts'
+import { RejoinFile } from '../rejoin-file.ts'
 import { jsonLine } from '../text.ts'
 import { NODE_ACCESS_OPTIONS } from '../options/access.ts'
 import { NODE_TLS_OPTIONS, parseTls } from '../options/tls.ts'
@@ -121,14 +122,20 @@ async function start(given: Arguments, terminal: Terminal): Promise<number> {
   const commands = file === undefined ? {} : await loadCommands(file)
   const engine = given.text('storage')
   const loaded = { commands, storage: await loadStorage(engine ?? 'level', options.directory) }
-  let next: NodeOptions = options
-  for (let mayRepair = given.flag('repair'); ; mayRepair = false) {
+  const rejoin = new RejoinFile(options.directory)
+  // The recorded addresses may be outdated by now, so `--seed` applies too.
+  let seeds = rejoin.read()?.concat(given.texts('seed')).slice(-SEEDS_MAX)
+  if (seeds !== undefined) log.warn({}, 'continuing to replace a damaged store: this node joins its earlier cluster')
+  for (let mayRepair = given.flag('repair') || seeds !== undefined; ; mayRepair = false) {
     try {
-      return await run(given, next, loaded, terminal)
+      if (seeds === undefined) return await run(given, options, loaded, terminal)
+      // The new store must join the cluster, even if the flags tell it to bootstrap one or to wait for a restore.
+      const joining = { ...options, found: false, restored: false, expect: undefined, seeds }
+      return await run(given, joining, loaded, terminal, () => rejoin.remove())
     } catch (error) {
-      // The new store must join the cluster, even if the flags tell a node with an empty directory to bootstrap one.
-      if (error instanceof ReplaceableDamage)
-        next = { ...options, found: false, expect: undefined, seeds: error.seeds.slice(0, SEEDS_MAX) }
+      // The files of a storage module are unknown, so they cannot be moved.
+      if (storageModuleOf(engine) !== undefined) throw error
+      if (error instanceof ReplaceableDamage) rejoin.write((seeds = error.seeds.slice(0, SEEDS_MAX)))
       else if (!mayRepair || codeOf(error) !== 'STORE_DIRECTORY_DAMAGED') throw error
       terminal.error(
         `${formatError(error)}; moved to ${(await loadNode()).setAside(options.directory, engineFilesOf(engine))}, starting with an empty directory`
@@ -142,7 +149,8 @@ async function run(
   given: Arguments,
   options: NodeOptions,
   { commands = {}, storage }: NodePlugins,
-  terminal: Terminal
+  terminal: Terminal,
+  onJoined?: () => void
 ): Promise<number> {
   terminal.outliveReaders?.()
   const { log, logsLifecycle } = createLog(given, terminal)
@@ -191,6 +199,7 @@ async function run(
   })
   try {
     await node.start(interrupted)
+    onJoined?.()
     reporter.joined()
     const failure = await ended
     if (failure !== undefined) throw failure

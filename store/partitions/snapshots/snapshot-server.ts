@@ -309,9 +309,9 @@ const errorOf = (code: StoreErrorCode, message: string): ReplicaResponse => ({
   epoch: 0
 })
 
-/** True for a leader that knows the committed state of its partition, including its transactions. */
+/** True for a leader that may serve reads, and knows the committed state of its partition and its transactions. */
 const canPin = ({ leader }: Replica): boolean =>
-  leader?.serving === true && leader.locks.isLoaded && leader.data.readable
+  leader?.serving === true && !leader.handover.mustYield && leader.locks.isLoaded && leader.data.readable
 
 /** The homes of the prepared transactions that write a key with this tag. */
 function homesOf(held: readonly HeldPartition[], tag: Uint8Array): number[] {

@@ -82,7 +82,23 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     name: 'scrub: a damaged store stops while another member of its group is absent',
     rule: 'D5',
     file: 'store/scrub/replacement.ts',
-    find: '|| !group!.members.every(member => live.has(member))',
+    find: '|| !group!.members.every(isRunning)',
+    replace: '',
+    test: SCRUB
+  },
+  {
+    name: 'scrub: a marked replica is a witness against an unmarked replica',
+    rule: 'D2',
+    file: 'store/scrub/tally.ts',
+    find: '!page.isMarked && page.damage === undefined',
+    replace: 'page.damage === undefined',
+    test: SCRUB
+  },
+  {
+    name: 'scrub: a marked leader serves scans',
+    rule: 'D3',
+    file: 'store/partitions/scan-server.ts',
+    find: '&& !leader.handover.mustYield',
     replace: '',
     test: SCRUB
   },

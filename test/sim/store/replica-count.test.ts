@@ -73,6 +73,23 @@ test('the number may exceed the nodes, and survives restarts and joins whose opt
   await cluster.compareData()
 })
 
+test('quick changes lose nothing while a node is missing and the whole cluster restarts in the handover', async () => {
+  const cluster = await formed(5)
+  const { simulation } = cluster
+  const configure = (replicas: number): Promise<unknown> =>
+    simulation.settle(cluster.nodes.get(1)!.configure({ kind: 'replicas', replicas }))
+  for (const counts of [[1], [16, 2, 4], [1, 3]]) {
+    cluster.crash(4)
+    for (const replicas of counts) await configure(replicas)
+    for (const index of [0, 1, 2, 3]) cluster.crash(index)
+    for (const index of [0, 1, 2, 3, 4]) cluster.start(index)
+    await simulation.settle(Promise.all(cluster.starts.values()))
+    await cluster.rest()
+    expect(replicasHeld(cluster)).toBe(PARTITIONS * counts.at(-1)!)
+    await cluster.compareData()
+  }
+})
+
 test('a number that the placement plugin cannot place is refused, and stops no node', async () => {
   const { simulation } = new StoreCluster({ seed: 1, size: 1, partitions: PARTITIONS })
   const next = (previous: PlacementTable, roster: Roster): PlacementTable => {

@@ -7,7 +7,8 @@ import type { CheckReport } from '../../../store/client/check.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { Follower } from '../../../store/replication/follower.ts'
 import type { Replica } from '../../../store/replication/replica.ts'
-import { ReplaceableDamage } from '../../../store/scrub/replacement.ts'
+import { Handover } from '../../../store/replication/transfer/handover.ts'
+import { isExpendable, ReplaceableDamage } from '../../../store/scrub/replacement.ts'
 import { Inspector } from '../../../store/storage/inspector.ts'
 import {
   dataKey,
@@ -85,6 +86,11 @@ class Scene {
 
   dataKey(position: number, key: string): Uint8Array {
     return dataKey(PARTITION, this.replica(position).data!.id, Buffer.from(key))
+  }
+
+  isExpendable(position: number): boolean {
+    const { storeId, membership, replicas } = this.cluster.nodes.get(this.index(position))!
+    return isExpendable(storeId!, membership.configuration, replicas.values())
   }
 
   check(): Promise<CheckReport> {
@@ -274,6 +280,15 @@ describe('without a replica that is known to be good, a check changes nothing', 
     expect(scene.findings).toEqual(['repaired'])
   })
 
+  test('if the majority against an unmarked replica depends on a marked replica', async () => {
+    const scene = await Scene.create()
+    for (const position of [1, 2]) await scene.diverge(position, KEYS[0]!, 'wrong')
+    scene.replica(1).state.markDamaged()
+    await scene.cluster.simulation.settle(scene.client.put('{cold}wake', 'up'))
+    expect(await scene.check()).toMatchObject({ ok: false })
+    expect([0, 1, 2].map(position => scene.replica(position).data!.id)).toEqual([1, 1, 1])
+  })
+
   test('if one replica is marked and the others differ', async () => {
     const scene = await Scene.create()
     await scene.diverge(0, KEYS[0]!, 'wrong')
@@ -317,6 +332,22 @@ describe('a marked replica', () => {
     await scene.expectIntact()
   })
 
+  test.each(['scan', 'snapshot'])('serves no %s while it waits to transfer its leadership', async kind => {
+    const scene = await Scene.create()
+    const { client, cluster } = scene
+    await scene.diverge(0, KEYS[0]!, 'wrong')
+    const transfer = vi.spyOn(Handover.prototype, 'progress').mockImplementation(() => {})
+    onTestFinished(() => transfer.mockRestore())
+    cluster.simulation.clock.setTimer(500, () => transfer.mockRestore())
+    scene.replica(0).state.markDamaged()
+    const read = async (): Promise<string | undefined> => {
+      if (kind === 'scan') return (await client.values({ gte: KEYS[0]!, limit: 1 }).all())[0]
+      await using snapshot = client.snapshot()
+      return await client.get(KEYS[0]!, { snapshot })
+    }
+    expect(await cluster.simulation.settle(read())).toBe(valueOf(KEYS[0]!))
+  })
+
   test('keeps the entries that it acknowledges during its rebuild', async () => {
     const scene = await marked(1, { replication: { chunkBytes: 1 } })
     const { cluster, client } = scene
@@ -341,6 +372,14 @@ describe('a marked replica', () => {
     await cluster.simulation.settle(Promise.all(writers))
     cluster.start(scene.index(2))
     await scene.expectIntact()
+  })
+
+  test('keeps the source of its rebuild from being replaced', async () => {
+    const scene = await marked(1)
+    await scene.until(() => scene.replica(1).receiver.active)
+    expect(scene.isExpendable(0)).toBe(false)
+    await scene.expectIntact()
+    expect(scene.isExpendable(0)).toBe(true)
   })
 
   test('is rebuilt before the good replicas leave its group', async () => {
@@ -371,6 +410,27 @@ test('stores with damaged databases stop one at a time, and only while every gro
   expect([...cluster.failed.values()]).toEqual([expect.any(ReplaceableDamage)])
   expect(await cluster.simulation.settle(scene.client.getMany(KEYS))).toEqual(KEYS.map(valueOf))
   expect(scene.findings).toEqual(['damaged', 'damaged'])
+})
+
+describe('a store is not expendable', () => {
+  test('once a peer has crashed, although the configuration still has the peer', async () => {
+    const scene = await Scene.create()
+    expect(scene.isExpendable(1)).toBe(true)
+    scene.cluster.crash(scene.index(0))
+    await scene.until(() => scene.replica(1).state.crashed.size > 0)
+    expect(scene.replica(1).view!.live.size).toBe(3)
+    expect(scene.isExpendable(1)).toBe(false)
+  })
+
+  test('once the number of replicas is lowered, although its groups have not shrunk yet', async () => {
+    const scene = await Scene.create()
+    const { cluster } = scene
+    const handover = vi.spyOn(Handover.prototype, 'progress').mockImplementation(() => {})
+    onTestFinished(() => handover.mockRestore())
+    await cluster.simulation.settle(cluster.nodes.get(scene.index(0))!.configure({ kind: 'replicas', replicas: 1 }))
+    expect(scene.replica(0).group!.members).toHaveLength(3)
+    expect(scene.isExpendable(0)).toBe(false)
+  })
 })
 
 test('background scrubbing repairs cold data, although nodes restart more often than it makes a round', async () => {

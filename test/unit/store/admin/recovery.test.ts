@@ -76,6 +76,14 @@ describe('a plan without a quorum', () => {
   test('prefers an undamaged replica to an equally advanced one', () => {
     const row = { members: stores('abcde') }
     expect(plan({ ...row, damaged: true }, row).partitions).toMatchObject([{ survivor: 'b' }])
+    expect(plan({ ...row, damaged: true }, row).partitions[0]).not.toHaveProperty('damaged')
+  })
+
+  test('reports that the only replica left is damaged', () => {
+    const row = { members: stores('acd') }
+    expect(plan({ ...row, damaged: true }, { ...row, copy: null }).partitions).toMatchObject([
+      { survivor: 'a', damaged: true }
+    ])
   })
 
   test('is the same in whatever order the surveys are given', () => {

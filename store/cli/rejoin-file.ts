@@ -1,0 +1,46 @@
+/**
+ * The file `REJOIN`, which records in a data directory that `coterie start` is replacing a damaged store.
+ *
+ * It is written before the damaged files are moved, and deleted once the new store has joined. A process that starts in
+ * between must finish the replacement. Otherwise it would find an empty directory, and `--found` would bootstrap a
+ * second cluster at the address of a member.
+ *
+ * The file lists the addresses of the other members, one per line.
+ */
+import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { isAddress } from '../../membership/environment/index.ts'
+import { StoreError } from '../errors.ts'
+import { diskMessage } from '../storage/disk-errors.ts'
+
+export class RejoinFile {
+  readonly #path: string
+
+  constructor(directory: string) {
+    this.#path = join(directory, 'REJOIN')
+  }
+
+  /** Returns the seeds, or undefined if no replacement is in progress. A crash may have left the list incomplete. */
+  read(): string[] | undefined {
+    if (!existsSync(this.#path)) return undefined
+    return this.#access(() => readFileSync(this.#path, 'utf8').split('\n').slice(0, -1).filter(isAddress))
+  }
+
+  write(seeds: readonly string[]): void {
+    this.#access(() => writeFileSync(this.#path, seeds.map(seed => `${seed}\n`).join(''), { flush: true }))
+  }
+
+  remove(): void {
+    this.#access(() => rmSync(this.#path))
+  }
+
+  /** @throws {StoreError} STORE_DIRECTORY_INVALID */
+  #access<Result>(work: () => Result): Result {
+    try {
+      return work()
+    } catch (cause) {
+      const message = `cannot replace the damaged store: ${this.#path}: ${diskMessage(cause as Error)}`
+      throw new StoreError('STORE_DIRECTORY_INVALID', message, { cause })
+    }
+  }
+}
