@@ -26,8 +26,8 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     name: 'scrub: replicas are convicted without a majority',
     rule: 'D2',
     file: 'store/scrub/tally.ts',
-    find: 'stores.length >= this.#majority',
-    replace: 'stores.length >= Math.min(1, this.#majority)',
+    find: '.length >= this.#majority',
+    replace: '.length >= Math.min(1, this.#majority)',
     test: SCRUB
   },
   {
