@@ -17,6 +17,7 @@ import {
   fullDisks,
   goneNodes,
   incompleteReplicas,
+  joinFlagsOf,
   joiningNodes,
   noResponse,
   placementViolations,
@@ -121,9 +122,10 @@ function assessFindings(
   const missing = missingNodes(statuses, cluster, partitions)
   const down = new Set([...states.silent, ...states.failed, ...states.rejoining])
   const seed = Object.values(addresses)[0] ?? statuses[0]!.node
+  const joinFlags = joinFlagsOf(statuses, seed)
   const memberFindings = [...unhealthyMembers(states, cluster, missing.length), ...joiningNodes(statuses, states)]
   if (placement === undefined) {
-    const findings = [...conflicts, tooFewNodes(members, expect, seed), ...memberFindings]
+    const findings = [...conflicts, tooFewNodes(members, expect, joinFlags), ...memberFindings]
     return healthWithoutPlacement('waiting', findings, { present: members - down.size, total: expect })
   }
   const working = statuses.filter(({ status }) => states.working.get(status.storeId as StoreId) === status)
@@ -135,7 +137,7 @@ function assessFindings(
     ...fullDisks(statuses),
     ...stuckLocks(statuses),
     ...slowNodes(statuses),
-    ...placementViolations(placement, partitions, seed, missing.length > 0),
+    ...placementViolations(placement, partitions, joinFlags, missing.length > 0),
     ...incompleteReplicas(partitions, cluster, placement.replicas),
     ...rebalanceProgress(statuses, cluster),
     ...departingNodes(statuses),

@@ -108,8 +108,14 @@ const addressesOf = (reports: readonly NodeReport[]): string[] => reports.map(({
 const restartAdvice = (nodes: number): string =>
   nodes === 1 ? 'restart it with its data directory' : 'restart them, each with its data directory'
 
-const addNodesAdvice = (nodes: number, seed: string): string =>
-  `start ${nodes === 1 ? 'another node' : `${number(nodes)} more nodes`}: coterie start --directory <path> --listen <host:port> --seed ${seed}`
+/** Returns the flags of `coterie start` that a new node needs to join the cluster of `statuses`. */
+export function joinFlagsOf(statuses: readonly StatusReport[], seed: string): string {
+  const hasSecret = statuses.some(({ status }) => (status.access?.secretIds.length ?? 0) > 0)
+  return `--seed ${seed}${hasSecret ? ' --secret-file <file>' : ''}`
+}
+
+const addNodesAdvice = (nodes: number, joinFlags: string): string =>
+  `start ${nodes === 1 ? 'another node' : `${number(nodes)} more nodes`}: coterie start --directory <path> --listen <host:port> ${joinFlags}`
 
 /** For the case that no node returned a status. */
 export function noResponse(reports: readonly NodeReport[]): Finding {
@@ -128,10 +134,10 @@ export function noResponse(reports: readonly NodeReport[]): Finding {
   )
 }
 
-export function tooFewNodes(members: number, expect: number, seed: string): Finding {
+export function tooFewNodes(members: number, expect: number, joinFlags: string): Finding {
   const needed = Math.max(1, expect - members)
   const message = `Waiting for ${number(needed)} of ${count(expect, 'node')}: nothing can be stored until they have joined`
-  return problem('too-few-nodes', [], message, addNodesAdvice(needed, seed))
+  return problem('too-few-nodes', [], message, addNodesAdvice(needed, joinFlags))
 }
 
 /** @param members undefined if no queried node is a member */
@@ -247,7 +253,7 @@ export function stuckLocks(statuses: readonly StatusReport[]): Finding[] {
 export function placementViolations(
   placement: KnownPlacement,
   partitions: readonly PartitionState[],
-  seed: string,
+  joinFlags: string,
   hasMissingNodes: boolean
 ): Finding[] {
   const findings: Finding[] = []
@@ -264,7 +270,7 @@ export function placementViolations(
       fewest === placement.replicas
         ? `Too few nodes remain for ${number(fewest)} replicas: a draining node keeps its replicas until another node joins`
         : `${short === placement.partitions ? 'Every key has' : 'Some keys have'} ${count(fewest, 'replica')} instead of ${number(placement.replicas)}`
-    findings.push(problem('few-copies', [], message, addNodesAdvice(Math.max(1, needed), seed)))
+    findings.push(problem('few-copies', [], message, addNodesAdvice(Math.max(1, needed), joinFlags)))
   }
   const sharing = placement.violations.filter(({ kind }) => kind === 'zone').length
   if (sharing > 0) {

@@ -31,6 +31,15 @@ const afterUnknownOutcome = (context: ErrorContext, error: unknown): string => {
     : `the operation may have taken effect: read before you retry; ${checkStatus(context)}`
 }
 
+const afterRefusedCredentials = (_: ErrorContext, error: unknown): string => {
+  const { message } = error as Error
+  if (message.includes('has been revoked'))
+    return 'create a token with another name, because new tokens with this name are refused too; coterie revoke <name> --undo accepts the name again'
+  if (message.includes('was signed with the secret'))
+    return "the secret has been rotated, or belongs to another cluster: pass the nodes' current secret to --secret-file, or create a new token with it"
+  return 'pass a valid token with --token-file or COTERIE_TOKEN, or the secret with --secret-file, or neither if the cluster has no secret; coterie token creates a token'
+}
+
 /** Codes that are not listed here point to the command's `--help`. */
 const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCode | TransportErrorCode, Advice>>> = {
   STORE_INVALID_OPTIONS: seeHelp,
@@ -60,8 +69,7 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
     `check that a node is running and has joined with coterie status --node ${node}; ${TLS}; choose another node with --node host:port, or run one with coterie start`,
   STORE_WRONG_CLUSTER:
     'pass --node addresses from a single cluster; coterie members shows which cluster a node belongs to',
-  STORE_UNAUTHENTICATED:
-    'pass a valid token with --token-file or COTERIE_TOKEN, or none if the cluster has no secret; coterie token creates one',
+  STORE_UNAUTHENTICATED: afterRefusedCredentials,
   STORE_FORBIDDEN: 'use a token with the permission that the message names; see coterie token --help',
   STORE_DEADLINE_EXCEEDED: afterUnknownOutcome,
   STORE_ABORTED: afterUnknownOutcome,

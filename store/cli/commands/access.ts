@@ -91,12 +91,16 @@ export const revokeCommand: CliCommand = {
       throw new UsageError('--undo needs a name', 'for example: coterie revoke shop --undo')
     if (name !== undefined) checkTokenName(name)
     const target = parseTarget(given)
+    const fetchRevoked = (): Promise<readonly string[]> =>
+      withClient(target, async ({ view }) => decodeAgreedState(view!.state).controls.revoked)
     if (name === undefined) {
-      const { revoked } = await withClient(target, async ({ view }) => decodeAgreedState(view!.state).controls)
+      const revoked = await fetchRevoked()
       if (given.flag('json')) terminal.out(jsonLine({ ok: true, revoked }))
       else for (const line of revoked.length === 0 ? ['no name is revoked'] : revoked) terminal.out(line)
       return EXIT.ok
     }
+    // The list only chooses the message. The change is sent anyway, because the node's view may be stale.
+    const isUnlisted = undo && !given.flag('json') && !(await fetchRevoked()).includes(name)
     // The change is idempotent, and holds for the whole cluster once any node has confirmed it.
     const results = await fetchStatuses(target.nodes, target, {
       configure: { kind: undo ? 'unrevoke' : 'revoke', name }
@@ -106,6 +110,7 @@ export const revokeCommand: CliCommand = {
     const { epoch, access } = result.status
     if (access?.secretIds.length === 0) terminal.error('warning: the node has no secret, so it checks no tokens')
     if (given.flag('json')) terminal.out(jsonLine({ ok: true, name, epoch, revoked: access?.revoked }))
+    else if (isUnlisted) terminal.out(`the name ${name} was not revoked; coterie revoke lists the revoked names`)
     else terminal.out(`tokens named ${name} are ${undo ? 'accepted again' : 'refused'} from epoch ${epoch}`)
     return EXIT.ok
   }

@@ -141,7 +141,7 @@ export const restoreCommand: CliCommand = {
       )
     )
     if (given.flag('json')) terminal.out(jsonLine({ ok: true, directory, ...result, elapsedMs }))
-    else for (const line of restoreLines(result, elapsedMs)) terminal.out(line)
+    else for (const line of restoreLines(result, prefix !== undefined, elapsedMs)) terminal.out(line)
     return EXIT.ok
   }
 }
@@ -162,11 +162,16 @@ async function abort(given: Arguments, terminal: Terminal): Promise<number> {
 const describe = ({ keys, bytes, clusterName, takenAt }: BackupSummary): string =>
   `${count(keys, 'key')} (${size(bytes)}) of cluster ${clusterName} as of ${takenAt}`
 
-function restoreLines({ backup, keys, bytes, expired, kept, resumed }: RestoreResult, elapsedMs: number): string[] {
+function restoreLines(
+  { backup, keys, bytes, expired, kept, resumed }: RestoreResult,
+  hasPrefix: boolean,
+  elapsedMs: number
+): string[] {
   const lines = [
     `${resumed ? 'resumed the restore, and ' : ''}restored ${count(keys, 'key')} (${size(bytes)}) ` +
       `from the backup of ${backup.takenAt} in ${duration(elapsedMs)}`
   ]
+  if (hasPrefix && keys + expired + kept === 0) lines.push("none of the backup's keys has that prefix")
   if (expired > 0)
     lines.push(`left out ${count(expired, 'key')} that expired after the backup; --keep-ttl restores such keys`)
   if (kept > 0) lines.push(`kept the current value of ${count(kept, 'key')}; --overwrite replaces such keys`)

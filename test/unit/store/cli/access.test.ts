@@ -45,18 +45,28 @@ test.each([['status'], ['members'], ['get', 'a'], ['drain'], ['explain']])('%s n
   expect(await coterie(args)).toMatchObject({ code: 1, errors: expect.stringMatching(/^STORE_UNAUTHENTICATED/) })
 })
 
+test('the advice for a wrong secret points to the current secret', async () => {
+  const other = cluster.write('other-secret', (await coterie(['secret'])).out)
+  expect((await coterie(['status', '--secret-file', other])).errors).toContain('next: the secret has been rotated')
+})
+
+test('the advice to add nodes includes --secret-file', async () => {
+  expect((await coterie(['status', ...withSecret])).out).toMatch(/next: .* --seed \S+ --secret-file <file>/)
+})
+
 test('revoke refuses a name, is logged with the name of the admin, and can be undone', async () => {
   const [ops, app] = [cluster.token('ops', { admin: true }), cluster.token('gone', { monitor: true })]
   expect(await coterie(['revoke', 'gone', '--token', ops])).toMatchObject({ code: 0 })
   expect(cluster.logged).toContainEqual(
     expect.objectContaining({ action: 'revoke', name: 'gone', caller: expect.stringMatching(/^ops at /) })
   )
-  expect((await coterie(['status', '--token', app])).errors).toContain('has been revoked')
+  expect((await coterie(['status', '--token', app])).errors).toMatch(/has been revoked\nnext: .* another name/)
+  expect((await coterie(['revoke', 'gnoe', '--undo', ...withSecret])).out).toContain('gnoe was not revoked')
   expect((await coterie(['revoke', ...withSecret])).out).toBe('gone')
   expect((await coterie(['status', ...withSecret])).out).toMatch(
     /secret \w{8}, anonymous none on 1 node\n.*revoked gone/
   )
-  await coterie(['revoke', 'gone', '--undo', ...withSecret])
+  expect((await coterie(['revoke', 'gone', '--undo', ...withSecret])).out).toContain('accepted again')
   expect(await coterie(['status', '--token', app])).toMatchObject({ code: 0 })
 })
 
@@ -101,6 +111,10 @@ test('data commands need only the permission for their prefix', async () => {
     [writer, 'import', file]
   ])
     expect(await coterie(args, { COTERIE_TOKEN: token }), args[0]).toMatchObject({ code: 0 })
+  const restore = async (prefix: string): Promise<string> =>
+    (await coterie(['restore', directory, '--prefix', prefix, ...withSecret])).out
+  expect(await restore('typo/')).toContain("none of the backup's keys has that prefix")
+  expect(await restore('p/')).not.toContain('none of')
 })
 
 test('config prints the path of the secret, and neither the secret nor a token', async () => {
