@@ -264,7 +264,10 @@ function checkOption(
     )
   }
   const example = `--${name} <${spec.value ?? 'value'}>`
-  if (value === undefined) throw new UsageError(`${rawName} needs a value`, `use ${example}`)
+  if (value === undefined) {
+    const choices = spec.choices === undefined ? '' : `, such as ${spec.choices.join(', ')}`
+    throw new UsageError(`${rawName} needs a value`, `use ${example}${choices}`)
+  }
   // A negative number counts as a value, not as an option. The caller checks its range.
   if (inlineValue === false && /^-\D/.test(value)) {
     throw new UsageError(

@@ -96,7 +96,11 @@ async function loadEngineModule(path: string): Promise<StorageFactory> {
   if (typeof storage !== 'function') throw new UsageError(`no storage function found in ${file}`, EXPECTED_EXPORT)
   return directory => {
     try {
-      return (storage as StorageFactory)(directory)
+      const database = (storage as StorageFactory)(directory)
+      if (!(database instanceof Promise)) return database
+      // The error below reports the mistake. An unhandled rejection would crash the process on top of it.
+      database.catch(() => {})
+      throw new Error('it returned a promise instead of a database')
     } catch (error) {
       if (error instanceof StoreError) throw error
       throw new UsageError(`the storage function in ${file} failed: ${messageOf(error)}`, EXPECTED_EXPORT)

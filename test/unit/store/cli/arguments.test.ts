@@ -37,6 +37,7 @@ describe('usage errors', () => {
       /--node needs a value, but '--if-absent' looks like another option$/,
       /--node=--if-absent if that is the value$/
     ],
+    [['status', '--wait'], /--wait needs a value$/, /--wait <state>, such as available, healthy, balanced$/],
     [['get', 'a', '--json=yes'], /--json takes no value, but got 'yes'$/, /use --json on its own/],
     [
       ['get'],

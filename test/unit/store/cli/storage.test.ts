@@ -54,6 +54,11 @@ test('explains a module that is missing, broken or exports something else', asyn
   expect(() => storage('data')).toThrow(/the storage function in .* failed/)
 })
 
+test('refuses an async storage function, and leaves no unhandled rejection', async () => {
+  const storage = await loadModule("export default async () => { throw new Error('no') }")
+  expect(() => storage('data')).toThrow('it returned a promise instead of a database')
+})
+
 test('refuses the directory of another built-in engine, and names the right one', async () => {
   await expect(loadStorage('lmdb', folderWith({ 'data.sqlite': '' }))).rejects.toMatchObject({
     code: 'STORE_DIRECTORY_INVALID',
