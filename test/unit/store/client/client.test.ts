@@ -338,7 +338,12 @@ describe('writes are idempotent (rule S9)', () => {
     expect([write(first).id, write(again).id]).toMatchObject([{ base: 10 }, { base: 4 }])
     fixture.answer(again, written(5))
     await fixture.turn()
-    expect(put.state).toBe('done')
+    // The client has seen index 10, so the shorter log has lost synced writes. It reports that once (rule S15).
+    expect(put.error).toMatchObject({ code: 'STORE_ROLLED_BACK', definite: false })
+    const next = watch(fixture.client.put('k', 'v'))
+    fixture.answer(await fixture.one('write'), written(6))
+    await fixture.turn()
+    expect(next.state).toBe('done')
   })
 })
 
@@ -449,13 +454,15 @@ describe('retries', () => {
   }
 })
 
-test('a watch is refused while the client is opening, as when it is closed', async () => {
+test('a watch can be created while the client is opening, but not once it is closed', async () => {
   const cluster = new FakeCluster(['a'])
   const fixture = new Fixture(cluster)
   const opened = fixture.client.open()
   await fixture.turn()
-  expect(() => fixture.client.watch('k')).toThrow(expect.objectContaining({ code: 'STORE_CLOSED' }) as Error)
+  const watcher = fixture.client.watch('k')
   fixture.answer(fixture.takeOne('view'), { kind: 'view', view: cluster.view() })
   await opened
+  await watcher.return()
   await fixture.client.close()
+  expect(() => fixture.client.watch('k')).toThrow(expect.objectContaining({ code: 'STORE_CLOSED' }) as Error)
 })

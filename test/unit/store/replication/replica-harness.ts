@@ -337,6 +337,9 @@ export class ReplicaNet {
       case 'warn':
         this.warnings.push(effect)
         return
+      case 'compareReplicas':
+      case 'rebuilt':
+        throw new Error(`the harness has no scrubber, and cannot perform '${effect.kind}'`)
       case 'wake':
         return // Ticks come every 50 ms here.
       case 'count':
