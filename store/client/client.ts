@@ -205,6 +205,7 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
           elect: true,
           elected: true,
           oncePer: true,
+          whenOpen: true,
           checkInvariants: true
         }
       },

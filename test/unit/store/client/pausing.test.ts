@@ -84,8 +84,8 @@ test('resumes after its backoff once there is room', async () => {
     sent.push(...(await fixture.take()).filter(({ message }) => message.kind === 'write'))
   }
   expect(sent).toHaveLength(1)
-  fixture.answer(sent[0]!, written(1))
-  fixture.answer(await fixture.one('write'), written(2))
+  fixture.answer(sent[0]!, written(11))
+  fixture.answer(await fixture.one('write'), written(12))
   await fixture.turn()
   client.checkInvariants()
   expect(puts.map(({ state }) => state)).toEqual(['done', 'done'])
