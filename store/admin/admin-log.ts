@@ -7,6 +7,7 @@
  */
 import type { Log, Remote } from '../../membership/environment/index.ts'
 import type { NodeChange } from '../protocol/client-messages.ts'
+import type { ClusterChange } from '../protocol/cluster-change.ts'
 import { count, list } from '../../membership/base/index.ts'
 
 /** The caller of a method that was called directly on the node. */
@@ -17,6 +18,18 @@ export function callerOf({ address, origin, connectionId, principal }: Remote): 
   const place = address ?? origin ?? `client#${connectionId}`
   return principal?.kind === 'token' ? `${principal.name} at ${place}` : place
 }
+
+const CHANGES: Readonly<Record<ClusterChange['kind'], string>> = Object.freeze({
+  upgrade: 'raise the level of the cluster',
+  replicas: 'change the number of replicas',
+  restoreCheck: 'close the cluster for a restore',
+  restoreStart: 'start a restore',
+  restoreProgress: 'record the progress of a restore',
+  restoreFinish: 'finish a restore',
+  restoreAbort: 'abort a restore',
+  revoke: 'revoke a token',
+  unrevoke: 'accept a revoked token again'
+})
 
 export function logChange(log: Log, caller: string, { leave, update, force, drain, configure }: NodeChange): void {
   // A program does not need a warning about its own calls.
@@ -42,7 +55,7 @@ export function logChange(log: Log, caller: string, { leave, update, force, drai
     )
   } else if (configure !== undefined) {
     const { kind, ...fields } = configure
-    log[level]({ ...fields, action: kind, caller }, 'asked to change a setting of the cluster')
+    log[level]({ ...fields, action: kind, caller }, `asked to ${CHANGES[kind]}`)
   } else if (drain === true) log[level]({ action: 'drain', caller }, 'asked to drain this node')
   else log.info({ action: 'undrain', caller }, 'asked to cancel the drain of this node')
 }

@@ -414,14 +414,18 @@ describe('joining', () => {
    */
   const membership = { foundingCheckMs: WAIT_TIMEOUT_MS }
 
-  test.each([
-    ['partitions', { partitions: 16 }],
-    ['replicas', { replicas: 2 }]
-  ])('a node with different %s is refused with the reason', async (name, settings) => {
+  test('a node with a different number of partitions is refused with the reason', async () => {
     const { address } = await nodes.found()
-    const { code, message } = await failure(nodes.start({ seeds: [address], ...settings }))
+    const { code, message } = await failure(nodes.start({ seeds: [address], partitions: 16 }))
     expect(code).toBe('MEMBERSHIP_JOIN_REFUSED')
-    expect(message).toContain(name)
+    expect(message).toContain('partitions')
+  })
+
+  test('a node with a different number of replicas joins with a warning, because that number can change', async () => {
+    const { address } = await nodes.found()
+    const node = await nodes.start({ seeds: [address], replicas: 2 })
+    expect(node.status().replicationFactor).toBe(1)
+    expect(JSON.stringify(nodes.warnings)).toContain('the option replicas 2 is ignored: the cluster has replicas 1')
   })
 
   test('a node with a different cluster name is refused with the reason', async () => {

@@ -49,6 +49,8 @@ const BRACES = Object.freeze([0x7b, 0x7d])
 const LevelSnapshot = AbstractSnapshot as unknown as new (options: object) => AbstractSnapshot
 
 export class ClientSnapshot extends LevelSnapshot implements Snapshot {
+  /** Makes `get(key, snapshot)` mean `get(key, { snapshot })`, instead of silently reading the current value. */
+  readonly snapshot: Snapshot = this
   readonly #shared: SharedSnapshot
 
   /** @throws {StoreError} STORE_INVALID_OPTIONS; STORE_INVALID_KEY for a tag that is longer than any key */

@@ -105,6 +105,15 @@ describe('a snapshot', () => {
     await expect(db.count({ snapshot })).rejects.toThrow(withCode('LEVEL_SNAPSHOT_NOT_OPEN'))
   })
 
+  test('is also used if it is passed in place of the options', async () => {
+    await db.put('bare', 'old')
+    const snapshot = db.snapshot()
+    await db.put('bare', 'new')
+    expect(await db.get('bare', snapshot as never)).toBe('old')
+    expect(await db.values(snapshot as never).all()).toContain('old')
+    await snapshot.close()
+  })
+
   test('has no later command or transaction, and no record of a lock', async () => {
     const lock = await db.lock('report')
     const snapshot = db.snapshot()
