@@ -89,7 +89,7 @@ test.each<[string, () => unknown, RegExp]>([
   [
     'what if, without a change',
     () => whatIf(placement, wrong(undefined)),
-    /^changes must be an object with join, remove, drain, weights, not null/
+    /^changes must be an object with join, remove, drain, weights, replicas, not null/
   ],
   [
     'a misspelt change',

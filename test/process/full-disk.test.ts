@@ -153,7 +153,7 @@ test('nodes with nearly full disks reject new data, keep serving reads and delet
   expect((await http('/readyz')).status).toBe(200)
   expect(await (await http('/metrics')).text()).toMatch(/^coterie_disk_size_bytes 67108864$[^]*^coterie_disk_full 1$/m)
   expect((await coterie('status')).stdout).toMatch(
-    /^The disk is nearly full on .*\n {2}next: delete keys[^]* disk full .* [\d.]+ MiB +[\d.]+ MiB$/m
+    /^The disk is nearly full on .*\n {2}next: delete keys[^]* disk full .* [\d.]+ MiB +[\d.]+ MiB +[\d.]+$/m
   )
   expect(cluster.node(0).errors).toContain('the disk is nearly full')
 
