@@ -73,7 +73,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   #closing: Promise<void> | undefined
   /** True while a closing node still serves its partitions, until other nodes have taken over. */
   #isHandingOver = false
-  #hasFailed = false
+  /** The error that stopped the node. */
+  #failure: Error | undefined
   /** Set if the node rejoined a cluster that uses another placement strategy. `start` then throws it. */
   #placementMismatch: StoreError | undefined
 
@@ -155,7 +156,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    * @internal
    */
   get followsCluster(): boolean {
-    const status = this.#hasFailed ? undefined : this.#running?.membership.status
+    const status = this.#failure === undefined ? this.#running?.membership.status : undefined
     return status === 'member' || status === 'leaving'
   }
 
@@ -415,6 +416,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     try {
       await this.membership.start(signal)
     } catch (error) {
+      // A node that fails while it joins closes its membership. Report the cause, not that consequence.
+      if (this.#failure instanceof StoreError) throw this.#failure
       // Membership keeps its records in the data directory, so report a failure to read them as a directory error.
       if (!(error instanceof MembershipError) || error.code !== 'MEMBERSHIP_STORAGE_FAILED') throw error
       throw membershipStorageError(this.#options.directory, error)
@@ -464,9 +467,9 @@ export class StoreNode extends EventEmitter<NodeEvents> {
 
   /** A node that cannot trust its disk or its own state stops serving. The cluster detects that and replaces it. */
   #fail(error: Error): void {
-    if (this.#hasFailed || (this.#state === 'closed' && !this.#isHandingOver)) return
+    if (this.#failure !== undefined || (this.#state === 'closed' && !this.#isHandingOver)) return
     const { log } = this.#environment
-    this.#hasFailed = true
+    this.#failure = error
     this.#state = 'failed'
     log.error(
       { store: this.storeId, error },
@@ -486,7 +489,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     // Wait for a start in progress, or its resources would stay open. `start` reports its error.
     if (this.#opening !== undefined) await this.#opening.catch(() => {})
     this.#running?.stopReporting()
-    if (!this.#hasFailed) {
+    if (this.#failure === undefined) {
       this.#isHandingOver = true
       if (this.#services.isInUse) await this.#services.closeServices(true)
       await this.#running?.host.handOver(HANDOVER_MS_MAX)
@@ -497,7 +500,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     await this.#running?.stop()
     await this.#closePlugin('transport', this.#environment.transport)
     await this.#closePlugin('detector', this.#plugins.detector)
-    await this.#directory?.close(!this.#hasFailed)
+    await this.#directory?.close(this.#failure === undefined)
   }
 
   /** Logs an error instead of throwing it, because the directory must be closed even if a user's plugin fails. */

@@ -583,8 +583,12 @@ describe('a store whose LevelDB has lost the end of its log', () => {
       await writeAgain()
       const again = nodes.create({ directory, seeds: survivors.map(({ address }) => address) })
       const failure = new Promise(resolve => again.once('failed', resolve))
-      await again.start()
-      expect(await failure).toMatchObject({ code: 'STORE_ROLLED_BACK' })
+      // A peer may notice before or after the node has learned that it is a member.
+      const error = await again.start().then(
+        () => failure,
+        (error: unknown) => error
+      )
+      expect(error).toMatchObject({ code: 'STORE_ROLLED_BACK' })
       await again.close()
       await expectCorrectReads()
       await expectRefusal('STORE_ROLLED_BACK')
