@@ -2,7 +2,7 @@ import { fileURLToPath } from 'node:url'
 import { defaultExclude, defineConfig } from 'vitest/config'
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
 import { BUILT, builtCode } from './test/built-code.ts'
-import { LONG_FILES } from './test/long-files.ts'
+import { EXTENDED_FILES, LONG_FILES } from './test/long-files.ts'
 
 const path = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url))
 
@@ -20,10 +20,10 @@ class WaitingFirst extends BaseSequencer {
   }
 }
 
-// The modes `short` and `long` divide the files between them. They run the built code, and so does `built`, for any
-// file.
+// The modes `short`, `long` and `extended` divide the files between them. They run the built code, and so does `built`,
+// for any file.
 export default defineConfig(({ mode }) => ({
-  plugins: ['built', 'short', 'long'].includes(mode) ? [builtCode()] : [],
+  plugins: ['built', 'short', 'long', 'extended'].includes(mode) ? [builtCode()] : [],
   resolve: {
     alias: [
       { find: /^coterie\/membership$/, replacement: path('./membership/index.ts') },
@@ -35,8 +35,8 @@ export default defineConfig(({ mode }) => ({
     ]
   },
   test: {
-    include: mode === 'long' ? LONG_FILES : ['test/**/*.test.ts'],
-    exclude: [...defaultExclude, ...(mode === 'short' ? LONG_FILES : [])],
+    include: { long: LONG_FILES, extended: EXTENDED_FILES }[mode] ?? ['test/**/*.test.ts'],
+    exclude: [...defaultExclude, ...({ short: [...LONG_FILES, ...EXTENDED_FILES], long: EXTENDED_FILES }[mode] ?? [])],
     server: { deps: { external: [BUILT] } },
     // These end what hangs and prove nothing: no test is to meet them on a machine that is slow, or busy with other
     // things as well. They are longer than any wait inside of a test (WAIT_TIMEOUT_MS), which can say what it waited
@@ -48,7 +48,7 @@ export default defineConfig(({ mode }) => ({
     maxWorkers: 3,
     // Reloading the modules takes as long as most test files do, so only the long run, with fewer and heavier files,
     // isolates them.
-    isolate: mode === 'long',
+    isolate: mode === 'long' || mode === 'extended',
     sequence: { sequencer: WaitingFirst }
   }
 }))

@@ -1,5 +1,5 @@
 /**
- * The test files that `npm run test:long` runs. `npm test` runs all others, so no test runs twice.
+ * The test files that `npm run test:long` runs. `npm test` runs all that neither list names, so no test runs twice.
  *
  * A file belongs here if it starts a cluster of processes or takes more than about ten seconds.
  */
@@ -14,9 +14,17 @@ export const LONG_FILES = [
   'test/{sim/store/snapshots,unit/store/client/snapshot/snapshot}',
   'test/sim/store/restore',
   'test/unit/store/backup/{backup,restore,under-faults}',
-  'test/unit/bench/membership-bench',
   'test/unit/store/access/{cluster,rotation}',
   'test/unit/membership/dissemination/broadcaster-conformance',
   'test/unit/store/{client/quadstore,large-transactions,testing/cluster}',
   'test/unit/store/storage/{engine-crashes,level-directory,migration}'
+].map(pattern => `${pattern}.test.ts`)
+
+/**
+ * The files that only `npm run test:extended` runs, because they would take CI past 30 minutes. They check the
+ * benchmark programs, measure memory, or repeat with processes what other files check in one process.
+ */
+export const EXTENDED_FILES = [
+  'test/process/{bench,bench-large,client-memory,damaged-directory,engines,handover-memory}',
+  'test/unit/bench/membership-bench'
 ].map(pattern => `${pattern}.test.ts`)
