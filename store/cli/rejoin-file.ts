@@ -7,7 +7,7 @@
  *
  * The file lists the addresses of the other members, one per line.
  */
-import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { closeSync, existsSync, fsyncSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { isAddress } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
@@ -27,7 +27,15 @@ export class RejoinFile {
   }
 
   write(seeds: readonly string[]): void {
-    this.#access(() => writeFileSync(this.#path, seeds.map(seed => `${seed}\n`).join(''), { flush: true }))
+    this.#access(() => {
+      const file = openSync(this.#path, 'w')
+      try {
+        writeFileSync(file, seeds.map(seed => `${seed}\n`).join(''))
+        fsyncSync(file)
+      } finally {
+        closeSync(file)
+      }
+    })
   }
 
   remove(): void {
