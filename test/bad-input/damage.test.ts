@@ -497,8 +497,13 @@ describe('damage that is not detected on opening stops the node when it is read,
 
 // LevelDB silently drops a damaged log tail as if it had never been synced, which leaves an older checkpoint.
 const ends: readonly (readonly [string, (path: string, attempt: number) => Promise<void>])[] = [
-  ['cut in half', cutInHalf],
-  // The last batch may not be a checkpoint, so each attempt damages more.
+  // What is lost may include no checkpoint, or no entries, so each attempt damages more.
+  [
+    'cut in half',
+    async (path, attempt) => {
+      await truncate(path, Math.floor(((await stat(path)).size / 2) * (1 - attempt / (ATTEMPTS_MAX + 1))))
+    }
+  ],
   [
     'garbled at its end',
     (path, attempt) =>
