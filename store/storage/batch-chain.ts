@@ -4,7 +4,7 @@
  * When LevelDB opens, it replays its logs and silently skips damaged parts, even in the middle. Later batches survive,
  * and their state records may refer to data from the lost batch. Each batch therefore writes its own number as a key,
  * and deletes the numbers of batches that are old enough to be in tables. The numbers found on the next open must be
- * contiguous.
+ * contiguous. The key's value is the oldest number that remains, which reveals the loss of a store's first batches.
  *
  * This detects gaps, but not the loss of the latest batches, which leaves a valid older state.
  *
@@ -41,6 +41,11 @@ export class BatchChain {
     if (last > 0) this.#kept.push(0)
   }
 
+  /** The lowest number that is still on disk after the latest batch. */
+  get oldest(): number {
+    return this.#last - (this.#kept.length - this.#from) + 1
+  }
+
   /** Adds a batch. Returns its number, and the numbers that can now be deleted. */
   append(bytes: number): { readonly number: number; readonly expired: readonly number[] } {
     const number = ++this.#last
@@ -65,13 +70,14 @@ export class BatchChain {
 }
 
 /**
- * Checks that the sorted batch numbers are contiguous, and returns the last, or 0 if there are none.
+ * Checks that the sorted batch numbers are contiguous.
+ * @param oldest a number that must be among them, if the last batch has recorded it
  * @throws {StoreError} STORE_DIRECTORY_DAMAGED if a number is missing
  */
-export function lastBatch(numbers: readonly number[]): number {
+export function checkBatchNumbers(numbers: readonly number[], oldest = Infinity): void {
+  const first = Math.min(numbers[0] ?? 0, oldest)
   numbers.forEach((number, index) => {
-    const expected = numbers[0]! + index
+    const expected = first + index
     if (number !== expected) throw damaged(`batch ${expected} is missing, but later ones exist`)
   })
-  return numbers.at(-1) ?? 0
 }

@@ -352,6 +352,18 @@ function decode<T>(key: Uint8Array, record: Uint8Array, what: string, check: (va
 /** A failed check becomes the cause of a STORE_DIRECTORY_DAMAGED error. */
 const { natural } = checks(problem => new TypeError(problem))
 
+/** @param oldest the lowest batch number that is still on disk after this batch */
+export const encodeBatch = (number: number, oldest: number): Uint8Array => encodeRecord(batchKey(number), oldest)
+
+/**
+ * Returns the `oldest` of a batch's record, or undefined for a record of 0.1.0.
+ * @throws {StoreError} STORE_DIRECTORY_DAMAGED
+ */
+export const decodeBatch = (number: number, record: Uint8Array): number | undefined =>
+  decode(batchKey(number), record, 'a batch record', (oldest: unknown) =>
+    oldest === null ? undefined : natural(oldest, 'the oldest batch')
+  )
+
 /** @throws {StoreError} STORE_DIRECTORY_DAMAGED, or STORE_DIRECTORY_INVALID if the layout version is not supported */
 export function decodeIdentity(record: Uint8Array): Identity {
   const version = decode(identityKey, record, 'its identity', value => natural(value.version, 'version'))

@@ -18,7 +18,7 @@ import type { Database, Environment } from '../../membership/environment/index.t
 import { StoreError } from '../errors.ts'
 import { describeLevels, type LevelRange, LEVELS } from '../protocol/levels.ts'
 import type { Durability } from '../replication/protocol/effects.ts'
-import { BatchChain, lastBatch } from './batch-chain.ts'
+import { BatchChain, checkBatchNumbers } from './batch-chain.ts'
 import { hasRecords } from './batches.ts'
 import { damaged, isCorruption } from './checksum.ts'
 import { DatabaseSegments } from './database-segments.ts'
@@ -28,7 +28,9 @@ import { writeIdentity } from './identity.ts'
 import {
   batchKey,
   BINARY,
+  decodeBatch,
   decodeIdentity,
+  encodeBatch,
   encodeRecord,
   type Identity,
   identityKey,
@@ -327,9 +329,15 @@ async function beginRun(
 /** Checks the batch numbers, then deletes all but the last, since LevelDB has flushed its logs to tables by now. */
 async function checkBatches(database: Database, directory: string): Promise<number> {
   const numbers = (await database.keys<Uint8Array>({ ...ranges.batches, keyEncoding: 'view' }).all()).map(numberOfBatch)
-  const last = lastBatch(numbers)
+  const last = numbers.at(-1) ?? 0
+  if (last > 0)
+    checkBatchNumbers(numbers, decodeBatch(last, (await database.get(batchKey(last), BINARY)) as Uint8Array))
   if (last === 0 && (await hasRecords(database, ranges.states)))
     throw damaged('the number of the last batch is missing')
+  if (numbers.length > 1) {
+    const options = { ...BINARY, sync: true }
+    await translateWriteErrors(directory, database.put(batchKey(last), encodeBatch(last, last), options))
+  }
   await translateWriteErrors(
     directory,
     database.clear({ gte: ranges.batches.gte, lt: batchKey(last), keyEncoding: 'view' })

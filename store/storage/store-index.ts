@@ -28,6 +28,7 @@ import {
   checkpointKey,
   dataKey,
   decodeValue,
+  encodeBatch,
   encodeExpiring,
   encodeRecord,
   encodeValue,
@@ -348,7 +349,7 @@ export class StoreIndex {
     const { number, expired } = batches.append(
       changes.reduce((bytes, [key, record]) => bytes + key.length + (record?.length ?? 0), 0)
     )
-    changes.push([batchKey(number), encodeRecord(batchKey(number), null)])
+    changes.push([batchKey(number), encodeBatch(number, batches.oldest)])
     for (const old of expired) changes.push([batchKey(old), null])
     await this.#components.beforeWrite(changes, keys => this.#read(keys))
     await earlierReads

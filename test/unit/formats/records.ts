@@ -151,7 +151,7 @@ const DATABASE: Readonly<Record<Exclude<keyof typeof layout.TAG, 'oldLog'>, Samp
     encodeIndexRecord,
     decodeIndexRecord
   ),
-  batch: computed(() => [layout.batchKey(1), layout.encodeRecord(layout.batchKey(1), null)]),
+  batch: computed(() => [layout.batchKey(1), layout.encodeBatch(1, 1)]),
   chunk: computed(() => layout.chunkKey(1, 2))
 }
 

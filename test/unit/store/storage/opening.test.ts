@@ -13,7 +13,7 @@ import { decodeBody, encodeBody } from '../../../../store/log/entry-codec.ts'
 import { type Entry, NO_BALLOT, withoutValues } from '../../../../store/log/entries.ts'
 import type { DurableState } from '../../../../store/log/store-writes.ts'
 import type { StoreId } from '../../../../membership/model/configuration.ts'
-import { BatchChain, lastBatch } from '../../../../store/storage/batch-chain.ts'
+import { BatchChain, checkBatchNumbers } from '../../../../store/storage/batch-chain.ts'
 import {
   batchKey,
   BINARY,
@@ -222,6 +222,16 @@ describe('a data directory', () => {
     })
   })
 
+  test('is refused when its first batches are lost, which leaves no gap', async () => {
+    const database = fresh()
+    await write(database, 1, 5)
+    await database.clear({ gte: batchKey(1), lte: batchKey(2), keyEncoding: 'view' })
+    await expect(opened(database)).rejects.toMatchObject({
+      code: 'STORE_DIRECTORY_DAMAGED',
+      message: expect.stringMatching(/batch 1 is missing/) as string
+    })
+  })
+
   test('is refused when its batch numbers are missing', async () => {
     const database = fresh()
     await write(database, 1, 5)
@@ -294,7 +304,8 @@ describe('BatchChain', () => {
       if (expired.length > 0) expect(after).toBeGreaterThanOrEqual(40 * 1024 * 1024)
       else expect(before).toBeLessThan(44 * 1024 * 1024)
       kept.set(number, Math.min(size, 4 * 1024 * 1024))
-      expect(lastBatch([...kept.keys()])).toBe(number)
+      checkBatchNumbers([...kept.keys()], chain.oldest)
+      expect([Math.min(...kept.keys()), Math.max(...kept.keys())]).toEqual([chain.oldest, number])
     }
     expect(kept.size).toBeLessThan(800)
   })
