@@ -484,7 +484,6 @@ export class Attempts {
       case 'STORE_DISK_FULL':
       case 'STORE_UNAUTHENTICATED':
       case 'STORE_FORBIDDEN':
-      case 'STORE_CHANGE_REFUSED':
       case 'COMMAND_UNKNOWN':
       case 'SNAPSHOT_FAILED':
       case 'SNAPSHOT_LOST':
