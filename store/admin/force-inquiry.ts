@@ -42,7 +42,11 @@ export async function inquireForce(components: InquiryComponents, inquiry: Inqui
   const { clock } = components
   const endsAt = clock.now() + inquiry.patienceMs
   for (;;) {
-    const result = await planOnce(components, inquiry)
+    const result = await planOnce(components, inquiry).catch((error: unknown) => {
+      // The nodes may be starting.
+      if (error instanceof StoreError && error.code === 'STORE_NO_SEED' && clock.now() < endsAt) return error.message
+      throw error
+    })
     const isFinal = typeof result !== 'string' && !result.refused.some(({ reason }) => reason === STILL_CHANGING)
     if (isFinal || clock.now() >= endsAt) return typeof result === 'string' ? refuse(result) : result
     await delay(clock, RETRY_MS)

@@ -12,20 +12,20 @@ import type { CallPayload } from '../client/call.ts'
 import { callDeadlineMs, fillSessionOptions } from '../client/options.ts'
 import type { Runner } from '../client/runner.ts'
 import type { NodeChange } from '../protocol/client-messages.ts'
-import { StoreError, type StoreErrorCode } from '../errors.ts'
+import { StoreError } from '../errors.ts'
 import type { Survey } from '../admin/survey.ts'
 import type { NodeExplanation, NodeStatus } from '../admin/status.ts'
-import { type Arguments, DEFAULT_ADDRESS } from './command.ts'
+import { type Arguments, DEFAULT_ADDRESS, type Terminal } from './command.ts'
 import { parseToken } from './options/access.ts'
 import { parseTls } from './options/tls.ts'
-import { unlessRefused } from './refusal.ts'
+import { unlessRefused, WaitNotice } from './refusal.ts'
 
 /** The nodes to contact and how to connect to them. */
 export interface ClusterTarget {
   readonly nodes: readonly string[]
   readonly deadlineMs: number
-  /** Whether refused connections are retried until the deadline. @default false */
-  readonly waitsForNodes?: boolean
+  /** Only present on a terminal. */
+  readonly notice?: WaitNotice | undefined
   readonly tls?: TlsSource | undefined
   readonly token?: TokenSource | undefined
 }
@@ -33,26 +33,22 @@ export interface ClusterTarget {
 /**
  * Reads `--node`, `--deadline`, the token and the TLS options. @throws {UsageError}; {StoreError} STORE_INVALID_OPTIONS
  */
-export function parseTarget(given: Arguments): ClusterTarget {
+export function parseTarget(given: Arguments, terminal: Terminal): ClusterTarget {
   const nodes = given.texts('node').length === 0 ? [DEFAULT_ADDRESS] : given.texts('node')
   for (const node of nodes) checkAddress('--node', node)
   const deadlineMs = given.time('deadline', 'deadline-ms')
   return {
     nodes,
     deadlineMs: callDeadlineMs({ deadlineMs }, 10_000),
-    waitsForNodes: deadlineMs !== undefined,
+    notice: terminal.interactiveErrors === true ? new WaitNotice(nodes, line => terminal.error(line)) : undefined,
     tls: parseTls(given),
     token: parseToken(given)
   }
 }
 
-/** Runs `attempt`, which connects to `nodes`. Fails early with `code` if they refuse, unless the user chose to wait. */
-function reach<T>(
-  { nodes, waitsForNodes }: ClusterTarget,
-  code: StoreErrorCode,
-  attempt: (signal?: AbortSignal) => Promise<T>
-): Promise<T> {
-  return waitsForNodes === true ? attempt() : unlessRefused(nodes, code, attempt)
+/** Awaits a request to the target's nodes, and tells the user of a terminal if they do not respond. */
+export function reach<T>({ notice }: ClusterTarget, contact: Promise<T>): Promise<T> {
+  return notice?.during(contact) ?? contact
 }
 
 async function useClient<K, T>(
@@ -63,8 +59,9 @@ async function useClient<K, T>(
   const { nodes, deadlineMs, tls } = target
   // Loaded lazily so that `coterie start` uses less memory.
   const { connect } = await import('../client/connect.ts')
-  const client = await reach(target, 'STORE_NO_SEED', signal =>
-    connect<K, Buffer>(nodes, { deadlineMs, keyEncoding, valueEncoding: 'buffer', tls, token: target.token, signal })
+  const client = await reach(
+    target,
+    connect<K, Buffer>(nodes, { deadlineMs, keyEncoding, valueEncoding: 'buffer', tls, token: target.token })
   )
   try {
     return await work(client)
@@ -104,16 +101,14 @@ async function queryNodes<T>(
     const isChange = request.change !== undefined
     // Without a quorum there may be no view. Such an order names its configuration instead.
     if (isChange && request.change?.force?.recovery === undefined)
-      await reach({ ...target, nodes }, 'STORE_NO_SEED', () => runner.refresh(target.deadlineMs))
-    return await Promise.all(
+      await reach(target, runner.refresh(target.deadlineMs))
+    const results = Promise.all(
       nodes.map(async (node): Promise<NodeResult<T>> => {
         try {
           const send = (signal?: AbortSignal): Promise<unknown> =>
             runner.perform({ kind: 'status', address: node, ...request }, -1, 0, { signal })
           // A change may have taken effect before its node went down, which only the runner can tell.
-          const answer = await (isChange
-            ? send()
-            : reach({ ...target, nodes: [node] }, 'STORE_DEADLINE_EXCEEDED', send))
+          const answer = await (isChange || target.nodes.includes(node) ? send() : unlessRefused(node, send))
           return { node, status: (answer as { status?: unknown }).status as T }
         } catch (error) {
           if (!(error instanceof StoreError)) throw error
@@ -121,6 +116,7 @@ async function queryNodes<T>(
         }
       })
     )
+    return await reach(target, results)
   })
 }
 

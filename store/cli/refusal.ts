@@ -1,20 +1,18 @@
 /**
- * Stops a command from waiting for its whole deadline at an address where nothing listens.
+ * What a command does about a node that does not respond. It waits for the nodes that the user named, because a script
+ * may have started them on the line before, and says so on a terminal. It gives up early on other members.
  *
- * Owns one timer and the probe connections, for the duration of each call.
+ * Owns the timers and the probe connections, for the duration of each call.
  */
 import { connect } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseAddress } from '../../membership/environment/index.ts'
-import { StoreError, type StoreErrorCode } from '../errors.ts'
-import { withAdvice } from './command.ts'
+import { StoreError } from '../errors.ts'
 
-/** How long refused connections are retried, because a script may have started the node on the line before. */
+/** A running node usually responds within this time, and is then not probed. */
+const PROBE_AFTER_MS = 200
+/** How long a node may be slow, or a member may refuse connections, before the command acts on it. */
 const GRACE_MS = 1000
-
-const ADVICE =
-  'start a node there with coterie start, or choose another with --node or COTERIE_NODE; ' +
-  'to wait for a node that is starting, pass --deadline'
 
 /** Resolves to true if the host actively refuses a TCP connection. */
 function refuses(address: string, signal: AbortSignal): Promise<boolean> {
@@ -29,27 +27,62 @@ function refuses(address: string, signal: AbortSignal): Promise<boolean> {
   })
 }
 
-/**
- * Returns the result of `attempt`, unless it is still pending after a second and all `nodes` refuse connections.
- * @param attempt its signal is aborted when this function throws
- * @throws {StoreError} with `code` if the connections are refused
- */
-export async function unlessRefused<T>(
-  nodes: readonly string[],
-  code: StoreErrorCode,
-  attempt: (signal: AbortSignal) => Promise<T>
+/** Returns the result of `attempt`, unless `watch` throws first. The signal is aborted once the outcome is known. */
+async function watching<T>(
+  attempt: (signal: AbortSignal) => Promise<T>,
+  watch: (signal: AbortSignal) => Promise<void>
 ): Promise<T> {
   const ended = new AbortController()
-  const { signal } = ended
-  const result = attempt(signal)
-  const refusedOrResult = async (): Promise<T> => {
-    await delay(GRACE_MS, undefined, { signal })
-    if ((await Promise.all(nodes.map(node => refuses(node, signal)))).includes(false)) return await result
-    throw withAdvice(new StoreError(code, `connection refused: no node is listening at ${nodes.join(' or ')}`), ADVICE)
-  }
+  const result = attempt(ended.signal)
   try {
-    return await Promise.race([result, refusedOrResult()])
+    return await Promise.race([result, watch(ended.signal).then(() => result)])
   } finally {
     ended.abort()
+  }
+}
+
+/**
+ * Returns the result of `attempt`, unless it is still pending after a second and `member` refuses connections.
+ * @throws {StoreError} STORE_DEADLINE_EXCEEDED if the connection is refused
+ */
+export function unlessRefused<T>(member: string, attempt: (signal: AbortSignal) => Promise<T>): Promise<T> {
+  return watching(attempt, async signal => {
+    await delay(GRACE_MS, undefined, { signal })
+    if (await refuses(member, signal))
+      throw new StoreError('STORE_DEADLINE_EXCEEDED', `connection refused: no node is listening at ${member}`)
+  })
+}
+
+/** Tells the user what a command is waiting for, if its first contact with the cluster does not succeed at once. */
+export class WaitNotice {
+  readonly #nodes: readonly string[]
+  readonly #print: (line: string) => void
+  #isUsed = false
+
+  constructor(nodes: readonly string[], print: (line: string) => void) {
+    this.#nodes = nodes
+    this.#print = print
+  }
+
+  /** Returns `contact`. Only the first call can print. */
+  during<T>(contact: Promise<T>): Promise<T> {
+    if (this.#isUsed) return contact
+    this.#isUsed = true
+    return watching(
+      () => contact,
+      async signal => {
+        await delay(PROBE_AFTER_MS, undefined, { signal })
+        const refusing = new Set<string>()
+        const probes = this.#nodes.map(async node => (await refuses(node, signal)) && refusing.add(node))
+        const grace = delay(GRACE_MS, undefined, { signal })
+        await Promise.race([grace, Promise.all(probes).then(all => all.includes(false) && grace)])
+        signal.throwIfAborted()
+        this.#print(
+          refusing.size === 0
+            ? `waiting for a response from ${this.#nodes.join(' or ')}`
+            : `waiting for a node to listen at ${[...refusing].join(' or ')}: start one with coterie start, or press Ctrl-C and choose another with --node`
+        )
+      }
+    )
   }
 }

@@ -248,7 +248,7 @@ async function runWithAdvice(command: CliCommand, given: Arguments, terminal: Te
     return await command.run(given, terminal)
   } catch (error) {
     if (codeOf(error) !== 'PARTITION_UNAVAILABLE' || !('node' in command.options)) throw error
-    const next = await adviceIfUnavailable(parseTarget(given))
+    const next = await adviceIfUnavailable(parseTarget(given, terminal))
     throw next === undefined || 'next' in (error as Error) ? error : Object.assign(error as Error, { next })
   }
 }

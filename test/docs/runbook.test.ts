@@ -38,7 +38,7 @@ async function start(command: string, waits = /--restored|--join-timeout/.test(c
   for (const stream of [child.stdout, child.stderr]) stream.on('data', (text: Buffer) => (node.output += String(text)))
   processes.set(name, node)
   await eventually(WAIT_TIMEOUT_MS, async () => {
-    const [report] = await fetchStatuses([addresses[name]], { nodes: [], deadlineMs: 500, waitsForNodes: true })
+    const [report] = await fetchStatuses([addresses[name]], { nodes: [], deadlineMs: 500 })
     const isUp =
       'status' in report! && (waits ? report.status.awaitsQuorum !== undefined : report.status.state === 'ready')
     return isUp ? undefined : `${command}\n${node.output}`

@@ -90,7 +90,7 @@ export const revokeCommand: CliCommand = {
     if (name === undefined && undo)
       throw new UsageError('--undo needs a name', 'for example: coterie revoke shop --undo')
     if (name !== undefined) checkTokenName(name)
-    const target = parseTarget(given)
+    const target = parseTarget(given, terminal)
     const fetchRevoked = (): Promise<readonly string[]> =>
       withClient(target, async ({ view }) => decodeAgreedState(view!.state).controls.revoked)
     if (name === undefined) {

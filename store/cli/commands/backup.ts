@@ -58,7 +58,7 @@ export const backupCommand: CliCommand = {
     if (given.flag('check')) return await check(directory, given, terminal)
     const options = { ...sharedOptions(given), from: given.text('from') }
     const { backup } = await import('../../backup/backup.ts')
-    const { result, elapsedMs } = await withBytesClient(parseTarget(given), db =>
+    const { result, elapsedMs } = await withBytesClient(parseTarget(given, terminal), db =>
       withProgress(terminal, progress => backup(db, directory, { ...options, ...progress })).catch((error: unknown) => {
         if (codeOf(error) === 'STORE_WRONG_CLUSTER') throw withAdvice(error as Error, 'run the command without --from')
         throw resumable(error, 'run the same command again to resume the backup')
@@ -125,7 +125,7 @@ export const restoreCommand: CliCommand = {
       keepTtl: given.flag('keep-ttl'),
       versionsAbove: given.integer('versions-above')
     }
-    const target = parseTarget(given)
+    const target = parseTarget(given, terminal)
     const { restore } = await import('../../backup/restore.ts')
     // A wrong path is reported first, and even if the cluster is down.
     await (await import('../../backup/manifest.ts')).readManifest(directory)
@@ -151,7 +151,7 @@ async function abort(given: Arguments, terminal: Terminal): Promise<number> {
   if (given.positionals.length > 0) throw new UsageError('--abort takes no directory', 'run coterie restore --abort')
   const { abortRestore } = await import('../../backup/restore.ts')
   const { deadlineMs } = sharedOptions(given)
-  const aborted = await withBytesClient(parseTarget(given), db => abortRestore(db, { deadlineMs }))
+  const aborted = await withBytesClient(parseTarget(given, terminal), db => abortRestore(db, { deadlineMs }))
   const text = aborted
     ? 'aborted the restore: its data is discarded, and the cluster serves applications again'
     : 'no restore is unfinished, so nothing was changed'

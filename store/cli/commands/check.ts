@@ -67,7 +67,9 @@ export const checkCommand: CliCommand = {
   async run(given, terminal) {
     let report: CheckReport
     try {
-      report = await withClient(parseTarget(given), client => client.check({ onProgress: progressPrinter(terminal) }))
+      report = await withClient(parseTarget(given, terminal), client =>
+        client.check({ onProgress: progressPrinter(terminal) })
+      )
     } finally {
       terminal.statusLine?.(() => '')
     }

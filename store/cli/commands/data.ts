@@ -40,7 +40,7 @@ export const getCommand: CliCommand = {
   examples: ['coterie get greeting', 'coterie get picture --raw > picture.png'],
   async run(given, terminal) {
     const key = given.positionals[0]!
-    const target = parseTarget(given)
+    const target = parseTarget(given, terminal)
     const entry = await withClient(target, client =>
       client.getEntry(key, given.flag('stale') ? { consistency: 'stale' } : {})
     )
@@ -99,7 +99,7 @@ export const putCommand: CliCommand = {
         'coterie put <key> <value>, or coterie put <key> --stdin < file'
       )
     }
-    const target = parseTarget(given)
+    const target = parseTarget(given, terminal)
     const value =
       argument === undefined ? Buffer.from(await terminal.input(WIRE_LIMITS.valueBytesMax)) : Buffer.from(argument)
     const options = {

@@ -15,13 +15,13 @@ import { jsonLine } from '../text.ts'
 import { IF_VERSION } from './data.ts'
 
 async function deleteKey(given: Arguments, terminal: Terminal, key: string): Promise<void> {
-  await withClient(parseTarget(given), client => client.del(key, { ifVersion: given.integer('if-version') }))
+  await withClient(parseTarget(given, terminal), client => client.del(key, { ifVersion: given.integer('if-version') }))
   if (given.flag('json')) terminal.out(jsonLine({ key, deleted: true }))
 }
 
 async function deletePrefix(given: Arguments, terminal: Terminal, prefix: string): Promise<void> {
   const confirm = given.flag('yes') ? () => Promise.resolve(true) : terminal.confirm
-  const keys = await withClient(parseTarget(given), async client => {
+  const keys = await withClient(parseTarget(given, terminal), async client => {
     const keys = await client.count({ prefix })
     if (keys === 0) return keys
     const what = prefix === '' ? `all ${count(keys, 'key')}` : `${count(keys, 'key')} with the prefix '${prefix}'`

@@ -28,7 +28,7 @@ export const drainCommand: CliCommand = {
     'no-wait': { type: 'boolean', help: 'return without waiting for the drain to finish' }
   },
   async run(given, terminal) {
-    const target = parseTarget(given)
+    const target = parseTarget(given, terminal)
     const json = given.flag('json')
     let statuses = await requireStatuses(target, { drain: !given.flag('undo') })
     let lastProgress = ''

@@ -64,7 +64,7 @@ export const explainCommand: CliCommand = {
         'pass an epoch number, or omit it for the current epoch, which coterie members shows'
       )
     }
-    const target = parseTarget(given)
+    const target = parseTarget(given, terminal)
     const node = target.nodes[0]!
     const epoch =
       argument === undefined ? (await requireStatuses({ ...target, nodes: [node] }))[0]!.epoch : Number(argument)

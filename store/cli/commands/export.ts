@@ -9,7 +9,7 @@ import { Exporter } from '../../bulk/exporter.ts'
 import { nativeFields } from '../../bulk/records.ts'
 import { count, duration, size } from '../../../membership/base/index.ts'
 import { withAdvice, CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../command.ts'
-import { parseTarget, withRunner } from '../connection.ts'
+import { parseTarget, reach, withRunner } from '../connection.ts'
 import { type Progress, ProgressBar } from '../progress-bar.ts'
 import { jsonLine, printableLine } from '../text.ts'
 
@@ -60,9 +60,9 @@ export const exportCommand: CliCommand = {
         'name it *.jsonl, or pipe it, as in: coterie export | gzip > data.jsonl.gz'
       )
     }
-    const target = parseTarget(given)
+    const target = parseTarget(given, terminal)
     await withRunner(target.nodes, target, async runner => {
-      await runner.refresh(target.deadlineMs)
+      await reach(target, runner.refresh(target.deadlineMs))
       // Standard output needs no cleanup and may be blocked by its reader, so let a signal kill the process.
       const signal = file === '-' ? new AbortController().signal : terminal.interruption()
       const destination = file === '-' ? standardOutput(terminal) : await openFile(file)

@@ -122,7 +122,7 @@ export const forceCommand: CliCommand = {
         'coterie status shows which nodes are missing, and prints the exact command if a forced recovery is needed'
       )
     for (const address of addresses) checkAddress('--lost', address)
-    const target = parseTarget(given)
+    const target = parseTarget(given, terminal)
     const inquiry = { nodes: target.nodes, stores: named, addresses, isRestored, patienceMs: target.deadlineMs }
     const acceptsLoss = given.flag('accept-loss')
     const json = given.flag('json')

@@ -77,7 +77,7 @@ export const leaveCommand: CliCommand = {
     }
   },
   async run(given, terminal) {
-    const target = parseTarget(given)
+    const target = parseTarget(given, terminal)
     const json = given.flag('json')
     const view = await withClient(target, client => Promise.resolve(client.view!))
     const members = view.addresses

@@ -118,7 +118,7 @@ export const planCommand: CliCommand = {
         'describe the change: coterie plan --join 2, or coterie plan --drain host:port'
       )
     }
-    const view = await withClient(parseTarget(given), async client => client.view!)
+    const view = await withClient(parseTarget(given, terminal), async client => client.view!)
     const { placement } = decodeAgreedState(view.state)
     if (placement === undefined) throw new StoreError('NOT_READY', 'no partitions are assigned yet')
     const change = { join, remove: storesOf(given, 'remove', view), drain: storesOf(given, 'drain', view), replicas }
@@ -133,7 +133,7 @@ export const planCommand: CliCommand = {
       )
     }
     const { after: next, plan, load, fewestLiveReplicas, withoutMajority } = whatIf(placement, change, { strategy })
-    const nodes = await fetchSpace(view, parseTarget(given))
+    const nodes = await fetchSpace(view, parseTarget(given, terminal))
     const { bytes, incomingBytes, shortages } = forecastSpace(plan.moves, nodes)
     const stores = load.map(({ store, replicas: after, leaders }) => ({
       storeId: store,

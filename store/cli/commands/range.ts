@@ -64,7 +64,7 @@ export const scanCommand: CliCommand = {
       limit: limit ?? -1,
       values: !given.flag('keys-only')
     }
-    const target = parseTarget(given)
+    const target = parseTarget(given, terminal)
     let count = 0
     await withBytesClient(target, async client => {
       const iterator = client.iterator(options)
@@ -91,7 +91,7 @@ export const countCommand: CliCommand = {
   examples: ['coterie count --prefix user:'],
   async run(given, terminal) {
     const range = rangeOf(given)
-    const count = await withBytesClient(parseTarget(given), client => client.count(range))
+    const count = await withBytesClient(parseTarget(given, terminal), client => client.count(range))
     terminal.out(given.flag('json') ? jsonLine({ count }) : String(count))
     return EXIT.ok
   }
@@ -151,7 +151,7 @@ export const watchCommand: CliCommand = {
     if (count < 1) throw new UsageError('--count must be at least 1', 'omit it to watch until interrupted')
     if ((given.integer('cursor-every') ?? 1) < 0)
       throw new UsageError('--cursor-every must not be negative', 'use 0 to print the cursor only on the last line')
-    const target = parseTarget(given)
+    const target = parseTarget(given, terminal)
     const signal = terminal.interruption()
     const cursor = await withBytesClient(target, client => follow(client, given, terminal, count, signal))
     if (given.flag('json')) terminal.out(jsonLine(cursor))

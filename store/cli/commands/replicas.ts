@@ -70,7 +70,7 @@ export const replicasCommand: CliCommand = {
     const [text] = given.positionals
     const wanted = text === undefined ? undefined : parseReplicas('the number of replicas', text)
     const json = given.flag('json')
-    let target = parseTarget(given)
+    let target = parseTarget(given, terminal)
     const before = await fetchPlacement(target)
     let { placement } = before
     if (wanted !== undefined) {

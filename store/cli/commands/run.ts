@@ -64,7 +64,7 @@ export const runCommand: CliCommand = {
       )
     if (argument !== undefined && given.flag('stdin'))
       throw new UsageError('pass the input either as an argument or with --stdin', 'use only one of them')
-    const target = parseTarget(given)
+    const target = parseTarget(given, terminal)
     const text = given.flag('stdin') ? decodeText(await terminal.input(INPUT_BYTES_MAX)) : argument
     const input = text === undefined ? null : parseInput(text)
     const { value, version } = await withClient(target, client => client.runEntry(command, input, { tag }))

@@ -77,7 +77,7 @@ async function waitFor(goal: string, target: ClusterTarget, timeoutMs: number): 
     throw new UsageError(`--wait must be available, healthy or balanced, not '${goal}'`, 'for example: --wait healthy')
   }
   const endsAt = performance.now() + timeoutMs
-  const polled = { ...target, deadlineMs: Math.min(timeoutMs, STATUS_TIMEOUT_MS), waitsForNodes: false }
+  const polled = { ...target, deadlineMs: Math.min(timeoutMs, STATUS_TIMEOUT_MS) }
   for (;;) {
     const found = await inspectCluster(polled)
     const absent = found.named.find(report => 'error' in report || report.status.state !== 'ready')
@@ -283,7 +283,7 @@ export const statusCommand: CliCommand = {
   },
   examples: ['coterie status', 'coterie status --node 127.0.0.1:7001 --verbose', 'coterie status --wait healthy'],
   async run(given, terminal) {
-    const [target, goal] = [parseTarget(given), given.text('wait')]
+    const [target, goal] = [parseTarget(given, terminal), given.text('wait')]
     const timeoutMs = given.time('deadline', 'deadline-ms') ?? WAIT_MS
     const found = await (goal === undefined ? inspectCluster(target) : waitFor(goal, target, timeoutMs))
     const answers = given.flag('all') ? found.all : found.named

@@ -50,7 +50,7 @@ export const updateCommand: CliCommand = {
     }
   },
   async run(given, terminal) {
-    const statuses = await requireStatuses(parseTarget(given), { update: parseChanges(given) })
+    const statuses = await requireStatuses(parseTarget(given, terminal), { update: parseChanges(given) })
     if (given.flag('json'))
       terminal.out(
         jsonLine({

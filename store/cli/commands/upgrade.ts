@@ -74,7 +74,7 @@ export const upgradeCommand: CliCommand = {
   },
   examples: ['coterie upgrade --dry-run', 'coterie upgrade --node 127.0.0.1:7001'],
   async run(given, terminal) {
-    const target = parseTarget(given)
+    const target = parseTarget(given, terminal)
     const dryRun = given.flag('dry-run')
     const statuses = await memberStatuses(target)
     const plan = planUpgrade(Math.max(...statuses.map(({ level }) => level)), statuses)

@@ -7,6 +7,7 @@ import { silentLog } from '../../../../membership/environment/system.ts'
 import type { Terminal } from '../../../../store/cli/command.ts'
 import { COMMANDS, run } from '../../../../store/cli/run.ts'
 import { type Client, connect, type CoterieNode, type NodeOptions, startNode } from '../../../../store/index.ts'
+import { WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
 
 const CLUSTER = 'shop\nhealthy, 9 of 9 nodes'
 const nodes: CoterieNode[] = []
@@ -106,12 +107,28 @@ describe('COTERIE_NODE', () => {
   })
 })
 
-test('a refused connection is reported without waiting for the deadline', async () => {
-  const commands = [['get', 'a'], ['status'], ['explain', '1'], ['drain'], ['members']]
-  for (const { code, errors } of await Promise.all(commands.map(args => coterie([...args, '--node', nowhere])))) {
-    expect(code).toBe(1)
-    expect(errors[0]).toContain(`connection refused: no node is listening at ${nowhere}`)
-  }
+test('commands wait for a node that is not listening yet, and say so only on a terminal', async () => {
+  const listen = `127.0.0.1:${(await freePorts(1))[0]}`
+  const commands = [
+    ['put', 'a', '1'],
+    ['status'],
+    ['status', '--wait', 'available'],
+    ['update', '--weight', '2'],
+    ['export']
+  ]
+  const notices: string[] = []
+  const terminal = { interactiveErrors: true, error: (line: string) => line.startsWith('wait') && notices.push(line) }
+  const script = coterie(['count', '--node', listen])
+  const typed = commands.map(args => coterie([...args, '--node', listen], terminal))
+  await expect.poll(() => notices.length, { timeout: WAIT_TIMEOUT_MS }).toBe(commands.length)
+  // This deadline outlasts the second after which a command gives up on a member that the user did not name.
+  const late = await coterie(['status', '--node', nowhere, '--deadline', '1500ms'])
+  expect([late.code, late.errors]).toEqual([1, [expect.stringContaining(`${nowhere} refuses connections`)]])
+
+  await start({ found: true, replicas: 1, listen })
+  expect(await script).toMatchObject({ code: 0, errors: [] })
+  expect((await Promise.all(typed)).map(({ code }) => code)).toEqual(commands.map(() => 0))
+  expect(notices).toEqual(commands.map(() => expect.stringContaining(`waiting for a node to listen at ${listen}`)))
 })
 
 test('status waits for a state, and can exit with the health', async () => {
