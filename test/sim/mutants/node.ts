@@ -112,5 +112,13 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     find: 'if (forwarded === undefined || forwarded.to !== from) return',
     replace: 'if (forwarded === undefined) return',
     test: 'test/unit/store/node/client-relay.test.ts'
+  },
+  {
+    name: 'a copy of a directory is admitted with an incarnation that the cluster has seen',
+    rule: 'R3',
+    file: 'store/protocol/agreed-state.ts',
+    find: 'known === undefined || incarnation > known',
+    replace: 'known === undefined || incarnation >= known',
+    test: 'test/unit/store/node/incarnation.test.ts'
   }
 ]

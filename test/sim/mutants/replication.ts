@@ -942,5 +942,21 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     find: '(stripped.body.outcome?.length ?? 0) > OUTCOME_KEPT_BYTES_MAX',
     replace: '(stripped.body.outcome?.length ?? 0) > 0',
     test: 'test/unit/store/commands/entries.test.ts'
+  },
+  {
+    name: 'a store that gets a slot later starts the first generation with no data',
+    rule: 'S1',
+    file: 'store/replication/replica.ts',
+    find: 'view.genesis.members.includes(state.self)',
+    replace: 'view.slots.includes(state.self)',
+    test: 'test/unit/store/replication/leader/leader.test.ts'
+  },
+  {
+    name: 'a receiver accepts a transfer from a store with another placement',
+    rule: 'R1',
+    file: 'store/replication/transfer/receiver.ts',
+    find: 'view.digest !== message.digest',
+    replace: 'view.digest !== view.digest',
+    test: 'test/unit/store/replication/transfer/handover.test.ts'
   }
 ]

@@ -278,6 +278,14 @@ const MUTANTS: readonly Mutant[] = [
       'const one = (part: TransactionPart) => commit(runner, { steps: part.steps, parts: [part], startedAt }, options); ' +
       'if (parts.length > 1) return (await Promise.all(parts.map(one)))[0]; const home = parts[0]!.partition',
     test: 'test/sim/store/list-append.test.ts'
+  },
+  {
+    name: 'a forced home that has lost its decision leaves the participant locked',
+    rule: 'X13',
+    file: 'store/replication/leader/transactions/participant.ts',
+    find: "if (response.kind !== 'resolved' || !response.aborted ||",
+    replace: "if (response.kind !== 'resolved' || !response.aborted || response.forced === true ||",
+    test: 'test/sim/store/transactions.test.ts'
   }
 ]
 

@@ -93,5 +93,13 @@ export const UPGRADE_MUTANTS: readonly Mutant[] = [
     find: "? 'STORE_NOT_SUPPORTED'",
     replace: "? wire.fail('unknown code')",
     test: LATER_RELEASES
+  },
+  {
+    name: 'upgrade: a release raises a wire version',
+    rule: 'U1',
+    file: 'membership/base/versions.ts',
+    find: 'connection: 8',
+    replace: 'connection: 9',
+    test: 'test/unit/wire-format.test.ts'
   }
 ]

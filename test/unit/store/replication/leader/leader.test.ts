@@ -377,6 +377,13 @@ describe('genesis (S1)', () => {
     expect(net.answer(ticket), 'never "not found"').toBe('NOT_OWNER')
     expect(net.replica('D').state.promised).toEqual(NO_BALLOT)
   })
+
+  test('a store that gets its slot in a later epoch does not start the partition again', () => {
+    const net = formed()
+    net.view(2, 'ABCD', 'DAB', 'D')
+    expect(net.replica('D').group).toBeUndefined()
+    expect(net.replica('D').data).toBeUndefined()
+  })
 })
 
 test('a leader that steps down in the turn of a write still logs it, so its disk has the history that it reports', () => {
