@@ -38,10 +38,10 @@ for (const [name, detector] of [
   describe(name, () => {
     for (const durationMs of [1000, 4000, 13_000, 60_000, 2500, 7000]) {
       test(`an outage of ${durationMs / 1000} s removes only the dead from clusters of 3, 4, 5 and 8`, async () => {
-        for (const seed of seedsToRun(8)) {
-          // Eight seeds cover each size with and without a death, and any two consecutive seeds differ in both.
-          const deaths = (seed + Math.floor((seed - 1) / 4)) % 2
-          await expectOnlyDeadRemoved({ seed, size: [3, 4, 5, 8][seed % 4]!, durationMs, detector, deaths })
+        const shapes = [3, 4, 5, 8].flatMap(size => [0, 1].map(deaths => ({ size, deaths })))
+        for (const [index, shape] of shapes.entries()) {
+          for (const seed of seedsToRun(1, index + 1))
+            await expectOnlyDeadRemoved({ seed, ...shape, durationMs, detector })
         }
       })
     }

@@ -58,9 +58,10 @@ async function recoverOneOfThree(seed: number): Promise<Disaster> {
 }
 
 describe('after a random loss of the quorum', () => {
-  for (const seed of seedsToRun(SHAPES.length)) {
-    const { size, voters, replicas } = SHAPES[seed % SHAPES.length]!
-    test(`the survivors continue, the lost nodes stay out, and new nodes join: seed ${seed}`, async () => {
+  const runs = SHAPES.flatMap((shape, index) => seedsToRun(1, index + 1).map(seed => ({ ...shape, seed })))
+  for (const { size, voters, replicas, seed } of runs) {
+    const shape = `${size} nodes, ${voters} voters, ${replicas} replicas`
+    test(`the survivors continue, the lost nodes stay out, and new nodes join: ${shape}, seed ${seed}`, async () => {
       const disaster = await Disaster.form(seed, size, voters, replicas)
       const { cluster, simulation } = disaster
       const { random, network } = simulation

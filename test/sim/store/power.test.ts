@@ -26,7 +26,7 @@ function inGroups(count: number, run: (seeds: readonly number[]) => Promise<void
 }
 
 describe('the store keeps its invariants under all faults while a minority loses power', () => {
-  inGroups(5, async seeds => {
+  inGroups(10, async seeds => {
     let losses = 0
     for (const seed of seeds)
       losses += (await runStoreScenario(seed, 12_000, 'os')).faults['loss of what was not synced'] ?? 0

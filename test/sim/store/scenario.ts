@@ -22,6 +22,7 @@ import { SimulatedBank } from './simulated-bank.ts'
 import { SimulatedMirror } from './simulated-mirror.ts'
 import { SimulatedWatch } from './simulated-watch.ts'
 import { StoreCluster } from './cluster.ts'
+import { clusterOptionsOf, SIZE_LARGE } from './scenario-options.ts'
 import { StoreFaults } from './faults.ts'
 import { CoordinationWorkload } from '../../../store/testing/verify/coordination-workload.ts'
 import { runWorkload } from '../../../store/testing/verify/workload.ts'
@@ -72,14 +73,6 @@ const KEYS = 10
  */
 const LARGE_VALUES = Object.freeze({ probability: 0.03, lengthMax: 320 * 1024 })
 
-/** The minimum size of a large cluster. */
-const SIZE_LARGE = 12
-
-/** Three to seven nodes, or twelve to thirty in every twentieth run. */
-function sizeOf(seed: number): number {
-  return seed % 20 === 7 ? SIZE_LARGE + ((Math.floor(seed / 20) * 7) % 19) : 3 + (seed % 5)
-}
-
 /** Additions to a run, for tests of features that must work under the same faults. */
 export interface ScenarioExtras {
   readonly replication?: StoreCluster['options']['replication']
@@ -101,42 +94,8 @@ class Scenario {
   constructor(seed: number, durability: Durability, extras: ScenarioExtras) {
     this.#extras = extras
     this.seed = seed
-    const size = sizeOf(seed)
-    // Small limits, so that compaction, windows and snapshot chunks all occur with little data.
-    this.cluster = new StoreCluster({
-      seed,
-      size,
-      partitions: size < SIZE_LARGE ? 1 << (seed % 4) : 16,
-      zones: seed % 3 === 0 ? 3 : 1000,
-      durability,
-      segmentFiles: seed % 7 < 5,
-      disk: {
-        // Without syncs, a disk that loses an earlier batch but keeps a later one is damaged, which another test
-        // covers.
-        rotationProbability: durability === 'sync' ? 0.05 : 0,
-        readsAtOnce: Math.floor(seed / 3) % 3 === 1
-      },
-      replication: {
-        logEntriesMax: 24,
-        logBytesMax: 600,
-        batchEntriesMax: 8,
-        chunkBytes: 64,
-        transfersMax: 2,
-        expiryBatchMax: 2,
-        expiryStampMs: 300,
-        ...(seed % 2 === 0 ? {} : { patienceMs: 500 }),
-        // Re-replication starts immediately, about when the store returns, or after it has returned.
-        rereplicateAfterMs: [0, 1000, 6000][seed % 3]!,
-        // Three runs in four have little or no log memory, so entries are constantly evicted and read back.
-        logMemoryBytesMax: [64 * 1024 * 1024, 0, 4000, 20_000][Math.floor(seed / 2) % 4]!,
-        // Segments end after a few frames, or rarely; with the lower budgets the collector runs all the time.
-        logDiskBytes: [4000, 100_000, 16_000_000][Math.floor(seed / 7) % 3]!,
-        // Some leases are long enough that every fault happens during one.
-        leaseReadsMin: 1,
-        ...(seed % 4 === 1 ? {} : { leaseMs: 3000 }),
-        ...extras.replication
-      }
-    })
+    const options = clusterOptionsOf(seed, durability)
+    this.cluster = new StoreCluster({ ...options, replication: { ...options.replication, ...extras.replication } })
     this.#faults = new StoreFaults(this.cluster)
   }
 

@@ -1,7 +1,24 @@
 /** More seeds of the scenario that store.test.ts runs. */
-import { describe } from 'vitest'
+import { describe, expect, test } from 'vitest'
+import { clusterOptionsOf, SIZE_LARGE } from './scenario-options.ts'
 import { testSeeds } from './seeds.ts'
 
+const COUNT = 15
+const FIRST = 2
+
 describe('the store keeps its invariants', () => {
-  testSeeds(15, 2)
+  testSeeds(COUNT, FIRST)
+})
+
+test('these seeds give each option every value that any seed gives it', () => {
+  const choicesOf = (count: number): Set<string> =>
+    new Set(
+      Array.from({ length: count }, (_, index) => clusterOptionsOf(FIRST + index, 'sync')).flatMap(
+        ({ seed: _, size, disk, replication: { patienceMs, leaseMs, ...limits } = {}, ...others }) =>
+          Object.entries({ size: Math.min(size, SIZE_LARGE), patienceMs, leaseMs, ...disk, ...limits, ...others }).map(
+            ([name, value]) => `${name}: ${String(value)}`
+          )
+      )
+    )
+  expect(choicesOf(COUNT)).toEqual(choicesOf(1000))
 })
