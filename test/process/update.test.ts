@@ -1,6 +1,6 @@
 /**
  * Tests metadata updates on a running node (rule M13), and stand-ins that answer probes while a node is busy (rule
- * M10). The cluster without stand-ins is the control: the same load gets a node removed.
+ * M10). worker.test.ts has the control: without a stand-in, a blocked member is removed.
  *
  * Mutation caught: the stand-in's thread inherits the process's preloads, which crashes the node at startup.
  */
@@ -84,16 +84,6 @@ describe.concurrent('a running node', () => {
         stdout: ''
       })
     }
-  })
-
-  test('is removed while blocked if it has no stand-in', async context => {
-    const cluster = await formCluster(context, [])
-    const { epoch } = await statusOf(cluster.address(0))
-    await eventually(WAIT_TIMEOUT_MS, async () => {
-      // Keep blocking for as long as it takes, because observers that are starved of CPU extend their timeouts.
-      cluster.node(2).signal('SIGUSR2')
-      return (await statusOf(cluster.address(0))).epoch > epoch ? undefined : `still epoch ${epoch}`
-    })
   })
 
   test('stays a member while blocked if it has a stand-in, even after its tags were replaced', async context => {

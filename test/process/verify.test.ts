@@ -122,16 +122,23 @@ test('verifies a cluster of processes, and writes every operation to the history
   expect(checkHistory(wrong)).toMatchObject({ ok: false, key: history[read]!.key })
 })
 
-test('verifies a cluster under churn', async () => {
+const killsOf = ({ events }: VerifyReport): number => events.kill + events.killTwo + events.replace
+
+test('verifies a cluster under churn', { timeout: 6 * WAIT_TIMEOUT_MS }, async () => {
   const directory = await mkdtemp(join(tmpdir(), 'coterie-verify-'))
   directories.push(directory)
   const path = join(directory, 'history.jsonl')
-  // With this seed one node leaves first. Then one is killed and restarted, unless a slow machine runs out of time.
-  const args = ['verify', '--nodes', '5', '--minutes', '0.5', '--churn', '--seed', '14', '--json', '--history', path]
-  const { code, stdout, stderr } = await runCli(args, { timeoutMs: 2 * WAIT_TIMEOUT_MS })
-  expect(code, stderr).toBe(0)
-  const report = JSON.parse(stdout.trim().split('\n').at(-1)!) as VerifyReport
-  expect(report).toMatchObject({ ok: true, problems: [], duplicates: 0 })
+  // With this seed one node leaves first, and then one is killed. A slow machine needs a longer run to get that far.
+  const args = ['verify', '--nodes', '5', '--churn', '--seed', '14', '--json', '--history', path]
+  let report!: VerifyReport
+  for (const minutes of ['0.4', '1', '2']) {
+    const { code, stdout, stderr } = await runCli([...args, '--minutes', minutes], { timeoutMs: 3 * WAIT_TIMEOUT_MS })
+    expect(code, stderr).toBe(0)
+    report = JSON.parse(stdout.trim().split('\n').at(-1)!) as VerifyReport
+    expect(report).toMatchObject({ ok: true, problems: [], duplicates: 0 })
+    if (killsOf(report) > 0) break
+  }
+  expect(killsOf(report)).toBeGreaterThan(0)
   expect(report.events.leave).toBeGreaterThan(0)
   expect(report.succeeded).toBeGreaterThan(0)
   const history = (await readFile(path, 'utf8'))

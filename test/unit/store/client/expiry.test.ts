@@ -8,8 +8,6 @@ import { run } from '../../../../store/cli/run.ts'
 import { type Client, connect, type CoterieNode, startNode } from '../../../../store/index.ts'
 
 const TTL_MS = 300
-/** Long enough for one more write before it expires, on any machine. */
-const LONG_TTL_MS = 3000
 const nodes: CoterieNode[] = []
 let db: Client
 
@@ -56,13 +54,12 @@ test('an expired value is absent from every kind of read, and a watch reports th
   while ((await db.sublevel('sub').get('x')) !== undefined) await delay(20)
 })
 
+// sim/store/expiry.test.ts checks that such a key outlives its former TTL.
 test('a write without a TTL removes the TTL, and a TTL can be combined with a condition', async () => {
-  const version = await db.putEntry('b', '1', { ttlMs: LONG_TTL_MS })
+  const version = await db.putEntry('b', '1', { ttlMs: 3_600_000, ifAbsent: true })
+  expect(await db.getEntry('b')).toHaveProperty('ttlMs')
   await db.put('b', '2', { ifVersion: version })
-  await db.put('b other', '1', { ttlMs: LONG_TTL_MS })
-  while ((await db.get('b other')) !== undefined) await delay(20)
-  await delay(3 * TTL_MS)
-  expect(await db.get('b')).toBe('2')
+  expect(await db.getEntry('b')).toEqual({ value: '2', version: expect.any(Number) })
 })
 
 test('keepTtl keeps the TTL in every kind of write, and getEntry reports it', async () => {

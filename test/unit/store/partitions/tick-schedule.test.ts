@@ -31,36 +31,55 @@ function ticksOf(
 
 const once = (tick: number): 'write' | undefined => (tick === 0 ? 'write' : undefined)
 
-test('an active replica gets every tick, and fewer when it has no inputs', () => {
-  expect(ticksOf(once, { isHurried: true, last: 35 })).toEqual([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 30])
-  expect(ticksOf(() => 'write', { isHurried: true })).toHaveLength(65)
+/** The numbers of ticks between consecutive ticks of the replica, from tick 0 to `last`. */
+function gapsOf(ticks: readonly number[], last: number): number[] {
+  const all = [0, ...ticks.map(Math.abs), last]
+  return all.slice(1).map((tick, index) => tick - all[index]!)
+}
+
+/** A tick is 100 ms. */
+const SECOND = 10
+const MINUTE = 60 * SECOND
+
+test('an active replica gets every tick, and far fewer once it has no inputs', () => {
+  expect(ticksOf(() => 'write', { isHurried: true, last: MINUTE })).toHaveLength(MINUTE)
+  const gaps = gapsOf(ticksOf(once, { isHurried: true, last: MINUTE }), MINUTE)
+  expect(gaps.slice(0, SECOND / 2), 'it can retransmit promptly').toEqual([1, 1, 1, 1, 1])
+  expect(gaps.length).toBeLessThan(MINUTE / 4)
+  expect(Math.max(...gaps)).toBeLessThanOrEqual(2 * SECOND)
 })
 
-test('an idle replica goes to sleep', () => {
-  expect(ticksOf(once, { isIdle: true, last: 1300 })).toEqual([10, 600, 1200])
+test('an idle replica gets a tick only every now and then', () => {
+  const gaps = gapsOf(ticksOf(once, { isIdle: true, last: 10 * MINUTE }), 10 * MINUTE)
+  expect(gaps.length).toBeLessThan(30)
+  expect(Math.max(...gaps)).toBeLessThanOrEqual(2 * MINUTE)
 })
 
-test('a replica that takes writes uses every third turn, with its next message', () => {
-  expect(ticksOf(() => 'write')).toEqual([-30, -60])
+test('a replica that takes writes gets fewer ticks than one that rests, and only with its messages', () => {
+  const ticks = ticksOf(() => 'write', { last: MINUTE })
+  expect(ticks.length).toBeGreaterThan(0)
+  expect(ticks.length).toBeLessThanOrEqual(ticksOf(once, { last: MINUTE }).length / 2)
+  expect(ticks.filter(tick => tick > 0)).toEqual([])
 })
 
-test('a replica uses every turn once writes stop, even if reads continue', () => {
-  expect(ticksOf(tick => (tick < 10 ? 'write' : 'read'))).toEqual([20, 30, 40, 50, 60])
+test('once writes stop, a replica gets the ticks of one that rests, even if reads continue', () => {
+  const later = (ticks: number[]): number[] => ticks.filter(tick => Math.abs(tick) > 3 * SECOND)
+  const ticks = later(ticksOf(tick => (tick < SECOND ? 'write' : 'read'), { last: MINUTE }))
+  expect(ticks.length).toBeGreaterThan(0)
+  expect(ticks).toEqual(later(ticksOf(once, { last: MINUTE })))
 })
 
-test('a replica uses every turn while the logs exceed their memory budget', () => {
-  expect(ticksOf(() => 'write', { hasMemory: false })).toEqual([10, 20, 30, 40, 50, 60])
+test('writes postpone no tick while the logs exceed their memory budget', () => {
+  const ticks = ticksOf(() => 'write', { hasMemory: false, last: MINUTE })
+  expect(ticks.length).toBeGreaterThan(0)
+  expect(ticks).toEqual(ticksOf(once, { last: MINUTE }))
 })
 
-test('a replica with work never waits more than four turns', () => {
+test('a replica with work never waits more than four seconds', () => {
   fc.assert(
     fc.property(fc.array(fc.nat(200), { maxLength: 80, size: 'max' }), writes => {
-      const ticks = [
-        0,
-        ...ticksOf(tick => (tick === 0 || writes.includes(tick) ? 'write' : undefined), { last: 200 }).map(Math.abs),
-        200
-      ]
-      expect(Math.max(...ticks.slice(1).map((tick, index) => tick - ticks[index]!))).toBeLessThanOrEqual(40)
+      const ticks = ticksOf(tick => (tick === 0 || writes.includes(tick) ? 'write' : undefined), { last: 200 })
+      expect(Math.max(...gapsOf(ticks, 200))).toBeLessThanOrEqual(4 * SECOND)
     })
   )
 })

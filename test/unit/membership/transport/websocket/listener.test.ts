@@ -170,7 +170,8 @@ describe('an unresponsive peer', () => {
   })
 
   test('does not delay close()', async () => {
-    const server = await node({ tls: CLUSTER })
+    // If close() waited for the hello timeout, this test would time out first.
+    const server = await node({ tls: CLUSTER, helloTimeoutMs: 3_600_000 })
     const idle = tcp(server.port)
     await new Promise(resolve => {
       idle.once('connect', resolve)
