@@ -40,6 +40,7 @@ export default tseslint.config(
       // A type-only import must leave no runtime import behind, or ring would load membership.
       '@typescript-eslint/no-import-type-side-effects': 'error',
       '@typescript-eslint/no-empty-object-type': 'off',
+      'no-duplicate-case': 'error',
       'no-restricted-exports': ['error', { restrictDefaultExports: { direct: true, named: true } }]
     }
   },

@@ -20,11 +20,7 @@ export const LONG_FILES = [
   'test/unit/store/storage/{engine-crashes,level-directory,migration}'
 ].map(pattern => `${pattern}.test.ts`)
 
-/**
- * The files that only `npm run test:extended` runs, because they would take CI past 30 minutes. They check the
- * benchmark programs, measure memory, or repeat with processes what other files check in one process.
- */
-export const EXTENDED_FILES = [
-  'test/process/{bench,bench-large,client-memory,damaged-directory,engines,handover-memory}',
-  'test/unit/bench/membership-bench'
-].map(pattern => `${pattern}.test.ts`)
+/** The tests of the benchmark programs. Only `npm run test:extended` runs them, and CI does not. */
+export const EXTENDED_FILES = ['test/process/{bench,bench-large}', 'test/unit/bench/membership-bench'].map(
+  pattern => `${pattern}.test.ts`
+)

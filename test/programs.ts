@@ -1,4 +1,4 @@
-/** Locates external programs that some tests need. A test is skipped if its program is not installed. */
+/** Locates external programs that some tests need. Without its program a test is skipped, which fails CI. */
 import { accessSync, constants } from 'node:fs'
 import { delimiter, join } from 'node:path'
 

@@ -88,8 +88,9 @@ describe('the demo with --input', () => {
 })
 
 describe('the demo', () => {
-  test.each(PLACES)('passes all its checks %s', async (_where, extra) => {
-    const run = await runProgram(PROGRAM, [...SMALL, ...extra, '--json'])
+  // CI runs `npm start` itself, with nodes in threads.
+  test('passes all its checks with a process for each node', async () => {
+    const run = await runProgram(PROGRAM, [...SMALL, '--processes', '--json'])
     const summary = summaryOf(run.stdout)
     expect(summary).toMatchObject({
       ok: true,
@@ -117,7 +118,8 @@ describe('the demo', () => {
       expect(change.writes).toBeGreaterThan(0)
       expect(change.reads).toBeGreaterThan(0)
       expect(change.longestGapMs).toBeGreaterThan(0)
-      expect([change.failedDefinite, change.failedIndefinite].every(Number.isInteger)).toBe(true)
+      // The client retries through both changes.
+      expect(change).toMatchObject({ failedDefinite: 0, failedIndefinite: 0 })
     }
     expect(summary.join.distinctSizes.at(-1)).toBe(12)
     expect(summary.crash.distinctSizes.at(-1)).toBe(10)
