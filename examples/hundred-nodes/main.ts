@@ -21,6 +21,7 @@ import { HELP, type InputFile, type Options, parseOptions, UsageError } from './
 import { change, form, type DemoContext, load, openClient } from './phases.ts'
 import { processNodes } from './process-node.ts'
 import { Progress } from './progress.ts'
+import { stdout } from './stdout.ts'
 import { formatSummary, sameConfigurations, type Summary, summarize, WHERE_NEXT } from './summary.ts'
 import { threadNodes } from './thread-node.ts'
 import { Traffic } from './traffic.ts'
@@ -41,7 +42,7 @@ class Interrupted extends Error {
 function readOptions(): Options | undefined {
   try {
     const options = parseOptions(process.argv.slice(2))
-    if (options === undefined) process.stdout.write(HELP)
+    if (options === undefined) stdout.write(HELP)
     return options
   } catch (error) {
     if (!(error instanceof UsageError)) throw error
@@ -64,7 +65,7 @@ async function readDataset(input: InputFile, { json }: Options): Promise<Dataset
     if (code === undefined) throw error
     const problem = `${code}: ${input.path}: ${message.replace(`${code}: `, '')}`
     process.stderr.write(`${problem}\nNo node was started, and 0 records were imported.\n`)
-    if (json) process.stdout.write(`${JSON.stringify({ ok: false, problems: [problem] })}\n`)
+    if (json) stdout.write(`${JSON.stringify({ ok: false, problems: [problem] })}\n`)
     process.exitCode = 2
     return undefined
   }
@@ -114,7 +115,7 @@ async function keep(context: DemoContext, play: Play, { url }: DashboardProxy): 
 async function main(options: Options): Promise<void> {
   const dataset = options.input === undefined ? undefined : await readDataset(options.input, options)
   if (options.input !== undefined && dataset === undefined) return
-  const progress = new Progress(options.json ? process.stderr : process.stdout)
+  const progress = new Progress(options.json ? process.stderr : stdout)
   const abort = new AbortController()
   // Every node listens to this signal, and Node.js warns about more than ten listeners.
   setMaxListeners(0, abort.signal)
@@ -126,10 +127,10 @@ async function main(options: Options): Promise<void> {
   }
   process.on('SIGINT', interrupt)
   process.on('SIGTERM', interrupt)
-  for (const stream of [process.stdout, process.stderr]) {
+  for (const stream of [stdout, process.stderr]) {
     // A reader may close the pipe, as in `npm start | head`. Node.js reports that as EPIPE instead of SIGPIPE.
     stream.on('error', (error: NodeJS.ErrnoException) => {
-      if (error.code !== 'EPIPE') throw error
+      if (error.code !== 'EPIPE') abort.abort(error)
       if (abort.signal.aborted) return
       const interrupted = new Interrupted('SIGPIPE')
       process.exitCode = interrupted.exitCode
@@ -181,8 +182,17 @@ async function main(options: Options): Promise<void> {
   await cluster.close()
   process.off('exit', lastResort)
   progress.close()
-  if (options.json) process.stdout.write(`${JSON.stringify(result)}\n`)
+  if (options.json) stdout.write(`${JSON.stringify(result)}\n`)
 }
+
+stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
+  if (code === 'EPIPE') return
+  process.stderr.write(`cannot write to standard output: ${message}\n`)
+  // `main` may still set an exit code of its own.
+  process.once('exit', () => {
+    process.exitCode = 1
+  })
+})
 
 const options = readOptions()
 if (options !== undefined) await main(options)

@@ -53,8 +53,13 @@ export interface Terminal {
    * Keeps the process running if its output is closed, and stops it from blocking on a slow reader. Used by servers.
    */
   outliveReaders?(): void
-  /** Resolves once most of the buffered standard output has been flushed. Provides backpressure for large outputs. */
+  /**
+   * Waits for the writes to standard output so far, and rejects if one failed or the reader is gone. A command with
+   * unbounded output calls it for backpressure, and to stop early. Other commands finish their work regardless.
+   */
   drained?(): Promise<void>
+  /** Like `drained`, but also waits until a file is on disk. `run` calls it after every command. */
+  flushed?(): Promise<void>
   /** Standard input as a stream, with its size in bytes if it is a file. Returns undefined for a TTY. */
   inputStream?(): { readonly stream: Readable; readonly size: number | undefined } | undefined
   /** Redraws the last line of standard error with `text(width)`. An empty string erases it. Only present on a TTY. */

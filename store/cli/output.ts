@@ -1,56 +1,115 @@
 /**
- * Wraps standard output or standard error to cope with a reader that exits or stalls: `coterie start | head -1`, a full
- * disk, a closed terminal, or Ctrl-S.
+ * Wraps standard output or standard error, so that a command knows whether its output was written whole, and a server
+ * copes with a reader that exits or stalls: `coterie start | head -1`, a full disk, a closed terminal, or Ctrl-S.
  *
  * Owns: the stream's error listener.
  */
-import { once } from 'node:events'
+import { fdatasyncSync, fstatSync, writeFileSync } from 'node:fs'
+import { Socket } from 'node:net'
 import type { Writable } from 'node:stream'
+import { withAdvice } from './command.ts'
 
-/** Error codes that mean the pipe or terminal is closed. */
+/** Error codes that mean a pipe or terminal is closed. */
 const GONE: readonly string[] = ['EPIPE', 'EIO', 'ECONNRESET', 'ENXIO', 'ENOTCONN']
 
-export const readerIsGone = (error: { readonly code?: unknown }): boolean => GONE.includes(String(error.code))
+/** Error codes of file systems that cannot sync. */
+const UNSYNCABLE: readonly string[] = ['EINVAL', 'ENOSYS', 'ENOTSUP']
 
 /** A server drops further output while more than this is buffered. */
 const BUFFERED_BYTES_MAX = 1024 * 1024
-
-/** `drained` waits until no more than this is buffered. */
-const DRAINED_BYTES = 64 * 1024
-
-type WritableLike = Pick<Writable, 'write' | 'on' | 'writableLength'>
 
 /** Undocumented Node.js API. Writes to a TTY block the whole process unless its handle is set to non-blocking. */
 interface Blocking {
   readonly _handle?: { readonly setBlocking?: (blocking: boolean) => unknown } | null
 }
 
+/** The reader closed the pipe early, as in `coterie scan | head`. That is not a failure. */
+export class ReaderGone extends Error {}
+
 export class OutputStream {
-  readonly #stream: WritableLike
+  readonly #fd: number
+  readonly #name: string
+  /**
+   * Undefined unless the output is a pipe, socket or terminal. Node.js's stream for a file ignores short writes, and
+   * its stream for a block device or a directory discards everything, so those are written through the descriptor.
+   */
+  readonly #socket: Socket | undefined
   /** Whether `outliveReader` has been called. */
   #independent = false
+  /** The first write error. Later output is dropped, so that what was written has no gap. */
+  #failure: NodeJS.ErrnoException | undefined
+  /** Settles when the last write to the socket has succeeded or failed. */
+  #written: Promise<void> = Promise.resolve()
+  #isSynced = true
 
-  /** @param failed receives write errors until `outliveReader` is called */
-  constructor(stream: WritableLike, failed: (error: NodeJS.ErrnoException) => void) {
-    this.#stream = stream
-    stream.on('error', (error: NodeJS.ErrnoException) => {
-      if (!this.#independent) failed(error)
-    })
+  /** @param name what error messages call the stream */
+  constructor(stream: Writable & { readonly fd: number }, name: string) {
+    this.#fd = stream.fd
+    this.#name = name
+    this.#socket = stream instanceof Socket ? stream : undefined
+    // The callback of the write receives the same error.
+    stream.on('error', () => {})
   }
 
+  /** Never throws: `drained` and `flushed` report errors. */
   write(data: string | Uint8Array): void {
-    if (this.#independent && this.#stream.writableLength > BUFFERED_BYTES_MAX) return
-    this.#stream.write(data)
+    const socket = this.#socket
+    if (this.#independent ? (socket?.writableLength ?? 0) > BUFFERED_BYTES_MAX : this.#failure !== undefined) return
+    if (socket === undefined) {
+      this.#writeFile(data)
+      return
+    }
+    this.#written = new Promise(resolve => {
+      socket.write(data, error => {
+        this.#failure ??= error ?? undefined
+        resolve()
+      })
+    })
   }
 
   /** From now on, ignores write errors and drops output if the reader falls too far behind. */
   outliveReader(): void {
     this.#independent = true
-    ;(this.#stream as Blocking)._handle?.setBlocking?.(false)
+    ;(this.#socket as Blocking | undefined)?._handle?.setBlocking?.(false)
   }
 
-  /** Resolves once most of the buffered output has been flushed. */
+  /**
+   * Resolves once the operating system has accepted all output so far.
+   * @throws {ReaderGone}; or the system error of the first write that failed
+   */
   async drained(): Promise<void> {
-    while (this.#stream.writableLength > DRAINED_BYTES) await once(this.#stream as Writable, 'drain')
+    if (this.#independent) return
+    await this.#written
+    const cause = this.#failure
+    if (cause === undefined) return
+    const { code, message } = cause
+    if (this.#socket !== undefined && GONE.includes(String(code))) throw new ReaderGone(message, { cause })
+    const error = new Error(`cannot write to ${this.#name}: ${message.replace(`${code}: `, '')}`, { cause })
+    throw withAdvice(error, 'the output is incomplete; fix the problem and run the command again')
+  }
+
+  /** Like `drained`, but also syncs a file, because NFS and failing disks report errors only after the write. */
+  async flushed(): Promise<void> {
+    if (!this.#independent && !this.#isSynced) this.#sync()
+    await this.drained()
+  }
+
+  #writeFile(data: string | Uint8Array): void {
+    this.#isSynced = false
+    try {
+      writeFileSync(this.#fd, data)
+    } catch (error) {
+      this.#failure ??= error as Error
+    }
+  }
+
+  #sync(): void {
+    this.#isSynced = true
+    try {
+      const stats = fstatSync(this.#fd)
+      if (stats.isFile() || stats.isBlockDevice()) fdatasyncSync(this.#fd)
+    } catch (error) {
+      if (!UNSYNCABLE.includes(String((error as NodeJS.ErrnoException).code))) this.#failure ??= error as Error
+    }
   }
 }

@@ -3,20 +3,27 @@
  *
  * Owns: the process's streams and its exit code.
  */
-import { fstatSync } from 'node:fs'
+import { createReadStream, fstatSync } from 'node:fs'
 import { createInterface } from 'node:readline/promises'
+import type { Readable } from 'node:stream'
 import { isatty } from 'node:tty'
 import { StoreError } from '../errors.ts'
-import { EXIT, type Terminal } from './command.ts'
-import { OutputStream, readerIsGone } from './output.ts'
+import type { Terminal } from './command.ts'
+import { OutputStream } from './output.ts'
 import { run } from './run.ts'
 import { catchSignals } from './signals.ts'
 import { printableFields } from './text.ts'
 
+/** `process.stdin` is silently empty if it is a directory or a block device. Reading the descriptor is not. */
+function standardInput(): Readable {
+  const stats = fstatSync(0)
+  return stats.isDirectory() || stats.isBlockDevice() ? createReadStream('', { fd: 0 }) : process.stdin
+}
+
 async function readInput(bytesMax: number): Promise<Uint8Array> {
   const chunks: Uint8Array[] = []
   let bytes = 0
-  for await (const chunk of process.stdin as AsyncIterable<Uint8Array>) {
+  for await (const chunk of standardInput() as AsyncIterable<Uint8Array>) {
     bytes += chunk.length
     if (bytes > bytesMax) throw new StoreError('STORE_INVALID_VALUE', `standard input has more than ${bytesMax} bytes`)
     chunks.push(chunk)
@@ -32,17 +39,9 @@ async function confirm(question: string): Promise<boolean> {
   return answer.done !== true && /^y(es)?$/i.test(answer.value.trim())
 }
 
-const stderr = new OutputStream(process.stderr, () => {
-  // There is nowhere left to report the error. The exit code still carries the result.
-})
-const stdout = new OutputStream(process.stdout, error => {
-  // A reader may close the pipe early, as in `coterie scan | head`. That is not a failure.
-  if (readerIsGone(error)) process.exit(process.exitCode ?? EXIT.ok)
-  stderr.write(
-    `${error.code ?? 'UNEXPECTED'}: cannot write to standard output: ${error.message}\nnext: the output is incomplete; fix the problem and run the command again\n`
-  )
-  process.exit(EXIT.failed)
-})
+// A failure of standard error cannot be reported anywhere. The exit code still carries the result.
+const stderr = new OutputStream(process.stderr, 'standard error')
+const stdout = new OutputStream(process.stdout, 'standard output')
 
 const terminal: Terminal = {
   out: line => {
@@ -68,9 +67,10 @@ const terminal: Terminal = {
     stderr.outliveReader()
   },
   drained: () => stdout.drained(),
+  flushed: () => stdout.flushed(),
   inputStream: () => {
     const stats = fstatSync(0)
-    return process.stdin.isTTY ? undefined : { stream: process.stdin, size: stats.isFile() ? stats.size : undefined }
+    return process.stdin.isTTY ? undefined : { stream: standardInput(), size: stats.isFile() ? stats.size : undefined }
   },
   statusLine:
     process.stderr.isTTY && process.env.TERM !== 'dumb'

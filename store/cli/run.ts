@@ -37,6 +37,7 @@ import { importCommand } from './commands/import.ts'
 import { leaveCommand } from './commands/leave.ts'
 import { parseTarget } from './connection.ts'
 import { nextStep } from './advice.ts'
+import { ReaderGone } from './output.ts'
 import { planCommand } from './commands/plan.ts'
 import { countCommand, scanCommand, watchCommand } from './commands/range.ts'
 import { replicasCommand } from './commands/replicas.ts'
@@ -214,24 +215,25 @@ export async function run(args: readonly string[], terminal: Terminal): Promise<
   try {
     if (name === '--version' || name === '-v' || name === '-V' || name === 'version') {
       terminal.out(RELEASE_VERSION)
-      return EXIT.ok
+      return await afterOutput(EXIT.ok, terminal)
     }
     if (name === '--help' || name === '-h' || name === 'help') {
       const [about] = rest.filter(word => !word.startsWith('-'))
       printHelp(about === undefined ? undefined : commandOf(about), terminal)
-      return EXIT.ok
+      return await afterOutput(EXIT.ok, terminal)
     }
     command = commandOf(name)
     const given = configuredArguments(command, rest, terminal.environment ?? {})
     if (given.flag('help')) {
       printHelp(command, terminal)
-      return EXIT.ok
+      return await afterOutput(EXIT.ok, terminal)
     }
     json = given.flag('json')
     // A node writes its warnings to its log.
     if (command !== startCommand) for (const warning of given.warnings) terminal.error(`warning: ${warning}`)
-    return await runWithAdvice(command, given, terminal)
+    return await afterOutput(await runWithAdvice(command, given, terminal), terminal)
   } catch (error) {
+    if (error instanceof ReaderGone) return EXIT.ok
     // A message may quote a misplaced argument, such as a `--token=...` before the command.
     report(error, command, rest, json, {
       environment: terminal.environment ?? {},
@@ -240,6 +242,16 @@ export async function run(args: readonly string[], terminal: Terminal): Promise<
     })
     return exitCodeOf(error)
   }
+}
+
+/** Returns `exitCode` once standard output has been written whole, or its reader has left. @throws the write error */
+async function afterOutput(exitCode: number, terminal: Terminal): Promise<number> {
+  try {
+    await terminal.flushed?.()
+  } catch (error) {
+    if (!(error instanceof ReaderGone)) throw error
+  }
+  return exitCode
 }
 
 /** Runs a command. If it fails on an unavailable partition, the health of the whole cluster decides the advice. */

@@ -19,6 +19,8 @@ export interface IteratorOptions extends FetchOptions {
   readonly limit: number
   readonly keys: boolean
   readonly values: boolean
+  /** Internal, for `coterie scan --json`: entries are whole `ScanItem`s, with the TTL of a key that expires. */
+  readonly withTtls?: boolean
 }
 
 /** The error that abstract-level specifies for an iterator whose signal was aborted. */
@@ -54,6 +56,7 @@ export class ClientIterator<Database, K, V> extends AbstractIterator<Database, K
     return (this.#scan ??= new MergedScan(pagesFor(this.#components(), this.#options), {
       reverse,
       values,
+      ...(this.#options.withTtls === true ? { ttls: true } : {}),
       limit: limit >= 0 ? limit : Infinity
     }))
   }

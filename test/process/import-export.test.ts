@@ -4,7 +4,7 @@
  */
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { chmod, chown, mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
@@ -53,14 +53,24 @@ interface Result {
   stderr: string
 }
 
+const commandLine = (args: readonly string[]): string[] => [CLI, ...args, '--node', node.address, '--deadline', '60s']
+
 function launch(...args: string[]): { child: ChildProcessWithoutNullStreams; result: Promise<Result> } {
-  const child = spawn(process.execPath, [CLI, ...args, '--node', node.address, '--deadline', '60s'], { cwd: folder })
+  const child = spawn(process.execPath, commandLine(args), { cwd: folder })
+  return { child, result: resultOf(child) }
+}
+
+/** Runs a bash command line in which "$@" is the CLI with `args`. */
+const inShell = (line: string, ...args: string[]): Promise<Result> =>
+  resultOf(spawn('bash', ['-c', line, 'bash', process.execPath, ...commandLine(args)], { cwd: folder }))
+
+function resultOf(child: ChildProcessWithoutNullStreams): Promise<Result> {
   const output = { stdout: '', stderr: '' }
   for (const name of ['stdout', 'stderr'] as const)
     child[name].setEncoding('utf8').on('data', (text: string) => {
       output[name] += text
     })
-  return { child, result: once(child, 'close').then(([code]) => ({ code: code as number | null, ...output })) }
+  return once(child, 'close').then(([code]) => ({ code: code as number | null, ...output }))
 }
 
 function run(args: string[], input = ''): Promise<Result> {
@@ -189,4 +199,45 @@ test('import strips the single quotes that cmd.exe passes on, and export rejects
     code: 2,
     stderr: expect.stringContaining('is not a file name') as string
   })
+})
+
+test('the output of scan --json keeps TTLs through an import', async () => {
+  await db.put(Buffer.from('expires'), Buffer.from('a'), { ttlMs: HOUR_MS })
+  await db.put(Buffer.from('stays'), Buffer.from('b'))
+  const { stdout } = await run(['scan', '--json'])
+  expect(await run(['import', '--prefix', 'copy/'], stdout)).toMatchObject({ code: 0, stderr: '' })
+  expect((await db.getEntry(Buffer.from('copy/expires')))!.ttlMs).toBeGreaterThan(HOUR_MS / 2)
+  expect((await db.getEntry(Buffer.from('copy/stays')))!.ttlMs).toBeUndefined()
+})
+
+test('a new export is private, and a replaced one keeps its mode whatever the umask', async () => {
+  const path = join(folder, 'modes.jsonl')
+  expect(await inShell('umask 022; "$@"', 'export', path)).toMatchObject({ code: 0 })
+  expect((await stat(path)).mode & 0o777).toBe(0o600)
+  await chmod(path, 0o664)
+  // Only root can give a file away.
+  if (process.getuid!() === 0) await chown(path, 1234, 5678)
+  const { mode, uid, gid } = await stat(path)
+  expect(await inShell('umask 077; "$@"', 'export', path)).toMatchObject({ code: 0 })
+  expect(await stat(path)).toMatchObject({ mode, uid, gid })
+})
+
+test.each([[['export']], [['get', 'a', '--raw']], [['scan']], [['watch', 'a', '--initial']]])(
+  '%j fails if the file takes only a part of a write',
+  async args => {
+    await db.put(Buffer.from('a'), Buffer.alloc(5000, 'x'))
+    expect(await inShell('ulimit -f 1; "$@" > cut', ...args)).toMatchObject({
+      code: 1,
+      stderr: expect.stringMatching(/^(watching\n)?EFBIG: cannot write to standard output: .*\nnext: .*\n$/) as string
+    })
+  }
+)
+
+test('a directory as standard input is an error, not an empty input', async () => {
+  for (const args of [['put', 'a', '--stdin'], ['import']])
+    expect(await inShell('"$@" < .', ...args)).toMatchObject({
+      code: 1,
+      stderr: expect.stringMatching(/^EISDIR/) as string
+    })
+  expect(await db.count()).toBe(0)
 })

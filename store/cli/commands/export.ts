@@ -3,8 +3,10 @@
  *
  * Owns: the output file while the command runs.
  */
-import { open, realpath, rename, rm, stat, truncate } from 'node:fs/promises'
-import { sep } from 'node:path'
+import type { Stats } from 'node:fs'
+import { type FileHandle, open, realpath, rename, rm, stat, truncate } from 'node:fs/promises'
+import { dirname, sep } from 'node:path'
+import { syncDirectory } from '../../backup/files.ts'
 import { Exporter } from '../../bulk/exporter.ts'
 import { nativeFields } from '../../bulk/records.ts'
 import { count, duration, size } from '../../../membership/base/index.ts'
@@ -141,20 +143,17 @@ function standardOutput(terminal: Terminal): Destination {
       terminal.write(bytes)
       await terminal.drained?.()
     },
-    commit: async () => {},
+    commit: async () => terminal.flushed?.(),
     close: async () => {}
   }
 }
 
 /**
  * Opens the output. A regular file is written under a temporary name and renamed on commit, so that a failed export
- * never replaces a complete one.
+ * never replaces a complete one. A new file is readable only by its owner.
  */
 async function openFile(given: string): Promise<Destination> {
-  const existing = await stat(given).catch((error: NodeJS.ErrnoException) => {
-    if (error.code !== 'ENOENT') throw error
-    return undefined
-  })
+  const existing = await stat(given).catch(unless('ENOENT'))
   if (existing?.isDirectory() === true)
     throw new UsageError(`'${printableLine(given)}' is a directory`, 'pass a file name, such as data.jsonl')
   if (existing !== undefined && !existing.isFile()) {
@@ -164,20 +163,38 @@ async function openFile(given: string): Promise<Destination> {
   const path = existing === undefined ? given : await realpath(given)
   const partial = `${path}.${process.pid}.partial`
   // In append mode, writes start from the beginning again after a truncation.
-  const handle = await open(partial, 'ax', existing?.mode).catch((error: Error) => {
+  const handle = await open(partial, 'ax', 0o600).catch((error: Error) => {
     throw withAdvice(error, `check that the directory of '${printableLine(given)}' exists and is writable`)
   })
   return {
     write: bytes => handle.writeFile(bytes),
     restart: () => truncate(partial),
     async commit() {
+      if (existing !== undefined) await copyPermissions(existing, handle)
       await handle.sync()
       await handle.close()
       await rename(partial, path)
+      // A directory that can be written but not read cannot be synced.
+      await syncDirectory(dirname(path)).catch(unless('EACCES'))
     },
     async close() {
       await handle.close()
       await rm(partial, { force: true })
     }
+  }
+}
+
+/** Gives a file the mode, owner and group of the file that it replaces, as far as this user and file system can. */
+async function copyPermissions({ mode, uid, gid }: Stats, handle: FileHandle): Promise<void> {
+  const ifRefused = unless('EPERM', 'EACCES', 'EINVAL', 'ENOTSUP', 'ENOSYS')
+  await handle.chown(-1, gid).catch(ifRefused)
+  await handle.chmod(mode & 0o7777).catch(ifRefused)
+  await handle.chown(uid, -1).catch(ifRefused)
+}
+
+/** Returns an error handler that rethrows, unless the error has one of these codes. */
+function unless(...codes: readonly string[]): (error: NodeJS.ErrnoException) => undefined {
+  return error => {
+    if (!codes.includes(String(error.code))) throw error
   }
 }

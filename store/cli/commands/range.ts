@@ -1,5 +1,6 @@
 /** `coterie scan`, `count` and `watch`: print a range of keys, its size, or the changes to it. */
 import type { Client } from '../../client/client.ts'
+import type { ScanItem } from '../../client/scan.ts'
 import type { SyncEvent } from '../../client/watch/events.ts'
 import { StoreError } from '../../errors.ts'
 import { jsonField } from '../../../membership/base/index.ts'
@@ -46,7 +47,10 @@ export const scanCommand: CliCommand = {
   positionals: [0, 0],
   options: {
     ...CLIENT_OPTIONS,
-    json: { type: 'boolean', help: 'print one JSON object per line; the last line has the key count' },
+    json: {
+      type: 'boolean',
+      help: 'print one JSON object per line, with ttlMs if the key expires; the last line has the key count'
+    },
     ...RANGE_OPTIONS,
     limit: { type: 'string', value: 'n', help: 'print at most n keys' },
     reverse: { type: 'boolean', help: 'list keys in descending order' },
@@ -62,7 +66,8 @@ export const scanCommand: CliCommand = {
       ...rangeOf(given),
       reverse: given.flag('reverse'),
       limit: limit ?? -1,
-      values: !given.flag('keys-only')
+      values: !given.flag('keys-only'),
+      withTtls: given.flag('json') && !given.flag('keys-only')
     }
     const target = parseTarget(given, terminal)
     let count = 0
@@ -72,7 +77,7 @@ export const scanCommand: CliCommand = {
         const entries = await iterator.nextv(ENTRIES_AT_ONCE)
         if (entries.length === 0) break
         count += entries.length
-        for (const [key, value] of entries) print(given, terminal, key, value as Buffer | undefined)
+        for (const entry of entries) print(given, terminal, entry)
         await terminal.drained?.()
       }
       await iterator.close()
@@ -111,9 +116,11 @@ function printLine(given: Arguments, terminal: Terminal, fields: readonly (strin
   else terminal.out(present.map(printableLine).join('\t'))
 }
 
-function print(given: Arguments, terminal: Terminal, key: Buffer, value: Buffer | undefined): void {
+function print(given: Arguments, terminal: Terminal, [key, value, ttlMs]: ScanItem): void {
   if (given.flag('json'))
-    terminal.out(jsonLine({ ...jsonField('key', key), ...(value === undefined ? {} : jsonField('value', value)) }))
+    terminal.out(
+      jsonLine({ ...jsonField('key', key), ...(value === undefined ? {} : jsonField('value', value)), ttlMs })
+    )
   else printLine(given, terminal, [key, value])
 }
 

@@ -79,7 +79,7 @@ export class HistoryFile {
 
   async append(operations: readonly HistoryOperation[]): Promise<void> {
     if (operations.length > 0)
-      await this.#file.write(operations.map(operation => `${historyLine(operation)}\n`).join(''))
+      await this.#file.writeFile(operations.map(operation => `${historyLine(operation)}\n`).join(''))
   }
 
   async close(): Promise<void> {
