@@ -112,6 +112,7 @@ export class BootstrapVote {
   /** Since when a quorum has been present, and since when `expect` processes have been present. */
   #enoughSinceMs: number | undefined
   #completeSinceMs: number | undefined
+  #hasWarnedOfSeeds = false
 
   constructor(
     components: BootstrapVoteComponents,
@@ -299,6 +300,18 @@ export class BootstrapVote {
       this.#now +
       backoff(this.#calls, this.#options.joinRetryMs, this.#candidates.turnMs, this.#jitter(this.#calls, 5n))
     this.#calls++
+    if (!this.#hasWarnedOfSeeds && this.#now >= this.#startedMs + this.#options.foundingCheckMs) this.#warnOfSeeds()
+  }
+
+  /** Warns if a majority of the seeds is present, and only the low value of `expect` keeps it from being a quorum. */
+  #warnOfSeeds(): void {
+    const { present, quorum, seedCount, seedsPresent } = this.#presence(this.#now)
+    if (present.length < quorum.size || 2 * seedsPresent <= seedCount || seedsPresent >= quorum.seeds) return
+    this.#hasWarnedOfSeeds = true
+    this.#out.warn(
+      `${seedsPresent} of the ${seedCount} seeds respond, which was enough for Coterie 0.1.0, but with expect ` +
+        `${this.#expect} the bootstrap needs ${quorum.seeds}: start more seeds, or set expect to ${seedCount} on every node`
+    )
   }
 
   #callTo(to: Address, answer: boolean): FoundingMessage {

@@ -354,6 +354,7 @@ describe('a vote', () => {
     const options = resolveOptions({ clusterName: 'test', seeds, expect: expected })
     const vote = new BootstrapVote({ self: a, options, out, clusterId: 'mine' as ClusterId }, 0, () => {})
     vote.seeds(seeds)
+    const warnings: string[] = []
     const say = (now: number, member: Member, message: FoundingMessage, change: Partial<FoundingEnvelope> = {}) =>
       vote.message(
         now,
@@ -376,12 +377,14 @@ describe('a vote', () => {
       for (let now = fromMs; now <= toMs; now += 500) {
         for (const member of here) say(now, member, { kind: 'call', to: 'a:7000', others: [], count: 2, answer: false })
         vote.advance(now)
-        for (const effect of out.drain())
+        for (const effect of out.drain()) {
           if (effect.kind === 'send' && effect.message.kind === 'founding') kinds.add(effect.message.message.kind)
+          if (effect.kind === 'warn') warnings.push(effect.message)
+        }
       }
       return kinds
     }
-    return { vote, say, run, options }
+    return { vote, say, run, options, warnings }
   }
 
   test('starts once the expected number is present, and reports the missing processes until then', () => {
@@ -401,6 +404,19 @@ describe('a vote', () => {
       'no response from c:7000, d:7000; more than half of the seeds must respond'
     )
     expect(run(120_000, 240_000, [b, c, ...others])).toContain('prepare')
+  })
+
+  test('warns once if a majority of the seeds is too few, and starts with the expect that it advises', () => {
+    const seeds = [...SEEDS, 'e:7000', 'f:7000', 'g:7000']
+    const present = [b, c, d, makeMember('e')]
+    const low = bench(3, seeds)
+    low.run(0, 20_000, [b, c])
+    expect(low.warnings).toEqual([])
+    expect(low.run(20_000, 120_000, present)).toEqual(new Set(['call']))
+    expect(low.warnings).toEqual([expect.stringMatching(/^5 of the 7 seeds respond.* needs 6.* set expect to 7/)])
+    const advised = bench(7, seeds)
+    expect(advised.run(0, 120_000, present)).toContain('prepare')
+    expect(advised.warnings.join()).not.toContain('seeds respond')
   })
 
   test('ignores processes with different options, and fails if they are the majority', () => {
