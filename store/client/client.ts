@@ -36,6 +36,7 @@ import { BUILT_IN, type IncrementInput, type TouchInput } from '../protocol/buil
 import type { ClusterView, Operation } from '../protocol/client-messages.ts'
 import { optionChecks, refuseUnknownNames } from '../checks.ts'
 import { StoreError } from '../errors.ts'
+import { createWarnOnce, type WarnOnce } from '../warnings.ts'
 import { batchWithChecks, hasChecks } from './batch-checks.ts'
 import { Batches, type ByteBatchOptions } from './batches.ts'
 import { ChainedBatch } from './chained-batch.ts'
@@ -159,6 +160,7 @@ const frozen = <Options>(options: Options): Options =>
 export class Client<K = string, V = string, C = AnyCommands> extends AbstractLevel<Buffer | Uint8Array, K, V> {
   readonly #components: ClientComponents
   readonly #log: Log
+  readonly #warnOnce: WarnOnce
   readonly #options: FilledSessionOptions
   readonly #batches: Batches
   readonly #snapshots = new SnapshotQueue()
@@ -220,6 +222,7 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
     })
     this.#components = components
     this.#log = guardedLog(components.log)
+    this.#warnOnce = createWarnOnce(this.#log)
     this.#options = filled
     this.#batches = new Batches(components.clock, message => this.#warn(message), filled)
   }
@@ -770,7 +773,7 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
   /**
    * Runs a command on the leader of a partition, as one atomic step. Commands are functions that you register when you
    * start the nodes. A command takes effect once, even if the client has to retry it.
-   * @param input the command's argument. Neither it nor the result may contain class instances or functions.
+   * @param input the command's argument. A class instance in it, or in the result, arrives as plain data.
    * @returns the command's result, or null if it returned undefined
    * @throws {StoreError} COMMAND_FAILED if the command threw, with its error as `cause`, in which case it had no
    * effect; COMMAND_UNKNOWN; STORE_INVALID_VALUE if the input cannot be encoded; STORE_INVALID_KEY if the tag is too
@@ -794,7 +797,9 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
     options: RunOptions
   ): Promise<CommandEntry<CommandResult<C, Name, Result>>> {
     if (this.status === 'opening') await this.whenOpen()
-    return (await runCommand(this.#openRunner(), name, input, options)) as CommandEntry<CommandResult<C, Name, Result>>
+    return (await runCommand(this.#openRunner(), name, input, options, this.#warnOnce)) as CommandEntry<
+      CommandResult<C, Name, Result>
+    >
   }
 
   /**

@@ -1,8 +1,10 @@
 /** Sends a command to the leader of its tag's partition, and decodes the result. */
 import { optionChecks, refuseUnknownNames } from '../checks.ts'
 import { StoreError } from '../errors.ts'
+import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { type CommandError, decodeOutcome, encodeInput } from '../protocol/command-outcome.ts'
+import type { WarnOnce } from '../warnings.ts'
 import type { CallOptions } from './options.ts'
 import { checkKey } from './requests.ts'
 import type { Runner } from './runner.ts'
@@ -63,7 +65,8 @@ export async function runCommand(
   runner: Runner,
   name: string,
   input: unknown,
-  options: Partial<RunOptions> = {}
+  options: Partial<RunOptions> = {},
+  warn?: WarnOnce
 ): Promise<CommandEntry<unknown>> {
   refuseUnknownNames(options, RUN_NAMES)
   const { tag, ...call } = options
@@ -75,7 +78,7 @@ export async function runCommand(
     )
   const routing = typeof tag === 'string' ? Buffer.from(tag) : tag
   checkKey(routing)
-  const encoded = encodeInput(input)
+  const encoded = encodeInput(input, name.startsWith(BUILT_IN) ? undefined : warn)
   const payload = { kind: 'run', command: name, tag: routing, input: encoded } as const
   const response = await runner.perform(
     payload,

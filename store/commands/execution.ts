@@ -14,6 +14,7 @@ import type { CancelTimer, Clock } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
 import { encodeFailure, encodeResult } from '../protocol/command-outcome.ts'
 import { decodeUserValue } from '../protocol/user-values.ts'
+import type { WarnOnce } from '../warnings.ts'
 import type { Command, CommandStore } from './command.ts'
 import { attribute, contained, uncontained, withWatchdog } from './containment.ts'
 import type { CommandRun } from './run.ts'
@@ -23,6 +24,8 @@ export interface ExecutionComponents {
   readonly clock: Clock
   /** Reports an error that occurred too late to fail the command. */
   readonly report: (error: unknown) => void
+  /** Warns about the result. */
+  readonly warn?: WarnOnce | undefined
 }
 
 export interface ExecutionOptions {
@@ -82,7 +85,7 @@ export class Execution {
   }
 
   start(command: Command, input: Uint8Array): void {
-    const { run } = this.#components
+    const { run, warn } = this.#components
     const { timeoutMs, hasWatchdog } = this.#options
     const store: CommandStore = {
       get: ((key, options) => this.#read(() => run.get(key, options))) as CommandRun['get'],
@@ -99,7 +102,8 @@ export class Execution {
       },
       signal: this.#ending.signal
     }
-    const call = async (): Promise<Uint8Array> => encodeResult(await command(store, decodeUserValue(input) as never))
+    const call = async (): Promise<Uint8Array> =>
+      encodeResult(await command(store, decodeUserValue(input) as never), warn)
     const called = this.#asUser(() => (hasWatchdog ? withWatchdog(timeoutMs, call) : { result: call() }))
     if (called === undefined) {
       this.#timeOut()

@@ -26,7 +26,7 @@ import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import type { ClientRequest, OperationId } from '../protocol/client-messages.ts'
 import { describeThrown } from '../protocol/command-outcome.ts'
 import type { CommandResult, Request } from '../replication/state/host.ts'
-
+import { createWarnOnce, type WarnOnce } from '../warnings.ts'
 import type { Command, Commands } from './command.ts'
 import { uncontained } from './containment.ts'
 import { Execution, type Outcome } from './execution.ts'
@@ -138,6 +138,7 @@ export class CommandRunner {
   readonly #executions = new Set<Execution>()
   /** When a late error was last logged, by command name. */
   readonly #reportedAt = new Map<string, number>()
+  readonly #warners = new Map<string, WarnOnce>()
   #lastTicket = 0
   /** The size of the uncommitted writes. */
   #bytes = 0
@@ -294,7 +295,7 @@ export class CommandRunner {
       })
     }
     const execution: Execution = new Execution(
-      { run, clock: this.#components.clock, report },
+      { run, clock: this.#components.clock, report, warn: isUserCode ? this.#warnerOf(job.command) : undefined },
       {
         timeoutMs: this.#options.timeoutMs,
         isUserCode,
@@ -309,6 +310,12 @@ export class CommandRunner {
     } finally {
       this.#executions.delete(execution)
     }
+  }
+
+  #warnerOf(command: string): WarnOnce {
+    const warn = this.#warners.get(command) ?? createWarnOnce(this.#components.log, { command })
+    this.#warners.set(command, warn)
+    return warn
   }
 
   #report(command: string, error: unknown): void {

@@ -7,6 +7,7 @@
  */
 import { decodeMessage, encodeMessage } from '../../membership/transport/client.ts'
 import { StoreError } from '../errors.ts'
+import type { WarnOnce } from '../warnings.ts'
 import { WIRE_LIMITS } from './client-messages.ts'
 import { decodeUserValue, encodeUserValue } from './user-values.ts'
 
@@ -23,12 +24,12 @@ export type CommandOutcome = { readonly value: unknown } | { readonly error: Com
 const ERROR_TEXT_MAX = 200
 
 /** A command without an input gets null. @throws {StoreError} STORE_INVALID_VALUE */
-export const encodeInput = (value: unknown): Uint8Array =>
-  encodeUserValue(value ?? null, 'the input of the command', WIRE_LIMITS.commandInputBytesMax)
+export const encodeInput = (value: unknown, warn?: WarnOnce): Uint8Array =>
+  encodeUserValue(value ?? null, 'the input of the command', WIRE_LIMITS.commandInputBytesMax, warn)
 
 /** A command that returns nothing has the result null. @throws {StoreError} STORE_INVALID_VALUE */
-export function encodeResult(value: unknown): Uint8Array {
-  const bytes = encodeMessage({ v: encodeUserValue(value ?? null, 'the result of the command') })
+export function encodeResult(value: unknown, warn?: WarnOnce): Uint8Array {
+  const bytes = encodeMessage({ v: encodeUserValue(value ?? null, 'the result of the command', Infinity, warn) })
   if (bytes.length <= WIRE_LIMITS.commandOutcomeBytesMax) return bytes
   throw new StoreError(
     'STORE_INVALID_VALUE',

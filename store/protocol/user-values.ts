@@ -1,10 +1,12 @@
 /**
- * Encodes the values that applications send across the wire: command inputs and results, service messages and states. A
- * value either arrives unchanged or is refused by the sender.
+ * Encodes the values that applications send across the wire: command inputs and results, service messages and states.
  *
- * Supported: primitives other than symbols, plain objects, arrays, Map, Set, Date, ArrayBuffer and typed arrays. A
- * Uint8Array arrives as a Buffer, which is one. An object that is referenced twice arrives as two copies. Everything
- * else (functions, class instances, cycles) is refused.
+ * These arrive unchanged: primitives other than symbols, plain objects, arrays, Map, Set, Date, ArrayBuffer and typed
+ * arrays. A Uint8Array arrives as a Buffer, which is one. An object that is referenced twice arrives as two copies.
+ *
+ * A value that contains anything else, such as a class instance, is converted to plain data (plain-data.ts). It is
+ * converted as a whole, because programs that send such values expect their Maps and Sets to be converted too. Symbols
+ * and cycles are refused.
  *
  * The format is MessagePack. A value that MessagePack would alter is written as `{ [TAG]: kind, data }`.
  *
@@ -13,6 +15,8 @@
 import { types } from 'node:util'
 import { decodeMessage, encodeMessage, VALUES_MAX } from '../../membership/transport/client.ts'
 import { StoreError } from '../errors.ts'
+import type { WarnOnce } from '../warnings.ts'
+import { toPlainData } from './plain-data.ts'
 
 const TAG = '\0'
 /** The nesting limit of messages. It also ends the walk through a cycle. */
@@ -37,24 +41,45 @@ const TYPED_ARRAYS = new Map(
 )
 
 /**
- * @param what names the value in the error, for example 'the input of the command'
- * @throws {StoreError} STORE_INVALID_VALUE if the value would not arrive unchanged, or takes more than `bytesMax` bytes
+ * @param what names the value in errors and warnings, for example 'the input of the command'
+ * @param warn is told if the value is converted, or contains `undefined`
+ * @throws {StoreError} STORE_INVALID_VALUE if the value cannot be sent, or takes more than `bytesMax` bytes
  */
-export function encodeUserValue(value: unknown, what: string, bytesMax = Infinity): Uint8Array {
-  const walk: Walk = { path: [], values: 0 }
-  let bytes: Uint8Array
-  try {
-    bytes = encodeMessage(toWire(value, walk))
-  } catch (cause) {
-    const where = walk.path.length === 0 ? '' : ` (at ${walk.path.slice(0, 8).join('.').slice(0, 200)})`
-    throw new StoreError(
-      'STORE_INVALID_VALUE',
-      `${what} cannot be sent: ${cause instanceof Error ? cause.message : 'a getter threw'}${where}`,
-      { cause }
+export function encodeUserValue(value: unknown, what: string, bytesMax = Infinity, warn?: WarnOnce): Uint8Array {
+  const exact = encode(value, false)
+  const result = 'bytes' in exact ? exact : encode(value, true)
+  if (!('bytes' in result))
+    throw new StoreError('STORE_INVALID_VALUE', `${what} cannot be sent: ${result.problem}`, { cause: result.cause })
+  const { bytes, undefinedAt } = result
+  if (bytes.length > bytesMax)
+    throw new StoreError('STORE_INVALID_VALUE', `${what} is ${bytes.length} bytes long, but the limit is ${bytesMax}`)
+  if ('problem' in exact) {
+    warn?.(
+      `conversion of ${what}`,
+      `${what} is converted to plain data, because ${exact.problem}. An instance keeps only its public fields or ` +
+        'the result of its toJSON, a Map becomes an object, and a Set an array. To choose what is kept, convert it yourself'
+    )
+  } else if (undefinedAt !== undefined) {
+    warn?.(
+      'undefined in a value',
+      `${what} contains undefined${undefinedAt}, which arrives as undefined. In Coterie 0.1.0 it arrived as null: ` +
+        'if your code depends on that, write `value ?? null` there'
     )
   }
-  if (bytes.length <= bytesMax) return bytes
-  throw new StoreError('STORE_INVALID_VALUE', `${what} is ${bytes.length} bytes long, but the limit is ${bytesMax}`)
+  return bytes
+}
+
+type Encoded =
+  | { readonly bytes: Uint8Array; readonly undefinedAt: string | undefined }
+  | { readonly problem: string; readonly cause: unknown }
+
+function encode(value: unknown, converts: boolean): Encoded {
+  const walk: Walk = { converts, path: [], values: 0, undefinedAt: undefined }
+  try {
+    return { bytes: encodeMessage(toWire(value, walk)), undefinedAt: walk.undefinedAt }
+  } catch (cause) {
+    return { problem: `${cause instanceof Error ? cause.message : 'a getter threw'}${placeOf(walk)}`, cause }
+  }
 }
 
 /**
@@ -71,15 +96,23 @@ export function decodeUserValue(bytes: Uint8Array): unknown {
 
 /** After an error, `path` leads to the value that caused it. */
 interface Walk {
+  /** True to convert every value to plain data first. */
+  readonly converts: boolean
   readonly path: (string | number)[]
   values: number
+  /** The place of the first `undefined`. */
+  undefinedAt: string | undefined
 }
+
+const placeOf = ({ path }: Walk): string =>
+  path.length === 0 ? '' : ` (at ${path.slice(0, 8).join('.').slice(0, 200)})`
 
 const tagged = (kind: string, data: unknown = null): unknown => ({ [TAG]: kind, data })
 const bytesOf = (view: ArrayBufferView): Uint8Array => new Uint8Array(view.buffer, view.byteOffset, view.byteLength)
 
-function toWire(value: unknown, walk: Walk): unknown {
+function toWire(given: unknown, walk: Walk): unknown {
   if (++walk.values > VALUES_MAX) throw new TypeError(`it contains more than ${VALUES_MAX} values`)
+  const value = walk.converts ? toPlainData(given) : given
   switch (typeof value) {
     case 'boolean':
       return value
@@ -88,6 +121,7 @@ function toWire(value: unknown, walk: Walk): unknown {
     case 'string':
       return NOT_UTF8.test(value) ? tagged('utf16', Buffer.from(value, 'utf16le')) : value
     case 'undefined':
+      walk.undefinedAt ??= placeOf(walk)
       return tagged('undefined')
     case 'bigint':
       return tagged('bigint', `${value < 0n ? '-' : '+'}0x${(value < 0n ? -value : value).toString(16)}`)
@@ -114,7 +148,7 @@ function objectToWire(value: object, walk: Walk): unknown {
   // Classes are compared by name, because test runners such as Jest give the application its own Object, Array and Map.
   const prototype = Object.getPrototypeOf(value) as object | null
   const type = prototype === null ? null : Object.hasOwn(prototype, 'constructor') ? prototype.constructor.name : ''
-  if (type === 'Promise') throw new TypeError('it contains a Promise: await it first')
+  if (type === 'Promise') throw new TypeError('it contains a Promise that was not awaited')
   if (Object.getOwnPropertySymbols(value).some(symbol => Object.prototype.propertyIsEnumerable.call(value, symbol))) {
     throw new TypeError('a property is named by a symbol')
   }
@@ -146,9 +180,7 @@ function objectToWire(value: object, walk: Walk): unknown {
     if (type === 'ArrayBuffer' && types.isArrayBuffer(value)) return tagged(type, new Uint8Array(value))
     if (TYPED_ARRAYS.has(type) && types.isTypedArray(value)) return tagged(type, bytesOf(value))
   }
-  throw new TypeError(
-    `an instance of ${type === '' ? 'an anonymous class' : type} would lose its class or properties: convert it to a plain object`
-  )
+  throw new TypeError(`it contains an instance of ${type === '' ? 'an anonymous class' : type}`)
 }
 
 /** Replaces the tagged values within a freshly decoded message, in place. */

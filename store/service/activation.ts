@@ -14,6 +14,7 @@ import { StoreError } from '../errors.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
 import type { CallResult } from '../protocol/service-messages.ts'
 import { decodeUserValue, encodeUserValue } from '../protocol/user-values.ts'
+import type { WarnOnce } from '../warnings.ts'
 import { failure, failureOf, isLibraryError } from './call-failure.ts'
 import type { ResolvedServiceOptions, OwnershipContext } from './options.ts'
 import { ownershipSignal } from './ownership-signal.ts'
@@ -27,6 +28,8 @@ export interface ActivationComponents<Held> {
   readonly acquired: () => void
   /** Logs an error in the user's code, or the loss of a state. */
   readonly failed: (error: unknown, message: string) => void
+  /** Warns about an answer or a state. */
+  readonly warn?: WarnOnce
 }
 
 export interface ActivationOptions {
@@ -293,12 +296,12 @@ export class Activation<Held> {
   }
 
   async #release(held: Held): Promise<Uint8Array | undefined> {
-    const { user, failed } = this.#components
+    const { user, failed, warn } = this.#components
     const { partition } = this.#options
     this.#isReleased = true
     try {
       const state = await user.release?.(partition, { ...this.#context, held, to: this.#ending?.to })
-      return state === undefined ? undefined : encodeUserValue(state, 'the state', SERVICE_LIMITS.stateBytesMax)
+      return state === undefined ? undefined : encodeUserValue(state, 'the state', SERVICE_LIMITS.stateBytesMax, warn)
     } catch (error) {
       failed(
         error,
@@ -359,7 +362,7 @@ export class Activation<Held> {
   }
 
   async #call(call: IncomingCall): Promise<CallResult> {
-    const { user, mayAct } = this.#components
+    const { user, mayAct, warn } = this.#components
     let message: unknown
     try {
       message = decodeUserValue(call.message)
@@ -373,7 +376,7 @@ export class Activation<Held> {
       if (this.#isReleased || !mayAct())
         return failure('the process lost the partition while it carried out the call', false)
       // Encode the result now, because the next call may modify the objects that it refers to.
-      return { kind: 'done', answer: encodeUserValue(answer ?? null, 'the answer', SERVICE_LIMITS.callBytesMax) }
+      return { kind: 'done', answer: encodeUserValue(answer ?? null, 'the answer', SERVICE_LIMITS.callBytesMax, warn) }
     } catch (error) {
       return failureOf(error)
     } finally {

@@ -6,12 +6,13 @@
  *
  * Owns the driver, the activations, and the calls that are running or waiting in this process.
  */
-import type { Address, Remote } from '../../membership/environment/index.ts'
+import { type Address, type Remote, silentLog } from '../../membership/environment/index.ts'
 import { partitionOf } from '../../ring/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../checks.ts'
 import { type CallOptions, callDeadlineMs } from '../client/options.ts'
 import { StoreError } from '../errors.ts'
 import type { ServicePort, ServiceReceiver } from '../node/service-router.ts'
+import { describeThrown } from '../protocol/command-outcome.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
 import {
   type CallMessage,
@@ -20,6 +21,7 @@ import {
   encodeServiceMessage
 } from '../protocol/service-messages.ts'
 import { decodeUserValue, encodeUserValue } from '../protocol/user-values.ts'
+import { createWarnOnce, type WarnOnce } from '../warnings.ts'
 import { Activation } from './activation.ts'
 import { failure } from './call-failure.ts'
 import { CallDispatcher } from './call-dispatcher.ts'
@@ -56,6 +58,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
   readonly #port: ServicePort
   readonly #driver: OwnershipDriver
   readonly #calls: CallDispatcher
+  readonly #warn: WarnOnce
   readonly #activations = new Map<number, Activation<Held>>()
   /** The number of consecutive `acquire` timeouts, by partition. */
   readonly #timeouts = new Map<number, number>()
@@ -92,6 +95,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
         void this.#end()
       }
     }))
+    this.#warn = createWarnOnce(port.log, { service: name })
     const driver = (this.#driver = new OwnershipDriver(
       {
         membership,
@@ -190,7 +194,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
     refuseUnknownNames(options, ['deadlineMs', 'signal'])
     if (typeof key !== 'string') return optionChecks.fail('the key of a call must be a string')
     const limits = { deadlineMs: callDeadlineMs(options, this.#options.deadlineMs), signal: callSignal(options) }
-    const bytes = encodeUserValue(message ?? null, 'the message', SERVICE_LIMITS.callBytesMax)
+    const bytes = encodeUserValue(message ?? null, 'the message', SERVICE_LIMITS.callBytesMax, this.#warn)
     return decodeUserValue(await this.#calls.call(this.partitionOf(key), key, bytes, limits)) as Answer
   }
 
@@ -279,12 +283,19 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
       {
         clock,
         user: this.#options,
+        warn: this.#warn,
         mayAct: () => driver.owns(partition),
         acquired: () => {
           for (const waiting of this.#waitingCalls) if (waiting.partition === partition) waiting.wake()
         },
         failed: (error, message) => {
           log.error({ service: this.#options.name, error }, message)
+          // A membership has no log by default, and the loss of a state must not go unnoticed.
+          if (log === silentLog)
+            this.#warn(
+              message.replace(/\d+/g, ''),
+              error === undefined ? message : `${message}: ${describeThrown(error).message}`
+            )
         }
       },
       { partition, token, self: driver.self, from, state, timeouts }

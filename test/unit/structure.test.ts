@@ -109,7 +109,15 @@ const MEMBERSHIP_ENTRIES = [
 const FOR_ALL: Readonly<Record<string, readonly string[]>> = {
   membership: ['membership/base', 'membership/environment'],
   ring: ['membership/'],
-  store: ['membership/', 'ring', 'store/errors.ts', 'store/checks.ts', 'store/histogram.ts', 'store/watchful-signal.ts']
+  store: [
+    'membership/',
+    'ring',
+    'store/errors.ts',
+    'store/checks.ts',
+    'store/histogram.ts',
+    'store/warnings.ts',
+    'store/watchful-signal.ts'
+  ]
 }
 
 /**

@@ -32,7 +32,7 @@ describe('a call', () => {
       call: async kind => {
         if (kind in errors) throw errors[kind] as Error
         if (kind === 'never') await never()
-        return kind === 'function' ? never : undefined
+        return kind === 'symbol' ? Symbol('s') : undefined
       }
     })
     const service = services[0]!
@@ -51,10 +51,10 @@ describe('a call', () => {
       await expect(ask('long')).rejects.toMatchObject({ code, definite: false, message: 'x'.repeat(100_000) })
       for (const kind of ['odd', 'hostile'])
         await expect(ask(kind)).rejects.toMatchObject({ code, definite: false, message: 'an object' })
-      await expect(ask('function')).rejects.toMatchObject({
+      await expect(ask('symbol')).rejects.toMatchObject({
         code,
         definite: false,
-        message: 'the answer cannot be sent: a function is not data'
+        message: 'the answer cannot be sent: a symbol is not data'
       })
       await expect(ask('never', 100)).rejects.toMatchObject({ code: 'STORE_DEADLINE_EXCEEDED', definite: false })
       expect(services.filter(one => one.owns(key))).toHaveLength(1)
@@ -73,7 +73,8 @@ describe('a call', () => {
     const value = { map: new Map([[1, new Set([2n])]]), date: new Date(5), missing: undefined, bytes: Buffer.of(1) }
     for (const key of keysOf(service!, 2)) {
       expect(await hosts.simulation.settle(service!.call(key, value))).toStrictEqual(value)
-      for (const refused of [new URL('http://a/'), new Uint8Array(length)]) {
+      expect(await hosts.simulation.settle(service!.call(key, new URL('http://a/')))).toBe('http://a/')
+      for (const refused of [Symbol('s'), new Uint8Array(length)]) {
         await expect(service!.call(key, refused)).rejects.toMatchObject({ code: 'STORE_INVALID_VALUE', definite: true })
       }
     }
@@ -242,11 +243,20 @@ describe('a bug in the functions of a service', () => {
       }
     ],
     ['never returns', { release: never }],
-    ['returns an instance of a class', { release: () => new URL('http://a/') }],
+    ['returns a symbol', { release: () => Symbol('s') }],
     ['returns more than 4 MiB', { release: () => new Uint8Array(4 * 1024 * 1024) }]
   ])('a release that %s loses its state, which is logged', async (_what, first) => {
     const { count, log } = await handOver(8, first)
     expect([count, lossesIn(log).length]).toEqual([0, 1])
+  })
+
+  test('a release that returns a class instance hands over its fields, and warns', async () => {
+    class Tally {
+      count = 41
+    }
+    const { count, log } = await handOver(8, { release: () => new Tally() })
+    expect([count, lossesIn(log)]).toEqual([41, []])
+    expect(log.join()).toContain('the state is converted to plain data, because it contains an instance of Tally')
   })
 
   test('a call that ends late during close() does not use up the time of release', async () => {

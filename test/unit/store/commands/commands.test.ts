@@ -58,7 +58,13 @@ const commands: Commands = {
   },
   elsewhere: async (store, key: string) => await store.get(key),
   returns: (_store, kind: string) =>
-    kind === 'nothing' ? undefined : kind === 'long' ? 'x'.repeat(64 * 1024) : new URL('http://a.test'),
+    kind === 'nothing'
+      ? undefined
+      : kind === 'long'
+        ? 'x'.repeat(64 * 1024)
+        : kind === 'url'
+          ? new URL('http://a.test')
+          : Symbol(kind),
   echo: (_store, input: unknown) => input,
   writes: (store, [key, value]: [string, string]) => {
     store.put(key, value)
@@ -75,6 +81,8 @@ const commands: Commands = {
   }
 }
 
+const warnings: string[] = []
+const log = { ...silentLog, warn: (_: unknown, message: string) => void warnings.push(message) }
 let node: CoterieNode
 let db: Client
 
@@ -83,9 +91,9 @@ beforeAll(async () => {
     new MemoryLevel({ storeEncoding: 'view', keyEncoding: 'view', valueEncoding: 'view' }) as unknown as Database
   node = await startNode(
     { directory: 'memory', found: true, partitions: 8, replicas: 1, commandTimeoutMs: 300 },
-    { commands, storage, log: silentLog }
+    { commands, storage, log }
   )
-  db = await connect([node.address])
+  db = await connect([node.address], { log })
 })
 
 afterAll(async () => {
@@ -101,6 +109,22 @@ describe('a command', () => {
     )
     expect(sums).toEqual(Array.from({ length: 300 }, (_, index) => index + 1))
     expect([await db.get('n'), runs]).toEqual(['300', 300])
+  })
+
+  test('takes and returns class instances as plain data, keeps undefined, and warns once about each', async () => {
+    warnings.length = 0
+    const url = new URL('http://a.test')
+    for (let round = 0; round < 2; round++) {
+      expect(await db.run('echo', { url }, { tag: 'a' })).toEqual({ url: url.href })
+      expect(await db.run('returns', 'url', { tag: 'a' })).toBe(url.href)
+      expect(await db.run('echo', { note: undefined }, { tag: 'a' })).toStrictEqual({ note: undefined })
+    }
+    expect(warnings.map(message => message.split(/[,.]/)[0])).toEqual([
+      'the input of the command is converted to plain data',
+      'the result of the command is converted to plain data',
+      'the input of the command contains undefined (at note)',
+      'the result of the command contains undefined (at note)'
+    ])
   })
 
   test('that throws has no effect, and its error reaches the client', async () => {
@@ -198,7 +222,7 @@ describe('what a command may not do', () => {
       ['a', null],
       { code: 'STORE_INVALID_VALUE', message: expect.stringMatching(/delete the key/) as string }
     ],
-    ['return what cannot be sent', 'returns', 'instance', { code: 'STORE_INVALID_VALUE' }],
+    ['return what cannot be sent', 'returns', 'symbol', { code: 'STORE_INVALID_VALUE' }],
     [
       'return too much',
       'returns',
@@ -218,7 +242,7 @@ describe('bad input', () => {
     ['no options', 'add', null, undefined, 'STORE_INVALID_OPTIONS'],
     ['a misspelt option', 'add', null, { tag: 'a', deadlineMS: 1 }, 'STORE_INVALID_OPTIONS'],
     ['no name', '', null, { tag: 'a' }, 'STORE_INVALID_OPTIONS'],
-    ['an input that cannot be sent', 'add', { callback: () => {} }, { tag: 'a' }, 'STORE_INVALID_VALUE'],
+    ['an input that cannot be sent', 'add', { name: Symbol('s') }, { tag: 'a' }, 'STORE_INVALID_VALUE'],
     ['a long tag', 'add', null, { tag: 'a'.repeat(5000) }, 'STORE_INVALID_KEY']
   ])('%s', async (_, name, input, options, code) => {
     await expect(db.run(name, input, options as { tag: string })).rejects.toMatchObject({ code, definite: true })

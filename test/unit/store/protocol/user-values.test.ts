@@ -1,8 +1,8 @@
-/** An application's values arrive unchanged, or the sender rejects them. */
+/** An application's values arrive unchanged or as plain data, or the sender rejects them. */
 import { deepStrictEqual } from 'node:assert'
 import { runInNewContext } from 'node:vm'
 import { expect, test } from 'vitest'
-import { encodeMessage } from '../../../../membership/transport/framing/message-codec.ts'
+import { decodeMessage, encodeMessage } from '../../../../membership/transport/framing/message-codec.ts'
 import { decodeUserValue, encodeUserValue } from '../../../../store/protocol/user-values.ts'
 
 const sent = (value: unknown): unknown => decodeUserValue(encodeUserValue(value, 'the value'))
@@ -52,25 +52,59 @@ test("a Uint8Array arrives as a Buffer, and values from another realm get this r
 })
 
 class Cart {
-  items = []
+  items = new Map([['tea', new Set([1n])]])
+  coupon = undefined
+  get total(): number {
+    return 1
+  }
 }
-class Registry extends Map {}
+const withJson = (Base: new () => object): object =>
+  new (class extends Base {
+    toJSON(): unknown {
+      return { cart: new Cart() }
+    }
+  })()
+
+test.each(
+  Object.entries({
+    'an instance': new Cart(),
+    'instances in a Map': new Map<unknown, unknown>([
+      [1, new Cart()],
+      [null, undefined],
+      [new URL('http://a/'), 2]
+    ]),
+    'the neighbours of an instance': [new URL('http://a/'), new Array(2), new Float32Array([1]), new ArrayBuffer(1)],
+    toJSON: [withJson(Object), withJson(Map), withJson(Set), withJson(Error), withJson(Array), { toJSON: () => 1 }],
+    subclasses: [
+      new (class extends Map<number, number> {})([[1, 2]]),
+      new (class extends Set {})([1]),
+      new (class extends Array {})()
+    ],
+    errors: [new RangeError('a', { cause: new Error('b') }), new AggregateError([1], 'c'), new DOMException('d')],
+    'other built-in classes': [/a/g, new DataView(new ArrayBuffer(2)), Object('ab'), new WeakMap(), Promise.resolve()],
+    functions: { a: () => {}, b: [Cart] },
+    'properties that are not sent': [{ [Symbol('s')]: 1, a: 2 }, Object.create({ inherited: 1 })],
+    'a Map with a property': Object.assign(new Map([['a', 1]]), { extra: 1 })
+  })
+)('arrives as plain MessagePack would deliver it, with a warning: %s', (_, value) => {
+  const warnings: string[] = []
+  const bytes = encodeUserValue(value, 'the value', Infinity, (_topic, message) => warnings.push(message))
+  deepStrictEqual(decodeUserValue(bytes), decodeMessage(encodeMessage(value)))
+  expect(warnings).toEqual([expect.stringContaining('the value is converted to plain data, because')])
+})
+
+test('within an instance, values that plain MessagePack refuses keep their types', () => {
+  const fields = { at: new Date(5), large: 2n ** 64n, byObject: new Map([[{ a: 1 }, 2]]) }
+  deepStrictEqual(sent(Object.assign(new (class {})(), fields)), fields)
+})
+
 const cycle: Record<string, unknown> = {}
 cycle['self'] = cycle
 
 test.each<[string, unknown]>([
-  [
-    'an instance of Cart would lose its class or properties: convert it to a plain object (at carts.0)',
-    { carts: [new Cart()] }
-  ],
-  ['an instance of Registry', new Registry()],
-  ['an instance of Map', Object.assign(new Map(), { extra: 1 })],
-  ['an instance of Error', new Error('x')],
-  ['an anonymous class', Object.create({ inherited: 1 })],
-  ['await it first (at total)', { total: Promise.resolve(1) }],
-  ['a function is not data (at ada)', new Map([['ada', () => {}]])],
+  ['a cycle', Object.assign(new Cart(), { cycle })],
+  ['a symbol is not data (at 0.name)', [Object.assign(new Cart(), { name: Symbol('s') })]],
   ['a symbol is not data', Symbol('s')],
-  ['named by a symbol', { [Symbol('s')]: 1 }],
   ['a cycle', cycle],
   [
     'broken getter (at a)',
