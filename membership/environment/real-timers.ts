@@ -3,7 +3,7 @@
  *
  * Fake timers replace the global functions and the exports of `node:timers`, so this module captures the originals when
  * it loads. If fakes are already installed by then, it uses the `scheduler` of `node:timers/promises`, which is slower
- * but whose prototype no test runner replaces.
+ * but whose methods are on a prototype that no test runner replaces.
  */
 import { performance as realPerformance } from 'node:perf_hooks'
 import { scheduler } from 'node:timers/promises'
@@ -25,8 +25,14 @@ export interface RealTimers extends Timers {
 
 const original = { setTimeout, clearTimeout, setImmediate, clearImmediate, queueMicrotask, nextTick: process.nextTick }
 
+/** Bun's timer functions are native. So are the fakes of its test runner, but they have a `clock`, like Jest's. */
+const isBunTimer = (set: object): boolean =>
+  !('clock' in set) && /^function set\w+\(\) \{\s*\[native code]/.test(Function.prototype.toString.call(set))
+
 /** A real timer is an event loop resource, even when a tracing library wraps it. A fake timer is not. */
 function originalsAreReal(): boolean {
+  // Bun reports no resources at all.
+  if (process.versions.bun !== undefined) return [original.setTimeout, original.setImmediate].every(isBunTimer)
   const before = process.getActiveResourcesInfo().length
   const timeout = original.setTimeout(() => {}, 1)
   const immediate = original.setImmediate(() => {})
@@ -50,7 +56,9 @@ const captured: RealTimers = {
   microtask: original.queueMicrotask
 }
 
-const prototype = Object.getPrototypeOf(scheduler) as typeof scheduler
+const prototype = Object.getPrototypeOf(scheduler) as object
+/** In Bun, the scheduler is a plain object. */
+const methods = ('wait' in prototype ? prototype : Object.assign({}, scheduler)) as typeof scheduler
 
 const scheduled: RealTimers = {
   now: () => process.uptime() * 1000,
@@ -59,7 +67,7 @@ const scheduled: RealTimers = {
     const { signal } = controller
     const options = { signal, ref: !unref }
     // The promise rejects only when the timer is cancelled.
-    prototype.wait.call(scheduler, delayMs, options).then(
+    methods.wait.call(scheduler, delayMs, options).then(
       () => {
         if (!signal.aborted) callback()
       },
@@ -70,7 +78,7 @@ const scheduled: RealTimers = {
     }
   },
   immediate: callback => {
-    void prototype.yield.call(scheduler).then(callback)
+    void methods.yield.call(scheduler).then(callback)
   },
   tick: callback => {
     scheduled.immediate(callback)

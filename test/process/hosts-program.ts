@@ -3,13 +3,16 @@
  *
  * - `timers before|after`: uses a test cluster and a test world under fake timers, installed before or after the
  *   package is loaded.
+ * - `timers uncounted`: does the same with real timers that cannot be recognized, and the scheduler of Bun.
  * - `workers DIRECTORY PORT HTTP_PORT`: starts a node in each of two workers of `node:cluster`, first on port 0 and
  *   then on `PORT`.
  */
 import cluster from 'node:cluster'
 import { once } from 'node:events'
+import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { mock } from 'node:test'
+import timersPromises from 'node:timers/promises'
 
 const [program, ...args] = process.argv.slice(2)
 
@@ -20,7 +23,16 @@ function fakeTimers(): void {
   globalThis.performance = { now: () => 0 } as typeof performance
 }
 
+/** Reports no event loop resources, and makes the scheduler a plain object. */
+function uncountedTimers(): void {
+  process.getActiveResourcesInfo = () => []
+  const wait: typeof timersPromises.scheduler.wait = (ms, options) => timersPromises.setTimeout(ms, undefined, options)
+  Object.assign(timersPromises, { scheduler: { wait, yield: timersPromises.setImmediate } })
+  syncBuiltinESMExports()
+}
+
 async function timers(when: string): Promise<unknown> {
+  if (when === 'uncounted') uncountedTimers()
   if (when === 'before') fakeTimers()
   const { createTestWorld, startTestCluster } = await import('../../store/testing/index.ts')
   if (when === 'after') fakeTimers()

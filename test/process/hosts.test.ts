@@ -26,6 +26,10 @@ test.each(['before', 'after'])(
   }
 )
 
+test('a test cluster and a test world work in a runtime that does not report its timers', async () => {
+  expect(await resultOf('timers', 'uncounted')).toEqual({ real: 'real', simulated: 'simulated' })
+})
+
 test('workers of node:cluster never share the address of a node, but may share a separate HTTP port', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'coterie-workers-'))
   onTestFinished(() => {
