@@ -6,6 +6,7 @@
  *
  * Pure.
  */
+import { abandonIfPromise, messageOf } from './environment/user-callbacks.ts'
 import type { DetectorFactory } from './detection/detector.ts'
 import type { BroadcasterFactory } from './dissemination/broadcaster.ts'
 import type { Checks } from './base/checks.ts'
@@ -60,11 +61,9 @@ export function factoryChecks({ fail }: Checks, what: string): FactoryChecks {
       try {
         product = factory(...args)
       } catch (error) {
-        return fail(
-          `the ${what} ${name} failed to create a ${name}: ${error instanceof Error ? error.message : String(error)}`,
-          error
-        )
+        return fail(`the ${what} ${name} failed to create a ${name}: ${messageOf(error)}`, error)
       }
+      if (abandonIfPromise(product)) return fail(`the ${what} ${name} must return the ${name} itself, not a promise`)
       const missing = methods.filter(
         method => typeof (product as Record<string, unknown> | null | undefined)?.[method] !== 'function'
       )

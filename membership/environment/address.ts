@@ -56,8 +56,11 @@ export function listAddresses(addresses: readonly string[], count = addresses.le
   return `${listed.join(', ')}${count > listed.length ? ` and ${count - listed.length} more` : ''}`
 }
 
+/** Removes the zone of an IPv6 address, as in `fe80::1%eth0`. A zone has no meaning on another machine. */
+export const withoutZone = (host: string): string => host.replace(/%.*/, '')
+
 /** Whether an IP address or host name is on the loopback interface. */
-export const isLoopback = (host: string): boolean => /^((::ffff:)?127\.|::1$|localhost$)/i.test(host)
+export const isLoopback = (host: string): boolean => /^((::ffff:)?127(\.\d+)+|::1|localhost)$/i.test(withoutZone(host))
 
 export function formatAddress({ host, port }: HostPort): Address {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`

@@ -32,5 +32,5 @@ export {
   afterMicrotasks,
   silentLog
 } from './system.ts'
-export { emitGuarded, guardedLog, withGuardedLog } from './user-callbacks.ts'
+export { abandonIfPromise, emitGuarded, guardedLog, withGuardedLog } from './user-callbacks.ts'
 export type { AnonymousAccess, Principal } from './principal.ts'

@@ -19,6 +19,7 @@ import { formatAddress, isAddress, parseAddress, type SeedGroup } from './addres
 import { describeValue } from '../base/checks.ts'
 import type { Address, Clock, HostLookup } from './environment.ts'
 import { splitLines, decodeText } from '../base/text-file.ts'
+import { messageOf } from './user-callbacks.ts'
 
 /**
  * A list of seeds, or a function that returns a list. The function is called again whenever more addresses might help.
@@ -42,7 +43,7 @@ function seedProblem(seed: unknown): string | undefined {
   if (typeof seed === 'string' && seed.startsWith(FILE))
     return seed.length > FILE.length ? undefined : `${seed} has no file name`
   if (isAddress(typeof seed === 'string' && seed.startsWith(DNS) ? seed.slice(DNS.length) : seed)) return undefined
-  return `a seed must be 'host:port', 'dns:host:port' or 'file:path', not ${typeof seed === 'string' ? `'${seed.slice(0, 100)}'` : String(seed)}`
+  return `a seed must be 'host:port', 'dns:host:port' or 'file:path', not ${typeof seed === 'string' ? `'${seed.slice(0, 100)}'` : describeValue(seed)}`
 }
 
 /**
@@ -209,10 +210,10 @@ const labelOf = (name: string): string => (name === '' ? 'the seed function' : `
 
 /** Describes common errors in plain words, and quotes the system's message for the rest. */
 function reasonOf(error: unknown): string {
-  const { code, message } = (error ?? {}) as { readonly code?: unknown; readonly message?: unknown }
+  const { code } = (error ?? {}) as { readonly code?: unknown }
   if (code === 'ENOTFOUND') return 'the name was not found (ENOTFOUND)'
   if (code === 'EAI_AGAIN') return 'no name server responded (EAI_AGAIN)'
-  return typeof message === 'string' ? message : String(error)
+  return messageOf(error)
 }
 
 interface CheckedSeeds {

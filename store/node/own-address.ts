@@ -8,10 +8,10 @@ import type { networkInterfaces } from 'node:os'
 import { formatAddress, type HostPort } from '../../membership/environment/index.ts'
 
 /** The wildcard hosts, and the address families that each accepts. */
-const WILDCARD_HOSTS: Readonly<Record<string, readonly ('IPv4' | 'IPv6')[]>> = Object.freeze({
-  '0.0.0.0': ['IPv4'],
-  '::': ['IPv4', 'IPv6']
-})
+const WILDCARD_HOSTS: ReadonlyMap<string, readonly ('IPv4' | 'IPv6')[]> = new Map([
+  ['0.0.0.0', ['IPv4']],
+  ['::', ['IPv4', 'IPv6']]
+])
 
 /**
  * @param interfaces `networkInterfaces` from `node:os`. It needs a file descriptor, so it is called only for a wildcard
@@ -20,7 +20,7 @@ const WILDCARD_HOSTS: Readonly<Record<string, readonly ('IPv4' | 'IPv6')[]>> = O
  * addresses, in which case the operator has to choose
  */
 export function ownAddress({ host, port }: HostPort, interfaces: typeof networkInterfaces): string | undefined {
-  const families = WILDCARD_HOSTS[host]
+  const families = WILDCARD_HOSTS.get(host)
   if (families === undefined || port === 0) return undefined
   const reachable = Object.values(interfaces())
     .flatMap(entries => entries ?? [])

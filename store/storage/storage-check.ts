@@ -8,7 +8,7 @@
  *
  * Owns: the keys that start with `PROBE`, which it removes afterwards.
  */
-import { type Database, nextTurn } from '../../membership/environment/index.ts'
+import { abandonIfPromise, type Database, nextTurn } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
 import { isCorruption } from './checksum.ts'
 import { diskErrorIn } from './disk-errors.ts'
@@ -214,7 +214,7 @@ function refuse(directory: string, missing: readonly string[], cause?: unknown):
  * @throws {StoreError} STORE_INVALID_OPTIONS
  */
 export function checkDatabase(database: Database, directory: string): void {
-  if (typeof (database as { then?: unknown } | undefined)?.then === 'function') {
+  if (abandonIfPromise(database)) {
     throw new StoreError(
       'STORE_INVALID_OPTIONS',
       'storage must return the database itself, not a promise: the node opens it'

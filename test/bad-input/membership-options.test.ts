@@ -123,7 +123,7 @@ test.each<[string, () => unknown, RegExp]>([
   [
     'an async broadcaster factory',
     () => make({ broadcaster: async () => {} }),
-    /^the component broadcaster did not return a broadcaster: .* lacks originate/
+    /^the component broadcaster must return the broadcaster itself, not a promise/
   ],
   ['a number as the next incarnation', () => make({ nextIncarnation: 2 }), /^nextIncarnation must be a function/],
   ['settings that are a string', () => make({}, { settings: 'a=b' }), /^settings must be an object, not 'a=b'/],

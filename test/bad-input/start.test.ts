@@ -139,8 +139,8 @@ describe('options', () => {
     ],
     [
       'an async detector factory',
-      { detector: async () => {} },
-      /the plugin detector did not return a detector: the result lacks poll, replied/
+      { detector: () => Promise.reject(new Error('a bug')) },
+      /the plugin detector must return the detector itself, not a promise/
     ],
     [
       'the class of a broadcaster',

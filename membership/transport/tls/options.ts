@@ -13,6 +13,7 @@ import {
   type TlsOptions
 } from 'node:tls'
 import type { Log } from '../../environment/environment.ts'
+import { abandonIfPromise, messageOf } from '../../environment/user-callbacks.ts'
 import { type Checks, describeValue } from '../../base/checks.ts'
 import { optionChecks } from '../../base/option-checks.ts'
 import { misspelledNameProblem } from '../../base/option-names.ts'
@@ -87,6 +88,7 @@ function checkTls(options: TransportTls, checks: Checks): void {
       `tls must be an object with cert, key, ca and so on, or a function that returns one, not ${describeValue(value)}`
     )
   }
+  if (abandonIfPromise(value)) checks.fail('tls must be the options themselves, not a promise')
   checkTlsNames(options, 'tls.', checks)
   try {
     verifyTls(options)
@@ -133,7 +135,7 @@ export function reloadingTls(source: TlsSource, log: Log, checks = optionChecks)
         rejected = undefined
         throw error
       }
-      const reason = (error as Error).message
+      const reason = messageOf(error)
       if (reason !== loggedReason)
         log.error(
           { reason },

@@ -18,6 +18,7 @@ import {
   type Clock,
   type Remote
 } from '../../environment/environment.ts'
+import { messageOf } from '../../environment/user-callbacks.ts'
 import { onNextTurn } from '../../environment/system.ts'
 import {
   type Authentication,
@@ -286,8 +287,7 @@ export class Connection {
     try {
       if (source !== undefined) token = await readToken(source)
     } catch (error) {
-      const problem = error instanceof Error ? error.message : String(error)
-      return this.#deny({ reason: `was not sent a token, because the token cannot be used: ${problem}` })
+      return this.#deny({ reason: `was not sent a token, because the token cannot be used: ${messageOf(error)}` })
     }
     if (this.isClosed) return
     const handshake = (this.#handshake = new DiallerHandshake(side, this.#dialler!.to, token))

@@ -10,6 +10,9 @@
 /** The error code for a peer that sent an HTTP response instead of upgrading. The message has the details. */
 export const HTTP_REFUSAL = 'HTTP_REFUSAL'
 
+/** The error code for an attempt that this process could not make. The message has the details. */
+export const CANNOT_DIAL = 'CANNOT_DIAL'
+
 const UNTRUSTED = 'has a certificate from an untrusted authority'
 
 const REASONS: Readonly<Record<string, string>> = Object.freeze({
@@ -35,7 +38,7 @@ const OPENSSL = /SSL routines:[^:]*:([^:]+)/
  * @returns the rest of a sentence that starts with the address; undefined if the peer simply did not respond
  */
 export function dialFailure(usesTls: boolean, code = '', message = ''): string | undefined {
-  if (code === HTTP_REFUSAL) return message
+  if (code === HTTP_REFUSAL || code === CANNOT_DIAL) return message
   if (Object.hasOwn(REASONS, code)) return REASONS[code]
   const detail = OPENSSL.exec(message)?.[1]
   if (detail !== undefined) {

@@ -10,12 +10,14 @@
  *
  * Owns the TCP sockets until there is a WebSocket, and the timeout until its handshake completes.
  */
-import { connect, isIP, type Socket } from 'node:net'
-import { connect as connectTls } from 'node:tls'
+import { isIP, Socket } from 'node:net'
+import { checkServerIdentity, type ConnectionOptions, connect as connectTls, type TLSSocket } from 'node:tls'
 import { WebSocket } from '#ws'
 import type { Address, Clock } from '../../environment/environment.ts'
-import { parseAddress } from '../../environment/address.ts'
-import { HTTP_REFUSAL } from './dial-failure.ts'
+import { formatAddress, parseAddress, withoutZone } from '../../environment/address.ts'
+import { onNextTurn } from '../../environment/system.ts'
+import { messageOf } from '../../environment/user-callbacks.ts'
+import { CANNOT_DIAL, HTTP_REFUSAL } from './dial-failure.ts'
 import { type DialRole, ROLE_HEADER, TRANSPORT_PATH } from './upgrade-request.ts'
 import type { TransportTls } from '../tls/options.ts'
 import { setIoTimeout } from './io-timeout.ts'
@@ -41,7 +43,7 @@ export interface DialOptions {
 export interface DialEvents {
   /** The TCP connection is open, and the WebSocket is about to start its handshake. */
   connected(socket: WebSocket): void
-  /** The TCP connection failed. Called at most once, and never before `dial` has returned. */
+  /** The attempt failed before there was a WebSocket. Called at most once, and never before `dial` has returned. */
   failed(error: NodeJS.ErrnoException): void
 }
 
@@ -66,15 +68,27 @@ export function dial(to: Address, options: DialOptions, events: DialEvents): () 
     events.failed(error)
   }
   const openSocket = (onError: (error: NodeJS.ErrnoException) => void): Socket => {
-    const tcp = connect(target)
+    const tcp = new Socket()
     tcp.once('error', onError)
     tcp.once('connect', () => {
       if (isSettled) return
       tcp.off('error', onError)
       end(tcp)
-      events.connected(upgrade(to, tcp, options))
+      let socket: WebSocket
+      try {
+        socket = upgrade(to, tcp, options)
+      } catch (cause) {
+        // A half-built TLS socket starts to read in the next tick, and has no listener for the error of a closed socket.
+        onNextTurn(() => tcp.destroy())
+        return events.failed(cannotDial(cause))
+      }
+      events.connected(socket)
     })
-    return tcp
+    try {
+      return tcp.connect(target)
+    } catch (cause) {
+      return tcp.destroy(cannotDial(cause))
+    }
   }
   const first = openSocket(fail)
   const retry = (): void => {
@@ -94,18 +108,50 @@ export function dial(to: Address, options: DialOptions, events: DialEvents): () 
   }
 }
 
-/** Starts the handshakes on a connected socket: for TLS, if it is used, and for the WebSocket. */
+const cannotDial = (cause: unknown): Error =>
+  Object.assign(new Error(`cannot be dialled: ${messageOf(cause)}`, { cause }), { code: CANNOT_DIAL })
+
+/**
+ * The address for the URL and the `Host` header. A URL cannot hold every address that works, such as `[::1%lo]:7000` or
+ * `web.1:7000`. The IP address of the peer then takes its place.
+ */
+function authorityOf(to: Address, { remoteAddress, remotePort }: Socket): string {
+  return URL.canParse(`ws://${to}`) ? to : formatAddress({ host: withoutZone(remoteAddress!), port: remotePort! })
+}
+
+/** Starts the TLS handshake. An error from the user's `checkServerIdentity` rejects the certificate. */
+function secure(to: Address, socket: Socket, given: ConnectionOptions): TLSSocket {
+  const host = withoutZone(parseAddress(to).host)
+  const { checkServerIdentity: check = checkServerIdentity } = given
+  return connectTls({
+    servername: isIP(host) === 0 ? host : '',
+    ...given,
+    socket,
+    host,
+    checkServerIdentity(name, certificate) {
+      try {
+        return check(name, certificate)
+      } catch (cause) {
+        return cannotDial(cause)
+      }
+    }
+  })
+}
+
+/**
+ * Starts the handshakes on a connected socket: for TLS, if it is used, and for the WebSocket.
+ * @throws if the TLS options cannot be read or used
+ */
 function upgrade(
   to: Address,
   tcp: Socket,
   { clock, handshakeTimeoutMs, role, frameBytesMax, tls }: DialOptions
 ): WebSocket {
-  const { host } = parseAddress(to)
   // The socket has no other error handler until the request takes it over.
   tcp.on('error', () => {})
-  const stream =
-    tls === undefined ? tcp : connectTls({ servername: isIP(host) === 0 ? host : '', ...tls(), socket: tcp, host })
-  const socket = new WebSocket(`${tls === undefined ? 'ws' : 'wss'}://${to}${TRANSPORT_PATH}`, {
+  const url = `${tls === undefined ? 'ws' : 'wss'}://${authorityOf(to, tcp)}${TRANSPORT_PATH}`
+  const stream = tls === undefined ? tcp : secure(to, tcp, tls())
+  const socket = new WebSocket(url, {
     createConnection: () => stream,
     headers: { [ROLE_HEADER]: role },
     maxPayload: frameBytesMax,

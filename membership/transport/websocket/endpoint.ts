@@ -10,6 +10,7 @@ import type { Duplex } from 'node:stream'
 import { ADVICE } from '../../base/advice.ts'
 import type { Address, CancelTimer, Channel, LinkEvent, Remote, Transport } from '../../environment/environment.ts'
 import { onNextTurn } from '../../environment/system.ts'
+import { callGuarded } from '../../environment/user-callbacks.ts'
 import { TransportError } from '../../base/errors.ts'
 import { formatAddress, parseAddress } from '../../environment/address.ts'
 import { Authenticator } from '../access/authenticator.ts'
@@ -193,11 +194,12 @@ export class WebSocketEndpoint implements WebSocketTransport {
 
   #emit(event: LinkEvent): void {
     for (const listener of [...this.#listeners]) {
-      try {
-        listener(event)
-      } catch (error) {
-        this.#settings.log.error({ error, event, next: ADVICE.reportBug }, 'a link event listener failed')
-      }
+      callGuarded(
+        () => listener(event),
+        error => {
+          this.#settings.log.error({ error, event, next: ADVICE.reportBug }, 'a link event listener failed')
+        }
+      )
     }
   }
 

@@ -4,7 +4,7 @@
  * Mutations caught: a timer with slack fires before it is due, fires twice, or is never coalesced.
  */
 import { describe, expect, test, vi } from 'vitest'
-import { listAddresses } from '../../../../membership/environment/address.ts'
+import { isLoopback, listAddresses } from '../../../../membership/environment/address.ts'
 import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { createJsonLog, createSystemClock, createSystemRandom } from '../../../../membership/environment/system.ts'
 
@@ -128,4 +128,9 @@ test('listAddresses prints eight addresses and counts the rest', () => {
   expect(listAddresses(addresses)).toBe(`${eight} and 1 more`)
   expect(listAddresses(addresses.slice(0, 8))).toBe(eight)
   expect(listAddresses(['a:1'], 5)).toBe('a:1 and 4 more')
+})
+
+test('isLoopback ignores a zone, and does not mistake a name for an IP address', () => {
+  const loopback = ['127.0.0.1', '127.1', '::ffff:127.0.0.1', '::1', '::1%lo', 'LOCALHOST']
+  expect([...loopback, '127.example.com', '::10', 'fe80::1%lo'].filter(isLoopback)).toEqual(loopback)
 })

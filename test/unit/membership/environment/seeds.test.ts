@@ -144,6 +144,8 @@ describe('SeedList', () => {
       'no token'
     ],
     ['a string', () => 'a:1' as never, [], 'did not return a list'],
+    ['an entry that cannot be printed', () => [Object.create(null)] as never, [], 'not an object'],
+    ['a rejection that cannot be printed', () => Promise.reject(Object.create(null) as Error), [], 'an object'],
     ['an invalid entry', () => [7, 'b:2'] as never, ['b:2'], 'a seed must be']
   ])('handles a function whose result is %s', async (_name, seeds, addresses, problem) => {
     const found = await new SeedList(seeds, { clock, lookup: names({ one: ['10.0.0.1'] }) }).read()

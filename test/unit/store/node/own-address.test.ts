@@ -33,6 +33,7 @@ test.each([
   ['none of several', '0.0.0.0', 7000, { eth0: [entry('10.1.2.3')], eth1: [entry('192.168.0.3')] }, undefined],
   ['none where there is only loopback', '0.0.0.0', 7000, { lo: LOOPBACK }, undefined],
   ['none for a host that was named', '10.1.2.3', 7000, CONTAINER, undefined],
+  ['none for a host named like a property of objects', 'constructor', 7000, CONTAINER, undefined],
   ['none for a port that is not known yet', '0.0.0.0', 0, CONTAINER, undefined]
 ] satisfies [string, string, number, Interfaces, string | undefined][])(
   '%s',

@@ -139,6 +139,7 @@ class Live extends Memory {
 const wrong: readonly (readonly [string, () => unknown, RegExp])[] = [
   ['nothing', () => undefined, /does not support open\(\); close\(\)/],
   ['a promise', () => Promise.resolve(fresh()), /not a promise/],
+  ['a rejected promise', () => Promise.reject(new Error('no such module')), /not a promise/],
   ['a map', () => new Map(), /does not support open\(\)/],
   ['keys that are text', () => new Memory({ storeEncoding: 'utf8' }), /does not support binary keys and values/],
   [
