@@ -39,7 +39,7 @@ import { parseListenAddress } from './protocol/address.ts'
 import { type AgreedState, createAgreedStateFold } from './protocol/agreed-state.ts'
 import { guardLevelDirectory, guardPluginDirectory } from './storage/engine-guard.ts'
 import { levelStorage } from './storage/level-storage.ts'
-import { readBootId, syncLevelLogs } from './storage/power-loss.ts'
+import { readBootId, syncLevelLogs, syncPluginLogs } from './storage/power-loss.ts'
 import { SegmentFiles } from './storage/segment-files.ts'
 import { selfTestStorage } from './storage/storage-check.ts'
 import { lockStore } from './storage/store-lock.ts'
@@ -183,7 +183,12 @@ function systemStorageHooks(usesLevel: boolean, hasTransportPlugin: boolean): St
     segmentFiles: { open: path => new SegmentFiles(resolve(path)), isPreferred: usesLevel },
     ...(usesLevel
       ? { guardDirectory: guardLevelDirectory, diskGauge: openDiskGauge, syncEarlier: syncLevelLogs }
-      : { guardDirectory: guardPluginDirectory, diskGauge: openPluginDiskGauge, checkStorage: selfTestStorage })
+      : {
+          guardDirectory: guardPluginDirectory,
+          diskGauge: openPluginDiskGauge,
+          checkStorage: selfTestStorage,
+          syncEarlier: syncPluginLogs
+        })
   }
 }
 

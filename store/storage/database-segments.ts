@@ -2,11 +2,17 @@
  * Stores segments as records in a storage plugin's database, so that an in-memory or encrypted engine holds all of its
  * node's data.
  *
- * Each write becomes one or more chunks, keyed by their end offset. An empty chunk at offset 0 marks that the segment
- * exists. Values are always copied into the data records, because following a pointer would mean reading a whole chunk.
+ * Each write becomes one or more chunks, keyed by their end offset. Values are always copied into the data records,
+ * because following a pointer would mean reading a whole chunk.
+ *
+ * A record at offset 0 marks that the segment exists. A database has no sync call, so a sync rewrites that marker in a
+ * synced batch. The marker counts these writes, because an engine may skip a batch that changes nothing, as SQLite
+ * does. Its value has no other meaning.
  */
 import type { Clock, Database } from '../../membership/environment/index.ts'
+import { read48, write48 } from '../log/big-endian.ts'
 import { type DatabaseChange, deleteRange, type KeyBounds, writeBatch, writeError } from './batches.ts'
+import { retryTransient } from './disk-errors.ts'
 import { BINARY, chunkKey, endOfChunk, ranges, segmentOf } from './layout.ts'
 import type { SegmentAppender, SegmentStore } from './segment-store.ts'
 
@@ -18,6 +24,8 @@ export interface DatabaseSegmentsComponents {
   /** Makes earlier batches durable, for databases in which a synced batch does not (see power-loss.ts). */
   readonly syncEarlier?: (() => Promise<void>) | undefined
 }
+
+const MARKER_BYTES = 6
 
 const chunksAfter = (segment: number, offset: number): KeyBounds => ({
   gt: chunkKey(segment, offset),
@@ -46,9 +54,17 @@ export class DatabaseSegments implements SegmentStore {
 
   async append(segment: number, size: number): Promise<SegmentAppender> {
     const { database, clock, syncEarlier } = this.#components
-    const mark = (): Promise<void> => writeBatch(database, clock, [[chunkKey(segment, 0), new Uint8Array(0)]], true)
+    const markerKey = chunkKey(segment, 0)
+    let marker = (await retryTransient(clock, () => database.get(markerKey, BINARY))) as Uint8Array | undefined
+    const syncAll = async (): Promise<void> => {
+      await syncEarlier?.()
+      const count = marker?.length === MARKER_BYTES ? read48(marker, 0) : 0
+      marker = new Uint8Array(MARKER_BYTES)
+      write48(marker, 0, count + 1)
+      await writeBatch(database, clock, [[markerKey, marker]], true)
+    }
     await deleteRange(database, clock, chunksAfter(segment, size))
-    await mark()
+    await syncAll()
     return {
       write: (offset, bytes, sync) => {
         const chunks: DatabaseChange[] = []
@@ -59,10 +75,7 @@ export class DatabaseSegments implements SegmentStore {
         }
         return writeBatch(database, clock, chunks, sync)
       },
-      sync: async () => {
-        await syncEarlier?.()
-        await mark()
-      },
+      sync: syncAll,
       close: () => Promise.resolve()
     }
   }

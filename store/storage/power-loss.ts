@@ -10,7 +10,7 @@
  * earlier unsynced batches are lost. fsync applies to a file regardless of which descriptor wrote it, so syncing all
  * logs first closes the gap.
  */
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { open, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 
@@ -24,6 +24,11 @@ export function readBootId(): string | undefined {
   } catch {
     return undefined
   }
+}
+
+/** Like `syncLevelLogs`, for a storage plugin, which may or may not be a LevelDB in that directory. */
+export async function syncPluginLogs(directory: string): Promise<void> {
+  if (existsSync(join(directory, 'CURRENT'))) await syncLevelLogs(directory)
 }
 
 /** Makes everything already written to LevelDB's logs durable. */

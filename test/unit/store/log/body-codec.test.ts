@@ -20,7 +20,7 @@ import {
   withoutValues
 } from '../../../../store/log/entries.ts'
 import { LogMemory } from '../../../../store/log/log-memory.ts'
-import { BINARY, ranges } from '../../../../store/storage/layout.ts'
+import { BINARY, endOfChunk, ranges } from '../../../../store/storage/layout.ts'
 import { commit, memoryDatabase, opened } from '../storage/store-harness.ts'
 
 /** A number used as an identifier. */
@@ -186,7 +186,7 @@ describe('an entry of the log', () => {
       }
     ])
     const records = await database.iterator<Uint8Array, Uint8Array>({ ...ranges.chunks, ...BINARY }).all()
-    const [key, frame] = records.find(([, chunk]) => chunk.length > 0)!
+    const [key, frame] = records.find(([key]) => endOfChunk(key) > 0)!
     // The body is the end of the frame, and its checksum comes before it.
     for (let at = frame.length - plain.length - 4; at < frame.length; at++) {
       await database.put(

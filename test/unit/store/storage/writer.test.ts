@@ -297,5 +297,5 @@ test('syncs earlier database batches before it syncs a segment that is stored in
   })
   await appender.write(0, Buffer.from('frame'), false)
   await appender.sync()
-  expect(events).toEqual(['batch', 'earlier', 'batch'])
+  expect(events).toEqual(['earlier', 'batch', 'earlier', 'batch'])
 })
