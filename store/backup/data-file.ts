@@ -14,6 +14,7 @@ import { createHash } from 'node:crypto'
 import { type FileHandle, open, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { h64Raw, number, wire } from '../../membership/base/index.ts'
+import { PRIVATE_FILE } from '../files.ts'
 import { type BackupRecord, decodeRecords } from '../protocol/backup-page.ts'
 import { FORMAT_VERSIONS } from '../protocol/versions.ts'
 import { damaged, ifExists, onFile, temporaryPath } from './files.ts'
@@ -85,7 +86,7 @@ export class DataFileWriter {
     this.#fileBytes += bytes.length
     this.#hash.update(bytes)
     await onFile('write', this.#path, async () => {
-      this.#handle ??= await open(this.#path, 'wx')
+      this.#handle ??= await open(this.#path, 'wx', PRIVATE_FILE)
       await this.#handle.writeFile(bytes)
     })
   }

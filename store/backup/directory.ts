@@ -10,12 +10,14 @@
  *
  * Owns the journal's file handle, until `close`.
  */
-import { copyFile, type FileHandle, link, mkdir, open, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
-import { basename, dirname, join, resolve } from 'node:path'
+import { createReadStream } from 'node:fs'
+import { type FileHandle, link, open, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
+import { basename, join } from 'node:path'
 import { list, wire } from '../../membership/base/index.ts'
 import { StoreError } from '../errors.ts'
+import { createDirectory, PRIVATE_FILE, syncDirectory } from '../files.ts'
 import { checkSize, isDataFileName, locate, type LocatedFile } from './data-file.ts'
-import { codeOf, ifExists, isTemporaryName, onFile, syncDirectory, temporaryPath } from './files.ts'
+import { codeOf, ifExists, isTemporaryName, onFile, temporaryPath } from './files.ts'
 import {
   checksumOf,
   encodeManifest,
@@ -52,7 +54,7 @@ export class BackupDirectory {
     return await onFile('write', path, async () => {
       if ((await ifExists(stat(path)))?.isDirectory() === false)
         throw new StoreError('BACKUP_EXISTS', `${path} is a file, but a backup needs a directory`)
-      await createDirectory(resolve(path))
+      createDirectory(path)
       const names = await readdir(path)
       if (names.includes(MANIFEST)) throw alreadyFinished(path)
       const others = names.filter(name => !HARMLESS_NAMES.has(name))
@@ -60,7 +62,7 @@ export class BackupDirectory {
         throw new StoreError('BACKUP_EXISTS', `${path} is not empty: it has ${list(others, 3)}`)
       for (const name of names.filter(isTemporaryName)) await rm(join(path, name), { force: true })
       const text = (await ifExists(readFile(join(path, JOURNAL), 'utf8'))) ?? ''
-      const journal = await open(join(path, JOURNAL), 'a')
+      const journal = await open(join(path, JOURNAL), 'a', PRIVATE_FILE)
       return new BackupDirectory(path, clusterId, journal, entriesOf(text, clusterId))
     })
   }
@@ -92,10 +94,8 @@ export class BackupDirectory {
     return await onFile('write', path, async () => {
       try {
         const isLinked = await tryLink(file.path, temporary)
-        if (!isLinked) {
-          await copyFile(file.path, temporary)
-          await syncFile(temporary, 'r+')
-        }
+        // `copyFile` would give the copy the mode of the original.
+        if (!isLinked) await writeNewFile(temporary, () => createReadStream(file.path))
         await rename(temporary, path)
         return isLinked ? 0 : file.bytes
       } finally {
@@ -116,7 +116,7 @@ export class BackupDirectory {
     const [path, temporary] = [join(this.path, MANIFEST), temporaryPath(this.path)]
     await onFile('write', path, async () => {
       try {
-        await syncFile(temporary, 'wx', text)
+        await writeNewFile(temporary, () => [text])
         await syncDirectory(this.path)
         // Unlike a rename, a link fails if the manifest exists.
         if (!(await tryLink(temporary, path))) {
@@ -147,18 +147,11 @@ export class BackupDirectory {
 const alreadyFinished = (path: string): StoreError =>
   new StoreError('BACKUP_EXISTS', `${path} already has a finished backup`)
 
-/** Creates a directory and its parents durably. @param path an absolute path */
-async function createDirectory(path: string): Promise<void> {
-  const first = await mkdir(path, { recursive: true })
-  if (first === undefined) return
-  for (let created = path; created.length >= first.length; created = dirname(created))
-    await syncDirectory(dirname(created))
-}
-
-async function syncFile(path: string, flags: 'r+' | 'wx', text?: string): Promise<void> {
-  const handle = await open(path, flags)
+/** Writes a private file and syncs it. */
+async function writeNewFile(path: string, chunks: () => Iterable<string> | AsyncIterable<Uint8Array>): Promise<void> {
+  const handle = await open(path, 'wx', PRIVATE_FILE)
   try {
-    if (text !== undefined) await handle.writeFile(text)
+    for await (const chunk of chunks()) await handle.writeFile(chunk)
     await handle.sync()
   } finally {
     await handle.close()

@@ -1,5 +1,4 @@
 /** The file operations and the errors that the files of a backup have in common. */
-import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createSystemRandom } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
@@ -38,17 +37,3 @@ export async function ifExists<T>(operation: Promise<T>): Promise<T | undefined>
 export const temporaryPath = (directory: string): string => join(directory, `${createSystemRandom().id()}.partial`)
 
 export const isTemporaryName = (name: string): boolean => /^[\da-f]{32}\.partial$/.test(name)
-
-/** Makes the names in a directory durable. Windows cannot open directories, and does not need to. */
-export async function syncDirectory(path: string): Promise<void> {
-  if (process.platform === 'win32') return
-  const handle = await open(path, 'r')
-  try {
-    await handle.sync()
-  } catch (error) {
-    // Some network file systems cannot sync a directory.
-    if (codeOf(error) !== 'EINVAL' && codeOf(error) !== 'ENOTSUP') throw error
-  } finally {
-    await handle.close()
-  }
-}

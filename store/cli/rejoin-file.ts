@@ -8,9 +8,10 @@
  * The file lists the addresses of the other members, one per line.
  */
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { isAddress } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
+import { PRIVATE_FILE, syncDirectorySync } from '../files.ts'
 import { diskMessage } from '../storage/disk-errors.ts'
 
 export class RejoinFile {
@@ -28,13 +29,14 @@ export class RejoinFile {
 
   write(seeds: readonly string[]): void {
     this.#access(() => {
-      const file = openSync(this.#path, 'w')
+      const file = openSync(this.#path, 'w', PRIVATE_FILE)
       try {
         writeFileSync(file, seeds.map(seed => `${seed}\n`).join(''))
         fsyncSync(file)
       } finally {
         closeSync(file)
       }
+      syncDirectorySync(dirname(this.#path))
     })
   }
 

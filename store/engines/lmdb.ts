@@ -5,8 +5,10 @@
  * rejects larger keys.
  */
 import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel, AbstractSnapshot } from 'abstract-level'
+import { nextTurn } from '../../membership/environment/index.ts'
 import type { Database, StorageFactory } from '../../membership/index.ts'
 import type { open, RangeOptions, RootDatabase } from 'lmdb'
+import { createFile } from '../files.ts'
 import { loadPeer } from './peer.ts'
 
 type Library = { readonly open: typeof open }
@@ -89,8 +91,12 @@ class LmdbLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   }
 
   async _open(): Promise<void> {
+    const path = `${this.#directory}/data.lmdb`
+    for (const file of [path, `${path}-lock`]) createFile(file)
     this.lmdb = this.#library.open({
-      path: `${this.#directory}/data.lmdb`,
+      path,
+      // The implicit batch of each turn has a promise that no caller can reach, so its failure would end the process.
+      eventTurnBatching: false,
       encoding: 'binary',
       keyEncoding: 'binary',
       pageSize: 8192,
@@ -122,9 +128,7 @@ class LmdbLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   }
 
   async _batch(operations: readonly Operation[], { sync = false }: { readonly sync?: boolean }): Promise<void> {
-    // A child transaction is rolled back if an operation throws. A plain transaction would commit the operations before
-    // it.
-    await this.lmdb.childTransaction(() => {
+    await this.#transact(() => {
       for (const operation of operations) {
         if (operation.type === 'put') this.lmdb.putSync(operation.key, operation.value)
         else this.lmdb.removeSync(operation.key)
@@ -142,9 +146,22 @@ class LmdbLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
         {}
       )
     }
-    await this.lmdb.childTransaction(() => {
+    await this.#transact(() => {
       for (const key of [...this.lmdb.getKeys(rangeOf(range))]) this.lmdb.removeSync(key)
     })
+  }
+
+  async #transact(change: () => void): Promise<void> {
+    try {
+      // A child transaction is rolled back if an operation throws. A plain transaction would commit the operations
+      // before it.
+      await this.lmdb.childTransaction(change)
+    } catch (error) {
+      // A failed commit delivers its cause through a second promise, which must be handled too.
+      const { commitError } = error as { readonly commitError?: Promise<never> }
+      if (commitError !== undefined) await Promise.race([commitError, nextTurn()])
+      throw error
+    }
   }
 
   _iterator(range: Range): LmdbIterator {

@@ -6,11 +6,10 @@
  * An iterator needs a snapshot while writes continue, so each iterator or explicit snapshot has its own connection with
  * a read transaction.
  */
-import { mkdirSync } from 'node:fs'
-import { dirname } from 'node:path'
 import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel, AbstractSnapshot } from 'abstract-level'
 import type { Database, StorageFactory } from '../../membership/index.ts'
 import type Sqlite from 'libsql'
+import { createFile } from '../files.ts'
 import { loadPeer } from './peer.ts'
 
 type Connection = InstanceType<typeof Sqlite>
@@ -95,7 +94,8 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   }
 
   async _open(): Promise<void> {
-    mkdirSync(dirname(this.#file), { recursive: true })
+    // SQLite gives its other files the mode of this one.
+    createFile(this.#file)
     this.#writer = new this.#Sqlite(this.#file)
     // On macOS, only F_FULLFSYNC flushes the drive's cache.
     this.#writer.exec('PRAGMA fullfsync = ON')

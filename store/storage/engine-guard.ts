@@ -9,10 +9,12 @@
  *
  * Owns: the marker file.
  */
-import { lstat, readdir, rm, writeFile } from 'node:fs/promises'
-import { join, resolve } from 'node:path'
+import { existsSync } from 'node:fs'
+import { chmod, lstat, readdir, rm, writeFile } from 'node:fs/promises'
+import { dirname, join, resolve } from 'node:path'
 import type { Database } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
+import { PRIVATE_DIRECTORY, PRIVATE_FILE, syncDirectory } from '../files.ts'
 import { diskMessage } from './disk-errors.ts'
 import { BINARY, identityKey } from './layout.ts'
 import { segmentName } from './segment-store.ts'
@@ -120,6 +122,19 @@ async function removeStaleMarker(directory: string, names: readonly string[]): P
 }
 
 /**
+ * Makes the directory or file that a plugin has just created private and durable. Failures are ignored, because a
+ * plugin need not use the path at all, and some file systems have no modes.
+ */
+async function adoptNewPath(path: string): Promise<void> {
+  const stats = await lstat(path).catch(() => undefined)
+  if (stats === undefined) return
+  await Promise.allSettled([
+    chmod(path, stats.isDirectory() ? PRIVATE_DIRECTORY : PRIVATE_FILE),
+    syncDirectory(dirname(path))
+  ])
+}
+
+/**
  * Returns the guard for the default storage. Call it before the database is opened.
  * @throws {StoreError} STORE_DIRECTORY_INVALID
  */
@@ -148,12 +163,14 @@ export async function guardLevelDirectory(directory: string): Promise<EngineGuar
  */
 export async function guardPluginDirectory(directory: string): Promise<EngineGuard> {
   const path = resolve(directory)
+  const isNew = !existsSync(path)
   const atStart = await stampsIn(path)
   const names = [...atStart.keys()]
   await removeStaleMarker(path, names)
   let atCheck = atStart
   return {
     async check(database) {
+      if (isNew) await adoptNewPath(path)
       atCheck = await stampsIn(path)
       if (await hasStore(database)) return
       // Only the default storage creates segment files. Changes to its other files prove nothing, since it may be
@@ -173,7 +190,7 @@ export async function guardPluginDirectory(directory: string): Promise<EngineGua
         changed(atCheck, await stampsIn(path)).length === 0
       )
         return
-      await changeMarker(path, marker => writeFile(marker, MARKER_TEXT))
+      await changeMarker(path, marker => writeFile(marker, MARKER_TEXT, { mode: PRIVATE_FILE }))
     }
   }
 }

@@ -12,18 +12,20 @@
  *
  * Owns: the file descriptors that it briefly reserves before LevelDB opens.
  */
-import { closeSync, existsSync, mkdirSync, openSync, realpathSync } from 'node:fs'
+import { closeSync, existsSync, openSync, realpathSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { createRequire } from 'node:module'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Level } from 'level'
 import { createRealClock, type Database, type StorageFactory } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
+import { createDirectory } from '../files.ts'
 import { LOG_BYTES } from './batch-chain.ts'
 import { damaged } from './checksum.ts'
 import { diskMessage, retryTransient } from './disk-errors.ts'
 import { whileHidden } from './foreign-files.ts'
 import { checkLevelDirectory } from './level-directory.ts'
+import { LevelModes } from './level-modes.ts'
 import { type Pace, type TableDamage, type VerifiesTables, verifyLevelTables } from './level-tables.ts'
 
 /**
@@ -54,6 +56,7 @@ interface RangeOptions {
 /** The private methods that abstract-level calls on an implementation. Its types omit them. */
 interface LevelHooks {
   _open(options: object): Promise<void>
+  _close(): Promise<void>
   _put(key: unknown, value: unknown, options: object): Promise<void>
   _del(key: unknown, options: object): Promise<void>
   _batch(operations: unknown[], options: object): Promise<void>
@@ -161,13 +164,21 @@ const defineStoreLevel = (): LevelConstructor =>
   class StoreLevel extends loadLevel() implements VerifiesTables {
     correctedAtOpen: readonly string[] = []
     readonly #clock = createRealClock()
+    #modes: LevelModes | undefined
 
     override async _open(options: object): Promise<void> {
       const foreign = await checkLevelDirectory(this.location, () => isLocked(this.location))
-      mkdirSync(this.location, { recursive: true })
+      createDirectory(this.location)
       checkFreeDescriptors(this.location)
       this.correctedAtOpen = await requireIntactTables(this.location)
+      this.#modes = await LevelModes.before(this.location)
       await whileHidden(this.location, foreign, () => super._open(options))
+      await this.#modes.start()
+    }
+
+    override async _close(): Promise<void> {
+      await super._close()
+      await this.#modes?.close()
     }
 
     verifyTables(pace: Pace): Promise<TableDamage[]> {
@@ -221,7 +232,7 @@ function realPathOf(directory: string): string {
 export const levelStorage: StorageFactory = directory => {
   StoreLevel ??= defineStoreLevel()
   try {
-    mkdirSync(dirname(resolve(directory)), { recursive: true })
+    createDirectory(dirname(resolve(directory)))
     return new StoreLevel(realPathOf(directory), {
       keyEncoding: 'view',
       valueEncoding: 'view',

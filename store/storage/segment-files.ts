@@ -8,6 +8,7 @@ import { type FileHandle, open, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { socketsMax } from '../../membership/transport/index.ts'
+import { PRIVATE_FILE, syncDirectory } from '../files.ts'
 import { beginsWithText } from './foreign-files.ts'
 import { parseSegmentName, type SegmentAppender, segmentName, type SegmentStore } from './segment-store.ts'
 
@@ -19,31 +20,12 @@ const VALUE_BYTES_MIN = 256
  */
 const READERS = Object.freeze({ min: 16, max: 1024, share: 1 / 16 })
 
-/**
- * Errors from file systems that cannot sync a directory, such as network shares and folders that a Windows host shares
- * with a container.
- */
-const NO_DIRECTORY_SYNC: readonly unknown[] = Object.freeze(['EINVAL', 'ENOTSUP', 'EBADF', 'EPERM'])
-
 const readAsync = promisify(read)
 
 interface Reader {
   readonly descriptor: number
   /** Reads in progress, plus 1 while it is cached. The descriptor is closed at 0. */
   users: number
-}
-
-async function syncDirectory(directory: string): Promise<void> {
-  // Windows cannot sync a directory, and NTFS journals its changes.
-  if (process.platform === 'win32') return
-  const handle = await open(directory, 'r')
-  try {
-    await handle.sync()
-  } catch (error) {
-    if (!NO_DIRECTORY_SYNC.includes((error as NodeJS.ErrnoException).code)) throw error
-  } finally {
-    await handle.close()
-  }
 }
 
 /**
@@ -84,7 +66,7 @@ export class SegmentFiles implements SegmentStore {
 
   async append(segment: number, size: number): Promise<SegmentAppender> {
     const path = this.#path(segment)
-    const file = await open(path, constants.O_WRONLY | constants.O_CREAT)
+    const file = await open(path, constants.O_WRONLY | constants.O_CREAT, PRIVATE_FILE)
     let synchronous: FileHandle | undefined
     try {
       await file.truncate(size)

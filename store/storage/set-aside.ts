@@ -5,9 +5,10 @@
  * on them. With a new ID it gets new replica slots and copies its data from the remaining replicas. Its old slots count
  * as lost.
  */
-import { existsSync, mkdirSync, readdirSync, renameSync, rmdirSync, statSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { existsSync, mkdirSync, readdirSync, renameSync, rmdirSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
 import { StoreError } from '../errors.ts'
+import { PRIVATE_DIRECTORY, syncDirectorySync } from '../files.ts'
 import { diskMessage } from './disk-errors.ts'
 import { ENGINE_MARKER } from './engine-guard.ts'
 import { findForeignFiles, hasLevelName } from './foreign-files.ts'
@@ -41,7 +42,7 @@ function filesOfStore(directory: string, names: readonly string[], engineFiles: 
 
 /** Creates `aside` and moves the first file into it. On failure, nothing has changed. */
 function beginMove(directory: string, name: string | undefined, aside: string): string {
-  mkdirSync(aside, { mode: statSync(directory).mode })
+  mkdirSync(aside, { mode: PRIVATE_DIRECTORY })
   try {
     if (name !== undefined) renameSync(join(directory, name), join(aside, name))
   } catch (error) {
@@ -70,6 +71,7 @@ export function setAside(path: string, engineFiles: readonly string[] = []): str
       aside = beginMove(directory, first, unusedPath(join(directory, 'damaged-')))
     }
     for (const name of others) renameSync(join(directory, name), join(aside, name))
+    for (const changed of new Set([aside, dirname(aside), directory])) syncDirectorySync(changed)
     return aside
   } catch (cause) {
     throw new StoreError(

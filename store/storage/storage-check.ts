@@ -8,6 +8,7 @@
  *
  * Owns: the keys that start with `PROBE`, which it removes afterwards.
  */
+import { inspect } from 'node:util'
 import { abandonIfPromise, type Database, nextTurn } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
 import { isCorruption } from './checksum.ts'
@@ -180,11 +181,15 @@ const REQUIREMENTS: readonly (readonly [need: string, probe: (database: Database
         writing = false
       })
       const counts: number[] = []
-      while (writing && counts.length < READS_MAX) {
-        counts.push((await keysOf(database)).length)
-        await nextTurn()
+      const read = async (): Promise<void> => {
+        while (writing && counts.length < READS_MAX) {
+          counts.push((await keysOf(database)).length)
+          await nextTurn()
+        }
       }
-      await written
+      // Neither may outlive the test, even if the other fails.
+      for (const outcome of await Promise.allSettled([written, read()]))
+        if (outcome.status === 'rejected') throw outcome.reason
       const after = await keysOf(database)
       return counts.every(count => count === 0 || count === BATCH_KEYS) && after.length === BATCH_KEYS
     }
@@ -252,7 +257,7 @@ export async function selfTestStorage(database: Database, directory: string): Pr
     } catch (error) {
       if (diskErrorIn(error) !== undefined || isCorruption(error)) throw error
       cause ??= error
-      missing.push(`${need} (${(error as Error).message})`)
+      missing.push(`${need} (${error instanceof Error ? error.message : inspect(error)})`)
     }
   }
   if (missing.length > 0) {

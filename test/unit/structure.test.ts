@@ -114,6 +114,7 @@ const FOR_ALL: Readonly<Record<string, readonly string[]>> = {
     'ring',
     'store/errors.ts',
     'store/checks.ts',
+    'store/files.ts',
     'store/histogram.ts',
     'store/warnings.ts',
     'store/watchful-signal.ts'

@@ -1,0 +1,67 @@
+/**
+ * Creates files and directories that only their owner can access, and makes their names durable. The modes of existing
+ * files and directories are never changed.
+ */
+import { closeSync, fsyncSync, mkdirSync, openSync } from 'node:fs'
+import { open } from 'node:fs/promises'
+import { dirname, resolve } from 'node:path'
+
+export const PRIVATE_DIRECTORY = 0o700
+export const PRIVATE_FILE = 0o600
+
+/**
+ * Errors from directories that cannot be synced: network shares, folders that a Windows host shares with a container,
+ * and directories that this process may write to but not list.
+ */
+const NO_DIRECTORY_SYNC: readonly unknown[] = Object.freeze(['EINVAL', 'ENOTSUP', 'EBADF', 'EPERM', 'EACCES'])
+
+const codeOf = (error: unknown): string | undefined => (error as NodeJS.ErrnoException).code
+
+/** Makes the names in a directory durable. Windows cannot sync a directory, and NTFS journals its changes. */
+export async function syncDirectory(path: string): Promise<void> {
+  if (process.platform === 'win32') return
+  let handle
+  try {
+    handle = await open(path, 'r')
+    await handle.sync()
+  } catch (error) {
+    if (!NO_DIRECTORY_SYNC.includes(codeOf(error))) throw error
+  } finally {
+    await handle?.close()
+  }
+}
+
+/** Like `syncDirectory`, but blocks. */
+export function syncDirectorySync(path: string): void {
+  if (process.platform === 'win32') return
+  let descriptor
+  try {
+    descriptor = openSync(path, 'r')
+    fsyncSync(descriptor)
+  } catch (error) {
+    if (!NO_DIRECTORY_SYNC.includes(codeOf(error))) throw error
+  } finally {
+    if (descriptor !== undefined) closeSync(descriptor)
+  }
+}
+
+/** Durably creates a private directory and its parents, unless they exist. */
+export function createDirectory(directory: string): void {
+  const path = resolve(directory)
+  const first = mkdirSync(path, { recursive: true, mode: PRIVATE_DIRECTORY })
+  if (first === undefined) return
+  for (let created = path; created.length >= first.length; created = dirname(created))
+    syncDirectorySync(dirname(created))
+}
+
+/** Durably creates an empty private file, unless it exists. A library that opens it later keeps its mode. */
+export function createFile(path: string): void {
+  createDirectory(dirname(path))
+  try {
+    // An existing file must not be opened: closing it would release this process's POSIX locks on it.
+    closeSync(openSync(path, 'wx', PRIVATE_FILE))
+  } catch (error) {
+    if (codeOf(error) !== 'EEXIST') throw error
+  }
+  syncDirectorySync(dirname(path))
+}
