@@ -6,7 +6,7 @@
 import type { Stats } from 'node:fs'
 import { type FileHandle, open, realpath, rename, rm, stat, truncate } from 'node:fs/promises'
 import { dirname, sep } from 'node:path'
-import { syncDirectory } from '../../backup/files.ts'
+import { syncDirectory } from '../../files.ts'
 import { Exporter } from '../../bulk/exporter.ts'
 import { nativeFields } from '../../bulk/records.ts'
 import { count, duration, size } from '../../../membership/base/index.ts'
