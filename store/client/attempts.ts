@@ -33,6 +33,10 @@ const HINTS_MAX = 5
 const VISITED_MAX = 32
 /** Maximum number of new bases for one write. Only a node that violates the protocol needs more. */
 const REBASES_MAX = 3
+/** A transport may send a larger request in segments, which later requests overtake. */
+const IN_ORDER_BYTES_MAX = 64 * 1024
+/** An upper bound for the encoding of an operation, besides its key and value. */
+const OPERATION_BYTES = 64
 
 export interface AttemptsComponents {
   readonly random: Random
@@ -123,6 +127,13 @@ export class Attempts {
     call.attempt = undefined
     const message = `the node at ${call.address}, which had a part of the snapshot, ${why}. Take a new snapshot`
     this.#host.fail(now, call, call.error('SNAPSHOT_LOST', message))
+  }
+
+  /** True if a request that is sent to the call's partition now cannot arrive before the call. */
+  isUnderway({ attempt, abandoned, bytes, partition, payload }: Call): boolean {
+    if (attempt?.mayTakeEffect !== true || abandoned !== undefined) return false
+    const operations = payload.kind === 'write' ? payload.operations.length : 1
+    return bytes + OPERATION_BYTES * operations <= IN_ORDER_BYTES_MAX && attempt.to === this.#first(partition)
   }
 
   #first(partition: number): Address | undefined {

@@ -66,8 +66,7 @@ export async function batchWithChecks(
   const extended = Object.freeze({ ...options, [CHECKS]: checks })
   if (level.status === 'opening') return await level.deferAsync(() => batchWithChecks(db, writes, extended, batch))
   // abstract-level rejects a batch if the database is closed, and otherwise skips a batch without writes.
-  await batch(writes, extended)
-  if (writes.length === 0) await level._batch(writes, extended)
+  await (writes.length === 0 && level.status === 'open' ? level._batch(writes, extended) : batch(writes, extended))
 }
 
 /** Puts the checks back between the writes, so that an index into the result is an index into the caller's list. */

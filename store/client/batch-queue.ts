@@ -1,9 +1,9 @@
 /**
  * Decides when a client sends its atomic batches across partitions.
  *
- * Such a batch locks its keys for two round trips, and costs two log entries per partition. Sent all at once, batches
- * that share keys would keep aborting each other, and large batches would time out together. So a batch waits until the
- * client's earlier batches with any of its keys have settled, and until few enough partitions have work in flight.
+ * Such a batch takes two round trips, and costs two log entries per partition. Sent all at once, large batches would
+ * time out together. So a batch whose turn has come (write-order.ts) waits until few enough partitions have work in
+ * flight.
  *
  * Waiting behind batches that succeed is backpressure, not an outage. The client's default deadline therefore starts
  * again whenever a batch commits, until a batch times out. A `deadlineMs` that was given to the call always counts from
@@ -15,7 +15,6 @@ import { whenAborted } from '../../membership/base/index.ts'
 import type { Clock } from '../../membership/environment/index.ts'
 import { callSignal } from '../checks.ts'
 import { StoreError } from '../errors.ts'
-import { keyText } from '../protocol/key-range.ts'
 import { callDeadlineMs, type CallOptions, CLIENT_LIMITS, type FilledSessionOptions } from './options.ts'
 
 /** Maximum sum of the partitions of all batches in flight. A single batch may have more. */
@@ -27,24 +26,16 @@ const WIDE_BATCH = Object.freeze({ freeParts: 64, partMs: 20 })
 type Limits = Pick<FilledSessionOptions, 'deadlineMs' | 'operationsWaitingMax'>
 
 interface QueuedBatch {
-  readonly keys: readonly string[]
   /** The number of its partitions. */
   readonly parts: number
-  /** The number of unsettled batches that it waits for. */
-  blockers: number
-  readonly dependents: Set<QueuedBatch>
-  /** Defined while the batch waits. */
-  start: (() => void) | undefined
+  readonly start: () => void
 }
 
 export class BatchQueue {
   readonly #clock: Clock
   readonly #limits: Limits
-  /** By key, the latest unsettled batch that has the key. */
-  readonly #latest = new Map<string, QueuedBatch>()
-  /** Batches that wait only for room, in order. */
-  readonly #ready = new Set<QueuedBatch>()
-  #waiting = 0
+  /** In order of arrival. */
+  readonly #waiting = new Set<QueuedBatch>()
   #partsInFlight = 0
   #committedAt = -Infinity
   #timedOutAt = -Infinity
@@ -57,82 +48,65 @@ export class BatchQueue {
   }
 
   /**
-   * Calls `send` with the remaining time when it is the batch's turn.
+   * Calls `send` with the remaining time when there is room for the batch.
+   * @param calledAt when its deadline starts
    * @throws {StoreError} STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_OVERLOADED; STORE_INVALID_OPTIONS
    */
   async run<T>(
-    keys: readonly Uint8Array[],
     parts: number,
+    calledAt: number,
     options: CallOptions | undefined,
     send: (options: CallOptions) => Promise<T>
   ): Promise<T> {
     const extraMs = Math.max(0, parts - WIDE_BATCH.freeParts) * WIDE_BATCH.partMs
     const deadlineMs = callDeadlineMs(options, Math.min(CLIENT_LIMITS.deadlineMaxMs, this.#limits.deadlineMs + extraMs))
     const signal = callSignal(options)
-    const calledAt = this.#clock.now()
     const remainingMs = (): number => {
       const isExtended = options?.deadlineMs === undefined && this.#timedOutAt < calledAt
       const from = isExtended ? Math.max(calledAt, this.#committedAt) : calledAt
       return Math.min(deadlineMs, Math.ceil(from + deadlineMs - this.#clock.now()))
     }
-    const batch = this.#add(keys, parts)
+    const mustWait = this.#waiting.size > 0 || !this.#fits(parts)
+    if (mustWait) await this.#wait(parts, remainingMs, signal)
+    else this.#partsInFlight += parts
     try {
-      const mustWait = batch.blockers > 0 || this.#ready.size > 0 || !this.#fits(batch)
-      if (mustWait) await this.#wait(batch, remainingMs, signal)
-      else this.#partsInFlight += parts
-      try {
-        const leftMs = remainingMs()
-        // In a long queue, every batch would otherwise be sent just before its deadline, and none would commit.
-        const isTooLate = leftMs <= Math.min(2 * this.#commitMs, deadlineMs / 2)
-        if (isTooLate && mustWait) throw new StoreError('STORE_DEADLINE_EXCEEDED', STILL_WAITING)
-        const sentAt = this.#clock.now()
-        const result = await send({ deadlineMs: Math.max(1, leftMs), signal })
-        this.#committedAt = this.#clock.now()
-        this.#commitMs = this.#committedAt - sentAt
-        return result
-      } catch (error) {
-        if (options?.deadlineMs === undefined && isTimeout(error)) this.#timedOutAt = this.#clock.now()
-        throw error
-      } finally {
-        this.#partsInFlight -= parts
-      }
+      const leftMs = remainingMs()
+      // In a long queue, every batch would otherwise be sent just before its deadline, and none would commit.
+      const isTooLate = leftMs <= Math.min(2 * this.#commitMs, deadlineMs / 2)
+      if (isTooLate && (mustWait || leftMs < deadlineMs)) throw new StoreError('STORE_DEADLINE_EXCEEDED', STILL_WAITING)
+      const sentAt = this.#clock.now()
+      const result = await send({ deadlineMs: Math.max(1, leftMs), signal })
+      this.#committedAt = this.#clock.now()
+      this.#commitMs = this.#committedAt - sentAt
+      return result
+    } catch (error) {
+      if (options?.deadlineMs === undefined && isTimeout(error)) this.#timedOutAt = this.#clock.now()
+      throw error
     } finally {
-      this.#remove(batch)
+      this.#partsInFlight -= parts
+      this.#startWaiting()
     }
   }
 
-  #add(keys: readonly Uint8Array[], parts: number): QueuedBatch {
-    const batch: QueuedBatch = { keys: keys.map(keyText), parts, blockers: 0, dependents: new Set(), start: undefined }
-    for (const key of batch.keys) {
-      const earlier = this.#latest.get(key)
-      this.#latest.set(key, batch)
-      if (earlier === undefined || earlier === batch || earlier.dependents.has(batch)) continue
-      earlier.dependents.add(batch)
-      batch.blockers++
-    }
-    return batch
-  }
-
-  #fits({ parts }: QueuedBatch): boolean {
+  #fits(parts: number): boolean {
     return this.#partsInFlight === 0 || this.#partsInFlight + parts <= PARTS_IN_FLIGHT_MAX
   }
 
   /** Resolves once the batch counts as in flight. */
-  #wait(batch: QueuedBatch, remainingMs: () => number, signal: AbortSignal | undefined): Promise<void> {
+  #wait(parts: number, remainingMs: () => number, signal: AbortSignal | undefined): Promise<void> {
     const aborted = (): StoreError =>
       new StoreError('STORE_ABORTED', 'the batch was aborted before it was sent', { cause: signal?.reason })
     if (signal?.aborted === true) throw aborted()
-    if (this.#waiting >= this.#limits.operationsWaitingMax)
+    if (this.#waiting.size >= this.#limits.operationsWaitingMax)
       throw new StoreError('STORE_OVERLOADED', 'too many batches are waiting in this client: await some of them first')
     return new Promise((resolve, reject) => {
       const stop = (error?: StoreError): void => {
         cancelTimer()
         unlisten?.()
-        batch.start = undefined
-        this.#ready.delete(batch)
-        this.#waiting--
-        if (error === undefined) resolve()
-        else reject(error)
+        this.#waiting.delete(batch)
+        if (error === undefined) return resolve()
+        reject(error)
+        this.#startWaiting()
       }
       const onTimer = (): void => {
         if (remainingMs() > 0) cancelTimer = this.#clock.setTimer(remainingMs(), onTimer)
@@ -140,20 +114,16 @@ export class BatchQueue {
       }
       let cancelTimer = this.#clock.setTimer(remainingMs(), onTimer)
       const unlisten = signal === undefined ? undefined : whenAborted(signal, () => stop(aborted()))
-      this.#waiting++
-      batch.start = stop
-      if (batch.blockers === 0) this.#ready.add(batch)
+      const batch = { parts, start: stop }
+      this.#waiting.add(batch)
     })
   }
 
-  #remove(batch: QueuedBatch): void {
-    for (const key of batch.keys) if (this.#latest.get(key) === batch) this.#latest.delete(key)
-    for (const dependent of batch.dependents)
-      if (--dependent.blockers === 0 && dependent.start !== undefined) this.#ready.add(dependent)
-    for (const next of this.#ready) {
-      if (!this.#fits(next)) break
+  #startWaiting(): void {
+    for (const next of this.#waiting) {
+      if (!this.#fits(next.parts)) break
       this.#partsInFlight += next.parts
-      next.start?.()
+      next.start()
     }
   }
 }

@@ -73,8 +73,8 @@ export class Batches {
   ): Promise<void> {
     const startedAt = startTime(this.#clock)
     const keys = steps.map(({ key }) => key)
-    const logIndexes = await this.#queue.run(keys, parts.length, options, call =>
-      commit(runner, { steps, parts, startedAt }, call)
+    const logIndexes = await runner.order.run(keys, options, since =>
+      this.#queue.run(parts.length, since, options, call => commit(runner, { steps, parts, startedAt }, call))
     )
     const versions = options?.[VERSIONS]
     if (versions === undefined) return

@@ -23,6 +23,7 @@ import { isPageOf, NOT_COVERED, type ScanSpec } from '../protocol/scan-messages.
 import { RESERVE_WAIT_MS_MAX } from '../protocol/transaction-parts.ts'
 import type { Consistency } from './options.ts'
 import type { ScrubJob } from '../protocol/scrub-messages.ts'
+import type { Turn } from './turn.ts'
 
 type WithoutHeader<Request> = Request extends unknown ? Omit<Request, 'request' | 'cluster' | 'expects'> : never
 export type SnapshotCallBody = WithoutHeader<SnapshotRequest>
@@ -39,6 +40,8 @@ export type CallPayload =
       readonly kind: 'write'
       readonly operations: readonly Operation[]
       readonly isBatch?: true
+      /** The deletions of `clear`, which has taken one turn for all of them (write-order.ts). */
+      readonly isClear?: true
       readonly restore?: number
     }
   | { readonly kind: 'run'; readonly command: string; readonly tag: Uint8Array; readonly input: Uint8Array }
@@ -111,7 +114,7 @@ export class Call {
   /** The size of its keys and values, for `bytesInFlightMax`. */
   readonly bytes: number
   /** The time at which it fails. Infinity for a lookup, which ends with its watch. */
-  readonly deadline: number
+  deadline: number
   /** Called by the runner, never by the session. */
   readonly resolve: (response: SuccessResponse) => void
   /** Called by the runner, never by the session. */
@@ -119,7 +122,7 @@ export class Call {
 
   /** The highest log index of the partition that the client had seen when the session received the call. */
   seenIndex = 0
-  /** When the session received the call. */
+  /** When the call started to wait for an earlier write, or else when the session received it. */
   submittedAt = -Infinity
   state: 'new' | 'waiting' | 'sent' | 'backoff' | 'settled' = 'new'
   /** When the attempt times out, the backoff ends, or the deadline passes. */
@@ -162,6 +165,8 @@ export class Call {
   lastError: ErrorResponse | undefined
   /** The attempt that a lookup succeeded with. */
   servedBy: Attempt | undefined
+  /** The place of an unsettled write or command in the order of the client's writes. */
+  turn: Turn<Call> | undefined
 
   constructor(
     payload: CallPayload,

@@ -49,9 +49,9 @@ export class ChainedBatch<Database extends BatchTarget, K, V> extends AbstractCh
     this.#own = this.#operations.length
     if (checks.length === 0) return await super.write(options!)
     const extended = { ...options, [CHECKS]: checks }
-    await super.write(extended)
-    // abstract-level skips a batch without writes.
-    if (this.#own === 0) await this.db.batch([], extended)
+    if (this.#own > 0) return await super.write(extended)
+    // abstract-level only closes a batch without writes.
+    await Promise.all([super.write(extended), this.db.batch([], extended)])
   }
 
   _close(): Promise<void> {

@@ -9,6 +9,7 @@
  */
 import { StoreError } from '../errors.ts'
 import type { Operation } from '../protocol/client-messages.ts'
+import type { CallOptions } from './options.ts'
 import { type FetchOptions, PageFetcher, type ScanComponents } from './page-fetcher.ts'
 import { pagesFor } from './snapshot/snapshot.ts'
 import { MergedScan, SCAN_BYTES_MAX } from './scan.ts'
@@ -46,7 +47,11 @@ class Clearing {
     this.#scan = new MergedScan(pagesFor(components, options), { reverse, values: false, limit: this.#left, clears })
   }
 
-  async run(): Promise<void> {
+  run(options: CallOptions): Promise<void> {
+    return this.#components.runner.order.run(this.#pages.range, options, () => this.#deleteAll())
+  }
+
+  async #deleteAll(): Promise<void> {
     while (this.#left > 0) {
       const round = await this.#readRound().catch((error: unknown) => {
         throw error instanceof StoreError ? this.#errorOf([error]) : error
@@ -80,7 +85,7 @@ class Clearing {
       const operations = writes.shift()!
       if (writes.length === 0) round.delete(partition)
       const bytes = operations.reduce((sum, { key }) => sum + key.length, 0)
-      return { payload: { kind: 'write', operations, isBatch: true } as const, partition, bytes }
+      return { payload: { kind: 'write', operations, isBatch: true, isClear: true } as const, partition, bytes }
     })
     const failures = (await this.#pages.performAll(calls)).filter(outcome => outcome instanceof StoreError)
     if (failures.length < calls.length) this.#hasDeleted = true
@@ -99,5 +104,5 @@ class Clearing {
 
 /** @throws {StoreError} as `Client.clear` */
 export async function clearRange(components: ScanComponents, options: ClearOptions): Promise<void> {
-  await new Clearing(components, options).run()
+  await new Clearing(components, options).run(options)
 }

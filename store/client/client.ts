@@ -386,8 +386,14 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
    * @internal
    */
   async whenOpen(): Promise<void> {
-    await this.deferAsync(async () => {
+    await this.#onceOpen(() => Promise.resolve())
+  }
+
+  /** Starts an operation when opening has ended, in order with the operations that abstract-level has deferred. */
+  #onceOpen<T>(operation: () => Promise<T>): Promise<T> {
+    return this.deferAsync(async () => {
       if (this.status !== 'open') throw this.#openError ?? new StoreError('STORE_CLOSED', 'the client is not open')
+      return await operation()
     })
   }
 
@@ -796,10 +802,11 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
     input: CommandInput<C, Name>,
     options: RunOptions
   ): Promise<CommandEntry<CommandResult<C, Name, Result>>> {
-    if (this.status === 'opening') await this.whenOpen()
-    return (await runCommand(this.#openRunner(), name, input, options, this.#warnOnce)) as CommandEntry<
-      CommandResult<C, Name, Result>
-    >
+    const run = (): Promise<CommandEntry<unknown>> =>
+      runCommand(this.#openRunner(), name, input, options, this.#warnOnce)
+    // Awaiting `whenOpen` would let later writes go first.
+    const entry = await (this.status === 'opening' ? this.#onceOpen(run) : run())
+    return entry as CommandEntry<CommandResult<C, Name, Result>>
   }
 
   /**

@@ -29,6 +29,7 @@ import { SeedFinder } from './seed-finder.ts'
 import { Session, type SessionInput } from './session.ts'
 import { WriteGate } from './snapshot/write-gate.ts'
 import { WatchLinks } from './watch/links.ts'
+import { WriteOrder } from './write-order.ts'
 
 /** Maximum number of invalid messages that are logged. */
 const INVALID_LOGGED_MAX = 20
@@ -60,6 +61,8 @@ interface RefreshWaiter {
 
 export class Runner {
   readonly watches: WatchLinks
+  /** A call passes `order` and then `writes` before the session receives it. */
+  readonly order: WriteOrder
   readonly writes: WriteGate
   readonly random: Random
   readonly #transport: Transport
@@ -87,7 +90,21 @@ export class Runner {
       options
     )
     this.random = components.random
-    this.writes = new WriteGate(this.#clock, options.deadlineMs, calls => this.#apply({ kind: 'submit', calls }))
+    const fail = (call: Call, error: StoreError): void => {
+      call.state = 'settled'
+      call.reject(error)
+      this.order.settled(call, error)
+    }
+    this.writes = new WriteGate(this.#clock, options.deadlineMs, {
+      submit: calls => this.#apply({ kind: 'submit', calls }),
+      fail
+    })
+    this.order = new WriteOrder(this.#clock, options, {
+      submit: calls => this.writes.pass(calls),
+      fail,
+      isUnderway: call => this.#session.isUnderway(call),
+      deadlineError: call => this.#session.deadlineError(this.#clock.now(), call)
+    })
     this.watches = this.#createWatchLinks()
     this.#transport.receive(CHANNELS.client, (message, remote) => this.#receive(message, remote.address))
     this.#seeds = new SeedFinder(new SeedList(options.seeds, components), components, {
@@ -172,7 +189,7 @@ export class Runner {
       const signal = callSignal(options)
       const deadline = this.#clock.now() + deadlineMs
       if (signal === undefined) {
-        this.writes.pass([new Call(payload, partition, bytes, deadline, resolve, reject)])
+        this.order.pass([new Call(payload, partition, bytes, deadline, resolve, reject)], options)
         return
       }
       const calls = [
@@ -192,7 +209,7 @@ export class Runner {
         )
       ]
       const unlisten = this.#abortOn(signal, calls)
-      this.writes.pass(calls)
+      this.order.pass(calls, options)
     })
   }
 
@@ -221,7 +238,7 @@ export class Runner {
         return new Call(payload, partition, bytes, deadline, settle, settle)
       })
       const unlisten = signal === undefined ? undefined : this.#abortOn(signal, calls)
-      this.writes.pass(calls)
+      this.order.pass(calls, options)
     })
   }
 
@@ -341,6 +358,11 @@ export class Runner {
     }
     if (requests !== undefined) for (const [to, list] of requests) this.#send(to, list)
     this.#arm()
+    // Last, because this may submit further writes, whose requests must follow those above.
+    for (const effect of effects) {
+      if (effect.kind === 'settled') this.order.settled(effect.call)
+      else if (effect.kind === 'failed') this.order.settled(effect.call, effect.error)
+    }
   }
 
   #send(to: Address, requests: readonly ClientRequest[]): void {

@@ -154,6 +154,11 @@ export class Session {
     this.#attempts.observePosition(partition, position)
   }
 
+  /** See `Attempts.isUnderway`. */
+  isUnderway(call: Call): boolean {
+    return this.#attempts.isUnderway(call)
+  }
+
   apply(now: number, input: SessionInput): SessionEffect[] {
     switch (input.kind) {
       case 'submit':
@@ -198,7 +203,7 @@ export class Session {
   // Starting calls
 
   #submit(now: number, call: Call): void {
-    call.submittedAt = now
+    if (call.submittedAt === -Infinity) call.submittedAt = now
     this.#attempts.submitted(call)
     if (this.#closed) return this.#fail(call, call.error('STORE_CLOSED', 'the client is closed'))
     switch (this.#limiter.offer(now, call)) {

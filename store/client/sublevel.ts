@@ -440,10 +440,12 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
   }
 
   async increment(key: K, by?: number, options: IncrementOptions<K> = {}): Promise<number> {
+    if (this.status === 'opening') return await this.deferAsync(() => this.increment(key, by, options))
     return await this.#client().increment(this.#storedKey(key, options), by, { ...options, keyEncoding: 'view' })
   }
 
   async touch(key: K, options: TouchOptions<K> = {}): Promise<boolean> {
+    if (this.status === 'opening') return await this.deferAsync(() => this.touch(key, options))
     return await this.#client().touch(this.#storedKey(key, options), { ...options, keyEncoding: 'view' })
   }
 
@@ -454,7 +456,10 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
   /** The client, for calls with stored keys. */
   #client(): Pick<SublevelMethods<Uint8Array, never>, 'count' | 'increment' | 'touch'> {
     if (this.status === 'closing' || this.status === 'closed')
-      throw new StoreError('STORE_CLOSED', 'the sublevel is not open')
+      throw (
+        (this.db as { readonly openError?: Error }).openError ??
+        new StoreError('STORE_CLOSED', 'the sublevel is not open')
+      )
     return this.db as SublevelMethods<Uint8Array, never>
   }
 

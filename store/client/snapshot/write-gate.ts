@@ -11,6 +11,7 @@
 import type { CancelTimer, Clock } from '../../../membership/environment/index.ts'
 import { isInternalKey } from '../../protocol/internal-keys.ts'
 import type { Call } from '../call.ts'
+import type { WriteOrderHost } from '../write-order.ts'
 
 export interface Barrier {
   /** The only partition that the snapshot has, if it is limited to a tag. */
@@ -28,15 +29,17 @@ interface WaitingWrite {
 export class WriteGate {
   readonly #clock: Clock
   readonly #waitMsMax: number
-  readonly #submit: (calls: readonly Call[]) => void
+  readonly #submit: WriteOrderHost['submit']
+  readonly #failCall: WriteOrderHost['fail']
   readonly #barriers = new Set<Barrier>()
   /** In order of arrival. */
   readonly #waiting = new Set<WaitingWrite>()
 
-  constructor(clock: Clock, deadlineMs: number, submit: (calls: readonly Call[]) => void) {
+  constructor(clock: Clock, deadlineMs: number, { submit, fail }: Pick<WriteOrderHost, 'submit' | 'fail'>) {
     this.#clock = clock
     this.#waitMsMax = Math.ceil(deadlineMs / 2)
     this.#submit = submit
+    this.#failCall = fail
   }
 
   add(barrier: Barrier): void {
@@ -77,8 +80,8 @@ export class WriteGate {
 
   #fail(write: WaitingWrite): void {
     for (const call of this.#take(write)) {
-      call.state = 'settled'
-      call.reject(
+      this.#failCall(
+        call,
         call.error(
           'STORE_DEADLINE_EXCEEDED',
           'the write was still waiting for a snapshot of this client at its deadline'

@@ -1,4 +1,4 @@
-/** The order, the concurrency and the deadlines of a client's atomic batches. */
+/** The concurrency and the deadlines of a client's atomic batches. */
 import { expect, test } from 'vitest'
 import { BatchQueue } from '../../../../store/client/batch-queue.ts'
 import type { CallOptions } from '../../../../store/client/options.ts'
@@ -10,14 +10,12 @@ function setUp(operationsWaitingMax = 10) {
   const queue = new BatchQueue(clock, { deadlineMs: 100, operationsWaitingMax })
   const sent = new Map<string, { deadlineMs: number | undefined; settle: (error?: Error) => void }>()
   const outcomes: Record<string, string> = {}
-  /** Submits a batch whose keys are the characters of its name. */
-  const submit = (name: string, options?: CallOptions, parts = 2): void => {
-    const keys = name.split('').map(key => Buffer.from(key))
+  const submit = (name: string, options?: CallOptions, parts = 64): void => {
     const send = ({ deadlineMs }: CallOptions): Promise<void> =>
       new Promise((resolve, reject) => {
         sent.set(name, { deadlineMs, settle: error => (error === undefined ? resolve() : reject(error)) })
       })
-    queue.run(keys, parts, options, send).then(
+    queue.run(parts, clock.now(), options, send).then(
       () => (outcomes[name] = 'committed'),
       (error: StoreError) => (outcomes[name] = error.code)
     )
@@ -26,13 +24,16 @@ function setUp(operationsWaitingMax = 10) {
     sent.get(name)!.settle(error)
     await new Promise(resolve => setImmediate(resolve))
   }
-  return { clock, sent, outcomes, submit, settle }
+  /** Leaves room for one batch of the default size. */
+  const fill = (): void => submit('wide', undefined, 960)
+  return { clock, fill, sent, outcomes, submit, settle }
 }
 
-test('sends a batch once the earlier batches with its keys have settled and there is room', async () => {
+test('sends a batch once there is room, in order', async () => {
   const { sent, submit, settle } = setUp()
-  for (const name of ['ab', 'cd', 'bc']) submit(name)
+  for (const name of ['ab', 'cd']) submit(name)
   submit('xy', undefined, 5000)
+  submit('bc')
   await settle('ab')
   expect([...sent.keys()]).toEqual(['ab', 'cd'])
   await settle('cd', new StoreError('CONDITION_FAILED', ''))
@@ -42,7 +43,8 @@ test('sends a batch once the earlier batches with its keys have settled and ther
 })
 
 test('restarts the default deadline while batches commit, but not the deadline of a call', async () => {
-  const { clock, sent, outcomes, submit, settle } = setUp()
+  const { clock, fill, sent, outcomes, submit, settle } = setUp()
+  fill()
   for (const name of ['a1', 'a2', 'a3']) submit(name)
   submit('a4', { deadlineMs: 100 })
   for (const name of ['a1', 'a2']) {
@@ -54,8 +56,10 @@ test('restarts the default deadline while batches commit, but not the deadline o
 })
 
 test('stops extending deadlines once a batch has timed out', async () => {
-  const { clock, sent, outcomes, submit, settle } = setUp()
-  for (const name of ['a1', 'a2', 'b']) submit(name)
+  const { clock, fill, sent, outcomes, submit, settle } = setUp()
+  fill()
+  for (const name of ['a1', 'b']) submit(name, undefined, 32)
+  submit('a2')
   await clock.advance(90)
   await settle('b')
   await clock.advance(10)
@@ -64,7 +68,8 @@ test('stops extending deadlines once a batch has timed out', async () => {
 })
 
 test('rejects a waiting batch that is aborted, and batches beyond the limit', async () => {
-  const { sent, outcomes, submit, settle } = setUp(1)
+  const { fill, sent, outcomes, submit, settle } = setUp(1)
+  fill()
   const abort = new AbortController()
   submit('a1')
   submit('a2', { signal: abort.signal })
@@ -73,5 +78,5 @@ test('rejects a waiting batch that is aborted, and batches beyond the limit', as
   await settle('a1')
   submit('a4')
   expect(outcomes).toEqual({ a1: 'committed', a2: 'STORE_ABORTED', a3: 'STORE_OVERLOADED' })
-  expect([...sent.keys()]).toEqual(['a1', 'a4'])
+  expect([...sent.keys()]).toEqual(['wide', 'a1', 'a4'])
 })

@@ -96,7 +96,7 @@ test('reports its last response if its deadline passes while it waits for a slot
   const { client } = fixture
   const put = watch(client.put('k', 'x'.repeat(1000), { deadlineMs: 2000 }))
   fixture.refuse(await fixture.one('write'), 'STORE_OVERLOADED')
-  const other = watch(client.put('k', 'y'.repeat(1000), { deadlineMs: 10_000 }))
+  const other = watch(client.put('{k}2', 'y'.repeat(1000), { deadlineMs: 10_000 }))
   await fixture.clock.advance(2000)
   client.checkInvariants()
   expect(put).toMatchObject({
