@@ -92,6 +92,12 @@ export type {
 export type { Watcher } from './client/watch/watcher.ts'
 export { backup, type BackupOptions, type BackupResult } from './backup/backup.ts'
 export { type BackupSummary, checkBackup, type CheckBackupOptions } from './backup/check.ts'
+export {
+  type BackupDamage,
+  BackupDamagedError,
+  type DamagedBackupFile,
+  type MissingBackupPartition
+} from './backup/damage.ts'
 export type { BackupProgress } from './backup/progress.ts'
 export { abortRestore, restore, type RestoreOptions, type RestoreResult } from './backup/restore.ts'
 export { type ImportProgress, Importer } from './bulk/importer.ts'

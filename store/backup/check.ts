@@ -1,6 +1,7 @@
 /** `checkBackup`: reads a whole backup and verifies it, without a cluster. Every restore starts with the same check. */
 import { createRealClock } from '../../membership/environment/index.ts'
-import { checkSize, locate, type LocatedFile } from './data-file.ts'
+import { type BackupDamage, BackupDamagedError, type DamagedBackupFile } from './damage.ts'
+import { locate, type LocatedFile, readDataFile } from './data-file.ts'
 import { type Manifest, readManifest } from './manifest.ts'
 import { mergeFiles } from './merge.ts'
 import { type BackupProgress, ProgressMeter } from './progress.ts'
@@ -39,15 +40,16 @@ export interface CheckBackupOptions {
 /**
  * Reads every file of a backup and verifies its checksums. It needs no cluster.
  * @param directory the directory of the backup
- * @throws {StoreError} BACKUP_DAMAGED, which names the file; BACKUP_NOT_FOUND; BACKUP_TOO_NEW; BACKUP_IO_FAILED;
- * STORE_ABORTED; STORE_INVALID_OPTIONS
+ * @throws {BackupDamagedError} BACKUP_DAMAGED, which lists every damaged file and the partitions that need them
+ * @throws {StoreError} BACKUP_NOT_FOUND; BACKUP_TOO_NEW; BACKUP_IO_FAILED; STORE_ABORTED; STORE_INVALID_OPTIONS
  */
 export async function checkBackup(directory: string, options: CheckBackupOptions = {}): Promise<BackupSummary> {
   checkPath(directory, 'the directory')
   const work = checkOptions(options, ['signal', 'onProgress'])
   return await abortable(work.signal, 'the check', async () => {
     const manifest = await readManifest(directory)
-    await verifyFiles(directory, manifest, work)
+    const damage = await findDamage(directory, manifest, work)
+    if (damage.damagedFiles.length > 0) throw new BackupDamagedError(damage)
     return summaryOf(manifest)
   })
 }
@@ -56,32 +58,68 @@ export const filesOf = (directory: string, { partitions }: Manifest, partition: 
   partitions[partition]!.files.map(file => locate(directory, partition, file))
 
 /**
- * @param inspect called with each key of the backup
- * @throws {StoreError} BACKUP_DAMAGED; BACKUP_IO_FAILED
+ * Reads all data files.
+ * @param inspect called with each key that was read
+ * @throws {StoreError} BACKUP_IO_FAILED
  */
-export async function verifyFiles(
+export async function findDamage(
   directory: string,
   manifest: Manifest,
   { signal, onProgress }: WorkOptions,
   inspect?: (key: Uint8Array) => void
-): Promise<void> {
-  const partitions = manifest.partitions.map((_, partition) => filesOf(directory, manifest, partition))
-  // An incomplete copy is the most common damage, and this finds it without reading anything.
-  await inParallel(partitions.flat(), WORKERS, signal, checkSize)
+): Promise<BackupDamage> {
   const meter = new ProgressMeter(createRealClock(), 'verify', onProgress)
-  const total = summaryOf(manifest).bytes
+  let total = summaryOf(manifest).bytes
   let [keys, bytes] = [0, 0]
-  await inParallel(partitions, WORKERS, signal, async (files, signal) => {
-    for await (const records of mergeFiles(files)) {
-      signal.throwIfAborted()
-      keys += records.length
-      for (const { key, value } of records) {
-        bytes += key.length + value!.length
-        inspect?.(key)
+  const damagedFiles = manifest.partitions.map((): DamagedBackupFile[] => [])
+  await inParallel([...manifest.partitions.entries()], WORKERS, signal, async ([partition, entry], signal) => {
+    const files = filesOf(directory, manifest, partition)
+    let unread = entry.bytes
+    try {
+      for await (const records of mergeFiles(files)) {
+        signal.throwIfAborted()
+        keys += records.length
+        for (const { key, value } of records) {
+          bytes += key.length + value!.length
+          unread -= key.length + value!.length
+          inspect?.(key)
+        }
+        meter.report(keys, bytes, total === 0 ? 1 : Math.min(1, bytes / total))
       }
-      meter.report(keys, bytes, total === 0 ? 1 : bytes / total)
+    } catch (error) {
+      // The merge ends at the first damage, so the other files are still unchecked.
+      damagedFiles[partition] = await damagedAmong(files, damageIn(error), signal)
+      total -= unread
     }
   })
+  return {
+    damagedFiles: damagedFiles.flat(),
+    missingPartitions: manifest.partitions.flatMap(({ keys, bytes }, partition) =>
+      damagedFiles[partition]!.length === 0 ? [] : { partition, keys, bytes }
+    )
+  }
+}
+
+async function damagedAmong(
+  files: readonly LocatedFile[],
+  known: DamagedBackupFile,
+  signal: AbortSignal
+): Promise<DamagedBackupFile[]> {
+  const found = [known]
+  for (const file of files.filter(({ path }) => path !== known.path)) {
+    try {
+      for await (const _ of readDataFile(file)) signal.throwIfAborted()
+    } catch (error) {
+      found.push(damageIn(error))
+    }
+  }
+  return found
+}
+
+/** Rethrows any error other than damage. */
+function damageIn(error: unknown): DamagedBackupFile {
+  if (error instanceof BackupDamagedError) return error.damagedFiles[0]!
+  throw error
 }
 
 export function summaryOf({ checksum, clusterId, clusterName, takenAt, partitions }: Manifest): BackupSummary {

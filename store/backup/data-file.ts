@@ -17,7 +17,8 @@ import { h64Raw, number, wire } from '../../membership/base/index.ts'
 import { PRIVATE_FILE } from '../files.ts'
 import { type BackupRecord, decodeRecords } from '../protocol/backup-page.ts'
 import { FORMAT_VERSIONS } from '../protocol/versions.ts'
-import { damaged, ifExists, onFile, temporaryPath } from './files.ts'
+import { damaged } from './damage.ts'
+import { ifExists, onFile, temporaryPath } from './files.ts'
 
 /** A data file as the manifest lists it. */
 export const DataFile = wire.object({

@@ -1,22 +1,23 @@
-/** The file operations and the errors that the files of a backup have in common. */
+/** The file operations that the files of a backup have in common. */
 import { join } from 'node:path'
 import { createSystemRandom } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
-
-export const damaged = (path: string, problem: string): StoreError =>
-  new StoreError('BACKUP_DAMAGED', `the backup file ${path} ${problem}`)
+import { damaged } from './damage.ts'
 
 export const codeOf = (error: unknown): string | undefined => (error as NodeJS.ErrnoException | undefined)?.code
 
 /**
  * Runs a file operation, and converts a system error to an error that names the file.
- * @throws {StoreError} BACKUP_IO_FAILED
+ * @throws {StoreError} BACKUP_IO_FAILED; BACKUP_DAMAGED
  */
 export async function onFile<T>(verb: 'read' | 'write', path: string, operation: () => Promise<T>): Promise<T> {
   try {
     return await operation()
   } catch (cause) {
     if (cause instanceof StoreError || codeOf(cause) === undefined) throw cause
+    // A bad sector. Unlike a missing permission, the user cannot fix it.
+    if (verb === 'read' && codeOf(cause) === 'EIO')
+      throw damaged(path, 'cannot be read: the disk reports an I/O error (EIO)')
     const isFull = codeOf(cause) === 'ENOSPC' || codeOf(cause) === 'EDQUOT'
     const reason = isFull ? `the disk is full (${codeOf(cause)})` : (cause as Error).message
     throw new StoreError('BACKUP_IO_FAILED', `cannot ${verb} ${path}: ${reason}`, { cause })

@@ -11,8 +11,9 @@ import { decodeText, wire } from '../../membership/base/index.ts'
 import { PARTITIONS_MAX } from '../../ring/index.ts'
 import { StoreError } from '../errors.ts'
 import { FORMAT_VERSIONS } from '../protocol/versions.ts'
+import { damaged } from './damage.ts'
 import { DataFile, isDataFileName } from './data-file.ts'
-import { damaged, ifExists, onFile } from './files.ts'
+import { ifExists, onFile } from './files.ts'
 
 export const MANIFEST = 'manifest.json'
 /** Exists while a backup is unfinished (directory.ts). */

@@ -31,6 +31,8 @@ export interface RestoreSource {
   readonly manifest: Manifest
   /** True if TTLs did not run while the backup was on disk. */
   readonly keepTtl: boolean
+  /** The partitions of the backup that are left out, because they are damaged. */
+  readonly skipped: ReadonlySet<number>
 }
 
 /** A running cluster gets smaller batches and fewer at a time, because its clients wait behind them. */
@@ -58,10 +60,12 @@ export class RestoreWriter {
   /** @param advanced called with the number of partitions, in the order of writing, that are complete without a gap */
   async run(advanced?: (done: number) => Promise<void>): Promise<void> {
     const { runner, clock } = this.#client
-    const { partitions } = this.#source.manifest
+    const { manifest, skipped } = this.#source
+    const { partitions } = manifest
     const { signal, onProgress } = this.#options
     const order = restoreOrder(partitions.length)
-    const sizeOf = (list: readonly number[]): number => list.reduce((sum, index) => sum + partitions[index]!.bytes, 0)
+    const sizeOf = (list: readonly number[]): number =>
+      list.reduce((sum, index) => sum + (skipped.has(index) ? 0 : partitions[index]!.bytes), 0)
     let done = this.#scope.kind === 'cluster' ? this.#scope.done : 0
     let readBytes = sizeOf(order.slice(0, done))
     const totalBytes = sizeOf(order)
@@ -70,11 +74,12 @@ export class RestoreWriter {
     const { workersPerNode, workersMin, workersMax } = PACE[this.#scope.kind]
     const workers = Math.min(workersMax, Math.max(workersMin, workersPerNode * runner.router.members.length))
     const finished = new Set<number>()
+    const wrote = (bytes: number): void => {
+      readBytes += bytes
+      meter.report(this.counts.keys, this.counts.bytes, fraction())
+    }
     await inParallel(order.slice(done), workers, signal, async (partition, signal) => {
-      await this.#writePartition(partition, signal, bytes => {
-        readBytes += bytes
-        meter.report(this.counts.keys, this.counts.bytes, fraction())
-      })
+      if (!skipped.has(partition)) await this.#writePartition(partition, signal, wrote)
       finished.add(partition)
       while (finished.delete(order[done] ?? -1)) done++
       await advanced?.(done)

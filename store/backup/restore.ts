@@ -10,12 +10,13 @@ import type { ClientInternals } from '../client/internals.ts'
 import { StoreError } from '../errors.ts'
 import { isWithin, type KeyRange, prefixEnd } from '../protocol/key-range.ts'
 import { BASE_MAX, eraAbove, isRestoring, RESTORE_ENDED, type RestoreState } from '../protocol/restore-state.ts'
-import { type BackupSummary, summaryOf, verifyFiles } from './check.ts'
-import { readManifest } from './manifest.ts'
+import { type BackupSummary, findDamage, summaryOf } from './check.ts'
+import { type BackupDamage, BackupDamagedError } from './damage.ts'
+import { checksumOf, readManifest } from './manifest.ts'
 import type { BackupProgress } from './progress.ts'
 import { RestoreControl } from './restore-control.ts'
 import { restoreFloor } from './restore-floor.ts'
-import { type RestoreSource, RestoreWriter } from './restore-writer.ts'
+import { type RestoreScope, type RestoreSource, RestoreWriter } from './restore-writer.ts'
 import { abortable, type AnyClient, checkOptions, checkPath, internalsOf, type WorkOptions } from './work.ts'
 
 /** The options of {@link restore}. */
@@ -38,6 +39,12 @@ export interface RestoreOptions {
    */
   readonly keepTtl?: boolean | undefined
   /**
+   * Restores the intact partitions of a damaged backup, instead of failing with BACKUP_DAMAGED. All keys of the other
+   * partitions are left out, so a transaction may be restored in part. Check `complete` in the result.
+   * @default false
+   */
+  readonly skipDamaged?: boolean | undefined
+  /**
    * A version or lock token that all new versions must exceed. It is needed only if the old cluster went through more
    * than two forced recoveries after the backup, or if this machine's clock is behind.
    */
@@ -59,7 +66,9 @@ export interface RestoreOptions {
 }
 
 /** The result of {@link restore}. The counts cover this call, and not an earlier call that it resumed. */
-export interface RestoreResult {
+export interface RestoreResult extends BackupDamage {
+  /** False if `skipDamaged` has left out partitions, which `missingPartitions` lists. */
+  readonly complete: boolean
   /** The backup that was restored. */
   readonly backup: BackupSummary
   /** The number of keys that were written. */
@@ -75,7 +84,16 @@ export interface RestoreResult {
 }
 
 const CALL_NAMES = Object.freeze(['deadlineMs', 'signal'])
-const OPTION_NAMES = [...CALL_NAMES, 'prefix', 'overwrite', 'keepTtl', 'versionsAbove', 'bytesPerSecond', 'onProgress']
+const OPTION_NAMES = [
+  ...CALL_NAMES,
+  'prefix',
+  'overwrite',
+  'keepTtl',
+  'skipDamaged',
+  'versionsAbove',
+  'bytesPerSecond',
+  'onProgress'
+]
 /** The interval at which progress is recorded in the cluster. Each record costs a view change. */
 const CHECKPOINT_MS = 15_000
 
@@ -95,10 +113,10 @@ const CHECKPOINT_MS = 15_000
 export async function restore(db: AnyClient, directory: string, options: RestoreOptions = {}): Promise<RestoreResult> {
   checkPath(directory, 'the directory')
   const work = checkOptions(options, OPTION_NAMES)
-  const { range, overwrite, keepTtl, versionsAbove } = checkRestoreOptions(options)
+  const { range, overwrite, keepTtl, skipDamaged, versionsAbove } = checkRestoreOptions(options)
   const client = await internalsOf(db)
   return await abortable(work.signal, 'the restore', async () => {
-    const source = { directory, manifest: await readManifest(directory), keepTtl }
+    const source = { directory, manifest: await readManifest(directory), keepTtl, skipDamaged }
     const run = new Restore(db, client, source, work)
     return await (range === undefined ? run.intoEmptyCluster(versionsAbove) : run.intoRange(range, overwrite))
   })
@@ -126,10 +144,17 @@ export async function abortRestore(
   })
 }
 
-function checkRestoreOptions({ prefix, overwrite = false, keepTtl = false, versionsAbove }: RestoreOptions): {
+function checkRestoreOptions({
+  prefix,
+  overwrite = false,
+  keepTtl = false,
+  skipDamaged = false,
+  versionsAbove
+}: RestoreOptions): {
   readonly range: KeyRange | undefined
   readonly overwrite: boolean
   readonly keepTtl: boolean
+  readonly skipDamaged: boolean
   readonly versionsAbove: number
 } {
   const { boolean, fail, integer } = optionChecks
@@ -143,18 +168,22 @@ function checkRestoreOptions({ prefix, overwrite = false, keepTtl = false, versi
     range: from === undefined ? undefined : { from, to: prefixEnd(from) },
     overwrite,
     keepTtl: boolean(keepTtl, 'keepTtl'),
+    skipDamaged: boolean(skipDamaged, 'skipDamaged'),
     versionsAbove: integer(versionsAbove ?? 0, 'versionsAbove', 0, BASE_MAX)
   }
 }
 
+/** A backup that has not been verified yet. */
+type UnverifiedSource = Omit<RestoreSource, 'skipped'> & { readonly skipDamaged: boolean }
+
 class Restore {
   readonly #db: AnyClient
   readonly #client: ClientInternals
-  readonly #source: RestoreSource
+  readonly #source: UnverifiedSource
   readonly #options: WorkOptions
   readonly #control: RestoreControl
 
-  constructor(db: AnyClient, client: ClientInternals, source: RestoreSource, options: WorkOptions) {
+  constructor(db: AnyClient, client: ClientInternals, source: UnverifiedSource, options: WorkOptions) {
     this.#db = db
     this.#client = client
     this.#source = source
@@ -163,10 +192,10 @@ class Restore {
   }
 
   async intoRange(range: KeyRange, overwrite: boolean): Promise<RestoreResult> {
-    await this.#verify(range)
-    const writer = new RestoreWriter(this.#client, this.#source, { kind: 'range', range, overwrite }, this.#options)
+    const damage = await this.#verify(range)
+    const writer = this.#writer({ kind: 'range', range, overwrite }, damage)
     await writer.run()
-    return { backup: summaryOf(this.#source.manifest), ...writer.counts, resumed: false }
+    return this.#result(writer, damage, false)
   }
 
   async intoEmptyCluster(versionsAbove: number): Promise<RestoreResult> {
@@ -176,10 +205,16 @@ class Restore {
     const { restore: before } = (await control.state()).controls
     // This check protects a cluster that is in use from being closed.
     if (!isRestoring(before) && (await this.#hasKeys())) throw this.#notEmpty(before)
-    await this.#verify(undefined)
+    const damage = await this.#verify(undefined)
+    const id = this.#idWithout(damage)
+    if (isRestoring(before) && before.backup !== id && before.backup.split('-')[0] === this.#id) {
+      const message =
+        'the unfinished restore of this backup left out other partitions than this one would: run coterie restore --abort, and start again'
+      throw new StoreError('STORE_CHANGE_REFUSED', message)
+    }
     const floor = restoreFloor(manifest, clock.wallNow(), versionsAbove)
     const number = isRestoring(before) ? before.number : (before?.number ?? 0) + 1
-    const checked = await control.change({ kind: 'restoreCheck', number, backup: this.#id })
+    const checked = await control.change({ kind: 'restoreCheck', number, backup: id })
     if (checked.phase === 'checking') floor.base = Math.max(floor.base, await this.#confirmEmpty(checked))
     const { epoch, done, base, ...started } = await control.change({ kind: 'restoreStart', number, ...floor })
     if (started.number !== number || started.phase !== 'writing')
@@ -188,7 +223,7 @@ class Restore {
       const message = `the unfinished restore has versions from ${base}, not above ${versionsAbove}: abort it first`
       throw new StoreError('STORE_CHANGE_REFUSED', message)
     }
-    const writer = new RestoreWriter(this.#client, this.#source, { kind: 'cluster', epoch, done }, this.#options)
+    const writer = this.#writer({ kind: 'cluster', epoch, done }, damage)
     let recordedAt = clock.now()
     await writer.run(async done => {
       if (clock.now() - recordedAt < CHECKPOINT_MS) return
@@ -196,7 +231,17 @@ class Restore {
       await control.change({ kind: 'restoreProgress', epoch, done })
     })
     await control.change({ kind: 'restoreFinish', epoch })
-    return { backup: summaryOf(manifest), ...writer.counts, resumed: isRestoring(before) }
+    return this.#result(writer, damage, isRestoring(before))
+  }
+
+  #writer(scope: RestoreScope, { missingPartitions }: BackupDamage): RestoreWriter {
+    const skipped = new Set(missingPartitions.map(({ partition }) => partition))
+    return new RestoreWriter(this.#client, { ...this.#source, skipped }, scope, this.#options)
+  }
+
+  #result({ counts }: RestoreWriter, damage: BackupDamage, resumed: boolean): RestoreResult {
+    const complete = damage.missingPartitions.length === 0
+    return { complete, backup: summaryOf(this.#source.manifest), ...counts, resumed, ...damage }
   }
 
   /** Runs with the same ID write the same data, so one can resume another. */
@@ -205,15 +250,27 @@ class Restore {
     return `${manifest.checksum.slice(0, 32)}${keepTtl ? '+ttl' : ''}`
   }
 
-  /** Verifies the whole backup, and that the cluster can store the keys in the range. */
-  async #verify(range: KeyRange | undefined): Promise<void> {
-    const { directory, manifest } = this.#source
+  /** Skipped partitions count as done, so only a run that skips the same partitions can resume this run. */
+  #idWithout({ missingPartitions }: BackupDamage): string {
+    return missingPartitions.length === 0 ? this.#id : `${this.#id}-${checksumOf(missingPartitions).slice(0, 16)}`
+  }
+
+  /**
+   * Verifies the whole backup, and that the cluster can store the keys in the range.
+   * @returns the damage that the restore is allowed to skip
+   */
+  async #verify(range: KeyRange | undefined): Promise<BackupDamage> {
+    const { directory, manifest, skipDamaged } = this.#source
     const { keyBytesMax } = await this.#control.state()
-    await verifyFiles(directory, manifest, this.#options, key => {
+    const damage = await findDamage(directory, manifest, this.#options, key => {
       if (key.length <= keyBytesMax || (range !== undefined && !isWithin(key, range))) return
       const message = `the backup has a key of ${key.length} bytes, but the storage engine of some nodes in this cluster allows at most ${keyBytesMax}`
       throw new StoreError('STORE_INVALID_KEY', message)
     })
+    const missingKeys = damage.missingPartitions.reduce((sum, { keys }) => sum + keys, 0)
+    const hasIntactKeys = missingKeys < summaryOf(manifest).keys
+    if (damage.damagedFiles.length > 0 && !(skipDamaged && hasIntactKeys)) throw new BackupDamagedError(damage)
+    return damage
   }
 
   async #hasKeys(): Promise<boolean> {

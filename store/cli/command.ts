@@ -21,7 +21,9 @@ export const EXIT = Object.freeze({
   /** `status --exit-code`: all keys are available, but the cluster needs attention. */
   degraded: 4,
   /** `status --exit-code`: some or all keys are unavailable. */
-  unavailable: 5
+  unavailable: 5,
+  /** `restore --skip-damaged` has finished, but left out damaged partitions. */
+  incomplete: 6
 })
 
 /** A command's view of the process: its streams, environment and signals. Tests supply a fake. */

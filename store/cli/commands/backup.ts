@@ -1,7 +1,9 @@
 /** `coterie backup` and `coterie restore`. */
 import { count, duration, size } from '../../../membership/base/index.ts'
 import type { BackupSummary } from '../../backup/check.ts'
+import { type BackupDamage, BackupDamagedError, describeFile } from '../../backup/damage.ts'
 import type { RestoreResult } from '../../backup/restore.ts'
+import { StoreError } from '../../errors.ts'
 import { withProgress } from '../backup-progress.ts'
 import {
   type Arguments,
@@ -37,6 +39,10 @@ const RESUMABLE_CODES = new Set([
   'SNAPSHOT_FAILED',
   'SNAPSHOT_LOST'
 ])
+
+const SKIP_ADVICE =
+  'copy the damaged files again from an intact copy of this backup, or use another backup; ' +
+  'coterie restore --skip-damaged restores only the intact partitions'
 
 export const backupCommand: CliCommand = {
   name: 'backup',
@@ -78,7 +84,11 @@ export const backupCommand: CliCommand = {
 async function check(directory: string, given: Arguments, terminal: Terminal): Promise<number> {
   refuseOptions(given, '--check', ['from', 'rate'])
   const { checkBackup } = await import('../../backup/check.ts')
-  const { result, elapsedMs } = await withProgress(terminal, progress => checkBackup(directory, progress))
+  const { result, elapsedMs } = await withProgress(terminal, progress => checkBackup(directory, progress)).catch(
+    (error: unknown) => {
+      throw listDamage(error, terminal, SKIP_ADVICE)
+    }
+  )
   terminal.out(
     given.flag('json')
       ? jsonLine({ ok: true, directory, ...result, elapsedMs })
@@ -100,6 +110,10 @@ export const restoreCommand: CliCommand = {
     },
     overwrite: { type: 'boolean', help: 'with --prefix: also replace the keys that exist' },
     'keep-ttl': { type: 'boolean', help: 'do not deduct the age of the backup from TTLs' },
+    'skip-damaged': {
+      type: 'boolean',
+      help: 'restore the intact partitions of a damaged backup, list the others, and exit with 6'
+    },
     'versions-above': { type: 'string', value: 'number', help: 'start versions and lock tokens above this number too' },
     abort: { type: 'boolean', help: 'abandon an unfinished restore and discard its data; takes no directory' },
     ...SHARED_OPTIONS
@@ -123,6 +137,7 @@ export const restoreCommand: CliCommand = {
       prefix,
       overwrite,
       keepTtl: given.flag('keep-ttl'),
+      skipDamaged: given.flag('skip-damaged'),
       versionsAbove: given.integer('versions-above')
     }
     const target = parseTarget(given, terminal)
@@ -136,18 +151,47 @@ export const restoreCommand: CliCommand = {
     const { result, elapsedMs } = await withBytesClient(target, db =>
       withProgress(terminal, progress => restore(db, directory, { ...options, ...progress })).catch(
         (error: unknown) => {
-          throw resumable(error, next)
+          throw listDamage(resumable(error, next), terminal, options.skipDamaged ? undefined : SKIP_ADVICE)
         }
       )
     )
-    if (given.flag('json')) terminal.out(jsonLine({ ok: true, directory, ...result, elapsedMs }))
+    if (given.flag('json')) terminal.out(jsonLine({ ok: result.complete, directory, ...result, elapsedMs }))
     else for (const line of restoreLines(result, prefix !== undefined, elapsedMs)) terminal.out(line)
-    return EXIT.ok
+    if (result.complete) return EXIT.ok
+    for (const line of damageLines(result)) terminal.error(line)
+    terminal.error(`BACKUP_DAMAGED: the restore is incomplete: it left out ${describeMissing(result)}`)
+    terminal.error(
+      "next: if you find an intact copy, coterie restore --prefix '' writes the keys that the cluster lacks"
+    )
+    return EXIT.incomplete
   }
 }
 
+const damageLines = ({ damagedFiles, missingPartitions }: BackupDamage): string[] => [
+  ...damagedFiles.map(describeFile),
+  ...missingPartitions.map(
+    ({ partition, keys, bytes }) => `partition ${partition} cannot be restored: ${count(keys, 'key')} (${size(bytes)})`
+  )
+]
+
+function describeMissing({ missingPartitions }: BackupDamage): string {
+  const keys = missingPartitions.reduce((sum, { keys }) => sum + keys, 0)
+  return `${count(missingPartitions.length, 'partition')} with ${count(keys, 'key')}`
+}
+
+/** If data files are damaged, prints them and returns an error of one line. Returns any other error unchanged. */
+function listDamage(error: unknown, terminal: Terminal, next: string | undefined): unknown {
+  if (!(error instanceof BackupDamagedError)) return error
+  const { damagedFiles, missingPartitions } = error
+  const details = { damagedFiles, missingPartitions }
+  if (missingPartitions.length === 0) return Object.assign(error, { details })
+  for (const line of damageLines(error)) terminal.error(line)
+  const message = `${describeFile(damagedFiles[0]!)}; in all, the backup has ${count(damagedFiles.length, 'damaged file')} in ${describeMissing(error)}`
+  return Object.assign(new StoreError('BACKUP_DAMAGED', message), { details }, next === undefined ? {} : { next })
+}
+
 async function abort(given: Arguments, terminal: Terminal): Promise<number> {
-  refuseOptions(given, '--abort', ['prefix', 'overwrite', 'keep-ttl', 'versions-above', 'rate'])
+  refuseOptions(given, '--abort', ['prefix', 'overwrite', 'keep-ttl', 'skip-damaged', 'versions-above', 'rate'])
   if (given.positionals.length > 0) throw new UsageError('--abort takes no directory', 'run coterie restore --abort')
   const { abortRestore } = await import('../../backup/restore.ts')
   const { deadlineMs } = sharedOptions(given)
@@ -163,15 +207,15 @@ const describe = ({ keys, bytes, clusterName, takenAt }: BackupSummary): string 
   `${count(keys, 'key')} (${size(bytes)}) of cluster ${clusterName} as of ${takenAt}`
 
 function restoreLines(
-  { backup, keys, bytes, expired, kept, resumed }: RestoreResult,
+  { complete, backup, keys, bytes, expired, kept, resumed }: RestoreResult,
   hasPrefix: boolean,
   elapsedMs: number
 ): string[] {
   const lines = [
     `${resumed ? 'resumed the restore, and ' : ''}restored ${count(keys, 'key')} (${size(bytes)}) ` +
-      `from the backup of ${backup.takenAt} in ${duration(elapsedMs)}`
+      `from ${complete ? '' : 'only a part of '}the backup of ${backup.takenAt} in ${duration(elapsedMs)}`
   ]
-  if (hasPrefix && keys + expired + kept === 0) lines.push("none of the backup's keys has that prefix")
+  if (complete && hasPrefix && keys + expired + kept === 0) lines.push("none of the backup's keys has that prefix")
   if (expired > 0)
     lines.push(`left out ${count(expired, 'key')} that expired after the backup; --keep-ttl restores such keys`)
   if (kept > 0) lines.push(`kept the current value of ${count(kept, 'key')}; --overwrite replaces such keys`)

@@ -28,8 +28,16 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     rule: 'B5',
     file: 'store/backup/restore.ts',
     find: 'await this.#verify(undefined)',
-    replace: '',
+    replace: '{ damagedFiles: [], missingPartitions: [] }',
     test: RESTORE
+  },
+  {
+    name: 'a whole restore resumes a restore that skipped partitions',
+    rule: 'B5',
+    file: 'store/backup/restore.ts',
+    find: 'const id = this.#idWithout(damage)',
+    replace: 'const id = this.#id',
+    test: 'test/unit/store/backup/damaged.test.ts'
   },
   {
     name: 'an incremental backup trusts versions, and ignores the digest',
