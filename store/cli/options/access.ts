@@ -1,5 +1,6 @@
 /** The options of access control: the secret of a node, and the token of a client command. */
 import { createToken } from '../../access/permissions.ts'
+import { createSystemRandom } from '../../../membership/environment/index.ts'
 import { checkToken } from '../../../membership/transport/client.ts'
 import type { TokenSource } from '../../../membership/transport/index.ts'
 import { optionChecks } from '../../checks.ts'
@@ -23,8 +24,11 @@ export const NODE_ACCESS_OPTIONS: OptionSpecs = Object.freeze({
 /** The options that supply a client's credentials, in order of precedence. */
 export const CREDENTIAL_OPTIONS = Object.freeze(['token', 'token-file', 'secret-file'] as const)
 
-/** The name of the admin token that a client command signs for itself, as it appears in the logs of nodes. */
-const SECRET_FILE_TOKEN = 'secret-file'
+/**
+ * Names the admin token that a client command signs for itself, as it appears in the logs of nodes. Any admin could
+ * revoke a name that it can guess, and so lock out the holder of the secret.
+ */
+const createOwnTokenName = (): string => `secret-file/${createSystemRandom().id().slice(0, 16)}`
 
 /**
  * Returns the token of a client command. The command line takes precedence over the environment.
@@ -38,8 +42,9 @@ export function parseToken(given: Arguments): TokenSource | undefined {
   const name = typed[0] ?? set[0]
   if (name === undefined) return undefined
   const text = given.text(name)!
+  const ownName = createOwnTokenName()
   // Signed for each connection, so that a command that runs for a long time follows a rotation.
-  const sign = (): string => createToken(SECRET_FILE_TOKEN, { secret: `file:${text}`, admin: true })
+  const sign = (): string => createToken(ownName, { secret: `file:${text}`, admin: true })
   const token = name === 'secret-file' ? sign() : name === 'token-file' ? `file:${text}` : text
   checkToken(token, optionChecks)
   return name === 'secret-file' ? sign : token

@@ -70,6 +70,19 @@ test('revoke refuses a name, is logged with the name of the admin, and can be un
   expect(await coterie(['status', '--token', app])).toMatchObject({ code: 0 })
 })
 
+test('an admin cannot lock out the holder of the secret, even with the names in the log', async () => {
+  const ops = ['--token', cluster.token('ops', { admin: true })]
+  await coterie(['revoke', 'unused', '--undo', ...withSecret])
+  const [seen] = String(cluster.logged.findLast(({ action }) => action === 'unrevoke')!.caller).split(' ')
+  expect(seen).toMatch(/^secret-file\//)
+  for (const name of ['secret-file', seen!]) {
+    expect(await coterie(['revoke', name, ...ops])).toMatchObject({ code: 0 })
+    expect(await coterie(['status', '--token', cluster.token(name, { admin: true })])).toMatchObject({ code: 1 })
+    expect(await coterie(['status', ...withSecret])).toMatchObject({ code: 0 })
+    expect(await coterie(['revoke', name, '--undo', ...withSecret])).toMatchObject({ code: 0 })
+  }
+})
+
 test.each([
   [['token', 'app', '--admin'], {}, '--secret-file is required'],
   [['token', 'app', ...withSecret], {}, 'at least one permission'],
