@@ -16,7 +16,7 @@ import { PERIOD_MS } from './operation-meter.ts'
 /** The number of keys that are counted per period. With keys of 4 KiB, two periods take 1 MiB. */
 export const COUNTERS_MAX = 128
 const SAMPLES_PER_RATE = 1024
-/** At most this many keys of a request are counted, so the keys of larger batches are undercounted. */
+/** At most this many reads and this many writes of a request are counted, so larger batches are undercounted. */
 const KEYS_PER_SAMPLE_MAX = 8
 /** The number of keys that are reported. */
 export const HOT_KEYS_MAX = 20
@@ -28,9 +28,14 @@ export interface HotKey {
   readonly writes: number
 }
 
+export type KeyUse = 'reads' | 'writes'
+
+/** The keys of a request. A key that is in both lists counts as written. */
+export type UsedKeys = Readonly<Partial<Record<KeyUse, readonly Uint8Array[]>>>
+
 export interface KeySample {
-  /** Copies of the keys, one character per byte. */
-  readonly keys: readonly string[]
+  /** Copies of the keys, one character per byte, and how the request uses each. */
+  readonly keys: ReadonlyMap<string, KeyUse>
   /** The number of requests that the sample stands for. */
   readonly weight: number
 }
@@ -61,24 +66,31 @@ export class HotKeySampler {
     return --this.#untilSample <= 0
   }
 
-  sample(keys: readonly Uint8Array[]): KeySample {
+  sample({ reads = [], writes = [] }: UsedKeys): KeySample {
     const weight = this.#stride
     this.#stride = 2 ** Math.floor(++this.#samples / SAMPLES_PER_RATE)
     // A fixed distance would always hit the same key of a periodic workload.
     this.#untilSample = 1 + this.#randomBelow(2 * this.#stride - 1)
+    const keys = new Map<string, KeyUse>()
+    for (const key of this.#choose(reads)) keys.set(nameOf(key), 'reads')
+    for (const key of this.#choose(writes)) keys.set(nameOf(key), 'writes')
+    return { keys, weight }
+  }
+
+  #choose(keys: readonly Uint8Array[]): Uint8Array[] {
+    if (keys.length === 0) return []
     const first = this.#randomBelow(Math.max(1, keys.length - KEYS_PER_SAMPLE_MAX + 1))
-    const chosen = keys.slice(first, first + KEYS_PER_SAMPLE_MAX).filter(key => !isInternalKey(key))
-    return { keys: [...new Set(chosen.map(nameOf))], weight }
+    return keys.slice(first, first + KEYS_PER_SAMPLE_MAX).filter(key => !isInternalKey(key))
   }
 
   /** Call for every request that this node has served, with its sample if it has one. */
-  record(wallNow: number, sample: KeySample | undefined, isWrite: boolean): void {
+  record(wallNow: number, sample: KeySample | undefined): void {
     this.#rotate(wallNow)
     if (sample === undefined) return
-    for (const key of sample.keys) {
+    for (const [key, use] of sample.keys) {
       const counter = this.#counters.get(key) ?? this.#addCounter(key)
       counter.rank += sample.weight
-      counter[isWrite ? 'writes' : 'reads'] += sample.weight
+      counter[use] += sample.weight
     }
   }
 

@@ -107,8 +107,16 @@ export class OperationMeter {
   /**
    * @param wallNow the time in Unix milliseconds
    * @param ms the time from the arrival of the request to its response
+   * @param inPartition what the request did in `partition`, which a transaction may only read
    */
-  record(wallNow: number, kind: OperationKind, partition: number, ms: number, failed: boolean): void {
+  record(
+    wallNow: number,
+    kind: OperationKind,
+    partition: number,
+    ms: number,
+    failed: boolean,
+    inPartition = kind
+  ): void {
     const totals = this.#totals[kind]
     const bucket = totals.times.add(ms)
     const window = this.#window(Math.floor(wallNow / WINDOW_MS))
@@ -124,8 +132,8 @@ export class OperationMeter {
     if (counts === undefined)
       this.#partitions.set(partition, (counts = { answered: 0, reads: 0, writes: 0, totalMs: 0, longestMs: 0 }))
     counts.answered++
-    if (kind === 'read') counts.reads++
-    else if (kind === 'write') counts.writes++
+    if (inPartition === 'read') counts.reads++
+    else if (inPartition === 'write') counts.writes++
     counts.totalMs += ms
     if (ms > counts.longestMs) counts.longestMs = ms
   }

@@ -14,14 +14,14 @@ import type { Address, Environment, Remote } from '../../membership/environment/
 import type { StoreId } from '../../membership/model/index.ts'
 import { type PartitionIndex, partitionOf } from '../../ring/index.ts'
 import { callerOf, logClear } from '../admin/admin-log.ts'
-import { HotKeySampler, type KeySample } from '../admin/hot-keys.ts'
+import { HotKeySampler, type KeySample, type UsedKeys } from '../admin/hot-keys.ts'
 import { type OperationKind, OperationMeter } from '../admin/operation-meter.ts'
 import type { Commands } from '../commands/command.ts'
 import { CommandRunner } from '../commands/runner.ts'
 import type { StoreErrorCode } from '../errors.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
-import { operationBytes, stepsBytes, type TransactionStep } from '../protocol/client-messages.ts'
+import { isWrite, operationBytes, stepsBytes, type TransactionStep } from '../protocol/client-messages.ts'
 import { clampRange } from '../protocol/key-limit.ts'
 import type { Durability, ReplicaErrorResponse, ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
 import { type DataRequest, Relay } from './client-relay.ts'
@@ -67,6 +67,8 @@ interface PendingRequest {
   readonly relayable: DataRequest | undefined
   /** Set if the request counts toward the hot keys. */
   readonly sample: KeySample | undefined
+  /** Set for a transaction that has only checks, either in all partitions or in its home. */
+  onlyChecks: 'all' | 'home' | undefined
   forwards: number
   /** True for a write of a restore with durability 'os', until this node has synced it. */
   needsSync: boolean
@@ -185,7 +187,8 @@ export class DataHandler {
       bytesMax: kind === 'read' ? request.bytesMax : undefined,
       isShort,
       relayable: request.relay === undefined ? undefined : request,
-      sample: this.hotKeys.isDue() ? this.hotKeys.sample(keysOf(request)) : undefined,
+      sample: this.hotKeys.isDue() ? this.hotKeys.sample(usedKeysOf(request)) : undefined,
+      onlyChecks: undefined,
       forwards: 0,
       needsSync: kind === 'write' && request.restore !== undefined && this.#options.durability === 'os'
     })
@@ -303,7 +306,6 @@ export class DataHandler {
     const { operationsInFlightMax, bytesInFlightMax } = this.#options
     // Two-phase messages free the locks that other requests wait for. Their coordinators limit their number (rule X11).
     if (kind === 'twoPhase') return undefined
-    const isWrite = 'id' in request
     if ('expects' in request) {
       const overBudget = this.#responder.checkBudget(remote, request.expects)
       if (overBudget !== undefined) return overBudget
@@ -318,7 +320,7 @@ export class DataHandler {
       return this.#overloaded(`this node already has ${bytesInFlight} bytes of ${kind} requests in flight`)
     }
     // If the other replicas have faster disks, writes commit and are acknowledged before this node has written them.
-    if (isWrite && this.#host.unwrittenBytes > bytesInFlightMax) {
+    if ('id' in request && this.#host.unwrittenBytes > bytesInFlightMax) {
       return this.#overloaded(`this node has ${this.#host.unwrittenBytes} bytes waiting to be written to disk`)
     }
     return undefined
@@ -351,6 +353,7 @@ export class DataHandler {
         const parts = splitTransaction(steps, partitions)
         const local = parts.find(part => part.partition === partition) ?? { partition, steps: [], indexes: [] }
         const others = parts.filter(part => part !== local)
+        if (!local.steps.some(isWrite)) this.#pending.get(ticket)!.onlyChecks = steps.some(isWrite) ? 'home' : 'all'
         // The parts that this node leads itself do not pass through `#validate`.
         if (others.some(part => stepsBytes(part.steps) > PART_BYTES_MAX))
           this.respond(ticket, this.#responder.error('STORE_INVALID_MESSAGE', PART_TOO_LARGE))
@@ -387,10 +390,13 @@ export class DataHandler {
       this.transactions.record(response)
     if (response.kind === 'error' && REDIRECTS.has(response.code)) return
     const failed = response.kind === 'error' && response.code !== 'CONDITION_FAILED'
+    // The leader counts a relayed request, but a failed one may not have reached it.
+    if (pending.forwards > 0 && !failed) return
+    const { partition, onlyChecks } = pending
     const wallNow = clock.wallNow()
-    this.meter.record(wallNow, kind, pending.partition, latencyMs, failed)
-    // The leader counts the keys of a relayed request.
-    if (pending.forwards === 0) this.hotKeys.record(wallNow, pending.sample, kind === 'write')
+    const inPartition = onlyChecks === undefined ? kind : 'read'
+    this.meter.record(wallNow, onlyChecks === 'all' ? 'read' : kind, partition, latencyMs, failed, inPartition)
+    if (pending.forwards === 0) this.hotKeys.record(wallNow, pending.sample)
   }
 }
 
@@ -440,6 +446,16 @@ function keysOf(request: DataRequest): readonly Uint8Array[] {
       return [request.tag]
     default:
       return stepsOf(request)?.map(({ key }) => key) ?? []
+  }
+}
+
+/** A check reads its key. The bound of a range is not a key. */
+function usedKeysOf(request: DataRequest): UsedKeys {
+  const steps = stepsOf(request)
+  if (steps === undefined) return request.kind === 'read' ? { reads: request.keys } : { writes: keysOf(request) }
+  return {
+    reads: steps.filter(({ kind }) => kind === 'check').map(({ key }) => key),
+    writes: steps.filter(isWrite).map(({ key }) => key)
   }
 }
 

@@ -116,6 +116,18 @@ test.each(CUTS)(
   }
 )
 
+test('the cluster counts a relayed write once', async () => {
+  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 1 })
+  const { simulation } = cluster
+  await cluster.form()
+  const client = cluster.client()
+  await simulation.settle(client.put('key', 'direct'))
+  simulation.network.faults.setLink('client 1', addressOf(leaderOf(cluster, 0)), { blocked: true })
+  for (let count = 0; count < 5; count++) await simulation.settle(client.put('key', 'relayed'))
+  const counts = [...cluster.nodes.values()].map(node => node.status().operations.totals.write.answered)
+  expect(counts.sort()).toEqual([0, 0, 6])
+})
+
 test('a client that reaches both sides of a network partition uses what the minority side still serves, even if it connected later', async () => {
   for (const seed of seedsToRun(2)) {
     const cluster = new StoreCluster({ seed, size: 5, partitions: 16 })

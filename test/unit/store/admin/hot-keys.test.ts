@@ -6,8 +6,10 @@ const NOON = 1_800_000_000_000
 
 /** Serves one request, and returns true if it was sampled. */
 function serve(sampler: HotKeySampler, keys: () => string[], isWrite = false, at = NOON): boolean {
-  const sample = sampler.isDue() ? sampler.sample(keys().map(key => Buffer.from(key))) : undefined
-  sampler.record(at, sample, isWrite)
+  const sample = sampler.isDue()
+    ? sampler.sample({ [isWrite ? 'writes' : 'reads']: keys().map(key => Buffer.from(key)) })
+    : undefined
+  sampler.record(at, sample)
   return sample !== undefined
 }
 
@@ -42,9 +44,9 @@ test('finds periodic hot keys among half a million others, from a small sample',
 
 test('copies the keys of a sample, and only a few of a large batch', () => {
   const keys = Array.from({ length: 1000 }, (_, index) => Buffer.from(`key ${index}`))
-  const sample = new HotKeySampler().sample(keys)
+  const sample = new HotKeySampler().sample({ reads: keys })
   for (const key of keys) key.fill(0)
-  expect(sample.keys).toEqual(new Array(8).fill(expect.stringMatching(/^key \d+$/)))
+  expect([...sample.keys.keys()]).toEqual(new Array(8).fill(expect.stringMatching(/^key \d+$/)))
 })
 
 test('forgets a key after two minutes, and samples every request again', () => {
