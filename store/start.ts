@@ -15,7 +15,7 @@ import {
   type Transport
 } from '../membership/environment/index.ts'
 import { type Fold, StandIn } from '../membership/index.ts'
-import { createWebSocketTransport, isExposedAt, reloadingTls } from '../membership/transport/index.ts'
+import { createWebSocketTransport, isExposedAt, NODE_GUARDS, reloadingTls } from '../membership/transport/index.ts'
 import { resolveNodeAccess, transportOptionsOf } from './access/node-access.ts'
 import { optionChecks, refuseUnknownNames } from './checks.ts'
 import { HttpServer } from './http/server.ts'
@@ -36,6 +36,7 @@ import {
 } from './node/plugins.ts'
 import { type CoterieNode, SystemNode } from './system-node.ts'
 import { parseListenAddress } from './protocol/address.ts'
+import { CLIENT_HEAP_BYTES_MAX } from './protocol/wire-limits.ts'
 import { type AgreedState, createAgreedStateFold } from './protocol/agreed-state.ts'
 import { guardLevelDirectory, guardPluginDirectory } from './storage/engine-guard.ts'
 import { levelStorage } from './storage/level-storage.ts'
@@ -113,6 +114,7 @@ export function createNode(options: NodeOptions, plugins: NodePlugins = {}): Cot
           ...transportOptionsOf(access),
           connectionsMax,
           allowedOrigins,
+          [NODE_GUARDS]: { defersContinue: true, clientHeapBytesMax: CLIENT_HEAP_BYTES_MAX },
           inboundBytesMax: bytesInFlightMax,
           outboundBytesMax: answerBytesMax + OUTBOUND_MARGIN_BYTES,
           ...(http === true ? { onHttpRequest: (request, response) => httpServer?.handle(request, response) } : {}),

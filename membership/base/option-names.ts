@@ -23,6 +23,8 @@ export function editDistance(a: string, b: string): number {
 
 /** The known name that was probably meant, if one is similar enough. */
 function nearest(name: string, known: readonly string[]): string | undefined {
+  // The distance takes memory for each letter, and the name may come from a request.
+  if (known.every(candidate => name.length > 2 * candidate.length)) return undefined
   const given = name.toLowerCase()
   const [best] = known
     .map(candidate => ({ candidate, letters: editDistance(given, candidate.toLowerCase()) }))

@@ -1,5 +1,5 @@
 /** The transports and the message codec, as the other layers import them. */
-export { decodeMessage, encodeMessage, VALUES_MAX } from './framing/message-codec.ts'
+export { decodeMessage, encodeMessage, isMessage, VALUES_MAX } from './framing/message-codec.ts'
 export { UNSEGMENTED_BYTES_MAX } from './framing/segments.ts'
 export { createMemoryHub, type MemoryHub } from './memory.ts'
 export { tlsFromFiles } from './tls/files.ts'
@@ -9,16 +9,19 @@ export { Listener } from './websocket/listener.ts'
 export { TRANSPORT_PATH } from './websocket/upgrade-request.ts'
 export { originsProblem } from './websocket/request-guard.ts'
 export { remoteAddressOf, type TransportAccess } from './websocket/endpoint.ts'
+export { NODE_GUARDS } from './websocket/options.ts'
 export { createWebSocketTransport } from './websocket/transport.ts'
 export { setIoTimeout } from './websocket/io-timeout.ts'
 export {
   type Authentication,
   Authenticator,
+  type Denial,
   hasNodeRights,
   isDenial,
   tokenNameOf
 } from './access/authenticator.ts'
 export { type AccessOptions, type AccessSettings, isExposedAt, resolveAccessOptions } from './access/options.ts'
+export { bearerChallenge } from './access/challenge.ts'
 export { RefusalLog } from './access/refusal-log.ts'
 export { containsCredential, createSecret, hideCredentials, Keyring, type SecretSource } from './access/secrets.ts'
 export { isTokenName, signToken, TOKEN_LENGTH_MAX, type TokenSource } from './access/tokens.ts'

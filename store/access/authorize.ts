@@ -2,12 +2,13 @@
  * Decides which permission each request needs (rule A3). This is the only place that does, and it must name every kind
  * of request and every HTTP route, or the program does not compile.
  *
- * Requests are authorized after they are decoded, so short forms and bundles need nothing special. A node authorizes a
- * request before it relays it, and the leader then trusts that node. The messages of services pass only between nodes
- * (../node/service-router.ts).
+ * A request that needs a role is authorized before it is validated. Requests for keys are authorized afterwards, so
+ * short forms and bundles need nothing special. A node authorizes a request before it relays it, and the leader then
+ * trusts that node. The messages of services pass only between nodes (../node/service-router.ts).
  *
  * Pure.
  */
+import { isMessage } from '../../membership/transport/index.ts'
 import { StoreError } from '../errors.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import type { ClientRequest, TransactionStep } from '../protocol/client-messages.ts'
@@ -38,10 +39,36 @@ export type HttpRoute = keyof typeof HTTP_ROUTES
 /** What an HTTP request is about to do. The node's own client then does it, with the rights of a node. */
 export type HttpAccess =
   | { readonly kind: 'httpRoute'; readonly route: HttpRoute }
+  | { readonly kind: 'httpAnyKey' }
   | { readonly kind: 'httpRead' | 'httpWrite'; readonly key: Uint8Array }
   | { readonly kind: 'httpPrefix'; readonly prefix: Uint8Array }
 
-export type GuardedRequest = ClientRequest | WatchRequest | HttpAccess
+/** The requests whose kind alone decides their permission. */
+const ROLES = Object.freeze({
+  status: 'monitor',
+  explain: 'monitor',
+  backupRead: 'backup',
+  survey: 'admin',
+  drain: 'admin',
+  update: 'admin',
+  force: 'admin',
+  leave: 'admin',
+  scrub: 'admin',
+  configure: 'admin',
+  twoPhase: 'node'
+} as const satisfies Partial<Record<ClientRequest['kind'], AccessRole>>)
+
+export interface RoleRequest {
+  readonly kind: keyof typeof ROLES
+}
+
+/** The message does not have to be valid. */
+export function isRoleRequest(message: unknown): message is RoleRequest {
+  const kind = (message as { readonly kind?: unknown } | null | undefined)?.kind
+  return typeof kind === 'string' && Object.hasOwn(ROLES, kind)
+}
+
+export type GuardedRequest = ClientRequest | RoleRequest | WatchRequest | HttpAccess
 
 /** Returns the first permission that a request needs and the caller lacks, or undefined if the request is allowed. */
 export function authorize(grants: Grants, request: GuardedRequest): MissingPermission | undefined {
@@ -55,9 +82,8 @@ export function authorize(grants: Grants, request: GuardedRequest): MissingPermi
       return undefined
 
     case 'snapshot':
+    case 'httpAnyKey':
       return grants.anyKey()
-    case 'backupRead':
-      return grants.role('backup')
     case 'snapshotRead':
     case 'read':
       return authorizeReads(grants, request.keys)
@@ -78,20 +104,6 @@ export function authorize(grants: Grants, request: GuardedRequest): MissingPermi
     case 'run':
       return request.command.startsWith(BUILT_IN) ? authorizeBuiltIn(grants, request) : grants.command(request.command)
 
-    case 'status':
-    case 'explain':
-      return grants.role('monitor')
-    case 'survey':
-    case 'drain':
-    case 'update':
-    case 'force':
-    case 'leave':
-    case 'scrub':
-    case 'configure':
-      return grants.role('admin')
-    case 'twoPhase':
-      return grants.role('node')
-
     case 'httpRoute': {
       const permission = HTTP_ROUTES[request.route]
       return permission === 'open' || permission === 'keys' ? undefined : grants.role(permission)
@@ -101,8 +113,8 @@ export function authorize(grants: Grants, request: GuardedRequest): MissingPermi
     case 'httpWrite':
       return grants.key('write', request.key)
     default:
-      request satisfies never
-      return grants.role('node')
+      request satisfies RoleRequest
+      return grants.role(isRoleRequest(request) ? ROLES[request.kind] : 'node')
   }
 }
 
@@ -133,6 +145,9 @@ const BUILT_IN_KEYS: ReadonlyMap<string, RegExp> = new Map([
   [`${BUILT_IN}claim`, /^coterie\.once\/\{[^{}]+\}$/]
 ])
 
+/** The memory that a decoded input may take besides its strings. It is an object with a few fields. */
+const BUILT_IN_HEAP_BYTES = 64 * 1024
+
 /** A built-in command acts for its caller, on the key in its input. Anything that no client sends needs `admin`. */
 function authorizeBuiltIn(
   grants: Grants,
@@ -144,6 +159,7 @@ function authorizeBuiltIn(
 }
 
 function keyOfInput(input: Uint8Array): Buffer | undefined {
+  if (!isMessage(input, 2 * input.length + BUILT_IN_HEAP_BYTES)) return undefined
   try {
     const { key } = (decodeUserValue(input) ?? {}) as { readonly key?: unknown }
     return typeof key === 'string' || key instanceof Uint8Array ? Buffer.from(key) : undefined

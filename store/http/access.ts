@@ -15,13 +15,15 @@ import { type Clock, isLoopback, type Log } from '../../membership/environment/i
 import {
   type Authentication,
   type Authenticator,
+  bearerChallenge,
+  type Denial,
   isDenial,
   remoteAddressOf,
   type TransportAccess
 } from '../../membership/transport/index.ts'
 import { HTTP_ROUTES, type HttpAccess, type HttpRoute } from '../access/authorize.ts'
 import { Gate } from '../access/gate.ts'
-import { HttpError } from './responses.ts'
+import { type ErrorResponse, HttpError } from './responses.ts'
 
 /** @throws {HttpError} 401 or 403 unless the sender of a request may do this */
 export type RequireAccess = (access: HttpAccess) => void
@@ -41,12 +43,24 @@ interface TokenRequest {
 const NOT_FOLLOWING =
   'This node is not an active member of the cluster, so it cannot tell whether the token is revoked. Use another node.'
 
-/** Closing the connection keeps a stranger from sending a body of any size. */
-const unauthenticated = (message: string): HttpError =>
-  new HttpError(401, 'STORE_UNAUTHENTICATED', message, {
-    'www-authenticate': 'Bearer realm="coterie"',
+const NO_TOKEN = 'this cluster requires a token: send it in the header "Authorization: Bearer <token>"'
+
+// The statuses and challenges are those of RFC 6750, §3. The connection of a stranger is closed.
+
+const withoutToken = (message: string): HttpError =>
+  new HttpError(401, 'STORE_UNAUTHENTICATED', message, { ...bearerChallenge(), connection: 'close' })
+
+const denied = ({ reason, isMalformed = false }: Denial): HttpError =>
+  new HttpError(isMalformed ? 400 : 401, 'STORE_UNAUTHENTICATED', reason, {
+    ...bearerChallenge({ error: isMalformed ? 'invalid_request' : 'invalid_token', description: reason }),
     connection: 'close'
   })
+
+/** Unlike the body, the header names no key, because proxies may log it. */
+const INSUFFICIENT_SCOPE = bearerChallenge({
+  error: 'insufficient_scope',
+  description: 'the token lacks a permission that this request needs'
+})
 
 export class HttpGate {
   readonly #node: HttpGateComponents['node']
@@ -71,21 +85,18 @@ export class HttpGate {
 
   /**
    * Identifies the sender of a request, and returns the check of its permissions.
-   * @throws {HttpError} 401 if its token is invalid, or it needs a token and has none; 503 if the route uses keys, and
-   * this node might not know that the token is revoked
+   * @throws {HttpError} 400 if its header is malformed; 401 if its token is invalid, or it needs a token and has
+   * none; 503 if the route uses keys, and this node might not know that the token is revoked
    */
   admit(route: HttpRoute, request: IncomingMessage, response: ServerResponse): RequireAccess {
     const authenticator = this.#authenticator
     if (!authenticator.isEnabled) return () => {}
     const origin = remoteAddressOf(request.socket)
-    const authenticated = authenticator.authenticateRequest(request)
-    const result =
-      isDenial(authenticated) || authenticator.admitsRequest(request)
-        ? authenticated
-        : { reason: 'this cluster requires a token: send it in the header "Authorization: Bearer <token>"' }
-    if (isDenial(result)) {
-      authenticator.refusals.add(result.token, { caller: origin }, `refused an HTTP request: ${result.reason}`)
-      throw unauthenticated(result.reason)
+    const result = authenticator.authenticateRequest(request)
+    if (isDenial(result) || !authenticator.admitsRequest(request)) {
+      const { token, reason }: Denial = isDenial(result) ? result : { reason: NO_TOKEN }
+      authenticator.refusals.add(token, { caller: origin }, `refused an HTTP request: ${reason}`)
+      throw isDenial(result) ? denied(result) : withoutToken(reason)
     }
     if (result.principal.kind === 'token') {
       this.#warnIfUnencrypted(request, result.principal.name)
@@ -100,8 +111,14 @@ export class HttpGate {
       const refusal = this.#gate.check(caller, access)
       if (refusal === undefined) return
       const { code, message } = refusal
-      throw code === 'STORE_FORBIDDEN' ? new HttpError(403, code, message) : unauthenticated(message)
+      throw code === 'STORE_FORBIDDEN' ? new HttpError(403, code, message, INSUFFICIENT_SCOPE) : withoutToken(message)
     }
+  }
+
+  /** Adds a challenge without an error code to a 403 that has a cause other than the token. */
+  withChallenge(refusal: ErrorResponse): ErrorResponse {
+    if (refusal.status !== 403) return refusal
+    return { ...refusal, headers: { ...this.#authenticator.challenge, ...refusal.headers } }
   }
 
   /** The request is served anyway: the token has already crossed the network, and a proxy may have terminated TLS. */

@@ -27,9 +27,10 @@ import { HTTP_ROUTES, type HttpRoute } from '../access/authorize.ts'
 import { StoreError } from '../errors.ts'
 import type { ViewChange } from '../../membership/index.ts'
 import { type ClusterReport, plainReport, reportCluster, reportJoiningNode } from '../admin/cluster-report.ts'
+import { memoryLimits } from '../node/machine-memory.ts'
 import type { StoreNode } from '../node/node.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
-import { respond, respondError, respondText, HttpError, JSON_TYPE, writeHead } from './responses.ts'
+import { errorResponse, HttpError, JSON_TYPE, jsonBody, respond, respondText, writeHead } from './responses.ts'
 import { HttpGate, type HttpGateComponents, type RequireAccess } from './access.ts'
 import { ByteBudget, overloaded } from './byte-budget.ts'
 import { ViewChangeLog } from './view-change-log.ts'
@@ -107,10 +108,12 @@ export class HttpHandler {
     this.#components = parts
     this.#gate = new HttpGate(parts)
     const shared = { clock: parts.clock, closing: this.#closing.signal }
+    const { heapBytes, machineBytes } = memoryLimits()
     this.#keys = new KeyRoutes(
       { ...shared, connect: () => this.#connected() },
       {
         uploadBytesMax: bytesInFlightMax,
+        operationBytesMax: Math.min(4 * bytesInFlightMax, heapBytes / 4, machineBytes / 4),
         downloadBytesMax: answerBytesMax * SHARES.values
       }
     )
@@ -133,16 +136,17 @@ export class HttpHandler {
 
   /** The `request` listener. Never throws. */
   readonly listener = (request: IncomingMessage, response: ServerResponse): void => {
-    this.#serve(request, response).catch((error: unknown) => {
+    const transfer = new Transfer(request, response, this.#components.clock)
+    this.#serve(transfer).catch((error: unknown) => {
       if (response.destroyed || (this.#closing.signal.aborted && !request.complete)) {
         // The client has disconnected, or the node is closing in the middle of the request.
         response.destroy()
         return
       }
-      // Discard the rest of the body. Closing the connection would reset it, and a client that is still sending would
-      // never see the error.
-      request.resume()
-      if (respondError(response, error))
+      const refusal = errorResponse(error)
+      const isInternal = refusal.status === 500 && !response.headersSent
+      transfer.refuse(this.#gate.withChallenge(refusal))
+      if (isInternal)
         this.#components.log.error(
           { error, path: routeOf(request.url), next: ADVICE.reportBug },
           'an HTTP request failed'
@@ -150,18 +154,21 @@ export class HttpHandler {
     })
   }
 
-  async #serve(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    const transfer = new Transfer(request, response, this.#components.clock)
+  async #serve(transfer: Transfer): Promise<void> {
+    const { request, response } = transfer
     const { method = '', url = '/' } = request
-    if (url === '*' && method === 'OPTIONS') return respondOptions(request, response, [...KEY_METHODS, 'POST'])
+    if (url === '*' && method === 'OPTIONS') return await respondOptions(transfer, [...KEY_METHODS, 'POST'])
     const [path, query] = splitUrl(url)
     const { route, methods, handle } = await this.#resource(path)
-    if (method === 'OPTIONS') return respondOptions(request, response, methods)
+    if (method === 'OPTIONS') return await respondOptions(transfer, methods)
     if (!methods.includes(method))
       throw new HttpError(405, 'METHOD_NOT_ALLOWED', `Use one of ${methods.join(', ')}.`, { allow: allowed(methods) })
-    if (route === undefined || HTTP_ROUTES[route] === 'open') return await handle(transfer, query, refuseAll)
-    const requireAccess = this.#gate.admit(route, request, response)
-    requireAccess({ kind: 'httpRoute', route })
+    let requireAccess = refuseAll
+    if (route !== undefined && HTTP_ROUTES[route] !== 'open') {
+      requireAccess = this.#gate.admit(route, request, response)
+      requireAccess({ kind: 'httpRoute', route })
+    }
+    if (method !== 'PUT' && method !== 'POST') await transfer.skipBody()
     await handle(transfer, query, requireAccess)
   }
 
@@ -338,14 +345,14 @@ function respondProbe(response: ServerResponse, { ok, reason }: ProbeResult): vo
   respondText(response, ok ? 200 : 503, reason)
 }
 
-const jsonBody = (value: unknown): Buffer => Buffer.from(`${JSON.stringify(value)}\n`)
-
 const allowed = (methods: readonly string[]): string => [...methods, 'OPTIONS'].join(', ')
 
 /**
  * Responds to OPTIONS. Only allowed origins get this far with a CORS preflight, and they may use any method or header.
  */
-function respondOptions({ headers }: IncomingMessage, response: ServerResponse, methods: readonly string[]): void {
+async function respondOptions(transfer: Transfer, methods: readonly string[]): Promise<void> {
+  await transfer.skipBody()
+  const { headers } = transfer.request
   const requested = headers['access-control-request-headers']
   const preflight =
     headers.origin === undefined || headers['access-control-request-method'] === undefined
@@ -358,7 +365,7 @@ function respondOptions({ headers }: IncomingMessage, response: ServerResponse, 
             : {}),
           'access-control-max-age': String(PREFLIGHT_SECONDS)
         }
-  respond(response, 204, { allow: allowed(methods), ...preflight })
+  respond(transfer.response, 204, { allow: allowed(methods), ...preflight })
 }
 
 /** The first path segment of a URL, so that keys stay out of the log. */

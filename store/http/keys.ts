@@ -5,22 +5,24 @@
  * Any node serves any key, using an in-process client to reach the leader. Versions are exposed as ETags
  * (conditions.ts). The key is everything after `/kv/`, including slashes, and is percent-decoded.
  *
- * Owns: the memory budgets for uploads and downloads.
+ * Owns: the memory budgets for uploads, parsed batches and downloads.
  */
 import type { IncomingMessage } from 'node:http'
 import type { Clock } from '../../membership/environment/index.ts'
 import { parseDuration, whenAborted } from '../../membership/base/index.ts'
 import type { Client } from '../client/client.ts'
 import type { VersionedEntry } from '../client/versions.ts'
-import { BYTES_MAX } from '../client/requests.ts'
+import { BYTES_MAX, checkKey } from '../client/requests.ts'
 import { StoreError } from '../errors.ts'
 import type { RequireAccess } from './access.ts'
 import { parseBatch } from './batch.ts'
+import { BatchScanner } from './batch-scanner.ts'
 import {
   respond,
   respondJson,
   HttpError,
   JSON_TYPE,
+  jsonBody,
   percentDecoded,
   requireParameters,
   writeHead
@@ -29,13 +31,15 @@ import { ByteBudget, SMALL_BYTES } from './byte-budget.ts'
 import { entityTag, Preconditions, requestedRange } from './conditions.ts'
 import { describeKey, type KeyQuery, listKeys } from './key-browser.ts'
 import { SharedReads } from './shared-reads.ts'
-import type { Transfer } from './transfer.ts'
+import type { BodyOptions, Transfer } from './transfer.ts'
 
 export const KEY_METHODS = Object.freeze(['GET', 'HEAD', 'PUT', 'DELETE'])
 /** Writes must carry this header as CSRF protection: forms cannot send it, and other origins need a CORS preflight. */
 export const WRITE_HEADER = 'coterie-write'
 /** Maximum number of attempts for a conditional write that keeps losing the race against other writers. */
 const WRITE_ATTEMPTS_MAX = 100
+/** The memory of one operation of a batch in this process, which is both its client and a node. */
+const OPERATION_BYTES = 2048
 
 export type ByteClient = Client<Buffer, Buffer>
 
@@ -70,17 +74,20 @@ export class KeyRoutes {
   readonly #connect: KeyRoutesComponents['connect']
   readonly #closing: AbortSignal
   readonly #uploads: ByteBudget
+  /** Separate from `#uploads`, because batches that hold their bodies could otherwise wait for each other forever. */
+  readonly #operations: ByteBudget
   readonly #downloads: ByteBudget
   readonly #smallReads = new SharedReads<VersionedEntry<Buffer> | undefined>()
   readonly #reads = new SharedReads<VersionedEntry<Buffer> | undefined>()
 
   constructor(
     { connect, clock, closing }: KeyRoutesComponents,
-    limits: { readonly uploadBytesMax: number; readonly downloadBytesMax: number }
+    limits: { readonly uploadBytesMax: number; readonly operationBytesMax: number; readonly downloadBytesMax: number }
   ) {
     this.#connect = connect
     this.#closing = closing
     this.#uploads = new ByteBudget(clock, limits.uploadBytesMax)
+    this.#operations = new ByteBudget(clock, limits.operationBytesMax)
     this.#downloads = new ByteBudget(clock, limits.downloadBytesMax)
   }
 
@@ -164,6 +171,7 @@ export class KeyRoutes {
     const { request, response, signal } = transfer
     requireWriteHeader(request)
     requireWholeValue(request)
+    checkKey(key)
     const preconditions = new Preconditions(request.headers, 'write')
     const ttl = query.get('ttl')
     const ttlMs = ttl === null ? undefined : parseDuration(ttl, 'seconds')
@@ -174,7 +182,7 @@ export class KeyRoutes {
         'ttl must be a duration such as 500ms, 30s, 10m, 12h or 7d, or a number of seconds.'
       )
     }
-    const version = await this.#withUpload(transfer, 'Values', value =>
+    const version = await this.#withUpload(transfer, { what: 'Values' }, value =>
       this.#conditionally(key, preconditions, signal, (client, expected) => {
         const condition = expected === undefined ? {} : expected === 0 ? { ifAbsent: true } : { ifVersion: expected }
         return client.putEntry(key, value, { ...condition, ...(ttlMs === undefined ? {} : { ttlMs }), signal })
@@ -205,7 +213,7 @@ export class KeyRoutes {
       transfer,
       async () => {
         const { json, bytes } = await load(await this.#connect())
-        return { body: Buffer.from(`${JSON.stringify(json)}\n`), bytes }
+        return { body: jsonBody(json), bytes }
       },
       ({ body, bytes }) => Math.max(body.length, bytes),
       async ({ body }) => {
@@ -217,7 +225,8 @@ export class KeyRoutes {
 
   /** Serves `POST /batch`. */
   async serveBatch(query: URLSearchParams, transfer: Transfer, requireAccess: RequireAccess): Promise<void> {
-    const { request, response, signal } = transfer
+    const { request } = transfer
+    requireAccess({ kind: 'httpAnyKey' })
     requireParameters(query, [])
     requireWriteHeader(request)
     requireWholeValue(request)
@@ -227,40 +236,47 @@ export class KeyRoutes {
         'STORE_INVALID_OPTIONS',
         'Put the conditions of a batch into its operations, not into headers.'
       )
-    await this.#withUpload(transfer, 'Batches', async body => {
-      const operations = parseBatch(body)
-      for (const { type, key } of operations) requireAccess({ kind: type === 'check' ? 'httpRead' : 'httpWrite', key })
-      const client = await this.#connect()
-      let versions: number[]
+    const scanner = new BatchScanner()
+    await this.#withUpload(transfer, { what: 'Batches', inspect: chunk => scanner.scan(chunk) }, async body => {
+      const reservation = await this.#operations.reserve(scanner.operations * OPERATION_BYTES, transfer)
       try {
-        versions = await client.batchEntries(operations, { atomic: true, signal })
-      } catch (error) {
-        if (!(error instanceof StoreError && error.code === 'CONDITION_FAILED')) throw error
-        const { code, message, definite, operation, version } = error
-        return respondJson(response, 412, { code, message, definite, operation, version })
+        await this.#applyBatch(body, transfer, requireAccess)
+      } finally {
+        reservation.release()
       }
-      // The reservation of the request's body covers the response, which is smaller.
-      const result = Buffer.from(`${JSON.stringify({ versions })}\n`)
-      writeHead(response, 200, { 'content-type': JSON_TYPE, 'content-length': result.length })
-      await transfer.end(result)
     })
   }
 
+  async #applyBatch(body: Buffer, transfer: Transfer, requireAccess: RequireAccess): Promise<void> {
+    const { response, signal } = transfer
+    const operations = parseBatch(body)
+    for (const { type, key } of operations) requireAccess({ kind: type === 'check' ? 'httpRead' : 'httpWrite', key })
+    const client = await this.#connect()
+    let versions: number[]
+    try {
+      versions = await client.batchEntries(operations, { atomic: true, signal })
+    } catch (error) {
+      if (!(error instanceof StoreError && error.code === 'CONDITION_FAILED')) throw error
+      const { code, message, definite, operation, version } = error
+      return respondJson(response, 412, { code, message, definite, operation, version })
+    }
+    // The reservation of the request's body covers the response, which is smaller.
+    const result = jsonBody({ versions })
+    writeHead(response, 200, { 'content-type': JSON_TYPE, 'content-length': result.length })
+    await transfer.end(result)
+  }
+
   /** Reads the body within the upload budget. An incomplete upload is disconnected when the node closes. */
-  async #withUpload<T>(transfer: Transfer, what: string, use: (body: Buffer) => Promise<T>): Promise<T> {
+  async #withUpload<T>(transfer: Transfer, options: BodyOptions, use: (body: Buffer) => Promise<T>): Promise<T> {
     if (this.#closing.aborted) throw new StoreError('STORE_CLOSED', 'the node is closed')
     const unlisten = whenAborted(this.#closing, () => {
       transfer.disconnect()
     })
     try {
-      return await transfer.withBody(
-        this.#uploads,
-        body => {
-          unlisten()
-          return use(body)
-        },
-        what
-      )
+      return await transfer.withBody(this.#uploads, options, body => {
+        unlisten()
+        return use(body)
+      })
     } finally {
       unlisten()
     }

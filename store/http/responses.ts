@@ -71,10 +71,7 @@ export function bytesParameter(url: string | undefined, name: string): Buffer {
 }
 
 /** Whether retrying the request may succeed. */
-export const isTransient = (error: unknown): boolean =>
-  [503, 504].includes(
-    error instanceof HttpError ? error.status : error instanceof StoreError ? (STATUS_OF[error.code] ?? 500) : 500
-  )
+export const isTransient = (error: unknown): boolean => [503, 504].includes(errorResponse(error).status)
 
 /**
  * Rejects unknown and repeated query parameters, which would otherwise be silently ignored. The parameters in `lists`
@@ -120,28 +117,29 @@ export function respondText(response: ServerResponse, status: number, text: stri
   respond(response, status, { 'content-type': 'text/plain; charset=utf-8' }, `${text}\n`)
 }
 
-export function respondJson(
-  response: ServerResponse,
-  status: number,
-  value: unknown,
-  headers: Readonly<Record<string, string>> = {}
-): void {
-  respond(response, status, { ...headers, 'content-type': JSON_TYPE }, `${JSON.stringify(value)}\n`)
+export const jsonBody = (value: unknown): Buffer => Buffer.from(`${JSON.stringify(value)}\n`)
+
+export function respondJson(response: ServerResponse, status: number, value: unknown): void {
+  respond(response, status, { 'content-type': JSON_TYPE }, jsonBody(value))
 }
 
-/**
- * Responds with `{ code, message, definite }`. `definite` is true if the request certainly had no effect.
- * @returns true for an internal error, which the caller should log
- */
-export function respondError(response: ServerResponse, error: unknown): boolean {
-  if (response.headersSent) {
-    // The status has already been sent, so aborting the response is the only way to signal the error.
-    response.destroy()
-    return false
+export interface ErrorResponse {
+  readonly status: number
+  readonly headers: Readonly<Record<string, string>>
+  /** `definite` is true if the request certainly had no effect. */
+  readonly json: {
+    readonly code: string
+    readonly message: string
+    readonly definite: boolean
+    readonly version?: number
   }
+}
+
+/** Status 500 means an internal error, which the caller should log. */
+export function errorResponse(error: unknown): ErrorResponse {
   if (error instanceof HttpError) {
-    respondJson(response, error.status, { code: error.code, message: error.message, definite: true }, error.headers)
-    return false
+    const { status, headers, code, message } = error
+    return { status, headers, json: { code, message, definite: true } }
   }
   if (error instanceof StoreError) {
     const { code, message, definite, version } = error
@@ -150,13 +148,8 @@ export function respondError(response: ServerResponse, error: unknown): boolean 
       ...(status === 503 ? { 'retry-after': '1' } : {}),
       ...(version === undefined || version === 0 ? {} : { etag: `"${version}"` })
     }
-    respondJson(response, status, { code, message, definite, ...(version === undefined ? {} : { version }) }, headers)
-    return status === 500
+    return { status, headers, json: { code, message, definite, ...(version === undefined ? {} : { version }) } }
   }
-  respondJson(response, 500, {
-    code: 'INTERNAL',
-    message: 'Internal error. See the log of the node for details.',
-    definite: false
-  })
-  return true
+  const message = 'Internal error. See the log of the node for details.'
+  return { status: 500, headers: {}, json: { code: 'INTERNAL', message, definite: false } }
 }

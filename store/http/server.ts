@@ -80,6 +80,7 @@ export class HttpServer {
         helloTimeoutMs: FIRST_REQUEST_TIMEOUT_MS,
         ownHost,
         onHttpRequest: this.#handler.listener,
+        defersContinue: true,
         otherSockets: () => 0
       }
     )

@@ -8,6 +8,7 @@
 import { ADVICE } from '../../membership/base/index.ts'
 import { CHANNELS, type Remote } from '../../membership/environment/index.ts'
 import type { Configuration } from '../../membership/model/index.ts'
+import { isRoleRequest } from '../access/authorize.ts'
 import { accessOf, Gate } from '../access/gate.ts'
 import { StoreError } from '../errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
@@ -58,6 +59,8 @@ export class ClientHandler {
   readonly #gate: Gate
   readonly #views: ViewHandler
   readonly #routes: Routes
+  /** The connections that have sent an invalid request. Each is logged once, because a frame can hold thousands. */
+  readonly #invalidSenders = new WeakSet<Remote>()
   /** Undefined until the node has joined. */
   #view: AgreedView | undefined
   /** The cluster's name and ID, for error messages. */
@@ -173,7 +176,17 @@ export class ClientHandler {
     if (serviceOf(raw) !== undefined) this.#components.services.receive(raw, remote)
     // Even a late response goes to the relay. Rejecting it would send an error, which the other node would reject too.
     else if (remote.address !== undefined && isResponse(raw)) this.data.relay.receive(raw, remote.address)
-    else if (!this.watches.receive(raw, remote)) this.#accept(raw, decodeRequest, remote, Array.isArray(raw))
+    else if (!this.watches.receive(raw, remote) && !this.#lacksRole(raw, remote))
+      this.#accept(raw, decodeRequest, remote, Array.isArray(raw))
+  }
+
+  /** Refuses a request for a role that its sender lacks. Validating a `force`, for example, can take seconds. */
+  #lacksRole(raw: unknown, remote: Remote): boolean {
+    const refusal = isRoleRequest(raw) ? this.#gate.check(remote, raw) : undefined
+    if (refusal === undefined) return false
+    const number = requestNumberOf(raw)
+    if (number !== undefined) this.#responder.send(remote, number, this.#responder.error(refusal.code, refusal.message))
+    return true
   }
 
   #receiveBundle(bundle: readonly unknown[], remote: Remote): void {
@@ -269,6 +282,8 @@ export class ClientHandler {
   }
 
   #logInvalid(remote: Remote, error: StoreError): void {
+    if (this.#invalidSenders.has(remote)) return
+    this.#invalidSenders.add(remote)
     this.#components.environment.log.warn(
       { from: remote.connectionId, reason: error.message, next: ADVICE.matchVersions },
       'rejected an invalid request from a client'

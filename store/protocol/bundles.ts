@@ -15,7 +15,7 @@
  */
 import { checks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
-import { type ClientRequest, type Operation, operationBytes } from './client-messages.ts'
+import { type ClientRequest, type Operation, operationBytes, WIRE_LIMITS } from './client-messages.ts'
 import { encodeRequest, type WriteRequest } from './client-codec.ts'
 
 const WRITES = 5
@@ -32,6 +32,8 @@ export const BUNDLE_BYTES_MAX = 120 * 1024
 /** Upper bounds for the encoded numbers of a write and of an operation, in bytes. */
 const WRITE_NUMBERS_BYTES = 36
 const OPERATION_NUMBERS_BYTES = 17
+/** A bundle has at most as many operations as one write, since each takes far more memory than its three numbers. */
+const NUMBERS_MAX = 5 * BUNDLE_WRITES_MAX + 3 * WIRE_LIMITS.operationsPerWriteMax
 
 const { fail, integer, natural } = checks(
   problem => new StoreError('STORE_INVALID_MESSAGE', `invalid bundle: ${problem}`)
@@ -103,6 +105,7 @@ export const isWriteBundle = (message: unknown): message is readonly unknown[] =
  */
 export function unpackWrites([, cluster, client, list, bytes]: readonly unknown[]): WriteRequest[] {
   if (!Array.isArray(list) || !(bytes instanceof Uint8Array)) return fail('its numbers or bytes are missing')
+  if (list.length > NUMBERS_MAX) return fail('it has too many operations')
   const numbers = list as readonly number[]
   const { buffer, byteOffset, length } = bytes
   let index = 0

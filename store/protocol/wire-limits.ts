@@ -55,3 +55,9 @@ export const WIRE_LIMITS = Object.freeze({
   /** Maximum number of characters in a string, such as an ID or an error message. */
   textMax: 4096
 })
+
+/**
+ * Maximum memory of the decoded messages of one frame from a client, as the transport estimates it. The largest write
+ * takes 64 MiB, and the small requests that can share its last frame take up to 19 MiB.
+ */
+export const CLIENT_HEAP_BYTES_MAX = 84 * 1024 * 1024

@@ -13,6 +13,7 @@ import type { Duplex } from 'node:stream'
 import { TLSSocket } from 'node:tls'
 import type { CancelTimer, Clock, Log } from '../../environment/environment.ts'
 import type { Principal } from '../../environment/principal.ts'
+import { bearerChallenge } from './challenge.ts'
 import type { AccessSettings } from './options.ts'
 import { RefusalLog } from './refusal-log.ts'
 import { isSameMac, type Secret } from './secrets.ts'
@@ -39,6 +40,8 @@ export interface Denial {
   readonly reason: string
   /** The name of the token, if its signature was verified. */
   readonly token?: string | undefined
+  /** True if an HTTP request names the scheme `Bearer`, but does not have exactly one token. */
+  readonly isMalformed?: boolean
 }
 
 export const isDenial = (result: Authentication | Denial): result is Denial => 'reason' in result
@@ -81,6 +84,11 @@ export class Authenticator {
   /** True if this process can tell nodes from other peers. */
   get isEnabled(): boolean {
     return this.settings.keyring !== undefined || this.settings.nodeCertificateName !== undefined
+  }
+
+  /** The header that tells the sender of a refused HTTP request that this process accepts tokens, if it does. */
+  get challenge(): Readonly<Record<string, string>> {
+    return this.settings.keyring === undefined ? {} : bearerChallenge()
   }
 
   // Audits
@@ -195,14 +203,18 @@ export class Authenticator {
     if (header === undefined || !/^bearer( |$)/i.test(header)) return this.withoutProof(request.socket)
     let result = this.#requests.get(request)
     if (result === undefined) {
-      const token = splitToken(header.slice('bearer'.length).trim())
-      result =
-        token === undefined
-          ? { reason: 'the bearer token is incomplete, or is not the output of coterie token' }
-          : this.verifyToken(token.claims, signature => isSameMac(signature, token.signature))
+      result = this.#verifyBearer(header.slice('bearer'.length).trim())
       this.#requests.set(request, result)
     }
     return result
+  }
+
+  #verifyBearer(text: string): Authentication | Denial {
+    const token = splitToken(text)
+    if (token !== undefined) return this.verifyToken(token.claims, signature => isSameMac(signature, token.signature))
+    return /^\S+$/.test(text)
+      ? { reason: 'the bearer token is incomplete, or is not the output of coterie token' }
+      : { reason: 'the Authorization header must have exactly one token after Bearer', isMalformed: true }
   }
 
   /** True if an HTTP request has valid credentials, or needs none. */

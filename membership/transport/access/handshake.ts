@@ -27,7 +27,7 @@ import { WIRE_VERSIONS } from '../../base/versions.ts'
 import { isAddress } from '../../environment/address.ts'
 import type { Address } from '../../environment/environment.ts'
 import { createSystemRandom } from '../../environment/system.ts'
-import { decodeMessage, encodeMessage } from '../framing/message-codec.ts'
+import { decodeHandshakeFrame, encodeMessage } from '../framing/message-codec.ts'
 import { type Authentication, type Authenticator, type Denial, hasNodeRights, isDenial, NODE } from './authenticator.ts'
 import { isSameMac, mac, MAC_BYTES, type Secret, SECRETS_MAX } from './secrets.ts'
 import { type SplitToken, TOKEN_LENGTH_MAX } from './tokens.ts'
@@ -64,7 +64,7 @@ export const encodeAccessFrame = (frame: AccessFrame): Uint8Array =>
  * @throws {TypeError} if the frame is malformed
  */
 export function decodeAccessFrame(bytes: Uint8Array): AccessFrame | undefined {
-  const { coterie, access } = (decodeMessage(bytes) ?? {}) as Record<string, unknown>
+  const { coterie, access } = (decodeHandshakeFrame(bytes) ?? {}) as Record<string, unknown>
   return coterie === WIRE_VERSIONS.connection && access !== undefined ? frames.decode(access) : undefined
 }
 

@@ -14,7 +14,15 @@
  * Owns the history of one direction of one connection.
  */
 import { CHANNELS, type Channel } from '../../environment/environment.ts'
-import { resetValueCount, isMessage, validateValue, unpackAll, unpackBetween, unpackOwned } from './message-codec.ts'
+import {
+  heapBytesLeft,
+  resetValueCount,
+  isMessage,
+  validateValue,
+  unpackAll,
+  unpackBetween,
+  unpackOwned
+} from './message-codec.ts'
 import { Reassembler, type SegmentHeader, SEGMENT, writeSegmentHeader } from './segments.ts'
 
 /** A part of a frame: an encoded message, or a segment of one. */
@@ -181,10 +189,11 @@ export class FrameDecoder {
 
   /**
    * Returns the values of a frame: channel, message, channel, message ...
+   * @param heapBytesMax maximum memory of all these values together
    * @throws {TypeError} for an invalid frame
    */
-  decode(frame: Uint8Array): unknown[] {
-    resetValueCount()
+  decode(frame: Uint8Array, heapBytesMax = Infinity): unknown[] {
+    resetValueCount(heapBytesMax)
     // Without membership messages and segments, as in client traffic, the whole frame is a sequence of MessagePack
     // values.
     const plainEnd = validatePlainParts(frame)
@@ -220,7 +229,7 @@ export class FrameDecoder {
     const { end, message } = reassembler.read(frame, start)
     if (message !== undefined) {
       if (end !== frame.length) throw new TypeError('a frame continues after the last segment of a message')
-      if (!isMessage(message)) throw new TypeError('a reassembled message is invalid')
+      if (!isMessage(message, heapBytesLeft())) throw new TypeError('a reassembled message is invalid')
       values.push(channel, unpackOwned(message))
       this.reassembled++
     }

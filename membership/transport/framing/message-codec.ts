@@ -3,7 +3,8 @@
  *
  * Received bytes are validated before they are decoded. Validation rejects extension types (which could create cycles,
  * regular expressions or generated code), truncated data, deep nesting, and too many values: an empty object takes one
- * byte on the wire but a hundred in memory. `frame-codec.ts` packs messages into frames.
+ * byte on the wire but a hundred in memory. Validation also estimates that memory, so that the messages of clients
+ * and strangers can have a lower limit. `frame-codec.ts` packs messages into frames.
  *
  * Pure.
  */
@@ -18,6 +19,17 @@ const DEPTH_MAX = 64
  */
 export const VALUES_MAX = 1_000_000
 
+/** The approximate heap memory of decoded values in V8, in bytes. */
+const HEAP = Object.freeze({
+  value: 16,
+  container: 64,
+  byteArray: 200,
+  /** For each byte of a string. One wide character doubles the size of all others. */
+  character: 2,
+  /** A property name such as `1000` gives its object an array with room for 1,500 elements. */
+  index: 16 * 1024
+})
+
 // Records are off because they would let the peer define structures that are compiled into functions. Byte arrays are
 // copied, since each would otherwise keep its whole frame in memory.
 const OPTIONS = { useRecords: false, int64AsType: 'number', encodeUndefinedAsNil: true, mapsAsObjects: true } as const
@@ -28,34 +40,41 @@ const viewPackr = new Packr(OPTIONS)
  * Number of values left to read in each open array or object. Shared by all calls, because none of them is re-entered.
  */
 const left = new Int32Array(DEPTH_MAX + 1)
-/** The number of values since `resetValueCount`. Shared for the same reason. */
-const counted = { values: 0 }
+/** 1 for each open object, and 0 for each open array. */
+const isObject = new Uint8Array(DEPTH_MAX + 1)
+/** The number of values since `resetValueCount`, and the memory that is left. Shared for the same reason. */
+const counted = { values: 0, heapBytesLeft: Infinity }
 
 /**
- * Resets the count of values. All calls of `validateValue` until the next reset share a budget of VALUES_MAX values.
+ * Resets the count of values. All calls of `validateValue` until the next reset share a budget of VALUES_MAX values,
+ * and of `heapBytesMax`.
  */
-export function resetValueCount(): void {
+export function resetValueCount(heapBytesMax = Infinity): void {
   counted.values = 0
+  counted.heapBytesLeft = heapBytesMax
 }
 
 /**
  * Validates the value that starts at `start`, and counts the values in it.
- * @returns the offset after it, or -1 if it is invalid or there are too many values
+ * @returns the offset after it, or -1 if it is invalid or exceeds the budget
  */
 export function validateValue(bytes: Uint8Array, start: number): number {
   const end = bytes.length
   let position = start
   let depth = 0
+  let heapBytes = HEAP.value
   left[0] = 1
   if (++counted.values > VALUES_MAX) return -1
   for (;;) {
     while (left[depth] === 0) {
-      if (depth === 0) return position
+      if (depth === 0) return (counted.heapBytesLeft -= heapBytes) < 0 ? -1 : position
       depth--
     }
     left[depth]!--
     if (position >= end) return -1
+    if ((isObject[depth]! & left[depth]!) === 1 && mayBeIndex(bytes, position)) heapBytes += HEAP.index
     const token = bytes[position++]!
+    const contents = position
     let elements = -1
     if (token < 0x80 || token >= 0xe0) continue
     if (token < 0x90) elements = (token & 0x0f) * 2
@@ -123,13 +142,22 @@ export function validateValue(bytes: Uint8Array, start: number): number {
       counted.values += elements
       if (elements > end - position || depth === DEPTH_MAX || counted.values > VALUES_MAX) return -1
       left[++depth] = elements
-    }
+      isObject[depth] = token < 0x90 || token >= 0xde ? 1 : 0
+      heapBytes += HEAP.container + elements * HEAP.value
+    } else if (token < 0xc0 || token >= 0xd9) heapBytes += (position - contents) * HEAP.character
+    else if (token >= 0xc4 && token <= 0xc6) heapBytes += HEAP.byteArray
   }
 }
 
-/** Whether the bytes are exactly one valid value. Resets the count of values. */
-export function isMessage(bytes: Uint8Array): boolean {
-  resetValueCount()
+/** False if the property name at this position is a short string that starts with an ASCII character above `9`. */
+function mayBeIndex(bytes: Uint8Array, position: number): boolean {
+  const first = bytes[position + 1] ?? 0
+  return bytes[position]! <= 0xa0 || bytes[position]! >= 0xc0 || first <= 0x39 || first >= 0x80
+}
+
+/** Whether the bytes are exactly one valid value within `heapBytesMax`. Resets the count of values. */
+export function isMessage(bytes: Uint8Array, heapBytesMax = Infinity): boolean {
+  resetValueCount(heapBytesMax)
   return validateValue(bytes, 0) === bytes.length
 }
 
@@ -186,6 +214,19 @@ export function decodeMessage(bytes: Uint8Array): unknown {
     throw undecodable(cause)
   }
 }
+
+/** Far more than any frame of a handshake needs. */
+const HANDSHAKE_HEAP_BYTES_MAX = 256 * 1024
+
+/** Decodes a frame of a peer that may be a stranger. @throws {TypeError} */
+export function decodeHandshakeFrame(bytes: Uint8Array): unknown {
+  if (!isMessage(bytes, HANDSHAKE_HEAP_BYTES_MAX))
+    throw new TypeError('a frame of the handshake is invalid or too large')
+  return unpackBetween(bytes, 0, bytes.length)
+}
+
+/** The memory that is left of the current budget. */
+export const heapBytesLeft = (): number => counted.heapBytesLeft
 
 /**
  * Decodes validated bytes that the caller owns exclusively. A byte array that takes up most of the buffer is not

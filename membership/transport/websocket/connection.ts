@@ -72,6 +72,8 @@ export interface ConnectionOwner extends FrameContext {
   readonly address: Address | undefined
   readonly clock: Clock
   readonly helloTimeoutMs: number
+  /** Maximum memory of the decoded messages of one frame from a client. */
+  readonly clientHeapBytesMax: number
   readonly inbound: InboundBudget
   readonly outbound: OutboundBudget
   /** Returns the hello that this side sends on a connection. */
@@ -468,7 +470,7 @@ export class Connection {
     let values: unknown[]
     try {
       if (this.#state !== 'open' || this.#skipsHello) return this.#receiveHandshake(data)
-      values = this.#frames.receive(data)
+      values = this.#frames.receive(data, this.#isClient ? this.#owner.clientHeapBytesMax : Infinity)
     } catch (error) {
       return error instanceof OtherVersionError ? this.#failVersion(error) : this.fail((error as Error).message)
     }

@@ -165,6 +165,7 @@ export class WebSocketEndpoint implements WebSocketTransport {
         allowedOrigins,
         ownHost: advertise === undefined ? host : parseAddress(advertise).host,
         onHttpRequest,
+        defersContinue: this.#settings.guards.defersContinue,
         tls,
         authenticator: this.access.authenticator,
         otherSockets: () => this.#peers.dialledSockets

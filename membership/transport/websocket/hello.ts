@@ -13,7 +13,7 @@
  */
 import type { Address } from '../../environment/environment.ts'
 import { isAddress } from '../../environment/address.ts'
-import { decodeMessage, encodeMessage } from '../framing/message-codec.ts'
+import { decodeHandshakeFrame, encodeMessage } from '../framing/message-codec.ts'
 import { describeOtherVersion, WIRE_VERSIONS } from '../../base/versions.ts'
 
 /** The peer speaks another version of this protocol. */
@@ -62,7 +62,7 @@ export function encodeHello({ address, run, connection, received }: Hello): Uint
  * @throws {TypeError} if the bytes are not a hello
  */
 export function decodeHello(bytes: Uint8Array): Hello {
-  const message = decodeMessage(bytes)
+  const message = decodeHandshakeFrame(bytes)
   if (typeof message !== 'object' || message === null || !('coterie' in message))
     throw new TypeError('the first frame is not a hello')
   const { coterie, address, run, connection, received } = message as Record<string, unknown>
@@ -81,7 +81,7 @@ export function encodeMove(move: MoveFrame): Uint8Array {
 
 /** @throws {TypeError} if the bytes are not a move */
 export function decodeMove(bytes: Uint8Array): MoveFrame {
-  const { received, from } = (decodeMessage(bytes) ?? {}) as Record<string, unknown>
+  const { received, from } = (decodeHandshakeFrame(bytes) ?? {}) as Record<string, unknown>
   if (!isCount(received) || !isCount(from)) throw new TypeError('the move has invalid frame counts')
   return { received, from }
 }

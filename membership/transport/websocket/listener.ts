@@ -63,6 +63,10 @@ const NO_PROXY: HttpRefusal = Object.freeze({
   headers: { allow: '' }
 })
 const TWO_HOSTS: HttpRefusal = Object.freeze({ status: 400, reason: 'The request has more than one Host header.' })
+const UNKNOWN_EXPECTATION: HttpRefusal = Object.freeze({
+  status: 417,
+  reason: 'The only supported expectation is 100-continue.'
+})
 const TOO_SLOW: HttpRefusal = Object.freeze({ status: 408, reason: 'The request took too long.' })
 /** The responses to unparsable requests, by error code. Any other error gets 400. */
 const INVALID_REQUESTS: Readonly<Record<string, HttpRefusal>> = Object.freeze({
@@ -89,6 +93,11 @@ export interface ListenerOptions {
   /** The host name or IP address at which other processes reach this process, if it is known. */
   readonly ownHost: string | undefined
   readonly onHttpRequest: RequestListener | undefined
+  /**
+   * True if `onHttpRequest` sends 100 (Continue) itself, once it wants the body.
+   * @default false
+   */
+  readonly defersContinue?: boolean
   /** Returns the TLS options for the next connection. */
   readonly tls: (() => TransportTls) | undefined
   readonly authenticator: Authenticator
@@ -174,6 +183,10 @@ export class Listener {
       reloadTlsOnConnection(server, options.tls)
       this.#server = server
     }
+    if (options.defersContinue === true) this.#server.on('checkContinue', serve)
+    this.#server.on('checkExpectation', (request: IncomingMessage, response: ServerResponse) => {
+      pipelines.inOrder(request, response, () => this.#refuseRequest(response, UNKNOWN_EXPECTATION))
+    })
     this.#server.setTimeout(REQUEST_IDLE_MS)
     this.#sockets = new WebSocketServer({
       noServer: true,
@@ -312,10 +325,7 @@ export class Listener {
         : (this.#guard.refusal(request, false) ?? (this.#admission.hasRoomForClients ? undefined : this.#fullRefusal()))
     if (refusal !== undefined) {
       if (refusal.status === 503) this.#logFull()
-      response
-        .writeHead(refusal.status, { ...refusal.headers, 'content-type': 'text/plain', connection: 'close' })
-        .end(`${refusal.reason}\n`)
-      return
+      return this.#refuseRequest(response, refusal)
     }
     if (accepted !== undefined) {
       const key = keyOf(request.socket)
@@ -347,6 +357,14 @@ export class Listener {
         else response.writeHead(500).end()
       }
     )
+  }
+
+  /** Closes the connection, so that the body is not read. */
+  #refuseRequest(response: ServerResponse, { status, reason, headers }: HttpRefusal): void {
+    const challenge = status === 403 ? this.#options.authenticator.challenge : {}
+    response
+      .writeHead(status, { ...challenge, ...headers, 'content-type': 'text/plain', connection: 'close' })
+      .end(`${reason}\n`)
   }
 
   #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {

@@ -13,6 +13,19 @@ import type { TokenSource } from '../access/tokens.ts'
 import { originsProblem } from './request-guard.ts'
 import { reloadingTls, type TlsSource, type TransportTls } from '../tls/options.ts'
 
+/** @internal The key of an option that only a store's node sets. */
+export const NODE_GUARDS = Symbol('nodeGuards')
+
+/** @internal What a node, which knows its protocols, can refuse earlier than a general transport. */
+export interface NodeGuards {
+  /** True if `onHttpRequest` sends 100 (Continue) itself, once it wants the body. */
+  readonly defersContinue: boolean
+  /** Maximum memory that the messages of one frame from a client may take once they are decoded. */
+  readonly clientHeapBytesMax: number
+}
+
+const NO_GUARDS: NodeGuards = Object.freeze({ defersContinue: false, clientHeapBytesMax: Infinity })
+
 /** The options of {@link createWebSocketTransport}. */
 export interface WebSocketTransportOptions extends AccessOptions {
   /** The host and port to listen on. Port 0 picks a free port. Omit this option for a client's transport. */
@@ -120,6 +133,8 @@ export interface WebSocketTransportOptions extends AccessOptions {
    * @default silentLog
    */
   readonly log?: Log | undefined
+  /** @internal */
+  readonly [NODE_GUARDS]?: NodeGuards
 }
 
 const DEFAULTS = Object.freeze({
@@ -165,6 +180,8 @@ export type WebSocketSettings = Filled<
     /** Returns the options for the next connection. */
     readonly tls: (() => TransportTls) | undefined
     readonly access: AccessSettings
+    /** @internal */
+    readonly guards: NodeGuards
   }
 
 /** The port may be a string, as from an environment variable. Without a port, a free port is picked. */
@@ -237,6 +254,7 @@ export function resolveWebSocketOptions(options: WebSocketTransportOptions): Web
     answerTimeoutMs: time('answerTimeoutMs'),
     allowedOrigins,
     tls: currentTls,
+    guards: options[NODE_GUARDS] ?? NO_GUARDS,
     access: resolveAccessOptions(options, { log, tls: currentTls }, optionChecks),
     clock,
     random,

@@ -76,6 +76,7 @@ export class Peers implements ConnectionOwner {
   readonly helloTimeoutMs: number
   readonly queueBytesMax: number
   readonly frameBytesMax: number
+  readonly clientHeapBytesMax: number
   readonly inbound: InboundBudget
   readonly outbound: OutboundBudget
   readonly sent = new TrafficCounter()
@@ -110,6 +111,7 @@ export class Peers implements ConnectionOwner {
     this.helloTimeoutMs = settings.helloTimeoutMs
     this.queueBytesMax = settings.queueBytesMax
     this.frameBytesMax = settings.frameBytesMax
+    this.clientHeapBytesMax = settings.guards.clientHeapBytesMax
     this.inbound = new InboundBudget(settings.clock, settings.inboundBytesMax, settings.frameBytesMax)
     this.outbound = new OutboundBudget(this.#clients, settings.outboundBytesMax)
     this.#dials = new DialPolicy(settings.dialsMax, settings.redialDelayMs)

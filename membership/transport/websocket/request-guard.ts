@@ -42,7 +42,7 @@ export type GuardedRequest = Pick<IncomingMessage, 'headers'> & {
 }
 
 /** The response headers that scripts of allowed origins may read, in addition to the CORS defaults. */
-const EXPOSED_HEADERS = 'etag, retry-after, accept-ranges, content-range, allow'
+const EXPOSED_HEADERS = 'etag, retry-after, accept-ranges, content-range, allow, www-authenticate'
 
 /** Returns an error message for an invalid list of origins, else undefined. */
 export function originsProblem(origins: unknown): string | undefined {

@@ -97,6 +97,8 @@ const TABLE: Record<GuardedRequest['kind'], readonly Case[]> = {
     [builtIn('lock', 'a/1'), ADMINS],
     [builtIn('increment', ['a/1']), ADMINS],
     [builtIn('unknown', key), ADMINS],
+    [{ command: 'coterie.lock', input: encodeInput({ key: 'coterie.elect/{a/1}', value: 'v'.repeat(1e6) }) }, WRITERS],
+    [{ command: 'coterie.touch', input: encodeInput({ key, padding: new Array(10_000).fill({}) }) }, ADMINS],
     [{ command: 'coterie.increment', input: Uint8Array.of(0xc1) }, ADMINS]
   ],
   scan: [...SCANS, [{ scan: { ...range, clears: 'range' } }, WRITERS]],
@@ -123,6 +125,7 @@ const TABLE: Record<GuardedRequest['kind'], readonly Case[]> = {
   leave: [[{}, ADMINS]],
   configure: [[{}, ADMINS]],
   httpRoute: [[{ route: '/status' }, MONITORS]],
+  httpAnyKey: [[{}, [...READERS, 'elsewhere']]],
   httpRead: [[{ key }, READERS]],
   httpWrite: [[{ key }, WRITERS]],
   httpPrefix: [[{ prefix: key }, READERS]]

@@ -12,7 +12,7 @@ import { silentLog } from '../../../../membership/environment/system.ts'
 import type { Client } from '../../../../store/client/client.ts'
 import { connect } from '../../../../store/client/connect.ts'
 import { StoreError } from '../../../../store/errors.ts'
-import { respondError } from '../../../../store/http/responses.ts'
+import { errorResponse } from '../../../../store/http/responses.ts'
 import { ChangeRoutes, STREAMS_MAX } from '../../../../store/http/changes.ts'
 import { CURSOR_CHECK_MS, HEARTBEAT_MS, ID_EVERY_MS } from '../../../../store/http/event-stream.ts'
 import { Transfer } from '../../../../store/http/transfer.ts'
@@ -56,10 +56,11 @@ beforeEach(async () => {
   // The header limit is that of nginx.
   server = createServer({ maxHeaderSize: 8192 }, (request, response) => {
     const query = new URL(request.url!, 'http://node').searchParams
+    const transfer = new Transfer(request, response, clock)
     routes
-      .serve(query, new Transfer(request, response, clock), () => {})
+      .serve(query, transfer, () => {})
       .catch((error: unknown) => {
-        respondError(response, error)
+        transfer.refuse(errorResponse(error))
       })
   })
   await new Promise<void>(resolve => {
