@@ -3,22 +3,22 @@
  *
  * Pure.
  */
-import { parse } from 'csv-parse/sync'
-import { newlinesIn } from './decoding.ts'
+import { type Dialect, isNumber, splitRow, widthOf } from './csv-syntax.ts'
+import { lineBreaksIn } from './decoding.ts'
 import { InputError, quoted } from './input-error.ts'
 
 const DELIMITERS = [',', ';', '\t', '|'] as const
 /** Number of rows to examine, including blank rows. */
 const SAMPLE_ROWS = 200
 
-export interface Layout {
-  readonly delimiter: string
+/** Excel declares the delimiter in a leading `sep=` line. */
+export const SEP_LINE = /^"?sep=([^\n"])"?[,;\t]*\n/i
+
+export interface Layout extends Dialect {
   /** The 1-based line on which the header starts. */
   readonly line: number
-  /** True if a space follows every delimiter in the header, as in `a, b, c`. All cells are then trimmed. */
-  readonly padded: boolean
-  /** The first non-blank line above the header, if any. */
-  readonly title: string | undefined
+  /** The non-blank lines above the header, trimmed. */
+  readonly preamble: readonly string[]
 }
 
 interface SampleRow {
@@ -40,16 +40,21 @@ interface ScoredLayout extends Layout {
  * Tries each delimiter on the sample and returns the layout that fits best.
  * @param given the delimiter, if known
  * @param names the columns that the header is expected to have
+ * @param quoting false if quotation marks are ordinary text
  * @returns undefined if all lines are blank
  * @throws {InputError} if two delimiters fit equally well
  */
-export function layoutOf(sample: string, given: string | undefined, names: readonly string[]): Layout | undefined {
-  // Excel declares the delimiter in a leading `sep=` line.
-  const [directive = '', declared] = /^"?sep=([^\n"])"?[,;\t]*\n/i.exec(sample) ?? []
+export function layoutOf(
+  sample: string,
+  given: string | undefined,
+  names: readonly string[],
+  quoting: boolean | undefined
+): Layout | undefined {
+  const [directive = '', declared] = SEP_LINE.exec(sample) ?? []
   const known = given ?? declared
   const text = directive === '' ? sample : sample.slice(directive.length - 1)
   const candidates = (known === undefined ? DELIMITERS : [known]).flatMap(
-    delimiter => candidateOf(text, delimiter, names) ?? []
+    delimiter => candidateOf(rowsOf(text, delimiter, quoting), delimiter, names) ?? []
   )
   const compare = (a: ScoredLayout, b: ScoredLayout): number =>
     b.score.map((value, index) => value - a.score[index]!).find(order => order !== 0) ?? 0
@@ -63,10 +68,14 @@ export function layoutOf(sample: string, given: string | undefined, names: reado
   return best
 }
 
-function candidateOf(sample: string, delimiter: string, names: readonly string[]): ScoredLayout | undefined {
-  const rows = rowsOf(sample, delimiter)
+function candidateOf(
+  rows: readonly SampleRow[],
+  delimiter: string,
+  names: readonly string[]
+): ScoredLayout | undefined {
   if (rows.length === 0) return undefined
-  const width = commonWidth(rows)
+  const uncommented = rows.filter(row => !isComment(row.raw))
+  const width = commonWidth(uncommented.length > 1 ? uncommented : rows)
   const hasNames = ({ cells }: SampleRow): boolean =>
     names.every(name => cells.some(cell => cell.toLowerCase() === name.toLowerCase()))
   const named = names.length === 0 ? [] : rows.filter(hasNames)
@@ -74,9 +83,8 @@ function candidateOf(sample: string, delimiter: string, names: readonly string[]
   const isTitle = (row: SampleRow): boolean =>
     row.width < width && named.some(other => other.width >= width && isLabels(other))
   const header = named.find(row => !isTitle(row)) ?? headerByShape(rows, width)
-  const fitting = rows.filter(
-    row => row.line >= header.line && row.cells.length >= header.width && row.width <= header.width
-  )
+  const fitting = rows.filter(row => row.line >= header.line && row.width <= header.width)
+  const full = fitting.filter(row => row.cells.length >= header.width)
   const padded =
     header.width > 1 &&
     header.raw
@@ -84,25 +92,31 @@ function candidateOf(sample: string, delimiter: string, names: readonly string[]
       .split(delimiter)
       .slice(1, header.width)
       .every(cell => cell.startsWith(' '))
-  const title = header === rows[0] ? undefined : rows[0]!.raw.trim()
+  const preamble = rows.slice(0, rows.indexOf(header)).map(row => row.raw.trim())
   // A delimiter that splits only a title, or only a few values, is worse than none.
-  const splits = header.width > 1 && (named.length > 0 || title === undefined || 2 * fitting.length >= rows.length)
+  const splitsMost =
+    2 * fitting.filter(row => row.cells.length > 1).length >= rows.length - preamble.filter(isComment).length
+  const splits = header.width > 1 && (named.length > 0 || preamble.length === 0 || splitsMost)
   const score = [
     Math.min(1, named.length),
-    splits ? fitting.length : 0,
-    title === undefined ? 1 : 0,
+    splits ? full.length : 0,
+    preamble.length === 0 ? 1 : 0,
     splits ? header.width : 1
   ]
-  return { delimiter, line: header.line, padded, title, score }
+  return { delimiter, line: header.line, padded, preamble, score }
 }
 
-export const isNumber = (cell: string): boolean => /^[-+]?\d[\d.,]*$/.test(cell)
+export const isComment = (line: string): boolean => line.startsWith('#')
 
 const isLabels = ({ cells }: SampleRow): boolean => !cells.some(isNumber)
 
 /** Picks the first full-width row if it contains no numbers, and otherwise the first row with at least two cells. */
 function headerByShape(rows: readonly SampleRow[], width: number): SampleRow {
-  const tabular = rows.filter(({ cells }) => cells.filter(cell => cell !== '').length >= Math.min(2, width))
+  // A header may be written as a comment, but then it is the last one.
+  const isProse = (index: number): boolean => rows[index]!.raw.startsWith('# ') && isComment(rows[index + 1]?.raw ?? '')
+  const tabular = rows.filter(
+    ({ cells }, index) => !isProse(index) && cells.filter(cell => cell !== '').length >= Math.min(2, width)
+  )
   const wide = tabular.find(row => row.width >= width)
   return wide !== undefined && isLabels(wide) ? wide : (tabular[0] ?? rows[0]!)
 }
@@ -114,24 +128,30 @@ function commonWidth(rows: readonly SampleRow[]): number {
   return [...counts].sort((a, b) => b[1] - a[1] || b[0] - a[0])[0]![0]
 }
 
-/** Parses the non-blank rows. Malformed rows are skipped here and reported when the whole file is read. */
-function rowsOf(sample: string, delimiter: string): SampleRow[] {
-  const options = {
-    delimiter,
-    record_delimiter: '\n',
-    raw: true,
-    relax_quotes: true,
-    relax_column_count: true,
-    skip_records_with_error: true
+/** Splits the non-blank rows. Malformed rows are tolerated here, and reported when the whole file is read. */
+function rowsOf(sample: string, delimiter: string, quoting: boolean | undefined): SampleRow[] {
+  const quotes = quoting === false ? 'nothing' : 'anything'
+  const dialect = { delimiter, padded: false }
+  const rows: SampleRow[] = []
+  for (let [start, line] = [0, 1]; start < sample.length && rows.length < SAMPLE_ROWS; ) {
+    let row = splitRow(sample, start, dialect, quotes, true)!
+    // A stray quotation mark in TSV can join two rows into one that is wide enough to pass for the header.
+    if (delimiter === '\t' && quoting === undefined && row.spans === 'lines') {
+      const alone = splitRow(sample, start, dialect, 'cell', true)!
+      if (
+        alone.cells.length > 1 &&
+        alone.cells.length === rows.at(-1)?.cells.length &&
+        row.cells.length > alone.cells.length
+      )
+        row = alone
+    }
+    // The sample may end inside a quoted cell, whose lines are not rows.
+    if (row.stray?.isClosed === false && rows.length > 0) break
+    const raw = sample.slice(start, row.end)
+    const cells = row.cells.map(cell => (quoting === false ? cell.trim() : cell.trim().replace(/^"(.*)"$/s, '$1')))
+    rows.push({ line, raw, cells, width: widthOf(cells) })
+    line += lineBreaksIn(raw)
+    start = row.end
   }
-  const parsed = parse(sample, { ...options, to: SAMPLE_ROWS }) as unknown as { record: string[]; raw: string }[]
-  let next = 1
-  return parsed
-    .map(({ record, raw }): SampleRow => {
-      const line = next
-      next += newlinesIn(raw)
-      const cells = record.map(cell => cell.trim().replace(/^"(.*)"$/s, '$1'))
-      return { line, raw, cells, width: cells.findLastIndex(cell => cell !== '') + 1 }
-    })
-    .filter(({ width }) => width > 0)
+  return rows.filter(({ width }) => width > 0)
 }

@@ -4,21 +4,33 @@
  *
  * Pure.
  */
-import { CsvError, Parser } from 'csv-parse'
-import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { count } from '../../membership/base/index.ts'
-import { isNumber, type Layout, layoutOf } from './csv-layout.ts'
-import { newlinesIn } from './decoding.ts'
+import { isComment, type Layout, layoutOf, SEP_LINE } from './csv-layout.ts'
+import { type ScannedRow, scanRows } from './csv-scanner.ts'
+import { isNumber, widthOf } from './csv-syntax.ts'
 import { InputError, quoted, quotedList } from './input-error.ts'
 import type { Row } from './row.ts'
 
-/** Maximum number of characters in a row. Quoting can double the length of a value. */
-const ROW_LENGTH_MAX = 2 * WIRE_LIMITS.valueBytesMax
+/** Notes about things that may occur in many rows, given their number. */
+const FINDINGS = Object.freeze({
+  short: (rows: number) => `read the missing last fields of ${count(rows, 'short row')} as empty`,
+  comment: (rows: number) => `skipped ${count(rows, 'comment')} starting with #`,
+  header: (rows: number) => `skipped ${count(rows, 'line')} repeating the header or the text above it`,
+  otherHeader: (rows: number) => `read ${count(rows, 'row')} of column names in another order or case as data`,
+  text: (rows: number) =>
+    `read an opening quotation mark as text in ${count(rows, 'row')} (use --quoting on if it starts a quoted field)`,
+  joined: (rows: number) =>
+    `read what may be several fields or rows as one quoted field in ${count(rows, 'row')} (use --quoting off if quotation marks are ordinary text)`
+})
+
+type Finding = keyof typeof FINDINGS
 
 export interface CsvOptions {
   /** The start of the text, used to detect the layout. */
   readonly sample: string
   readonly delimiter: string | undefined
+  /** Whether quotation marks enclose cells. Undefined means that they do in CSV, and may in TSV. */
+  readonly quoting: boolean | undefined
   /** Columns that the header is expected to have. */
   readonly names: readonly string[]
   /** Whether a file without the columns in `names` is also valid. */
@@ -26,46 +38,69 @@ export interface CsvOptions {
   readonly note: (text: string) => void
 }
 
-interface Cells {
-  readonly line: number
-  readonly cells: readonly string[]
-}
-
 /** Yields the data rows, up to the first malformed row. @throws {InputError} at that row */
 export async function* csvRows(texts: AsyncIterable<string>, options: CsvOptions): AsyncGenerator<Row> {
-  const { sample, delimiter, names, isOptional, note } = options
-  const layout = layoutOf(sample, delimiter, names) ?? {
+  const { sample, delimiter, quoting, names, note } = options
+  const layout = layoutOf(sample, delimiter, names, quoting) ?? {
     delimiter: delimiter ?? ',',
     line: 1,
     padded: false,
-    title: undefined
+    preamble: []
   }
-  if (layout.title !== undefined)
-    note(`the header is on line ${layout.line}; skipped the text above it: ${quoted(layout.title)}`)
-  let header: readonly string[] | undefined
-  let hasRepeated = false
-  let last: Cells | undefined
-  for await (const row of cellsOf(texts, layout)) {
-    const { line, cells } = row
-    if (cells.every(cell => cell.trim() === '' || cell === '\x1a')) continue
-    if (header === undefined) {
-      header = headerOf(row)
-      const isConfirmed =
-        names.length > 0 && names.every(name => cells.some(cell => cell.trim().toLowerCase() === name.toLowerCase()))
-      if (!isConfirmed && header.some(isNumber))
-        note(`line ${line} is used as the header, although it looks like data: ${quotedList(header)}`)
-      // Without this note, a file with no header would silently lose its first record.
-      else if (names.length === 0) note(`line ${line} is used as the header: ${quotedList(header)}`)
-    } else if (header.length > 1 && header.every((name, index) => cells[index]?.trim() === name)) {
-      if (!hasRepeated) note(`skipped line ${line} and any later line that repeats the header`)
-      hasRepeated = true
-    } else {
+  const [title] = layout.preamble
+  if (title !== undefined) note(`the header is on line ${layout.line}; skipped the text above it: ${quoted(title)}`)
+  const findings = new Map<Finding, { readonly line: number; rows: number }>()
+  let table: Table | undefined
+  let last: ScannedRow | undefined
+  const found = (finding: Finding, { line }: ScannedRow): void => {
+    if (!findings.has(finding)) findings.set(finding, { line, rows: 0 })
+    findings.get(finding)!.rows++
+  }
+  try {
+    for await (const row of scanRows(texts, layout, quoting)) {
+      if (row.cells.every(cell => cell.trim() === '' || cell === '\x1a')) continue
+      if (table === undefined) {
+        table = new Table(row, layout)
+        noteHeader(row, table.header, options)
+        continue
+      }
+      const skipped = table.reasonToSkip(row)
+      if (skipped !== undefined) {
+        found(skipped, row)
+        continue
+      }
+      const record = table.recordOf(row, last)
+      if (record.isShort === true) found('short', row)
+      if (row.doubt !== undefined) found(row.doubt, row)
+      if (table.hasOnlyNames(row)) found('otherHeader', row)
       last = row
-      yield rowOf(row, header, layout.delimiter)
+      yield record
     }
+  } finally {
+    for (const [finding, { line, rows }] of findings)
+      note(`${FINDINGS[finding](rows)}, ${rows === 1 ? 'on' : 'the first on'} line ${line}`)
   }
+  if (table !== undefined) checkEnd(table.header, last, layout, options)
+}
+
+function noteHeader({ line }: ScannedRow, header: readonly string[], { names, note }: CsvOptions): void {
+  const isConfirmed =
+    names.length > 0 && names.every(name => header.some(column => column.toLowerCase() === name.toLowerCase()))
+  if (!isConfirmed && header.some(isNumber))
+    note(`line ${line} is used as the header, although it looks like data: ${quotedList(header)}`)
+  // Without this note, a file with no header would silently lose its first record.
+  else if (names.length === 0) note(`line ${line} is used as the header: ${quotedList(header)}`)
+}
+
+/** @param last the last data row @throws {InputError} */
+function checkEnd(
+  header: readonly string[],
+  last: ScannedRow | undefined,
+  layout: Layout,
+  { names, isOptional, note }: CsvOptions
+): void {
   // The file has no data rows. Its "header" may be an error message that was saved instead of the data.
-  if (last === undefined && header !== undefined && !isOptional) {
+  if (last === undefined && !isOptional) {
     const columns = header.map(name => name.toLowerCase())
     const missing = names.find(name => !columns.includes(name.toLowerCase()))
     if (missing !== undefined)
@@ -74,14 +109,89 @@ export async function* csvRows(texts: AsyncIterable<string>, options: CsvOptions
         `the input has no records, and no column ${quoted(missing)}; it has only ${quotedList(header)}`
       )
   }
+  if (last === undefined) return
   // Only warn, because the row could also be a company named Total.
-  if (last !== undefined && /^(grand )?(totals?|sum):?$/i.test(last.cells[0]!.trim())) {
+  if (/^(grand )?(totals?|sum):?$/i.test(last.cells[0]!.trim()))
     note(`line ${last.line} looks like a row of totals, and was read as a record like any other`)
+  else if (last.cells.length < header.length && last.ending === '')
+    note(`line ${last.line} is short and has no line ending, so the file may be truncated`)
+  else if (last.cells.length === 1 && header.length > 1)
+    note(`line ${last.line} has only one field and may be a footer, but was read as a record like any other`)
+}
+
+/** The columns of a file, which tell records from other rows. */
+class Table {
+  readonly header: readonly string[]
+  readonly #layout: Layout
+  readonly #lowerCaseNames: ReadonlySet<string>
+  /** The line ending of the header. */
+  readonly #ending: string
+  readonly #hasComments: boolean
+
+  /** @throws {InputError} */
+  constructor(row: ScannedRow, layout: Layout) {
+    this.header = headerOf(row)
+    this.#layout = layout
+    this.#lowerCaseNames = new Set(this.header.map(name => name.toLowerCase()))
+    this.#ending = row.ending
+    this.#hasComments = layout.preamble.some(isComment)
+  }
+
+  reasonToSkip({ cells, text }: ScannedRow): 'header' | 'comment' | undefined {
+    const { header } = this
+    const line = text.trim()
+    // The only cell of a row can equal its column's name by chance, but a byte order mark starts another file.
+    const mayBeHeader = header.length > 1 || text.startsWith('\ufeff')
+    if (mayBeHeader && header.every((name, index) => cells[index]?.trim() === name)) return 'header'
+    // A row with a cell for each column is a record even if it starts with #, as in `#fff,white`.
+    const isFull = cells.length >= header.length && widthOf(cells) <= header.length
+    if (!isFull && isComment(text) && (this.#hasComments || (cells.length === 1 && /^#+(\s|$)/.test(line))))
+      return 'comment'
+    // A title may repeat, and a Markdown code fence opens above the header.
+    const isFence = line === '```' && this.#layout.preamble.at(-1)?.startsWith(line) === true
+    const isTitle = isFence || this.#layout.preamble.includes(line) || SEP_LINE.test(`${line}\n`)
+    return isTitle && header.length > 1 ? 'header' : undefined
+  }
+
+  /** True for the header of an appended file that has its columns in another order. */
+  hasOnlyNames({ cells }: ScannedRow): boolean {
+    return cells.length > 1 && cells.every(cell => this.#lowerCaseNames.has(cell.trim().toLowerCase()))
+  }
+
+  /** @param previous the data row before this one @throws {InputError} */
+  recordOf(row: ScannedRow, previous: ScannedRow | undefined): Row {
+    const { header } = this
+    const { line, cells } = row
+    const isShort = cells.length < header.length
+    if (widthOf(cells) > header.length)
+      throw this.#misfit(row, `a value that contains ${quoted(this.#layout.delimiter)} needs quotation marks`)
+    // A CR in an unquoted cell splits its row in two.
+    if (isShort && this.#ending !== '\r' && [row, previous].some(near => near?.ending === '\r'))
+      throw this.#misfit(row, 'a value that contains a carriage return needs quotation marks')
+    const fields = Object.create(null) as Record<string, string>
+    // Build the JSON manually, because an object would move integer-like names such as "2024" to the front.
+    const members: string[] = []
+    for (const [index, given] of header.entries()) {
+      const cell = cells[index] ?? ''
+      if (given === '' && cell === '') continue
+      const name = given || unnamed(index)
+      fields[name] = cell
+      members.push(`${JSON.stringify(name)}:${JSON.stringify(cell)}`)
+    }
+    return { line, json: `{${members.join(',')}}`, fields, isShort }
+  }
+
+  #misfit({ line, cells }: ScannedRow, hint: string): InputError {
+    const { header } = this
+    return new InputError(
+      line,
+      `the row has ${count(cells.length, 'field')}, but the header has ${header.length} (${quotedList(header)}); ${hint}`
+    )
   }
 }
 
 /** Returns the column names, without trailing unnamed columns. */
-function headerOf({ line, cells }: Cells): string[] {
+function headerOf({ line, cells }: ScannedRow): string[] {
   const names = cells.map(cell => cell.trim())
   const seen = new Set<string>()
   for (const [index, name] of names.entries()) {
@@ -93,105 +203,3 @@ function headerOf({ line, cells }: Cells): string[] {
 }
 
 const unnamed = (index: number): string => `column${index + 1}`
-
-function rowOf({ line, cells }: Cells, header: readonly string[], delimiter: string): Row {
-  if (cells.length < header.length || cells.some((cell, index) => index >= header.length && cell.trim() !== '')) {
-    const hint =
-      cells.length > header.length ? `; a value that contains ${quoted(delimiter)} needs quotation marks` : ''
-    throw new InputError(
-      line,
-      `the row has ${count(cells.length, 'field')}, but the header has ${header.length} (${quotedList(header)})${hint}`
-    )
-  }
-  const fields = Object.create(null) as Record<string, string>
-  // Build the JSON manually, because an object would move integer-like names such as "2024" to the front.
-  const members: string[] = []
-  for (const [index, given] of header.entries()) {
-    const cell = cells[index]!
-    if (given === '' && cell === '') continue
-    const name = given || unnamed(index)
-    fields[name] = cell
-    members.push(`${JSON.stringify(name)}:${JSON.stringify(cell)}`)
-  }
-  return { line, json: `{${members.join(',')}}`, fields }
-}
-
-/** Parses the text into cells, starting at the header row. */
-async function* cellsOf(
-  texts: AsyncIterable<string>,
-  { delimiter, padded, line: headerLine }: Layout
-): AsyncGenerator<Cells> {
-  const parsed: { record: string[]; raw: string }[] = []
-  const parser = new Parser({
-    delimiter,
-    record_delimiter: '\n',
-    trim: padded,
-    raw: true,
-    relax_quotes: true,
-    relax_column_count: true,
-    // Collect records here, because a failed stream discards its buffer.
-    on_record: row => {
-      parsed.push(row as unknown as (typeof parsed)[number])
-      return null
-    }
-  })
-  // Errors also reach the callbacks of `write` and `end`.
-  parser.on('error', () => {})
-  let line = 1
-  let unfinished = 0
-
-  async function* feed(text: string | undefined): AsyncGenerator<Cells> {
-    const error = await new Promise<unknown>(resolve =>
-      text === undefined ? parser.end(resolve) : parser.write(text, resolve)
-    )
-    unfinished = parsed.length > 0 ? 0 : unfinished + (text?.length ?? 0)
-    for (const { record, raw } of parsed.splice(0)) {
-      const broken = record.find(cell => !isWellQuoted(cell, raw, delimiter))
-      if (broken !== undefined)
-        throw new InputError(
-          line,
-          `a quotation mark is unmatched in ${quoted(broken)}; inside a quoted field, write it as ""`
-        )
-      if (raw.includes('\0'))
-        throw new InputError(line, 'the row contains a NUL character; the file is damaged, or needs --encoding')
-      yield { line, cells: record }
-      line += newlinesIn(raw)
-    }
-    if (error instanceof CsvError) {
-      throw new InputError(
-        line,
-        error.code === 'CSV_QUOTE_NOT_CLOSED'
-          ? 'a quotation mark opens a field that is never closed'
-          : `the row is not valid CSV (${error.code})`
-      )
-    }
-    if (error instanceof Error) throw error
-    if (unfinished > ROW_LENGTH_MAX)
-      throw new InputError(line, 'the row is larger than 8 MiB, or a quotation mark opens a field that is never closed')
-  }
-
-  let last = '\n'
-  try {
-    for await (let text of texts) {
-      for (; line < headerLine && text.includes('\n'); line++) text = text.slice(text.indexOf('\n') + 1)
-      if (line < headerLine || text === '') continue
-      last = text
-      yield* feed(text)
-    }
-  } catch (error) {
-    // The parser looks ahead, so it still holds the last row before the decoding error. Flush it with blank lines.
-    if (error instanceof InputError && error.line > line && last.endsWith('\n')) yield* feed('\n\n\n\n')
-    throw error
-  }
-  yield* feed(undefined)
-}
-
-/**
- * Detects a quoted field that closes in the wrong place, which can swallow whole rows. The parser accepts such fields
- * because it runs in relaxed mode, to allow text like `5" nail`. It returns them with the opening quote still attached.
- */
-function isWellQuoted(cell: string, raw: string, delimiter: string): boolean {
-  if (!cell.startsWith('"') || raw.includes(`"${cell.replaceAll('"', '""')}"`)) return true
-  // Many programs write TSV without any quoting.
-  return delimiter === '\t' && !/[\t\n]/.test(cell) && raw.includes(cell)
-}

@@ -1,6 +1,5 @@
 /**
- * Decodes the bytes of an input file to text with `\n` line endings. Invalid bytes are an error; they are never
- * replaced.
+ * Decodes the bytes of an input file to text. Invalid bytes are an error; they are never replaced.
  *
  * Pure.
  */
@@ -64,9 +63,11 @@ export function encodingOf(head: Buffer): string | undefined {
 
 export const withUnixLines = (text: string): string => (text.includes('\r') ? text.replace(/\r\n?/g, '\n') : text)
 
-export function newlinesIn(text: string): number {
+/** Counts LF, CR LF and CR. */
+export function lineBreaksIn(text: string): number {
   let count = 0
   for (let at = text.indexOf('\n'); at >= 0; at = text.indexOf('\n', at + 1)) count++
+  for (let at = text.indexOf('\r'); at >= 0; at = text.indexOf('\r', at + 1)) if (text[at + 1] !== '\n') count++
   return count
 }
 
@@ -77,7 +78,10 @@ export interface DecodingOptions {
   readonly fallBack: ((line: number) => void) | undefined
 }
 
-/** Yields the decoded text, up to the first invalid line. @throws {InputError} at that line */
+/**
+ * Yields the decoded text, up to the first invalid line. A CR LF is never split between two texts.
+ * @throws {InputError} at that line
+ */
 export async function* decode(
   chunks: AsyncIterable<Buffer>,
   { encoding, fallBack }: DecodingOptions
@@ -86,10 +90,11 @@ export async function* decode(
   let undecided = encoding === undefined && fallBack !== undefined
   let guessed = false
   let line = 1
-  let afterReturn = false
+  /** Decoded but not yet yielded. It starts on `line`. */
+  let text = ''
   const invalid = (): InputError =>
     new InputError(
-      line,
+      line + lineBreaksIn(text),
       guessed
         ? 'the file is neither UTF-8 nor Windows-1252, or mixes the two; name its encoding with --encoding, such as windows-1251 or shift_jis'
         : `the text is not valid ${decoder.encoding.toUpperCase()}; if the file has another encoding, name it with --encoding, such as windows-1252`
@@ -102,12 +107,11 @@ export async function* decode(
       if (guessed) {
         decoder = new TextDecoder('windows-1252')
         const bytes = chunk.toString('latin1')
-        fallBack!(line + newlinesIn(withUnixLines(bytes.slice(0, bytes.search(/[\x80-\xff]/)))))
+        fallBack!(line + lineBreaksIn(text + bytes.slice(0, bytes.search(/[\x80-\xff]/))))
       }
     }
     // Decode a possibly invalid chunk line by line, so that the error can name the line.
     const parts = decoder.encoding === 'utf-8' && isUtf8(chunk) ? [chunk] : linesOf(chunk, decoder.encoding)
-    let text = ''
     for (const part of parts) {
       const decoded =
         guessed && (isUtf8Text(part) || NOT_WESTERN.test(part.toString('latin1')))
@@ -117,15 +121,16 @@ export async function* decode(
         yield text
         throw invalid()
       }
-      const lines = withUnixLines(afterReturn && decoded.startsWith('\n') ? decoded.slice(1) : decoded)
-      if (decoded !== '') afterReturn = decoded.endsWith('\r')
-      line += newlinesIn(lines)
-      text += lines
+      text += decoded
     }
-    yield text
+    const ready = text.endsWith('\r') ? text.slice(0, -1) : text
+    text = text.slice(ready.length)
+    line += lineBreaksIn(ready)
+    yield ready
   }
+  yield text
   if (tryDecode(decoder, undefined) === undefined)
-    throw new InputError(line, 'the file ends in the middle of a character')
+    throw new InputError(line + lineBreaksIn(text), 'the file ends in the middle of a character')
 }
 
 const isUtf8Text = (bytes: Buffer): boolean => isUtf8(bytes) && UTF8_SEQUENCE.test(bytes.toString('latin1'))

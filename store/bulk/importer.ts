@@ -40,6 +40,8 @@ export interface ImportProgress {
   readonly duplicatesExact: boolean
   /** The first few records that repeat a key. */
   readonly duplicateExamples: readonly Duplicate[]
+  /** The number of imported CSV or TSV rows that omit their last cells, which were stored as empty. */
+  readonly shortRows: number
   /** The number of further records that were sent and may or may not have been written. */
   readonly uncertain: number
 }
@@ -70,7 +72,7 @@ export class Importer {
   readonly #seen = new SeenKeys()
   readonly #examples: Duplicate[] = []
   #read = 0
-  readonly #counts = { records: 0, bytes: 0, line: 0, duplicates: 0, uncertain: 0 }
+  readonly #counts = { records: 0, bytes: 0, line: 0, duplicates: 0, shortRows: 0, uncertain: 0 }
   /** Oldest first. `settled` resolves when this batch and all earlier ones have succeeded or failed. */
   readonly #inFlight: { readonly batch: ImportBatch; readonly settled: Promise<void> }[] = []
   #failure: { readonly error: unknown } | undefined
@@ -163,6 +165,7 @@ export class Importer {
     counts.records += records.length
     counts.bytes += bytes
     counts.duplicates += duplicates
+    counts.shortRows += records.filter(record => record.isShort === true).length
     counts.line = records.at(-1)!.line
   }
 }

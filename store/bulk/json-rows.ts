@@ -7,13 +7,14 @@
  * Pure.
  */
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
+import { withUnixLines } from './decoding.ts'
 import { InputError, quoted } from './input-error.ts'
-import type { Row } from './row.ts'
+import { RECORD_OVERHEAD_MAX, RECORD_TEXT_MAX, type Row } from './row.ts'
 
-/**
- * Maximum number of characters in an object. An export may need six for each byte of a key or value, as in `\u0000`.
- */
-const OBJECT_LENGTH_MAX = 6 * (WIRE_LIMITS.valueBytesMax + WIRE_LIMITS.keyBytesMax) + 1024
+/** An export may need six characters for each byte of a value, as in `\u0000`. */
+const ESCAPED_BYTES_MAX = 6 * WIRE_LIMITS.valueBytesMax + RECORD_OVERHEAD_MAX
+/** More commas and opening brackets than a record in the native format has if its value is a string. */
+const NATIVE_TOKENS_MAX = 16
 
 const [TAB, NEWLINE, SPACE, QUOTE, COMMA, COLON, OPEN_ARRAY, BACKSLASH, CLOSE_ARRAY, OPEN_OBJECT, CLOSE_OBJECT] = [
   ...'\t\n ",:[\\]{}'
@@ -32,7 +33,7 @@ const isKeysOnly = (code: number): boolean =>
 /** Yields the objects, up to the first malformed one. @throws {InputError} at that object */
 export async function* jsonRows(texts: AsyncIterable<string>): AsyncGenerator<Row> {
   const splitter = new Splitter()
-  for await (const text of texts) yield* splitter.read(text)
+  for await (const text of texts) yield* splitter.read(withUnixLines(text))
   splitter.end()
 }
 
@@ -43,7 +44,14 @@ class Splitter {
   /** Nesting depth in the current object; 0 between objects. */
   #depth = 0
   #firstLine = 0
-  /** The text of the current object so far. */
+  /** The text of the current object from earlier chunks. A string built from millions of pieces takes far more memory. */
+  #earlier: Buffer[] = []
+  /**
+   * The size of the current object: the bytes in `#earlier`, how many of them its escapes add, and the number of its
+   * commas and opening brackets.
+   */
+  #size = { bytes: 0, escapeBytes: 0, tokens: 0 }
+  /** The text of the current object from the current chunk. */
   #object = ''
   #inString = false
   #escaped = false
@@ -58,10 +66,28 @@ class Splitter {
         continue
       }
       at = this.#readObject(text, at)
-      if (this.#object.length > OBJECT_LENGTH_MAX)
-        throw new InputError(this.#firstLine, 'the record is too large: values are limited to 8 MiB')
       if (this.#depth === 0) yield this.#row()
     }
+    this.#setAside()
+  }
+
+  /** Moves `#object` to `#earlier`. @throws {InputError} if the object cannot be within the limit of a value */
+  #setAside(): void {
+    if (this.#object === '') return
+    const piece = Buffer.from(this.#object)
+    this.#object = ''
+    this.#earlier.push(piece)
+    this.#size.bytes += piece.length
+    const { bytes, escapeBytes, tokens } = this.#size
+    // Only a string value in the native format is decoded. Everything else is stored as it is written.
+    const bytesMax =
+      tokens > NATIVE_TOKENS_MAX
+        ? WIRE_LIMITS.valueBytesMax + RECORD_OVERHEAD_MAX
+        : Math.min(RECORD_TEXT_MAX + escapeBytes, ESCAPED_BYTES_MAX)
+    if (bytes <= bytesMax) return
+    const hint =
+      tokens > NATIVE_TOKENS_MAX ? '. If it wraps a list of records, extract them first, such as with jq' : ''
+    throw new InputError(this.#firstLine, `the record is too large: values are limited to 8 MiB${hint}`)
   }
 
   end(): void {
@@ -79,6 +105,7 @@ class Splitter {
       this.#depth = 1
       this.#firstLine = this.#line
       this.#object = '{'
+      this.#size = { bytes: 0, escapeBytes: 0, tokens: 0 }
       this.#previous = OPEN_OBJECT!
       if (place !== 'outside') this.#position = 'element'
     } else if (character === '[' && place === 'outside') this.#position = 'opened'
@@ -103,8 +130,10 @@ class Splitter {
       const code = text.charCodeAt(at)
       if (this.#inString) {
         if (code === NEWLINE) throw this.#invalid(`a string is still open at the end of line ${this.#line}`)
-        if (this.#escaped) this.#escaped = false
-        else if (code === BACKSLASH) this.#escaped = true
+        if (this.#escaped) {
+          this.#escaped = false
+          this.#size.escapeBytes += text[at] === 'u' ? 5 : 1
+        } else if (code === BACKSLASH) this.#escaped = true
         else if (code === QUOTE) this.#inString = false
       } else if (code === SPACE || code === NEWLINE || code === TAB) {
         if (code === NEWLINE) this.#line++
@@ -125,6 +154,7 @@ class Splitter {
     if (this.#spaced && isKeysOnly(code) && isKeysOnly(previous))
       throw this.#invalid(`a comma or quotation marks are missing on line ${this.#line}`)
     if (code === QUOTE) this.#inString = true
+    else if (code === COMMA) this.#size.tokens++
     else if (code === CLOSE_OBJECT || code === CLOSE_ARRAY) this.#depth--
     else if (code === OPEN_OBJECT || code === OPEN_ARRAY) {
       // Without this check, a truncated line would swallow the lines after it.
@@ -134,13 +164,16 @@ class Splitter {
         )
       }
       this.#depth++
+      this.#size.tokens++
     }
     this.#previous = code
     this.#spaced = false
   }
 
   #row(): Row {
-    const json = this.#object
+    if (this.#earlier.length > 0) this.#setAside()
+    const json = this.#earlier.length > 0 ? Buffer.concat(this.#earlier.splice(0)).toString() : this.#object
+    this.#object = ''
     try {
       return { line: this.#firstLine, json, fields: JSON.parse(json) as Row['fields'] }
     } catch (error) {

@@ -6,6 +6,7 @@
 import { StoreError } from '../errors.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
 import { count } from '../../membership/base/index.ts'
+import { csvRows } from './csv-rows.ts'
 import { decode, encodingNamed, encodingOf, withUnixLines } from './decoding.ts'
 import { jsonRows } from './json-rows.ts'
 import { KeyTemplate, wrapperHint } from './key-template.ts'
@@ -48,6 +49,11 @@ export interface InputOptions {
    */
   readonly delimiter?: string | undefined
   /**
+   * Whether quotation marks enclose the fields of a CSV or TSV file. If false, they are ordinary text.
+   * @default true for CSV, and detected for TSV
+   */
+  readonly quoting?: boolean | undefined
+  /**
    * The text encoding, as a WHATWG label such as `windows-1251`.
    * @default detected
    */
@@ -78,6 +84,8 @@ export function readRecords(
   }
   if (delimiter !== undefined && format?.startsWith('json') === true)
     throw new StoreError('STORE_INVALID_OPTIONS', 'a delimiter applies only to CSV')
+  if (options.quoting !== undefined && typeof options.quoting !== 'boolean')
+    throw new StoreError('STORE_INVALID_OPTIONS', 'quoting must be true or false')
   const encoding = options.encoding === undefined ? undefined : encodingNamed(options.encoding)
   const [template, fallback] = [options.key, options.defaultKey].map(text =>
     text === undefined ? undefined : new KeyTemplate(text)
@@ -96,21 +104,28 @@ async function* recordsOf(
   let number = 0
   let internal = 0
   let firstHint = ''
+  let [isScan, hasTtls] = [false, false]
   for await (const given of rows) {
     const row = template === undefined ? withNativeNames(given) : given
     if (number === 0 && !isNative(row)) template ??= fallback
     // Skip the summary line that ends the output of `coterie scan --json`.
-    if (template === undefined && row.fields.count === number && Object.keys(row.fields).length === 1) continue
+    if (template === undefined && row.fields.count === number && Object.keys(row.fields).length === 1) {
+      isScan = true
+      continue
+    }
     if (++number === 1 && template !== undefined) firstHint = wrapperHint(row.fields)
     const plain =
       template === undefined ? nativeRecord(row, number === 1) : keyedRecord(row, template.keyOf(row, number))
     const record = prefix.length === 0 ? plain : { ...plain, key: Buffer.concat([prefix, plain.key]) }
     checkSize(record)
+    hasTtls ||= record.ttlMs !== undefined
     // Scans of earlier versions included internal keys. Importing a lock without its TTL would hold it forever.
     if (isInternalKey(record.key)) internal++
-    else yield record
+    else yield row.isShort === true ? { ...record, isShort: true } : record
   }
   if (internal > 0) note(`skipped ${count(internal, 'internal record')} of locks, elections, jobs or services`)
+  if (isScan && number > 0 && !hasTtls)
+    note('no key in this scan has a TTL, so none will expire; coterie scan omits TTLs in release 0.2.0 and earlier')
   if (number === 0) note('the input has no records')
   if (number === 1 && firstHint !== '') note(`the whole input is one record${firstHint}`)
 }
@@ -120,7 +135,7 @@ async function* rowsOf(
   options: InputOptions,
   names: readonly string[]
 ): AsyncGenerator<Row> {
-  const { note = () => {} } = options
+  const { quoting, note = () => {} } = options
   const chunks = buffersOf(source)
   try {
     const head = await headOf(chunks)
@@ -144,10 +159,15 @@ async function* rowsOf(
       encoding === undefined && sample.includes('\ufffd') && names.some(name => !sample.includes(name))
         ? withUnixLines(new TextDecoder('windows-1252').decode(head, { stream: true }))
         : sample
-    // Loaded on demand, so that nodes and clients do not load the CSV parser.
-    const { csvRows } = await import('./csv-rows.ts')
     const isOptional = options.key === undefined && options.defaultKey !== undefined
-    yield* csvRows(decode(all, { encoding, fallBack }), { sample: legible, delimiter, names, isOptional, note })
+    yield* csvRows(decode(all, { encoding, fallBack }), {
+      sample: legible,
+      delimiter,
+      quoting,
+      names,
+      isOptional,
+      note
+    })
   } finally {
     await chunks.return(undefined)
   }

@@ -20,6 +20,8 @@ export interface InputRecord {
   readonly ttlMs: number | undefined
   /** The 1-based line of the input on which the record starts. */
   readonly line: number
+  /** True for a CSV or TSV row that omits its last cells, which were read as empty. */
+  readonly isShort?: boolean
 }
 
 const NATIVE_FIELDS: readonly string[] = ['key', 'keyEncoding', 'value', 'valueEncoding', 'ttlMs']
@@ -43,7 +45,7 @@ export function withNativeNames(row: Row): Row {
   const names = given.map(name => NATIVE_FIELDS.find(native => native.toLowerCase() === name.toLowerCase()))
   if (names.includes(undefined) || new Set(names).size < names.length) return row
   const json = `{${given.map((name, index) => `"${names[index]!}":${memberText(row.json, name)!}`).join(',')}}`
-  const renamed = { line: row.line, json, fields: JSON.parse(json) as Row['fields'] }
+  const renamed = { ...row, json, fields: JSON.parse(json) as Row['fields'] }
   return isNative(renamed) ? renamed : row
 }
 

@@ -144,11 +144,11 @@ test('--prefix is prepended on import and filters on export, and duplicates are 
 })
 
 test('a malformed file is imported up to the error, and the error reports the progress', async () => {
-  await writeFile(join(folder, 'broken.csv'), 'id,n\n1,a\n2,b\n3\n4,d\n')
+  await writeFile(join(folder, 'broken.csv'), 'id,n\n1,a\n2,b\n3,c,x\n4,d\n')
   const { code, stdout, stderr } = await run(['import', 'broken.csv', '--key', '${id}', '--json'])
   expect(code).toBe(1)
   expect(stderr).toMatch(
-    /^STORE_INVALID_INPUT: broken.csv, line 4: the row has 1 field.* 2 records were imported, through line 3\nnext: /
+    /^STORE_INVALID_INPUT: broken.csv, line 4: the row has 3 fields.* 2 records were imported, through line 3\nnext: /
   )
   expect(JSON.parse(stdout)).toMatchObject({
     ok: false,
@@ -240,4 +240,14 @@ test('a directory as standard input is an error, not an empty input', async () =
       stderr: expect.stringMatching(/^EISDIR/) as string
     })
   expect(await db.count()).toBe(0)
+})
+
+test('import counts short rows, and --quoting off keeps quotation marks', async () => {
+  const { stdout, stderr } = await run(
+    ['import', '--key', '${id}', '--quoting', 'off', '--json'],
+    'id,a,b\n1,"x"\n2,y,z\n'
+  )
+  expect(JSON.parse(stdout)).toMatchObject({ ok: true, imported: 2, shortRows: 1 })
+  expect(stderr).toContain('1 short row')
+  expect(JSON.parse(String(await db.get(Buffer.from('1'))))).toEqual({ id: '1', a: '"x"', b: '' })
 })

@@ -44,6 +44,12 @@ export const importCommand: CliCommand = {
       value: 'character',
       help: 'the CSV field separator, or "tab" (default: detected)'
     },
+    quoting: {
+      type: 'string',
+      value: 'on|off',
+      choices: ['on', 'off'],
+      help: 'whether quotation marks enclose fields, or are ordinary text (default: on for CSV, detected for TSV)'
+    },
     encoding: { type: 'string', value: 'name', help: 'the text encoding, such as windows-1251 (default: detected)' },
     ...CLIENT_OPTIONS,
     deadline: {
@@ -64,6 +70,7 @@ export const importCommand: CliCommand = {
     let bar: ProgressBar | undefined
     const read = { fileBytes: 0, recordBytes: 0 }
     const delimiter = given.text('delimiter')
+    const quoting = parseQuoting(given.text('quoting'))
     const input = file === '-' ? standardInput(terminal) : await openFile(file)
     try {
       const records = readRecords(
@@ -77,6 +84,7 @@ export const importCommand: CliCommand = {
           prefix: given.text('prefix'),
           format: given.text('format')?.toLowerCase(),
           delimiter: delimiter === 'tab' || delimiter === '\\t' ? '\t' : delimiter,
+          quoting,
           encoding: given.text('encoding'),
           note: text => {
             notes.push(text)
@@ -134,6 +142,13 @@ export const importCommand: CliCommand = {
   }
 }
 
+/** @throws {UsageError} */
+function parseQuoting(text: string | undefined): boolean | undefined {
+  if (text === undefined) return undefined
+  if (text === 'on' || text === 'off') return text === 'on'
+  throw new UsageError(`--quoting must be on or off, not '${text}'`)
+}
+
 async function* counting<T>(items: AsyncIterable<T>, onItem: (item: T) => void): AsyncGenerator<T> {
   for await (const item of items) {
     onItem(item)
@@ -161,9 +176,16 @@ async function openFile(path: string): Promise<Input> {
   throw new UsageError(`'${printableLine(path)}' is a directory`, 'pass a JSON Lines, JSON, CSV or TSV file')
 }
 
-function jsonSummary({ records, bytes, duplicates, duplicatesExact, duplicateExamples }: ImportProgress): object {
+function jsonSummary({
+  records,
+  bytes,
+  duplicates,
+  duplicatesExact,
+  duplicateExamples,
+  shortRows
+}: ImportProgress): object {
   const examples = duplicateExamples.map(({ key, ...place }) => ({ ...jsonField('key', key), ...place }))
-  return { imported: records, bytes, duplicates, duplicatesExact, duplicateExamples: examples }
+  return { imported: records, bytes, duplicates, duplicatesExact, duplicateExamples: examples, shortRows }
 }
 
 function duplicatesText({ records, duplicates, duplicatesExact, duplicateExamples }: ImportProgress): string[] {

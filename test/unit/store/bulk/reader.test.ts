@@ -42,15 +42,17 @@ const windows1252 = (text: string): Buffer => Buffer.from(text.replaceAll('€',
 const VALUES = ['{"id":"007","name":"Zürich","price":"1,50"}', '{"id":"8","name":"a \\"b\\"\\nc","price":"€ 5"}']
 const CSV = 'id,name,price\n007,Zürich,"1,50"\n8,"a ""b""\nc",€ 5\n'
 const SEMICOLONS = 'id;name;price\n007;Zürich;1,50\n8;"a ""b""\nc";€ 5\n'
+/** Changes the line endings, but not the line break in the quoted cell. */
+const ending = (text: string, end: string): string => text.replace(/\n(?!c")/g, end)
 const JSON_LINES = `${VALUES.join('\n')}\n`
 
 const SAVED: Record<string, string | Buffer> = {
   'clean CSV': CSV,
   'a BOM': `\ufeff${CSV}`,
-  CRLF: CSV.replaceAll('\n', '\r\n'),
-  CR: CSV.replaceAll('\n', '\r'),
+  CRLF: ending(CSV, '\r\n'),
+  CR: ending(CSV, '\r'),
   'no final newline': CSV.trimEnd(),
-  'UTF-16LE': utf16(`\ufeff${CSV.replaceAll('\n', '\r\n')}`),
+  'UTF-16LE': utf16(`\ufeff${ending(CSV, '\r\n')}`),
   'UTF-16BE': utf16(`\ufeff${CSV}`).swap16(),
   'UTF-16LE without a BOM': utf16(CSV),
   'UTF-16BE without a BOM': utf16(CSV).swap16(),
@@ -66,6 +68,11 @@ const SAVED: Record<string, string | Buffer> = {
   'trailing delimiters': 'id,name,price,\n007,Zürich,"1,50",\n8,"a ""b""\nc",€ 5,,\n',
   'spaces after delimiters': 'id, name, price\n007, Zürich, "1,50"\n8, "a ""b""\nc", € 5\n',
   'a repeated header': CSV.replace('\n8', '\n\ufeffid,name,price\n8'),
+  'a repeated header with a BOM and quotes': CSV.replace('\n8', '\n\ufeff"id","name","price"\n8'),
+  'an appended part with a BOM and no header': CSV.replace('\n8', '\n\ufeff8'),
+  'a repeated title and sep= line': `sep=;\nPrices\n${SEMICOLONS.replace('\n8', '\nsep=;\nPrices\nid;name;price\n8')}`,
+  'a Markdown code fence': `\`\`\`csv\n${CSV}\`\`\`\n`,
+  comments: `# Prices\n${CSV.replace('\n8', '\n#one, two, three, four\n#\n8')}# End\n`,
   'JSON Lines': JSON_LINES,
   'JSON Lines from PowerShell': utf16(`\ufeff${JSON_LINES.replaceAll('\n', '\r\n\r\n')}`),
   'a JSON array': `[${VALUES.join()}]`,
@@ -100,7 +107,7 @@ describe('a file yields the same records', () => {
     ['Windows-1252', windows1252, CSV],
     ['JSON', (text: string) => Buffer.from(text), JSON_LINES]
   ])('regardless of chunk boundaries in %s', async (_name, encode, text) => {
-    const padded = text.replace('\n', `\n${' '.repeat(HEAD_BYTES / encode(' ').length)}\n`).replaceAll('\n', '\r\n')
+    const padded = ending(text.replace('\n', `\n${' '.repeat(HEAD_BYTES / encode(' ').length)}\n`), '\r\n')
     const { records, error } = await read(encode(padded), ID)
     expect(error).toBeUndefined()
     expect(records.map(({ value }) => value.toString())).toEqual(VALUES)
@@ -188,7 +195,9 @@ test('the native format preserves any bytes', async () => {
 const GOOD = '{"key":"a","value":"b"}\n'
 
 test.each<[string, string | Buffer, InputOptions, number, RegExp]>([
-  ['a short row', 'id,a\n1,"x\ny"\n\n2\n3,z\n', ID, 1, /^line 5: the row has 1 field, but the header has 2/],
+  ['a row that a CR splits', 'id,a,b\n1,"x\r\ny",z\n\n2,x\ry,z\n', ID, 1, /^line 5: .*carriage return/],
+  ['an unclosed quote before free text in TSV', 'id\ta\n1\tx\n2\t"Dear\nAda\n', ID, 1, /^line 3: .*never closed/],
+  ['an unclosed quote in quoted TSV', '"id"\t"a"\n1\t"x"\n2\t"y', ID, 1, /^line 3: .*never closed/],
   ['a long row', 'T\nid,a\n1,x\n2,y,z\n', ID, 1, /^line 4: the row has 3 fields.*needs quotation marks/],
   ['an unclosed quote', 'id,a\n1,x\n2,"y\n3,z\n', ID, 1, /^line 3: .*never closed/],
   ['a quote that swallows a row', 'id,a\n1,x\n2,"y\n3,"z"\n', ID, 1, /^line 3: a quotation mark is unmatched/],
@@ -295,7 +304,7 @@ describe('mistakes that would go unnoticed', () => {
     expect(await read('{"key":"coterie.lock/{a}","value":"x"}\n{"key":"b","value":"y"}\n{"count":2}\n')).toMatchObject({
       pairs: [['b', 'y']],
       error: undefined,
-      notes: [expect.stringContaining('skipped 1 internal record')]
+      notes: [expect.stringContaining('skipped 1 internal record'), expect.stringContaining('none will expire')]
     })
   })
 
