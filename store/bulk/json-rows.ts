@@ -44,7 +44,7 @@ class Splitter {
   /** Nesting depth in the current object; 0 between objects. */
   #depth = 0
   #firstLine = 0
-  /** The text of the current object from earlier chunks. A string built from millions of pieces takes far more memory. */
+  /** The current object's text from earlier chunks. A string built from millions of pieces takes far more memory. */
   #earlier: Buffer[] = []
   /**
    * The size of the current object: the bytes in `#earlier`, how many of them its escapes add, and the number of its

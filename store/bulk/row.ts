@@ -1,3 +1,4 @@
+/** What the JSON and CSV readers produce, and the size limit that they share. */
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 
 /** Allows for the key, the field names and the punctuation of a record in the native format. */

@@ -26,6 +26,12 @@ interface Blocking {
 /** The reader closed the pipe early, as in `coterie scan | head`. That is not a failure. */
 export class ReaderGone extends Error {}
 
+/** For runtimes other than Node.js, whose stream for a pipe is not a `Socket`. */
+function isPipe(fd: number): boolean {
+  const stats = fstatSync(fd)
+  return stats.isFIFO() || stats.isSocket()
+}
+
 export class OutputStream {
   readonly #fd: number
   readonly #name: string
@@ -33,7 +39,7 @@ export class OutputStream {
    * Undefined unless the output is a pipe, socket or terminal. Node.js's stream for a file ignores short writes, and
    * its stream for a block device or a directory discards everything, so those are written through the descriptor.
    */
-  readonly #socket: Socket | undefined
+  readonly #socket: Writable | undefined
   /** Whether `outliveReader` has been called. */
   #independent = false
   /** The first write error. Later output is dropped, so that what was written has no gap. */
@@ -43,10 +49,10 @@ export class OutputStream {
   #isSynced = true
 
   /** @param name what error messages call the stream */
-  constructor(stream: Writable & { readonly fd: number }, name: string) {
+  constructor(stream: Writable & { readonly fd: number; readonly isTTY?: boolean }, name: string) {
     this.#fd = stream.fd
     this.#name = name
-    this.#socket = stream instanceof Socket ? stream : undefined
+    this.#socket = stream instanceof Socket || stream.isTTY === true || isPipe(stream.fd) ? stream : undefined
     // The callback of the write receives the same error.
     stream.on('error', () => {})
   }
