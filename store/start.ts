@@ -38,6 +38,7 @@ import { type CoterieNode, SystemNode } from './system-node.ts'
 import { parseListenAddress } from './protocol/address.ts'
 import { CLIENT_HEAP_BYTES_MAX } from './protocol/wire-limits.ts'
 import { type AgreedState, createAgreedStateFold } from './protocol/agreed-state.ts'
+import { saveDisplacedKeys } from './storage/displaced-keys.ts'
 import { guardLevelDirectory, guardPluginDirectory } from './storage/engine-guard.ts'
 import { levelStorage } from './storage/level-storage.ts'
 import { readBootId, syncLevelLogs, syncPluginLogs } from './storage/power-loss.ts'
@@ -178,6 +179,7 @@ export function createNode(options: NodeOptions, plugins: NodePlugins = {}): Cot
 function systemStorageHooks(usesLevel: boolean, hasTransportPlugin: boolean): StorageHooks {
   return {
     bootId: readBootId(),
+    saveDisplacedKeys,
     // The lock is a socket. Other processes cannot open an in-memory database, so a node that uses neither the network
     // nor the disk does without it.
     lockStore: async (database, path) =>

@@ -101,6 +101,7 @@ export async function openDataDirectory(
     // The lock is named after the store ID, which a new directory did not have until now.
     resources.unlock ??= await lockStore?.(database, directory)
     if (guard !== undefined) await guard.mark()
+    await translateReadErrors(directory, async () => await hooks.saveDisplacedKeys?.(directory, database, store, log))
     return {
       database,
       engine: store.engine,

@@ -26,7 +26,7 @@ import type { DiskGauge } from '../partitions/disk-monitor.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import type { LevelRange } from '../protocol/levels.ts'
 import type { EngineGuard } from '../storage/engine-guard.ts'
-import type { SegmentFilesAccess } from '../storage/open.ts'
+import type { OpenedStore, SegmentFilesAccess } from '../storage/open.ts'
 import type { StorageTraits } from '../storage/storage-check.ts'
 import type { Unlock } from '../storage/store-lock.ts'
 import type { StartableDetector } from './detector.ts'
@@ -141,6 +141,12 @@ export interface StorageHooks {
    */
   readonly guardDirectory?: (directory: string) => Promise<EngineGuard>
   /**
+   * Saves and reports the user's keys whose names have become reserved, before the node serves requests.
+   * @default such keys are not looked for
+   * @internal
+   */
+  readonly saveDisplacedKeys?: (directory: string, database: Database, store: OpenedStore, log: Log) => Promise<void>
+  /**
    * Locks an open database against other processes. It is called before anything is written. If the database has no
    * store ID yet, it should return undefined, and is called again once the ID exists.
    * @default the storage is assumed to lock itself
@@ -184,6 +190,7 @@ const COMPONENT_NAMES: readonly (keyof NodeComponents)[] = Object.freeze([
   'syncEarlier',
   'checkStorage',
   'guardDirectory',
+  'saveDisplacedKeys',
   'lockStore',
   'diskGauge',
   'segmentFiles',
@@ -264,7 +271,14 @@ export function checkComponents(components: NodeComponents): NodeComponents {
   callable(storage, 'environment.storage', 'returns the database of a directory')
   const { detector, broadcaster, fold, commands } = components
   const plugins = checkPlugins({ detector, broadcaster, fold, commands })
-  const hooks = { syncEarlier, checkStorage, guardDirectory, lockStore, diskGauge }
+  const hooks = {
+    syncEarlier,
+    checkStorage,
+    guardDirectory,
+    lockStore,
+    diskGauge,
+    saveDisplacedKeys: components.saveDisplacedKeys
+  }
   for (const [name, hook] of Object.entries(hooks)) if (hook !== undefined) callable(hook, name, 'gets the directory')
   return { environment, bootId, segmentFiles, levels: components.levels, ...hooks, ...plugins } as NodeComponents
 }

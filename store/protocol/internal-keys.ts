@@ -10,17 +10,31 @@
  */
 import { StoreError } from '../errors.ts'
 
-/** `.wanted` keys and the sessions of services are no longer written, but existing data directories have them. */
-const INTERNAL_KEY = new RegExp(
-  `^(?:${[
-    /coterie\.(?:lock|elect)\/\{[^{}]+\}(?:\.queue|\.wake\/[^{}]+|\.wanted)?/,
-    /coterie\.once\/\{[^{}]+\}/,
-    /coterie\.transaction\/(?:slots|\d+)/,
-    /\{coterie\.service\.[\w.-]{1,64}\}(?:partitions|(?:owner|state)\/\d+|session\/[^{}]+)/
-  ]
-    .map(({ source }) => source)
-    .join('|')})$`
-)
+/**
+ * The forms of internal keys, as the manual lists them. `.wanted` keys and the sessions of services are no longer
+ * written, but existing data directories have them.
+ */
+export const INTERNAL_KEY_FORMS: readonly string[] = Object.freeze([
+  ...['lock', 'elect'].flatMap(kind =>
+    ['', '.queue', '.wake/ID', '.wanted'].map(suffix => `coterie.${kind}/{NAME}${suffix}`)
+  ),
+  'coterie.once/{NAME}',
+  'coterie.transaction/slots',
+  'coterie.transaction/NUMBER',
+  ...['partitions', 'owner/NUMBER', 'state/NUMBER', 'session/ID'].map(suffix => `{coterie.service.SERVICE}${suffix}`)
+])
+
+const PLACEHOLDERS: Readonly<Record<string, RegExp>> = {
+  NAME: /[^{}]+/,
+  ID: /[^{}]+/,
+  NUMBER: /\d+/,
+  SERVICE: /[\w.-]{1,64}/
+}
+
+const patternOf = (form: string): string =>
+  form.replace(/[A-Z]+|[.{}]/g, part => PLACEHOLDERS[part]?.source ?? `\\${part}`)
+
+const INTERNAL_KEY = new RegExp(`^(?:${INTERNAL_KEY_FORMS.map(patternOf).join('|')})$`)
 
 const PREFIX = Buffer.from('coterie.')
 const OPEN_BRACE = 0x7b

@@ -87,8 +87,23 @@ export const encodeQueue = (queue: readonly QueuedWaiter[]): string =>
     ])
   )
 
+/** Returns undefined for a user's value that Coterie 0.1.0 stored under the key of a queue. */
+function parseQueue(text: string): [string, number, number][] | undefined {
+  const isWaiter = (item: unknown): boolean =>
+    Array.isArray(item) && item.map(field => typeof field).join() === 'string,number,number'
+  try {
+    const items: unknown = JSON.parse(text)
+    return Array.isArray(items) && items.every(isWaiter) ? (items as [string, number, number][]) : undefined
+  } catch {
+    return undefined
+  }
+}
+
+/** An empty queue is deleted instead of stored. */
+export const isQueue = (text: string): boolean => (parseQueue(text)?.length ?? 0) > 0
+
 export const decodeQueue = (text = '[]'): QueuedWaiter[] =>
-  (JSON.parse(text) as [string, number, number][]).map(([id, ticket, flags]) => ({
+  (parseQueue(text) ?? []).map(([id, ticket, flags]) => ({
     id,
     ticket,
     hasAnswered: (flags & ANSWERED) !== 0,

@@ -64,7 +64,32 @@ const packr = new Packr({ useRecords: false })
 const pack = (value: unknown): Uint8Array => Buffer.from(packr.pack(value))
 
 export const encodeSlotCount = (count: number): Uint8Array => pack(count)
-export const decodeSlotCount = (bytes: Uint8Array): number => packr.unpack(bytes) as number
+
+/** Maximum number of transactions in progress in one partition. Further transactions back off. */
+export const SLOTS_MAX = 1024
+
+/** The number of slots starts at 2, and doubles. */
+const SLOT_COUNTS = Array.from({ length: Math.log2(SLOTS_MAX) }, (_, index) => 2 << index)
+
+const slotCountOf = (bytes: Uint8Array): number | undefined =>
+  SLOT_COUNTS.find(count => Buffer.compare(encodeSlotCount(count), bytes) === 0)
+
+/** False for a user's value that Coterie 0.1.0 stored under the same key. */
+export const isSlotCount = (bytes: Uint8Array): boolean => slotCountOf(bytes) !== undefined
+
+/** If the value is a user's, any slot may be in use. */
+export const decodeSlotCount = (bytes: Uint8Array): number => slotCountOf(bytes) ?? SLOTS_MAX
+
+/** False for a user's value that Coterie 0.1.0 stored under the key of a slot. */
+export function isRecord(bytes: Uint8Array): boolean {
+  // An array of five items that starts with 0, or of four that starts with 1.
+  if (!((bytes[0] === 0x95 && bytes[1] === 0) || (bytes[0] === 0x94 && bytes[1] === 1))) return false
+  try {
+    return typeof decodeRecord(bytes).attempt === 'string'
+  } catch {
+    return false
+  }
+}
 
 export function encodeRecord(record: TransactionRecord): Uint8Array {
   const stored: StoredRecord =

@@ -22,7 +22,7 @@ import type { LeaderModule } from '../../state/term.ts'
 import type { TransactionContext } from './context.ts'
 import type { Verdict } from './gate.ts'
 import { Access, type TransactionLock } from './locks.ts'
-import { SLOTS_MAX } from './records.ts'
+import { SLOTS_MAX } from '../../../protocol/transaction-records.ts'
 
 /** How long a lock is held before the home is asked about it, and the interval between such questions. */
 const RESOLVE_AFTER_MS = 1000

@@ -14,16 +14,15 @@ import {
   decodeSlotCount,
   encodeRecord,
   encodeSlotCount,
+  isRecord,
   SLOT_COUNT_KEY,
+  SLOTS_MAX,
   slotKey,
   type TransactionRecord
 } from '../../../protocol/transaction-records.ts'
 import type { Conditions } from '../conditions.ts'
 import type { Expiry } from '../expiry.ts'
 import type { Term } from '../../state/term.ts'
-
-/** Maximum number of transactions in progress in one partition. Further transactions back off. */
-export const SLOTS_MAX = 1024
 
 export interface LoadedRecord {
   readonly slot: number
@@ -70,7 +69,7 @@ export class TransactionRecords {
         Array.from({ length: this.#count }, (_, slot) => slotKey(slot)),
         items => {
           const records = items.flatMap((item, slot) =>
-            item === null ? [] : [{ slot, seq: item.seq, record: decodeRecord(item.value) }]
+            item === null || !isRecord(item.value) ? [] : [{ slot, seq: item.seq, record: decodeRecord(item.value) }]
           )
           for (const { slot } of records) this.#used.add(slot)
           then(records)

@@ -3,12 +3,13 @@
  *
  * Mutations caught: scans or watches show internal keys; a user's key that resembles one is hidden.
  */
+import { readFileSync } from 'node:fs'
 import { MemoryLevel } from 'memory-level'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import type { Database } from '../../../../membership/index.ts'
 import { type Client, type CommandStore, connect, type CoterieNode, startNode } from '../../../../store/index.ts'
-import { isInternalKey } from '../../../../store/protocol/internal-keys.ts'
+import { INTERNAL_KEY_FORMS, isInternalKey } from '../../../../store/protocol/internal-keys.ts'
 
 const USER_KEYS = [
   'a',
@@ -138,4 +139,10 @@ test('an internal key is read as absent and cannot be written, by a client, a co
   expect(await db.get('mine')).toBe(1)
   await expect(db.lock('guarded', { waitMs: 0 })).rejects.toMatchObject({ code: 'STORE_DEADLINE_EXCEEDED' })
   await lock.release()
+})
+
+test('the manual lists exactly the forms of internal keys', () => {
+  const manual = readFileSync('store/docs/reference/limits.md', 'utf8')
+  const table = /^\| Records of \|.*?\n\n/ms.exec(manual)![0]
+  expect(Array.from(table.matchAll(/`(.+?)`/g), ([, form]) => form)).toEqual(INTERNAL_KEY_FORMS)
 })
