@@ -13,6 +13,7 @@ const BUILT_IN_CLASSES: readonly unknown[] = ['Object', 'Map', 'Set', 'Date', 'E
 /** Converts `value` itself, but not the values that it contains. */
 export function toPlainData(value: unknown): unknown {
   if (value === undefined || value === null) return null
+  if (Object.is(value, -0)) return 0
   if (typeof value === 'bigint') return value >= -(2n ** 63n) && value < 2n ** 64n ? Number(value) : value
   if (typeof value !== 'object' && typeof value !== 'function') return value
   if (Array.isArray(value)) return Array.from(value)

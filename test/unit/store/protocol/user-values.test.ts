@@ -73,7 +73,13 @@ test.each(
       [null, undefined],
       [new URL('http://a/'), 2]
     ]),
-    'the neighbours of an instance': [new URL('http://a/'), new Array(2), new Float32Array([1]), new ArrayBuffer(1)],
+    'the neighbours of an instance': [
+      new URL('http://a/'),
+      -0,
+      new Array(2),
+      new Float32Array([1]),
+      new ArrayBuffer(1)
+    ],
     toJSON: [withJson(Object), withJson(Map), withJson(Set), withJson(Error), withJson(Array), { toJSON: () => 1 }],
     subclasses: [
       new (class extends Map<number, number> {})([[1, 2]]),
