@@ -10,7 +10,7 @@ import { optionChecks } from '../checks.ts'
 import { Client } from './client.ts'
 import type { AnyCommands } from './commands.ts'
 import { clientArguments, type ConnectOptions, opened } from './connect.ts'
-import { CONNECT_NAMES } from './options.ts'
+import { CONNECT_NAMES, foreignOptions } from './options.ts'
 import { SUBLEVEL_METHODS } from './sublevel.ts'
 
 /** The options of `CoterieLevel`: those of `connect`. Options that are meant for other databases are ignored. */
@@ -53,20 +53,31 @@ function explainFailedOpening<K, V>(database: Client<K, V>, client: Client<K, V>
     })
 }
 
-/** Creates a sublevel that opens and closes its client, and also has the methods that only a client has. */
-function owningSublevel<K, V>(client: Client<K, V>, name: string): Client<K, V> {
+/**
+ * Creates a sublevel that opens and closes its client, and also has the methods that only a client has. The client
+ * changes its status inside `_open` and `_close`, so abstract-level orders overlapping calls of `open` and `close`.
+ */
+function owningSublevel<K, V>(client: Client<K, V>, name: string, options: object): Client<K, V> {
+  // These two options of a sublevel would change its prefix and its features.
+  const { separator: _, manifest: __, ...forwarded } = foreignOptions(options)
   const encodings = { keyEncoding: client.keyEncoding(), valueEncoding: client.valueEncoding() }
-  const sublevel = client.sublevel<K, V>(name, encodings) as unknown as Client<K, V>
-  const [open, close] = [sublevel._open.bind(sublevel), sublevel.close.bind(sublevel)]
+  const sublevel = client.sublevel<K, V>(name, { ...forwarded, ...encodings }) as unknown as Client<K, V>
+  const [open, close] = [sublevel._open.bind(sublevel), sublevel._close.bind(sublevel)]
+  let hasStarted = false
   sublevel._open = async () => {
+    hasStarted = true
     await (client.status === 'opening' ? client.whenOpen() : opened(client))
     await open()
   }
-  sublevel.close = async () => {
+  sublevel._close = async () => {
     await close()
     // A client that is closing closes its sublevels, and waits for them.
     if (client.status !== 'closing') await client.close()
   }
+  // abstract-level skips `_close` if the database is closed before it has begun to open. So it does for the client.
+  sublevel.once('closing', () => {
+    if (!hasStarted) void client.close()
+  })
   explainFailedOpening(sublevel, client)
   for (const method of Object.keys(client.supports.additionalMethods)) {
     if (method in SUBLEVEL_METHODS) continue
@@ -97,9 +108,10 @@ export class CoterieLevel<K = string, V = string, C = AnyCommands> extends Clien
     const { seeds, name } = parseLocation(location, given)
     if (!/^[#-~]*$/.test(name))
       optionChecks.fail(`the name '${name}' must consist of ASCII characters other than spaces, ! and "`)
-    super(...clientArguments(seeds, rest))
+    const [components, session] = clientArguments(seeds, rest)
+    super(components, session)
     openDespiteFakeTimers(this)
     explainFailedOpening(this, this)
-    if (name !== '') return owningSublevel(this, name) as this
+    if (name !== '') return owningSublevel(this, name, session) as this
   }
 }

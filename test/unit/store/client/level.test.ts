@@ -80,6 +80,23 @@ test('closing a named location closes its connection, also before it has opened,
   expect(db.view).toBeUndefined()
 })
 
+test.each(['', '/named'])('the location ADDRESS%s follows the last of overlapping open and close calls', async name => {
+  const db = level(node.address + name)
+  for (const round of ['before it has opened', 'once it is open']) {
+    await Promise.all([db.close(), db.open()])
+    await db.put('key', round)
+  }
+  await Promise.all([db.close(), db.open(), db.close()])
+  expect([db.status, db.view]).toEqual(['closed', undefined])
+})
+
+test('a named location passes its options to a postopen hook, and disconnects if the hook fails', async () => {
+  const db = level(`${node.address}/hooked`, { custom: 1, separator: '#' } as object)
+  db.hooks.postopen.add(options => Promise.reject(new Error(String((options as { custom?: number }).custom))))
+  await expect(db.open()).rejects.toMatchObject({ code: 'LEVEL_HOOK_ERROR', cause: { message: '1' } })
+  expect([db.view, db.prefixKey('key', 'utf8')]).toEqual([undefined, '!hooked!key'])
+})
+
 test.each(['', '/named'])('waiting calls report why the location ADDRESS%s did not open', async name => {
   const db = level(`nowhere:7000${name}`, { transport: () => createMemoryHub().transport(), deadlineMs: 20 })
   const cause = { code: 'STORE_NO_SEED' }
