@@ -4,7 +4,8 @@
  * Each client has one counter, whose TTL is its window. The window starts with the client's first request and is timed
  * by the cluster, so it does not depend on the clocks of the web servers.
  */
-import { type AnyClient, isOverdue, prefixOf, type PrefixOptions, TEXT, toTtlMs } from './keyspace.ts'
+import { CallOrder } from './call-order.ts'
+import { type AnyClient, isOverdue, prefixOf, type PrefixOptions, succeeds, TEXT, toTtlMs } from './keyspace.ts'
 
 export type { PrefixOptions } from './keyspace.ts'
 
@@ -16,6 +17,21 @@ export interface RateLimitInfo {
   resetTime: Date
 }
 
+interface Counter {
+  readonly hits: number
+  readonly version: number
+  readonly ttlMs?: number
+}
+
+/** The calls of `decrement` for one client that wait for their turn. They share one write. */
+interface Refund {
+  count: number
+  done?: Promise<void>
+}
+
+/** A counter is busy if this many conditional writes have failed because it had risen. */
+const RISES_MAX = 3
+
 /**
  * Counts requests in a cluster, so that all web servers share one limit:
  * `rateLimit({ store: new CoterieRateLimitStore(db) })`. Give each limiter its own store and prefix.
@@ -24,6 +40,8 @@ export class CoterieRateLimitStore {
   /** The prefix of the counters' keys. */
   readonly prefix: string
   readonly #db: AnyClient
+  readonly #order = new CallOrder()
+  readonly #refunds = new Map<string, Refund>()
   #windowMs = 60_000
 
   /** @throws {StoreError} STORE_INVALID_OPTIONS */
@@ -39,35 +57,90 @@ export class CoterieRateLimitStore {
 
   /** Returns the current window of a client, if it has one. */
   async get(key: string): Promise<RateLimitInfo | undefined> {
-    const entry = await this.#db.getEntry<string, string>(this.prefix + key, TEXT)
-    if (entry === undefined || isOverdue(entry)) return undefined
-    return { totalHits: Number(entry.value), resetTime: new Date(Date.now() + (entry.ttlMs ?? this.#windowMs)) }
+    const stored = this.prefix + key
+    const counter = await this.#order.read([stored], () => this.#read(stored))
+    return counter && { totalHits: counter.hits, resetTime: new Date(Date.now() + (counter.ttlMs ?? this.#windowMs)) }
   }
 
   /** Counts a request, exactly once even if a node fails meanwhile. */
   async increment(key: string): Promise<RateLimitInfo> {
-    const hits = await this.#add(key, 1)
-    if (hits === 1) return { totalHits: 1, resetTime: new Date(Date.now() + this.#windowMs) }
-    return { totalHits: Math.max(1, hits), resetTime: (await this.get(key))?.resetTime ?? new Date() }
+    const stored = this.prefix + key
+    const hits = await this.#order.write(stored, () => this.#add(stored, 1, this.#windowMs))
+    // Even a count of 1 can belong to an old window, whose other requests were taken back.
+    const counter = await this.#read(stored)
+    const leftMs = counter === undefined ? 0 : (counter.ttlMs ?? this.#windowMs)
+    // A counter that has lost its TTL, for example in an import, would block its client forever.
+    if (counter !== undefined && counter.ttlMs === undefined)
+      await this.#db.touch(stored, { keyEncoding: 'utf8', ttlMs: this.#windowMs })
+    return { totalHits: Math.max(1, hits), resetTime: new Date(Date.now() + leftMs) }
   }
 
-  /** Takes back a request that should not count. */
+  /** Takes back a request that should not count. It neither starts nor moves a window, and the count stops at zero. */
   async decrement(key: string): Promise<void> {
-    // The request may belong to a window that has ended or was reset. The next window must not start with a credit.
-    if ((await this.#add(key, -1)) < 0) await this.#add(key, 1)
+    const stored = this.prefix + key
+    const waiting = this.#refunds.get(stored)
+    if (waiting !== undefined) {
+      waiting.count++
+      return await waiting.done
+    }
+    const refund: Refund = { count: 1 }
+    const close = (): void => void (this.#refunds.get(stored) === refund && this.#refunds.delete(stored))
+    this.#refunds.set(stored, refund)
+    refund.done = this.#order
+      .update(stored, () => {
+        close()
+        return this.#subtract(stored, refund.count)
+      })
+      .finally(close)
+    await refund.done
   }
 
   /** Ends the window of a client. */
   async resetKey(key: string): Promise<void> {
-    await this.#db.del(this.prefix + key, TEXT)
+    const stored = this.prefix + key
+    this.#refunds.delete(stored)
+    await this.#order.write(stored, () => this.#db.del(stored, TEXT))
   }
 
   /** Ends the windows of all clients. */
   async resetAll(): Promise<void> {
+    await this.#order.settled()
     await this.#db.clear({ keyEncoding: 'utf8', prefix: this.prefix })
   }
 
-  #add(key: string, by: number): Promise<number> {
-    return this.#db.increment(this.prefix + key, by, { keyEncoding: 'utf8', ttlMs: this.#windowMs, keepTtl: true })
+  async #read(key: string): Promise<Counter | undefined> {
+    const entry = await this.#db.getEntry<string, string>(key, TEXT)
+    return entry === undefined || isOverdue(entry) ? undefined : { ...entry, hits: Math.max(0, Number(entry.value)) }
+  }
+
+  /** @param ttlMs applies only if the counter does not exist */
+  #add(key: string, by: number, ttlMs: number): Promise<number> {
+    return this.#db.increment(key, by, { keyEncoding: 'utf8', ttlMs, keepTtl: true })
+  }
+
+  /** Subtracts from the current window with a conditional write, and gives up when that window ends. */
+  async #subtract(key: string, count: number): Promise<void> {
+    let counter = await this.#read(key)
+    const [startedAt, windowLeftMs] = [performance.now(), counter?.ttlMs ?? Infinity]
+    let rises = 0
+    while (counter !== undefined && counter.hits > 0) {
+      const { hits, version } = counter
+      const rest = String(Math.max(0, hits - count))
+      if (await succeeds(this.#db.put(key, rest, { ...TEXT, ifVersion: version, keepTtl: true }))) return
+      counter = await this.#read(key)
+      const [elapsedMs, leftMs] = [performance.now() - startedAt, counter?.ttlMs ?? Infinity]
+      if (counter === undefined || leftMs > windowLeftMs || elapsedMs >= windowLeftMs) return
+      if (counter.hits > hits) rises++
+      if (rises >= RISES_MAX && counter.hits > count && leftMs > elapsedMs) return await this.#subtractBusy(key, count)
+    }
+  }
+
+  /**
+   * Subtracts without a condition, which would never hold while other servers keep incrementing. Such a counter is far
+   * from zero unless it is reset at this moment, and then the excess is returned.
+   */
+  async #subtractBusy(key: string, count: number): Promise<void> {
+    const hits = await this.#add(key, -count, 1)
+    if (hits < 0) await this.#add(key, Math.min(count, -hits), 1)
   }
 }

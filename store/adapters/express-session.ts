@@ -3,9 +3,13 @@
  *
  * A TTL may expire late, so it only reclaims space. Each record also holds its expiry time, which every read checks.
  */
+import { isDeepStrictEqual } from 'node:util'
 import { optionChecks } from '../checks.ts'
+import type { VersionedEntry } from '../client/versions.ts'
 import { WIRE_LIMITS } from '../protocol/wire-limits.ts'
+import { CallOrder } from './call-order.ts'
 import { type AnyClient, prefixOf, type PrefixOptions, succeeds, toTtlMs } from './keyspace.ts'
+import { areSame, type Cookie, type CookieSettings, expiryOf, settingsOf } from './session-cookie.ts'
 
 /** The options of `createSessionStore`. */
 export interface SessionStoreOptions extends PrefixOptions {
@@ -16,14 +20,37 @@ export interface SessionStoreOptions extends PrefixOptions {
   readonly ttlMs?: number | undefined
 }
 
+/** The type of the sessions that a store saves. */
+type DataOf<Store> = Store extends { set(id: string, session: infer Data, done: never): unknown } ? Data : object
+
+/** The methods that a session store has beyond those of its `Store` class. They match those of connect-redis. */
+export interface SessionStoreMethods<Store> {
+  get(id: string): Promise<DataOf<Store> | null>
+  set(id: string, session: DataOf<Store>): Promise<void>
+  touch(id: string, session: DataOf<Store>): Promise<void>
+  destroy(id: string): Promise<void>
+  all(): Promise<Record<string, DataOf<Store>>>
+  ids(): Promise<string[]>
+  ids(done: (error: unknown, ids?: string[]) => void): void
+  length(): Promise<number>
+  clear(): Promise<void>
+}
+
 interface Session {
-  readonly cookie: { readonly expires?: Date | string | null | undefined }
+  readonly cookie?: Cookie | null | undefined
 }
 
 interface SessionRecord {
   /** Milliseconds since the Unix epoch. */
   readonly expiresAt: number
   readonly session: Session
+}
+
+/** The cookie of a session object when it was last loaded or saved. */
+interface Origin {
+  readonly stored: CookieSettings
+  /** The same cookie in the object, with the defaults that express-session adds. */
+  readonly loaded: CookieSettings
 }
 
 type Callback<Result> = (error: unknown, result?: Result) => void
@@ -33,19 +60,31 @@ const DAY_MS = 86_400_000
 
 const isLive = (record: SessionRecord): boolean => record.expiresAt > Date.now()
 
-/** Without a callback, an error becomes a process warning, because it must neither vanish nor crash the server. */
-function respond<Result>(operation: Promise<Result>, callback: Callback<Result> | undefined): void {
-  const done: Callback<Result> = callback ?? (error => error !== null && process.emitWarning(error as Error))
+/** Returns a copy of a session as it would be read back. */
+const copyOf = (session: Session): Session => JSON.parse(JSON.stringify(session)) as Session
+
+/**
+ * Passes the outcome to the callback, or else returns the promise. The caller may not await that, so an error also
+ * becomes a process warning: it must neither vanish nor crash the server.
+ */
+function respond<Result>(operation: Promise<Result>, done: Callback<Result> | undefined): Promise<Result> | undefined {
+  if (typeof done !== 'function') {
+    operation.catch((error: unknown) => process.emitWarning(error as Error))
+    return operation
+  }
   operation.then(
     result => process.nextTick(done, null, result),
     (error: unknown) => process.nextTick(done, error)
   )
+  return undefined
 }
 
 class Sessions {
   readonly #db: AnyClient
   readonly #prefix: string
   readonly #ttlMs: number
+  readonly #order = new CallOrder()
+  readonly #origins = new WeakMap<Session, Origin>()
 
   constructor(db: AnyClient, options: SessionStoreOptions) {
     this.#prefix = prefixOf(db, options, 'session/', ['ttlMs'])
@@ -53,68 +92,135 @@ class Sessions {
     this.#db = db
   }
 
+  /**
+   * Notes the cookie of a session, so that `touch` can tell which request has changed it.
+   * @param source the result of `get` that the session is a copy of
+   */
+  remember(session: Session, source?: Session): Session {
+    const loaded = settingsOf(session.cookie)
+    this.#origins.set(session, { stored: (source && this.#origins.get(source))?.stored ?? loaded, loaded })
+    return session
+  }
+
   async get(id: string): Promise<Session | null> {
-    const record = await this.#db.get<string, SessionRecord>(this.#prefix + id, RECORD)
-    return record !== undefined && isLive(record) ? record.session : null
+    const entry = await this.#read(this.#prefix + id)
+    return entry === undefined ? null : this.remember(entry.value.session)
   }
 
-  async set(id: string, session: Session, ifVersion?: number): Promise<void> {
-    const { expires } = session.cookie
-    const expiresAt = expires ? new Date(expires).getTime() : Date.now() + this.#ttlMs
-    const ttlMs = toTtlMs(expiresAt - Date.now())
-    await this.#db.put(this.#prefix + id, { expiresAt, session }, { ...RECORD, ttlMs, ifVersion })
+  async set(id: string, session: Session): Promise<void> {
+    const key = this.#prefix + id
+    const record = this.#recordOf(this.remember(session))
+    await this.#order.write(key, () => this.#put(key, record))
   }
 
-  /** Changes only the cookie, and gives way to a concurrent request that saves or destroys the session. */
-  async touch(id: string, { cookie }: Session): Promise<void> {
-    const entry = await this.#db.getEntry<string, SessionRecord>(this.#prefix + id, RECORD)
-    if (entry === undefined || !isLive(entry.value)) return
-    await succeeds(this.set(id, { ...entry.value.session, cookie }, entry.version))
+  /** Changes only the cookie. A request that merely renews it gives way to any change since it loaded the session. */
+  async touch(id: string, session: Session): Promise<void> {
+    const key = this.#prefix + id
+    const [given, origin] = [copyOf(session), this.#origins.get(session)]
+    const settings = settingsOf(given.cookie)
+    // A further round means that another request has changed the session, so some request always makes progress.
+    for (let entry = await this.#read(key); entry !== undefined; entry = await this.#read(key)) {
+      const stored = entry.value
+      const record = this.#recordOf({ ...stored.session, cookie: given.cookie ?? stored.session.cookie })
+      const current = settingsOf(stored.session.cookie)
+      // Without an origin, only different data shows that the session has been saved since it was loaded.
+      const mayGiveWay = origin ? areSame(settings, origin.loaded) : !haveSameData(given, stored.session)
+      const isOutdated = !areSame(current, origin?.stored ?? settings) || record.expiresAt < stored.expiresAt
+      // express-session sets `originalMaxAge` in every cookie. Any other caller means the expiry that it passes.
+      if (mayGiveWay && isOutdated && 'originalMaxAge' in settings) return
+      if ((await succeeds(this.#put(key, record, entry.version))) || areSame(settings, current)) return
+    }
   }
 
   async destroy(id: string): Promise<void> {
-    await this.#db.del(this.#prefix + id, RECORD)
+    const key = this.#prefix + id
+    await this.#order.write(key, () => this.#db.del(key, RECORD))
   }
 
   async all(): Promise<Record<string, Session>> {
-    const entries = await this.#db.iterator<string, SessionRecord>({ ...RECORD, prefix: this.#prefix }).all()
-    const live = entries.filter(([, record]) => isLive(record))
-    return Object.fromEntries(live.map(([key, { session }]) => [key.slice(this.#prefix.length), session]))
+    const entries: [string, Session][] = []
+    await this.#forEach((id, session) => entries.push([id, session]))
+    return Object.fromEntries(entries)
+  }
+
+  async ids(): Promise<string[]> {
+    const ids: string[] = []
+    await this.#forEach(id => ids.push(id))
+    return ids
   }
 
   async length(): Promise<number> {
     let length = 0
-    for await (const record of this.#db.values<string, SessionRecord>({ ...RECORD, prefix: this.#prefix })) {
-      if (isLive(record)) length++
-    }
+    await this.#forEach(() => length++)
     return length
   }
 
   async clear(): Promise<void> {
+    await this.#order.settled()
     await this.#db.clear({ keyEncoding: 'utf8', prefix: this.#prefix })
+  }
+
+  async #forEach(visit: (id: string, session: Session) => unknown): Promise<void> {
+    await this.#order.settled()
+    for await (const [key, record] of this.#db.iterator<string, SessionRecord>({ ...RECORD, prefix: this.#prefix })) {
+      if (isLive(record)) visit(key.slice(this.#prefix.length), record.session)
+    }
+  }
+
+  async #read(key: string): Promise<VersionedEntry<SessionRecord> | undefined> {
+    const entry = await this.#order.read([key], () => this.#db.getEntry<string, SessionRecord>(key, RECORD))
+    return entry !== undefined && isLive(entry.value) ? entry : undefined
+  }
+
+  #recordOf(session: Session): SessionRecord {
+    return { expiresAt: expiryOf(session.cookie) ?? Date.now() + this.#ttlMs, session }
+  }
+
+  #put(key: string, record: SessionRecord, ifVersion?: number): Promise<void> {
+    return this.#db.put(key, record, { ...RECORD, ttlMs: toTtlMs(record.expiresAt - Date.now()), ifVersion })
   }
 }
 
+const haveSameData = (a: Session, b: Session): boolean =>
+  isDeepStrictEqual({ ...a, cookie: undefined }, { ...b, cookie: undefined })
+
 /**
- * Creates a store for express-session: `session({ store: createSessionStore(session, db), secret })`.
+ * Creates a store for express-session: `session({ store: createSessionStore(session, db), secret })`. Its methods
+ * return promises if they are called without a callback.
  * @param expressSession the express-session module, whose `Store` class the result is an instance of
  * @throws {StoreError} STORE_INVALID_OPTIONS
  */
 export function createSessionStore<Store extends object>(
   expressSession: { readonly Store: abstract new () => Store },
   db: AnyClient,
-  options: SessionStoreOptions = {}
-): Store & Required<Store> {
-  const Base = (expressSession as { Store?: new () => Store } | undefined)?.Store
+  options?: SessionStoreOptions
+): SessionStoreMethods<Store> & Store & Required<Store>
+/**
+ * Creates a store for `@fastify/session`, whose types declare its `Store` class as an instance.
+ * @throws {StoreError} STORE_INVALID_OPTIONS
+ */
+export function createSessionStore<Store extends Record<'get' | 'set' | 'destroy', unknown>>(
+  fastifySession: { readonly Store: Store },
+  db: AnyClient,
+  options?: SessionStoreOptions
+): SessionStoreMethods<Store> & Store
+export function createSessionStore(expressSession: unknown, db: AnyClient, options: SessionStoreOptions = {}): object {
+  const Base = (expressSession as { Store?: new () => object } | undefined)?.Store
   if (typeof Base !== 'function') return optionChecks.fail('the first argument must be the express-session module')
   const sessions = new Sessions(db, options)
-  return Object.assign(new Base() as Store & Required<Store>, {
-    get: (id: string, done: Callback<Session | null>) => respond(sessions.get(id), done),
+  const store = new Base() as { createSession?: (request: unknown, source: Session) => Session }
+  // express-session copies the result of `get` into the object that it later passes to `touch`.
+  const createSession = store.createSession?.bind(store)
+  if (createSession !== undefined)
+    store.createSession = (request, source) => sessions.remember(createSession(request, source), source)
+  return Object.assign(store, {
+    get: (id: string, done?: Callback<Session | null>) => respond(sessions.get(id), done),
     set: (id: string, session: Session, done?: Callback<void>) => respond(sessions.set(id, session), done),
     touch: (id: string, session: Session, done?: Callback<void>) => respond(sessions.touch(id, session), done),
     destroy: (id: string, done?: Callback<void>) => respond(sessions.destroy(id), done),
-    all: (done: Callback<Record<string, Session>>) => respond(sessions.all(), done),
-    length: (done: Callback<number>) => respond(sessions.length(), done),
+    all: (done?: Callback<Record<string, Session>>) => respond(sessions.all(), done),
+    ids: (done?: Callback<string[]>) => respond(sessions.ids(), done),
+    length: (done?: Callback<number>) => respond(sessions.length(), done),
     clear: (done?: Callback<void>) => respond(sessions.clear(), done)
   })
 }

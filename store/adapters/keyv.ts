@@ -1,20 +1,39 @@
 /** `coterie/keyv`: a storage adapter for Keyv 5 and 6. */
 import { EventEmitter } from 'node:events'
-import { type AnyClient, isOverdue, prefixOf, type PrefixOptions, succeeds, TEXT, toTtlMs } from './keyspace.ts'
+import { optionChecks } from '../checks.ts'
+import { checkStep } from '../client/requests.ts'
+import { CallOrder } from './call-order.ts'
+import { type AnyClient, prefixOf, type PrefixOptions, succeeds, TEXT, toTtlMs } from './keyspace.ts'
+import { expiresAt, isLive, textOf } from './keyv-values.ts'
 
 export type { PrefixOptions } from './keyspace.ts'
+
+/** The number of keys that a bulk method handles at a time, so that none waits past its deadline for the others. */
+const PAGE_KEYS = 1000
+
+const SHARED =
+  'Keyvs with different namespaces share one CoterieKeyv, which cannot tell them apart: create one for each'
+
+async function inPages<Item, Result>(items: Item[], handle: (page: Item[]) => Promise<Result[]>): Promise<Result[]> {
+  const results: Result[] = []
+  for (let start = 0; start < items.length; start += PAGE_KEYS)
+    results.push(...(await handle(items.slice(start, start + PAGE_KEYS))))
+  return results
+}
 
 /**
  * Stores the entries of a Keyv in a cluster: `new Keyv({ store: new CoterieKeyv(db) })`. Create one adapter for each
  * Keyv; they can share a client. The client stays open when Keyv disconnects.
  */
 export class CoterieKeyv extends EventEmitter {
-  /** Keyv 5 offers `iterator()` only for the dialects that it knows, and Coterie iterates like etcd. @internal */
-  readonly opts = { dialect: 'etcd' }
-  /** Set by Keyv. */
-  namespace: string | undefined = undefined
   readonly #db: AnyClient
   readonly #prefix: string
+  readonly #order = new CallOrder()
+  #namespace: string | undefined
+  #isKeyv5 = false
+  /** The number of error listeners once the first Keyv has adopted this adapter. Every further Keyv adds one. */
+  #listenersOfOneKeyv: number | undefined
+  #isShared = false
 
   /** @throws {StoreError} STORE_INVALID_OPTIONS */
   constructor(db: AnyClient, options: PrefixOptions = {}) {
@@ -23,70 +42,150 @@ export class CoterieKeyv extends EventEmitter {
     this.#db = db
   }
 
-  /** The prefix of the namespace. Escaping keeps the namespace `a` from containing the namespace `a/b`. */
-  get #scope(): string {
-    return `${this.#prefix}${encodeURIComponent(this.namespace ?? '')}/`
+  /**
+   * Only Keyv 5 reads this, after it has added its listener. It offers `iterator()` only for the dialects that it
+   * knows, and Coterie iterates like etcd.
+   * @internal
+   */
+  get opts(): { dialect: string } {
+    this.#isKeyv5 = true
+    this.#listenersOfOneKeyv ??= this.listenerCount('error')
+    return { dialect: 'etcd' }
   }
 
-  /** Returns a serialized value. Keyv checks its expiry. */
+  /**
+   * Only Keyv 6 reads this, before it adds its listener. Without capabilities, it passes TTLs as Keyv 5 does.
+   * @internal
+   */
+  get capabilities(): undefined {
+    this.#listenersOfOneKeyv ??= this.listenerCount('error') + 1
+    return undefined
+  }
+
+  /** Set by Keyv. */
+  get namespace(): string | undefined {
+    return this.#namespace
+  }
+
+  set namespace(namespace: string | undefined) {
+    const hasSeveralKeyvs = this.listenerCount('error') > (this.#listenersOfOneKeyv ?? Infinity)
+    if (hasSeveralKeyvs && namespace !== this.#namespace && !this.#isShared) {
+      this.#isShared = true
+      process.emitWarning(SHARED, 'StoreWarning')
+    }
+    this.#namespace = namespace
+  }
+
+  /** The prefix of the namespace. Escaping keeps the namespace `a` from containing the namespace `a/b`. */
+  get #scope(): string {
+    return `${this.#prefix}${encodeURIComponent(this.#namespace ?? '')}/`
+  }
+
+  /** Returns a serialized value, unless it has expired. */
   async get(key: string): Promise<string | undefined> {
-    return await this.#db.get<string, string>(this.#scope + key, TEXT)
+    const stored = this.#scope + key
+    const entry = await this.#order.read([stored], () => this.#db.getEntry<string, string>(stored, TEXT))
+    return entry !== undefined && isLive(entry) ? entry.value : undefined
   }
 
   /** Like `get`, for several keys. */
   async getMany(keys: string[]): Promise<(string | undefined)[]> {
-    const stored = keys.map(key => this.#scope + key)
-    return await this.#db.getMany<string, string>(stored, TEXT)
+    const scope = this.#scope
+    return await this.#read(keys.map(key => scope + key))
   }
 
   /** Whether a key exists and has not expired. */
   async has(key: string): Promise<boolean> {
-    const entry = await this.#db.getEntry<string, string>(this.#scope + key, TEXT)
-    return entry !== undefined && !isOverdue(entry)
+    return (await this.get(key)) !== undefined
   }
 
   /** Like `has`, for several keys. */
   async hasMany(keys: string[]): Promise<boolean[]> {
-    return await Promise.all(keys.map(key => this.has(key)))
+    return await inPages(keys, async page => (await this.getMany(page)).map(value => value !== undefined))
   }
 
-  /** Stores a serialized value, with a TTL in milliseconds. */
+  /**
+   * Stores a serialized value, with a TTL in milliseconds. A TTL of 0 means none.
+   * @throws {StoreError} STORE_INVALID_VALUE unless the value is text
+   */
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
-    await this.#db.put(this.#scope + key, value, { ...TEXT, ttlMs: ttl === undefined ? undefined : toTtlMs(ttl) })
+    const [stored, text] = [this.#scope + key, textOf(value)]
+    await this.#order.write(stored, () => this.#put(stored, text, ttl ? toTtlMs(ttl) : undefined))
     return true
   }
 
-  /** Like `set`, for several entries. It is not atomic. */
+  /** Like `set`, for several entries. It is not atomic, but stores nothing if an entry is invalid. */
   async setMany(entries: { key: string; value: unknown; ttl?: number }[]): Promise<boolean[]> {
-    return await Promise.all(entries.map(({ key, value, ttl }) => this.set(key, value, ttl)))
+    for (const { key, value } of entries)
+      checkStep({ kind: 'put', key: Buffer.from(this.#scope + key), value: Buffer.from(textOf(value)) }, undefined)
+    return await inPages(entries, page => Promise.all(page.map(({ key, value, ttl }) => this.set(key, value, ttl))))
   }
 
   /** Deletes a key. Of several concurrent calls, only one returns true, so a one-time token is used once. */
   async delete(key: string): Promise<boolean> {
     const stored = this.#scope + key
-    // A further round means that another client has changed the key, so some client always makes progress.
-    for (;;) {
-      const entry = await this.#db.getEntry<string, string>(stored, TEXT)
-      if (entry === undefined) return false
-      if (await succeeds(this.#db.del(stored, { ...TEXT, ifVersion: entry.version }))) return !isOverdue(entry)
-    }
+    return await this.#order.update(stored, async () => {
+      // A further round means that another client has changed the key, so some client always makes progress.
+      for (;;) {
+        const entry = await this.#db.getEntry<string, string>(stored, TEXT)
+        if (entry === undefined) return false
+        const wasLive = isLive(entry)
+        if (await succeeds(this.#db.del(stored, { ...TEXT, ifVersion: entry.version }))) return wasLive
+      }
+    })
   }
 
-  /** Deletes several keys. Returns true if all of them existed. */
-  async deleteMany(keys: string[]): Promise<boolean> {
-    return (await Promise.all(keys.map(key => this.delete(key)))).every(Boolean)
+  /** Deletes several keys. Returns for each whether it existed, or under Keyv 5 whether all of them did. */
+  // eslint-disable-next-line @typescript-eslint/no-explicit-any -- Keyv 5 requires boolean, and Keyv 6 boolean[]
+  async deleteMany(keys: string[]): Promise<any> {
+    const existed = await inPages(keys, page => Promise.all(page.map(key => this.delete(key))))
+    return this.#isKeyv5 ? existed.every(Boolean) : existed
   }
 
-  /** Deletes the keys of the namespace. */
+  /**
+   * Deletes the keys of the namespace.
+   * @throws {StoreError} STORE_INVALID_OPTIONS if Keyvs with different namespaces share this adapter
+   */
   async clear(): Promise<void> {
-    await this.#db.clear({ keyEncoding: 'utf8', prefix: this.#scope })
+    if (this.#isShared) optionChecks.fail(`nothing was cleared, because ${SHARED}`)
+    const prefix = this.#scope
+    await this.#order.settled()
+    await this.#db.clear({ keyEncoding: 'utf8', prefix })
   }
 
-  /** Yields the keys and serialized values of the namespace, in key order. */
+  /** Yields the keys and serialized values of the namespace that have not expired, in key order. */
   async *iterator(): AsyncGenerator<[key: string, value: string], void> {
     const prefix = this.#scope
-    for await (const [key, value] of this.#db.iterator<string, string>({ ...TEXT, prefix })) {
-      yield [key.slice(prefix.length), value]
+    await this.#order.settled()
+    const entries = this.#db.iterator<string, string>({ ...TEXT, prefix })
+    try {
+      for (let page = await entries.nextv(PAGE_KEYS); page.length > 0; page = await entries.nextv(PAGE_KEYS)) {
+        // An iterator does not report TTLs, so the values that do not say when they expire are read again.
+        const undated = page.filter(([, value]) => expiresAt(value) === undefined).map(([key]) => key)
+        const current = await this.#read(undated)
+        const expired = new Set(undated.filter((_, index) => current[index] === undefined))
+        for (const [key, value] of page)
+          if (!expired.has(key) && isLive({ value })) yield [key.slice(prefix.length), value]
+      }
+    } finally {
+      await entries.close()
     }
+  }
+
+  async #read(stored: string[]): Promise<(string | undefined)[]> {
+    const entries = await this.#order.read(stored, () => this.#db.getEntries<string, string>(stored, TEXT))
+    return entries.map(entry => (entry !== undefined && isLive(entry) ? entry.value : undefined))
+  }
+
+  #put(key: string, value: string, ttlMs: number | undefined): Promise<void> {
+    if (ttlMs === undefined || expiresAt(value) !== undefined) return this.#db.put(key, value, { ...TEXT, ttlMs })
+    // Only the TTL says when this value expires. The cluster rounds a TTL up, unless `keepTtl` creates the key.
+    return this.#db.batch<string, string>(
+      [
+        { type: 'del', key },
+        { type: 'put', key, value, ttlMs, keepTtl: true }
+      ],
+      TEXT
+    )
   }
 }

@@ -1,8 +1,10 @@
 /** Runs the adapters with the real packages against real nodes. check.sh installs them in a project of their own. */
 import { execFile } from 'node:child_process'
-import { once } from 'node:events'
+import { EventEmitter, once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { promisify } from 'node:util'
+import fastifyCookie from '@fastify/cookie'
+import fastifySession from '@fastify/session'
 import keyvTestSuite, { keyvIteratorTests } from '@keyv/test-suite'
 import { connect } from 'coterie/client'
 import { CoterieRateLimitStore } from 'coterie/express-rate-limit'
@@ -11,6 +13,7 @@ import { CoterieKeyv } from 'coterie/keyv'
 import express from 'express'
 import { rateLimit } from 'express-rate-limit'
 import session from 'express-session'
+import fastify from 'fastify'
 import Keyv from 'keyv'
 import Keyv6 from 'keyv6'
 import * as vitest from 'vitest'
@@ -27,7 +30,10 @@ beforeAll(async () => {
   db = await connect(cluster.seeds, { keyEncoding: 'hex', valueEncoding: 'buffer', deadlineMs: 60_000 })
 })
 
-afterEach(() => vi.useRealTimers())
+afterEach(() => {
+  vi.useRealTimers()
+  vi.restoreAllMocks()
+})
 
 afterAll(async () => {
   await db?.close()
@@ -72,9 +78,43 @@ describe.each([
   })
 
   test('reports only one of several concurrent deletions as successful', async () => {
-    const keyv = open('tokens')
-    await keyv.set('once', 1)
-    expect((await times(10, () => keyv.delete('once'))).filter(Boolean)).toHaveLength(1)
+    await open('tokens').set('once', 1)
+    expect((await times(10, () => open('tokens').delete('once'))).filter(Boolean)).toHaveLength(1)
+  })
+
+  test('has and delete do not find an expired entry', async () => {
+    const keyv = open('expired')
+    await keyv.set('a', 1, HOUR_MS)
+    await keyv.set('b', 1, HOUR_MS)
+    vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + HOUR_MS + 1 })
+    expect([await keyv.has('a'), await keyv.delete('b')]).toEqual([false, false])
+  })
+
+  test('deleteMany returns what this version of Keyv specifies', async () => {
+    const keyv = open('many')
+    await keyv.setMany(['a', 'b'].map(key => ({ key, value: 1 })))
+    const results = [await keyv.deleteMany(['a', 'absent']), await keyv.deleteMany(['b'])]
+    expect(results).toEqual(Keyv === Keyv6 ? [[true, false], [true]] : [false, true])
+  })
+
+  test.each(['first', undefined])('the namespace %s cannot clear another one on the same adapter', async namespace => {
+    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+    const store = new CoterieKeyv(db, { prefix: name })
+    const [first, second] = [namespace, 'second'].map(namespace => new Keyv({ store, namespace, throwOnErrors: true }))
+    expect(warn).toHaveBeenCalledOnce()
+    await second.set('a', 1)
+    await expect(first.clear()).rejects.toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
+    expect(await second.get('a')).toBe(1)
+  })
+
+  test('clear works after a change of the namespace, and for two Keyvs with the same one', async () => {
+    const store = new CoterieKeyv(db, { prefix: name }).on('error', () => {})
+    const keyv = new Keyv({ store, throwOnErrors: true })
+    keyv.namespace = 'renamed'
+    await new Keyv({ store, namespace: 'renamed' }).set('a', 1)
+    expect(await keyv.has('a')).toBe(true)
+    await keyv.clear()
+    expect(await keyv.has('a')).toBe(false)
   })
 })
 
@@ -106,6 +146,43 @@ describe('express-session', () => {
     await Promise.all([call(store, 'touch', 'a', expiring(HOUR_MS)), call(store, 'destroy', 'a')])
     expect(await call(store, 'get', 'a')).toBeNull()
   })
+
+  test.each(['/login', '/remember'])('a slow request does not undo the lifetime that %s has set', async path => {
+    const store = createSessionStore(session, db)
+    const slow = new EventEmitter()
+    const request = await serve(
+      session({ store, secret: 'test', resave: false, saveUninitialized: true, cookie: { maxAge: HOUR_MS } }),
+      async ({ url, session }, response) => {
+        if (url === '/slow') await new Promise(resolve => slow.emit('waiting', resolve))
+        if (url === '/login') session.user = 'ada'
+        if (url === path) session.cookie.maxAge = 720 * HOUR_MS
+        response.json(Math.round(session.cookie.originalMaxAge / HOUR_MS))
+      }
+    )
+    const first = await request('/')
+    await first.json()
+    const headers = { cookie: first.headers.get('set-cookie').split(';')[0] }
+    const lifetimeAt = async url => await (await request(url, headers)).json()
+    const slowRequest = lifetimeAt('/slow')
+    const [finish] = await once(slow, 'waiting')
+    await lifetimeAt(path)
+    finish()
+    expect([await slowRequest, await lifetimeAt('/')]).toEqual([1, 720])
+  })
+})
+
+test('@fastify/session saves, loads and destroys sessions', async () => {
+  const store = createSessionStore(fastifySession, db, { prefix: 'fastify/' })
+  const app = fastify()
+    .register(fastifyCookie)
+    .register(fastifySession, { store, secret: 'test'.repeat(8), cookie: { secure: false, maxAge: HOUR_MS } })
+    .get('/', async ({ session }) => (session.visits = (session.visits ?? 0) + 1))
+    .get('/logout', ({ session }) => session.destroy().then(() => 0))
+  onTestFinished(() => app.close())
+  const headers = { cookie: (await app.inject('/')).headers['set-cookie'].split(';')[0] }
+  const visits = []
+  for (const url of ['/', '/logout', '/']) visits.push((await app.inject({ url, headers })).json())
+  expect(visits).toEqual([2, 0, 1])
 })
 
 describe('express-rate-limit', () => {

@@ -1,0 +1,66 @@
+/**
+ * Makes an adapter's calls for a key take effect in the order in which they were made, as on a connection to Redis.
+ *
+ * Applications rely on that when they do not await a call, as in `request.session.destroy(); response.redirect('/')`.
+ * The client orders only writes: a read may overtake a write, and so may the read that begins an update.
+ */
+import { StoreError } from '../errors.ts'
+
+/** For each key, a promise that settles when all of its tracked calls have. */
+type Pending = Map<string, Promise<unknown>>
+
+const ignore = (): void => {}
+
+/** Runs `call` at once if there is nothing to wait for, before the caller can change its arguments. */
+const after = <T>(earlier: Promise<unknown> | undefined, call: () => Promise<T>): Promise<T> =>
+  earlier === undefined ? call() : earlier.then(call)
+
+function track(pending: Pending, key: string, promise: Promise<unknown>): void {
+  const forget = (): void => void (pending.get(key) === promise && pending.delete(key))
+  pending.set(key, promise)
+  promise.then(forget, forget)
+}
+
+function throwIfOutage(error: unknown): void {
+  if (error instanceof StoreError && ['STORE_DEADLINE_EXCEEDED', 'PARTITION_UNAVAILABLE'].includes(error.code))
+    throw error
+}
+
+export class CallOrder {
+  /** Writes and updates. These promises never reject. */
+  readonly #changes: Pending = new Map()
+  /** The latest update. */
+  readonly #updates: Pending = new Map()
+
+  /** Runs a read after the earlier changes of its keys. */
+  read<T>(keys: readonly string[], call: () => Promise<T>): Promise<T> {
+    const earlier = keys.flatMap(key => this.#changes.get(key) ?? [])
+    return after(earlier.length === 0 ? undefined : Promise.all(earlier), call)
+  }
+
+  /** Runs a write that is one request. It waits only for updates, so the writes of a key stay pipelined. */
+  write<T>(key: string, call: () => Promise<T>): Promise<T> {
+    return this.#change(key, after(this.#updates.get(key)?.catch(ignore), call))
+  }
+
+  /**
+   * Runs an update, which reads a key and then writes it, with no other change of the key in between. In an outage it
+   * fails with the update before it, because otherwise each update in the queue would wait for a deadline of its own.
+   */
+  update<T>(key: string, call: () => Promise<T>): Promise<T> {
+    const changes = this.#changes.get(key)
+    const result = after(changes && Promise.all([changes, this.#updates.get(key)?.catch(throwIfOutage)]), call)
+    track(this.#updates, key, result)
+    return this.#change(key, result)
+  }
+
+  /** Resolves when the changes that have been called so far have settled. */
+  async settled(): Promise<void> {
+    await Promise.all(this.#changes.values())
+  }
+
+  #change<T>(key: string, result: Promise<T>): Promise<T> {
+    track(this.#changes, key, Promise.allSettled([this.#changes.get(key), result]).then(ignore))
+    return result
+  }
+}

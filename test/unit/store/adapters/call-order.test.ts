@@ -1,0 +1,28 @@
+import { expect, test, vi } from 'vitest'
+import { CallOrder } from '../../../../store/adapters/call-order.ts'
+import { StoreError } from '../../../../store/errors.ts'
+
+test('writes start at once, and other keys do not wait for them', () => {
+  const order = new CallOrder()
+  const call = vi.fn(() => new Promise<never>(() => {}))
+  void [order.write('a', call), order.write('a', call), order.read(['b'], call), order.update('c', call)]
+  expect(call).toHaveBeenCalledTimes(4)
+  void [order.read(['b', 'a'], call), order.update('a', call), order.write('c', call)]
+  expect(call).toHaveBeenCalledTimes(4)
+})
+
+test.each([
+  ['STORE_DEADLINE_EXCEEDED', 'rejected'],
+  ['STORE_DISK_FULL', 'fulfilled']
+] as const)('after an update fails with %s, the update behind it is %s, and other calls run', async (code, status) => {
+  const order = new CallOrder()
+  const succeed = (): Promise<void> => Promise.resolve()
+  const outcomes = await Promise.allSettled([
+    order.update('a', () => Promise.reject(new StoreError(code, 'failed'))),
+    order.update('a', succeed),
+    order.write('a', succeed),
+    order.read(['a'], succeed)
+  ])
+  expect(outcomes.map(outcome => outcome.status)).toEqual(['rejected', status, 'fulfilled', 'fulfilled'])
+  await expect(order.update('a', succeed)).resolves.toBeUndefined()
+})

@@ -1,0 +1,93 @@
+import { expect, test, vi } from 'vitest'
+import { CoterieRateLimitStore } from '../../../../store/adapters/express-rate-limit.ts'
+import { beforePuts, HOUR_MS, startClient, times } from './client.ts'
+
+const db = await startClient()
+const KEY = 'rate-limit/a'
+
+function open(windowMs = HOUR_MS): CoterieRateLimitStore {
+  const store = new CoterieRateLimitStore(db)
+  store.init({ windowMs })
+  return store
+}
+
+test('a window keeps its end when its count returns to zero', async () => {
+  await open().increment('a')
+  const store = open(100 * HOUR_MS)
+  await store.decrement('a')
+  const { totalHits, resetTime } = await store.increment('a')
+  expect(totalHits).toBe(1)
+  expect(resetTime.getTime()).toBeLessThanOrEqual(Date.now() + HOUR_MS)
+})
+
+test('decrement does not start a window', async () => {
+  await open().decrement('a')
+  expect(await db.count()).toBe(0)
+})
+
+test('concurrent decrements never store a negative count', async () => {
+  await times(3, () => open().increment('a'))
+  const watcher = db.watch(KEY)
+  await watcher.ready()
+  await times(10, () => open().decrement('a'))
+  await db.del(KEY)
+  const counts = []
+  for await (const event of watcher) {
+    if (event.type !== 'put') break
+    counts.push(event.value)
+  }
+  expect(counts).toEqual(['2', '1', '0'])
+})
+
+test('servers that count and take back requests lose none', async () => {
+  const stores = [open(), open(), open()]
+  await times(60, async index => {
+    await stores[index % 3]!.increment('a')
+    if (index % 4 > 0) await stores[index % 3]!.decrement('a')
+  })
+  expect(await db.get(KEY)).toBe('15')
+})
+
+test('a request does not overtake an earlier decrement', async () => {
+  const store = open()
+  await store.increment('a')
+  const [, { totalHits }] = await Promise.all([store.decrement('a'), store.increment('a')])
+  expect(totalHits).toBe(1)
+})
+
+test('a decrement does not reach the next window', async () => {
+  await open().increment('a')
+  beforePuts(db, 1, () =>
+    open()
+      .resetKey('a')
+      .then(() => open(2 * HOUR_MS).increment('a'))
+  )
+  await open().decrement('a')
+  expect(await db.get(KEY)).toBe('1')
+})
+
+test('a decrement completes while other servers keep incrementing', async () => {
+  let hits = (await open().increment('a')).totalHits
+  beforePuts(db, 100, async () => ({ totalHits: hits } = await open().increment('a')))
+  await open().decrement('a')
+  expect(hits).toBeLessThan(10)
+  expect(await db.get(KEY)).toBe(String(hits - 1))
+})
+
+test('a reset during the decrement of a busy counter leaves no credit', async () => {
+  await open().increment('a')
+  beforePuts(db, 100, () => open().increment('a'))
+  const increment = db.increment.bind(db)
+  vi.spyOn(db, 'increment').mockImplementation(async (key, by, options) => {
+    if (by! < 0) await db.putEntry(KEY, '0', { ttlMs: HOUR_MS })
+    return await increment(key, by, options)
+  })
+  await open().decrement('a')
+  expect(await db.get(KEY)).toBe('0')
+})
+
+test('a counter without a TTL gets one', async () => {
+  await db.put(KEY, '7')
+  expect((await open().increment('a')).totalHits).toBe(8)
+  expect(await db.getEntry(KEY)).toHaveProperty('ttlMs')
+})

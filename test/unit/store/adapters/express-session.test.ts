@@ -1,0 +1,106 @@
+import { describe, expect, test, vi } from 'vitest'
+import { createSessionStore } from '../../../../store/adapters/express-session.ts'
+import { beforePuts, HOUR_MS, startClient } from './client.ts'
+
+interface Session {
+  cookie?: { originalMaxAge?: number | null; expires?: Date | string | null; path?: string; sameSite?: string }
+  user?: string
+}
+
+/** Like the class of express-session, it copies a stored session and adds defaults to its cookie. */
+class Store {
+  declare set: (id: string, session: Session, done: (error: unknown) => void) => void
+
+  createSession(_request: unknown, session: Session): Session {
+    return { ...session, cookie: { path: '/', ...session.cookie } }
+  }
+}
+
+const db = await startClient()
+const store = createSessionStore({ Store }, db)
+
+const lasting = (ms: number | null): NonNullable<Session['cookie']> => ({
+  originalMaxAge: ms,
+  expires: ms === null ? null : new Date(Date.now() + ms).toISOString()
+})
+
+const load = async (): Promise<Session> => store.createSession({}, (await store.get('a'))!)
+
+/** Ends a request that has not changed the data of its session. */
+function finish(session: Session, lifetimeMs = session.cookie!.originalMaxAge!): Promise<void> {
+  Object.assign(session.cookie!, lasting(lifetimeMs))
+  return store.touch('a', session)
+}
+
+describe.each([
+  [HOUR_MS, 720 * HOUR_MS],
+  [720 * HOUR_MS, HOUR_MS],
+  [HOUR_MS, null],
+  [null, HOUR_MS]
+])('a slow request does not undo a change of the lifetime from %s to %s', (before, after) => {
+  test.each([
+    ['saved', () => store.set('a', { cookie: lasting(after) })],
+    ['touched', async () => await finish(await load(), after!)]
+  ])('that another request has %s', async (_, change) => {
+    await store.set('a', { cookie: lasting(before) })
+    const slow = await load()
+    await change()
+    const changed = await db.get('session/a')
+    await finish(slow)
+    expect(await db.get('session/a')).toBe(changed)
+    expect((await load()).cookie!.originalMaxAge).toBe(after)
+  })
+
+  test('even if it passes a copy of the session', async () => {
+    await store.set('a', { cookie: lasting(after), user: 'ada' })
+    await store.touch('a', { cookie: lasting(before) })
+    expect((await load()).cookie!.originalMaxAge).toBe(after)
+  })
+})
+
+test('a slow request undoes neither a later renewal nor a change of another attribute', async () => {
+  await store.set('a', { cookie: lasting(HOUR_MS) })
+  const slow = await load()
+  vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + HOUR_MS / 2 })
+  // The lifetime drifts, as it does in express-session.
+  await finish(await load(), HOUR_MS - 1)
+  await store.touch('a', slow)
+  expect((await load()).cookie!.expires).toBe(lasting(HOUR_MS - 1).expires)
+  await store.set('a', { cookie: { ...lasting(HOUR_MS), sameSite: 'strict' } })
+  await finish(slow)
+  expect((await load()).cookie!.sameSite).toBe('strict')
+})
+
+test('a change of the lifetime is not lost to a concurrent write', async () => {
+  await store.set('a', { cookie: lasting(HOUR_MS) })
+  const record = { expiresAt: Date.now() + HOUR_MS, session: { cookie: lasting(HOUR_MS), user: 'ada' } }
+  beforePuts(db, 1, () => db.putEntry('session/a', JSON.stringify(record)))
+  await finish(await load(), 9 * HOUR_MS)
+  expect(await load()).toMatchObject({ cookie: { originalMaxAge: 9 * HOUR_MS }, user: 'ada' })
+})
+
+test.each([{ user: 'ada' }, { cookie: { expires: new Date(NaN) } }])('the session %o lasts a day', async session => {
+  await store.set('a', session)
+  vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 23 * HOUR_MS })
+  await store.touch('a', session)
+  vi.setSystemTime(Date.now() + 23 * HOUR_MS)
+  expect(await store.get('a')).toEqual(JSON.parse(JSON.stringify(session)))
+  vi.setSystemTime(Date.now() + HOUR_MS)
+  expect(await store.get('a')).toBeNull()
+})
+
+test('a read sees a login or logout that was not awaited', async () => {
+  void store.set('a', { user: 'ada' })
+  expect(await Promise.all([store.get('a'), store.ids(), store.length()])).toEqual([{ user: 'ada' }, ['a'], 1])
+  void store.destroy('a')
+  expect(await Promise.all([store.get('a'), store.all()])).toEqual([null, {}])
+})
+
+test('an error goes to the callback, or else to the promise and a warning', async () => {
+  const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+  const [id, invalid] = ['a'.repeat(5000), { code: 'STORE_INVALID_KEY' }]
+  expect(await new Promise(resolve => store.set(id, {}, resolve))).toMatchObject(invalid)
+  expect(warn).not.toHaveBeenCalled()
+  await expect(store.set(id, {})).rejects.toMatchObject(invalid)
+  expect(warn).toHaveBeenCalledOnce()
+})

@@ -1,0 +1,96 @@
+import { serialize } from 'node:v8'
+import { expect, test, vi } from 'vitest'
+import { CoterieKeyv } from '../../../../store/adapters/keyv.ts'
+import { HOUR_MS, startClient, times } from './client.ts'
+
+const db = await startClient()
+
+async function entriesOf(store: CoterieKeyv): Promise<[string, string][]> {
+  const entries = []
+  for await (const entry of store.iterator()) entries.push(entry)
+  return entries
+}
+
+test('no method finds an entry after the expiry time in its value, although its key still exists', async () => {
+  const store = new CoterieKeyv(db)
+  const expires = Date.now() + HOUR_MS
+  const permanent = JSON.stringify({ value: { expires } })
+  await store.set('permanent', permanent)
+  await store.set('a', JSON.stringify({ value: 1, expires }), HOUR_MS)
+  await store.set('b', JSON.stringify({ expires }), HOUR_MS)
+  vi.useFakeTimers({ toFake: ['Date'], now: expires })
+  expect(await store.hasMany(['a', 'b'])).toEqual([true, true])
+  vi.setSystemTime(expires + 1)
+  expect([await store.has('a'), await store.get('a')]).toEqual([false, undefined])
+  expect(await store.hasMany(['a', 'b', 'permanent'])).toEqual([false, false, true])
+  expect(await store.getMany(['a', 'permanent'])).toEqual([undefined, permanent])
+  expect(await entriesOf(store)).toEqual([['permanent', permanent]])
+  expect([await store.delete('a'), await store.deleteMany(['b'])]).toEqual([false, [false]])
+  expect(await db.count()).toBe(1)
+})
+
+test('a value without a readable expiry time gets a TTL that is not rounded up, and ends with it', async () => {
+  const store = new CoterieKeyv(db)
+  const ttlMs = 1000 * HOUR_MS
+  await store.set('a', 'encrypted', 2 * ttlMs)
+  await store.set('a', 'encrypted', ttlMs)
+  await store.set('b', 'encrypted', 1)
+  expect((await db.getEntry('keyv//a'))!.ttlMs).toBeLessThanOrEqual(ttlMs)
+  expect([await store.get('b'), await entriesOf(store)]).toEqual([undefined, [['a', 'encrypted']]])
+})
+
+test.each([0, NaN, null])('a TTL of %s means none', async ttl => {
+  await new CoterieKeyv(db).set('a', 'value', ttl as number)
+  expect(await db.getEntry('keyv//a')).toEqual({ value: 'value', version: expect.any(Number) as number })
+})
+
+test.each([
+  ['bytes that are not UTF-8', serialize({ value: 200 })],
+  ['a string with a lone surrogate', 'a\ud800'],
+  ['an object', { value: 1 }]
+])('refuses %s, and keeps the old value', async (_, value) => {
+  const store = new CoterieKeyv(db)
+  await store.set('a', 'old')
+  await expect(store.set('a', value)).rejects.toMatchObject({ code: 'STORE_INVALID_VALUE', definite: true })
+  expect(await store.get('a')).toBe('old')
+})
+
+test('accepts text as bytes', async () => {
+  const store = new CoterieKeyv(db)
+  await store.set('a', new TextEncoder().encode('-é😀').subarray(1))
+  await store.set('b', '😀')
+  expect(await store.getMany(['a', 'b'])).toEqual(['é😀', '😀'])
+})
+
+test('setMany stores nothing if one entry is invalid', async () => {
+  const store = new CoterieKeyv(db)
+  const entries = ['a', 'b'.repeat(5000)].map(key => ({ key, value: 'value' }))
+  await expect(store.setMany(entries)).rejects.toMatchObject({ code: 'STORE_INVALID_KEY' })
+  expect(await store.has('a')).toBe(false)
+})
+
+test('bulk methods report each key, across pages', async () => {
+  const store = new CoterieKeyv(db)
+  const keys = Array.from({ length: 1002 }, (_, index) => String(index))
+  await store.setMany(keys.slice(1).map(key => ({ key, value: key })))
+  const existing = keys.map(key => key !== '0')
+  expect(await entriesOf(store)).toHaveLength(1001)
+  expect(await store.hasMany(keys)).toEqual(existing)
+  expect(await store.deleteMany(keys)).toEqual(existing)
+})
+
+test('calls take effect in their order, even if they are not awaited', async () => {
+  const store = new CoterieKeyv(db)
+  const calls = [store.set('a', '1'), store.get('a'), store.delete('a'), store.has('a'), store.delete('a')]
+  expect(await Promise.all(calls)).toEqual([true, '1', true, false, false])
+  await store.set('a', '1')
+  await Promise.all([store.delete('a'), store.set('a', '2')])
+  expect(await store.get('a')).toBe('2')
+  await Promise.all([store.set('b', '1'), store.clear()])
+  expect(await db.count()).toBe(0)
+})
+
+test('only one of several adapters reports that it has deleted a key', async () => {
+  await new CoterieKeyv(db).set('token', 'value')
+  expect((await times(10, () => new CoterieKeyv(db).delete('token'))).filter(Boolean)).toHaveLength(1)
+})
