@@ -1,14 +1,10 @@
 /** Gives the tests of a file a client of one in-memory node. `test/package/adapters/` uses the real libraries. */
-import { MemoryLevel } from 'memory-level'
 import { afterAll, afterEach, vi } from 'vitest'
-import type { Database } from '../../../../membership/environment/environment.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { type Client, connect, startNode } from '../../../../store/index.ts'
+import { memoryDatabase as storage } from '../storage/store-harness.ts'
 
 export const HOUR_MS = 3_600_000
-
-const storage = (): Database =>
-  new MemoryLevel({ storeEncoding: 'view', keyEncoding: 'view', valueEncoding: 'view' }) as unknown as Database
 
 export async function startClient(): Promise<Client> {
   const node = await startNode({ directory: 'memory', found: true, partitions: 4 }, { storage, log: silentLog })

@@ -1,19 +1,15 @@
 /** Runs abstract-level's own test suite on a `CoterieLevel` with a name. Each database has its own name on one node. */
-import { MemoryLevel } from 'memory-level'
 import { createRequire } from 'node:module'
 import { afterAll } from 'vitest'
-import type { Database } from '../../../../membership/environment/environment.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { CoterieLevel, startNode } from '../../../../store/index.ts'
+import { memoryDatabase as storage } from '../storage/store-harness.ts'
 import { type Tape, tape } from '../../tape.ts'
 
 const abstractLevelSuite = createRequire(import.meta.url)('abstract-level/test') as (options: {
   test: Tape
   factory: (options?: object) => unknown
 }) => void
-
-const storage = (): Database =>
-  new MemoryLevel({ storeEncoding: 'view', keyEncoding: 'view', valueEncoding: 'view' }) as unknown as Database
 
 const node = await startNode({ directory: 'memory', found: true, partitions: 4 }, { storage, log: silentLog })
 const databases: CoterieLevel[] = []
