@@ -1,4 +1,5 @@
 # Three identical nodes in Kubernetes: kubectl apply -f kubernetes.yaml
+# After a change, apply the file again and run rollout.sh.
 # First push the Dockerfile's image to your registry and set its name below. Clients in the cluster use the seed dns:coterie:7000.
 # The pods wait for the cluster secret:
 #   coterie secret | kubectl create secret generic coterie --from-file=secret=/dev/stdin
@@ -38,10 +39,11 @@ spec:
   # Scale by changing this number and applying the file, so that the two always agree: a lower number stops all surplus pods at once.
   # Lower it by one at a time, after draining the last pod (see README.md).
   replicas: 3
-  # All pods start at once. Rolling updates still go one at a time, each waiting for the previous pod to be ready.
+  # All pods start at once, because none is ready until a majority runs.
   podManagementPolicy: Parallel
-  # A restarted node needs a moment to find out what it missed, and reports not ready while it catches up.
-  minReadySeconds: 10
+  # With Parallel, a rolling update may stop a pod while another is down, and so make keys unavailable. A change to the pods
+  # therefore takes effect only when you run rollout.sh. The null removes the settings of an earlier RollingUpdate strategy.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   selector:
     matchLabels: { app: coterie }
   template:
@@ -86,6 +88,9 @@ spec:
             httpGet: { path: /readyz, port: coterie }
             periodSeconds: 5
             timeoutSeconds: 5
+            # A restarted node needs a moment to find out what it missed, so it must stay ready for ten seconds.
+            # The disruption budget would ignore minReadySeconds.
+            successThreshold: 3
           resources:
             requests: { cpu: 500m, memory: 1Gi }
             limits: { memory: 1Gi }

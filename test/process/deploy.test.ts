@@ -24,8 +24,8 @@ afterAll(() => {
   rmSync(folder, { recursive: true })
 })
 
-const read = (name: string): string =>
-  readFileSync(fileURLToPath(new URL(`../../examples/deploy/${name}`, import.meta.url)), 'utf8')
+const pathOf = (name: string): string => fileURLToPath(new URL(`../../examples/deploy/${name}`, import.meta.url))
+const read = (name: string): string => readFileSync(pathOf(name), 'utf8')
 const dockerfile = read('Dockerfile')
 const unit = read('coterie.service')
 interface ComposeService {
@@ -99,6 +99,51 @@ test('the README scales Kubernetes through the file, so that applying it never s
   expect(read('README.md')).toContain(
     `kubectl delete pvc ${nodes.spec!.volumeClaimTemplates![0]!.metadata!.name!}-${nodes.metadata!.name!}-4`
   )
+})
+
+describe('a rollout in Kubernetes', () => {
+  test('is left to rollout.sh, and the disruption budget counts only pods that stay ready for ten seconds', () => {
+    expect(nodes.spec!.updateStrategy).toEqual({ type: 'OnDelete', rollingUpdate: null })
+    expect(budget.spec!.maxUnavailable).toBe(1)
+    const { successThreshold, periodSeconds } = container.readinessProbe!
+    expect((successThreshold! - 1) * periodSeconds!).toBeGreaterThanOrEqual(10)
+  })
+
+  /** Has two outdated pods. It refuses the first eviction of each, and reports its successor ready at the third look. */
+  const KUBECTL = `
+    note() { echo "$1" >> "$CALLS"; count=$(grep -cx "$1" "$CALLS"); }
+    case "$*" in
+      *updateRevision*) echo new ;;
+      'get statefulset'*) echo 1 ;;
+      'get pods'*'!=new'*) echo coterie-1 coterie-2 ;;
+      'exec '*'status --wait healthy'*) note "health $2"; [ "$2" != "$UNHEALTHY_AT" ] ;;
+      'create --raw '*/eviction*) cat > /dev/null; note "evict $(basename "$(dirname "$3")")"; [ "$count" = 2 ] ;;
+      'get pod '*) note "look $3"; case $count in 1) echo old True ;; 2) echo new False ;; *) echo new True ;; esac ;;
+      *) exit 1 ;;
+    esac`
+
+  function rollOut(unhealthyAt = ''): { status: number | null; calls: string[] } {
+    const bin = mkdtempSync(join(folder, 'bin-'))
+    for (const [name, text] of Object.entries({ kubectl: KUBECTL, sleep: '' }))
+      writeFileSync(join(bin, name), `#!/bin/sh\n${text}`, { mode: 0o755 })
+    const env = { PATH: `${bin}:${process.env.PATH!}`, CALLS: join(bin, 'calls'), UNHEALTHY_AT: unhealthyAt }
+    const { status } = spawnSync(pathOf('rollout.sh'), { env })
+    return { status, calls: readFileSync(env.CALLS, 'utf8').trim().split('\n') }
+  }
+
+  const restartOf = (name: string): string[] =>
+    ['health', 'evict', 'evict', 'look', 'look', 'look'].map(call => `${call} ${name}`)
+
+  test('evicts a pod only after the previous one is back and the cluster is healthy', () => {
+    expect(rollOut()).toEqual({
+      status: 0,
+      calls: [...restartOf('coterie-1'), ...restartOf('coterie-2'), 'health coterie-0']
+    })
+  })
+
+  test('stops if the cluster does not become healthy', () => {
+    expect(rollOut('coterie-2')).toEqual({ status: 1, calls: [...restartOf('coterie-1'), 'health coterie-2'] })
+  })
 })
 
 test('three nodes with that command bootstrap a cluster, pass all probes and exit in time', async () => {
