@@ -40,6 +40,12 @@ function removeUnusedDeclarations(folders) {
   for (const file of folders.flatMap(filesIn)) if (file.endsWith('.d.ts') && !used.has(file)) rmSync(file)
 }
 
+/**
+ * The compiler writes inferred types as `Uint8Array<ArrayBufferLike>`, which TypeScript rejects before 5.7. The argument
+ * is the default, so the type is the same without it.
+ */
+const withoutDefaultBuffer = declarations => declarations.replace(/(?<=\dArray|Buffer)<ArrayBufferLike>/g, '')
+
 /** Indents with tabs, and removes the comments from JavaScript. Names and line breaks stay, for stack traces. */
 async function shrink(folders) {
   const { minifySync } = await import('rolldown/utils')
@@ -49,7 +55,7 @@ async function shrink(folders) {
     if (file.endsWith('.d.ts')) {
       writeFileSync(
         file,
-        text.replace(/^(?: {4})+/gm, spaces => '\t'.repeat(spaces.length / 4))
+        withoutDefaultBuffer(text).replace(/^(?: {4})+/gm, spaces => '\t'.repeat(spaces.length / 4))
       )
       continue
     }

@@ -54,7 +54,7 @@ const withCursor = (event: object, mark: CursorMark | undefined): object =>
  *
  * Changes that the application has not taken yet wait in the logs of the nodes, so a slow loop uses bounded memory.
  */
-export class Watcher<K, V, Event = ChangeEvent<K, V>> implements AsyncIterableIterator<Event, undefined> {
+export class Watcher<K, V, Event = ChangeEvent<K, V>> implements AsyncIterableIterator<Event> {
   readonly #components: WatcherComponents<K, V>
   readonly #source: WatchSource
   readonly #ending = new AbortController()
