@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the package as users do, from a packed tarball and from a git URL, and uses it outside the checkout. The
-# tarball runs on the current Node.js, and the git install on the newest release that npm offers.
+# tarball runs on the current Node.js, on Bun and on Deno, and the git install on the newest Node.js that npm offers.
 #
 # The package comes from a fresh clone, so it contains only committed changes.
 set -euo pipefail
@@ -12,7 +12,7 @@ trap 'wait; rm -rf "$work"' EXIT
 
 # The third-party packages of package.json are installed here once. The projects inside this folder can import them.
 tools=$work/tools
-tsc=$tools/node_modules/.bin/tsc
+newest_tsc=$root/node_modules/typescript-native/bin/tsc
 
 quiet=(--loglevel=error --no-audit --no-fund --prefer-offline)
 install () { npm install "${quiet[@]}" "$@" > /dev/null; }
@@ -36,13 +36,6 @@ check_basics () {
   node --test-reporter spec cli.test.mjs
 }
 
-# What needs other packages: bundlers, libraries for Level, storage engines, and the adapters while a node is killed.
-check_ecosystem () {
-  cp "$here"/user/*.mjs "$here"/adapters/* .
-  for name in bundles level-libraries engines; do node --test-reporter spec "$name.test.mjs"; done
-  "$tools"/node_modules/.bin/vitest run adapters
-}
-
 git clone --quiet "$root" "$work/clone"
 mkdir "$tools"
 
@@ -51,7 +44,7 @@ mkdir "$tools"
   # The newest release, as a binary that npm has for this platform.
   project "$work/newest"
   npm install --silent --no-audit --no-fund "node-$(node -p 'process.platform + "-" + process.arch')"
-  project "$tools/git"
+  project "$work/git"
   PATH="$work/newest/node_modules/.bin:$PATH" install "git+file://$work/clone"
 ) &
 git_install=$!
@@ -67,37 +60,46 @@ install "$tarball"
 check_basics
 node --test-reporter spec missing-engines.test.mjs
 
+step 'the newest TypeScript, strict, without skipLibCheck'
+"$newest_tsc" -p tsconfig.json
+"$newest_tsc" -p tsconfig.bundler.json
+
+# The manual states these versions.
+step 'the oldest TypeScript, Bun and Deno'
+project "$work/others"
+install --ignore-scripts "$tarball" typescript@5.4 @types/node@20 bun@1.5 deno@2.9
+cp "$here"/user/* .
+node_modules/.bin/tsc -p tsconfig.json
+node --test-reporter spec runtimes.test.mjs
+
 step 'installing the third-party packages'
 cp "$here"/package.json "$here"/package-lock.json "$tools"
 cd "$tools"
 # With scripts, npm would compile rocksdb and sqlite3 for many minutes. @keyv/test-suite does not use its sqlite3.
 npm ci "${quiet[@]}" --ignore-scripts > /dev/null
 
-step 'TypeScript, strict, without skipLibCheck'
-cd "$work/alone"
-"$tsc" -p tsconfig.json
-"$tsc" -p tsconfig.bundler.json
-
-step 'from the tarball, with other packages'
+step 'with other packages: bundlers, libraries for Level, storage engines, and the adapters while a node is killed'
 project "$tools/packed"
 cp -r "$work/alone/node_modules" .
-check_ecosystem
-"$root"/node_modules/typescript-native/bin/tsc --ignoreConfig --noEmit --strict --module nodenext types.mts
+cp "$here"/user/*.mjs "$here"/adapters/* .
+for name in bundles level-libraries engines; do node --test-reporter spec "$name.test.mjs"; done
+"$tools"/node_modules/.bin/vitest run adapters
+"$newest_tsc" --ignoreConfig --noEmit --strict --module nodenext types.mts
 
 step 'custom plugins: storage engines, a transport, a detector, a placement'
 project "$tools/packed/plugins"
 cp "$here"/plugins/*.ts "$here"/plugins/tsconfig.json .
 # Copies the example adapters, as a user would.
 cp -r ../node_modules/coterie/examples/engines .
-"$tsc"
+"$tools"/node_modules/.bin/tsc
 node --test built/*.js
 
 wait "$git_install"
 PATH="$work/newest/node_modules/.bin:$PATH"
 step "from a git URL, on Node.js $(node --version)"
-cd "$tools/git"
+cd "$work/git"
+# The files are the same, so the checks with other packages need no second run.
 diff -r "$work/alone/node_modules/coterie" node_modules/coterie
 check_basics
-check_ecosystem
 
 step 'the package installs, compiles and runs'
