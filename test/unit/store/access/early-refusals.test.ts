@@ -13,7 +13,7 @@ const MIB = 1024 * 1024
 const ORIGIN = 'https://app.example'
 
 const cluster = new SecuredCluster()
-beforeAll(() => cluster.form(1, { anonymous: 'monitor', allowedOrigins: [ORIGIN], bytesInFlightMax: MIB }))
+beforeAll(() => cluster.form(1, { anonymous: 'monitor', allowedOrigins: [ORIGIN] }))
 afterAll(() => cluster.close())
 
 const WRITER = `authorization: Bearer ${cluster.token('writer', { write: ['a/'] })}`
@@ -113,21 +113,6 @@ describe('HTTP bodies', () => {
     const upload = new Upload('POST /batch', WRITER, length(8 * MIB))
     await upload.send(start)
     await upload.expectStatuses(status)
-  })
-
-  test('batches whose operations do not fit into memory together run one after another', async () => {
-    const token = cluster.token('writer', { write: ['{a}'] })
-    const operations = Array.from({ length: 1500 }, (_, index) => ({ type: 'del', key: `{a}${index}` }))
-    const body = JSON.stringify({ operations: [...operations, { type: 'check', key: '{a}', ifAbsent: true }] })
-    let [most, isDone] = [0, false]
-    const posts = Promise.all([1, 2, 3, 4].map(() => cluster.fetch('/batch', token, { method: 'POST', body })))
-    void posts.finally(() => (isDone = true))
-    while (!isDone) {
-      most = Math.max(most, cluster.nodes[0]!.status().operationsInFlight)
-      await new Promise(resolve => setImmediate(resolve))
-    }
-    expect((await posts).map(({ status }) => status)).toEqual([200, 200, 200, 200])
-    expect(most).toBeLessThanOrEqual(1)
   })
 })
 

@@ -1,0 +1,52 @@
+/** The operations of a batch count against a memory limit, because they take far more room than its JSON. */
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { expect, onTestFinished, test } from 'vitest'
+import { WAIT_MS_MAX } from '../../../../store/http/byte-budget.ts'
+import { type ByteClient, KeyRoutes } from '../../../../store/http/keys.ts'
+import { errorResponse } from '../../../../store/http/responses.ts'
+import { Transfer } from '../../../../store/http/transfer.ts'
+import { ManualClock } from '../client/fixture.ts'
+import { eventually } from '../access/cluster.ts'
+
+const MIB = 1024 * 1024
+
+test('a batch is not parsed while the operations of another fill the limit', async () => {
+  const clock = new ManualClock()
+  const commits: (() => void)[] = []
+  const client = { batchEntries: () => new Promise(resolve => commits.push(() => resolve([]))) }
+  const routes = new KeyRoutes(
+    { connect: async () => client as unknown as ByteClient, clock, closing: new AbortController().signal },
+    { uploadBytesMax: MIB, operationBytesMax: MIB, downloadBytesMax: MIB }
+  )
+  const server = createServer((request, response) => {
+    const transfer = new Transfer(request, response, clock)
+    routes
+      .serveBatch(new URLSearchParams(), transfer, () => {})
+      .catch((error: unknown) => transfer.refuse(errorResponse(error)))
+  })
+  onTestFinished(() => server.close().closeAllConnections())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/batch`
+  const body = JSON.stringify({ operations: new Array(400).fill({ type: 'del', key: 'k' }) })
+  const statuses: number[] = []
+  const post = async (): Promise<number> =>
+    statuses.push((await fetch(url, { method: 'POST', headers: { 'coterie-write': '1' }, body })).status)
+
+  const first = post()
+  await eventually(() => expect(commits).toHaveLength(1))
+  const second = post()
+  await eventually(async () => {
+    await clock.advance(WAIT_MS_MAX)
+    expect(statuses.length + commits.length).toBe(2)
+  })
+  expect([statuses, commits.length]).toEqual([[503], 1])
+  commits[0]!()
+  await Promise.all([first, second])
+  const third = post()
+  await eventually(() => expect(commits).toHaveLength(2))
+  commits[1]!()
+  await third
+  expect(statuses).toEqual([503, 200, 200])
+})
