@@ -9,6 +9,7 @@ import { callSignal } from './checks.ts'
 import type { Client } from './client/client.ts'
 import type { AnyCommands } from './client/commands.ts'
 import type { ConnectOptions } from './client/connect.ts'
+import { INTERNALS } from './client/internals.ts'
 import { StoreError } from './errors.ts'
 import { StoreNode } from './node/node.ts'
 import type { NodeOptions } from './node/options.ts'
@@ -57,6 +58,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
   readonly #setup: SystemNodeSetup
   readonly #transport: Transport & { readonly kill?: () => void }
   readonly #log: Log
+  readonly #onClosed = new Set<() => void>()
   #wasStarted = false
 
   constructor(components: NodeComponents, options: NodeOptions, setup: SystemNodeSetup) {
@@ -105,6 +107,8 @@ export class SystemNode extends StoreNode implements CoterieNode {
   override async close(): Promise<void> {
     await this.#http?.close()
     await super.close()
+    for (const notify of this.#onClosed) notify()
+    this.#onClosed.clear()
   }
 
   async connect<K = string, V = string, C = AnyCommands>(
@@ -122,11 +126,27 @@ export class SystemNode extends StoreNode implements CoterieNode {
     // Loaded on demand: most nodes never need a client, and use less memory without it.
     const { connect } = await import('./client/connect.ts')
     if (createOwnTransport !== undefined && options.token === undefined && options.transport === undefined)
-      return await connect<K, V, C>([this.address], { log: this.#log, ...options, transport: createOwnTransport })
-    return await connect<K, V, C>([this.address], { log: this.#log, ...options, ...(tls === undefined ? {} : { tls }) })
+      return this.#adopt(
+        await connect<K, V, C>([this.address], { log: this.#log, ...options, transport: createOwnTransport })
+      )
+    return this.#adopt(
+      await connect<K, V, C>([this.address], { log: this.#log, ...options, ...(tls === undefined ? {} : { tls }) })
+    )
+  }
+
+  /** Tells a client when this node is closed, so that its watches and locks do not wait for the node forever. */
+  #adopt<K, V, C>(client: Client<K, V, C>): Client<K, V, C> {
+    const { address } = this
+    const notify = (): void => client[INTERNALS]().runner.nodeClosed(address)
+    this.#onClosed.add(notify)
+    client.on('open', () => this.#onClosed.add(notify))
+    client.on('closing', () => this.#onClosed.delete(notify))
+    return client
   }
 
   async kill(): Promise<void> {
+    // A crash tells no one.
+    this.#onClosed.clear()
     this.#transport.kill?.()
     this.endServices()
     await this.close()

@@ -895,6 +895,7 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
     const { clock, random } = this.#components
     const closing = this.#closing.signal
     const { deadlineMs, attemptTimeoutMs } = this.#options
+    const runner = this.#runner
     return {
       clock,
       random,
@@ -907,6 +908,8 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
           : (this as Client<K, V>).runEntry(name, input, options),
       read: (keys, options) => super.getMany<string, string>([...keys], { ...options, ...INTERNAL_TEXT }),
       watch: (prefix, after, wake) => startLockFeed(this.#openRunner().watches, prefix, after, wake),
+      onLockout: listener => runner?.onLockout(listener) ?? ((): void => {}),
+      rejection: () => runner?.rejection(),
       warn: message => {
         this.#warn(message)
       }

@@ -4,6 +4,7 @@ import { optionChecks } from '../checks.ts'
 import { StoreError, type StoreErrorCode } from '../errors.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import type { CommandEntry, RunOptions } from './commands.ts'
+import type { LockoutListener } from './lockout.ts'
 import type { CallOptions } from './options.ts'
 import type { ChangeFeed } from './watch/feed.ts'
 
@@ -38,7 +39,7 @@ export interface Lock {
   readonly token: number
   /**
    * Aborted when the lock is released or may have been lost. Reading `aborted` checks the clock, so it is accurate even
-   * right after the process was suspended.
+   * right after the process was suspended. If an error has ended the lock, it is the `cause` of the signal's reason.
    */
   readonly signal: AbortSignal
   /**
@@ -74,6 +75,10 @@ export interface CoordinationComponents {
   readonly read: (keys: readonly string[], options: CallOptions | undefined) => Promise<(string | undefined)[]>
   /** Starts a feed of a lock's wake keys, after a log index or FROM_NOW. `wake` is called when the feed has news. */
   readonly watch: (prefix: Uint8Array, after: number, wake: () => void) => ChangeFeed
+  /** Listens for lockouts (lockout.ts), and returns a function that stops listening. */
+  readonly onLockout: (listener: LockoutListener) => () => void
+  /** Returns the reason why the client cannot use any node now, unless that is only an outage. */
+  readonly rejection: () => StoreError | undefined
   readonly warn: (message: string) => void
   /** Aborted when the client closes. */
   readonly closing: AbortSignal

@@ -8,6 +8,7 @@ import type { StoreId } from '../../membership/model/index.ts'
 import type { Address } from '../../membership/environment/index.ts'
 import type { StoreError } from '../errors.ts'
 import type { Call, ErrorResponse } from './call.ts'
+import { findRejection } from './lockout.ts'
 import type { NodeHealth, FailureKind } from './node-health.ts'
 import type { Router } from './router.ts'
 
@@ -78,15 +79,12 @@ export function deadlineError(call: Call, context: DeadlineContext): StoreError 
   const last = lastError === undefined ? '' : `; the last response was: ${describeError(lastError)}`
   const fail = (why: string, waitingFor: readonly StoreId[] = []): StoreError =>
     call.error('STORE_DEADLINE_EXCEEDED', `${late}: ${why}${last}`, { waitingFor })
+  const { router, health } = context
+  const rejection = findRejection(router, health)
+  // STORE_CLOSED would tell the caller that the client is closed, but it works again if the node is started again.
+  if (rejection !== undefined && rejection.code !== 'STORE_CLOSED') return call.error(rejection.code, rejection.message)
   if (call.address !== undefined) return nodeError(call.address, context, fail)
   if (lastError?.code === 'STORE_RESTORING') return call.error(lastError.code, lastError.message)
-  if (lastError?.code === 'STORE_WRONG_CLUSTER') {
-    return call.error(
-      'STORE_WRONG_CLUSTER',
-      `no node of this client's cluster was found before the deadline: ${lastError.message}`
-    )
-  }
-  const { router } = context
   if (!router.ready) {
     return fail(
       'the cluster is still waiting for its first nodes. ' +

@@ -7,13 +7,13 @@
  *
  * Owns two timers, and listeners on the signals that release the lock.
  */
-import type { Clock } from '../../membership/environment/index.ts'
+import { type Clock, delay } from '../../membership/environment/index.ts'
 import { whenAborted } from '../../membership/base/index.ts'
 import { StoreError } from '../errors.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import type { LockInput } from '../protocol/lock-records.ts'
 import { wasAborted, watchfulSignal } from '../watchful-signal.ts'
-import type { CoordinationComponents, Lock } from './coordination.ts'
+import { type CoordinationComponents, isTransient, type Lock, RETRY_MS } from './coordination.ts'
 
 const LEASE_FRACTION = 0.9
 const NOT_RENEWED = 'the lock was not renewed in time'
@@ -69,13 +69,12 @@ export class HeldLock implements Lock {
     this.#leftMs = grant.leftMs
     this.token = grant.token
     this.signal = watchfulSignal(this.#ending.signal, () => {
-      if (this.#leftMs() <= 0) this.#abandon(NOT_RENEWED)
+      if (this.#leftMs() <= 0) this.#abandon(NOT_RENEWED, components.rejection())
     })
-    this.#unlisten = signals.map(signal =>
-      whenAborted(signal, () => {
-        this.#abandon('the lock was released')
-      })
-    )
+    this.#unlisten = [
+      ...signals.map(signal => whenAborted(signal, () => this.#abandon('the lock was released'))),
+      components.onLockout(error => this.#fail(error))
+    ]
     this.#hold(grant.leftMs)
   }
 
@@ -85,7 +84,7 @@ export class HeldLock implements Lock {
     for (const cancel of this.#timers) cancel()
     this.#timers = [
       clock.setTimer(Math.max(0, leftMs()), () => {
-        this.#abandon(NOT_RENEWED)
+        this.#abandon(NOT_RENEWED, this.#components.rejection())
       }),
       clock.setTimer(Math.max(0, leftMs() - this.#grant.ttlMs * (LEASE_FRACTION - 1 / 3)), () => {
         void this.#renew()
@@ -109,23 +108,29 @@ export class HeldLock implements Lock {
       else this.#end('another client holds the lock')
     } catch (error) {
       if (!(error instanceof StoreError)) throw error
-      this.#abandon(`the lock could not be renewed: ${error.message}`)
+      if (!isTransient(error) || this.#leftMs() <= RETRY_MS) return this.#fail(error)
+      await delay(clock, RETRY_MS, this.signal)
+      await this.#renew()
     }
+  }
+
+  #fail(error: StoreError): void {
+    this.#abandon(`the lock could not be renewed: ${error.message}`, error)
   }
 
   /**
    * Releases even a lock that seems lost. A renewal may have arrived, and waiters would otherwise have to wait for the
    * TTL.
    */
-  #abandon(reason: string): void {
+  #abandon(reason: string, cause?: StoreError): void {
     if (wasAborted(this.signal)) return
-    this.#end(reason)
+    this.#end(reason, cause)
     abandon(this.#components, this.#grant)
   }
 
-  #end(reason: string): void {
+  #end(reason: string, cause?: StoreError): void {
     for (const cancel of [...this.#timers, ...this.#unlisten]) cancel()
-    this.#ending.abort(new StoreError('STORE_ABORTED', reason))
+    this.#ending.abort(new StoreError('STORE_ABORTED', reason, { cause }))
   }
 
   async release(): Promise<void> {

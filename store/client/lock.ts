@@ -93,6 +93,7 @@ class Acquisition {
   #refusal: LockRefusal = { ticket: null, value: '' }
   /** True if the cluster may have recorded this call as the holder or as a waiter. */
   #mustRelease = false
+  #lockout: StoreError | undefined
 
   constructor(components: CoordinationComponents, request: LockRequest, group: WaiterGroup, holder: string) {
     this.#components = components
@@ -109,6 +110,12 @@ class Acquisition {
     // Release synchronously, because a closing client waits only for the requests that have already started.
     const cleanups = signals.map(source =>
       whenAborted(source, () => {
+        this.#giveUp()
+      })
+    )
+    cleanups.push(
+      this.#components.onLockout(error => {
+        this.#lockout = error
         this.#giveUp()
       })
     )
@@ -200,7 +207,7 @@ class Acquisition {
     return this.#waiting.signal.aborted || this.#components.clock.now() >= this.#until
   }
 
-  /** @throws {StoreError} STORE_CLOSED; STORE_ABORTED */
+  /** @throws {StoreError} STORE_CLOSED; STORE_ABORTED; the error of a lockout */
   #checkCancelled(definite = true): void {
     const { signal, description } = this.#request
     if (signal?.aborted === true)
@@ -209,6 +216,7 @@ class Acquisition {
         cause: signal.reason
       })
     if (this.#components.closing.aborted) throw new StoreError('STORE_CLOSED', 'the client was closed', { definite })
+    if (this.#lockout !== undefined) throw new StoreError(this.#lockout.code, this.#lockout.message, { definite })
   }
 
   /**

@@ -12,6 +12,12 @@ import type { Address } from '../../membership/environment/index.ts'
  */
 export type FailureKind = 'refused' | 'unreachable' | 'closed' | 'silent' | 'foreign'
 
+/** A failure that waiting does not mend, unlike an outage. */
+export interface Rejection {
+  readonly code: 'STORE_WRONG_CLUSTER' | 'STORE_UNAUTHENTICATED' | 'STORE_NOT_SUPPORTED' | 'STORE_CLOSED'
+  readonly message: string
+}
+
 interface AddressHealth {
   /** The time of the last response, or -Infinity. */
   respondedAt: number
@@ -21,7 +27,8 @@ interface AddressHealth {
   connectFailedAt: number | undefined
   /** The transport's reason for that failure, if it gave one. */
   reason: string | undefined
-  isDenied: boolean
+  /** Set if the latest failure was a rejection. */
+  rejection: Rejection | undefined
   /** True if the last response came from a node of another cluster. */
   foreign: boolean
 }
@@ -61,6 +68,7 @@ export class NodeHealth {
     const entry = this.#entryOf(address)
     entry.respondedAt = now
     entry.failure = undefined
+    entry.rejection = undefined
     entry.foreign = false
     if (this.#suspects.size > 0) this.#suspects.delete(address)
     if (this.#unreachable.size > 0) this.#unreachable.delete(address)
@@ -71,19 +79,18 @@ export class NodeHealth {
     this.#entryOf(address).respondedAt = now
   }
 
-  /**
-   * @param reason the transport's reason for a failed connection
-   * @param isDenied true if the connection failed because credentials were not accepted
-   */
-  failed(now: number, address: Address, failure: FailureKind, reason?: string, isDenied = false): void {
+  /** @param reason the transport's reason for a failed connection */
+  failed(now: number, address: Address, failure: FailureKind, reason?: string, rejection?: Rejection): void {
     const entry = this.#entryOf(address)
     entry.failure = failure
+    // A request that was dropped because of a rejection may time out. A node that was closed refuses connections.
+    const isExplained = failure === 'silent' || entry.rejection?.code === 'STORE_CLOSED'
+    if (rejection !== undefined || !isExplained) entry.rejection = rejection
     this.#suspects.add(address)
     if (failure === 'foreign') entry.foreign = true
     if (failure === 'refused' || failure === 'unreachable') {
       entry.connectFailedAt = now
       entry.reason = reason
-      entry.isDenied = isDenied
     }
     if (failure === 'refused' || failure === 'unreachable' || failure === 'silent') this.#unreachable.add(address)
     else this.#unreachable.delete(address)
@@ -97,7 +104,7 @@ export class NodeHealth {
     if (entry === undefined) return
     entry.connectFailedAt = undefined
     entry.reason = undefined
-    entry.isDenied = false
+    if (entry.rejection?.code !== 'STORE_WRONG_CLUSTER') entry.rejection = undefined
     if (entry.failure !== 'refused' && entry.failure !== 'unreachable') return
     entry.failure = 'closed'
     this.#unreachable.delete(address)
@@ -122,7 +129,7 @@ export class NodeHealth {
       failure: undefined,
       connectFailedAt: undefined,
       reason: undefined,
-      isDenied: false,
+      rejection: undefined,
       foreign: false
     }
     this.#entries.set(address, entry)
@@ -148,7 +155,11 @@ export class NodeHealth {
 
   /** True if the last connection attempt failed because credentials were not accepted. */
   isDenied(address: Address): boolean {
-    return this.#entries.get(address)?.isDenied === true
+    return this.rejection(address)?.code === 'STORE_UNAUTHENTICATED'
+  }
+
+  rejection(address: Address): Rejection | undefined {
+    return this.#entries.get(address)?.rejection
   }
 
   isSuspect(address: Address): boolean {

@@ -72,7 +72,8 @@ export async function runOnce(
   const unlisten = [
     whenAborted(closing, () => {
       ending.abort(new StoreError('STORE_CLOSED', 'the client was closed'))
-    })
+    }),
+    components.onLockout(error => ending.abort(error))
   ]
   if (given !== undefined)
     unlisten.push(

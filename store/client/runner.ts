@@ -16,6 +16,7 @@ import {
   type Transport
 } from '../../membership/environment/index.ts'
 import { whenAborted } from '../../membership/base/index.ts'
+import type { TransportAccess } from '../../membership/transport/index.ts'
 import type { ClientRequest, ClusterView, NodeResponse } from '../protocol/client-messages.ts'
 import { decodeResponse, requestNumberOf } from '../protocol/client-codec.ts'
 import { unpackResponses, bundleRequests } from '../protocol/bundles.ts'
@@ -24,6 +25,7 @@ import { StoreError } from '../errors.ts'
 import { Call, type CallPayload, type SuccessResponse } from './call.ts'
 import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from './options.ts'
 import { callSignal } from '../checks.ts'
+import type { LockoutListener } from './lockout.ts'
 import type { Router } from './router.ts'
 import { SeedFinder } from './seed-finder.ts'
 import { Session, type SessionInput } from './session.ts'
@@ -59,6 +61,12 @@ interface RefreshWaiter {
   readonly reject: (error: StoreError) => void
 }
 
+/** True if the transport gets its token from a function or a file, for each connection. */
+function hasRenewableToken(transport: Transport): boolean {
+  const token = (transport as { readonly access?: TransportAccess }).access?.authenticator.settings.token
+  return typeof token === 'function' || token?.startsWith('file:') === true
+}
+
 export class Runner {
   readonly watches: WatchLinks
   /** A call passes `order` and then `writes` before the session receives it. */
@@ -75,6 +83,7 @@ export class Runner {
   #cancelTimer: CancelTimer | undefined
   #timerAt = Infinity
   readonly #refreshWaiters = new Set<RefreshWaiter>()
+  readonly #lockoutListeners = new Set<LockoutListener>()
   readonly #timers = new Set<CancelTimer>()
   #invalidCount = 0
   #closed = false
@@ -86,7 +95,11 @@ export class Runner {
     this.#log = components.log
     this.#options = options
     this.#session = new Session(
-      { random: components.random, seenIndexes: components.seenIndexes ?? new Map<number, number>() },
+      {
+        random: components.random,
+        seenIndexes: components.seenIndexes ?? new Map<number, number>(),
+        isTokenRenewable: hasRenewableToken(components.transport)
+      },
       options
     )
     this.random = components.random
@@ -165,6 +178,23 @@ export class Runner {
     })
     this.#timers.add(cancel)
     return cancel
+  }
+
+  /** Listens for lockouts (lockout.ts), and returns a function that stops listening. */
+  onLockout(listener: LockoutListener): () => void {
+    this.#lockoutListeners.add(listener)
+    return () => this.#lockoutListeners.delete(listener)
+  }
+
+  /** The reason why the client cannot use any node now, unless that is only an outage. */
+  rejection(): StoreError | undefined {
+    const { rejection } = this.#session
+    return rejection && new StoreError(rejection.code, rejection.message)
+  }
+
+  /** Called when the node that created this client has been closed. */
+  nodeClosed(address: Address): void {
+    this.#apply({ kind: 'nodeClosed', address })
   }
 
   /** Records a committed log index that the client has seen, for session reads. */
@@ -278,6 +308,8 @@ export class Runner {
           // This may accept a first view although some seeds have not responded, which resolves the waiter.
           if (this.#refreshWaiters.size === 1) this.#apply({ kind: 'refresh', isAwaited: false })
           if (!this.#refreshWaiters.delete(waiter)) return
+          const rejection = this.rejection()
+          if (rejection?.code === 'STORE_UNAUTHENTICATED') return reject(rejection)
           const rejections = this.#session.rejections.map(({ code, message }) => `${code}: ${message}`)
           const details = [rejections, this.#session.seedFailures]
             .flatMap(reasons => reasons.slice(0, REASONS_QUOTED_MAX))
@@ -351,6 +383,8 @@ export class Runner {
         case 'gaveUp':
           this.#giveUp(effect.error)
           break
+        case 'lockedOut':
+          break
         case 'invalidView':
           this.#log.warn({ error: effect.error }, 'a node returned a view of the cluster that this client cannot use')
           break
@@ -358,10 +392,11 @@ export class Runner {
     }
     if (requests !== undefined) for (const [to, list] of requests) this.#send(to, list)
     this.#arm()
-    // Last, because this may submit further writes, whose requests must follow those above.
+    // Last, because these may submit further calls, whose requests must follow those above.
     for (const effect of effects) {
       if (effect.kind === 'settled') this.order.settled(effect.call)
       else if (effect.kind === 'failed') this.order.settled(effect.call, effect.error)
+      else if (effect.kind === 'lockedOut') for (const listener of [...this.#lockoutListeners]) listener(effect.error)
     }
   }
 

@@ -15,7 +15,8 @@ import { StoreError } from '../errors.ts'
 import { Attempts } from './attempts.ts'
 import type { Call, SuccessResponse } from './call.ts'
 import { CallLimiter } from './call-limiter.ts'
-import { NodeHealth } from './node-health.ts'
+import { findRejection, Lockout } from './lockout.ts'
+import { NodeHealth, type Rejection } from './node-health.ts'
 import { deadlineError, describeFailures } from './deadline-error.ts'
 import type { FilledSessionOptions } from './options.ts'
 import { Router } from './router.ts'
@@ -35,6 +36,8 @@ export type SessionInput =
   | { readonly kind: 'refresh'; readonly isAwaited: boolean }
   /** The current addresses of seeds that are names, files or functions. */
   | { readonly kind: 'seeds'; readonly seeds: readonly Address[] }
+  /** The node in this process that created the client has been closed. */
+  | { readonly kind: 'nodeClosed'; readonly address: Address }
   /** `wakeAt` has passed. */
   | { readonly kind: 'wake' }
   | { readonly kind: 'close' }
@@ -49,6 +52,8 @@ export type SessionEffect =
   | { readonly kind: 'invalidView'; readonly error: unknown }
   /** The seeds will never provide a view. */
   | { readonly kind: 'gaveUp'; readonly error: StoreError }
+  /** Operations without a deadline must end (lockout.ts). */
+  | { readonly kind: 'lockedOut'; readonly error: StoreError }
 
 /** A node whose last request timed out counts as down after this many attempt timeouts without a response. */
 const SILENT_ATTEMPTS = 3
@@ -64,6 +69,8 @@ export class Session {
   readonly #views: ViewUpdates
   readonly #limiter: CallLimiter
   readonly #attempts: Attempts
+  readonly #lockout: Lockout
+  readonly #isTokenRenewable: boolean
   #effects: SessionEffect[] = []
   /** The last request number. */
   #requests = 0
@@ -76,13 +83,23 @@ export class Session {
 
   /**
    * @param components.seenIndexes by partition, the highest log index that earlier sessions of this client have seen
+   * @param components.isTokenRenewable true if each connection may have another token, so that a denial can pass
    */
   constructor(
-    components: { readonly random: Random; readonly seenIndexes: Map<number, number> },
+    components: {
+      readonly random: Random
+      readonly seenIndexes: Map<number, number>
+      readonly isTokenRenewable?: boolean
+    },
     options: FilledSessionOptions
   ) {
     const { random, seenIndexes } = components
     this.#options = options
+    this.#isTokenRenewable = components.isTokenRenewable ?? false
+    this.#lockout = new Lockout(this.#router, this.#health, options.deadlineMs, {
+      refresh: now => this.#views.suggest(now),
+      lockedOut: rejection => this.#onLockout(rejection)
+    })
     if (areStaticSeeds(options.seeds)) this.#router.seeds = options.seeds
     this.#limiter = new CallLimiter(options)
     const shared = { random, router: this.#router, health: this.#health, nextRequest: () => ++this.#requests }
@@ -139,6 +156,11 @@ export class Session {
     return this.#views.rejections
   }
 
+  /** The reason why the client cannot use any node now, unless that is only an outage. */
+  get rejection(): Rejection | undefined {
+    return findRejection(this.#router, this.#health)
+  }
+
   /** One sentence for each seed that is unreachable or has not responded. */
   get seedFailures(): readonly string[] {
     return describeFailures(this.#router.seeds, this.#health)
@@ -146,7 +168,7 @@ export class Session {
 
   /** When the next `wake` input is due, or Infinity. It may be too early. */
   get wakeAt(): number {
-    return Math.min(Math.max(this.#callsWakeAt, this.#earliestWakeAt), this.#views.wakeAt)
+    return Math.min(Math.max(this.#callsWakeAt, this.#earliestWakeAt), this.#views.wakeAt, this.#lockout.wakeAt)
   }
 
   /** Records a committed log position that a watch has seen. */
@@ -184,6 +206,9 @@ export class Session {
         this.#router.seeds = input.seeds
         this.#views.seedsChanged(now)
         break
+      case 'nodeClosed':
+        this.#onNodeClosed(now, input.address)
+        break
       case 'wake':
         this.#onWake(now)
         break
@@ -192,6 +217,7 @@ export class Session {
         break
     }
     if (!this.#closed) {
+      if (input.kind === 'link' || input.kind === 'wake') this.#lockout.review(now)
       this.#attempts.checks.flush()
       this.#views.advance(now)
     }
@@ -238,8 +264,11 @@ export class Session {
     const isForeign = this.#router.isForeign(response.cluster)
     if (response.kind === 'progress' && !isForeign) return this.#attempts.checks.receive(now, response)
     const from = this.#targetOf(response.request)
-    if (from !== undefined && isForeign) this.#health.failed(now, from, 'foreign')
-    else if (from !== undefined) {
+    if (from !== undefined && isForeign) {
+      const message = `no node of this client's cluster was found: ${this.#wrongClusterMessage(from, response)}`
+      this.#health.failed(now, from, 'foreign', undefined, { code: 'STORE_WRONG_CLUSTER', message })
+      this.#lockout.review(now)
+    } else if (from !== undefined) {
       this.#health.responded(now, from)
       this.#attempts.responded(from)
     } else if (sender !== undefined && !isForeign) this.#health.respondedLate(now, sender)
@@ -285,10 +314,14 @@ export class Session {
   #onLink(now: number, event: LinkEvent): void {
     const { address } = event
     if (event.kind === 'opened') return this.#health.connected(address)
-    this.#health.failed(now, address, event.kind, event.reason, event.isDenied)
+    const rejection = rejectionOf(event)
+    this.#health.failed(now, address, event.kind, event.reason, rejection)
     if (event.otherVersion !== undefined) this.#failStatusCalls(now, address, event.otherVersion)
-    this.#views.disconnected(now, address, rejectionOf(event))
-    if (event.isDenied === true) this.#failDeniedCalls(now, event)
+    // The next connection may have a valid token. Only `connect` does not wait for that.
+    const mayPass = event.isDenied === true && this.#isTokenRenewable && this.#router.view !== undefined
+    const isFinal = rejection !== undefined && !mayPass
+    this.#views.disconnected(now, address, isFinal ? new StoreError(rejection.code, rejection.message) : undefined)
+    if (event.isDenied === true && isFinal) this.#failDeniedCalls(now, event)
     if (this.#attempts.disconnected(now, event)) this.#views.suggest(now)
   }
 
@@ -319,6 +352,19 @@ export class Session {
         this.#fail(call, call.error('STORE_NOT_SUPPORTED', `the node ${otherVersion}`))
     }
     this.#startWaiting(now)
+  }
+
+  #onNodeClosed(now: number, address: Address): void {
+    const message = `the node at ${address}, which created this client, was closed, and no other node responds`
+    this.#health.failed(now, address, 'closed', undefined, { code: 'STORE_CLOSED', message })
+    this.#lockout.review(now)
+  }
+
+  /** Fails the lookups of watches. Every other call has a deadline. */
+  #onLockout({ code, message }: Rejection): void {
+    for (const call of [...this.#limiter.running])
+      if (call.deadline === Infinity) this.#fail(call, call.error(code, message))
+    this.#effects.push({ kind: 'lockedOut', error: new StoreError(code, message) })
   }
 
   #onNewView(now: number): void {
@@ -422,6 +468,7 @@ export class Session {
     for (const call of this.#limiter.all())
       this.#fail(call, call.error('STORE_CLOSED', 'the client was closed before the operation completed'))
     this.#views.close()
+    this.#lockout.reset()
   }
 
   /** Throws if an invariant is broken. Tests and the simulator call this after each input. */
@@ -433,8 +480,8 @@ export class Session {
   }
 }
 
-/** Returns the error for a connection attempt that a retry cannot mend. */
-function rejectionOf({ address, reason, otherVersion, isDenied = false }: LinkEvent): StoreError | undefined {
-  if (isDenied) return new StoreError('STORE_UNAUTHENTICATED', `${address} ${reason}`)
-  return otherVersion === undefined ? undefined : new StoreError('STORE_NOT_SUPPORTED', `${address} ${otherVersion}`)
+/** Returns the rejection of a connection attempt, if it was one. */
+function rejectionOf({ address, reason, otherVersion, isDenied = false }: LinkEvent): Rejection | undefined {
+  if (isDenied) return { code: 'STORE_UNAUTHENTICATED', message: `${address} ${reason}` }
+  return otherVersion === undefined ? undefined : { code: 'STORE_NOT_SUPPORTED', message: `${address} ${otherVersion}` }
 }

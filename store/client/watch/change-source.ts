@@ -28,8 +28,13 @@ export class ChangeSource implements WatchSource {
     this.#options = options
   }
 
+  /** The error that has ended the source. `peek` throws it after the queued changes. */
+  get failure(): unknown {
+    return this.#failure ?? this.#feed?.failure
+  }
+
   get hasFailed(): boolean {
-    return (this.#failure ?? this.#feed?.failure) !== undefined
+    return this.failure !== undefined
   }
 
   async start(): Promise<void> {

@@ -242,7 +242,8 @@ export class SyncSource implements WatchSource {
   async #readChunk(range: KeyRange, limit: number): Promise<Chunk> {
     const { signal } = this.#ending
     for (;;) {
-      if (this.#failure !== undefined) throw this.#failure
+      const failure = this.#failure ?? this.#changes.failure
+      if (failure !== undefined) throw failure
       const chunk = new Chunk()
       try {
         for await (const [key, value] of this.#readRange(range, limit, signal)) {

@@ -48,11 +48,20 @@ function nodes(): Nodes {
     throw new Error('the lock has no other holder')
   }
   const limits = { deadlineMs: 10_000, attemptTimeoutMs: 1000 }
+  const lockouts = { onLockout: () => () => {}, rejection: () => undefined }
   const unused = { read: never, watch: never, warn: never }
   return {
     clock,
     asked,
-    components: { clock, random: new SeededRandom(1), run, closing: new AbortController().signal, ...unused, ...limits }
+    components: {
+      clock,
+      random: new SeededRandom(1),
+      run,
+      closing: new AbortController().signal,
+      ...unused,
+      ...limits,
+      ...lockouts
+    }
   }
 }
 
