@@ -8,6 +8,7 @@
  */
 import { optionChecks } from '../checks.ts'
 import type { TransactionStep } from '../protocol/client-messages.ts'
+import { ignoredOptionsOf } from './ignored-options.ts'
 import { conditionOf, type PutOptions, refuseMisspelt } from './options.ts'
 import { type KeyEncoder, storedKey } from './range.ts'
 
@@ -36,7 +37,7 @@ type GivenCheck = PutOptions & { readonly key?: unknown; readonly keyEncoding?: 
 /** @throws {StoreError} STORE_INVALID_OPTIONS @throws {Error} LEVEL_INVALID_KEY */
 export function encodeCheck(db: object, check: GivenCheck, index: number): BatchCheck {
   const key = storedKey((check.sublevel ?? db) as KeyEncoder, check.key, check.keyEncoding)
-  refuseMisspelt(check)
+  refuseMisspelt(check, ignoredOptionsOf(db).unknown)
   const { ifVersion } = conditionOf('put', check)
   if (ifVersion === undefined) return optionChecks.fail('a check needs a condition: ifVersion or ifAbsent')
   return { index, step: { kind: 'check', key, ifVersion } }

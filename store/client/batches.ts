@@ -12,8 +12,10 @@ import { StoreError } from '../errors.ts'
 import { isWrite, type Operation, stepsBytes, type TransactionStep } from '../protocol/client-messages.ts'
 import { splitTransaction, type TransactionPart } from '../protocol/transaction-parts.ts'
 import { WIRE_LIMITS } from '../protocol/wire-limits.ts'
+import type { WarnOnce } from '../warnings.ts'
 import { CHECKS, mergeChecks, type WithChecks } from './batch-checks.ts'
 import { BatchQueue } from './batch-queue.ts'
+import type { IgnoredOptions } from './ignored-options.ts'
 import { type BatchOptions, CLIENT_LIMITS, type FilledSessionOptions, refuseMisspelt } from './options.ts'
 import { type BatchEntry, type ByteWriteOptions, checkStep, operationOf } from './requests.ts'
 import type { Runner } from './runner.ts'
@@ -24,23 +26,26 @@ export type ByteBatchOptions = ByteWriteOptions & BatchOptions & WithChecks
 
 export class Batches {
   readonly #clock: Clock
-  readonly #warn: (message: string) => void
+  readonly #warn: WarnOnce
+  readonly #ignored: IgnoredOptions
   readonly #queue: BatchQueue
-  #hasWarned = false
 
-  constructor(clock: Clock, warn: (message: string) => void, options: FilledSessionOptions) {
+  constructor(clock: Clock, warn: WarnOnce, ignored: IgnoredOptions, options: FilledSessionOptions) {
     this.#clock = clock
     this.#warn = warn
+    this.#ignored = ignored
     this.#queue = new BatchQueue(clock, options)
   }
 
   /** @throws {StoreError} as `Client.batch` */
   async write(runner: Runner, entries: readonly BatchEntry[], options?: ByteBatchOptions): Promise<void> {
-    refuseMisspelt(options)
+    const { unknown } = this.#ignored
+    refuseMisspelt(options, unknown)
+    this.#ignored.hookOperations(entries, options)
     const atomic = options?.atomic === undefined ? undefined : optionChecks.boolean(options.atomic, 'atomic')
     // The caller's operations already have the conditions and TTL of the batch. Those that a hook added must not get
     // them (chained-batch.ts).
-    const operations = entries.map(operationOf)
+    const operations = entries.map(entry => operationOf(entry, unknown))
     const checks = options?.[CHECKS] ?? []
     const steps = checks.length === 0 ? operations : mergeChecks(operations, checks)
     for (const step of steps) checkStep(step, options)
@@ -56,12 +61,11 @@ export class Batches {
     if (problem === undefined) return await this.#writeAtomically(runner, steps, parts, options)
     if (atomic === true || isConditional)
       throw new StoreError('TRANSACTION_TOO_LARGE', `the batch is too large to be atomic: ${problem}`)
-    if (!this.#hasWarned)
-      this.#warn(
-        `a batch is too large to be atomic across partitions, so it is atomic only within each partition: ${problem}. ` +
-          'Pass atomic: false to accept that, or atomic: true to have such batches rejected'
-      )
-    this.#hasWarned = true
+    this.#warn(
+      'large batch',
+      `a batch is too large to be atomic across partitions, so it is atomic only within each partition: ${problem}. ` +
+        'Pass atomic: false to accept that, or atomic: true to have such batches rejected'
+    )
     await writeParts(runner, parts, options)
   }
 

@@ -4,6 +4,8 @@
  */
 import { AbstractChainedBatch } from '#abstract-level'
 import { type BatchCheck, CHECKS, encodeCheck } from './batch-checks.ts'
+import { BATCH_DEFAULTS, ignoredOptionsOf } from './ignored-options.ts'
+import { completeErrors } from './level-errors.ts'
 import { type PutOptions, WRITE_NAMES } from './options.ts'
 
 /** The method of a database that accepts encoded operations. */
@@ -17,7 +19,9 @@ interface BatchTarget {
  * operations.
  */
 export function batchOptions<Options extends object>(options: Options): Options {
-  const rest = { ...options } as Record<string, unknown>
+  const rest = { ...options } as Record<string | symbol, unknown>
+  const { ttlMs, ifAbsent } = rest
+  if (ttlMs !== undefined || ifAbsent === true) rest[BATCH_DEFAULTS] = { ttlMs, ifAbsent }
   for (const name of [...WRITE_NAMES, 'sublevel']) delete rest[name]
   return Object.freeze(rest) as Options
 }
@@ -34,6 +38,20 @@ export class ChainedBatch<Database extends BatchTarget, K, V> extends AbstractCh
     super(db, { add: true })
   }
 
+  static {
+    completeErrors(this.prototype, ['put', 'del', 'check', 'clear', 'write'])
+  }
+
+  override put(key: unknown, value: unknown, options?: object): this {
+    if (options !== undefined) ignoredOptionsOf(this.db).argument(options)
+    return super.put(key, value, options!)
+  }
+
+  override del(key: unknown, options?: object): this {
+    if (options !== undefined) ignoredOptionsOf(this.db).argument(options)
+    return super.del(key, options!)
+  }
+
   check(key: K, options?: PutOptions): this {
     if (!this.#isOpen) {
       const message = 'Batch is not open: cannot change operations after write() or close()'
@@ -44,6 +62,7 @@ export class ChainedBatch<Database extends BatchTarget, K, V> extends AbstractCh
   }
 
   override async write(options?: object): Promise<void> {
+    ignoredOptionsOf(this.db).argument(options)
     const checks = this.#isOpen ? this.#checks : []
     this.#isOpen = false
     this.#own = this.#operations.length

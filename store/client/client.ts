@@ -54,6 +54,8 @@ import {
 import type { CoordinationComponents, Lock, LockOptions, OnceOptions, JobContext } from './coordination.ts'
 import { readLeader, takeLock } from './lock.ts'
 import { checkComponents, type ClientComponents } from './components.ts'
+import { IGNORED_OPTIONS, IgnoredOptions } from './ignored-options.ts'
+import { completeErrors, LEVEL_METHODS, rethrowFromListener, withCompleteErrors } from './level-errors.ts'
 import { ObjectWarning } from './object-warning.ts'
 import { runOnce } from './once-per.ts'
 import {
@@ -162,6 +164,8 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
   readonly #log: Log
   readonly #warnOnce: WarnOnce
   readonly #options: FilledSessionOptions
+  /** @internal */
+  readonly [IGNORED_OPTIONS]: IgnoredOptions
   readonly #batches: Batches
   readonly #snapshots = new SnapshotQueue()
   #transport: Transport | undefined
@@ -224,7 +228,12 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
     this.#log = guardedLog(components.log)
     this.#warnOnce = createWarnOnce(this.#log)
     this.#options = filled
-    this.#batches = new Batches(components.clock, message => this.#warn(message), filled)
+    this[IGNORED_OPTIONS] = new IgnoredOptions(this.#warnOnce)
+    this.#batches = new Batches(components.clock, this.#warnOnce, this[IGNORED_OPTIONS], filled)
+  }
+
+  static {
+    completeErrors(this.prototype, LEVEL_METHODS)
   }
 
   /** The client's current view of the cluster, or undefined if the client is not open. */
@@ -493,6 +502,7 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
     options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions
   ): Promise<void>
   override put(key: K, value: V, options?: AbstractPutOptions<K, V> & PutOptions & CallOptions): Promise<void> {
+    if (options !== undefined) this[IGNORED_OPTIONS].argument(options)
     return super.put(key, value, options!)
   }
 
@@ -507,6 +517,7 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
   ): Promise<void>
   override del<K2 = K>(key: NoInfer<K2>, options: AbstractDelOptions<K2> & DelConditions & CallOptions): Promise<void>
   override del(key: K, options?: AbstractDelOptions<K> & DelConditions & CallOptions): Promise<void> {
+    if (options !== undefined) this[IGNORED_OPTIONS].argument(options)
     return super.del(key, options!)
   }
 
@@ -540,6 +551,7 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
   override batch(...args: unknown[]): ClientChainedBatch<this, K, V> & Promise<void> {
     const batch = super.batch.bind(this) as (...args: unknown[]) => ClientChainedBatch<this, K, V> & Promise<void>
     const [operations, options] = args
+    this[IGNORED_OPTIONS].argument(options)
     if (hasChecks(operations, options))
       return batchWithChecks(this, operations, options ?? undefined, batch) as ReturnType<typeof batch>
     if (args.length === 2) args[1] = frozen(options)
@@ -572,7 +584,11 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
 
   /** @internal Holds back the `write` events of a transaction until it has committed. */
   override emit(event: string | symbol, ...args: unknown[]): boolean {
-    return TransactionRun.holdsBack(this, event, args[0]) || super.emit(event, ...args)
+    try {
+      return TransactionRun.holdsBack(this, event, args[0]) || super.emit(event, ...args)
+    } catch (error) {
+      return rethrowFromListener(error)
+    }
   }
 
   /**
@@ -607,14 +623,14 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
     options: AbstractIteratorOptions<K2, V2> & PageOptions<K2>
   ): AbstractIterator<this, K2, V2>
   override iterator(options?: AbstractIteratorOptions<K, V> & PageOptions<K>): AbstractIterator<this, K, V> {
-    return super.iterator(withEncodedPrefix(this, options))
+    return withCompleteErrors(super.iterator(withEncodedPrefix(this, options)))
   }
 
   /** Like `iterator`, for keys alone. No values are transferred. */
   override keys(): AbstractKeyIterator<this, K>
   override keys<K2 = K>(options: AbstractKeyIteratorOptions<K2> & PageOptions<K2>): AbstractKeyIterator<this, K2>
   override keys(options?: AbstractKeyIteratorOptions<K> & PageOptions<K>): AbstractKeyIterator<this, K> {
-    return super.keys(withEncodedPrefix(this, options))
+    return withCompleteErrors(super.keys(withEncodedPrefix(this, options)))
   }
 
   /** Like `iterator`, for values alone. */
@@ -623,7 +639,7 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
     options: AbstractValueIteratorOptions<K2, V2> & PageOptions<K2>
   ): AbstractValueIterator<this, K2, V2>
   override values(options?: AbstractValueIteratorOptions<K, V> & PageOptions<K>): AbstractValueIterator<this, K, V> {
-    return super.values(withEncodedPrefix(this, options))
+    return withCompleteErrors(super.values(withEncodedPrefix(this, options)))
   }
 
   /**
@@ -648,7 +664,7 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
 
   /**
    * Deletes the keys of a range. This is not atomic: after an error that is not `definite`, a part of the range may be
-   * gone.
+   * gone. This client's later writes to the range wait until the call has finished.
    *
    * @throws as `put`
    */
@@ -725,7 +741,7 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
     options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions
   ): Promise<number>
   async putEntry(key: K, value: V, options?: AbstractPutOptions<K, V> & PutOptions & CallOptions): Promise<number> {
-    const [version] = await writeEntries(given => super.put(key, value, given), 1, options)
+    const [version] = await writeEntries(this, given => super.put(key, value, given), 1, options)
     return version!
   }
 
@@ -744,7 +760,7 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
     options: AbstractDelOptions<K2> & DelConditions & CallOptions
   ): Promise<number>
   async delEntry(key: K, options?: AbstractDelOptions<K> & DelConditions & CallOptions): Promise<number> {
-    const [version] = await writeEntries(given => super.del(key, given), 1, options)
+    const [version] = await writeEntries(this, given => super.del(key, given), 1, options)
     return version!
   }
 
@@ -768,6 +784,7 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
   ): Promise<number[]>
   async batchEntries(operations: unknown, options?: object): Promise<number[]> {
     return await writeEntries(
+      this,
       given => this.batch(operations as never[], given),
       lengthOf(operations as unknown[]),
       options
@@ -847,7 +864,8 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
    * until you release it, and its `signal` is aborted before another caller can acquire it. Use its `token` to fence
    * off a holder that was suspended.
    * @throws {StoreError} STORE_DEADLINE_EXCEEDED or an error of `run` once `waitMs` has passed; STORE_ABORTED;
-   * STORE_CLOSED; STORE_INVALID_OPTIONS
+   * STORE_CLOSED; STORE_INVALID_OPTIONS; STORE_WRONG_CLUSTER, STORE_UNAUTHENTICATED or STORE_NOT_SUPPORTED if the nodes
+   * keep rejecting the client
    */
   async lock(name: string, options?: LockOptions): Promise<Lock> {
     if (this.status === 'opening') await this.whenOpen()
@@ -879,7 +897,7 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
    * signal is aborted.
    * @param periodMs at least 100. Periods are counted from the Unix epoch, by the clock of each process.
    * @throws the error of the job
-   * @throws {StoreError} STORE_CLOSED; STORE_INVALID_OPTIONS
+   * @throws {StoreError} STORE_CLOSED; STORE_INVALID_OPTIONS; as `lock` if the nodes keep rejecting the client
    */
   async oncePer(
     name: string,
@@ -998,11 +1016,11 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
 
   _put(key: Bytes, value: Bytes, options?: ByteWriteOptions & InRun): Promise<void> {
     this.#objects.check(key, value)
-    return this.#writeOne(putOf(key, value, options), options)
+    return this.#writeOne(putOf(key, value, options, this[IGNORED_OPTIONS].unknown), options)
   }
 
   _del(key: Bytes, options?: ByteWriteOptions & InRun): Promise<void> {
-    return this.#writeOne(delOf(key, options), options)
+    return this.#writeOne(delOf(key, options, this[IGNORED_OPTIONS].unknown), options)
   }
 
   #writeOne(operation: Operation, options: (ByteWriteOptions & InRun) | undefined): Promise<void> {
@@ -1016,7 +1034,7 @@ export class Client<K = string, V = string, C = AnyCommands> extends AbstractLev
     for (const entry of entries) if (entry.type === 'put') this.#objects.check(entry.key, entry.value)
     const run = options?.[RUN]
     if (run === undefined) return this.#batches.write(this.#openRunner(), entries, options)
-    return Promise.resolve(run.write(entries.map(operationOf)))
+    return Promise.resolve(run.write(entries.map(entry => operationOf(entry, this[IGNORED_OPTIONS].unknown))))
   }
 
   _chainedBatch(): ChainedBatch<this, K, V> {

@@ -381,18 +381,23 @@ export const WRITE_NAMES: ReadonlySet<string> = new Set([
   'keepTtl'
 ] satisfies (keyof PutOptions)[])
 
+/** Receives each option of a write that is not a condition or a TTL. */
+export type UnknownOptionListener = (name: string, value: unknown) => void
+
 /**
  * Rejects write options that look like a misspelt condition or TTL. Ignoring them could overwrite a value or keep it
  * forever. Other unknown names are allowed, because they may be meant for abstract-level or for the user's hooks.
  * @throws {StoreError} STORE_INVALID_OPTIONS
  */
-export function refuseMisspelt(options: object | undefined): void {
+export function refuseMisspelt(options: object | undefined, onUnknown?: UnknownOptionListener): void {
   for (const name in options) {
     // Tested first because this runs for every property of every operation in a batch.
     if (name === 'type' || name === 'key' || name === 'value' || name === 'keyEncoding' || name === 'valueEncoding')
       continue
-    if (!WRITE_NAMES.has(name) && /^(?:if|ttl|keep.?ttl)/i.test(name))
+    if (WRITE_NAMES.has(name)) continue
+    if (/^(?:if|ttl|keep.?ttl)/i.test(name))
       fail(`unknown option '${name}': a write has ifVersion, ifAbsent, keepTtl, and ttlMs, which is in milliseconds`)
+    onUnknown?.(name, (options as Record<string, unknown>)[name])
   }
 }
 

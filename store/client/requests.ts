@@ -14,7 +14,8 @@ import {
   type PutOptions,
   type ReadOptions,
   refuseMisspelt,
-  ttlOf
+  ttlOf,
+  type UnknownOptionListener
 } from './options.ts'
 import type { Runner } from './runner.ts'
 import { TTLS, type Versioned, VERSIONS } from './versions.ts'
@@ -98,21 +99,21 @@ const isPlain = (options: PutOptions | undefined): boolean =>
   options?.keepTtl === undefined
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS for a wrong condition or time to live */
-export function putOf(key: Bytes, value: Bytes, options?: PutOptions): Operation {
-  refuseMisspelt(options)
+export function putOf(key: Bytes, value: Bytes, options?: PutOptions, onUnknown?: UnknownOptionListener): Operation {
+  refuseMisspelt(options, onUnknown)
   if (isPlain(options)) return { kind: 'put', key, value }
   return { kind: 'put', key, value, ...conditionOf('put', options), ...ttlOf('put', options) }
 }
 
 /** @throws as `putOf` */
-export function delOf(key: Bytes, options?: PutOptions): Operation {
-  refuseMisspelt(options)
+export function delOf(key: Bytes, options?: PutOptions, onUnknown?: UnknownOptionListener): Operation {
+  refuseMisspelt(options, onUnknown)
   return { kind: 'del', key, ...conditionOf('del', options), ...ttlOf('del', options) }
 }
 
 /** @throws as `putOf` */
-export const operationOf = (entry: BatchEntry): Operation =>
-  entry.type === 'put' ? putOf(entry.key, entry.value, entry) : delOf(entry.key, entry)
+export const operationOf = (entry: BatchEntry, onUnknown?: UnknownOptionListener): Operation =>
+  entry.type === 'put' ? putOf(entry.key, entry.value, entry, onUnknown) : delOf(entry.key, entry, onUnknown)
 
 // Groups
 

@@ -30,6 +30,8 @@ import { optionChecks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { batchWithChecks, hasChecks } from './batch-checks.ts'
 import { batchOptions, ChainedBatch } from './chained-batch.ts'
+import { ignoredOptionsOf } from './ignored-options.ts'
+import { completeErrors, LEVEL_METHODS, rethrowFromListener, withCompleteErrors } from './level-errors.ts'
 import type {
   BatchOptions,
   CallOptions,
@@ -405,19 +407,33 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
     return this.#watchBytes({ ...bytesWatch<K, V>(this, prefix), closing: this.#closing.signal }, options)
   }
 
+  static {
+    completeErrors(this.prototype, LEVEL_METHODS)
+  }
+
+  override put(key: unknown, value: unknown, options?: object): Promise<void> {
+    if (options !== undefined) ignoredOptionsOf(this).argument(options)
+    return super.put(key, value, options!)
+  }
+
+  override del(key: unknown, options?: object): Promise<void> {
+    if (options !== undefined) ignoredOptionsOf(this).argument(options)
+    return super.del(key, options!)
+  }
+
   // Validate here, because abstract-level would wait forever if the client rejected the options, and ignores an invalid
   // limit.
 
   override iterator<K2 = K, V2 = V>(options?: AbstractIteratorOptions<K2, V2>): AbstractIterator<this, K2, V2> {
-    return super.iterator(withEncodedPrefix(this, options))
+    return withCompleteErrors(super.iterator(withEncodedPrefix(this, options)))
   }
 
   override keys<K2 = K>(options?: AbstractKeyIteratorOptions<K2>): AbstractKeyIterator<this, K2> {
-    return super.keys(withEncodedPrefix(this, options))
+    return withCompleteErrors(super.keys(withEncodedPrefix(this, options)))
   }
 
   override values<K2 = K, V2 = V>(options?: AbstractValueIteratorOptions<K2, V2>): AbstractValueIterator<this, K2, V2> {
-    return super.values(withEncodedPrefix(this, options))
+    return withCompleteErrors(super.values(withEncodedPrefix(this, options)))
   }
 
   override async clear(options?: AbstractClearOptions<K>): Promise<void> {
@@ -466,6 +482,7 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
   override batch(...args: [] | [unknown] | [unknown, unknown]): ChainedBatch<this, K, V> & Promise<void> {
     const batch = super.batch.bind(this) as (...args: unknown[]) => ChainedBatch<this, K, V> & Promise<void>
     const [operations, options] = args
+    ignoredOptionsOf(this).argument(options)
     if (!hasChecks(operations, options)) return batch(...args)
     return batchWithChecks(this, operations, options ?? undefined, batch) as ReturnType<typeof batch>
   }
@@ -481,7 +498,11 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
 
   /** @internal Holds back the `write` events of a transaction until it has committed. */
   override emit(event: string | symbol, ...args: unknown[]): boolean {
-    return TransactionRun.holdsBack(this, event, args[0]) || super.emit(event, ...args)
+    try {
+      return TransactionRun.holdsBack(this, event, args[0]) || super.emit(event, ...args)
+    } catch (error) {
+      return rethrowFromListener(error)
+    }
   }
 
   async getEntry(key: K, options?: AbstractGetOptions<K, V>): Promise<VersionedEntry<V> | undefined> {
@@ -493,12 +514,12 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
   }
 
   async putEntry(key: K, value: V, options?: AbstractPutOptions<K, V>): Promise<number> {
-    const [version] = await writeEntries(given => this.put(key, value, given), 1, options)
+    const [version] = await writeEntries(this, given => this.put(key, value, given), 1, options)
     return version!
   }
 
   async delEntry(key: K, options?: AbstractDelOptions<K>): Promise<number> {
-    const [version] = await writeEntries(given => this.del(key, given), 1, options)
+    const [version] = await writeEntries(this, given => this.del(key, given), 1, options)
     return version!
   }
 
@@ -506,7 +527,7 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
     operations: Array<ClientBatchOperation<this, K, V>>,
     options?: AbstractBatchOptions<K, V>
   ): Promise<number[]> {
-    return await writeEntries(given => this.batch(operations as never[], given), lengthOf(operations), options)
+    return await writeEntries(this, given => this.batch(operations as never[], given), lengthOf(operations), options)
   }
 
   /** The parent would copy the options into every operation, including those that a hook of this sublevel added. */

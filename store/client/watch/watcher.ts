@@ -29,6 +29,7 @@ export interface WatcherComponents<K, V> {
 /** The error that abstract-level specifies for bytes that an encoding cannot decode. */
 class DecodeError extends Error {
   readonly code = 'LEVEL_DECODE_ERROR'
+  readonly definite = true
 
   constructor(cause: unknown) {
     super('Could not decode the key or value of a change. The watch has ended just before that change', { cause })
@@ -127,7 +128,8 @@ export class Watcher<K, V, Event = ChangeEvent<K, V>> implements AsyncIterableIt
    * `cursor`.
    * @throws {StoreError} WATCH_TOO_OLD if the logs no longer have the next changes (never with `initial`);
    * STORE_ABORTED; STORE_CLOSED; STORE_INVALID_OPTIONS for an invalid `since`; STORE_DEADLINE_EXCEEDED or
-   * PARTITION_UNAVAILABLE if the watch could not start in time
+   * PARTITION_UNAVAILABLE if the watch could not start in time; STORE_WRONG_CLUSTER, STORE_UNAUTHENTICATED or
+   * STORE_NOT_SUPPORTED if the nodes keep rejecting the client
    * @throws {Error} LEVEL_DECODE_ERROR if the encodings cannot decode a key or value. `cursor` is then just before that
    * change.
    */
