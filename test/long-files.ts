@@ -16,7 +16,7 @@ export const LONG_FILES = [
   'test/unit/store/backup/{backup,restore,under-faults}',
   'test/unit/store/access/{cluster,rotation}',
   'test/unit/membership/dissemination/broadcaster-conformance',
-  'test/unit/store/{client/quadstore,large-transactions,testing/cluster}',
+  'test/unit/store/{client/{lockout-cluster,quadstore},large-transactions,testing/cluster}',
   'test/unit/store/storage/{engine-crashes,level-directory,migration}'
 ].map(pattern => `${pattern}.test.ts`)
 
