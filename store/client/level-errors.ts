@@ -49,9 +49,11 @@ export const withCompleteErrors = <Iterator extends Record<(typeof ITERATOR_METH
   iterator: Iterator
 ): Iterator => completeErrors(iterator, ITERATOR_METHODS)
 
-/** The methods of clients and sublevels that can fail in abstract-level or in an encoding. */
+/**
+ * The methods of clients and sublevels that can fail in abstract-level or in an encoding. `open` is not wrapped, because
+ * its promise must settle before a queued `close` starts. The `cause` of its error has the details.
+ */
 export const LEVEL_METHODS = Object.freeze([
-  'open',
   'get',
   'getMany',
   'getEntry',

@@ -243,7 +243,7 @@ export class SyncSource implements WatchSource {
     const { signal } = this.#ending
     for (;;) {
       const failure = this.#failure ?? this.#changes.failure
-      if (failure !== undefined) throw failure
+      if (failure !== undefined && !isTooOld(failure)) throw failure
       const chunk = new Chunk()
       try {
         for await (const [key, value] of this.#readRange(range, limit, signal)) {
