@@ -303,14 +303,14 @@ export class BootstrapVote {
     if (!this.#hasWarnedOfSeeds && this.#now >= this.#startedMs + this.#options.foundingCheckMs) this.#warnOfSeeds()
   }
 
-  /** Warns if a majority of the seeds is present, and only the low value of `expect` keeps it from being a quorum. */
+  /** Warns if enough processes and a majority of the seeds are present, but too few seeds for a quorum. */
   #warnOfSeeds(): void {
     const { present, quorum, seedCount, seedsPresent } = this.#presence(this.#now)
     if (present.length < quorum.size || 2 * seedsPresent <= seedCount || seedsPresent >= quorum.seeds) return
     this.#hasWarnedOfSeeds = true
     this.#out.warn(
       `${seedsPresent} of the ${seedCount} seeds respond, which was enough for Coterie 0.1.0, but with expect ` +
-        `${this.#expect} the bootstrap needs ${quorum.seeds}: start more seeds, or set expect to ${seedCount} on every node`
+        `${this.#expect} the bootstrap needs ${quorum.seeds}: start more seeds, or remove those that never ran from every seed list`
     )
   }
 

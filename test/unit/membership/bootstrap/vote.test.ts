@@ -406,15 +406,17 @@ describe('a vote', () => {
     expect(run(120_000, 240_000, [b, c, ...others])).toContain('prepare')
   })
 
-  test('warns once if a majority of the seeds is too few, and starts with the expect that it advises', () => {
+  test('warns once if a majority of the seeds is too few, and starts without the silent seeds', () => {
     const seeds = [...SEEDS, 'e:7000', 'f:7000', 'g:7000']
     const present = [b, c, d, makeMember('e')]
     const low = bench(3, seeds)
     low.run(0, 20_000, [b, c])
     expect(low.warnings).toEqual([])
     expect(low.run(20_000, 120_000, present)).toEqual(new Set(['call']))
-    expect(low.warnings).toEqual([expect.stringMatching(/^5 of the 7 seeds respond.* needs 6.* set expect to 7/)])
-    const advised = bench(7, seeds)
+    expect(low.warnings).toEqual([
+      expect.stringMatching(/^5 of the 7 seeds respond.* needs 6.* remove those that never ran/)
+    ])
+    const advised = bench(3, seeds.slice(0, 5))
     expect(advised.run(0, 120_000, present)).toContain('prepare')
     expect(advised.warnings.join()).not.toContain('seeds respond')
   })
