@@ -29,7 +29,7 @@ import { ForceOrder } from '../protocol/force-order.ts'
 import { LEVELS } from '../protocol/levels.ts'
 import { membershipStorageError } from '../storage/open.ts'
 import { type DataDirectory, openDataDirectory, recordDamage } from './data-directory.ts'
-import { startable } from './detector.ts'
+import { startable, wrapDetector } from './detector.ts'
 import type { NodeEvents } from './events.ts'
 import { nodeStatus } from './node-status.ts'
 import { ACCESS_OPTIONS, type NodeOptions, type ResolvedNodeOptions, resolveNodeOptions } from './options.ts'
@@ -95,7 +95,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     } = checkComponents(components)
     this.#environment = withGuardedLog(environment)
     this.#options = resolveNodeOptions(options)
-    if (this.#options.standIn !== false) {
+    const { standIn } = components
+    if (this.#options.standIn !== false && standIn === undefined) {
       optionChecks.fail(
         'the option standIn works only with startNode and createNode: pass a StandIn to StoreNode as its detector instead'
       )
@@ -108,7 +109,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     checkCommands(commands)
     this.#plugins = {
       fold: fold ?? createAgreedStateFold(),
-      detector: startable(detector),
+      detector: standIn === undefined ? startable(detector) : wrapDetector(startable(standIn), startable(detector)),
       broadcaster,
       commands: withBuiltIn(commands),
       levels

@@ -174,6 +174,8 @@ export interface NodeComponents extends MembershipPlugins, StorageHooks {
    * @default none
    */
   readonly commands?: Commands
+  /** @deprecated Pass the `StandIn` as `detector`. */
+  readonly standIn?: StartableDetector | undefined
   /**
    * The cluster levels that the node offers, so that a simulation can mix releases.
    * @internal
@@ -195,6 +197,7 @@ const COMPONENT_NAMES: readonly (keyof NodeComponents)[] = Object.freeze([
   'diskGauge',
   'segmentFiles',
   'commands',
+  'standIn',
   'levels'
 ])
 
@@ -271,6 +274,7 @@ export function checkComponents(components: NodeComponents): NodeComponents {
   callable(storage, 'environment.storage', 'returns the database of a directory')
   const { detector, broadcaster, fold, commands } = components
   const plugins = checkPlugins({ detector, broadcaster, fold, commands })
+  checkPlugins({ detector: components.standIn })
   const hooks = {
     syncEarlier,
     checkStorage,
