@@ -3,7 +3,7 @@
  *
  * Pure.
  */
-import { type Dialect, isNumber, splitRow, widthOf } from './csv-syntax.ts'
+import { type Dialect, isNumber, splitRows, widthOf } from './csv-syntax.ts'
 import { lineBreaksIn } from './decoding.ts'
 import { InputError, quoted } from './input-error.ts'
 
@@ -130,28 +130,27 @@ function commonWidth(rows: readonly SampleRow[]): number {
 
 /** Splits the non-blank rows. Malformed rows are tolerated here, and reported when the whole file is read. */
 function rowsOf(sample: string, delimiter: string, quoting: boolean | undefined): SampleRow[] {
-  const quotes = quoting === false ? 'nothing' : 'anything'
-  const dialect = { delimiter, padded: false }
   const rows: SampleRow[] = []
-  for (let [start, line] = [0, 1]; start < sample.length && rows.length < SAMPLE_ROWS; ) {
-    let row = splitRow(sample, start, dialect, quotes, true)!
-    // A stray quotation mark in TSV can join two rows into one that is wide enough to pass for the header.
-    if (delimiter === '\t' && quoting === undefined && row.spans === 'lines') {
-      const alone = splitRow(sample, start, dialect, 'cell', true)!
-      if (
-        alone.cells.length > 1 &&
-        alone.cells.length === rows.at(-1)?.cells.length &&
-        row.cells.length > alone.cells.length
-      )
-        row = alone
-    }
+  let line = 1
+  for (const row of splitRows(Buffer.from(sample), 0, { delimiter, padded: false }, quoting !== false)) {
     // The sample may end inside a quoted cell, whose lines are not rows.
-    if (row.stray?.isClosed === false && rows.length > 0) break
-    const raw = sample.slice(start, row.end)
+    if (rows.length === SAMPLE_ROWS || (row.stray === 'unclosed' && rows.length > 0)) break
     const cells = row.cells.map(cell => (quoting === false ? cell.trim() : cell.trim().replace(/^"(.*)"$/s, '$1')))
-    rows.push({ line, raw, cells, width: widthOf(cells) })
-    line += lineBreaksIn(raw)
-    start = row.end
+    rows.push({ line, raw: row.text, cells, width: widthOf(cells) })
+    line += lineBreaksIn(row.text)
   }
-  return rows.filter(({ width }) => width > 0)
+  const filled = rows.filter(({ width }) => width > 0)
+  return delimiter === '\t' && quoting === undefined ? withoutJoinedRows(filled) : filled
+}
+
+/**
+ * A stray quotation mark in TSV can join two rows into one that is wide enough to pass for the header. Such a row has a
+ * number of cells that no single line has, although its first line looks like the others.
+ */
+function withoutJoinedRows(rows: readonly SampleRow[]): SampleRow[] {
+  const lengths = new Set(rows.filter(row => !row.raw.trimEnd().includes('\n')).map(row => row.cells.length))
+  return rows.filter(({ raw, cells }, index) => {
+    const { length } = raw.split('\n', 1)[0]!.split('\t')
+    return index === 0 || lengths.has(cells.length) || length === 1 || !lengths.has(length)
+  })
 }

@@ -1,14 +1,18 @@
 /**
- * Splits one row of CSV or TSV text into cells (RFC 4180). A row may end with LF, CR LF or CR, and a quotation mark
+ * Splits CSV or TSV text into rows and cells with csv-parse. A row may end with LF, CR LF or CR, and a quotation mark
  * inside an unquoted cell is text, as in `5" nail`.
+ *
+ * The parser runs on a few rows at a time, so that reading can resume on the line after a stray quotation mark.
  *
  * Pure.
  */
+import { CsvError, parse } from 'csv-parse/sync'
 
-/** Further cells are not kept. The names of this many columns alone would exceed the size limit of a value. */
+/** A row is split into at most this many cells. Their names alone would exceed the size limit of a value. */
 export const CELLS_MAX = 2 ** 20
 
-const [NEWLINE, RETURN] = [0x0a, 0x0d]
+const BATCH_ROWS_MAX = 1024
+const BOM = Buffer.from('\ufeff')
 
 export interface Dialect {
   readonly delimiter: string
@@ -16,91 +20,96 @@ export interface Dialect {
   readonly padded: boolean
 }
 
-/**
- * What the quotation marks around a cell may enclose. With `cell`, they must close before the next delimiter or line
- * break. Quotation marks that enclose anything else are text.
- */
-export type Quotes = 'anything' | 'cell' | 'nothing'
-
 export interface SplitRow {
   readonly cells: readonly string[]
-  /** The position after the row and its line ending. */
+  /** The row as it is written, with its line ending. */
+  readonly text: string
+  /** The offset of the byte after `text`. */
   readonly end: number
-  /** The line ending; empty if the text ends without one. */
-  readonly ending: string
-  /** Whether a quoted cell contains a line break, or otherwise a delimiter. */
-  readonly spans: 'lines' | 'cells' | undefined
-  /** The first cell that starts with a quotation mark but is not properly quoted. It is kept as it is written. */
-  readonly stray: { readonly cell: string; readonly isClosed: boolean } | undefined
+  /** Set if a quoted cell closes in the wrong place, or never. The row is then one line, read without quoting. */
+  readonly stray?: 'unmatched' | 'unclosed'
 }
 
 /**
- * @param isLast whether the file ends with `text`. If not, `text` must not end between a CR and its LF.
- * @returns undefined if the row continues after the end of `text`
+ * Yields the rows from offset `start` on.
+ * @param quoting false if quotation marks are ordinary text
  */
-export function splitRow(
-  text: string,
-  start: number,
-  { delimiter, padded }: Dialect,
-  quotes: Quotes,
-  isLast: boolean
-): SplitRow | undefined {
-  const cells: string[] = []
-  let spans: SplitRow['spans']
-  let stray: SplitRow['stray']
-  // A file that was appended to another starts with its own byte order mark.
-  let from = text[start] === '\ufeff' ? start + 1 : start
-  for (;;) {
-    let to = cellEnd(text, from, delimiter)
-    let cell = padded ? text.slice(from, to).trim() : text.slice(from, to)
-    if (quotes !== 'nothing' && cell.startsWith('"')) {
-      const open = text.indexOf('"', from)
-      const close = closingQuote(text, open + 1)
-      const after = close < 0 ? text.length : cellEnd(text, close + 1, delimiter)
-      if (quotes === 'anything' && after === text.length && !isLast) return undefined
-      const endsCell = close >= 0 && (after === close + 1 || (padded && text.slice(close + 1, after).trim() === ''))
-      if (endsCell && (after === to || quotes === 'anything')) {
-        cell = undoubled(text.slice(open + 1, close))
-        if (after > to) spans = /[\r\n]/.test(cell) ? 'lines' : (spans ?? 'cells')
-        to = after
-      } else if (delimiter !== '\t' || close < 0 || after > to) {
-        // Many programs write TSV without any quoting, so `"Big" Ben` is an ordinary cell there.
-        stray ??= { cell, isClosed: close >= 0 }
-      }
+export function* splitRows(bytes: Buffer, start: number, dialect: Dialect, quoting: boolean): Generator<SplitRow> {
+  // Batches start small, because the rows after a stray quotation mark are parsed in vain.
+  for (let [at, limit] = [start, 1]; at < bytes.length; ) {
+    const { rows, error } = parseRows(bytes, at, dialect, quoting, limit)
+    // Only the first row of a batch is read without its byte order mark.
+    const bad = rows.findIndex(
+      (row, index) => (index > 0 && row.text.startsWith('\ufeff')) || (quoting && !isWellQuoted(row, dialect))
+    )
+    const good = bad < 0 ? rows : rows.slice(0, bad)
+    if (good.length === 0) {
+      if (rows.length === 0 && error === undefined) return
+      good.push({
+        ...lineAt(bytes, at, dialect),
+        stray: error?.code === 'CSV_QUOTE_NOT_CLOSED' ? 'unclosed' : 'unmatched'
+      })
     }
-    if (cells.length < CELLS_MAX) cells.push(cell)
-    else if (cell.trim() !== '') cells[CELLS_MAX] = cell
-    if (to === text.length) return isLast ? { cells, end: to, ending: '', spans, stray } : undefined
-    if (text[to] !== delimiter) {
-      const ending = text.startsWith('\r\n', to) ? '\r\n' : text[to]!
-      return { cells, end: to + ending.length, ending, spans, stray }
-    }
-    from = to + 1
+    yield* good
+    at = good.at(-1)!.end
+    limit = bad < 0 && error === undefined ? Math.min(2 * limit, BATCH_ROWS_MAX) : 1
   }
 }
+
+/** Reads one line without quoting. */
+export const lineAt = (bytes: Buffer, start: number, dialect: Dialect): SplitRow =>
+  parseRows(bytes, start, dialect, false, 1).rows[0] ?? { cells: [], text: '', end: bytes.length }
 
 /** The number of cells, ignoring trailing blank cells. */
 export const widthOf = (cells: readonly string[]): number => cells.findLastIndex(cell => cell.trim() !== '') + 1
 
 export const isNumber = (cell: string): boolean => /^[-+]?\d[\d.,]*$/.test(cell)
 
-/** The position of the next delimiter or line break, or the end of the text. */
-function cellEnd(text: string, from: number, delimiter: string): number {
-  const separator = delimiter.charCodeAt(0)
-  for (let at = from; at < text.length; at++) {
-    const code = text.charCodeAt(at)
-    if (code === separator || code === NEWLINE || code === RETURN) return at
+/** Returns up to `limit` rows, and the error in the row after them, if any. */
+function parseRows(
+  bytes: Buffer,
+  start: number,
+  { delimiter, padded }: Dialect,
+  quoting: boolean,
+  limit: number
+): { rows: SplitRow[]; error?: CsvError } {
+  // A file that was appended to another starts with its own byte order mark.
+  const from = BOM.equals(bytes.subarray(start, start + BOM.length)) ? start + BOM.length : start
+  const rows: SplitRow[] = []
+  try {
+    parse(bytes.subarray(from), {
+      delimiter,
+      record_delimiter: ['\r\n', '\n', '\r'],
+      quote: quoting,
+      trim: padded,
+      relax_quotes: true,
+      relax_column_count: true,
+      ignore_last_delimiters: CELLS_MAX,
+      to: limit,
+      on_record: (cells, info) => {
+        const end = from + info.bytes
+        rows.push({ cells, text: bytes.toString('utf8', rows.at(-1)?.end ?? start, end), end })
+        return null
+      }
+    })
+    return { rows }
+  } catch (error) {
+    if (error instanceof CsvError) return { rows, error }
+    throw error
   }
-  return text.length
 }
 
-/** The position of the next quotation mark that is not doubled, or -1. */
-function closingQuote(text: string, from: number): number {
-  let at = text.indexOf('"', from)
-  while (at >= 0 && text[at + 1] === '"') at = text.indexOf('"', at + 2)
-  return at
+/**
+ * Detects a quoted cell that closes in the wrong place, which can swallow whole rows. The parser accepts such cells
+ * because it runs in relaxed mode, and returns them with the opening quotation mark still attached.
+ */
+function isWellQuoted({ cells, text }: SplitRow, { delimiter }: Dialect): boolean {
+  return cells.every(
+    cell =>
+      !cell.startsWith('"') ||
+      // The start of the cell is proof enough, and escaping all of it could exhaust the heap.
+      text.includes(`"${cell.slice(0, 1024).replaceAll('"', '""')}`) ||
+      // Many programs write TSV without any quoting, so `"Big" Ben` is an ordinary cell there.
+      (delimiter === '\t' && !/[\t\r\n]/.test(cell) && text.includes(cell))
+  )
 }
-
-/** Replaces `""` with `"`. It works in pieces, because `replaceAll` takes 32 bytes or more for each match. */
-const undoubled = (text: string): string =>
-  text.includes('"') ? text.replace(/(?:[^"]|""){1,4096}/g, piece => piece.split('""').join('"')) : text

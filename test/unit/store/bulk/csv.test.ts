@@ -36,6 +36,7 @@ describe('TSV without quoting', () => {
     ['closes inside a cell', rowsOf('1|"Hinge|40', '2|5" nail|900')],
     ['is never closed', rowsOf('1|"Hinge|40', '2|Washer|900')],
     ['is in the last row', rowsOf('1|Hinge|40', '2|Washer|"900')],
+    ['closes beside an inch mark', rowsOf('1|"Hinge|40', '2|Pipe 12"|7" long')],
     ['is a ditto mark', rowsOf('1|"|40', '2|"|900')]
   ])('keeps every row if an opening quotation mark %s', async (_name, rows) => {
     expect(await read(tsv(rows))).toEqual({ rows, notes: [expect.stringMatching(/quotation mark as text.* line \d/)] })
@@ -60,6 +61,8 @@ describe('quoted cells', () => {
   test.each([
     ['a short row among them', tsv(rowsOf('1|"Hinge|40', '2|Washer', '3|Pipe 12"|7'))],
     ['an indented line', 'id\ttext\n1\t"all:\n\tcc\n\tld"\n'],
+    ['a long row among them', tsv(rowsOf('1|"Hinge|40', '2|Washer|900|9', '3|Pipe 12"|7'))],
+    ['a line that starts unlike the rows', tsv(rowsOf('1|"a|b', 'c|d"|7'))],
     ['commas', 'id,name,stock\n1,"Hinge,40\n2,Pipe 12",7\n']
   ])('are reported if they may be rows, with %s', async (_name, file) => {
     const { rows, notes } = await read(file)
@@ -80,6 +83,12 @@ describe('quoted cells', () => {
       { numRuns: 30 }
     )
   })
+})
+
+test('a TSV header below a title may contain a line break', async () => {
+  expect((await read('Year\t2024\nid\t"unit\nprice"\tstock\n1\t5\t40\n2\t6\t7\n')).rows).toEqual(
+    rowsOf('1|5|40', '2|6|7')
+  )
 })
 
 describe('short rows', () => {
