@@ -81,9 +81,9 @@ describe('the demo with --input', () => {
   })
 
   test('refuses a malformed file before any node starts', async () => {
-    const run = await runProgram(PROGRAM, ['--input', await fileWith('id,name\n1,a\n2\n')])
+    const run = await runProgram(PROGRAM, ['--input', await fileWith('id,name\n1,a\n2,b,c\n')])
     expect(run).toMatchObject({ code: 2, stdout: '', leftBehind: [] })
-    expect(run.stderr).toMatch(/^STORE_INVALID_INPUT: .*line 3: the row has 1 field/)
+    expect(run.stderr).toMatch(/^STORE_INVALID_INPUT: .*line 3: the row has 3 fields/)
   })
 })
 
