@@ -86,15 +86,38 @@ function owningSublevel<K, V>(client: Client<K, V>, name: string, options: objec
   return Object.defineProperty(sublevel, 'view', { get: () => client.view })
 }
 
+/** Makes closing wait for the reads and writes in flight, as LevelDB does. Libraries close without awaiting them. */
+function finishBeforeClosing<K, V>(client: Client<K, V>): void {
+  const inFlight = new Set<Promise<unknown>>()
+  for (const name of ['_get', '_getMany', '_put', '_del', '_batch'] as const) {
+    const method = client[name].bind(client) as (...args: unknown[]) => Promise<never>
+    client[name] = (...args: unknown[]) => {
+      const operation = method(...args)
+      const forget = (): boolean => inFlight.delete(operation)
+      inFlight.add(operation)
+      operation.then(forget, forget)
+      return operation
+    }
+  }
+  const close = client._close.bind(client)
+  client._close = async () => {
+    await Promise.allSettled(inFlight)
+    await close()
+  }
+}
+
 /**
  * A {@link Client} that is created like `new Level(location, options)`. It connects in the background, and operations
  * wait until it has. Pass the class to a library that takes a `Level` class, or use it where you cannot await
  * `connect`.
  *
  * To handle a failure to connect, await `open()`. It rejects with LEVEL_DATABASE_NOT_OPEN, whose `cause` is the error
- * that `connect` would throw.
+ * that `connect` would throw. `close()` waits for the gets, puts, deletions and batches that are in flight.
  */
 export class CoterieLevel<K = string, V = string, C = AnyCommands> extends Client<K, V, C> {
+  /** The location that was passed to the constructor. */
+  readonly location: string | Seeds
+
   /**
    * @param location seeds, separated by commas and optionally followed by `/name`; or a list or function as for
    * `connect`. With a name, the result is the sublevel of that name, so other keys are out of its reach. Locks and
@@ -112,6 +135,8 @@ export class CoterieLevel<K = string, V = string, C = AnyCommands> extends Clien
     super(components, session)
     openDespiteFakeTimers(this)
     explainFailedOpening(this, this)
-    if (name !== '') return owningSublevel(this, name, session) as this
+    finishBeforeClosing(this)
+    this.location = location
+    if (name !== '') return Object.assign(owningSublevel(this, name, session), { location }) as this
   }
 }

@@ -90,6 +90,19 @@ test.each(['', '/named'])('the location ADDRESS%s follows the last of overlappin
   expect([db.status, db.view]).toEqual(['closed', undefined])
 })
 
+test.each(['', '/named'])('closing the location ADDRESS%s finishes the calls in flight', async name => {
+  const db = level(node.address + name)
+  expect(db.location).toBe(node.address + name)
+  await db.put('read', 'value')
+  const keys = ['a', 'b', 'c', 'd'].map(key => `closing/${key}`)
+  const batch = keys.slice(1).map(key => ({ type: 'put' as const, key, value: 'batch' }))
+  const calls = [db.get('read'), db.hasMany(['read']), db.put(keys[0]!, 'put'), db.batch(batch), db.del(keys[3]!)]
+  const [results] = await Promise.all([Promise.all(calls), db.close()])
+  expect(results.slice(0, 2)).toEqual(['value', [true]])
+  await db.open()
+  expect(await db.getMany(keys)).toEqual(['put', 'batch', 'batch', undefined])
+})
+
 test('a named location passes its options to a postopen hook, and disconnects if the hook fails', async () => {
   const db = level(`${node.address}/hooked`, { custom: 1, separator: '#' } as object)
   db.hooks.postopen.add(options => Promise.reject(new Error(String((options as { custom?: number }).custom))))
