@@ -12,13 +12,15 @@ import {
 import type { Check } from '../../store/testing/plugins/check.ts'
 import { DETECTOR_CHECKS, type DetectorExpectations, detectorSetting } from '../../store/testing/plugins/detector.ts'
 import { PLACEMENT_CHECKS } from '../../store/testing/plugins/placement.ts'
+import { Supervisor } from '../../store/testing/plugins/supervisor.ts'
 import { TRANSPORT_CHECKS, type TransportKit } from '../../store/testing/plugins/transport.ts'
 
 function register<Setting>(name: string, checks: readonly Check<Setting>[], setting: Setting): void {
   describe(name, () => {
     for (const check of checks)
       test(check.name, async () => {
-        await check.run(setting)
+        const supervisor = new Supervisor()
+        await supervisor.run(() => check.run(setting, supervisor))
       })
   })
 }

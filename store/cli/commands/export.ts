@@ -174,8 +174,7 @@ async function openFile(given: string): Promise<Destination> {
       await handle.sync()
       await handle.close()
       await rename(partial, path)
-      // A directory that can be written but not read cannot be synced.
-      await syncDirectory(dirname(path)).catch(unless('EACCES'))
+      await syncDirectory(dirname(path))
     },
     async close() {
       await handle.close()

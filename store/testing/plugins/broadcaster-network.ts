@@ -16,6 +16,8 @@ import { makeConfiguration } from './members.ts'
 
 /** More sends than this mean that messages are being forwarded in a loop. */
 const SENDS_MAX = 20_000
+/** More steps than this in one run mean that a broadcaster never becomes idle. */
+const STEPS_MAX = 200_000
 /** The default one-way delay. */
 const DELAY_MS = 1
 
@@ -148,7 +150,8 @@ export class BroadcastNetwork {
 
   /** Runs until `untilMs`, or until no message is in flight and no broadcaster has work scheduled. */
   run(untilMs = Infinity): void {
-    for (;;) {
+    for (let steps = 0; ; steps++) {
+      if (steps > STEPS_MAX) throw new Error(`work was still scheduled after ${STEPS_MAX} steps, at ${this.now} ms`)
       const next = Math.min(
         this.#events.peek()?.timeMs ?? Infinity,
         ...this.broadcasters.map(({ nextAtMs }) => nextAtMs)
@@ -221,7 +224,7 @@ export class BroadcastNetwork {
   }
 
   #checkNextAt(index: number): void {
-    if (Number.isNaN(this.broadcasters[index]!.nextAtMs)) throw new Error('nextAtMs is not a number')
+    if (Number.isNaN(Number(this.broadcasters[index]!.nextAtMs))) throw new Error('nextAtMs is not a number')
   }
 
   #send(from: number, to: readonly MemberId[], message: BroadcastMessage): void {

@@ -23,6 +23,7 @@ import { optionChecks } from '../../checks.ts'
 import { type Check, runChecks } from './check.ts'
 import { expect } from './expect.ts'
 import { heapBytes } from './heap.ts'
+import { Supervisor } from './supervisor.ts'
 
 /** Options for `checkBroadcaster`. */
 export interface BroadcasterExpectations {
@@ -427,5 +428,7 @@ export async function checkBroadcaster(
   factory: BroadcasterFactory,
   expectations?: BroadcasterExpectations
 ): Promise<void> {
-  await runChecks('broadcaster', BROADCASTER_CHECKS, broadcasterSetting(factory, expectations))
+  const supervisor = new Supervisor()
+  const setting = broadcasterSetting(supervisor.watchFactory(factory), expectations)
+  await runChecks('broadcaster', BROADCASTER_CHECKS, setting, supervisor)
 }

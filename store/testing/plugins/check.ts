@@ -1,11 +1,13 @@
 /** Runs the rules of a conformance suite against a plugin, and reports the violations. */
+import { inspect } from 'node:util'
+import { Supervisor } from './supervisor.ts'
 
 /** A rule that a plugin must follow, and the test for it. */
 export interface Check<Setting> {
   /** The rule, as shown to users. It has no final full stop. */
   readonly name: string
   /** Throws if the plugin violates the rule. */
-  readonly run: (setting: Setting) => void | Promise<void>
+  readonly run: (setting: Setting, supervisor: Supervisor) => void | Promise<void>
 }
 
 /** A rule that a plugin violated. */
@@ -41,15 +43,23 @@ export const PartError: typeof ConformanceError = ConformanceError
 /** @deprecated Use `ConformanceError`. */
 export type PartError = ConformanceError
 
-/** Runs every check, even after a failure, and returns the violations. */
-export async function problemsOf<Setting>(checks: readonly Check<Setting>[], setting: Setting): Promise<Problem[]> {
+const describe = (error: unknown): string =>
+  error instanceof Error ? error.message : typeof error === 'string' ? error : inspect(error)
+
+/** Runs every check, even after a failure other than a hang, and returns the violations. */
+export async function problemsOf<Setting>(
+  checks: readonly Check<Setting>[],
+  setting: Setting,
+  supervisor: Supervisor = new Supervisor()
+): Promise<Problem[]> {
   const problems: Problem[] = []
   for (const { name, run } of checks) {
     try {
-      await run(setting)
+      await supervisor.run(() => run(setting, supervisor))
     } catch (error) {
-      problems.push({ rule: name, found: error instanceof Error ? error.message : String(error) })
+      problems.push({ rule: name, found: describe(error) })
     }
+    if (supervisor.hasStalled) break
   }
   return problems
 }
@@ -58,8 +68,9 @@ export async function problemsOf<Setting>(checks: readonly Check<Setting>[], set
 export async function runChecks<Setting>(
   plugin: string,
   checks: readonly Check<Setting>[],
-  setting: Setting
+  setting: Setting,
+  supervisor?: Supervisor
 ): Promise<void> {
-  const problems = await problemsOf(checks, setting)
+  const problems = await problemsOf(checks, setting, supervisor)
   if (problems.length > 0) throw new ConformanceError(plugin, problems, checks.length)
 }

@@ -13,6 +13,7 @@ import { type Check, runChecks } from './check.ts'
 import { DetectorDriver, prompt, silent, SUBJECT, type ReplySchedule } from './detector-driver.ts'
 import { expect } from './expect.ts'
 import { heapBytes } from './heap.ts'
+import { Supervisor } from './supervisor.ts'
 
 /** Tells `checkDetector` what behaviour to expect from a failure detector. */
 export interface DetectorExpectations {
@@ -378,5 +379,7 @@ export function detectorSetting(factory: DetectorFactory, expectations: Detector
  * @throws {StoreError} STORE_INVALID_OPTIONS if `expectations` is invalid
  */
 export async function checkDetector(factory: DetectorFactory, expectations: DetectorExpectations): Promise<void> {
-  await runChecks('detector', DETECTOR_CHECKS, detectorSetting(factory, expectations))
+  const supervisor = new Supervisor()
+  const setting = detectorSetting(supervisor.watchFactory(factory), expectations)
+  await runChecks('detector', DETECTOR_CHECKS, setting, supervisor)
 }

@@ -17,6 +17,7 @@ import {
 import { type Check, runChecks } from './check.ts'
 import { expect, expectError } from './expect.ts'
 import { entry, flat, partitionIndexes, racks, roster } from './rosters.ts'
+import { Supervisor } from './supervisor.ts'
 
 const OPTIONS = Object.freeze({ partitions: 64, replicas: 3 })
 const BIT_FLIPS = 300
@@ -255,5 +256,6 @@ export const PLACEMENT_CHECKS: readonly Check<Strategy>[] = [
  * @throws {ConformanceError} listing every rule that the strategy violates
  */
 export async function checkPlacement<State extends Placement>(strategy: PlacementStrategy<State>): Promise<void> {
-  await runChecks('placement', PLACEMENT_CHECKS, strategy as unknown as Strategy)
+  const supervisor = new Supervisor()
+  await runChecks('placement', PLACEMENT_CHECKS, supervisor.watch(strategy as unknown as Strategy), supervisor)
 }

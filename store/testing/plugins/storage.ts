@@ -10,6 +10,7 @@ import { type Filled, withDefaults } from '../../../membership/base/index.ts'
 import { optionChecks } from '../../checks.ts'
 import { type Check, runChecks } from './check.ts'
 import { expect } from './expect.ts'
+import type { Supervisor } from './supervisor.ts'
 
 /** Options for `checkStorage`. */
 export interface StorageExpectations {
@@ -49,21 +50,18 @@ let runs = 0
 /** Gives a rule its own directories, and closes the databases that it leaves open. */
 async function withDatabases(
   { storage, directory }: StorageSetting,
+  supervisor: Supervisor,
   run: (open: (name: string) => Promise<Database>) => Promise<void>
 ): Promise<void> {
   const place = `${directory}/${process.pid}-${++runs}`
-  const opened: Database[] = []
-  try {
-    await run(async name => {
-      const database = storage(`${place}-${name}`)
-      checkDatabase(database, name)
-      await database.open()
-      opened.push(database)
-      return database
-    })
-  } finally {
-    await Promise.all(opened.map(database => database.close()))
-  }
+  await run(async name => {
+    const database = storage(`${place}-${name}`)
+    checkDatabase(database, name)
+    await database.open()
+    supervisor.defer(() => database.close())
+    supervisor.progressed()
+    return database
+  })
 }
 
 /** Generates random keys, ranges and batches. The keys are short so that they collide. */
@@ -102,21 +100,22 @@ class RandomInputs {
 export const STORAGE_CHECKS: readonly Check<StorageSetting>[] = [
   {
     name: 'passes the self-test that a node runs at startup',
-    run: setting =>
-      withDatabases(setting, async open => {
+    run: (setting, supervisor) =>
+      withDatabases(setting, supervisor, async open => {
         await selfTestStorage(await open('tried'), 'the storage')
       })
   },
   {
     name: 'matches a reference model under random reads, writes, ranges and deletes',
-    run: setting =>
-      withDatabases(setting, async open => {
+    run: (setting, supervisor) =>
+      withDatabases(setting, supervisor, async open => {
         for (let seed = 1; seed <= setting.seeds; seed++) {
           const inputs = new RandomInputs(seed)
           const database = await open(`random-${seed}`)
           const model = new MemoryLevel({ storeEncoding: 'view', ...BYTES }) as unknown as Database
           await model.open()
           for (let step = 0; step < STEPS; step++) {
+            supervisor.progressed()
             const [choice, range] = [inputs.below(10), inputs.range()]
             if (choice < 4) {
               const operations = inputs.operations(step)
@@ -143,8 +142,8 @@ export const STORAGE_CHECKS: readonly Check<StorageSetting>[] = [
   },
   {
     name: 'keeps its data when the directory is reopened',
-    run: setting =>
-      withDatabases(setting, async open => {
+    run: (setting, supervisor) =>
+      withDatabases(setting, supervisor, async open => {
         const written: string[] = []
         for (let time = 0; time < REOPENINGS; time++) {
           const database = await open('again')
@@ -160,8 +159,8 @@ export const STORAGE_CHECKS: readonly Check<StorageSetting>[] = [
   },
   {
     name: 'writes nothing of a batch that fails',
-    run: setting =>
-      withDatabases(setting, async open => {
+    run: (setting, supervisor) =>
+      withDatabases(setting, supervisor, async open => {
         const database = await open('failing')
         await database.put(bytes('old'), bytes('value'), BYTES)
         const before = await all(database)
@@ -180,8 +179,8 @@ export const STORAGE_CHECKS: readonly Check<StorageSetting>[] = [
   },
   {
     name: 'keeps directories separate',
-    run: setting =>
-      withDatabases(setting, async open => {
+    run: (setting, supervisor) =>
+      withDatabases(setting, supervisor, async open => {
         const [one, other] = [await open('one'), await open('other')]
         await one.put(bytes('key'), bytes('value'), BYTES)
         expect(await all(other), 'the entries of the other directory').toEqual([])
@@ -189,8 +188,8 @@ export const STORAGE_CHECKS: readonly Check<StorageSetting>[] = [
   },
   {
     name: 'stores a 4 MiB value',
-    run: setting =>
-      withDatabases(setting, async open => {
+    run: (setting, supervisor) =>
+      withDatabases(setting, supervisor, async open => {
         const database = await open('long')
         const value = Buffer.alloc(LARGE_VALUE_BYTES, 'coterie')
         await database.put(bytes('key'), value, BYTES)
@@ -200,21 +199,24 @@ export const STORAGE_CHECKS: readonly Check<StorageSetting>[] = [
   },
   {
     name: 'returns values that later reads and writes do not change',
-    run: setting =>
-      withDatabases(setting, async open => {
+    run: (setting, supervisor) =>
+      withDatabases(setting, supervisor, async open => {
         const database = await open('memory')
         await database.put(bytes('key'), bytes('first'), BYTES)
         const first = (await database.get(bytes('key'), BYTES)) as Uint8Array
         await database.put(bytes('key'), bytes('other'), BYTES)
-        for (let index = 0; index < 100; index++) await database.put(bytes(`more ${index}`), bytes('more'), BYTES)
+        for (let index = 0; index < 100; index++) {
+          await database.put(bytes(`more ${index}`), bytes('more'), BYTES)
+          supervisor.progressed()
+        }
         await database.get(bytes('more 1'), BYTES)
         expect(Buffer.from(first).toString(), 'the value that was read first').toBe('first')
       })
   },
   {
     name: 'can be closed while an iterator is open',
-    run: setting =>
-      withDatabases(setting, async open => {
+    run: (setting, supervisor) =>
+      withDatabases(setting, supervisor, async open => {
         const database = await open('iterating')
         for (let index = 0; index < 10; index++) await database.put(bytes(`key ${index}`), bytes('value'), BYTES)
         await database.iterator(BYTES).nextv(3)
@@ -240,8 +242,8 @@ export function storageSetting(storage: StorageFactory, expectations: StorageExp
 /**
  * Runs the conformance suite for a storage plugin. It takes a few seconds.
  *
- * The suite cannot verify that a write with `sync` has reached the disk. To test that, kill the process or cut the
- * machine's power during writes.
+ * The suite cannot verify that a write with `sync` has reached the disk. To test that, cut the machine's power
+ * during writes, or trace its system calls. Killing the process tests only crash recovery.
  * @param storage a function that returns the database for a directory, as passed to `startNode`
  * @throws {ConformanceError} listing every rule that the storage violates
  * @throws {StoreError} STORE_INVALID_OPTIONS if `expectations` is invalid

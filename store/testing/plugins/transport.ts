@@ -82,36 +82,41 @@ type Rule = Check<TransportSetting>
 /** Wraps a rule so that it gets its own transports, which are closed afterwards. */
 const withTransports = ({ name, run }: Rule): Check<TransportKit> => ({
   name,
-  run: async given => {
-    const kit: Required<TransportKit> = withDefaults(
-      {
-        kill: (transport: Transport) => {
-          void transport.close()
-        },
-        addressesAreUnique: false,
-        until: pollUntil
-      },
+  run: async (given, supervisor) => {
+    const close = supervisor.guard((transport: Transport) => transport.close())
+    const filled: Required<TransportKit> = withDefaults(
+      { kill: close, addressesAreUnique: false, until: pollUntil },
       given
     )
-    const transports: Transport[] = []
-    const started = async (transport: Transport): Promise<Peer> => {
+    const originals = new Map<Transport, Transport>()
+    const kit: Required<TransportKit> = {
+      ...filled,
+      kill: supervisor.guard(transport => filled.kill(originals.get(transport)!)),
+      until: async condition => {
+        supervisor.progressed()
+        await filled.until(condition)
+        supervisor.progressed()
+      }
+    }
+    const started = async (original: Transport): Promise<Peer> => {
+      const transport = supervisor.watch(original, ['start', 'close'])
+      originals.set(transport, original)
+      supervisor.defer(() => original.close())
       const links: LinkEvent[] = []
       transport.onLink(event => {
         links.push(event)
       })
-      transports.push(transport)
       await transport.start()
       return { transport, address: transport.address ?? '', links }
     }
-    try {
-      await run({
+    await run(
+      {
         kit,
-        peer: async address => await started(await kit.create(address)),
-        clientPeer: async () => await started(await kit.createClient())
-      })
-    } finally {
-      await Promise.all(transports.map(transport => transport.close()))
-    }
+        peer: async address => await started(await filled.create(address)),
+        clientPeer: async () => await started(await filled.createClient())
+      },
+      supervisor
+    )
   }
 })
 
@@ -257,17 +262,20 @@ const RULES: readonly Rule[] = [
   },
   {
     name: 'uses one connection in both directions',
-    run: async ({ kit, peer }) => {
+    run: async ({ kit, peer }, supervisor) => {
       const [a, b] = [await peer(), await peer()]
       const ids = new Set<number>()
       a.transport.receive(store, (_message, from) => {
         ids.add(from.connectionId)
       })
-      b.transport.receive(store, (message, from) => {
-        expect(from.address).toBe(a.address)
-        from.reply(message)
-        b.transport.send(a.address, store, message)
-      })
+      b.transport.receive(
+        store,
+        supervisor.guard((message, from) => {
+          expect(from.address).toBe(a.address)
+          from.reply(message)
+          b.transport.send(a.address, store, message)
+        })
+      )
       let answers = 0
       a.transport.receive(store, (_message, from) => {
         ids.add(from.connectionId)
@@ -280,15 +288,18 @@ const RULES: readonly Rule[] = [
   },
   {
     name: 'replies to a client on the connection and channel of its request',
-    run: async ({ kit, peer, clientPeer }) => {
+    run: async ({ kit, peer, clientPeer }, supervisor) => {
       const [server, user, other] = [await peer(), await clientPeer(), await clientPeer()]
       expect(user.transport.address, 'the address of a client').toBe(undefined)
       const connections = new Set<number>()
-      server.transport.receive(client, (message, from) => {
-        expect(from.address, 'the address of a client').toBe(undefined)
-        connections.add(from.connectionId)
-        from.reply({ answer: message })
-      })
+      server.transport.receive(
+        client,
+        supervisor.guard((message, from) => {
+          expect(from.address, 'the address of a client').toBe(undefined)
+          connections.add(from.connectionId)
+          from.reply({ answer: message })
+        })
+      )
       const [answers, others] = [inbox(user.transport, client), inbox(other.transport, client)]
       user.transport.send(server.address, client, 1)
       other.transport.send(server.address, client, 2)
@@ -308,14 +319,17 @@ const RULES: readonly Rule[] = [
   },
   {
     name: 'delivers to itself, in a later turn',
-    run: async ({ kit, peer }) => {
+    run: async ({ kit, peer }, supervisor) => {
       const a = await peer()
       const received: unknown[] = []
-      a.transport.receive(store, (message, from) => {
-        expect(from.address).toBe(a.address)
-        received.push(message)
-        if (received.length === 1) from.reply('answer')
-      })
+      a.transport.receive(
+        store,
+        supervisor.guard((message, from) => {
+          expect(from.address).toBe(a.address)
+          received.push(message)
+          if (received.length === 1) from.reply('answer')
+        })
+      )
       a.transport.send(a.address, store, 'question')
       expect(received).toEqual([])
       await kit.until(() => received.length === 2)
@@ -339,12 +353,14 @@ const RULES: readonly Rule[] = [
   },
   {
     name: 'sends queued messages before any message sent from an opened listener',
-    run: async ({ kit, peer }) => {
+    run: async ({ kit, peer }, supervisor) => {
       const [a, b] = [await peer(), await peer()]
       const received = inbox(b.transport)
-      a.transport.onLink(event => {
-        if (event.kind === 'opened') a.transport.send(b.address, store, 'last')
-      })
+      a.transport.onLink(
+        supervisor.guard(event => {
+          if (event.kind === 'opened') a.transport.send(b.address, store, 'last')
+        })
+      )
       for (let index = 0; index < 3; index++) a.transport.send(b.address, store, index)
       await kit.until(() => received.length === 4)
       expect(received).toEqual([0, 1, 2, 'last'])
@@ -429,12 +445,15 @@ const RULES: readonly Rule[] = [
   },
   {
     name: 'delivers a reply that is sent just before its sender closes',
-    run: async ({ kit, peer, clientPeer }) => {
+    run: async ({ kit, peer, clientPeer }, supervisor) => {
       const [a, b, user] = [await peer(), await peer(), await clientPeer()]
-      b.transport.receive(client, (question, from) => {
-        from.reply(`${String(question)}: answer`)
-        void b.transport.close()
-      })
+      b.transport.receive(
+        client,
+        supervisor.guard((question, from) => {
+          from.reply(`${String(question)}: answer`)
+          return b.transport.close()
+        })
+      )
       const answers = [a, user].map(({ transport }) => inbox(transport, client))
       user.transport.send(b.address, client, 'question')
       await kit.until(() => answers[1]!.length === 1 && user.links.length === 2)
