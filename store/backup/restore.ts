@@ -209,7 +209,7 @@ class Restore {
     const id = this.#idWithout(damage)
     if (isRestoring(before) && before.backup !== id && before.backup.split('-')[0] === this.#id) {
       const message =
-        'the unfinished restore of this backup left out other partitions than this one would: run coterie restore --abort, and start again'
+        'the unfinished restore of this backup left out other partitions: run coterie restore --abort, and start again'
       throw new StoreError('STORE_CHANGE_REFUSED', message)
     }
     const floor = restoreFloor(manifest, clock.wallNow(), versionsAbove)

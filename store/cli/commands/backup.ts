@@ -186,7 +186,9 @@ function listDamage(error: unknown, terminal: Terminal, next: string | undefined
   const details = { damagedFiles, missingPartitions }
   if (missingPartitions.length === 0) return Object.assign(error, { details })
   for (const line of damageLines(error)) terminal.error(line)
-  const message = `${describeFile(damagedFiles[0]!)}; in all, the backup has ${count(damagedFiles.length, 'damaged file')} in ${describeMissing(error)}`
+  const message =
+    `${describeFile(damagedFiles[0]!)}; ` +
+    `in all, the backup has ${count(damagedFiles.length, 'damaged file')} in ${describeMissing(error)}`
   return Object.assign(new StoreError('BACKUP_DAMAGED', message), { details }, next === undefined ? {} : { next })
 }
 

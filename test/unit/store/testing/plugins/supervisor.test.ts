@@ -111,7 +111,7 @@ describe('the suites of synchronous plugins', () => {
       () => checkDetector(rejecting as never, expectations),
       () => checkDetector(detector, expectations),
       () => checkBroadcaster(rejecting as never),
-      () => checkBroadcaster(() => ({ ...idle, originate: rejecting, relay: throwing }), { sizes: [2] }),
+      () => checkBroadcaster(() => ({ ...idle, originate: rejecting as never, relay: throwing }), { sizes: [2] }),
       () => checkPlacement(Object.freeze({ ...foldPlacement, first: rejecting as never }))
     ])
       await expect(check()).rejects.toMatchObject({ code: 'PART_BREAKS_RULES', problems: FOUND })
