@@ -8,6 +8,7 @@
  *
  * `Drain` reads the replicas but never changes them.
  */
+import { count } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
 import type { Membership } from '../../membership/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
@@ -15,6 +16,7 @@ import type { PartitionIndex, Placement } from '../../ring/index.ts'
 import { StoreError } from '../errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import type { Replica } from '../replication/replica.ts'
+import { DAMAGE_ADVICE } from './scrub-status.ts'
 
 /** The interval at which a drain is checked for completion. */
 const POLL_MS = 50
@@ -143,8 +145,19 @@ export class Drain {
     await this.#until(({ state, blocked }) => {
       if (blocked !== undefined)
         throw new StoreError('STORE_TOO_FEW_STORES', `the drain cannot finish: ${blocked}`, { definite: false })
+      this.#checkDamage()
       return state === 'drained'
     }, signal)
+  }
+
+  /** @throws {StoreError} STORE_CHANGE_REFUSED if damage keeps every partition that this store leads from moving */
+  #checkDamage(): void {
+    const { replicas, clock } = this.#components
+    const led = [...replicas.values()].filter(({ isLeading }) => isLeading)
+    if (led.length === 0 || !led.every(({ leader }) => leader!.handover.waitsFor(clock.now())?.state === 'damaged'))
+      return
+    const message = `the drain cannot finish, because damage keeps ${count(led.length, 'partition')} from moving: ${DAMAGE_ADVICE.unrepairable}`
+    throw new StoreError('STORE_CHANGE_REFUSED', message, { definite: false })
   }
 
   /**

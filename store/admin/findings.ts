@@ -25,6 +25,7 @@ import type {
   StatusReport
 } from './member-states.ts'
 import { hasStalled, movementOf } from './movement.ts'
+import { DAMAGE_ADVICE } from './scrub-status.ts'
 
 export interface Finding {
   readonly kind: /** None of the queried nodes responded. */
@@ -320,11 +321,15 @@ const STALL_REASONS: Readonly<Record<string, string>> = Object.freeze({
   rate: 'a node is at its transfer rate limit',
   silent: 'a node that should receive a replica does not respond',
   copying: 'no data is arriving',
+  damaged: 'their replicas have damage that cannot be repaired, so none of them is dropped or copied',
   ending: 'the new replicas are not catching up with the latest writes'
 })
 
 /** A rebalance that is in progress or stalled. */
-export function rebalanceProgress(statuses: readonly StatusReport[], { addresses }: KnownCluster): Finding[] {
+export function rebalanceProgress(
+  statuses: readonly StatusReport[],
+  { addresses }: Pick<KnownCluster, 'addresses'>
+): Finding[] {
   const { moving, stalled, transfers, leftMs } = movementOf(statuses.map(({ status }) => status))
   const findings: Finding[] = []
   if (stalled.length > 0) {
@@ -335,9 +340,11 @@ export function rebalanceProgress(statuses: readonly StatusReport[], { addresses
     const next =
       stall.state === 'space'
         ? 'free or add disk space there, or lower the weight of that node with coterie update; the handovers resume automatically'
-        : involved.length === 0
-          ? 'check the logs of the nodes, and whether their disks are busy'
-          : `check that ${list(involved)} can be reached, and read the log there`
+        : stall.state === 'damaged'
+          ? `${DAMAGE_ADVICE.unrepairable}; the handovers resume automatically`
+          : involved.length === 0
+            ? 'check the logs of the nodes, and whether their disks are busy'
+            : `check that ${list(involved)} can be reached, and read the log there`
     findings.push(problem('standstill', addressesOf(leaders), message, next))
   }
   if (moving.length > 0) {

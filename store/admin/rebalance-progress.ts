@@ -46,6 +46,8 @@ export function pendingHandovers(now: number, replicas: Iterable<Replica>): Pend
     rate: 0,
     silent: 0,
     copying: 0,
+    comparing: 0,
+    damaged: 0,
     ending: 0
   }
   const stores = new Set<StoreId>()
@@ -78,7 +80,7 @@ const IDLE_MS = 5000
 const IDLE_SLACK_MS = 1000
 /** The number of measurements from which the rate is computed. */
 const MEASUREMENTS_MAX = 10
-/** A rebalance is stalled if no handover has finished and no byte has been sent for this long. */
+/** A rebalance is stalled if for this long no handover has finished, and nothing was sent or being compared. */
 const STALL_MS = 5000
 
 export interface ProgressStatus {
@@ -119,6 +121,7 @@ export class ProgressMeter {
     const left = Object.values(pending).reduce((sum, count) => sum + count, 0) - pending.grace
     const last = this.#measurements.at(-1)
     if (left === 0 || last === undefined || left !== last.left || sentBytes !== this.#sentBytes) this.#movedAt = now
+    if (pending.comparing > 0) this.#movedAt = now
     this.#sentBytes = sentBytes
     if (left === 0 || (last !== undefined && left > last.left)) this.#measurements = []
     if (this.#measurements.length === 0 || now - this.#measurements.at(-1)!.at >= MEASURE_MS)

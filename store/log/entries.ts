@@ -65,7 +65,7 @@ export interface Group {
    * holds the generation's whole base state, even if the stop sign never reached it.
    */
   readonly previous: LogPosition
-  /** The epoch whose placement this group implements. */
+  /** The epoch whose placement this group implements, or partly implements if it is an interim group. */
   readonly epoch: number
   /** The epoch of the partition's latest forced recovery, if any (see ../replication/generations.ts). */
   readonly forced?: number

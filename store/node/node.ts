@@ -239,8 +239,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    *
    * The node stays drained until `undrain()` is called or the node is restarted.
    * @throws {StoreError} STORE_TOO_FEW_STORES if the other nodes are too few to hold all replicas (`definite` if that
-   * was clear from the start, so nothing changed); STORE_ABORTED if the signal fired or `undrain()` cancelled the
-   * drain; STORE_CLOSED
+   * was clear from the start, so nothing changed); STORE_CHANGE_REFUSED if partitions that this node leads have damage
+   * that cannot be repaired; STORE_ABORTED if the signal fired or `undrain()` cancelled the drain; STORE_CLOSED
    * @throws {MembershipError} the same codes as `update`. If the cluster removes the node before it has agreed on the
    * drain, the node rejoins undrained and you can call `drain` again.
    */

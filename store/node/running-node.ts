@@ -39,6 +39,7 @@ import {
 import { CHANGE_TAG, type ClusterChange } from '../protocol/cluster-change.ts'
 import { keyLimitTags } from '../protocol/key-limit.ts'
 import { type LevelRange, levelTags, RECORDED_LEVEL_TAG } from '../protocol/levels.ts'
+import { EPOCH_TAG } from '../replication/transfer/next-group.ts'
 import { DAMAGED_TAG } from '../scrub/replacement.ts'
 import { Scrubber } from '../scrub/scrubber.ts'
 import type { AdminActions } from './admin-handler.ts'
@@ -109,6 +110,7 @@ export class RunningNode {
     const { environment, directory, owner } = components
     // The host and the handler refer to each other. The host has nothing to respond to before the handler exists.
     let clients: ClientHandler | undefined
+    let node: RunningNode | undefined
     const host = new PartitionHost(
       {
         environment,
@@ -133,13 +135,16 @@ export class RunningNode {
         replicaChanged: partition => {
           clients?.watches.replicaChanged(partition)
         },
+        needsEpoch: after => {
+          ServiceTags.of(node!.membership).setLater(EPOCH_TAG, String(after))
+        },
         failed: owner.fail
       },
       options.replication
     )
     try {
       await host.space.start()
-      const node = new RunningNode(components, options, host)
+      node = new RunningNode(components, options, host)
       clients = node.clients
       host.start()
       node.progress.start()

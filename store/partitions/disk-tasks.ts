@@ -3,15 +3,16 @@
  *
  * Small key reads run synchronously on the event loop while they are fast (read-cost.ts), for a limited time per turn.
  * A turn's other reads start together on the thread pool, where small reads share database requests (key-reader.ts). A
- * disk error stops the node, as a failed write does.
+ * disk error stops the node, as a failed write does. The exception is a damaged item in a snapshot, which no client needs.
  *
  * Owns the tasks in flight.
  */
 import type { Clock } from '../../membership/environment/index.ts'
 import type { Entry } from '../log/entries.ts'
-import type { Effect, EntriesSpec, Ticket } from '../replication/protocol/effects.ts'
+import type { Chunk, Effect, EntriesSpec, Ticket } from '../replication/protocol/effects.ts'
 import type { StoredValues } from '../log/item-block.ts'
 import type { ReplicaInput } from '../replication/state/host.ts'
+import { damageIn } from '../storage/checksum.ts'
 import type { Deleter } from '../storage/deleter.ts'
 import type { StoreReader } from '../storage/reader.ts'
 import { isLongRead, KEYS_PER_REQUEST_MAX, type KeyReadRequest, requestsOf } from '../storage/key-reader.ts'
@@ -145,6 +146,18 @@ export class DiskTasks {
     this.#deliver(fetch, await this.#reader.fetchFirst(this.#cancellable(fetch)))
   }
 
+  /** Returns undefined if an item is damaged. Damaged dedup records are thrown, because scrubbing cannot repair a log. */
+  async #readChunk(partition: number, effect: DiskEffect & { kind: 'readSnapshot' }): Promise<Chunk | undefined> {
+    try {
+      return await this.#reader.chunk(partition, effect.dataId, effect)
+    } catch (error) {
+      damageIn(error)
+      if (effect.retries === undefined) return undefined
+      if ((await this.#readChunk(partition, { ...effect, retries: undefined })) === undefined) return undefined
+      throw error
+    }
+  }
+
   async #work(partition: number, effect: Exclude<DiskEffect, { kind: 'readKeys' }>): Promise<void> {
     const { dataId } = effect
     switch (effect.kind) {
@@ -152,7 +165,7 @@ export class DiskTasks {
         this.#host.found(partition, {
           kind: 'snapshotRead',
           token: effect.token,
-          chunk: await this.#reader.chunk(partition, dataId, effect)
+          chunk: await this.#readChunk(partition, effect)
         })
         return
       case 'readLog': {

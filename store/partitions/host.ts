@@ -15,6 +15,7 @@ import { DiskTasks } from './disk-tasks.ts'
 import { StoreError } from '../errors.ts'
 import type { CommandReadResult, Durability, Effect, ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
 import type { StoreWrite } from '../log/store-writes.ts'
+import type { Ballot } from '../log/entries.ts'
 import { LogMemory } from '../log/log-memory.ts'
 import type { GroupMessage } from '../replication/protocol/messages.ts'
 import type { ReplicaInput } from '../replication/state/host.ts'
@@ -75,6 +76,8 @@ export interface PartitionHostComponents {
   readonly call: (partition: number, message: TwoPhaseMessage, then: (response: ReplicaResponse) => void) => void
   /** Called after every input to a replica. It must not call `apply`. */
   readonly replicaChanged: (partition: number) => void
+  /** Asks for a view change, unless the epoch is already above `after`. */
+  readonly needsEpoch: (after: number) => void
   /** Called once, after a fatal error has stopped the host. */
   readonly failed: (error: Error) => void
 }
@@ -137,7 +140,9 @@ const VERIFIER_TICKETS = 2 ** 52
 /** The calls from the host to the node's scrubber. They must not call `apply` for the partition that caused them. */
 export interface ScrubListener {
   onMessage(from: StoreId, message: ScrubMessage): void
-  onDamagedFollower(partition: number): void
+  onDamageReported(partition: number): void
+  /** Must respond with a `verified` input, unless the term of `ballot` ends first. */
+  onHandover(partition: number, ballot: Ballot, stores: readonly StoreId[]): void
   onRebuilt(partition: number): void
   onSegmentSalvaged(what: string): void
   /** Returns the error with which the node stops. It says whether a damaged directory may be replaced. */
@@ -640,7 +645,13 @@ export class PartitionHost {
         })
         return
       case 'compareReplicas':
-        this.scrubListener?.onDamagedFollower(partition)
+        this.scrubListener?.onDamageReported(partition)
+        return
+      case 'verifyReplicas':
+        this.scrubListener?.onHandover(partition, effect.ballot, effect.stores)
+        return
+      case 'needsEpoch':
+        this.#components.needsEpoch(effect.after)
         return
       case 'rebuilt':
         this.scrubListener?.onRebuilt(partition)

@@ -192,7 +192,7 @@ export class Election {
     const isSurplus = this.#surplus.present
     if (isSurplus || group === undefined) return isSurplus
     if (this.#unansweredSince !== undefined || !view.live.has(highestBallot.store)) return true
-    return view.slots.length > 0 && view.epoch > group.epoch && !sameMembers(group.members, view.slots)
+    return view.slots.length > 0 && view.epoch >= group.epoch && !sameMembers(group.members, view.slots)
   }
 
   /** True if ticks have nothing to do until the next input. */

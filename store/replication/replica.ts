@@ -231,8 +231,15 @@ export class Replica implements ReplicaHost {
         break
       case 'compared':
         if (this.#leader?.ballot !== input.ballot) break
-        this.#leader.handover.damaged.compared(input.damaged, input.isLeaderGood)
-        this.#leader.handover.tick(now)
+        this.#leader.handover.compared(now, input.damaged, input.isLeaderGood)
+        break
+      case 'verified':
+        if (this.#leader?.ballot !== input.ballot) break
+        this.#leader.handover.verified(now, input.findings)
+        this.#leader.progress(now)
+        break
+      case 'announceCommit':
+        this.#leader?.members.announceCommit(now)
         break
       case 'flush':
         this.#leader?.flush(now)

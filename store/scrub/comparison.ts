@@ -6,6 +6,8 @@
  * knows that index to be committed, and lists its own unapplied changes. Together they name every key that can
  * legitimately differ between the pages (rule D1).
  *
+ * Before a handover, receivers take part too. They have no vote, and are only compared with the leader (rule D6).
+ *
  * Owns: the pin, for the duration of one page.
  */
 import { count, list } from '../../membership/base/index.ts'
@@ -13,6 +15,7 @@ import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import { type Damage, FINGERPRINT_BYTES, type ScrubResult } from '../protocol/scrub-messages.ts'
 import type { Leader } from '../replication/leader/leader.ts'
+import type { Findings } from '../replication/protocol/effects.ts'
 import type { ItemRange } from '../storage/inspector.ts'
 import type { Pace } from '../storage/level-tables.ts'
 import { changedKeyHashes, type ReplicaPages } from './replica-pages.ts'
@@ -42,14 +45,27 @@ export class Comparison {
   readonly #dataIds = new Map<StoreId, number>()
   /** The members that are left out, with the reason. */
   readonly #skipped = new Map<StoreId, { readonly reason: string; readonly isFinal: boolean }>()
+  readonly #unreadable: StoreId[] = []
+  readonly #receivers: readonly StoreId[]
+  readonly #receiverTally = new Tally(1)
   #keys = 0
+  /** Set by `run`, unless the leader changes. */
+  findings: Findings | undefined
 
-  /** @param leader must be serving */
-  constructor(components: ComparisonComponents, partition: number, leader: Leader) {
+  /**
+   * @param leader must be serving
+   * @param stores the members and receivers to compare with the leader
+   */
+  constructor(components: ComparisonComponents, partition: number, leader: Leader, stores = leader.group.members) {
     this.#components = components
     this.#partition = partition
     this.#leader = leader
-    this.#tally = new Tally(leader.group.members.length)
+    const { members } = leader.group
+    this.#tally = new Tally(members.length)
+    this.#receivers = stores.filter(store => !members.includes(store))
+    for (const member of members)
+      if (member !== components.host.self && !stores.includes(member))
+        this.#skipped.set(member, { reason: 'is behind', isFinal: true })
   }
 
   async run(): Promise<ScrubResult> {
@@ -71,6 +87,7 @@ export class Comparison {
     const { host, pages, pace } = this.#components
     const leader = this.#leader
     if (leader.ended) return undefined
+    host.apply(this.#partition, { kind: 'announceCommit' })
     const { data } = leader
     const commit = data.applied
     const unpin = data.pin()
@@ -81,7 +98,9 @@ export class Comparison {
       own = await pages.read(this.#partition, range, 1)
       upTo = own.stoppedAt ?? range.upTo
       const covered = { after: range.after, upTo }
-      const followers = this.#members.filter(member => member !== host.self)
+      const followers = [...this.#members, ...this.#receivers].filter(
+        store => store !== host.self && !this.#skipped.has(store)
+      )
       const fetched = await Promise.all(followers.map(member => this.#fetch(member, covered, commit)))
       // A follower that is ahead of this leader follows a later leader, whose changes the pin has not seen.
       if (leader.ended || fetched.some(page => page !== undefined && page.commit > data.commit)) return undefined
@@ -95,6 +114,11 @@ export class Comparison {
     if (shorter !== undefined) return await this.#comparePage({ after: range.after, upTo: shorter })
     this.#dataIds.set(host.self, own.dataId)
     this.#keys += own.fingerprints.length / FINGERPRINT_BYTES
+    for (const store of this.#receivers) {
+      const page = found.get(store)
+      if (page !== undefined) this.#receiverTally.addCopy(store, page, found.get(host.self)!)
+      found.delete(store)
+    }
     this.#tally.add(found)
     return upTo
   }
@@ -108,6 +132,7 @@ export class Comparison {
       this.#dataIds.set(member, response.dataId)
       return response
     }
+    if (response?.kind === 'declined' && response.isFinal) this.#unreadable.push(member)
     if (response === undefined) this.#skipped.set(member, { reason: 'is absent', isFinal: true })
     else this.#skipped.set(member, response.kind === 'declined' ? response : { reason: 'was rebuilt', isFinal: false })
     return undefined
@@ -118,36 +143,59 @@ export class Comparison {
     const [partition, { ballot }] = [this.#partition, this.#leader]
     const good = this.#tally.goodReplicas(this.#members)
     const damaged = [...this.#tally.faults.keys()]
+    const isRepairing = good.length > 0 && damaged.length > 0
+    const judged = this.#tally.isDisputed || damaged.includes(host.self) ? [] : this.#receivers
+    const wrongCopies = [...this.#receiverTally.faults].filter(([store]) => judged.includes(store))
+    const copyDamage = this.#describe(wrongCopies, 'repairing')
+    this.findings = {
+      compared: [...this.#members, ...judged.filter(store => !this.#skipped.has(store))],
+      damaged: [...damaged, ...wrongCopies.map(([store]) => store)],
+      unreadable: this.#unreadable,
+      isDisputed: this.#tally.isDisputed,
+      isRepairing
+    }
+    await this.#mark(wrongCopies.map(([store]) => store))
     const followers = damaged.filter(store => store !== host.self)
     const mayRetry = [...this.#skipped.values()].some(({ isFinal }) => !isFinal)
-    if (good.length > 0 && damaged.length > 0) {
+    if (isRepairing) {
       // Followers are marked first, so that a damaged leader does not hand over to a damaged follower.
-      await Promise.all(
-        followers.map(store => pages.request(store, { kind: 'mark', partition, dataId: this.#dataIds.get(store)! }))
-      )
+      await this.#mark(followers)
       if (good.includes(host.self)) host.apply(partition, { kind: 'compared', ballot, damaged, isLeaderGood: true })
       else await pages.mark(partition, this.#dataIds.get(host.self)!)
-      return this.#result('repairing', 'a replica is being rebuilt', this.#damage('repairing'))
+      return this.#result('repairing', 'a replica is being rebuilt', [...this.#damage('repairing'), ...copyDamage])
     }
     if (!mayRetry) host.apply(partition, { kind: 'compared', ballot, damaged: followers, isLeaderGood: false })
     const reasons = [...this.#skipped].map(([store, { reason }]) => `${this.#nameOf(store)} ${reason}`)
     const outcome = mayRetry ? 'retry' : reasons.length > 0 ? 'partial' : 'checked'
-    return this.#result(outcome, reasons.join(', '), this.#damage('unrepairable'))
+    return this.#result(outcome, reasons.join(', '), [...this.#damage('unrepairable'), ...copyDamage])
+  }
+
+  async #mark(stores: readonly StoreId[]): Promise<void> {
+    const [{ pages }, partition] = [this.#components, this.#partition]
+    await Promise.all(
+      stores.map(store => pages.request(store, { kind: 'mark', partition, dataId: this.#dataIds.get(store)! }))
+    )
   }
 
   #nameOf(store: StoreId): string {
     return this.#components.addressOf(store) ?? `store ${store}`
   }
 
-  #damage(state: Damage['state']): Damage[] {
+  #describe(faults: Iterable<readonly [StoreId, Fault]>, state: Damage['state']): Damage[] {
     const partition = this.#partition
-    const found = [...this.#tally.faults].map(([storeId, fault]): Damage => {
+    return [...faults].map(([storeId, fault]): Damage => {
       const node = this.#nameOf(storeId)
       const message = `the replica of partition ${partition} on ${node} is damaged: ${describeFault(fault)}`
       return { kind: fault.kind === 'checksum' ? 'checksum' : 'differs', partition, storeId, node, message, state }
     })
+  }
+
+  #damage(state: Damage['state']): Damage[] {
+    const partition = this.#partition
+    const found = this.#describe(this.#tally.faults, state)
     if (!this.#tally.hasConflict) return found
-    const nodes = list([...this.#dataIds.keys()].map(store => this.#nameOf(store)).sort())
+    const members = this.#leader.group.members.filter(member => this.#dataIds.has(member))
+    const nodes = list(members.map(store => this.#nameOf(store)).sort())
     const message = `the replicas of partition ${partition} on ${nodes} differ, and no majority of them agrees`
     return [...found, { kind: 'conflict', partition, message, state }]
   }

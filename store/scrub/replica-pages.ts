@@ -20,6 +20,8 @@ const RESEND_MS = 1000
 const NOT_READY_MS = 200
 /** A leader keeps the partition's changes in memory while it waits for a page, so it does not wait longer than this. */
 const WAIT_MS_MAX = 8000
+/** A store that has let a request time out counts as silent for this long, unless it responds. */
+const SILENT_MS = 30_000
 
 type Message<Kind> = Extract<ScrubMessage, { readonly kind: Kind }>
 type ScrubRequest = Omit<Message<'read'>, 'request'> | Omit<Message<'mark'>, 'request'>
@@ -51,6 +53,7 @@ export class ReplicaPages {
   readonly #pending = new Map<number, { readonly from: StoreId; readonly resolve: (response: ScrubResponse) => void }>()
   /** The requests that this node is serving, so that a repeated request does not start a second read. */
   readonly #serving = new Set<string>()
+  readonly #silentUntil = new Map<StoreId, number>()
   #lastRequest: number
 
   /** @param firstRequest must exceed the request numbers of this store's earlier processes */
@@ -87,11 +90,23 @@ export class ReplicaPages {
     await host.sync(signal)
   }
 
-  /** Sends a request until it succeeds, is declined for good, or times out. */
+  /** True if a request to this store would probably only time out, for example because its disk hangs. */
+  isSilent(store: StoreId): boolean {
+    return this.#components.clock.now() < (this.#silentUntil.get(store) ?? -Infinity)
+  }
+
+  /** A store may have restarted, or left for good. */
+  changeView(): void {
+    this.#silentUntil.clear()
+  }
+
+  /** Sends a request until it succeeds, is declined for good or times out, or the store leaves the cluster. */
   async request(to: StoreId, message: ScrubRequest): Promise<ScrubResponse> {
     const { clock, host, signal } = this.#components
     const request = ++this.#lastRequest
-    let latest: ScrubResponse = { kind: 'declined', request, reason: 'does not respond', isFinal: false }
+    const noResponse: ScrubResponse = { kind: 'declined', request, reason: 'does not respond', isFinal: false }
+    let latest: ScrubResponse = noResponse
+    const isLive = (): boolean => host.replica(message.partition)!.view!.live.has(to)
     const isSettled = (): boolean => latest.kind !== 'declined' || latest.isFinal
     let wait = new AbortController()
     const resolve = (response: ScrubResponse): void => {
@@ -101,7 +116,10 @@ export class ReplicaPages {
     const onStop = (): void => wait.abort()
     this.#pending.set(request, { from: to, resolve })
     signal.addEventListener('abort', onStop)
-    for (const endsAt = clock.now() + WAIT_MS_MAX; !isSettled() && clock.now() < endsAt && !signal.aborted; ) {
+    for (
+      const endsAt = clock.now() + WAIT_MS_MAX;
+      !isSettled() && clock.now() < endsAt && !signal.aborted && isLive();
+    ) {
       wait = new AbortController()
       host.sendScrub(to, { ...message, request })
       await delay(clock, RESEND_MS, wait.signal)
@@ -109,11 +127,13 @@ export class ReplicaPages {
     }
     signal.removeEventListener('abort', onStop)
     this.#pending.delete(request)
+    if (latest === noResponse && isLive()) this.#silentUntil.set(to, clock.now() + SILENT_MS)
     return latest
   }
 
   receive(from: StoreId, message: ScrubMessage): void {
     if (message.kind !== 'read' && message.kind !== 'mark') {
+      this.#silentUntil.delete(from)
       const pending = this.#pending.get(message.request)
       if (pending?.from === from) pending.resolve(message)
       return
@@ -138,13 +158,16 @@ export class ReplicaPages {
       await this.mark(partition, message.dataId)
       return { kind: 'marked', request }
     }
-    const { host, isReadable } = this.#components
+    const { host, isReadable, signal } = this.#components
     if (!isReadable()) return { kind: 'declined', request, reason: 'has damaged files', isFinal: true }
     const notReady = { kind: 'declined', request, reason: 'is catching up', isFinal: false } as const
     const state = host.replica(partition)?.state
     const data = state?.data
     const isCurrent = state?.group?.generation === message.generation && state.hasBase && !state.fenced
-    if (!isCurrent || data?.readable !== true || data.commit < message.commit) return notReady
+    if (!isCurrent || data === undefined || data.commit < message.commit) return notReady
+    // A busy receiver always has a batch in flight. Later batches change only keys that the leader tracks.
+    if (!data.readable) await host.sync(signal)
+    if (state.data !== data || signal.aborted) return notReady
     // Twice the leader's limit, so that the same range fits unless the replicas differ greatly.
     const { bytes: _, ...page } = await this.read(partition, message, 2)
     return state.data === data ? { kind: 'page', request, ...page } : notReady

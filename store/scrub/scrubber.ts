@@ -1,16 +1,20 @@
 /**
- * Runs the scrubbing of one node: in the background, for `coterie check`, and when a follower reports that it is
- * damaged. ../docs/internals/scrubbing.md describes the design.
+ * Runs the scrubbing of one node: in the background, for `coterie check`, before a handover, and when a replica
+ * reports damage. ../docs/internals/scrubbing.md describes the design.
  *
  * Owns: its tasks and their timers, from the constructor to `stop`.
  */
 import { setMaxListeners } from 'node:events'
+import { Semaphore } from '../../membership/base/index.ts'
 import { type Environment, delay } from '../../membership/environment/index.ts'
 import type { Configuration, StoreId } from '../../membership/model/index.ts'
 import type { ScrubStatus } from '../admin/scrub-status.ts'
 import { StoreError } from '../errors.ts'
+import type { Ballot } from '../log/entries.ts'
 import type { PartitionHost, ScrubListener } from '../partitions/host.ts'
 import type { Damage, ScrubJob, ScrubJobStatus, ScrubMessage, ScrubResult } from '../protocol/scrub-messages.ts'
+import type { Leader } from '../replication/leader/leader.ts'
+import type { Findings } from '../replication/protocol/effects.ts'
 import { checksumOf, damaged, isCorruption } from '../storage/checksum.ts'
 import { diskErrorIn, diskMessage } from '../storage/disk-errors.ts'
 import type { StorageEngine } from '../storage/engine.ts'
@@ -24,7 +28,7 @@ import { nextPartition, nextTurn } from './schedule.ts'
 
 /** The read rate of each background task. Followers read as much as their leader. */
 const BACKGROUND_BYTES_PER_MS = 8 * 1024
-/** How many partitions a job, or the search for a reported damage, compares at a time. */
+/** How many partitions are compared at a time: by each job, for reported damage, and for handovers. */
 const COMPARISONS_AT_ONCE = 4
 /** A job is abandoned after this long without a poll. */
 const JOB_TIMEOUT_MS = 30_000
@@ -54,6 +58,14 @@ interface Job {
 /** Thrown by a `Pace` to end a task. */
 class Cancelled extends Error {}
 
+const skipped = (partition: number, outcome: ScrubResult['outcome'], reason: string): ScrubResult => ({
+  partition,
+  outcome,
+  reason,
+  damage: [],
+  keys: 0
+})
+
 export class Scrubber implements ScrubListener {
   readonly #components: ScrubberComponents
   readonly #intervalMs: number
@@ -62,8 +74,10 @@ export class Scrubber implements ScrubListener {
   readonly #pages: ReplicaPages
   readonly #damage: DamageLog
   readonly #jobs = new Map<number, Job>()
-  /** The partitions that are being compared because a follower has reported its mark. */
+  /** The partitions that are being compared, or wait for that, because damage was reported. */
   readonly #reported = new Set<number>()
+  readonly #reportPermits = new Semaphore(COMPARISONS_AT_ONCE)
+  readonly #handoverPermits = new Semaphore(COMPARISONS_AT_ONCE)
   #configuration: Configuration | undefined
   /** Describes damage to the database's files. Once it is set, nothing is read through the database any more. */
   #unreadable: string | undefined
@@ -101,6 +115,7 @@ export class Scrubber implements ScrubListener {
     const { host } = this.#components
     const isFirst = this.#configuration === undefined
     this.#configuration = configuration
+    this.#pages.changeView()
     this.#damage.forget(partition => host.replica(partition)?.isMember !== true)
     if (!isFirst || this.#intervalMs === 0) return
     this.#run(() => this.#comparePartitionsForever(partitions))
@@ -142,15 +157,50 @@ export class Scrubber implements ScrubListener {
     this.#pages.receive(from, message)
   }
 
-  /** The follower repeats its report, so a report that finds the node busy can be dropped. */
-  onDamagedFollower(partition: number): void {
-    if (this.#reported.has(partition) || this.#reported.size >= COMPARISONS_AT_ONCE) return
+  onDamageReported(partition: number): void {
+    if (this.#reported.has(partition)) return
     this.#reported.add(partition)
-    this.#run(async () => {
-      // The caller is performing the effects of this partition's replica, which must not get another input meanwhile.
-      await this.#sleep(0)
+    this.#enqueue(this.#reportPermits, async () => {
       await this.#compare(partition, () => this.#sleep(0)).finally(() => this.#reported.delete(partition))
     })
+  }
+
+  onHandover(partition: number, ballot: Ballot, stores: readonly StoreId[]): void {
+    const { host } = this.#components
+    this.#enqueue(this.#handoverPermits, async () => {
+      const { leader } = host.replica(partition)!
+      if (leader?.ballot !== ballot) return
+      host.apply(partition, { kind: 'verified', ballot, findings: await this.#verify(partition, leader, stores) })
+    })
+  }
+
+  #enqueue(permits: Semaphore, work: () => Promise<void>): void {
+    this.#run(() =>
+      permits.use(async () => {
+        // The caller is performing the effects of a replica, which must not get another input meanwhile.
+        await this.#sleep(0)
+        await work()
+      })
+    )
+  }
+
+  /** Compares the replicas for a handover, at about the rate that transfers may use. @throws {Cancelled} */
+  async #verify(partition: number, leader: Leader, stores: readonly StoreId[]): Promise<Findings | undefined> {
+    const { host, environment } = this.#components
+    if (this.#unreadable !== undefined)
+      return { compared: [], damaged: [], unreadable: [host.self], isDisputed: false, isRepairing: false }
+    let unpaidBytes = 0
+    // Each page waits for the one before it, so a small partition is not delayed.
+    const pace: Pace = bytes => {
+      const { bytesPerSecondMax } = host.schedule.rate.status(environment.clock.now())
+      const ms = (1000 * COMPARISONS_AT_ONCE * unpaidBytes) / Math.max(1, bytesPerSecondMax)
+      unpaidBytes = bytes
+      return this.#sleep(ms)
+    }
+    const responsive = stores.filter(store => !this.#pages.isSilent(store))
+    const comparison = this.#comparison(partition, leader, pace, responsive)
+    await this.#complete(partition, comparison)
+    return comparison.findings
   }
 
   onRebuilt(partition: number): void {
@@ -241,26 +291,29 @@ export class Scrubber implements ScrubListener {
     const { host, address } = this.#components
     const leader = host.replica(partition)?.leader
     if (leader?.serving !== true) return undefined
-    const skip = (outcome: ScrubResult['outcome'], reason: string): ScrubResult => ({
-      partition,
-      outcome,
-      reason,
-      damage: [],
-      keys: 0
-    })
-    if (this.#unreadable !== undefined) return skip('partial', `${address} has damaged files`)
+    if (this.#unreadable !== undefined) return skipped(partition, 'partial', `${address} has damaged files`)
     if (leader.handover.damaged.isRebuilding || leader.handover.mustYield)
-      return skip('repairing', 'a replica is being rebuilt')
+      return skipped(partition, 'repairing', 'a replica is being rebuilt')
+    return await this.#complete(partition, this.#comparison(partition, leader, pace))
+  }
+
+  #comparison(partition: number, leader: Leader, pace: Pace, stores?: readonly StoreId[]): Comparison {
+    const { host } = this.#components
     const addressOf = (store: StoreId): string | undefined =>
       this.#configuration?.members.find(({ storeId }) => storeId === store)?.address
+    return new Comparison({ host, pages: this.#pages, addressOf, pace }, partition, leader, stores)
+  }
+
+  /** Runs a comparison and records its result. @throws {Cancelled} and nothing else */
+  async #complete(partition: number, comparison: Comparison): Promise<ScrubResult> {
     try {
-      const result = await new Comparison({ host, pages: this.#pages, addressOf, pace }, partition, leader).run()
+      const result = await comparison.run()
       if (result.outcome === 'retry') return result
       this.#partitionsChecked++
       this.#damage.record(partition, result.damage)
       return result
     } catch (error) {
-      return skip('retry', this.#onReadError(error))
+      return skipped(partition, 'retry', this.#onReadError(error))
     }
   }
 

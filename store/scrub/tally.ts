@@ -22,6 +22,12 @@ export type Fault =
   | { readonly kind: 'differs'; missing: number; extra: number; different: number }
   | { readonly kind: 'marked' }
 
+function changedIn(pages: Iterable<ReplicaPage>): Set<number> {
+  const changed = new Set<number>()
+  for (const page of pages) for (let at = 0; at < page.changed.length; at += 4) changed.add(read32(page.changed, at))
+  return changed
+}
+
 /** A page without the fingerprints of changed keys. */
 function withoutKeys(fingerprints: Uint8Array, changed: ReadonlySet<number>): Buffer {
   const kept = Buffer.from(fingerprints)
@@ -43,6 +49,8 @@ export class Tally {
   readonly faults = new Map<StoreId, Fault>()
   /** True if replicas with valid checksums differ, and no majority agrees. */
   hasConflict = false
+  /** True if that is so even among the unmarked replicas. */
+  isDisputed = false
   readonly #majority: number
 
   /** @param groupSize the number of members, including members that are absent */
@@ -52,16 +60,10 @@ export class Tally {
 
   /** Compares the pages of one range. */
   add(pages: ReadonlyMap<StoreId, ReplicaPage>): void {
-    const changed = new Set<number>()
-    for (const page of pages.values())
-      for (let at = 0; at < page.changed.length; at += 4) changed.add(read32(page.changed, at))
+    const changed = changedIn(pages.values())
     const versions: { readonly fingerprints: Buffer; readonly stores: StoreId[] }[] = []
     for (const [store, page] of pages) {
-      if (page.isMarked && !this.faults.has(store)) this.faults.set(store, { kind: 'marked' })
-      if (page.damage !== undefined) {
-        this.faults.set(store, { kind: 'checksum', message: page.damage })
-        continue
-      }
+      if (!this.#isComparable(store, page)) continue
       const fingerprints = withoutKeys(page.fingerprints, changed)
       const same = versions.find(version => version.fingerprints.equals(fingerprints))
       if (same === undefined) versions.push({ fingerprints, stores: [store] })
@@ -75,11 +77,28 @@ export class Tally {
       const convictsUnmarked = unmarked.some(store => !stores.includes(store))
       return (convictsUnmarked ? stores.filter(store => unmarked.includes(store)) : stores).length >= this.#majority
     })
-    if (agreed === undefined) this.hasConflict = true
-    else {
+    if (agreed === undefined) {
+      this.hasConflict = true
+      this.isDisputed ||= versions.filter(({ stores }) => stores.some(store => unmarked.includes(store))).length > 1
+    } else {
       for (const { fingerprints, stores } of versions.filter(version => version !== agreed))
         for (const store of stores) this.#countDifferences(store, fingerprints, agreed.fingerprints)
     }
+  }
+
+  /** Compares a page with the leader's alone. For receivers, which have no vote. */
+  addCopy(store: StoreId, page: ReplicaPage, original: ReplicaPage): void {
+    if (!this.#isComparable(store, page)) return
+    const changed = changedIn([page, original])
+    const [found, expected] = [withoutKeys(page.fingerprints, changed), withoutKeys(original.fingerprints, changed)]
+    if (!found.equals(expected)) this.#countDifferences(store, found, expected)
+  }
+
+  /** Records what a page reports about itself. Returns false if it has a wrong checksum. */
+  #isComparable(store: StoreId, { isMarked, damage }: ReplicaPage): boolean {
+    if (isMarked && !this.faults.has(store)) this.faults.set(store, { kind: 'marked' })
+    if (damage !== undefined) this.faults.set(store, { kind: 'checksum', message: damage })
+    return damage === undefined
   }
 
   #countDifferences(store: StoreId, fingerprints: Uint8Array, agreed: Uint8Array): void {

@@ -7,7 +7,8 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { StoreError } from '../../errors.ts'
 import type { NodeStatus } from '../../admin/status.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../command.ts'
-import { requireStatuses, parseTarget } from '../connection.ts'
+import { requireStatuses, parseTarget, withClient } from '../connection.ts'
+import { StallWatch } from '../stall-watch.ts'
 import { jsonLine } from '../text.ts'
 
 /** Interval between progress checks. */
@@ -32,6 +33,7 @@ export const drainCommand: CliCommand = {
     const json = given.flag('json')
     let statuses = await requireStatuses(target, { drain: !given.flag('undo') })
     let lastProgress = ''
+    let stalls: StallWatch | undefined
     while (!given.flag('undo') && !given.flag('no-wait') && statuses.some(({ drain }) => drain!.state !== 'drained')) {
       for (const { address, drain } of statuses) {
         if (drain!.blocked !== undefined)
@@ -46,6 +48,9 @@ export const drainCommand: CliCommand = {
       const lines = statuses.map(progressOf)
       if (!json && lines.join() !== lastProgress) for (const line of lines) terminal.error(line)
       lastProgress = lines.join()
+      stalls ??= new StallWatch(await withClient(target, async client => client.view!), json ? undefined : terminal)
+      stalls.check(statuses)
+      await stalls.queryMembers(target)
       await delay(POLL_MS)
       statuses = await requireStatuses(target)
     }

@@ -12,6 +12,7 @@ import { countUnsettled, type NodeStatus } from '../../admin/status.ts'
 import { count } from '../../../membership/base/index.ts'
 import { CLIENT_OPTIONS, codeOf, type CliCommand, EXIT } from '../command.ts'
 import { requireStatuses, fetchStatuses, parseTarget, type ClusterTarget, withClient } from '../connection.ts'
+import { StallWatch } from '../stall-watch.ts'
 import { jsonLine } from '../text.ts'
 
 /** Interval between progress checks. */
@@ -98,11 +99,13 @@ export const leaveCommand: CliCommand = {
     const unfinished: string[] = []
     let lastProgress = ''
     let silentPolls = 0
+    const stalls = new StallWatch(view, json ? undefined : terminal)
     while (nodes.size > 0) {
       for (const status of nodes.values()) checkLeaving(status)
       const lines = [...nodes.values()].map(describeStep)
       if (!json && lines.join() !== lastProgress) for (const line of lines) terminal.error(line)
       lastProgress = lines.join()
+      if ([...nodes.values()].every(({ leaving }) => leaving?.state === 'draining')) await stalls.queryMembers(target)
       await delay(POLL_MS)
       const silent: string[] = []
       for (const answer of await fetchStatuses([...nodes.keys()], {

@@ -13,6 +13,7 @@ import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
 import { type ClusterTarget, fetchStatuses, parseTarget, requireStatuses, withClient } from '../connection.ts'
+import { StallWatch } from '../stall-watch.ts'
 import { jsonLine } from '../text.ts'
 
 /** Interval between progress checks. */
@@ -42,8 +43,16 @@ async function fetchPlacement(target: ClusterTarget): Promise<{ view: ClusterVie
   return { view, placement }
 }
 
-/** Resolves when every partition has the replicas of the placement of `epoch` or of a later placement. */
-async function untilSettled(target: ClusterTarget, epoch: number, report: (left: number) => void): Promise<void> {
+/**
+ * Resolves when every partition has the replicas of the placement of `epoch` or of a later placement.
+ * @throws {StoreError} STORE_CHANGE_REFUSED if damage prevents that
+ */
+async function untilSettled(
+  target: ClusterTarget,
+  epoch: number,
+  stalls: StallWatch,
+  report: (left: number) => void
+): Promise<void> {
   for (let reported = 0; ; await delay(POLL_MS)) {
     const { view, placement } = await fetchPlacement(target)
     const results = await fetchStatuses(Object.values(view.addresses), { ...target, deadlineMs: STATUS_TIMEOUT_MS })
@@ -52,6 +61,7 @@ async function untilSettled(target: ClusterTarget, epoch: number, report: (left:
     )
     const left = statuses.length === 0 ? placement.partitions : countUnsettled(statuses)
     if (left <= 0) return
+    stalls.check(statuses)
     if (left !== reported) report((reported = left))
   }
 }
@@ -83,7 +93,7 @@ export const replicasCommand: CliCommand = {
       if (warning !== undefined) terminal.error(warning)
       if (!given.flag('no-wait')) {
         const members = { ...target, nodes: [...target.nodes, ...Object.values(before.view.addresses)] }
-        await untilSettled(members, placement.epoch, left => {
+        await untilSettled(members, placement.epoch, new StallWatch(before.view, json ? undefined : terminal), left => {
           if (!json) terminal.error(`${count(left, 'partition')} left to rebalance`)
         })
       }

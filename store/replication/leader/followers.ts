@@ -402,6 +402,14 @@ export class Followers implements MemberProgress, LeaderModule {
     this.#send(now, member, follower)
   }
 
+  /** Sends the commit index now to the followers that no append is about to bring it to. */
+  announceCommit(now: number): void {
+    const { data } = this.#term
+    for (const [member, follower] of this.#followers)
+      if (!follower.probing && follower.next > data.log.last && follower.knownCommit < data.applied)
+        this.#send(now, member, follower)
+  }
+
   /** Retransmits unacknowledged entries, and sends the commit index if no append has carried it. */
   tick(now: number): void {
     const { data, view } = this.#term

@@ -133,12 +133,30 @@ export type Effect =
   | { readonly kind: 'warn'; readonly fields: Readonly<Record<string, unknown>>; readonly message: string }
   /** Sends a message to the leader of another partition. Exactly one `called` input responds, perhaps with an error. */
   | { readonly kind: 'call'; readonly token: number; readonly partition: number; readonly message: TwoPhaseMessage }
-  /** Asks the scrubber to compare the replicas, because a follower has reported that it is marked as damaged. */
+  /** Asks the scrubber to compare the replicas, because a follower is marked as damaged or a checksum has failed. */
   | { readonly kind: 'compareReplicas' }
+  /** Asks the scrubber to compare these stores' replicas before the group changes. One `verified` input responds. */
+  | { readonly kind: 'verifyReplicas'; readonly ballot: Ballot; readonly stores: readonly StoreId[] }
+  /** Asks for a view change, because an interim group needs an epoch after this one (see ../transfer/next-group.ts). */
+  | { readonly kind: 'needsEpoch'; readonly after: number }
   /** Reports that a snapshot has replaced damaged data. */
   | { readonly kind: 'rebuilt' }
   /** Adds to a counter in `RebalanceStats`. */
   | { readonly kind: 'count'; readonly epoch: number; readonly field: RebalanceCounter; readonly amount: number }
+
+/** What a comparison of replicas has found. A receiver is listed only if the leader's replica is intact. */
+export interface Findings {
+  /** The stores whose whole replica was read. */
+  readonly compared: readonly StoreId[]
+  /** The stores that checksums, a majority or an earlier comparison have convicted. */
+  readonly damaged: readonly StoreId[]
+  /** The stores that were not read because their database files are damaged. */
+  readonly unreadable: readonly StoreId[]
+  /** True if unmarked replicas with valid checksums differ, and no majority agrees. */
+  readonly isDisputed: boolean
+  /** True if the damaged members are being rebuilt. */
+  readonly isRepairing: boolean
+}
 
 const NO_EFFECTS: readonly Effect[] = []
 

@@ -4,7 +4,7 @@
  * Pure: types.
  */
 import type { StoreId } from '../../../membership/model/index.ts'
-import type { Chunk, ExpiryRecord, ReplicaResponse, Ticket } from '../protocol/effects.ts'
+import type { Chunk, ExpiryRecord, Findings, ReplicaResponse, Ticket } from '../protocol/effects.ts'
 import type { StoredValues } from '../../log/item-block.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
 import type { Ballot, Entry, Group } from '../../log/entries.ts'
@@ -82,7 +82,8 @@ export type ReplicaInput =
   /** Completions of effects, matched by `token`. */
   | { readonly kind: 'persisted'; readonly token: number }
   | { readonly kind: 'keysRead'; readonly token: number; readonly values: StoredValues }
-  | { readonly kind: 'snapshotRead'; readonly token: number; readonly chunk: Chunk }
+  /** `chunk` is undefined if one of its items does not match its checksum. */
+  | { readonly kind: 'snapshotRead'; readonly token: number; readonly chunk: Chunk | undefined }
   | { readonly kind: 'expiryIndexRead'; readonly token: number; readonly records: readonly ExpiryRecord[] }
   | { readonly kind: 'logRead'; readonly token: number; readonly entries: readonly Entry[] }
   | { readonly kind: 'called'; readonly token: number; readonly response: ReplicaResponse }
@@ -95,6 +96,10 @@ export type ReplicaInput =
       readonly damaged: readonly StoreId[]
       readonly isLeaderGood: boolean
     }
+  /** The response to `verifyReplicas`. `findings` is undefined if the comparison was interrupted. */
+  | { readonly kind: 'verified'; readonly ballot: Ballot; readonly findings: Findings | undefined }
+  /** A comparison is about to need the followers to know the commit index. */
+  | { readonly kind: 'announceCommit' }
   /** The end of a turn. The replica emits one message per follower and one disk batch. */
   | { readonly kind: 'flush' }
   | { readonly kind: 'tick' }

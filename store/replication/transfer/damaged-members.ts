@@ -28,9 +28,14 @@ export class DamagedMembers {
     return this.#some(treatment => treatment === 'rebuild')
   }
 
-  /** True while a member may still need the leader's data. The group must not change meanwhile. */
+  /** True while a member may still need the leader's data. */
   get needLeader(): boolean {
     return this.#some(treatment => treatment !== 'kept')
+  }
+
+  /** True if this member is damaged, and may still be rebuilt. */
+  awaitsRebuild(member: StoreId): boolean {
+    return (this.treatmentOf(member) ?? 'kept') !== 'kept'
   }
 
   #some(matches: (treatment: Treatment) => boolean): boolean {

@@ -7,13 +7,15 @@
  * S5). Stores that are in both groups count too. Any majority of the next group then includes the whole state, so its
  * first leader cannot start without an acknowledged write. Usually all live members have it.
  *
+ * next-group.ts chooses the next members, and verification.ts has the replicas compared before the members change.
+ *
  * Until the stop sign is proposed, a newer placement simply replaces the target. Stores that are still wanted keep what
  * they have received.
  *
  * Pure.
  */
 import { majorityOf, type StoreId } from '../../../membership/model/index.ts'
-import type { Chunk, EffectQueue } from '../protocol/effects.ts'
+import type { Chunk, EffectQueue, Findings } from '../protocol/effects.ts'
 import type { StoredValues } from '../../log/item-block.ts'
 import { type Group, sameMembers } from '../../log/entries.ts'
 import type { GroupMessage } from '../protocol/messages.ts'
@@ -21,8 +23,10 @@ import type { PartitionView, ReplicaState } from '../state/replica-state.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
 import { DamagedMembers } from './damaged-members.ts'
 import { graceOf } from './grace-period.ts'
+import { hasSpareGeneration, type Joiners, nextMembers } from './next-group.ts'
 import type { ReplicaSlot } from './replica-slot.ts'
 import { TransferSender, type SenderState } from './sender.ts'
+import { Verification } from './verification.ts'
 
 /** The longest write pause, as a multiple of `pauseMsMax`. */
 const PAUSE_FACTOR_MAX = 16
@@ -37,6 +41,8 @@ const STRAGGLERS_MS = 20
  * - `grace`: an absent store may still return.
  * - `majority`: the current or the next group has no majority in the cluster.
  * - `space`: a store that should get a replica is nearly out of disk space.
+ * - `comparing`: the replicas are being verified.
+ * - `damaged`: they have damage that cannot be repaired.
  * - `place`, `rate`, `silent`, `copying`, `ending`: see `SenderState`.
  */
 export type HandoverState = 'grace' | 'majority' | 'space' | SenderState
@@ -84,6 +90,10 @@ export class Handover implements LeaderModule {
   #chosenFor: PartitionView | undefined
   /** Cached, because every message needs the target. */
   #cachedTarget: Target | undefined
+  /** Undefined until the group has to change, to keep leaders small. */
+  #verification: Verification | undefined
+  /** The latest epoch that had no generation to spare for an interim group. */
+  #exhaustedEpoch = 0
 
   constructor(state: ReplicaState, term: Term, out: EffectQueue, slot: ReplicaSlot) {
     this.#state = state
@@ -148,17 +158,22 @@ export class Handover implements LeaderModule {
       const stores = group.members.filter(store => !view.live.has(store))
       return { state: 'grace', stores, until: graceOf(now, group, view, options.rereplicateAfterMs)!.until }
     }
+    const next = this.#nextMembers
     const missing = view.slots.filter(store => !view.live.has(store))
-    if (view.slots.length - missing.length < majorityOf(view.slots.length))
+    if (next === undefined && view.slots.length - missing.length < majorityOf(view.slots.length))
       return { state: 'majority', stores: missing }
-    const full = view.slots.filter(this.#lacksSpace)
-    if (full.length > 0) return { state: 'space', stores: full }
-    const senders = [...this.#senders.values()]
-    for (const state of ['silent', 'place', 'rate', 'copying'] as const) {
+    const obstacle = next === undefined ? undefined : this.#verification?.obstacle(next)
+    if (obstacle?.state === 'damaged') return obstacle
+    const full = view.slots.filter(store => this.#lacksSpace(store) || this.#isStarved(store))
+    if (next === undefined && full.length > 0) return { state: 'space', stores: full }
+    const senders = [...this.#senders.values()].filter(({ target }) => !full.includes(target))
+    for (const state of ['damaged', 'comparing', 'silent', 'place', 'rate', 'copying'] as const) {
       const stores = senders.filter(sender => sender.state(now) === state).map(({ target }) => target)
-      if (stores.length > 0) return { state, stores }
+      if (stores.length === 0) continue
+      return { state, stores: state === 'damaged' || state === 'comparing' ? [this.#state.self] : stores }
     }
-    return { state: 'ending', stores: [] }
+    const starved = full.filter(store => next?.includes(store) === true)
+    return starved.length > 0 ? { state: 'space', stores: starved } : (obstacle ?? { state: 'ending', stores: [] })
   }
 
   /** True if `store` has or may get a replica of this partition, as far as this leader knows. */
@@ -196,6 +211,8 @@ export class Handover implements LeaderModule {
 
   viewChanged(now: number): void {
     this.damaged.viewChanged(this.#term.view.live)
+    this.#verification?.expire()
+    for (const sender of this.#senders.values()) sender.viewChanged()
     this.#wantedSince = now
     this.#retryAt = -Infinity
     this.#pauseMs = this.#state.options.pauseMsMax
@@ -212,8 +229,8 @@ export class Handover implements LeaderModule {
   }
 
   /**
-   * True while the handover needs no ticks, because it is waiting for a grace period, disk space, a permit or the rate
-   * limit. Each of these wakes the replica.
+   * True while the handover needs no ticks, because it is waiting for a grace period, disk space, a permit, the rate
+   * limit or a verification. Each of these wakes the replica.
    */
   get #isParked(): boolean {
     const { now, self } = this.#state
@@ -224,7 +241,11 @@ export class Handover implements LeaderModule {
       if (!sender.isParked) return false
       if (sender.matchIndex < 0 && view.slots.includes(sender.target)) isIncomplete = true
     }
-    if (!this.#inPlace) return isIncomplete || now < this.#wantedSince || view.slots.some(this.#lacksSpace)
+    if (!this.#inPlace) {
+      if (isIncomplete || now < this.#wantedSince) return true
+      const next = this.#nextMembers
+      return next === undefined ? view.slots.some(this.#lacksSpace) : this.#verification?.waits(now, next) === true
+    }
     return isIncomplete && this.settledEpoch > 0 && (this.#preferred === self || this.#senders.has(this.#preferred!))
   }
 
@@ -309,6 +330,21 @@ export class Handover implements LeaderModule {
   readonly #lacksSpace = (store: StoreId): boolean =>
     this.#state.quotas.isFull(store) && !this.#term.group.members.includes(store)
 
+  /** True for a member whose transfer may never finish, because its disk is nearly full. */
+  #isStarved(store: StoreId): boolean {
+    return this.#state.quotas.isFull(store) && this.#senders.get(store)?.matchIndex === -1
+  }
+
+  readonly #joiners: Joiners = {
+    isFull: this.#lacksSpace,
+    isSilent: store => this.#senders.get(store)?.state(this.#state.now) === 'silent'
+  }
+
+  /** Undefined while the stores that should join cannot. */
+  get #nextMembers(): readonly StoreId[] | undefined {
+    return nextMembers(this.#term.group, this.#term.view, this.#joiners)
+  }
+
   /** Starts and stops transfers to match the stores that need one now. */
   #chooseReceivers(now: number): void {
     const { phase, members } = this.#term
@@ -359,8 +395,29 @@ export class Handover implements LeaderModule {
     if (!members.isLagging(from)) this.#stopSender(sender)
   }
 
+  /** Handles the result of any comparison that has not convicted this leader in favor of another member. */
+  compared(now: number, damaged: readonly StoreId[], isLeaderGood: boolean): void {
+    this.damaged.compared(damaged, isLeaderGood)
+    this.#verification?.expire()
+    for (const sender of this.#senders.values()) sender.compared()
+    this.tick(now)
+    // A parked handover has to look at the result.
+    if (!this.#inPlace) this.#out.wake(1)
+  }
+
+  /** Handles the end of the comparison that `#verify` requested. */
+  verified(now: number, findings: Findings | undefined): void {
+    this.#verification!.finished(now, findings)
+    // A damaged receiver has marked its data. A new sender learns that it needs a snapshot.
+    for (const store of findings?.damaged ?? []) {
+      const sender = this.#senders.get(store)
+      if (sender !== undefined && !this.#term.group.members.includes(store)) this.#stopSender(sender)
+    }
+    this.tick(now)
+  }
+
   /** Passes a chunk read from disk to the transfer that requested it. */
-  snapshotRead(token: number, chunk: Chunk): void {
+  snapshotRead(token: number, chunk: Chunk | undefined): void {
     for (const sender of this.#senders.values()) if (sender.snapshotRead(token, chunk)) return
   }
 
@@ -470,13 +527,12 @@ export class Handover implements LeaderModule {
       this.#wantedSince = until
       return undefined
     }
-    const { live, slots } = view
-    if (slots.some(this.#lacksSpace)) return undefined
-    // The next group might keep the damaged replicas and drop the last good replica.
-    if (this.damaged.needLeader) return undefined
-    const majority = majorityOf(slots.length)
-    const present = slots.filter(store => live.has(store))
-    if (present.length < majority) return undefined
+    const next = this.#nextMembers
+    if (next === undefined || (next !== view.slots && !this.#mayFormInterim())) return undefined
+    // A member that stays is rebuilt while the group still has all its good replicas.
+    if (next.some(store => this.damaged.awaitsRebuild(store) && !this.#isStarved(store))) return undefined
+    const majority = majorityOf(next.length)
+    const present = next.filter(store => view.live.has(store))
     const isLate = now - this.#wantedSince >= options.patienceMs * slowdown.factor
     const near = (store: StoreId): boolean => {
       const position = this.#matchIndex(store)
@@ -489,22 +545,61 @@ export class Handover implements LeaderModule {
     // more complete replicas than the next. Wait only `patienceMs` for a store that is silent or is a follower falling
     // behind.
     const awaited = present.filter(store => near(store) || !isLate || this.#isReceiving(now, store))
-    if (awaited.length >= majority && awaited.every(near)) this.#pause(now)
+    const isReady = awaited.length >= majority && awaited.every(near)
+    if (!this.#isVerified(now, next)) {
+      if (isReady) this.#verify(now, next, near)
+      return undefined
+    }
+    if (isReady) this.#pause(now)
     return expired => {
       const holders = present.filter(store => this.#hasSynced(store, data.log.last))
       if (holders.length < present.length && this.#logBarrier(now, present)) return false
       if (holders.length < majority) return false
       const waited = holders.includes(present[0]!) ? now - this.#pausedAt >= STRAGGLERS_MS : expired
       if (!waited && awaited.some(store => !holders.includes(store))) return false
-      this.#propose(now)
+      this.#propose(now, next)
       return true
     }
   }
 
-  /** True for a receiver that is responding, or is waiting for a permit. */
+  /** If this epoch has no generation to spare, asks for another epoch and returns false. */
+  #mayFormInterim(): boolean {
+    const { group, view } = this.#term
+    if (hasSpareGeneration(group, view.epoch)) return true
+    if (this.#exhaustedEpoch !== view.epoch) this.#out.push({ kind: 'needsEpoch', after: view.epoch })
+    this.#exhaustedEpoch = view.epoch
+    return false
+  }
+
+  /** A change of the order alone needs no verification. */
+  #isVerified(now: number, next: readonly StoreId[]): boolean {
+    const { members } = this.#term.group
+    const isReordering = next.length === members.length && next.every(store => members.includes(store))
+    return isReordering || this.#verification?.allows(now, next) === true
+  }
+
+  /** Has the replicas compared, if that is due. Stores that are behind are left out, so that they delay nothing. */
+  #verify(now: number, next: readonly StoreId[], isNear: (store: StoreId) => boolean): void {
+    const verification = (this.#verification ??= new Verification(this.#term, this.#out))
+    if (verification.waits(now, next)) return
+    const { group, view } = this.#term
+    const joining = next.filter(store => !group.members.includes(store))
+    const copies = joining.filter(store => this.#senders.get(store)?.isCopy === true)
+    // A member that has not responded to this leader yet may be the only intact one, so it gets its chance.
+    const members = group.members.filter(store => isNear(store) || this.#isUnheard(store))
+    const stores = [...members, ...joining.filter(store => isNear(store) && !copies.includes(store))]
+    verification.start({ leader: this.#state.self, members: group.members, next, copies, live: view.live }, stores)
+  }
+
+  #isUnheard(member: StoreId): boolean {
+    const { members } = this.#term
+    return members.matchIndex(member) < 0 && !members.isLagging(member)
+  }
+
+  /** True for a receiver that is responding and has room, or is waiting for a permit. */
   #isReceiving(now: number, store: StoreId): boolean {
     const sender = this.#senders.get(store)
-    return sender !== undefined && sender.state(now) !== 'silent'
+    return sender !== undefined && sender.state(now) !== 'silent' && !this.#isStarved(store)
   }
 
   /**
@@ -523,12 +618,12 @@ export class Handover implements LeaderModule {
     return true
   }
 
-  #propose(now: number): void {
+  #propose(now: number, members: readonly StoreId[]): void {
     const { group, view } = this.#term
     const seq = this.#term.data.log.last
     this.#term.proposeNext(now, {
       generation: group.generation + 1,
-      members: view.slots,
+      members,
       base: seq + 1,
       previous: { ballot: this.#state.ballotAt(seq)!, seq },
       epoch: view.epoch,

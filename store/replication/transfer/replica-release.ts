@@ -126,7 +126,10 @@ export class ReplicaReleases implements LeaderModule {
   }
 
   #mayRelease(holder: StoreId): boolean {
-    return this.#term.phase === 'serving' && !this.#handover.wants(holder) && this.#handover.allHaveBase()
+    const { phase, group, settledEpoch } = this.#term
+    // The store that a force chose has not been verified, and is the only member until the next handover (rule D6).
+    if (group.generation === group.forced && settledEpoch === 0) return false
+    return phase === 'serving' && !this.#handover.wants(holder) && this.#handover.allHaveBase()
   }
 
   /** Tells the stores that are waiting for a response about the next group or leader, so that they ask again. */

@@ -12,6 +12,7 @@
  * Pure.
  */
 import type { StoreId } from '../../../membership/model/index.ts'
+import { REPLICAS_MAX } from '../../../ring/index.ts'
 import { composeDelta, type Delta, type DeltaPlan, planDelta } from '../../log/delta.ts'
 import type { Chunk, EffectQueue } from '../protocol/effects.ts'
 import { type Item, type StoredValues, summarizeItems } from '../../log/item-block.ts'
@@ -44,15 +45,20 @@ const DEDUP_RECORDS_MAX = 8192
  */
 const SILENT_MS = 3000
 
+/** How often a chunk with a wrong checksum is read again. Its damaged keys may have been overwritten or deleted. */
+const REREAD_MS = 5000
+
 /**
  * What a transfer is waiting for:
  * - `place`: a permit, because the node is already sending `transfersMax` snapshots.
  * - `rate`: the node's rate limit.
  * - `silent`: the receiver, which has not responded for `SILENT_MS`.
  * - `copying`: only the rest of the data.
+ * - `comparing`: a comparison of the replicas, because the leader's data has a wrong checksum.
+ * - `damaged`: an operator, because that comparison found no replica to repair it from.
  * - `ending`: the generation's stop sign. The receiver's replica is complete.
  */
-export type SenderState = 'place' | 'rate' | 'silent' | 'copying' | 'ending'
+export type SenderState = 'place' | 'rate' | 'silent' | 'copying' | 'comparing' | 'damaged' | 'ending'
 
 /**
  * A chunk that is being read from disk: the items after the key `after`. `start` was the applied index when the read
@@ -83,6 +89,8 @@ export class TransferSender {
   readonly #slotEpoch: number
   readonly #catchUp: CatchUpStream
   #stopped = false
+  /** The first request needs no permit, so that an unreachable receiver never holds one. */
+  #hasResponded = false
   /** A transfer holds its permit until the receiver's replica is complete, or the receiver is silent. */
   #hasPermit = false
   /** True if the next chunk is waiting for the rate limit. A tick arrives when it may be sent. */
@@ -111,6 +119,9 @@ export class TransferSender {
   #unpin = NOTHING
   /** The chunk that the receiver needs next: the items after the key `after`. */
   #nextChunk: { readonly after: Uint8Array | null } | undefined
+  /** Set while the next chunk has a wrong checksum. */
+  #damage: { readonly state: 'comparing' | 'damaged'; readonly rereadAt: number } | undefined
+  #hasSentFirstChunk = false
 
   /**
    * @param nextRound numbers the leader's messages across all its transfers
@@ -141,7 +152,8 @@ export class TransferSender {
   state(now: number): SenderState {
     if (this.#complete) return 'ending'
     if (this.#isSilent(now)) return 'silent'
-    if (!this.#hasPermit) return 'place'
+    if (this.#damage !== undefined) return this.#damage.state
+    if (this.#hasResponded && !this.#hasPermit) return 'place'
     return this.#throttled(now) ? 'rate' : 'copying'
   }
 
@@ -150,7 +162,7 @@ export class TransferSender {
    * up.
    */
   get isParked(): boolean {
-    if (this.#silentSince !== undefined) return false
+    if (this.#silentSince !== undefined || this.#damage !== undefined) return false
     return this.#complete ? this.#position >= this.#term.data.commit : !this.#hasPermit || this.#awaitsRate
   }
 
@@ -169,6 +181,11 @@ export class TransferSender {
     return this.#complete ? this.#position : -1
   }
 
+  /** True if the receiver's replica is a snapshot from this sender, and has no data of any other origin. */
+  get isCopy(): boolean {
+    return this.#complete && this.#hasSentFirstChunk
+  }
+
   get #deltaBytesMax(): number {
     return DELTA_CHUNKS_MAX * this.#state.options.chunkBytes
   }
@@ -183,23 +200,28 @@ export class TransferSender {
 
   tick(now: number): void {
     if (!this.#term.view.live.has(this.target)) return
+    if (this.#damage !== undefined && now < this.#damage.rereadAt) return
     if (this.#isSilent(now)) {
       if (!this.#complete) this.#releasePermit()
-    } else if (!this.#complete && !this.#acquirePermit()) return
+    } else if (this.#hasResponded && !this.#complete && !this.#acquirePermit()) return
     // A chunk that is waiting for the rate limit is not lost, so do not time out.
     if (this.#awaitsRate) this.#progressAt = now
     // Only an ack of the latest round counts, so allow time for it before starting another round.
     const { delayMs } = this.#retryTimer
     const waits = !this.#complete || this.#position < this.#term.data.commit
-    const reading = this.#chunkRead !== undefined || this.#delta !== undefined
     const isLate = now - this.#progressAt >= Math.max(delayMs, this.#transferMs) && now - this.#askedAt >= delayMs
-    if (waits && isLate && !reading) this.#requestProgress(now)
+    if (waits && isLate && !this.#isReading) this.#requestProgress(now)
     else this.#continue(now)
   }
 
-  /** Returns false if no permit is free. A tick arrives when one is. */
+  get #isReading(): boolean {
+    return this.#chunkRead !== undefined || this.#delta !== undefined
+  }
+
+  /** Returns false if no permit is free. A tick arrives when one is. A full receiver comes after all others. */
   #acquirePermit(): boolean {
-    this.#hasPermit ||= this.#state.transfers.acquire(this, this.#liveReplicas)
+    const { transfers, quotas } = this.#state
+    this.#hasPermit ||= transfers.acquire(this, quotas.isFull(this.target) ? REPLICAS_MAX + 1 : this.#liveReplicas)
     return this.#hasPermit
   }
 
@@ -241,6 +263,7 @@ export class TransferSender {
     { round, position, complete: whole, scanned, cursor }: GroupMessage & { kind: 'transferAck' }
   ): void {
     if (round < this.#round) return
+    this.#hasResponded = true
     if (this.#unansweredSince !== undefined) this.#retryTimer.answered(now - this.#unansweredSince)
     this.#unansweredSince = this.#silentSince = undefined
     this.#chunkBytes = 0
@@ -254,17 +277,24 @@ export class TransferSender {
     // To continue from `position`, the log needs the later values, and that entry's ballot for the first append.
     const canContinue = position >= data.log.valuesCompactedIndex && this.#state.ballotAt(position) !== undefined
     this.#complete = whole && canContinue
+    if (this.#complete) this.#damage = undefined
+    // A full receiver responds but may drop the data, so it keeps a permit only while no other transfer needs one.
+    if (this.#state.quotas.isFull(this.target) && !this.#isReading) this.#releasePermit()
     if (this.#complete) this.#releasePermit()
     else if (!this.#acquirePermit()) {
-      // Ask the receiver again once a permit is free, because by then the log may have dropped what it needs.
-      this.#catchUp.pause()
-      this.#nextChunk = undefined
-      this.#progressAt = this.#askedAt = -Infinity
-      this.#awaitsRate = false
+      this.#suspend()
       return
     } else if (whole && this.#readDelta()) return
     else if (!canContinue || !scanned) this.#nextChunk = { after: canContinue ? cursor : null }
     this.#continue(now)
+  }
+
+  /** Stops sending. The transfer resumes by asking the receiver again, because the log may drop what it needs. */
+  #suspend(): void {
+    this.#catchUp.pause()
+    this.#nextChunk = undefined
+    this.#progressAt = this.#askedAt = -Infinity
+    this.#awaitsRate = false
   }
 
   /**
@@ -387,9 +417,14 @@ export class TransferSender {
   }
 
   /** Handles a chunk read from disk. Returns false if the token belongs to another transfer. */
-  snapshotRead(token: number, chunk: Chunk): boolean {
+  snapshotRead(token: number, chunk: Chunk | undefined): boolean {
     const read = this.#chunkRead
     if (read?.token !== token) return false
+    if (chunk === undefined) {
+      this.#onDamage()
+      return true
+    }
+    this.#damage = undefined
     const { data } = this.#term
     // The chunk may reflect any entry that has committed by now.
     const covers = { seq: data.commit, ballot: data.log.ballotAt(data.commit) }
@@ -397,6 +432,27 @@ export class TransferSender {
       if (this.#chunkRead === read) this.#sendChunk(this.#state.now, read, chunk, covers)
     })
     return true
+  }
+
+  /** Has the replicas compared. If another one is intact, this leader is marked and the next one takes over. */
+  #onDamage(): void {
+    const state = this.#damage?.state ?? 'comparing'
+    this.#damage = { state, rereadAt: this.#state.now + REREAD_MS }
+    this.#chunkRead = undefined
+    this.#round = Infinity
+    this.#suspend()
+    this.#releasePermit()
+    if (state === 'comparing') this.#out.push({ kind: 'compareReplicas' })
+  }
+
+  /** Called after a comparison that has left this store in office. */
+  compared(): void {
+    if (this.#damage !== undefined) this.#damage = { ...this.#damage, state: 'damaged' }
+  }
+
+  /** A returning store may have an intact replica. */
+  viewChanged(): void {
+    this.#damage = undefined
   }
 
   #sendChunk(now: number, read: ChunkRead, { items, done, retries }: Chunk, covers: Coverage): void {
@@ -415,6 +471,7 @@ export class TransferSender {
     this.#round = this.#nextRound()
     this.#nextChunk = undefined
     if (first) this.#catchUp.pause()
+    this.#hasSentFirstChunk ||= first
     this.#chunkBytes = items.length + retries.block.length
     this.#state.transfers.spend(now, summarizeItems(items).bytes)
     this.#out.send(this.target, {

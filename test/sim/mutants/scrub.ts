@@ -3,6 +3,9 @@ import type { Mutant } from './mutant.ts'
 
 const SCRUB = 'test/sim/store/scrub.test.ts'
 const REPLICA_COUNT = 'test/sim/store/replica-count.test.ts'
+const VERIFICATION = 'test/unit/store/replication/transfer/verification.test.ts'
+const NEXT_GROUP = 'test/unit/store/replication/transfer/next-group.test.ts'
+const HANDOVER = 'store/replication/transfer/handover.ts'
 const RESIZE = 'test/unit/ring/resize.test.ts'
 
 export const SCRUB_MUTANTS: readonly Mutant[] = [
@@ -10,8 +13,8 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     name: 'scrub: keys that changed during a page are compared',
     rule: 'D1',
     file: 'store/scrub/tally.ts',
-    find: 'withoutKeys(page.fingerprints, changed)',
-    replace: 'withoutKeys(page.fingerprints, new Set())',
+    find: 'const changed = changedIn(pages.values())',
+    replace: 'const changed = changedIn([])',
     test: SCRUB
   },
   {
@@ -63,12 +66,92 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     test: SCRUB
   },
   {
-    name: 'scrub: the good replicas leave the group before the rebuild',
-    rule: 'D3',
-    file: 'store/replication/transfer/handover.ts',
-    find: 'if (this.damaged.needLeader) return undefined',
-    replace: '',
+    name: 'verification: the members change without a comparison',
+    rule: 'D6',
+    file: HANDOVER,
+    find: 'return isReordering ||',
+    replace: 'return next.length > 0 || isReordering ||',
     test: SCRUB
+  },
+  {
+    name: 'verification: the good replicas leave the group before the rebuild',
+    rule: 'D6',
+    file: 'store/replication/transfer/verification.ts',
+    find: 'next.filter(isIntact).length >= majorityOf(next.length)',
+    replace: 'members.some(isIntact)',
+    test: VERIFICATION
+  },
+  {
+    name: 'verification: a conflict is settled by copying the leader',
+    rule: 'D6',
+    file: 'store/scrub/tally.ts',
+    find: 'this.isDisputed ||=',
+    replace: 'this.isDisputed &&=',
+    test: SCRUB
+  },
+  {
+    name: "verification: a receiver's old replica counts as a copy of the leader's",
+    rule: 'D6',
+    file: 'store/replication/transfer/sender.ts',
+    find: 'return this.#complete && this.#hasSentFirstChunk',
+    replace: 'return this.#complete',
+    test: SCRUB
+  },
+  {
+    name: 'verification: a forced store releases the other replicas at once',
+    rule: 'D6',
+    file: 'store/replication/transfer/replica-release.ts',
+    find: 'if (group.generation === group.forced && settledEpoch === 0) return false',
+    replace: '',
+    test: VERIFICATION
+  },
+  {
+    name: 'interim group: a full store holds back the other new stores',
+    rule: 'S16',
+    file: 'store/replication/transfer/next-group.ts',
+    find: 'if (unable.length === added.length) return undefined',
+    replace: 'if (unable.length > 0) return undefined',
+    test: NEXT_GROUP
+  },
+  {
+    name: 'interim group: no member stands in for a full store',
+    rule: 'S16',
+    file: 'store/replication/transfer/next-group.ts',
+    find: '.slice(0, unable.length)',
+    replace: '.slice(0, 0)',
+    test: NEXT_GROUP
+  },
+  {
+    name: 'interim group: generations outrun epochs',
+    rule: 'S16',
+    file: 'store/replication/transfer/next-group.ts',
+    find: 'group.generation + 2 <= epoch',
+    replace: 'group.generation <= epoch',
+    test: NEXT_GROUP
+  },
+  {
+    name: 'interim group: a member that misses the next group never asks for it',
+    rule: 'S16',
+    file: 'store/replication/election.ts',
+    find: 'view.epoch >= group.epoch &&',
+    replace: 'view.epoch > group.epoch &&',
+    test: NEXT_GROUP
+  },
+  {
+    name: 'an unreachable receiver takes a transfer permit',
+    rule: 'S16',
+    file: 'store/replication/transfer/sender.ts',
+    find: 'this.#hasResponded && !this.#complete',
+    replace: '!this.#complete',
+    test: NEXT_GROUP
+  },
+  {
+    name: 'a full member keeps its transfer permit',
+    rule: 'S16',
+    file: 'store/replication/transfer/sender.ts',
+    find: 'if (this.#state.quotas.isFull(this.target) && !this.#isReading) this.#releasePermit()',
+    replace: '',
+    test: 'test/sim/store/space.test.ts'
   },
   {
     name: 'scrub: LevelDB opens a damaged table',

@@ -49,6 +49,8 @@ export class StoreOracle {
   readonly #restoreBases = new Set<number>()
   /** Number of committed entries lost to forced recoveries or total power losses. */
   lost = 0
+  /** Set by a test in which a receiver may get wrong items. Its replica is then checked only at the end. */
+  copiesDamage = false
 
   constructor(components: OracleComponents) {
     this.#components = components
@@ -57,7 +59,7 @@ export class StoreOracle {
       disks: this.#disks,
       find: (partition, matching) => this.#find(partition, matching),
       checkData: (partition, store) => {
-        this.checkData(partition, store)
+        if (!this.copiesDamage) this.checkData(partition, store)
       }
     })
   }
@@ -229,6 +231,8 @@ export class StoreOracle {
       this.#checkForce(partition, memory, group)
       return
     }
+    if (group.generation > group.epoch + Number(group.forced !== undefined))
+      throw new Error(`invariant 16: a force could reuse generation ${group.generation}, of epoch ${group.epoch}`)
     const before = memory.chain[group.generation - 1]
     if (
       before !== undefined &&

@@ -1,9 +1,11 @@
 /** The number of replicas changes in a running cluster, with one view change and one minimal rebalance. */
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { foldPlacement, type PlacementTable, type Roster } from '../../../ring/index.ts'
 import { StoreNode } from '../../../store/node/node.ts'
+import { SpaceManager } from '../../../store/partitions/space-manager.ts'
 import { createAgreedStateFold } from '../../../store/protocol/agreed-state.ts'
 import { CHANGE_TAG, encodeProposal } from '../../../store/protocol/cluster-change.ts'
+import { DiskQuotaTracker } from '../../../store/replication/state/disk-quotas.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster } from './cluster.ts'
 import { expectHealthy } from './health-check.ts'
@@ -138,3 +140,27 @@ test.each(seedsToRun(1))(
     })
   }
 )
+
+test.each(seedsToRun(1))('seed %i: interim groups under faults lose no write, and do not outrun epochs', async seed => {
+  const starts = vi.spyOn(SpaceManager.prototype, 'start')
+  // The workload expects its writes to be accepted, so a full store only gets no new replicas.
+  vi.spyOn(DiskQuotaTracker.prototype, 'admit').mockReturnValue(undefined)
+  onTestFinished(() => void vi.restoreAllMocks())
+  await runStoreScenario(seed, 6000, seed % 2 === 0 ? 'os' : 'sync', {
+    beforeFault: ({ nodes, simulation: { random } }) => {
+      const running = [...nodes.values()].filter(node => node.status().state === 'ready')
+      if (running.length === 0) return
+      // The report expires after 10 s.
+      const { storeId } = random.pick(running)
+      for (const space of starts.mock.contexts as SpaceManager[]) space.peerReported(storeId, 0)
+      random
+        .pick(running)
+        .configure({ kind: 'replicas', replicas: random.pick([3, 5]) })
+        .catch(() => {})
+    },
+    atRest: async cluster => {
+      await cluster.simulation.settle([...cluster.nodes.values()][0]!.configure({ kind: 'replicas', replicas: 3 }))
+      await cluster.rest()
+    }
+  })
+})

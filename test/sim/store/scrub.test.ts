@@ -1,10 +1,11 @@
-/** Scrubbing finds damaged replicas, and rebuilds them from replicas that are known to be good (rules D1 to D5). */
+/** Scrubbing finds damaged replicas, and rebuilds them from replicas that are known to be good (rules D1 to D6). */
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { delay } from '../../../membership/environment/index.ts'
 import { partitionOf } from '../../../ring/index.ts'
 import { scrubFindings } from '../../../store/admin/scrub-status.ts'
 import type { CheckReport } from '../../../store/client/check.ts'
 import type { Client } from '../../../store/client/client.ts'
+import type { StoreNode } from '../../../store/node/node.ts'
 import { Follower } from '../../../store/replication/follower.ts'
 import type { Replica } from '../../../store/replication/replica.ts'
 import { Handover } from '../../../store/replication/transfer/handover.ts'
@@ -390,6 +391,99 @@ describe('a marked replica', () => {
     await cluster.simulation.settle(nodes[0]!.configure({ kind: 'replicas', replicas: 1 }))
     expect(scene.replica(2).state.isDamaged).toBe(true)
     await scene.expectIntact()
+  })
+})
+
+describe('a change of members', () => {
+  const corrupt = (scene: Scene, at: number, key = KEYS[2]!): void => scene.corrupt(at, scene.dataKey(at, key), flip(7))
+  const nodeAt = (scene: Scene, position: number): StoreNode => scene.cluster.nodes.get(scene.index(position))!
+  const setReplicas = (scene: Scene, replicas: number): Promise<void> =>
+    scene.cluster.simulation.settle(nodeAt(scene, 0).configure({ kind: 'replicas', replicas }))
+  const stallOf = (scene: Scene): unknown => nodeAt(scene, 0).status().transfers.standsStill?.state
+
+  /** Lowers the number of replicas to 1, and keeps the replica at `position`. */
+  async function keepOnly(scene: Scene, position: number): Promise<void> {
+    const others = [0, 1, 2].filter(other => other !== position).map(other => nodeAt(scene, other))
+    await scene.cluster.simulation.settle(Promise.all(others.map(node => node.update({ weight: 0 }))))
+    await setReplicas(scene, 1)
+  }
+
+  test.each([
+    ['a corrupt leader', 0, corrupt],
+    ['a follower that differs', 2, (scene: Scene, at: number) => scene.diverge(at, KEYS[1]!, 'wrong')]
+  ])('repairs %s before it becomes the only replica', async (_, position, damage) => {
+    const scene = await Scene.create()
+    await damage(scene, position)
+    await keepOnly(scene, position)
+    await scene.expectIntact()
+    expect(scene.replica(position).group!.members).toEqual([scene.replica(position).self])
+  })
+
+  test('drops no replica while all are damaged, and continues once the keys are overwritten', async () => {
+    const scene = await Scene.create()
+    const { cluster, client } = scene
+    for (const position of [0, 1, 2]) corrupt(scene, position, KEYS[position])
+    await setReplicas(scene, 1)
+    await scene.until(() => stallOf(scene) === 'damaged')
+    expect(scene.replica(0).group!.members).toHaveLength(3)
+    await cluster.simulation.settle(Promise.all(KEYS.map(key => client.put(key, valueOf(key)))))
+    await scene.expectIntact()
+  })
+
+  test('copies from an intact replica, and stops no node, if the leader is corrupt after a crash', async () => {
+    const scene = await Scene.create({ size: 4, replication: { rereplicateAfterMs: 0 } })
+    corrupt(scene, 0)
+    scene.cluster.crash(scene.index(2))
+    await scene.expectIntact()
+  })
+
+  test('does not let copies of a leader that differs outvote the intact replicas', async () => {
+    const scene = await Scene.create({ size: 5 })
+    await scene.diverge(0, KEYS[1]!, 'wrong')
+    scene.cluster.oracle.copiesDamage = true
+    await setReplicas(scene, 5)
+    await scene.expectIntact()
+  })
+
+  test('does not settle a conflict between two replicas by copying one of them', async () => {
+    const scene = await Scene.create({ size: 4, replication: { rereplicateAfterMs: 0 } })
+    await scene.diverge(0, KEYS[1]!, 'wrong')
+    scene.cluster.oracle.copiesDamage = true
+    scene.cluster.crash(scene.index(2))
+    await scene.until(() => stallOf(scene) === 'damaged')
+    scene.cluster.start(scene.index(2))
+    await scene.cluster.rest()
+    await scene.check()
+    await scene.expectIntact()
+  })
+
+  test('replaces the damaged old replica of a store that returns, before it takes over the only slot', async () => {
+    const scene = await Scene.create()
+    const { cluster } = scene
+    await scene.diverge(2, KEYS[1]!, 'wrong')
+    cluster.oracle.copiesDamage = true
+    cluster.crash(scene.index(2))
+    await scene.until(() => scene.replica(0).view!.live.size === 2)
+    await setReplicas(scene, 1)
+    await cluster.rest()
+    const others = [0, 1].map(position => nodeAt(scene, position))
+    await cluster.simulation.settle(Promise.all(others.map(node => node.update({ weight: 0 }))))
+    cluster.start(scene.index(2))
+    await cluster.simulation.settle(cluster.starts.get(scene.index(2))!)
+    await scene.expectIntact()
+    expect(nodeAt(scene, 2).status().scrub.repairs).toBe(1)
+  })
+
+  test('fails the drain of a corrupt only replica, whose node keeps serving', async () => {
+    const scene = await Scene.create({ size: 2, replicas: 1 })
+    const { cluster, client } = scene
+    corrupt(scene, 0)
+    await expect(cluster.simulation.settle(nodeAt(scene, 0).drain())).rejects.toMatchObject({
+      code: 'STORE_CHANGE_REFUSED'
+    })
+    await cluster.simulation.settle(client.put(KEYS[2]!, valueOf(KEYS[2]!)))
+    await scene.expectIntact()
+    expect(nodeAt(scene, 0).status().drain!.state).toBe('drained')
   })
 })
 

@@ -13,10 +13,11 @@ import type { Client } from '../../../store/client/client.ts'
 import type { StoreError } from '../../../store/errors.ts'
 import type { NodeStatus } from '../../../store/admin/status.ts'
 import { WRITE_AMPLIFICATION } from '../../../store/replication/state/disk-quotas.ts'
+import { EPOCH_TAG } from '../../../store/replication/transfer/next-group.ts'
 import { seedsToRun } from '../../effort.ts'
 import type { Disk } from '../../../store/testing/world/disk.ts'
 import type { Simulation } from '../../../store/testing/world/simulation.ts'
-import { StoreCluster } from './cluster.ts'
+import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 
 const MIB = 2 ** 20
 /** Half of it is the reserve. */
@@ -35,12 +36,13 @@ class Disks {
   readonly foreign: number[] = []
   client!: Client
 
-  private constructor(capacities: number[], seed: number) {
+  private constructor(capacities: number[], seed: number, options: Partial<StoreClusterOptions>) {
     this.capacities = capacities
     this.cluster = new StoreCluster({
       seed,
       size: 3,
       partitions: 8,
+      ...options,
       gauge: index => ({
         capacity: () =>
           new Promise(resolve => {
@@ -59,8 +61,8 @@ class Disks {
     })
   }
 
-  static async form(capacities: number[], seed = 1): Promise<Disks> {
-    const disks = new Disks(capacities, seed)
+  static async form(capacities: number[], seed = 1, options: Partial<StoreClusterOptions> = {}): Promise<Disks> {
+    const disks = new Disks(capacities, seed, options)
     await disks.cluster.form()
     await disks.cluster.rest()
     disks.client = disks.cluster.client()
@@ -279,6 +281,59 @@ test.each([
   await simulation.settle(disks.client.clear({ gte: 'key 5' }))
 
   disks.capacities.fill(LARGE)
+  await cluster.rest()
+  await cluster.compareData()
+})
+
+test('a full node holds back only its own replicas when their number is raised, also right after another change', async () => {
+  const disks = await Disks.form([LARGE, LARGE, LARGE], 1, { replicas: 1 })
+  const { simulation, cluster } = disks
+  const written = await disks.burst(16)
+  const sum = (count: (status: NodeStatus) => number): number =>
+    [0, 1, 2].reduce((sum, index) => sum + count(disks.status(index)), 0)
+  const setReplicas = (replicas: number): Promise<void> =>
+    simulation.settle(cluster.nodes.get(0)!.configure({ kind: 'replicas', replicas }))
+  // Each round takes three generations in two epochs.
+  for (let round = 0; round < 3; round++) {
+    await disks.leaveFree(2, 2 ** 20)
+    const own = disks.status(2).partitions.replicas
+    await setReplicas(3)
+    await simulation.runFor(10_000)
+    expect([0, 1, 2].map(index => disks.status(index).partitions.replicas)).toEqual([8, 8, own])
+    expect(sum(({ partitions }) => partitions.underReplicated)).toBe(8 - own)
+    expect(sum(({ transfers }) => transfers.pending.space)).toBe(8 - own)
+    disks.foreign[2] = 0
+    await cluster.rest()
+    await setReplicas(1)
+    await cluster.rest()
+  }
+  const { members } = cluster.nodes.get(0)!.membership.configuration
+  expect(members.some(({ metadata }) => EPOCH_TAG in metadata.tags)).toBe(true)
+  expect(await disks.keys()).toEqual(written)
+  await cluster.compareData()
+})
+
+test('a returning node that drops its snapshots for lack of space does not hold back a node that joins', async () => {
+  const replication = { transfersMax: 1, logEntriesMax: 16, chunkBytes: 1024 }
+  const disks = await Disks.form([LARGE, LARGE, LARGE, LARGE], 1, { replication, partitions: 4 })
+  const { simulation, cluster } = disks
+  cluster.crash(2)
+  await simulation.runFor(15_000)
+  await disks.burst(40)
+  disks.foreign[2] = disks.free(2) - 2 ** 20
+  for (let round = 0; round < 20; round++)
+    await simulation.settle(
+      Promise.all(Array.from({ length: 12 }, (_, key) => disks.client.put(`{${key}}${round}`, '')))
+    )
+  await simulation.runFor(4000)
+  cluster.start(2)
+  await simulation.runFor(5000)
+  expect(disks.status(2).partitions.incomplete).toBe(4)
+  await simulation.settle(cluster.nodes.get(0)!.configure({ kind: 'replicas', replicas: 4 }))
+  cluster.start(3)
+  await simulation.runFor(40_000)
+  expect(disks.status(3).partitions.replicas).toBe(4)
+  disks.foreign[2] = 0
   await cluster.rest()
   await cluster.compareData()
 })

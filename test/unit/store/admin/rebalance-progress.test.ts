@@ -9,7 +9,18 @@ import type { StoreId } from '../../../../membership/model/configuration.ts'
 import { type PendingHandovers, ProgressMeter, ProgressReporter } from '../../../../store/admin/rebalance-progress.ts'
 import { Simulation } from '../../../../store/testing/world/simulation.ts'
 
-const NOTHING = { grace: 0, majority: 0, space: 0, place: 0, rate: 0, silent: 0, copying: 0, ending: 0 }
+const NOTHING = {
+  grace: 0,
+  majority: 0,
+  space: 0,
+  place: 0,
+  rate: 0,
+  silent: 0,
+  copying: 0,
+  comparing: 0,
+  damaged: 0,
+  ending: 0
+}
 const D = 'D' as StoreId
 const waiting = (pending: Partial<PendingHandovers['pending']>, stores: readonly StoreId[] = []): PendingHandovers => ({
   pending: { ...NOTHING, ...pending },

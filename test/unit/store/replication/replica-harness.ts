@@ -91,6 +91,8 @@ interface Store {
   /** Writes that are not durable yet, oldest first. */
   persists: Persist[]
   reads: (Effect & { kind: 'readKeys' | 'readSnapshot' | 'readRange' | 'readLog' | 'readExpiryIndex' })[]
+  /** The ballot and the stores of a requested comparison. It finds all replicas intact. */
+  verification?: (Effect & { kind: 'verifyReplicas' }) | undefined
   up: boolean
   /** While set, no write becomes durable. */
   slow: boolean
@@ -127,6 +129,10 @@ export class ReplicaNet {
   /** What commands have read, by ticket. */
   readonly commandReadResult = new Map<number, CommandReadResult>()
   readonly faults: string[] = []
+  /** The epochs in which a leader has asked for a view change. */
+  readonly exhaustedEpochs: number[] = []
+  /** The stores whose disks are nearly full. */
+  readonly full = new Set<string>()
   readonly stats: string[] = []
   /** The rebalance counters that replicas have reported. */
   readonly counted: number[] = []
@@ -254,6 +260,7 @@ export class ReplicaNet {
       durability: this.#durability,
       closing,
       slowdown,
+      quotas: { isFull: (store: StoreId) => this.full.has(store), admit: () => undefined },
       ...(leases === undefined ? {} : { leases })
     }
     return new Replica(state === undefined ? components : { ...components, durable: { state, entries } }, {
@@ -317,6 +324,9 @@ export class ReplicaNet {
       case 'readExpiryIndex':
         store.reads.push(effect)
         return
+      case 'verifyReplicas':
+        store.verification = effect
+        return
       case 'trimExpiryIndex': {
         const { expiries } = store.disk
         expiries.set(
@@ -340,6 +350,9 @@ export class ReplicaNet {
       case 'compareReplicas':
       case 'rebuilt':
         throw new Error(`the harness has no scrubber, and cannot perform '${effect.kind}'`)
+      case 'needsEpoch':
+        this.exhaustedEpochs.push(effect.after)
+        return
       case 'wake':
         return // Ticks come every 50 ms here.
       case 'count':
@@ -444,6 +457,20 @@ export class ReplicaNet {
     }
   }
 
+  #verify(store: Store): void {
+    if (store.verification === undefined) return
+    const { ballot, stores } = store.verification
+    store.verification = undefined
+    const findings = {
+      compared: [id(store.name), ...stores],
+      damaged: [],
+      unreadable: [],
+      isDisputed: false,
+      isRepairing: false
+    }
+    this.input(store.name, { kind: 'verified', ballot, findings })
+  }
+
   #read(store: Store): void {
     for (const effect of store.reads.splice(0)) {
       if (effect.kind === 'readExpiryIndex') {
@@ -499,6 +526,7 @@ export class ReplicaNet {
   turn(): void {
     for (const store of this.stores.values()) {
       if (!store.up) continue
+      this.#verify(store)
       this.input(store.name, { kind: 'flush' })
       if (!store.slow) this.sync(store.name)
       if (store.reads.length === 0) continue
@@ -513,8 +541,8 @@ export class ReplicaNet {
       this.turn()
       const next = this.wire.findIndex(envelope => !pin(envelope))
       const idle = [...this.stores.values()].every(
-        ({ persists, reads, slow, syncless, up }) =>
-          !up || slow || syncless || (persists.length === 0 && reads.length === 0)
+        ({ persists, reads, verification, slow, syncless, up }) =>
+          !up || slow || syncless || (persists.length === 0 && reads.length === 0 && verification === undefined)
       )
       if (next < 0 && idle) return
       if (next >= 0) this.deliver(this.wire.splice(next, 1))

@@ -1,0 +1,53 @@
+/**
+ * Chooses the members of a partition's next group: normally the stores of the placement.
+ *
+ * If some of the new stores cannot take a replica, the others join an *interim group*, so that a full or unresponsive
+ * store holds back only its own replica (rule S16). For each store that is left out, one member that has lost its slot
+ * stays. So an interim group is never smaller than both the current group and the placement.
+ *
+ * Pure.
+ */
+import { majorityOf, type StoreId } from '../../../membership/model/index.ts'
+import type { Group } from '../../log/entries.ts'
+import { RESERVED_TAGS } from '../../protocol/force-order.ts'
+import type { PartitionView } from '../state/replica-state.ts'
+
+/** A member changes this tag to cause a view change, when `hasSpareGeneration` is false. No node reads it. */
+export const EPOCH_TAG = `${RESERVED_TAGS}epoch`
+
+/** What a leader knows about the stores that should join its group. */
+export interface Joiners {
+  isFull(store: StoreId): boolean
+  isSilent(store: StoreId): boolean
+}
+
+/** Returns `view.slots` itself, the members of an interim group, or undefined if no change is useful yet. */
+export function nextMembers(
+  { members }: Pick<Group, 'members'>,
+  { slots, live }: Pick<PartitionView, 'slots' | 'live'>,
+  joiners: Joiners
+): readonly StoreId[] | undefined {
+  const countLive = (stores: readonly StoreId[]): number => stores.filter(store => live.has(store)).length
+  const added = slots.filter(store => !members.includes(store))
+  const unable = added.filter(store => !live.has(store) || joiners.isFull(store) || joiners.isSilent(store))
+  const able = slots.filter(store => !unable.includes(store))
+  // A silent store may join without its data, and catch up later. A full member would block all writes.
+  const hasFull = unable.some(store => joiners.isFull(store))
+  if (!hasFull && countLive(able) >= majorityOf(slots.length)) return slots
+  if (unable.length === added.length) return undefined
+  const standIns = members
+    .filter(store => !slots.includes(store))
+    .sort((a, b) => Number(live.has(b)) - Number(live.has(a)))
+    .slice(0, unable.length)
+  const interim = [...able, ...standIns]
+  if (countLive(interim) < majorityOf(interim.length)) return undefined
+  return hasFull || countLive(interim) > countLive(members) ? interim : undefined
+}
+
+/**
+ * True if `group` may be followed by an interim group in this epoch. A forced recovery or a restore takes its generation
+ * from its epoch, so generations must not outrun epochs (see ../generations.ts). The placement's own group may follow
+ * in the same epoch, so two generations must be left.
+ */
+export const hasSpareGeneration = (group: Pick<Group, 'generation'>, epoch: number): boolean =>
+  group.generation + 2 <= epoch

@@ -1,0 +1,80 @@
+/** Interim groups: stores that cannot take a replica hold back only their own (rule S16). */
+import { expect, test, vi } from 'vitest'
+import { nextMembers } from '../../../../../store/replication/transfer/next-group.ts'
+import { id, of, ReplicaNet } from '../replica-harness.ts'
+
+/** F and G are full, S and T are silent, and X is absent. */
+test.each([
+  ['A', 'ABC', 'ABC'],
+  ['A', 'FAB', 'AB'],
+  ['A', 'AF', undefined],
+  ['ABC', 'ABF', undefined],
+  ['ABC', 'DFA', 'DAB'],
+  ['ABC', 'DFG', 'DAB'],
+  ['AXB', 'ADF', 'ADB'],
+  ['ABC', 'DF', 'DA'],
+  ['A', 'ABS', 'ABS'],
+  ['A', 'ABST', 'AB'],
+  ['A', 'ABSF', 'AB'],
+  ['ABC', 'DST', undefined]
+])('the group %s with the slots %s is followed by %s', (members, slots, expected) => {
+  const live = new Map([...'ABCDFGST'].map(store => [id(store), 1]))
+  const next = nextMembers(
+    { members: [...members].map(id) },
+    { slots: [...slots].map(id), live },
+    { isFull: store => 'FG'.includes(store), isSilent: store => 'ST'.includes(store) }
+  )
+  expect(next?.join('')).toBe(expected)
+})
+
+function raised(genesis: string, epoch: number, slots: string): ReplicaNet {
+  const net = new ReplicaNet(genesis)
+  net.view(1, 'ABCDF', genesis)
+  net.settle()
+  net.write('A', 'key', 'value')
+  net.full.add('F')
+  net.view(epoch, 'ABCDF', slots)
+  net.pass(1000)
+  return net
+}
+
+const groupAt = (net: ReplicaNet, name: string): string => net.replica(name).group!.members.join('')
+
+test('a member that stands in for a full store is released once that store has joined, even if it misses the news', () => {
+  const net = raised('ABC', 2, 'ADF')
+  expect([groupAt(net, 'A'), net.replica('C').data]).toEqual(['ADB', undefined])
+  net.lost = of('*', undefined, 'B')
+  net.full.clear()
+  net.pass(1000)
+  expect([groupAt(net, 'A'), groupAt(net, 'B')]).toEqual(['ADF', 'ADB'])
+  net.lost = () => false
+  net.pass(3000)
+  expect([net.replica('B').data, net.data('F'), net.faults]).toEqual([undefined, { key: 'value' }, []])
+})
+
+test('generations do not outrun epochs: an interim group waits for a view change, and asks for it once', () => {
+  const net = raised('A', 2, 'ABF')
+  net.full.clear()
+  net.pass(1000)
+  expect(net.replica('A').group).toMatchObject({ generation: 2, epoch: 2 })
+  net.full.add('C')
+  net.view(3, 'ABCDF', 'ABFCD')
+  net.pass(1000)
+  expect([groupAt(net, 'A'), net.exhaustedEpochs]).toEqual(['ABF', [3]])
+  net.view(4, 'ABCDF', 'ABFCD')
+  net.pass(1000)
+  expect(groupAt(net, 'A')).toBe('ABFD')
+})
+
+test('a transfer takes no permit until its receiver has responded', () => {
+  const net = raised('A', 2, 'A')
+  const acquire = vi.spyOn(net.replica('A').state.transfers, 'acquire')
+  net.lost = of('*', 'B')
+  net.view(3, 'ABCDF', 'AB')
+  net.pass(1000)
+  expect(acquire).not.toHaveBeenCalled()
+  net.lost = () => false
+  net.pass(5000)
+  expect(acquire).toHaveBeenCalled()
+  expect(groupAt(net, 'A')).toBe('AB')
+})
