@@ -348,6 +348,7 @@ export class ReplicaNet {
         this.warnings.push(effect)
         return
       case 'compareReplicas':
+        return // Any member may report damage. Here the comparison never ends.
       case 'rebuilt':
         throw new Error(`the harness has no scrubber, and cannot perform '${effect.kind}'`)
       case 'needsEpoch':
