@@ -80,7 +80,7 @@ test('quick changes lose nothing while a node is missing and the whole cluster r
   const { simulation } = cluster
   const configure = (replicas: number): Promise<unknown> =>
     simulation.settle(cluster.nodes.get(1)!.configure({ kind: 'replicas', replicas }))
-  for (const counts of [[1], [16, 2, 3]]) {
+  for (const counts of [[1], [16, 2, 4], [1, 3]]) {
     cluster.crash(4)
     for (const replicas of counts) await configure(replicas)
     for (const index of [0, 1, 2, 3]) cluster.crash(index)

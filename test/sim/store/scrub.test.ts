@@ -540,7 +540,8 @@ test('background scrubbing repairs cold data, although nodes restart more often 
   await scene.expectIntact()
 })
 
-test.each(seedsToRun(1))('seed %i: rebuilds under faults lose no write', async seed => {
+// Odd seeds sync every write, and even seeds do not.
+test.each(seedsToRun(2))('seed %i: rebuilds under faults lose no write', async seed => {
   const replicasOf = ({ nodes }: StoreCluster): Replica[] =>
     [...nodes.values()].flatMap(node => [...node.replicas.values()])
   await runStoreScenario(seed, 6000, seed % 2 === 0 ? 'os' : 'sync', {
