@@ -83,7 +83,10 @@ function propertiesOf(path: string, name: string): string[] {
   const declaration = parse(path).statements.find(
     statement => ts.isInterfaceDeclaration(statement) && statement.name.text === name
   )
-  return (declaration as ts.InterfaceDeclaration).members.map(member => (member.name as ts.Identifier).text)
+  // A symbol that the package does not export is no option for users.
+  return (declaration as ts.InterfaceDeclaration).members
+    .filter(member => !ts.isComputedPropertyName(member.name!))
+    .map(member => (member.name as ts.Identifier).text)
 }
 
 /** The error codes that a file lists, one `'SOME_CODE'` per line. */

@@ -10,8 +10,10 @@ import { dirname, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../ring/index.ts'
+import { findProgram } from '../programs.ts'
 import { scratchPaths } from '../unit/store/backup/scratch.ts'
 
+const STRACE = findProgram('strace')
 const newPath = scratchPaths()
 const PARTITIONS = 4
 const TRANSACTIONS = 10
@@ -45,7 +47,7 @@ async function trace(options: readonly string[], work: (address: string) => Prom
   const tracing = ['-f', '-qq', '--seccomp-bpf', '-y', '-s', '70000', '-o', file]
   const calls = ['-e', 'trace=write,writev,pwrite64,pwritev,fsync,fdatasync']
   const start = [resolve('dist/store/cli/main.js'), 'start', '--found', '--listen=127.0.0.1:0', '--log=text']
-  const child = spawn('strace', [...tracing, ...calls, process.execPath, ...start, ...options], { detached: true })
+  const child = spawn(STRACE!, [...tracing, ...calls, process.execPath, ...start, ...options], { detached: true })
   await once(child, 'spawn')
   const closed = once(child, 'close')
   try {
@@ -87,19 +89,22 @@ const nodeOptions = (directory: string, storage: string): string[] => [
   '--durability=os'
 ]
 
-test.each(['level', 'sqlite', 'lmdb'])('%s syncs a transaction, and a new directory, in time', async storage => {
-  expect(new Set(KEYS.map(key => partitionOf(Buffer.from(key), PARTITIONS))).size).toBeGreaterThan(1)
-  const directory = newPath()
-  const calls = await trace(nodeOptions(directory, storage), async address => {
-    for (let number = 0; number < TRANSACTIONS; number++) await transact(address, valueOf(number))
-  })
-  for (let number = 0; number < TRANSACTIONS; number++) {
-    const [write, ...later] = untilAcknowledged(calls, valueOf(number))
-    expect(later.filter(isSync).map(({ path }) => path)).toContain(write!.path)
+test.skipIf(STRACE === undefined).each(['level', 'sqlite', 'lmdb'])(
+  '%s syncs a transaction, and a new directory, in time',
+  async storage => {
+    expect(new Set(KEYS.map(key => partitionOf(Buffer.from(key), PARTITIONS))).size).toBeGreaterThan(1)
+    const directory = newPath()
+    const calls = await trace(nodeOptions(directory, storage), async address => {
+      for (let number = 0; number < TRANSACTIONS; number++) await transact(address, valueOf(number))
+    })
+    for (let number = 0; number < TRANSACTIONS; number++) {
+      const [write, ...later] = untilAcknowledged(calls, valueOf(number))
+      expect(later.filter(isSync).map(({ path }) => path)).toContain(write!.path)
+    }
+    const synced = calls.filter(isSync).map(({ path }) => path)
+    expect(synced).toEqual(expect.arrayContaining([directory, dirname(directory)]))
   }
-  const synced = calls.filter(isSync).map(({ path }) => path)
-  expect(synced).toEqual(expect.arrayContaining([directory, dirname(directory)]))
-})
+)
 
 test('a node syncs all logs of a plugin that is a LevelDB, which itself syncs only the newest', async () => {
   const [directory, module] = [newPath(), `${newPath()}.mjs`]
