@@ -13,6 +13,7 @@ import type { Metadata } from '../../membership/model/index.ts'
 import { CHANGE_TAG } from '../protocol/cluster-change.ts'
 import { RESERVED_TAGS } from '../protocol/force-order.ts'
 import { LEVELS_TAG, RECORDED_LEVEL_TAG } from '../protocol/levels.ts'
+import { EPOCH_TAG } from '../replication/transfer/next-group.ts'
 import { DAMAGED_TAG } from '../scrub/replacement.ts'
 
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- its state may be anything
@@ -22,7 +23,7 @@ type Tags = Metadata['tags']
 /** On a node, a service's tag is this prefix followed by the service's name. */
 export const NODE_SERVICE_TAGS = `${RESERVED_TAGS}service.`
 
-const NODE_TAGS: readonly string[] = Object.freeze([CHANGE_TAG, DAMAGED_TAG, LEVELS_TAG, RECORDED_LEVEL_TAG])
+const NODE_TAGS: readonly string[] = Object.freeze([CHANGE_TAG, DAMAGED_TAG, EPOCH_TAG, LEVELS_TAG, RECORDED_LEVEL_TAG])
 
 /** Removes the tags that a node maintains itself, so that a program can pass a node's current tags back to `update`. */
 export const withoutServiceTags = (tags: Tags): Tags =>

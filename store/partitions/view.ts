@@ -27,6 +27,7 @@ export function partitionView(
     departed,
     slots,
     slotEpochs,
+    zones: placement,
     digest: placement.digest,
     genesis,
     forced: state.forced.get(partition) ?? restartOf(genesis)

@@ -4,6 +4,7 @@
  * Pure.
  */
 import { majorityOf, type StoreId } from '../../../membership/model/index.ts'
+import type { Placement } from '../../../ring/index.ts'
 import type { ArchivedLog } from '../../log/archived-log.ts'
 import { ReplicaData } from '../../log/replica-data.ts'
 import type { LogOptions } from '../../log/log.ts'
@@ -87,6 +88,8 @@ export interface PartitionView {
   readonly slots: readonly StoreId[]
   /** For each of `slots`, the epoch in which the store got that slot. */
   readonly slotEpochs: readonly number[]
+  /** The zones of the stores. @default none */
+  readonly zones?: Pick<Placement, 'zoneOf'>
   /** The hash of the placement. */
   readonly digest: string
   /** The absent stores that are still within their grace period. */

@@ -3,7 +3,8 @@
  *
  * If some of the new stores cannot take a replica, the others join an *interim group*, so that a full or unresponsive
  * store holds back only its own replica (rule S16). For each store that is left out, one member that has lost its slot
- * stays. So an interim group is never smaller than both the current group and the placement.
+ * stays: a live one if possible, from the zone with the fewest members. So an interim group is never smaller than both
+ * the current group and the placement.
  *
  * Pure.
  */
@@ -24,7 +25,7 @@ export interface Joiners {
 /** Returns `view.slots` itself, the members of an interim group, or undefined if no change is useful yet. */
 export function nextMembers(
   { members }: Pick<Group, 'members'>,
-  { slots, live }: Pick<PartitionView, 'slots' | 'live'>,
+  { slots, live, zones }: Pick<PartitionView, 'slots' | 'live' | 'zones'>,
   joiners: Joiners
 ): readonly StoreId[] | undefined {
   const countLive = (stores: readonly StoreId[]): number => stores.filter(store => live.has(store)).length
@@ -35,11 +36,15 @@ export function nextMembers(
   const hasFull = unable.some(store => joiners.isFull(store))
   if (!hasFull && countLive(able) >= majorityOf(slots.length)) return slots
   if (unable.length === added.length) return undefined
-  const standIns = members
-    .filter(store => !slots.includes(store))
-    .sort((a, b) => Number(live.has(b)) - Number(live.has(a)))
-    .slice(0, unable.length)
-  const interim = [...able, ...standIns]
+  const interim = [...able]
+  const zoneOf = (store: StoreId): string => zones?.zoneOf(store) ?? ''
+  const inZoneOf = (store: StoreId): number =>
+    zoneOf(store) === '' ? 0 : interim.filter(other => zoneOf(other) === zoneOf(store)).length
+  const standIns = members.filter(store => !slots.includes(store))
+  while (interim.length < slots.length && standIns.length > 0) {
+    standIns.sort((a, b) => Number(live.has(b)) - Number(live.has(a)) || inZoneOf(a) - inZoneOf(b))
+    interim.push(standIns.shift()!)
+  }
   if (countLive(interim) < majorityOf(interim.length)) return undefined
   return hasFull || countLive(interim) > countLive(members) ? interim : undefined
 }

@@ -117,8 +117,8 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     name: 'interim group: no member stands in for a full store',
     rule: 'S16',
     file: 'store/replication/transfer/next-group.ts',
-    find: '.slice(0, unable.length)',
-    replace: '.slice(0, 0)',
+    find: 'members.filter(store => !slots.includes(store))',
+    replace: 'members.filter(() => false)',
     test: NEXT_GROUP
   },
   {

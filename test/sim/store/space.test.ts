@@ -309,6 +309,8 @@ test('a full node holds back only its own replicas when their number is raised, 
   }
   const { members } = cluster.nodes.get(0)!.membership.configuration
   expect(members.some(({ metadata }) => EPOCH_TAG in metadata.tags)).toBe(true)
+  for (const node of cluster.nodes.values())
+    await simulation.settle(node.update({ tags: { ...node.membership.self.metadata.tags, rack: '1' } }))
   expect(await disks.keys()).toEqual(written)
   await cluster.compareData()
 })
@@ -336,4 +338,16 @@ test('a returning node that drops its snapshots for lack of space does not hold 
   disks.foreign[2] = 0
   await cluster.rest()
   await cluster.compareData()
+})
+
+test('an interim group keeps one replica in each zone', async () => {
+  const disks = await Disks.form(new Array<number>(6).fill(LARGE), 1, { size: 6, zones: 3, partitions: 16 })
+  const { simulation, cluster } = disks
+  await disks.leaveFree(5, 2 ** 20)
+  for (const index of [2, 0]) await simulation.settle(cluster.nodes.get(index)!.update({ weight: 0 }))
+  await simulation.runFor(10_000)
+  const replicasIn = (zone: number): number =>
+    disks.status(zone).partitions.replicas + disks.status(zone + 3).partitions.replicas
+  expect([0, 1, 2].map(replicasIn)).toEqual([16, 16, 16])
+  expect(disks.status(0).partitions.replicas).toBe(0)
 })
