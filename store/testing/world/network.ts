@@ -515,9 +515,10 @@ export class SimulatedNetwork {
       !passes(this.faults.between(end.transport.name, sender.transport.name))
     )
       return
-    this.#scheduler.schedule(this.#delay(this.#faultsOf(end)), sender.transport.owner, () =>
-      this.#closeFromPeer(sender)
-    )
+    // The reset of a crashed process may overtake its last messages.
+    const inFlightMs = end.transport.lingers ? end.lastArrivalMs - this.#scheduler.nowMs : 0
+    const delayMs = Math.max(this.#delay(this.#faultsOf(end)), inFlightMs)
+    this.#scheduler.schedule(delayMs, sender.transport.owner, () => this.#closeFromPeer(sender))
   }
 
   queuedBytes(end: LinkEnd): number {

@@ -24,6 +24,7 @@ export class SimulatedTransport implements Transport {
   /** All open connections. */
   readonly #byId = new Map<number, LinkEnd>()
   #state: 'new' | 'started' | 'closed' = 'new'
+  #lingers = false
 
   constructor(name: string, listens: boolean, owner: EventOwner, network: SimulatedNetwork, scheduler: Scheduler) {
     this.name = name
@@ -116,7 +117,13 @@ export class SimulatedTransport implements Transport {
   }
 
   async close(): Promise<void> {
+    if (this.#state !== 'closed') this.#lingers = true
     this.die(false)
+  }
+
+  /** True after an orderly close, which delivers the messages that were sent before it. */
+  get lingers(): boolean {
+    return this.#lingers
   }
 
   /** Stops sending and receiving. If `silently` is true, the peers are not notified. */

@@ -262,6 +262,19 @@ describe('hosts', () => {
     expect(a.links.at(-1)).toBe('opened b:1')
   })
 
+  test('an orderly close delivers the last message, although the peer keeps sending', async () => {
+    for (let seed = 1; seed <= 50; seed++) {
+      const { simulation, a, b } = await pair({ seed, network: { jitterMs: 20 } })
+      a.transport.connect('b:1')
+      await simulation.run()
+      a.transport.send('b:1', membership, 'crosses the close')
+      b.transport.send('a:1', membership, 'last')
+      await b.transport.close()
+      await simulation.run()
+      expect(a.received, `seed ${seed}`).toEqual(['last'])
+    }
+  })
+
   test('a power failure leaves connections half-open until the restarted host resets them', async () => {
     const { simulation, a } = await pair()
     a.transport.connect('b:1')
