@@ -161,6 +161,12 @@ export class CallLimiter {
     lane.window = Math.max(WINDOW_MIN, Math.min(lane.window, lane.inFlight) - 1)
   }
 
+  /** True if `call` is waiting in a lane whose window has shrunk, and `next` belongs to the same lane. */
+  isCongested(call: Call, next: Call): boolean {
+    const lane = this.#laneOf(call)
+    return call.state === 'waiting' && lane.window < lane.windowMax && lane === this.#laneOf(next)
+  }
+
   /** Removes a settled call. */
   end(call: Call, succeeded: boolean): void {
     const lane = this.#laneOf(call)

@@ -116,6 +116,7 @@ export class Runner {
       submit: calls => this.writes.pass(calls),
       fail,
       isUnderway: call => this.#session.isUnderway(call),
+      isCongested: (call, next) => this.#session.isCongested(call, next),
       deadlineError: call => this.#session.deadlineError(this.#clock.now(), call)
     })
     this.watches = this.#createWatchLinks()

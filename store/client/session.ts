@@ -181,6 +181,11 @@ export class Session {
     return this.#attempts.isUnderway(call)
   }
 
+  /** See `CallLimiter.isCongested`. */
+  isCongested(call: Call, next: Call): boolean {
+    return this.#limiter.isCongested(call, next)
+  }
+
   apply(now: number, input: SessionInput): SessionEffect[] {
     switch (input.kind) {
       case 'submit':

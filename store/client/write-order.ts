@@ -3,7 +3,9 @@
  *
  * A write is held back until the earlier writes to its keys have settled, however they end. The exception keeps a hot
  * key fast: a small write that is on its way to the leader cannot be overtaken on that connection, so the next write
- * follows it at once. Only a retry, as after a failover, can reorder such writes.
+ * follows it at once. Only a retry, as after a failover, can reorder such writes. Under overload, a write also follows
+ * an earlier one into the client's queue, which serves the calls that can still succeed. Holding it back here would
+ * start every write just before its deadline.
  *
  * `clear` counts as a write to every key of its range. The keys of a user's command are unknown. It waits for the
  * earlier writes within its tag, but only the commands of that tag wait for it. The records of locks and services are
@@ -36,6 +38,8 @@ export interface WriteOrderHost {
   readonly fail: (call: Call, error: StoreError) => void
   /** True if a request that is sent to the call's partition now cannot arrive before the call. */
   readonly isUnderway: (call: Call) => boolean
+  /** True if `call` is queued because calls miss their deadlines at a busy node, and `next` would be queued with it. */
+  readonly isCongested: (call: Call, next: Call) => boolean
   /** Returns the error that a call would fail with if its deadline passed now. */
   readonly deadlineError: (call: Call) => StoreError
 }
@@ -207,8 +211,9 @@ export class WriteOrder {
 
   /** A leader logs writes as they arrive, and runs the commands of a tag in order. But a write overtakes a command. */
   #mayFollow(earlier: Turn<Call>, { call }: Turn<Call>): boolean {
-    if (call === undefined || !this.#isUnderway(earlier)) return false
-    const { payload } = earlier.call!
+    if (call === undefined || earlier.call === undefined) return false
+    if (!this.#host.isUnderway(earlier.call) && !this.#host.isCongested(earlier.call, call)) return false
+    const { payload } = earlier.call
     if (payload.kind !== 'run') return true
     return call.payload.kind === 'run' && compareKeys(call.payload.tag, payload.tag) === 0
   }
@@ -309,7 +314,7 @@ export class WriteOrder {
       if (--later.blockers > 0) continue
       this.#start(later)
       const waiting = later.blocked
-      if (waiting === undefined || !this.#isUnderway(later)) continue
+      if (waiting === undefined) continue
       later.blocked = []
       for (const next of waiting) (this.#mayFollow(later, next) ? blocked : later.blocked).push(next)
     }
