@@ -26,7 +26,7 @@ const PATCHES: readonly (readonly [file: string, find: RegExp, replace: string])
   // The request
   ['dist/store/protocol/client-messages.js', /const ClientRequest = union\(\{/, '$& mark: object(header),'],
   ['dist/store/protocol/client-messages.js', /const REQUEST_LEVELS = Object\.freeze\(\{/, `$& mark: ${NEXT_LEVEL},`],
-  ['dist/store/access/authorize.js', /case 'configure':/, "case 'mark': $&"],
+  ['dist/store/access/authorize.js', /const ROLES = Object\.freeze\(\{/, "$& mark: 'admin',"],
   ['dist/store/node/client-handler.js', /this\.#routes = \{/, `$& ${MARK_ROUTE}`],
   // The entry
   ['dist/store/log/entry-checks.js', /case 'noop':/, "case 'mark': return { kind: 'mark' }; $&"],
