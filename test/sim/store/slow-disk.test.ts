@@ -65,7 +65,10 @@ test("a slow disk's backlog stays within the node's limit, and the node eventual
   expect(slow.status().memory.unwrittenBytes).toBe(0)
 })
 
-test('a new store whose disk hangs does not delay transfers to another store, and gets its replicas when the disk recovers', async () => {
+test.each([
+  ['at once', 0],
+  ['after its first transfer', 1]
+])('a new store whose disk hangs %s delays no other store, and gets its replicas later', async (_, transfers) => {
   const cluster = new StoreCluster({ seed: 5, size: 4, partitions: PARTITIONS, replication: { transfersMax: 1 } })
   await cluster.form()
   const { simulation } = cluster
@@ -75,6 +78,8 @@ test('a new store whose disk hangs does not delay transfers to another store, an
   await cluster.rest()
   const [hung, sound] = [cluster.start(4), cluster.start(5)]
   await simulation.settle(Promise.all(cluster.starts.values()))
+  const hasBegun = (): boolean => (hung.status().rebalances[0]?.done ?? 0) >= transfers
+  if (!hasBegun()) await simulation.run({ untilMs: simulation.nowMs + 60_000, until: hasBegun })
   const disk = simulation.host(hung.address).disk('data')
   // A write takes minutes.
   disk.slowness = 200_000
@@ -87,4 +92,4 @@ test('a new store whose disk hangs does not delay transfers to another store, an
   await cluster.rest(3_600_000)
   await cluster.compareData()
   expect(hung.status().rebalances).toMatchObject([{ duplicates: 0, restarted: 0 }])
-}, 60_000)
+})
