@@ -4,7 +4,8 @@
  *
  * A member records a level as soon as it is ordered, and then advertises that. A node that joins later, and the first
  * members of a new cluster, find the level already in effect. Their views are held back until it is on disk, because a
- * node with a view accepts entries of that level.
+ * node with a view accepts entries of that level. They do not advertise it: no member waits for that, and it would add
+ * a view change to every join.
  */
 import { type ClusterLevel, FIRST_LEVEL, requiredLevel } from '../protocol/levels.ts'
 import type { IdentityRecord } from '../storage/identity.ts'
@@ -18,7 +19,7 @@ export class LevelRecorder {
   /** The views that wait for a write, oldest first. */
   readonly #held: { readonly level: number; readonly apply: () => void }[] = []
 
-  /** @param advertise called when a higher level has become durable */
+  /** @param advertise called when a level that is ordered, but not yet in effect, has become durable */
   constructor(identity: IdentityRecord, advertise: (level: number) => void) {
     this.#identity = identity
     this.#advertise = advertise
@@ -33,7 +34,7 @@ export class LevelRecorder {
   /** Records the level of a view. Calls `apply` once the level in effect is durable, which is usually at once. */
   changeView(cluster: ClusterLevel, apply: () => void): void {
     const level = requiredLevel(cluster)
-    if (level > (this.#identity.identity.level ?? FIRST_LEVEL)) this.#written = this.#record(level)
+    if (level > (this.#identity.identity.level ?? FIRST_LEVEL)) this.#written = this.#record(level, cluster)
     this.#held.push({ level: cluster.level, apply })
     this.#release()
   }
@@ -43,7 +44,7 @@ export class LevelRecorder {
     return this.#written
   }
 
-  async #record(level: number): Promise<void> {
+  async #record(level: number, cluster: ClusterLevel): Promise<void> {
     try {
       await this.#identity.update({ level })
     } catch {
@@ -52,7 +53,7 @@ export class LevelRecorder {
     }
     this.#recorded = level
     this.#release()
-    this.#advertise(level)
+    if (level > cluster.level) this.#advertise(level)
   }
 
   #release(): void {

@@ -55,6 +55,14 @@ export const UPGRADE_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/node/level-recorder.test.ts'
   },
   {
+    name: 'upgrade: a joiner advertises a level that is already in effect',
+    rule: 'U5',
+    file: 'store/node/level-recorder.ts',
+    find: 'if (level > cluster.level) this.#advertise(level)',
+    replace: 'this.#advertise(level)',
+    test: SIMULATION
+  },
+  {
     name: 'upgrade: a joiner applies its view before the level is on disk',
     rule: 'U5',
     file: 'store/node/level-recorder.ts',

@@ -115,6 +115,16 @@ test('a new cluster starts at the highest level that all its first members suppo
   expect(node.membership.self.metadata.tags).toEqual({ color: 'red', 'coterie.levels': '1-2', 'coterie.level': '2' })
 })
 
+test('a node joins a cluster of a higher level in one view change', async () => {
+  const cluster = await UpgradingCluster.of([NEW, NEW, NEW])
+  const { simulation, nodes } = cluster
+  const { epoch } = nodes.get(0)!.status()
+  expect(await simulation.settle(cluster.tryStart(3, NEW))).toBeUndefined()
+  await simulation.runFor(5000)
+  expect(nodes.get(0)!.status().epoch).toBe(epoch + 1)
+  expect(cluster.durableLevel(3)).toBe(2)
+})
+
 test("refuses a joiner that no longer supports the cluster's level", async () => {
   const cluster = await UpgradingCluster.of([OLD], { replicas: 1 })
   expect(await cluster.simulation.settle(cluster.tryStart(1, { min: 2, max: 3 }))).toMatchObject({
