@@ -11,6 +11,7 @@ import { seedsToRun } from '../../effort.ts'
 import { addToAll, type Count, type Counter, counting, logOf, lossesIn } from './hosts.ts'
 import { runServiceScenario } from './scenario.ts'
 import { StoreCluster } from '../store/cluster.ts'
+import { LEVELS, levelTags } from '../../../store/protocol/levels.ts'
 
 // member-service.test.ts and ownership.test.ts run the same protocol with many more seeds, without the cost of a store.
 test.each(seedsToRun(8))(
@@ -242,7 +243,7 @@ describe('a service on nodes', () => {
     await simulation.settle(node.update({ tags: { ...node.membership.self.metadata.tags, row: '2' } }))
     expect(announced).toEqual(new Set([true]))
     await simulation.settle(service.close())
-    expect(node.membership.self.metadata.tags).toEqual({ rack: '7', row: '2' })
+    expect(node.membership.self.metadata.tags).toEqual({ rack: '7', row: '2', ...levelTags(LEVELS, LEVELS.max) })
   })
 
   test('does not run on a node that closes while it starts', async () => {

@@ -9,10 +9,14 @@ import { expect, test } from 'vitest'
 import type { Metadata } from '../../../membership/model/configuration.ts'
 import type { StartableDetector } from '../../../store/node/detector.ts'
 import { StoreNode } from '../../../store/node/node.ts'
+import { FIRST_LEVEL, LEVELS, levelTags } from '../../../store/protocol/levels.ts'
 import { StoreCluster } from './cluster.ts'
 
 const PARTITIONS = 32
 const KEYS = 60
+/** The tags that a new node adds. An update of its tags also adds the level that it has recorded since. */
+const RELEASE_TAGS = levelTags(LEVELS, FIRST_LEVEL)
+const UPDATED_TAGS = levelTags(LEVELS, LEVELS.max)
 
 async function formed(): Promise<StoreCluster> {
   const cluster = new StoreCluster({ seed: 1, size: 5, partitions: PARTITIONS })
@@ -94,8 +98,8 @@ test('concurrent updates all take effect, with at most one view change per node'
       const { storeId } = cluster.nodes.get(index)!
       return membership.configuration.members.find(member => member.storeId === storeId)!.metadata
     }
-    expect(metadataOf(1)).toEqual({ zone: 'cellar', weight: 2, tags: {} })
-    expect(metadataOf(2)).toEqual({ zone: 'cellar', weight: 1, tags: { rack: '7' } })
+    expect(metadataOf(1)).toEqual({ zone: 'cellar', weight: 2, tags: RELEASE_TAGS })
+    expect(metadataOf(2)).toEqual({ zone: 'cellar', weight: 1, tags: { rack: '7', ...UPDATED_TAGS } })
   }
   for (const { duplicates } of rebalancesSince(cluster, epoch)) expect(duplicates).toBe(0)
   await cluster.compareData()
@@ -164,9 +168,9 @@ test("a detector's tags survive updates of other tags, and it runs as long as it
   )
   const node = new StoreNode({ environment, detector }, options)
   await simulation.settle(node.start())
-  expect(node.membership.self.metadata.tags).toEqual({ rack: '1', detector: 'there' })
+  expect(node.membership.self.metadata.tags).toEqual({ rack: '1', detector: 'there', ...RELEASE_TAGS })
   await simulation.settle(node.update({ tags: { rack: '2' } }))
-  expect(node.membership.self.metadata.tags).toEqual({ rack: '2', detector: 'there' })
+  expect(node.membership.self.metadata.tags).toEqual({ rack: '2', detector: 'there', ...UPDATED_TAGS })
   await simulation.settle(node.close())
   expect(calls).toEqual(['start', 'close'])
 })

@@ -32,6 +32,7 @@ import {
 } from '../../../../store/index.ts'
 import { startable, wrapDetector, type StartableDetector } from '../../../../store/node/detector.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
+import { FIRST_LEVEL, LEVELS, levelTags } from '../../../../store/protocol/levels.ts'
 
 const SIZE = 3
 const storage = (): Database => new MemoryLevel({ storeEncoding: 'view' }) as unknown as Database
@@ -196,7 +197,7 @@ test('starts and closes a startable detector with the node', async () => {
   }
   const first = await start({ found: true }, { detector })
   expect(calls).toEqual(['start'])
-  expect(first.membership.self.metadata.tags).toEqual({ detector: 'here' })
+  expect(first.membership.self.metadata.tags).toEqual({ detector: 'here', ...levelTags(LEVELS, FIRST_LEVEL) })
   const second = await start({ seeds: [first.address] }, {})
   await members(2)
   expect(subjects).toContain(second.address)
