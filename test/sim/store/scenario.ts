@@ -24,6 +24,7 @@ import { SimulatedWatch } from './simulated-watch.ts'
 import { StoreCluster } from './cluster.ts'
 import { clusterOptionsOf, SIZE_LARGE } from './scenario-options.ts'
 import { StoreFaults } from './faults.ts'
+import { LevelPlan } from './level-plan.ts'
 import { CoordinationWorkload } from '../../../store/testing/verify/coordination-workload.ts'
 import { runWorkload } from '../../../store/testing/verify/workload.ts'
 import { workloadKey } from '../../../store/testing/verify/workload-steps.ts'
@@ -104,7 +105,8 @@ class Scenario {
     const { simulation } = cluster
     const { random } = simulation
     const { victims } = this.#faults
-    await cluster.form()
+    const levels = new LevelPlan(cluster, victims)
+    await levels.form(durationMs)
     const clients = [cluster.client(), cluster.client(3000)]
     await simulation.settle(Promise.all(clients.map(client => client.open())))
     let stopped = false
@@ -172,6 +174,7 @@ class Scenario {
       )
       checkHealth(cluster)
       this.#extras.beforeFault?.(cluster)
+      levels.beforeFault()
       this.#faults.disturb()
       checkHealth(cluster)
     }
@@ -187,6 +190,7 @@ class Scenario {
     await simulation.run({ untilMs: simulation.nowMs + 120_000, until: () => victims.busy.size === 0, everyMs: 100 })
     await cluster.rest()
     if (victims.unexpected !== undefined) throw victims.unexpected
+    await levels.finish()
     await this.#extras.atRest?.(cluster)
     await this.#restartAtRest(clients[0]!)
     const reads = await this.#readAll(clients[0]!)

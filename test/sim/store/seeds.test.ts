@@ -1,5 +1,6 @@
 /** More seeds of the scenario that store.test.ts runs. */
 import { describe, expect, test } from 'vitest'
+import { levelPlanOf } from './level-plan.ts'
 import { clusterOptionsOf, SIZE_LARGE } from './scenario-options.ts'
 import { testSeeds } from './seeds.ts'
 
@@ -14,10 +15,16 @@ test('these seeds give each option every value that any seed gives it', () => {
   const choicesOf = (count: number): Set<string> =>
     new Set(
       Array.from({ length: count }, (_, index) => clusterOptionsOf(FIRST + index, 'sync')).flatMap(
-        ({ seed: _, size, disk, replication: { patienceMs, leaseMs, ...limits } = {}, ...others }) =>
-          Object.entries({ size: Math.min(size, SIZE_LARGE), patienceMs, leaseMs, ...disk, ...limits, ...others }).map(
-            ([name, value]) => `${name}: ${String(value)}`
-          )
+        ({ seed, size, disk, replication: { patienceMs, leaseMs, ...limits } = {}, ...others }) =>
+          Object.entries({
+            size: Math.min(size, SIZE_LARGE),
+            levels: levelPlanOf(seed),
+            patienceMs,
+            leaseMs,
+            ...disk,
+            ...limits,
+            ...others
+          }).map(([name, value]) => `${name}: ${String(value)}`)
       )
     )
   expect(choicesOf(COUNT)).toEqual(choicesOf(1000))

@@ -13,6 +13,7 @@ import type { Durability } from '../../../store/replication/protocol/effects.ts'
 import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
 import { StoreCluster } from './cluster.ts'
 import { StoreFaults } from './faults.ts'
+import { LevelPlan } from './level-plan.ts'
 import { SimulatedWatch } from './simulated-watch.ts'
 import { PREFIX, TransactionWorkload } from './transaction-workload.ts'
 import { TrueState } from './true-state.ts'
@@ -97,7 +98,8 @@ class TransactionScenario {
     const { simulation } = cluster
     const { random } = simulation
     const { victims } = this.#faults
-    await cluster.form()
+    const levels = new LevelPlan(cluster, victims)
+    await levels.form(durationMs)
     const client = cluster.client()
     await simulation.settle(client.open())
     const watch = new SimulatedWatch(cluster, client, PREFIX, random.fork('watch'))
@@ -113,6 +115,7 @@ class TransactionScenario {
     }
     for (const end = simulation.nowMs + durationMs; simulation.nowMs < end; ) {
       await simulation.runFor(random.between(100, 1200))
+      levels.beforeFault()
       const choice = random.below(10)
       if (choice === 0) {
         victims.count('client death')
@@ -129,6 +132,7 @@ class TransactionScenario {
     await simulation.run({ untilMs: simulation.nowMs + 120_000, until: () => victims.busy.size === 0, everyMs: 100 })
     await cluster.rest()
     if (victims.unexpected !== undefined) throw victims.unexpected
+    await levels.finish()
     await this.#checkAtRest(client)
     // A watch on a node that was silent retries after a few seconds.
     await simulation.runFor(12_000)
