@@ -26,6 +26,7 @@ import { Call, type CallPayload, type SuccessResponse } from './call.ts'
 import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from './options.ts'
 import { callSignal } from '../checks.ts'
 import type { LockoutListener } from './lockout.ts'
+import { Outbox } from './outbox.ts'
 import type { Router } from './router.ts'
 import { SeedFinder } from './seed-finder.ts'
 import { Session, type SessionInput } from './session.ts'
@@ -78,6 +79,7 @@ export class Runner {
   readonly #log: Log
   readonly #options: FilledSessionOptions
   readonly #session: Session
+  readonly #outbox = new Outbox((to, requests) => this.#send(to, requests))
   readonly #unlisten: () => void
   readonly #seeds: SeedFinder
   #cancelTimer: CancelTimer | undefined
@@ -128,7 +130,11 @@ export class Runner {
       isWaiting: () => this.#refreshWaiters.size > 0
     })
     this.#unlisten = this.#transport.onLink(event => {
-      if (event.kind !== 'opened') this.#seeds.resolveSoon()
+      if (event.kind !== 'opened') {
+        this.#seeds.resolveSoon()
+        // The session may conclude that these requests never left the process, so they must not use a new connection.
+        this.#outbox.discard(event.address)
+      }
       this.#apply({ kind: 'link', event })
       if (event.kind !== 'opened') this.watches.disconnected(event.address)
     })
@@ -363,14 +369,11 @@ export class Runner {
   }
 
   #apply(input: SessionInput): void {
-    let requests: Map<Address, ClientRequest[]> | undefined
     const effects = this.#session.apply(this.#clock.now(), input)
     for (const effect of effects) {
       switch (effect.kind) {
         case 'send':
-          if (effects.length === 1) this.#send(effect.to, [effect.message])
-          else if ((requests ??= new Map()).has(effect.to)) requests.get(effect.to)!.push(effect.message)
-          else requests.set(effect.to, [effect.message])
+          this.#outbox.add(effect.to, effect.message)
           break
         case 'settled':
           effect.call.resolve(effect.response)
@@ -391,7 +394,9 @@ export class Runner {
           break
       }
     }
-    if (requests !== undefined) for (const [to, list] of requests) this.#send(to, list)
+    // Any other input may settle a call in the outbox, whose caller may then reuse its bytes.
+    if (input.kind === 'submit') this.#outbox.flushSoon()
+    else this.#outbox.flush()
     this.#arm()
     // Last, because these may submit further calls, whose requests must follow those above.
     for (const effect of effects) {

@@ -50,6 +50,9 @@ function bundledBytes(request: ClientRequest): number {
   return bytes
 }
 
+/** True if a request is a write that could share a bundle with another. */
+export const fitsBundle = (request: ClientRequest): boolean => bundledBytes(request) < BUNDLE_BYTES_MAX
+
 /**
  * Encodes a client's requests to one node into as few messages as possible, in order. Each message uses the stream of
  * its first request. A check or a cancellation uses the stream of the first request that it lists, so that it cannot

@@ -90,6 +90,14 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     test: 'test/sim/store/batches.test.ts'
   },
   {
+    name: 'a write in the outbox is sent although the client counts it as never sent',
+    rule: 'S9',
+    file: 'store/client/runner.ts',
+    find: 'this.#outbox.discard(event.address)',
+    replace: '',
+    test: 'test/unit/store/client/outbox.test.ts'
+  },
+  {
     name: 'a relayed request can be relayed again',
     rule: 'S9',
     file: 'store/node/client-relay.ts',
