@@ -8,9 +8,9 @@
  * The leading 1 is `ORDINARY`. Client, number and base are the `OperationId`. Kind 1 is a put. Kind 2 is a deletion and
  * has no value. Sizes are in bytes, and integers are big-endian.
  *
- * Nearly all entries are ordinary writes, and they stay in memory for seconds. Decoded, each would be eight objects for
- * the garbage collector to move. So `id` and `operations` are getters that decode on every access. Spread syntax and
- * MessagePack do not see getters, so call `decoded` first.
+ * Nearly all entries are ordinary writes, and the log keeps only their bytes (entry-list.ts). `EncodedWrite` is a
+ * short-lived view of them, whose getters decode on every access. Spread syntax and MessagePack do not see getters, so
+ * call `decoded` first.
  *
  * Pure.
  */
@@ -50,64 +50,100 @@ const { fail, natural } = entryChecks
 /** Returns `offset`, or throws if it is past `end`. */
 const within = (offset: number, end: number): number => (offset <= end ? offset : fail('cut off'))
 
+/**
+ * Validates the ordinary write in `bytes[start..end)`. All other functions assume a valid write.
+ * @throws {StoreError} STORE_INVALID_MESSAGE
+ */
+export function checkWrite(bytes: Buffer, start: number, end: number): void {
+  const clientStart = within(start + HEAD_BYTES, end)
+  if (bytes[start] !== ORDINARY) fail('its kind')
+  const clientEnd = clientStart + read16(bytes, start + 1)
+  let position = within(clientEnd + ID_AND_COUNT_BYTES, end)
+  const { textMax } = WIRE_LIMITS
+  if (clientEnd - clientStart > textMax && bytes.toString('utf8', clientStart, clientEnd).length > textMax)
+    fail('a client id')
+  natural(read64(bytes, clientEnd), 'an operation number')
+  natural(read64(bytes, clientEnd + 8), 'a base')
+  const count = read32(bytes, clientEnd + 16)
+  if (count < 1 || count > WIRE_LIMITS.operationsPerWriteMax) fail('the number of its changes')
+  for (let left = count; left > 0; left--) {
+    const keyStart = within(position + CHANGE_BYTES, end)
+    const kind = bytes[position]!
+    const keyBytes = read16(bytes, position + 1)
+    if (keyBytes > WIRE_LIMITS.keyBytesMax) fail('a key')
+    position = within(keyStart + keyBytes, end)
+    if (kind === DELETION) continue
+    if (kind !== PUT) fail('the kind of a change')
+    const valueStart = within(position + VALUE_BYTES, end)
+    const valueBytes = read32(bytes, position)
+    if (valueBytes > WIRE_LIMITS.valueBytesMax) fail('a value')
+    position = within(valueStart + valueBytes, end)
+  }
+  if (position !== end) fail('trailing bytes')
+}
+
+/** The offset of a write's first change. */
+const changesStart = (bytes: Uint8Array, start: number): number =>
+  start + HEAD_BYTES + read16(bytes, start + 1) + ID_AND_COUNT_BYTES
+
+/** The number of a write's changes. */
+export const changeCount = (bytes: Uint8Array, start: number): number => read32(bytes, changesStart(bytes, start) - 4)
+
+/** The total size of a write's keys and values. */
+export function payloadBytes(bytes: Uint8Array, start: number): number {
+  let position = changesStart(bytes, start)
+  let payload = 0
+  for (let left = read32(bytes, position - 4); left > 0; left--) {
+    const keyBytes = read16(bytes, position + 1)
+    const isPut = bytes[position] === PUT
+    position += CHANGE_BYTES + keyBytes
+    const valueBytes = isPut ? read32(bytes, position) : 0
+    if (isPut) position += VALUE_BYTES + valueBytes
+    payload += keyBytes + valueBytes
+  }
+  return payload
+}
+
+/** The fingerprint of a write's operation id. */
+export function writeFingerprint(bytes: Uint8Array, start: number): number {
+  const clientEnd = start + HEAD_BYTES + read16(bytes, start + 1)
+  return encodedOperationFingerprint(bytes, start + HEAD_BYTES, clientEnd, read64(bytes, clientEnd))
+}
+
 export class EncodedWrite implements OrdinaryWrite {
   readonly kind = 'write'
-  /** Number of operations. */
-  readonly count: number
-  /** Total size of the keys and values. */
-  readonly payloadBytes: number
-  /** Fingerprint of the operation id. */
-  readonly fingerprint: number
   readonly #block: Block
   readonly #start: number
   readonly #end: number
 
-  /**
-   * Validates and wraps `block[start..end)`. The bytes must not change afterwards.
-   * @throws {StoreError} STORE_INVALID_MESSAGE
-   */
+  /** Wraps the valid write in `block[start..end)`. The bytes must not change afterwards. */
   constructor(block: Block, start: number, end: number) {
-    const { bytes } = block
-    const clientStart = within(start + HEAD_BYTES, end)
-    if (bytes[start] !== ORDINARY) fail('its kind')
-    const clientEnd = clientStart + read16(bytes, start + 1)
-    let position = within(clientEnd + ID_AND_COUNT_BYTES, end)
-    const { textMax } = WIRE_LIMITS
-    if (clientEnd - clientStart > textMax && bytes.toString('utf8', clientStart, clientEnd).length > textMax)
-      fail('a client id')
-    const number = natural(read64(bytes, clientEnd), 'an operation number')
-    natural(read64(bytes, clientEnd + 8), 'a base')
-    const count = read32(bytes, clientEnd + 16)
-    if (count < 1 || count > WIRE_LIMITS.operationsPerWriteMax) fail('the number of its changes')
-    let payloadBytes = 0
-    for (let left = count; left > 0; left--) {
-      const keyStart = within(position + CHANGE_BYTES, end)
-      const kind = bytes[position]!
-      const keyBytes = read16(bytes, position + 1)
-      if (keyBytes > WIRE_LIMITS.keyBytesMax) fail('a key')
-      position = within(keyStart + keyBytes, end)
-      payloadBytes += keyBytes
-      if (kind === DELETION) continue
-      if (kind !== PUT) fail('the kind of a change')
-      const valueStart = within(position + VALUE_BYTES, end)
-      const valueBytes = read32(bytes, position)
-      if (valueBytes > WIRE_LIMITS.valueBytesMax) fail('a value')
-      position = within(valueStart + valueBytes, end)
-      payloadBytes += valueBytes
-    }
-    if (position !== end) fail('trailing bytes')
-    this.count = count
-    this.payloadBytes = payloadBytes
-    this.fingerprint = encodedOperationFingerprint(bytes, clientStart, clientEnd, number)
     this.#block = block
     this.#start = start
     this.#end = end
   }
 
+  /**
+   * Validates and wraps a write from another node or from the disk.
+   * @throws {StoreError} STORE_INVALID_MESSAGE
+   */
+  static checked(block: Block, start: number, end: number): EncodedWrite {
+    checkWrite(block.bytes, start, end)
+    return new EncodedWrite(block, start, end)
+  }
+
   /** Encodes a write into memory from `pool`. */
   static of(write: OrdinaryWrite, pool: BytePool): EncodedWrite {
     const { block, start } = pool.take(encodedLength(write))
-    return new EncodedWrite(block, start, encodeInto(block.bytes, start, write))
+    return EncodedWrite.checked(block, start, encodeInto(block.bytes, start, write))
+  }
+
+  get block(): Block {
+    return this.#block
+  }
+  /** The offset in `block`. */
+  get start(): number {
+    return this.#start
   }
 
   /** Encoded size in bytes. */
@@ -134,8 +170,8 @@ export class EncodedWrite implements OrdinaryWrite {
   get operations(): readonly OrdinaryChange[] {
     const block = this.#block
     const { bytes } = block
-    const operations = new Array<OrdinaryChange>(this.count)
-    let position = this.#start + HEAD_BYTES + read16(bytes, this.#start + 1) + ID_AND_COUNT_BYTES
+    const operations = new Array<OrdinaryChange>(changeCount(bytes, this.#start))
+    let position = changesStart(bytes, this.#start)
     for (let index = 0; index < operations.length; index++) {
       const keyEnd = position + CHANGE_BYTES + read16(bytes, position + 1)
       const key = block.view(position + CHANGE_BYTES, keyEnd)
@@ -160,7 +196,7 @@ export function forEachChange(
   start: number,
   visit: (keyStart: number, keyEnd: number, valueStart: number, valueEnd: number) => void
 ): void {
-  let position = start + HEAD_BYTES + read16(bytes, start + 1) + ID_AND_COUNT_BYTES
+  let position = changesStart(bytes, start)
   for (let left = read32(bytes, position - 4); left > 0; left--) {
     const keyStart = position + CHANGE_BYTES
     const keyEnd = keyStart + read16(bytes, position + 1)

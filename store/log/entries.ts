@@ -11,7 +11,7 @@
 import type { StoreId } from '../../membership/model/index.ts'
 import type { OperationId } from '../protocol/client-messages.ts'
 import type { FailedCondition } from '../errors.ts'
-import { EncodedWrite } from './encoded-write.ts'
+import { changeCount, EncodedWrite, payloadBytes, writeFingerprint } from './encoded-write.ts'
 import { operationFingerprint } from './fingerprint.ts'
 import { ERA_NUMBERS } from '../protocol/force-order.ts'
 
@@ -152,13 +152,17 @@ export const isKeysOnly = ({ body }: Entry): boolean =>
 
 /** The fingerprint of an entry's operation id, or 0 if it has none. */
 export function fingerprintOf({ body }: Entry): number {
-  if (body instanceof EncodedWrite) return body.fingerprint
+  if (body instanceof EncodedWrite) return writeFingerprint(body.block.bytes, body.start)
   return body.kind === 'write' ? operationFingerprint(body.id) : 0
 }
 
+/** `entryBytes` of the ordinary write that starts at `bytes[start]`. */
+export const writeBytes = (bytes: Uint8Array, start: number): number =>
+  96 + 16 * changeCount(bytes, start) + payloadBytes(bytes, start)
+
 /** The approximate size of an entry on disk and on the wire, in bytes. */
 export function entryBytes(entry: Entry): number {
-  if (entry.body instanceof EncodedWrite) return 96 + 16 * entry.body.count + entry.body.payloadBytes
+  if (entry.body instanceof EncodedWrite) return writeBytes(entry.body.block.bytes, entry.body.start)
   if (entry.body.kind !== 'write') return 64
   let bytes = 96 + (entry.body.outcome?.length ?? 0)
   for (const operation of entry.body.operations ?? [])
@@ -171,17 +175,16 @@ export const totalBytes = (entries: readonly Entry[]): number =>
   entries.reduce((bytes, entry) => bytes + entryBytes(entry), 0)
 
 /**
- * Approximate heap sizes without key and value bytes: an entry (including its slots in the log and the dedup window),
- * an operation, and a key.
+ * Approximate heap sizes without key and value bytes: an entry (including its row in the log), an operation, and a key.
  */
 const HEAP_ENTRY_BYTES = 450
 const HEAP_OPERATION_BYTES = 450
 const HEAP_KEY_BYTES = 200
-/** The same for an entry that holds an `EncodedWrite`, without the encoded bytes. */
-const HEAP_ENCODED_BYTES = 200
+/** The same for an encoded write, without its bytes: its row in the log, and its headers in a block. */
+export const HEAP_ENCODED_BYTES = 120
 
 /** The approximate heap size of an entry, in bytes. */
-export function heapBytes({ body }: Entry): number {
+export function heapBytes({ body }: Pick<Entry, 'body'>): number {
   if (body instanceof EncodedWrite) return HEAP_ENCODED_BYTES + body.length
   let bytes = HEAP_ENTRY_BYTES
   if (body.kind !== 'write') return bytes
@@ -274,7 +277,8 @@ export function withoutKeys(entry: Entry): Entry {
 }
 
 /** The partition's time in an entry, if it carries one. */
-export const timeOf = ({ body }: Entry): number | undefined => (body.kind === 'stop' ? undefined : body.time)
+export const timeOf = ({ body }: Pick<Entry, 'body'>): number | undefined =>
+  body.kind === 'stop' ? undefined : body.time
 
 /** The operation id for a write that the leader itself logs at `seq`. No client has an empty id. */
 export const ownOperation = (seq: number): OperationId => ({ client: '', number: seq, base: seq })

@@ -13,7 +13,7 @@
  */
 import type { KeyRange } from '../protocol/key-range.ts'
 import { ArchivedLog } from './archived-log.ts'
-import { type Entry, isKeysOnly } from './entries.ts'
+import { type Entry, type EntryBody, isKeysOnly } from './entries.ts'
 import { keyFingerprint } from './fingerprint.ts'
 import { sameKey } from './keys.ts'
 import { PartitionLog, type LogOptions } from './log.ts'
@@ -67,7 +67,7 @@ export class ReplicaData {
     this.#commit = this.#applied = this.#applying = applied
     for (const entry of entries) log.append(entry)
     for (const entry of entries) if (isKeysOnly(entry)) log.dropValues(entry.seq)
-    for (const entry of entries) if (entry.seq <= applied) this.#sweep(entry)
+    for (const entry of entries) if (entry.seq <= applied) this.#sweep(entry.body)
     if (log.last < applied)
       throw new Error(`invariant: the log of data ${id} ends at ${log.last}, before the applied index ${applied}`)
   }
@@ -88,7 +88,9 @@ export class ReplicaData {
     const { log } = this
     if (seq > log.last) throw new Error(`invariant: commit index ${seq} is beyond the last entry ${log.last}`)
     for (let next = this.#commit + 1; next <= seq; next++) {
-      if (isKeysOnly(log.entry(next)!)) throw new Error(`invariant: entry ${next} was committed without its values`)
+      const body = log.decodedBody(next)
+      if (body?.kind === 'write' && body.operations === null)
+        throw new Error(`invariant: entry ${next} was committed without its values`)
     }
     if (seq > this.#commit) this.#commit = seq
     // A pin needs these changes even after they are applied, and by then the log may have dropped their values.
@@ -176,13 +178,13 @@ export class ReplicaData {
   markApplied(seq: number): void {
     this.#stored = Math.max(this.#stored, seq)
     if (seq <= this.#applied) return
-    for (let next = this.#applied + 1; next <= seq; next++) this.#sweep(this.log.entry(next)!)
+    for (let next = this.#applied + 1; next <= seq; next++) this.#sweep(this.log.decodedBody(next))
     this.#applied = seq
     this.#unapplied.drop(this.#unpinned(seq))
   }
 
-  #sweep({ body }: Entry): void {
-    if (body.kind === 'write') this.#swept = Math.max(this.#swept, body.swept ?? 0)
+  #sweep(body: EntryBody | undefined): void {
+    if (body?.kind === 'write') this.#swept = Math.max(this.#swept, body.swept ?? 0)
   }
 
   /**
@@ -214,7 +216,7 @@ export class ReplicaData {
       throw new Error(
         `invariant: entries ${this.#applying + 1} to ${this.#commit} of data ${this.id} would never be applied`
       )
-    for (let next = this.#applied + 1; next <= seq; next++) this.#sweep(this.log.entry(next)!)
+    for (let next = this.#applied + 1; next <= seq; next++) this.#sweep(this.log.decodedBody(next))
     this.#commit = this.#applied = this.#applying = seq
     this.#unapplied.drop(Infinity)
   }

@@ -3,7 +3,7 @@
  * transport message, a packet.
  *
  * Hundreds of partitions send nearly identical messages in a turn. So the four kinds that writes and reads need are
- * encoded as a column of numbers (number-column.ts), and their small ordinary writes as a column of bytes
+ * encoded as a column of numbers (../log/varint.ts), and their small ordinary writes as a column of bytes
  * (../log/encoded-write.ts). Everything else is an attachment. A packet is the list
  *
  *     [<length of the writes:4> <writes> <numbers>, ...attachments]
@@ -26,6 +26,8 @@
  * Pure.
  */
 import { PARTITIONS_MAX } from '../../ring/index.ts'
+import { checks } from '../checks.ts'
+import { StoreError } from '../errors.ts'
 import { read32, write32 } from '../log/big-endian.ts'
 import type { BodyBytes } from '../log/body-bytes.ts'
 import { Block, POOLED_BYTES_MAX } from '../log/byte-pool.ts'
@@ -33,6 +35,7 @@ import { EncodedWrite, ORDINARY } from '../log/encoded-write.ts'
 import { decodeBody } from '../log/entry-codec.ts'
 import { type Ballot, compareBallots, type Entry, type EntryBody } from '../log/entries.ts'
 import { validateStoreId } from '../log/entry-checks.ts'
+import { varintBytes, VarintReader, writeVarint } from '../log/varint.ts'
 import {
   decodeGroupMessage,
   encodeGroupMessage,
@@ -41,7 +44,6 @@ import {
   isValidAppend,
   MESSAGE_LIMITS
 } from '../replication/protocol/messages.ts'
-import { columnBytes, ColumnReader, packetChecks, writeColumn } from './number-column.ts'
 
 /** The messages of one turn to one node, or as many as fit. */
 export type Packet = readonly [columns: Uint8Array, ...attachments: unknown[]]
@@ -63,7 +65,7 @@ const HEADER_BYTES = 4
 /** Maximum number of messages in one packet: a few for each partition. */
 export const PACKET_MESSAGES_MAX = 4 * PARTITIONS_MAX
 
-const { fail } = packetChecks
+const { fail } = checks(problem => new StoreError('STORE_INVALID_MESSAGE', `invalid packet: ${problem}`))
 
 export class PacketBuilder {
   readonly #ballots: Ballot[] = []
@@ -109,13 +111,17 @@ export class PacketBuilder {
   }
 
   build(): Packet {
-    const columns = Buffer.allocUnsafe(HEADER_BYTES + this.#writesBytes + columnBytes(this.#numbers))
+    const numbers = this.#numbers
+    let bytes = HEADER_BYTES + this.#writesBytes
+    // Indexed loops: V8's iterator is slow when some arrays hold only small integers and others do not.
+    for (let index = 0; index < numbers.length; index++) bytes += varintBytes(numbers[index]!)
+    const columns = Buffer.allocUnsafe(bytes)
     let position = write32(columns, 0, this.#writesBytes)
     for (const write of this.#writes) {
       columns.set(write, position)
       position += write.length
     }
-    writeColumn(columns, position, this.#numbers)
+    for (let index = 0; index < numbers.length; index++) position = writeVarint(columns, position, numbers[index]!)
     return [columns, ...this.#attachments]
   }
 
@@ -178,7 +184,7 @@ export function unpack(value: unknown, bodies: BodyBytes, partitions = PARTITION
 class PacketReader {
   readonly #packet: Packet
   readonly #bodies: BodyBytes
-  readonly #numbers: ColumnReader
+  readonly #numbers: VarintReader
   readonly #ballots: Ballot[] = []
   /** The unread writes are between these offsets of this block. */
   readonly #writes: Block
@@ -195,7 +201,7 @@ class PacketReader {
     if (writesBytes > 0) block.bytes.set(columns.subarray(HEADER_BYTES, HEADER_BYTES + writesBytes), start)
     this.#packet = packet
     this.#bodies = bodies
-    this.#numbers = new ColumnReader(columns, HEADER_BYTES + writesBytes)
+    this.#numbers = new VarintReader(columns, HEADER_BYTES + writesBytes, columns.length, fail)
     this.#writes = block
     this.#writesStart = start
     this.#writesEnd = start + writesBytes
@@ -274,10 +280,10 @@ class PacketReader {
     const start = this.#writesStart
     const length = this.#numbers.next('the length of a write', this.#writesEnd - start)
     this.#writesStart += length
-    if (length > 0) return new EncodedWrite(this.#writes, start, start + length)
+    if (length > 0) return EncodedWrite.checked(this.#writes, start, start + length)
     const bytes = this.#attachment()
     if (!(bytes instanceof Uint8Array)) return fail('an entry is not bytes')
-    if (bytes[0] === ORDINARY) return new EncodedWrite(new Block(bytes), 0, bytes.length)
+    if (bytes[0] === ORDINARY) return EncodedWrite.checked(new Block(bytes), 0, bytes.length)
     const body = decodeBody(bytes)
     this.#bodies.received(body, bytes)
     return body

@@ -224,7 +224,7 @@ export class Follower {
     if (commit <= data.commit) return
     if (!data.hasUnapplied) this.#unappliedSince = now
     data.advanceCommit(commit)
-    const body = data.log.entry(commit)?.body
+    const body = data.log.decodedBody(commit)
     if (body?.kind === 'stop' && body.next.generation > this.#state.group!.generation)
       this.#host.adoptGroup(now, body.next)
   }

@@ -12,6 +12,7 @@
  *     6 items      <partition:2> <dataId:4> <length:4> <block of items>
  *     7 put        <length:2> <key> <length:4> <record>, for the database (layout.ts)
  *     8 delete     <length:2> <key>
+ *     9 block      <length:4> <entries of many partitions (../log/entry-block.ts)>, from level 2
  *
  * `synced` is the offset up to which the segment was durable when the frame was written. It distinguishes damage from a
  * torn tail: an invalid frame is damage if a later frame shows that it had been synced. The header checksum is seeded
@@ -23,13 +24,14 @@
 import { read16, read32, read48, write16, write32, write48 } from '../log/big-endian.ts'
 import { ByteWriter, copyBytes } from '../log/byte-writer.ts'
 import { type Ballot, compareBallots, type Entry } from '../log/entries.ts'
+import { BlockCursor, NOT_LOGGED } from '../log/entry-block.ts'
 import { type Item, ITEM_HEADER_BYTES, writeItemHead } from '../log/item-block.ts'
 import { ballotBytes, ballotEnd, readBallot, type StoredForm, writeBallot } from '../log/entry-summary.ts'
 import { checksumOf, damaged } from './checksum.ts'
 
 const MAGIC = 0xc07e_81e3
 const HEADER_BYTES = 21
-const [BALLOT, ENTRY, TRUNCATE, DROP, SUMMARIES, ITEMS, PUT, DELETE] = [1, 2, 3, 4, 5, 6, 7, 8]
+const [BALLOT, ENTRY, TRUNCATE, DROP, SUMMARIES, ITEMS, PUT, DELETE, BLOCK] = [1, 2, 3, 4, 5, 6, 7, 8, 9]
 const REPLICA_BYTES = 6
 
 /** A builder's initial buffer size. A grown buffer is reused for the next frame if it is at most `KEPT_BYTES_MAX`. */
@@ -101,6 +103,13 @@ export class FrameBuilder {
     at = write32(bytes, write32(bytes, at, complete.length), entryChecksum(complete, seq))
     bytes.set(complete, at)
     return at
+  }
+
+  /** Adds a block of entries, and returns its offset in the frame. */
+  block(block: Uint8Array): number {
+    const at = this.#begin(BLOCK, 4 + block.length)
+    this.#out.bytes.set(block, write32(this.#out.bytes, at, block.length))
+    return at + 4
   }
 
   truncate(partition: number, dataId: number, from: number): void {
@@ -196,7 +205,7 @@ export interface FrameEntry {
   readonly bodyEnd: number
 }
 
-/** Receives the records of a frame. Buffers are views of the frame. */
+/** Receives the records of a frame. Buffers are views of the frame, and an entry is valid only during the call. */
 export interface FrameVisitor {
   entry?(partition: number, dataId: number, entry: FrameEntry): void
   truncate?(partition: number, dataId: number, from: number): void
@@ -219,7 +228,17 @@ export function visitFrame(frame: Buffer, visitor: FrameVisitor): void {
       const [keyStart, keyEnd] = [at + 2, at + 2 + read16(frame, at)]
       at = type === PUT ? keyEnd + 4 + read32(frame, keyEnd) : keyEnd
       visitor.change?.(frame.subarray(keyStart, keyEnd), type === PUT ? frame.subarray(keyEnd + 4, at) : null)
+    } else if (type === BLOCK) {
+      const start = at + 4
+      at = start + read32(frame, at)
+      if (visitor.entry !== undefined) visitBlock(new BlockCursor(frame, start, at), visitor)
     } else at = visitReplicaRecord(frame, at, type, ballot, visitor)
+  }
+}
+
+function visitBlock(cursor: BlockCursor, visitor: FrameVisitor): void {
+  while (cursor.nextRun()) {
+    if (cursor.dataId !== NOT_LOGGED) while (cursor.nextEntry()) visitor.entry!(cursor.partition, cursor.dataId, cursor)
   }
 }
 

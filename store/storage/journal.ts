@@ -100,6 +100,11 @@ export class Journal {
     if (applied !== undefined) this.#forgetEntries(partition, applied.dataId, seq => seq <= applied.seq)
   }
 
+  /** Adds a block of entries to the next frame. */
+  addBlock(block: Uint8Array): void {
+    this.#frame.block(block)
+  }
+
   /** Adds a database record to the next frame. */
   put(key: Uint8Array, value: unknown): void {
     this.#frame.change(key, encodeRecord(key, value))

@@ -14,7 +14,7 @@ import { type DurationTotals, Histogram } from '../histogram.ts'
 import type { Journal } from './journal.ts'
 
 export interface StoreWriterComponents {
-  readonly journal: Pick<Journal, 'add' | 'commit' | 'unwrittenBytes'>
+  readonly journal: Pick<Journal, 'add' | 'addBlock' | 'commit' | 'unwrittenBytes'>
   readonly bodies: BodyBytes
   /** The current time in milliseconds, for measuring write latency. */
   readonly now: () => number
@@ -59,6 +59,13 @@ export class StoreWriter {
   persist(partition: number, writes: readonly StoreWrite[], done: () => void, synced = true): void {
     if (synced) this.#mustSync = true
     this.#components.journal.add(partition, writes, this.#components.bodies)
+    this.#callbacks.push(done)
+  }
+
+  /** Like `persist`, for a block of entries (../log/entry-block.ts). */
+  persistBlock(block: Uint8Array, done: () => void, synced: boolean): void {
+    if (synced) this.#mustSync = true
+    this.#components.journal.addBlock(block)
     this.#callbacks.push(done)
   }
 

@@ -186,7 +186,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'keys-only entries from a delta do not deduplicate retries',
     rule: 'S9',
-    file: 'store/log/dedup-window.ts',
+    file: 'store/log/entry-list.ts',
     find: "if (body.kind === 'write' && ",
     replace: "if (body.kind === 'write' && body.operations !== null && ",
     test: 'test/unit/store/replication/transfer/delta.test.ts'
@@ -208,9 +208,9 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'a number column is one value short',
     rule: 'wire',
-    file: 'store/peers/number-column.ts',
-    find: 'numbers[index]! >= limit',
-    replace: 'numbers[index]! > limit',
+    file: 'store/log/varint.ts',
+    find: 'number >= limit',
+    replace: 'number > limit',
     test: 'test/unit/store/peers/packets.test.ts'
   },
   {
@@ -271,7 +271,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'a write is confused with an in-memory entry that has its fingerprint',
     rule: 'S9',
-    file: 'store/log/dedup-window.ts',
+    file: 'store/log/entry-list.ts',
     find: ' && operationName(body.id) === operationName(id)',
     replace: '',
     test: 'test/unit/store/log/encoded-log.test.ts'
@@ -516,7 +516,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'compaction forgets the partition time',
     rule: 'S10',
     file: 'store/log/log.ts',
-    find: 'this.#compactedTime = timeOf(entry) ?? this.#compactedTime',
+    find: 'this.#compactedTime = this.#entries.timeAt(to) ?? this.#compactedTime',
     replace: '',
     test: 'test/unit/store/replication/leader/expiry.test.ts'
   },

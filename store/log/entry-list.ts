@@ -1,0 +1,191 @@
+/**
+ * The entries of one log that are in memory. An ordinary write is only a position in a block of bytes, and becomes an
+ * `Entry` on demand. Entries stay in memory for seconds, so the garbage collector would have to move an object for
+ * each of them twice.
+ *
+ * Each entry is a row of consecutive slots in one array. A node has a thousand logs, whose ends are rarely in the CPU's
+ * cache, and an append to several arrays would miss it several times.
+ *
+ * Pure.
+ */
+import type { OperationId } from '../protocol/client-messages.ts'
+import type { ArchivedLog } from './archived-log.ts'
+import { Block } from './byte-pool.ts'
+import { EncodedWrite, writeFingerprint } from './encoded-write.ts'
+import {
+  type Ballot,
+  type Entry,
+  type EntryBody,
+  entryBytes,
+  fingerprintOf,
+  HEAP_ENCODED_BYTES,
+  heapBytes,
+  operationName,
+  timeOf,
+  writeBytes
+} from './entries.ts'
+import { operationFingerprint } from './fingerprint.ts'
+
+/** The block that holds an ordinary write, or else the decoded body. */
+const SOURCE = 0
+/** The write's offsets in its block. */
+const START = 1
+const END = 2
+const BALLOT = 3
+/** The fingerprint of the operation id. */
+const FINGERPRINT = 4
+/** The total size of all entries that were ever added, including this one. */
+const TOTAL = 5
+const SLOTS = 6
+
+export class EntryList {
+  readonly #slots: (Block | EntryBody | Ballot | number)[] = []
+  #before: number
+  #last: number
+  /** The totals at `#before` and at `#last`. */
+  #totalBefore = 0
+  #total = 0
+
+  constructor(before: number) {
+    this.#before = this.#last = before
+  }
+
+  /** The list holds the entries after this index. */
+  get before(): number {
+    return this.#before
+  }
+  /** The last entry, or `before` if the list is empty. */
+  get last(): number {
+    return this.#last
+  }
+
+  #has(seq: number): boolean {
+    return seq > this.#before && seq <= this.#last
+  }
+
+  #row(seq: number): number {
+    return SLOTS * (seq - this.#before - 1)
+  }
+
+  #number(seq: number, slot: number): number {
+    return this.#slots[this.#row(seq) + slot] as number
+  }
+
+  /** Appends the next entry, and returns its size. */
+  add(entry: Entry): number {
+    const { ballot, body } = entry
+    if (body instanceof EncodedWrite) return this.addWrite(ballot, body.block, body.start, body.start + body.length)
+    const bytes = entryBytes(entry)
+    this.#slots.push(body, 0, 0, ballot, fingerprintOf(entry), (this.#total += bytes))
+    this.#last++
+    return bytes
+  }
+
+  /** Like `add`, for the ordinary write in `block[start..end)`. */
+  addWrite(ballot: Ballot, block: Block, start: number, end: number): number {
+    const bytes = writeBytes(block.bytes, start)
+    this.#slots.push(block, start, end, ballot, writeFingerprint(block.bytes, start), (this.#total += bytes))
+    this.#last++
+    return bytes
+  }
+
+  entry(seq: number): Entry | undefined {
+    if (!this.#has(seq)) return undefined
+    const row = this.#row(seq)
+    const slots = this.#slots
+    const source = slots[row + SOURCE] as Block | EntryBody
+    const body =
+      source instanceof Block
+        ? new EncodedWrite(source, slots[row + START] as number, slots[row + END] as number)
+        : source
+    return { seq, ballot: slots[row + BALLOT] as Ballot, body }
+  }
+
+  /** Undefined for a write that is kept as bytes, and for an entry that is not in the list. */
+  decodedBody(seq: number): EntryBody | undefined {
+    const isDecoded = this.#has(seq) && this.#number(seq, END) === 0
+    return isDecoded ? (this.#slots[this.#row(seq) + SOURCE] as EntryBody) : undefined
+  }
+
+  ballotAt(seq: number): Ballot | undefined {
+    return this.#has(seq) ? (this.#slots[this.#row(seq) + BALLOT] as Ballot) : undefined
+  }
+
+  /** The latest partition time in the entries up to `seq`, if any of them has one. */
+  timeAt(seq: number): number | undefined {
+    for (let earlier = seq; earlier > this.#before; earlier--) {
+      const body = this.decodedBody(earlier)
+      const time = body === undefined ? undefined : timeOf({ body })
+      if (time !== undefined) return time
+    }
+    return undefined
+  }
+
+  #totalAt(seq: number): number {
+    if (seq >= this.#last) return this.#total
+    return seq <= this.#before ? this.#totalBefore : this.#number(seq, TOTAL)
+  }
+
+  /** The total size of the list's entries in `(from, to]`, in bytes. */
+  bytesBetween(from: number, to: number): number {
+    return this.#totalAt(to) - this.#totalAt(from)
+  }
+
+  /** The approximate heap size of the entries in `(from, to]`, all of which must be in the list. */
+  heapBytesBetween(from: number, to: number): number {
+    let bytes = 0
+    for (let seq = from + 1; seq <= to; seq++) {
+      const body = this.decodedBody(seq)
+      bytes +=
+        body === undefined
+          ? HEAP_ENCODED_BYTES + this.#number(seq, END) - this.#number(seq, START)
+          : heapBytes({ body })
+    }
+    return bytes
+  }
+
+  /**
+   * Returns the index of the entry with this operation id, if any (rule S9). An operation's entry always comes after
+   * the operation's base, so a new write is usually compared with only a few entries.
+   */
+  find(id: OperationId): number | undefined {
+    if (id.base >= this.#last) return undefined
+    const fingerprint = operationFingerprint(id)
+    for (let seq = Math.max(id.base, this.#before) + 1; seq <= this.#last; seq++) {
+      if (this.#number(seq, FINGERPRINT) !== fingerprint) continue
+      const { body } = this.entry(seq)!
+      if (body.kind === 'write' && operationName(body.id) === operationName(id)) return seq
+    }
+    return undefined
+  }
+
+  /** Adds the entries up to `to` to an archive that ends at `before`. */
+  copyTo(archive: ArchivedLog, to: number): void {
+    for (let seq = this.#before + 1; seq <= to; seq++) {
+      if (this.decodedBody(seq) !== undefined) archive.add(this.entry(seq)!)
+      else
+        archive.addWrite(
+          seq,
+          this.ballotAt(seq)!,
+          this.#number(seq, FINGERPRINT),
+          this.bytesBetween(seq - 1, seq),
+          false
+        )
+    }
+  }
+
+  /** Removes the entries up to `to`. */
+  drop(to: number): void {
+    this.#totalBefore = this.#totalAt(to)
+    this.#slots.splice(0, this.#row(to + 1))
+    this.#before = to
+  }
+
+  /** Removes the entries from `from` on. */
+  truncate(from: number): void {
+    if (from > this.#last) return
+    this.#total = this.#totalAt(from - 1)
+    this.#slots.length = this.#row(from)
+    this.#last = from - 1
+  }
+}
