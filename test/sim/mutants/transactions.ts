@@ -12,9 +12,13 @@ const GATE = `${LEADER}/transactions/gate.ts`
 const LOCKS = `${LEADER}/transactions/locks.ts`
 const PARTICIPANT = `${LEADER}/transactions/participant.ts`
 const TRANSACTIONS = `${LEADER}/transactions/transactions.ts`
+const EXCHANGE = 'store/node/call-exchange.ts'
+const PARTITION_CALLS = 'store/node/partition-calls.ts'
 const SCAN_SERVER = 'store/partitions/scan-server.ts'
 
 const STAGED = 'test/unit/store/replication/leader/transactions/transactions.test.ts'
+const EXCHANGED = 'test/unit/store/node/call-exchange.test.ts'
+const BLOCKS = 'test/sim/store/call-blocks.test.ts'
 const SCANS = 'test/unit/store/partitions/scan-server.test.ts'
 
 const MUTANTS: readonly Mutant[] = [
@@ -285,6 +289,86 @@ const MUTANTS: readonly Mutant[] = [
     file: 'store/replication/leader/transactions/participant.ts',
     find: "if (response.kind !== 'resolved' || !response.aborted ||",
     replace: "if (response.kind !== 'resolved' || !response.aborted || response.forced === true ||",
+    test: 'test/sim/store/transactions.test.ts'
+  },
+  {
+    name: 'call blocks: a restarted home takes a vote that was meant for its earlier process',
+    rule: 'X4',
+    file: EXCHANGE,
+    find: 'Math.floor(random.next() * 2 ** 52)',
+    replace: '0 * random.next()',
+    test: EXCHANGED
+  },
+  {
+    name: 'call blocks: any node can respond to a call',
+    rule: 'X4',
+    file: EXCHANGE,
+    find: 'if (open?.to !== from) continue',
+    replace: 'if (open === undefined) continue',
+    test: EXCHANGED
+  },
+  {
+    name: 'call blocks: a call of another cluster is served',
+    rule: 'S13',
+    file: EXCHANGE,
+    find: 'cluster !== responder.cluster || !this.#members.has(from)',
+    replace: '!this.#members.has(from)',
+    test: EXCHANGED
+  },
+  {
+    name: 'call blocks: a call of a stranger is served',
+    rule: 'A3',
+    file: EXCHANGE,
+    find: ' || !this.#members.has(from))',
+    replace: ')',
+    test: EXCHANGED
+  },
+  {
+    name: 'call blocks: only the earliest call times out',
+    rule: 'X5',
+    file: EXCHANGE,
+    find: 'this.#setTimer(next)',
+    replace: 'this.#setTimer(next + Infinity)',
+    test: EXCHANGED
+  },
+  {
+    name: 'call blocks: a call outlives its connection',
+    rule: 'X10',
+    file: EXCHANGE,
+    find: "if (kind !== 'opened')",
+    replace: "if (kind === 'refused')",
+    test: EXCHANGED
+  },
+  {
+    name: 'call blocks: the fields of a call are not validated',
+    rule: 'X1',
+    file: 'store/node/call-block.ts',
+    find: 'const message = validateMessage(fields)',
+    replace: 'const message = fields as ReturnType<typeof validateMessage>',
+    test: 'test/unit/store/node/call-block.test.ts'
+  },
+  {
+    name: 'call blocks: a prepare may name a record, or a key of another partition',
+    rule: 'X1',
+    file: PARTITION_CALLS,
+    find: 'if (refusal !== undefined) return respond(refusal)',
+    replace: '',
+    test: BLOCKS
+  },
+  {
+    name: 'call blocks: they are sent at level 1',
+    rule: 'U2',
+    file: PARTITION_CALLS,
+    find: 'host.level >= BLOCK_LEVEL',
+    replace: 'host.level <= BLOCK_LEVEL',
+    test: BLOCKS
+  },
+  {
+    name: 'call blocks: a relayed call is only redirected',
+    rule: 'X10',
+    file: PARTITION_CALLS,
+    find: 'hintIn(response) !== relay.to',
+    replace: 'hintIn(response) !== undefined',
     test: 'test/sim/store/transactions.test.ts'
   }
 ]

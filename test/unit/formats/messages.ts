@@ -19,6 +19,7 @@ import type { ReplicaSummary } from '../../../store/admin/replica-summary.ts'
 import { decodeCursor, encodeCursor } from '../../../store/client/watch/cursor.ts'
 import { createToken } from '../../../store/index.ts'
 import { BodyBytes } from '../../../store/log/body-bytes.ts'
+import { type CallBlockItem, CallBlockWriter, decodeCallBlock } from '../../../store/node/call-block.ts'
 import { PacketBuilder, unpack } from '../../../store/peers/packets.ts'
 import { decodeRecords, encodeRecords } from '../../../store/protocol/backup-page.ts'
 import type { ClaimInput, IncrementInput, TouchInput } from '../../../store/protocol/built-in-inputs.ts'
@@ -30,7 +31,7 @@ import {
   encodeResponse,
   type WriteRequest
 } from '../../../store/protocol/client-codec.ts'
-import type { NodeResponse } from '../../../store/protocol/client-messages.ts'
+import type { NodeResponse, TwoPhaseMessage } from '../../../store/protocol/client-messages.ts'
 import { clusterNumber } from '../../../store/protocol/cluster-number.ts'
 import { decodeOutcome, encodeFailure, encodeResult } from '../../../store/protocol/command-outcome.ts'
 import type { LockRefusal, TakeInput } from '../../../store/protocol/lock-records.ts'
@@ -64,6 +65,21 @@ function bundle(writes: readonly WriteRequest[]): unknown {
   const bundles: unknown[] = []
   bundleRequests(writes, sent => bundles.push(sent))
   return bundles[0]
+}
+
+const call = (message: TwoPhaseMessage): CallBlockItem => ({
+  kind: 'call',
+  number: 11,
+  call: { partition: 13, message, ...(message.kind === 'abort' && { relay: { to: ballot.store, waitMs: 14 } }) }
+})
+
+function callBlock(items: readonly CallBlockItem[]): unknown {
+  const writer = new CallBlockWriter()
+  for (const item of items) {
+    if (item.kind === 'call') writer.addCall(item.number, item.call)
+    else if (item.kind === 'response') writer.addResponse(item.number, item.response)
+  }
+  return writer.build(header.cluster)
 }
 
 /** A frame with a whole message, and a delta from it. */
@@ -167,6 +183,32 @@ export const MESSAGES: Readonly<Record<string, Sample>> = {
         { partitions: [1], forced: 2, generation: 3, members: [0], condition: 'leading', behind: [], stalled: [] }
       ]
     })
+  ),
+
+  // Between the leaders of partitions
+  'call block': message<readonly CallBlockItem[]>(
+    [
+      call({ kind: 'prepare', attempt: 'a', home: 15, age: 16, alone: true, steps: [put, del] }),
+      call({
+        kind: 'prepare',
+        attempt: 'a',
+        home: 15,
+        age: 16,
+        yields: true,
+        steps: [
+          { ...put, ifVersion: 17, ttlMs: 18, keepTtl: true },
+          { kind: 'check', key, ifVersion: 17, since: 19 },
+          { kind: 'checkRange', key, to: value, since: 19 }
+        ]
+      }),
+      call({ kind: 'finish', attempt: 'a', seq: 20, operation: 'o' }),
+      call({ kind: 'abort', attempt: 'a' }),
+      call({ kind: 'resolve', attempt: 'a', participant: 21, seq: 20 }),
+      { kind: 'response', number: 11, response: { kind: 'done', seq: 20, inexact: true } },
+      { kind: 'response', number: 11, response: { kind: 'resolved', seq: 20, aborted: true } }
+    ],
+    callBlock,
+    received => decodeCallBlock(received).items
   ),
 
   // Between replicas
