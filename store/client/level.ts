@@ -134,9 +134,11 @@ export class CoterieLevel<K = string, V = string, C = AnyCommands> extends Clien
     const [components, session] = clientArguments(seeds, rest)
     super(components, session)
     openDespiteFakeTimers(this)
-    explainFailedOpening(this, this)
-    finishBeforeClosing(this)
+    // Whether the compiler accepts `this` as a `Client` depends on the order in which it checks the files.
+    const client = this as unknown as Client<K, V>
+    explainFailedOpening(client, client)
+    finishBeforeClosing(client)
     this.location = location
-    if (name !== '') return Object.assign(owningSublevel(this, name, session), { location }) as this
+    if (name !== '') return Object.assign(owningSublevel(client, name, session), { location }) as this
   }
 }
