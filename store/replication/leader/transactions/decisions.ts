@@ -40,9 +40,10 @@ export class Decisions implements LeaderModule {
   readonly #context: TransactionContext
   /** Decisions in the log that have unfinished participants, by the name of the client's operation. */
   readonly #unfinished = new Map<string, Decision>()
-  /** The slots of finished decisions. */
-  #spareSlots: number[] = []
-  #eraseAt = Infinity
+  /** The slots of finished decisions and when to erase each, earliest first. */
+  readonly #spareSlots: { readonly slot: number; readonly eraseAt: number }[] = []
+  /** When the requested tick is due. Invariant: finite while there is a spare slot. */
+  #wakeAt = Infinity
 
   constructor(context: TransactionContext) {
     this.#context = context
@@ -69,7 +70,7 @@ export class Decisions implements LeaderModule {
   /** Logs a decision together with the home's writes. @returns its log index, or undefined if no slot is free */
   log(id: OperationId, operations: readonly Operation[], record: CommitRecord): number | undefined {
     const { records } = this.#context
-    const slot = this.#spareSlots.pop() ?? records.freeSlot()
+    const slot = this.#spareSlots.shift()?.slot ?? records.freeSlot()
     if (slot === undefined) return undefined
     const seq = records.append({ id, operations, store: { slot, record } })
     this.#start(this.add(record, slot, seq))
@@ -96,10 +97,12 @@ export class Decisions implements LeaderModule {
     const { state, out } = this.#context
     if (request.remote.length === 0) return out.respond(request.ticket, committed(seq, new Map(), false))
     const operation = operationName(request.id)
-    // Without a record, this is a late retry. No prepared record has the index 0, so these finishes change nothing.
-    const votes = new Map(request.remote.map(({ partition }) => [partition, 0]))
-    const decision =
-      this.#unfinished.get(operation) ?? this.add({ kind: 'decision', attempt: '', operation, votes }, undefined, seq)
+    let decision = this.#unfinished.get(operation)
+    if (decision === undefined) {
+      // This is a late retry. No prepared record has the index 0, so these finishes change nothing.
+      const votes = new Map(request.remote.map(({ partition }) => [partition, 0]))
+      decision = this.add({ kind: 'decision', attempt: '', operation, votes }, undefined, seq)
+    }
     decision.requests.set(request, state.now)
     this.#start(decision)
   }
@@ -128,10 +131,14 @@ export class Decisions implements LeaderModule {
     this.#unfinished.delete(record.operation)
     for (const { ticket } of requests.keys()) out.respond(ticket, committed(seq, finished, isInexact))
     if (slot === undefined) return
-    this.#spareSlots.push(slot)
-    if (this.#eraseAt < Infinity) return
-    this.#eraseAt = state.now + ERASE_AFTER_MS
-    out.wake(ERASE_AFTER_MS + 1)
+    this.#spareSlots.push({ slot, eraseAt: state.now + ERASE_AFTER_MS })
+    if (this.#wakeAt === Infinity) this.#wakeForErasure()
+  }
+
+  #wakeForErasure(): void {
+    const { state, out } = this.#context
+    this.#wakeAt = this.#spareSlots[0]?.eraseAt ?? Infinity
+    if (this.#wakeAt < Infinity) out.wake(this.#wakeAt - state.now + 1)
   }
 
   get quiescent(): boolean {
@@ -139,7 +146,7 @@ export class Decisions implements LeaderModule {
   }
 
   get canDeferTick(): boolean {
-    return this.#unfinished.size === 0 && this.#context.state.now < this.#eraseAt
+    return this.#unfinished.size === 0 && this.#context.state.now < this.#wakeAt
   }
 
   tick(now: number): void {
@@ -150,10 +157,11 @@ export class Decisions implements LeaderModule {
       for (const [request, since] of decision.requests)
         if (now - since >= FINISH_WAIT_MS_MAX) this.#timeOut(decision, request)
     }
-    if (now < this.#eraseAt || term.phase !== 'serving') return
-    if (this.#spareSlots.length > 0) records.append({ erase: this.#spareSlots })
-    this.#spareSlots = []
-    this.#eraseAt = Infinity
+    if (now < this.#wakeAt || term.phase !== 'serving') return
+    // If one record is due, the others go with it, so that a burst of transactions costs one entry.
+    if (now >= (this.#spareSlots[0]?.eraseAt ?? Infinity))
+      records.append({ erase: this.#spareSlots.splice(0).map(({ slot }) => slot) })
+    this.#wakeForErasure()
   }
 
   #timeOut({ record, finished, requests }: Decision, request: TransactionRequest): void {
