@@ -25,7 +25,10 @@ import { isInternalKey } from './internal-keys.ts'
 
 const RECORD_KEY_PREFIX = 'coterie.transaction/'
 export const SLOT_COUNT_KEY: Uint8Array = Buffer.from(`${RECORD_KEY_PREFIX}slots`)
-export const slotKey = (slot: number): Uint8Array => Buffer.from(`${RECORD_KEY_PREFIX}${slot}`)
+const keyOfSlot = (slot: number): Uint8Array => Buffer.from(`${RECORD_KEY_PREFIX}${slot}`)
+/** Nearly all transactions use the first few slots. */
+const FIRST_SLOT_KEYS = Array.from({ length: 64 }, (_, slot) => keyOfSlot(slot))
+export const slotKey = (slot: number): Uint8Array => FIRST_SLOT_KEYS[slot] ?? keyOfSlot(slot)
 
 export const isRecordKey = (key: Uint8Array): boolean =>
   isInternalKey(key) && Buffer.from(key).toString().startsWith(RECORD_KEY_PREFIX)
@@ -61,9 +64,7 @@ type StoredRecord =
 const packr = new Packr({ useRecords: false })
 
 /** Copies the result, which is otherwise a view of the encoder's large buffer. */
-const pack = (value: unknown): Uint8Array => Buffer.from(packr.pack(value))
-
-export const encodeSlotCount = (count: number): Uint8Array => pack(count)
+export const encodeSlotCount = (count: number): Uint8Array => Buffer.from(packr.pack(count))
 
 /** Maximum number of transactions in progress in one partition. Further transactions back off. */
 export const SLOTS_MAX = 1024
@@ -91,12 +92,13 @@ export function isRecord(bytes: Uint8Array): boolean {
   }
 }
 
+/** The result is a view of the encoder's large buffer. The log copies it. */
 export function encodeRecord(record: TransactionRecord): Uint8Array {
-  const stored: StoredRecord =
-    record.kind === 'prepared'
-      ? [0, record.attempt, record.home, record.age, record.steps.map(storedStep)]
-      : [1, record.attempt, record.operation, [...record.votes].flat()]
-  return pack(stored)
+  if (record.kind === 'prepared')
+    return packr.pack([0, record.attempt, record.home, record.age, record.steps.map(storedStep)] satisfies StoredRecord)
+  const votes: number[] = []
+  for (const [partition, seq] of record.votes) votes.push(partition, seq)
+  return packr.pack([1, record.attempt, record.operation, votes] satisfies StoredRecord)
 }
 
 export function decodeRecord(bytes: Uint8Array): TransactionRecord {

@@ -20,7 +20,7 @@ export class DurableCommits {
   /** Calls `then` once the entries up to `seq` are durable, unless the term ends first. */
   after(seq: number, then: () => void): void {
     this.#waiters.push({ seq, then })
-    this.advance()
+    if (seq <= this.#term.data.commit) this.advance()
   }
 
   /** Called when the commit index has advanced. */

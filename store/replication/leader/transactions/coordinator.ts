@@ -15,12 +15,12 @@ import { backoff } from '../../../../membership/base/index.ts'
 import type { FailedCondition, StoreErrorCode } from '../../../errors.ts'
 import { operationName } from '../../../log/entries.ts'
 import { operationFingerprint } from '../../../log/fingerprint.ts'
-import { isWrite, SLOW_BYTES_PER_MS, stepsBytes } from '../../../protocol/client-messages.ts'
+import { isWrite, SLOW_BYTES_PER_MS, stepsBytes, type TwoPhaseMessage } from '../../../protocol/client-messages.ts'
 import { AGE_RANKS, ageOf, type TransactionPart } from '../../../protocol/transaction-parts.ts'
 import type { ReplicaResponse } from '../../protocol/effects.ts'
 import type { TransactionRequest } from '../../state/host.ts'
 import { cancelled } from '../../state/rejections.ts'
-import type { LeaderModule } from '../../state/term.ts'
+import type { LeaderModule, Term } from '../../state/term.ts'
 import type { TransactionContext } from './context.ts'
 import type { Decisions } from './decisions.ts'
 import type { Verdict } from './gate.ts'
@@ -44,6 +44,9 @@ const REFUSALS: ReadonlySet<StoreErrorCode> = new Set([
   'STORE_INVALID_KEY',
   'STORE_INVALID_MESSAGE'
 ])
+
+type Writable<Fields> = { -readonly [Name in keyof Fields]: Fields[Name] }
+type Prepare = Writable<Extract<TwoPhaseMessage, { kind: 'prepare' }>>
 
 interface Transaction {
   readonly name: string
@@ -79,6 +82,7 @@ export class Coordinator implements LeaderModule {
   /** By the name of the client's operation. */
   readonly #open = new Map<string, Transaction>()
   #attempts = 0
+  #termName: string | undefined
 
   constructor(context: TransactionContext, decisions: Decisions, respondOnCommit: RespondOnCommit) {
     this.#context = context
@@ -119,9 +123,7 @@ export class Coordinator implements LeaderModule {
 
   #startAttempt(transaction: Transaction): void {
     const { state, term } = this.#context
-    const { group, ballot } = term
-    const termName = [group.generation, ballot.epoch, ballot.attempt, group.members.indexOf(ballot.store)].join('.')
-    const id = `${term.view.partition}/${termName}/${++this.#attempts}`
+    const id = `${(this.#termName ??= nameOf(term))}/${++this.#attempts}`
     const attempt: Attempt = { id, asked: new Set(), votes: new Map() }
     transaction.attempt = attempt
     transaction.dueAt = state.now + transaction.timeoutMs
@@ -186,15 +188,10 @@ export class Coordinator implements LeaderModule {
     }
     attempt.asked.add(partition)
     const { age } = transaction
-    const message = {
-      kind: 'prepare',
-      attempt: attempt.id,
-      home: term.view.partition,
-      age,
-      steps,
-      ...(rank !== undefined && { yields: true as const })
-    } as const
-    calls.send({ partition, message: remote.length === 1 ? { ...message, alone: true } : message, isWanted, handle })
+    const message: Prepare = { kind: 'prepare', attempt: attempt.id, home: term.view.partition, age, steps }
+    if (rank !== undefined) message.yields = true
+    if (remote.length === 1) message.alone = true
+    calls.send({ partition, message, isWanted, handle })
   }
 
   /** Logs the commit point: the home's own writes, and the decision if there are participants. */
@@ -291,3 +288,7 @@ export class Coordinator implements LeaderModule {
     return [...this.#open.values()].flatMap(transaction => this.#close(transaction))
   }
 }
+
+/** The start of the names of a term's attempts. */
+const nameOf = ({ view, group, ballot }: Term): string =>
+  `${view.partition}/${group.generation}.${ballot.epoch}.${ballot.attempt}.${group.members.indexOf(ballot.store)}`

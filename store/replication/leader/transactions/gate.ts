@@ -97,6 +97,7 @@ export class Gate {
 
   /** Finds a step whose key or range an entry has touched since it was read, or for which the log cannot tell. */
   #changedSinceRead(steps: readonly TransactionStep[]): FailedCondition | undefined {
+    if (!steps.some(step => 'since' in step)) return undefined
     const { log } = this.#term.data
     const reads = steps.flatMap((step, operation) =>
       'since' in step && step.since !== log.last ? [{ step, operation, since: step.since! }] : []

@@ -169,7 +169,9 @@ export class LockTable implements LeaderModule {
   }
 
   #holdersOf(access: Access): TransactionLock[] {
-    return [...this.#held].filter(lock => lock.access.conflictsWith(access))
+    const holders: TransactionLock[] = []
+    for (const lock of this.#held) if (lock.access.conflictsWith(access)) holders.push(lock)
+    return holders
   }
 
   /**

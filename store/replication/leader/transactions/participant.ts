@@ -135,8 +135,10 @@ export class Participant implements LeaderModule {
     if (prepared?.seq !== message.seq) return this.#confirmFinished(request, message)
     if (!prepared.isFinishing) {
       if (term.phase !== 'serving') return this.#postpone(request)
-      const operations = prepared.record.steps.filter(isWrite).map(({ ifVersion: _, ...operation }) => operation)
-      if (!gate.hasVersions(operations, () => this.finish(request, message))) return
+      const operations = prepared.record.steps.filter(isWrite)
+      // The conditions were tested at the prepare. Only a kept TTL depends on the stored item.
+      const keepTtls = operations.filter(operation => 'keepTtl' in operation)
+      if (!gate.hasVersions(keepTtls, () => this.finish(request, message))) return
       prepared.isFinishing = true
       prepared.finishSeq = records.append({ id: finishId(message), operations, erase: [prepared.slot] })
       commits.after(prepared.finishSeq, () => {

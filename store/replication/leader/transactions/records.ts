@@ -112,12 +112,11 @@ export class TransactionRecords {
         time ??= this.#expiry.takeTime()
       }
     }
-    return this.#conditions.append({
-      kind: 'write',
-      id: id ?? ownOperation(this.#term.data.log.last + 1),
-      operations: changes,
-      ...(failed !== undefined && { failed }),
-      ...(time !== undefined && { time })
-    }).seq
+    id ??= ownOperation(this.#term.data.log.last + 1)
+    const body = { kind: 'write', id, operations: changes } as const
+    const isOrdinary = failed === undefined && time === undefined
+    return this.#conditions.append(
+      isOrdinary ? body : { ...body, ...(failed !== undefined && { failed }), ...(time !== undefined && { time }) }
+    ).seq
   }
 }
