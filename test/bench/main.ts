@@ -7,6 +7,8 @@ import { cpus, totalmem } from 'node:os'
 import { parseArgs } from 'node:util'
 import { getHeapStatistics } from 'node:v8'
 import { positiveInteger, positiveNumber, runProgram, UsageError } from '../program.ts'
+import { compareBench } from './compare/compare.ts'
+import { WORKLOAD_NAMES } from './compare/workloads.ts'
 import { growthBench } from './large/growth.ts'
 import { SCAN_PARTS, scansBench } from './large/scans.ts'
 import { PARTS, ycsbBench } from './large/ycsb.ts'
@@ -46,7 +48,11 @@ const OPTIONS = {
   full: { type: 'boolean', default: false },
   only: { type: 'string' },
   detector: { type: 'string' },
-  figures: { type: 'string' }
+  figures: { type: 'string' },
+  against: { type: 'string', multiple: true },
+  etcd: { type: 'boolean', default: false },
+  counts: { type: 'boolean', default: false },
+  nodes: { type: 'string' }
 } as const
 
 const progress = (text: string): void => {
@@ -64,7 +70,7 @@ interface Benchmark {
 /** Parses an integer option, or returns `otherwise` if it is absent. */
 const integerOption = <Default extends number | undefined>(
   values: Values,
-  name: 'n' | 'runs' | 'seconds' | 'seeds',
+  name: 'n' | 'nodes' | 'runs' | 'seconds' | 'seeds',
   otherwise: Default
 ): number | Default => {
   const text = values[name]
@@ -107,6 +113,24 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   kv: {
     summary: 'throughput, latency and CPU of puts and gets on a cluster of processes',
     run: () => kvBench({ progress })
+  },
+  compare: {
+    summary:
+      'this checkout beside other built checkouts and etcd (--against DIRECTORY, --etcd, --only WORKLOAD,..., --counts, --nodes N, --n RECORDS, --runs WINDOWS, --seconds S)',
+    run: values =>
+      inScratchDirectory(() =>
+        compareBench({
+          against: values.against,
+          etcd: values.etcd,
+          counts: values.counts,
+          workloads: choicesOption(values, WORKLOAD_NAMES),
+          nodes: integerOption(values, 'nodes', undefined),
+          records: integerOption(values, 'n', undefined),
+          windows: integerOption(values, 'runs', undefined),
+          windowMs: durationOption(values, 'seconds'),
+          progress
+        })
+      )
   },
   peers: {
     summary:

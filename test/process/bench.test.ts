@@ -1,5 +1,9 @@
 /** Smoke tests of the multi-process benchmarks, at a small size. They check what is measured, never a speed. */
 import { describe, expect, test } from 'vitest'
+import { THIS_CHECKOUT } from '../bench/compare/checkout.ts'
+import { compareBench } from '../bench/compare/compare.ts'
+import type { CountRow } from '../bench/compare/counts.ts'
+import type { TimingRow } from '../bench/compare/rows.ts'
 import { peersBench } from '../bench/peers/peers.ts'
 import { enginesBench } from '../bench/store/engines.ts'
 import { failoverBench } from '../bench/store/failover.ts'
@@ -12,6 +16,29 @@ const KEYS = 2000
 const ENTRY_BYTES = 112
 
 describe('benchmarks', () => {
+  test('compare: has a row for each workload and checkout', async () => {
+    const options = { against: [THIS_CHECKOUT], nodes: 1, warmUpMs: 300, windows: 1, windowMs: 500 }
+    const rows = (await compareBench({ ...options, workloads: ['put-if', 'put-watched'] })) as TimingRow[]
+    expect(rows.map(({ workload }) => workload)).toEqual(['put-if', 'put-if', 'put-watched', 'put-watched'])
+    for (const [index, { errors, opsPerSecond, rateRatio }] of rows.entries()) {
+      expect(errors).toBe(0)
+      expect(rateRatio).toBeCloseTo(rows[index - (index % 2)]!.opsPerSecond! / opsPerSecond!, 1)
+    }
+  })
+
+  test('compare: refuses a directory that is not a built checkout', async () => {
+    await expect(compareBench({ against: [`${THIS_CHECKOUT}/test`] })).rejects.toMatchObject({ code: 'USAGE' })
+  })
+
+  test.skipIf(process.platform === 'win32')('compare: the probe finds everything that it counts', async () => {
+    const [row] = (await compareBench({ counts: true, warmUpMs: 300, windowMs: 400 })) as CountRow[]
+    // System calls need perf.
+    expect(Object.entries(row!).filter(([name, count]) => !count && name !== 'systemCalls')).toEqual([])
+    // At least two nodes log each value of 100 bytes.
+    expect(row!.walBytes).toBeGreaterThan(200)
+    expect(row!.files).toBeGreaterThan(row!.serverFiles!)
+  })
+
   test('peers: measures puts and gets for each installed system, with ratios if etcd is installed', async () => {
     const rows = await peersBench({ concurrencies: [16], warmUpMs: 0, windows: 1, windowMs: 1000 })
     expect(rows.filter(({ system }) => system === 'coterie').map(({ operation }) => operation)).toEqual(['put', 'get'])

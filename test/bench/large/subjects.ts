@@ -9,14 +9,17 @@ import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts
 import { EtcdCluster } from '../peers/etcd-cluster.ts'
 import type { EtcdDriver } from '../peers/etcd-driver.ts'
 import { median } from '../samples.ts'
-import { closedLoop, type LoopOptions, type LoopResult } from '../store/closed-loop.ts'
-import { BATCH_CONCURRENCY, BATCH_RECORDS, indexesFrom, keyOf, randomValue } from './records.ts'
-import { type DataSet, operationOf, TIMEOUT_MS, type Workload } from './workloads.ts'
-
-export interface Measurement extends LoopResult {
-  /** Failed operations by cause, including those of the warm-up and those in flight at the end. */
-  readonly errors: Readonly<Record<string, number>>
-}
+import { type LoopOptions, measure, type Measurement } from '../store/closed-loop.ts'
+import { BATCH_CONCURRENCY } from './records.ts'
+import {
+  type DataSet,
+  loadRecords,
+  operationOf,
+  TIMEOUT_MS,
+  type Workload,
+  type Write,
+  writeBatches
+} from './workloads.ts'
 
 export interface Subject {
   readonly data: DataSet
@@ -33,10 +36,6 @@ export interface Subject {
 export const REPLICAS = 3
 /** The default number of partitions. */
 const PARTITIONS = 1024
-/** As in the Go driver. A stall during a bulk load costs throughput, but does not end the benchmark. */
-const BATCH_TIMEOUT_MS = 60_000
-
-type Write = { type: 'put'; key: string; value: Uint8Array } | { type: 'del'; key: string }
 
 /** Owns: the nodes and a client. */
 export class CoterieSubject implements Subject {
@@ -75,33 +74,16 @@ export class CoterieSubject implements Subject {
 
   async load(records: number): Promise<number> {
     this.data.records = records
-    return await this.writeBatches(records, index => ({ type: 'put', key: keyOf(index), value: randomValue() }))
+    return await loadRecords(this.client, records)
   }
 
   /** Makes `count` writes in batches, and returns the milliseconds that it took. */
   async writeBatches(count: number, writeOf: (index: number) => Write): Promise<number> {
-    const beganMs = performance.now()
-    let next = 0
-    await Promise.all(
-      Array.from({ length: BATCH_CONCURRENCY }, async () => {
-        while (next < count) {
-          const indexes = indexesFrom(next, count)
-          next += BATCH_RECORDS
-          await this.client.batch(indexes.map(writeOf), { deadlineMs: BATCH_TIMEOUT_MS, atomic: false })
-        }
-      })
-    )
-    return performance.now() - beganMs
+    return await writeBatches(this.client, count, writeOf)
   }
 
   async run(workload: Workload, options: LoopOptions): Promise<Measurement> {
-    const errors: Record<string, number> = {}
-    const onError = (error: unknown): void => {
-      const { code, name } = error as { code?: unknown; name: string }
-      const cause = typeof code === 'string' ? code : name
-      errors[cause] = (errors[cause] ?? 0) + 1
-    }
-    return { ...(await closedLoop(operationOf(workload, this.client, this.data), { ...options, onError })), errors }
+    return await measure(operationOf(workload, this.client, this.data), options)
   }
 
   /**
@@ -140,7 +122,7 @@ export async function startEtcdSubject(driver: EtcdDriver): Promise<Subject> {
     directories: cluster.directories,
     load: async records => {
       data.records = records
-      return await driver.load(await leaderUrl(), records, BATCH_CONCURRENCY)
+      return (await driver.load(await leaderUrl(), records, BATCH_CONCURRENCY)).elapsedMs
     },
     run: async (workload, options) => {
       const { inserted, ...measurement } = await driver.run(

@@ -6,7 +6,16 @@
  * D and E.
  */
 import type { Client } from '../../../store/client/client.ts'
-import { keyOf, LARGE_VALUE_BYTES, randomBelow, randomValue, zipfian } from './records.ts'
+import {
+  BATCH_CONCURRENCY,
+  BATCH_RECORDS,
+  indexesFrom,
+  keyOf,
+  LARGE_VALUE_BYTES,
+  randomBelow,
+  randomValue,
+  zipfian
+} from './records.ts'
 
 export type Workload = 'A' | 'B' | 'C' | 'D' | 'E' | 'F' | 'put' | 'put-1mb'
 
@@ -25,6 +34,10 @@ type Operation = () => Promise<unknown>
  */
 export const TIMEOUT_MS = 10_000
 const SCAN_RECORDS_MAX = 100
+/** As in the Go driver. A stall during a bulk load costs throughput, but does not end the benchmark. */
+const BATCH_TIMEOUT_MS = 60_000
+
+export type Write = { type: 'put'; key: string; value: Uint8Array } | { type: 'del'; key: string }
 
 const missing = (key: string): Error =>
   Object.assign(new Error(`the record ${key} is missing`), { code: 'RECORD_MISSING' })
@@ -77,3 +90,27 @@ export function operationOf(workload: Workload, client: Client<string, Uint8Arra
       return () => client.put(`large${large++}`, randomValue(LARGE_VALUE_BYTES))
   }
 }
+
+/** Makes `count` writes in batches, and returns the milliseconds that it took. */
+export async function writeBatches(
+  client: Client<string, Uint8Array>,
+  count: number,
+  writeOf: (index: number) => Write
+): Promise<number> {
+  const beganMs = performance.now()
+  let next = 0
+  await Promise.all(
+    Array.from({ length: BATCH_CONCURRENCY }, async () => {
+      while (next < count) {
+        const indexes = indexesFrom(next, count)
+        next += BATCH_RECORDS
+        await client.batch(indexes.map(writeOf), { deadlineMs: BATCH_TIMEOUT_MS, atomic: false })
+      }
+    })
+  )
+  return performance.now() - beganMs
+}
+
+/** Writes the records from 0 in batches, and returns the milliseconds that it took. */
+export const loadRecords = (client: Client<string, Uint8Array>, records: number): Promise<number> =>
+  writeBatches(client, records, index => ({ type: 'put', key: keyOf(index), value: randomValue() }))

@@ -7,10 +7,10 @@
  */
 import { EtcdDriver } from '../peers/etcd-driver.ts'
 import { ratio } from '../samples.ts'
-import type { LoopOptions } from '../store/closed-loop.ts'
+import type { LoopOptions, Measurement } from '../store/closed-loop.ts'
 import { BATCH_RECORDS, RECORD_BYTES } from './records.ts'
 import { repeat, type Row } from './report.ts'
-import { CoterieSubject, type Measurement, REPLICAS, startEtcdSubject, type Subject } from './subjects.ts'
+import { CoterieSubject, REPLICAS, startEtcdSubject, type Subject } from './subjects.ts'
 import { diskBytes, sum, untilIdle, writtenBytes } from './usage.ts'
 import type { Workload } from './workloads.ts'
 

@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
-import { type LoopOptions, type LoopResult, summarize } from '../store/closed-loop.ts'
+import { type LoopOptions, type Measurement, summarize } from '../store/closed-loop.ts'
 import { killOnExit, isInstalled } from './server.ts'
 
 export interface EtcdJob {
@@ -23,13 +23,13 @@ export interface EtcdJob {
   readonly timeoutMs?: number
 }
 
-export interface EtcdResult extends LoopResult {
-  /** Failed operations by cause. */
-  readonly errors: Readonly<Record<string, number>>
+export interface EtcdResult extends Measurement {
   readonly inserted: number
+  /** The driver's own CPU time during the measurement. */
+  readonly cpuMs: number
 }
 
-interface Output extends Pick<EtcdResult, 'errors' | 'inserted'> {
+interface Output extends Pick<EtcdResult, 'errors' | 'inserted' | 'cpuMs'> {
   readonly windowsMs: readonly (readonly number[])[]
   readonly elapsedMs: number
 }
@@ -88,16 +88,16 @@ export class EtcdDriver {
     job: EtcdJob,
     { concurrency, warmUpMs, windowMs, windows, drain = false, edge }: LoopOptions
   ): Promise<EtcdResult> {
-    const { windowsMs, elapsedMs, errors, inserted } = await this.#execute(
+    const { windowsMs, elapsedMs, ...rest } = await this.#execute(
       { ...job, concurrency, warmUpMs, windowMs, windows, drain },
       edge
     )
-    return { ...summarize(windowsMs, drain ? elapsedMs : windowMs), errors, inserted }
+    return { ...summarize(windowsMs, drain ? elapsedMs : windowMs), ...rest }
   }
 
-  /** Writes the records in batches, and returns the milliseconds that it took. @throws {Error} if a batch fails */
-  async load(endpoint: string, records: number, concurrency: number): Promise<number> {
-    return (await this.#execute({ endpoint, workload: 'load', records, concurrency })).elapsedMs
+  /** Writes the records in batches. @throws {Error} if a batch fails */
+  async load(endpoint: string, records: number, concurrency: number): Promise<Pick<Output, 'elapsedMs' | 'cpuMs'>> {
+    return await this.#execute({ endpoint, workload: 'load', records, concurrency })
   }
 
   async #execute(job: EtcdJob & Partial<LoopOptions>, edge?: () => void): Promise<Output> {

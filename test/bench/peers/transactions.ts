@@ -6,11 +6,13 @@
  */
 import type { Client } from '../../../store/index.ts'
 import { partitionOf } from '../../../ring/index.ts'
+import { randomBelow } from '../large/records.ts'
 import { CoterieSubject } from '../large/subjects.ts'
 import { median, rounded } from '../samples.ts'
 import { closedLoop, type LoopOptions, type LoopResult } from '../store/closed-loop.ts'
 import { EtcdCluster } from './etcd-cluster.ts'
 import { EtcdDriver } from './etcd-driver.ts'
+import { Transfers } from './transfers.ts'
 
 export const TRANSACTION_PARTS = ['single', 'batch', 'transfers', 'contended'] as const
 export type TransactionPart = (typeof TRANSACTION_PARTS)[number]
@@ -49,70 +51,8 @@ const KEYS = 10_000
 const CONCURRENCY = 64
 const ACCOUNTS = Object.freeze({ transfers: 10_000, contended: 10 })
 const VALUE = Buffer.alloc(100, 7)
-const TEXT = Object.freeze({ valueEncoding: 'utf8' })
 
-const random = (limit: number): number => Math.floor(Math.random() * limit)
-const anyKey = (): string => `key-${random(KEYS)}`
-
-/** Transfers between two random accounts, as in the Go driver. A missing account has a balance of 0. */
-class Transfers {
-  readonly #db: Db
-  readonly #accounts: string[]
-  /** The closed loop has one transfer in flight per worker, so a worker takes the number that it has just returned. */
-  readonly #idleWorkers = Array.from({ length: CONCURRENCY }, (_, worker) => worker)
-  readonly #commits = new Array<number>(CONCURRENCY).fill(0)
-  #runs = 0
-  #failed = 0
-  #slowestMs = 0
-
-  constructor(db: Db, accounts: number) {
-    this.#db = db
-    this.#accounts = Array.from({ length: accounts }, (_, index) => `account-${accounts}-${index}`)
-  }
-
-  async open(): Promise<void> {
-    const value = Buffer.from('0')
-    await this.#db.batch(
-      this.#accounts.map(key => ({ type: 'put', key, value })),
-      { atomic: false }
-    )
-  }
-
-  readonly run: Variant = options => closedLoop(() => this.#transfer(), { ...options, onError: () => this.#failed++ })
-
-  async #transfer(): Promise<void> {
-    const { length } = this.#accounts
-    const first = random(length)
-    const [from, to] = [this.#accounts[first]!, this.#accounts[(first + 1 + random(length - 1)) % length]!]
-    const worker = this.#idleWorkers.pop()!
-    const startedMs = performance.now()
-    try {
-      await this.#db.transaction(async tx => {
-        this.#runs++
-        const [source, target] = await tx.getMany<string, string>([from, to], TEXT)
-        await tx.put(from, String(Number(source) - 1), TEXT)
-        await tx.put(to, String(Number(target) + 1), TEXT)
-      })
-      this.#commits[worker]!++
-      this.#slowestMs = Math.max(this.#slowestMs, performance.now() - startedMs)
-    } finally {
-      this.#idleWorkers.push(worker)
-    }
-  }
-
-  /** @throws {Error} if the balances do not add up to 0 */
-  async summary(): Promise<Partial<TransactionRow>> {
-    const balances = await this.#db.getMany<string, string>(this.#accounts, TEXT)
-    const total = balances.reduce((sum, balance) => sum + Number(balance), 0)
-    if (total !== 0) throw new Error(`the accounts add up to ${total}`)
-    return {
-      runsPerCommit: rounded(this.#runs / this.#commits.reduce((sum, commits) => sum + commits)),
-      commitsOfSlowestWorker: Math.min(...this.#commits),
-      slowestMs: Math.round(this.#slowestMs),
-      failed: this.#failed
-    }
-  }
-}
+const anyKey = (): string => `key-${randomBelow(KEYS)}`
 
 function batchInTwoPartitions(db: Db): Promise<void> {
   const keys = [anyKey(), anyKey()]
@@ -161,9 +101,9 @@ export async function transactionsBench(options: TransactionsBenchOptions = {}):
       const [puts, batches] = await measure(part, 1, { put, 'batch of 2': batch })
       return [puts!, { ...batches!, latencyRatioToPut: rounded(batches!.p50Ms / puts!.p50Ms) }]
     }
-    const transfers = new Transfers(db, ACCOUNTS[part])
+    const transfers = new Transfers(db, ACCOUNTS[part], CONCURRENCY)
     await transfers.open()
-    let etcdFailed = 0
+    let [failed, etcdFailed] = [0, 0]
     const throughEtcd: Variant = async loop => {
       etcd ??= await EtcdCluster.start()
       const result = await driver!.run(
@@ -174,10 +114,10 @@ export async function transactionsBench(options: TransactionsBenchOptions = {}):
       return result
     }
     const [ours, theirs] = await measure(part, CONCURRENCY, {
-      coterie: transfers.run,
+      coterie: loop => closedLoop(() => transfers.transfer(), { ...loop, onError: () => failed++ }),
       ...(driver !== undefined && { etcd: throughEtcd })
     })
-    const row = { ...ours!, ...(await transfers.summary()) }
+    const row = { ...ours!, ...(await transfers.summary()), failed }
     if (theirs === undefined) return [{ ...row, note: note! }]
     return [
       { ...row, ratioToEtcd: rounded(row.opsPerSecond / theirs.opsPerSecond) },

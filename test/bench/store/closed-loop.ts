@@ -17,6 +17,11 @@ export interface LoopResult {
   readonly operations: number
 }
 
+export interface Measurement extends LoopResult {
+  /** Failed operations by cause, including those of the warm-up and those in flight at the end. */
+  readonly errors: Readonly<Record<string, number>>
+}
+
 export interface LoopOptions {
   readonly concurrency: number
   readonly warmUpMs: number
@@ -70,6 +75,17 @@ export async function closedLoop(operation: () => Promise<unknown>, options: Loo
     tookMs.map(times => times.sort((a, b) => a - b)),
     drain ? elapsedMs : windowMs
   )
+}
+
+/** Runs a closed loop that counts failed operations and continues. */
+export async function measure(operation: () => Promise<unknown>, options: LoopOptions): Promise<Measurement> {
+  const errors: Record<string, number> = {}
+  const onError = (error: unknown): void => {
+    const { code, name } = error as { code?: unknown; name: string }
+    const cause = typeof code === 'string' ? code : name
+    errors[cause] = (errors[cause] ?? 0) + 1
+  }
+  return { ...(await closedLoop(operation, { ...options, onError })), errors }
 }
 
 /** @param sorted the latencies of each window in milliseconds, in ascending order */

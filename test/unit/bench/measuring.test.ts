@@ -1,6 +1,8 @@
 /** The arithmetic of the benchmarks: what counts as throughput, how runs are merged, and how keys are drawn. */
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, test } from 'vitest'
+import type { Window } from '../../bench/compare/contender.ts'
+import { timingRows } from '../../bench/compare/rows.ts'
 import { KEY_BYTES, keyOf, zipfian } from '../../bench/large/records.ts'
 import { medianRows, ratio } from '../../bench/samples.ts'
 import { closedLoop, summarize } from '../../bench/store/closed-loop.ts'
@@ -61,4 +63,32 @@ test('ranks follow the Zipfian distribution', () => {
   // 1, 2 ^ -0.99 and 3 ^ -0.99, over their sum. The tolerance is nine standard deviations.
   for (const [index, share] of [0.5433, 0.2736, 0.1831].entries())
     expect(Math.abs(counts[index]! / draws - share)).toBeLessThan(0.01)
+})
+
+const windowOf = (opsPerSecond: number, changes: Partial<Window> = {}): Window => ({
+  opsPerSecond,
+  operations: opsPerSecond,
+  p50Ms: 1,
+  p99Ms: 1000 / opsPerSecond,
+  serverCpuMs: 10,
+  clientCpuMs: 1,
+  errors: {},
+  ...changes
+})
+
+test('a comparison divides windows of the same round, so that a change in speed cancels out', () => {
+  const ours = [200, 400, 100].map(rate => windowOf(rate))
+  const theirs = [windowOf(100), windowOf(200), windowOf(400, { errors: { TIMEOUT: 2 } })]
+  expect(timingRows('put', new Map(Object.entries({ ours, theirs })))).toMatchObject([
+    { system: 'ours', opsPerSecond: 200, rateRatio: 1, serverCpuUs: 50, clientCpuUs: 5, errors: 0 },
+    { system: 'theirs', opsPerSecond: 200, rateRatio: 2, p99Ratio: 0.5, errors: 2, causes: 'TIMEOUT' }
+  ])
+})
+
+test('a comparison reports null for what it could not measure', () => {
+  const windows = { ours: [windowOf(100, { serverCpuMs: NaN })], stalled: [windowOf(0, { p50Ms: 0, p99Ms: 0 })] }
+  expect(timingRows('put', new Map(Object.entries(windows)))).toMatchObject([
+    { serverCpuUs: null, clientCpuUs: 10 },
+    { opsPerSecond: 0, rateRatio: null, p99Ms: null, p99Ratio: null, clientCpuUs: null }
+  ])
 })

@@ -13,6 +13,7 @@ import (
 	"os"
 	"sort"
 	"sync"
+	"syscall"
 	"time"
 
 	"go.etcd.io/etcd/clientv3"
@@ -41,10 +42,12 @@ type job struct {
 
 type result struct {
 	// WindowsMs has the latencies of the operations that succeeded in each window, in ascending order.
-	WindowsMs [][]float64    `json:"windowsMs"`
-	ElapsedMs float64        `json:"elapsedMs"`
-	Errors    map[string]int `json:"errors"`
-	Inserted  int64          `json:"inserted"`
+	WindowsMs [][]float64 `json:"windowsMs"`
+	ElapsedMs float64     `json:"elapsedMs"`
+	// CpuMs is the CPU time that this process used during ElapsedMs.
+	CpuMs    float64        `json:"cpuMs"`
+	Errors   map[string]int `json:"errors"`
+	Inserted int64          `json:"inserted"`
 }
 
 type operation func(ctx context.Context, random *rand.Rand) error
@@ -115,7 +118,9 @@ func closedLoop(j job, run operation) result {
 	})
 	time.Sleep(time.Until(begin))
 	fmt.Println("measuring")
+	cpuBefore := cpuTime()
 	wait()
+	r.CpuMs = milliseconds(cpuTime() - cpuBefore)
 	r.ElapsedMs = milliseconds(time.Since(begin))
 	return r
 }
@@ -129,7 +134,7 @@ func load(j job, data *dataSet) result {
 		batches <- first
 	}
 	close(batches)
-	begin := time.Now()
+	begin, cpuBefore := time.Now(), cpuTime()
 	startWorkers(j.Concurrency, func(random *rand.Rand) {
 		for first := range batches {
 			before := time.Now()
@@ -141,6 +146,7 @@ func load(j job, data *dataSet) result {
 			lock.Unlock()
 		}
 	})()
+	r.CpuMs = milliseconds(cpuTime() - cpuBefore)
 	r.ElapsedMs = milliseconds(time.Since(begin))
 	return r
 }
@@ -178,6 +184,14 @@ func errorName(err error) string {
 		return s.Code().String()
 	}
 	return err.Error()
+}
+
+func cpuTime() time.Duration {
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		log.Fatal(err)
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
 func duration(ms float64) time.Duration { return time.Duration(ms * float64(time.Millisecond)) }

@@ -1,0 +1,177 @@
+/**
+ * Preloaded into the processes of a checkout with `--import`, this module counts their work from outside. It listens on
+ * a Unix socket, where each connection sends one command and receives the result as JSON.
+ *
+ * The query of its URL has the checkout's `root`, and the `directory` for the socket, which is named after the process
+ * ID. Checkouts differ, so a counter whose class or method does not exist is absent from the result.
+ */
+import { existsSync } from 'node:fs'
+import { Session } from 'node:inspector/promises'
+import { createRequire } from 'node:module'
+import { createServer } from 'node:net'
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { GCProfiler, getHeapStatistics } from 'node:v8'
+import { isMainThread } from 'node:worker_threads'
+
+type Method = (this: unknown, ...args: unknown[]) => unknown
+type Prototype = Record<string, Method>
+/** Counts by name. `name.kind` is a part of `name`. */
+export type Counts = Record<string, number>
+export type ProbeCommand = keyof typeof commands
+
+const query = new URL(import.meta.url).searchParams
+const [root, directory] = [query.get('root')!, query.get('directory')!]
+const dist = `${pathToFileURL(join(root, 'dist')).href}/`
+
+/** The total and the parts of each counter. Counting allocates nothing, because allocation is measured as well. */
+const counters = new Map<string, Map<string | undefined, number>>()
+
+function counter(name: string): (kind?: string, amount?: number) => void {
+  const parts = new Map<string | undefined, number>()
+  counters.set(name, parts)
+  return (kind, amount = 1) => parts.set(kind, (parts.get(kind) ?? 0) + amount)
+}
+
+/** The prototype of a class, from the first of the modules that exports it. */
+async function prototypeOf(name: string, ...modules: string[]): Promise<Prototype | undefined> {
+  for (const url of modules.map(module => new URL(`${module}.js`, dist)).filter(url => existsSync(url))) {
+    const exported = ((await import(url.href)) as Record<string, { prototype: Prototype } | undefined>)[name]
+    if (exported !== undefined) return exported.prototype
+  }
+  return undefined
+}
+
+const methodsOf = (prototype: Prototype): string[] =>
+  Object.entries(Object.getOwnPropertyDescriptors(prototype))
+    .filter(([name, { value }]) => typeof value === 'function' && name !== 'constructor')
+    .map(([name]) => name)
+
+/** Calls `before` with the first three arguments of each call. */
+function intercept(prototype: Prototype, method: string, before: (a: unknown, b: unknown, c: unknown) => void): void {
+  const original = prototype[method]!
+  prototype[method] = function (...args) {
+    before(args[0], args[1], args[2])
+    return original.apply(this, args)
+  }
+}
+
+const kindOf = (value: unknown): string => (value as { kind: string }).kind
+const lengthOf = (value: unknown): number => (value as { length: number }).length
+
+/** Counts the calls of a method, by the `kind` of one argument if its position is given. */
+function countCalls(name: string, prototype: Prototype | undefined, method: string, kindAt?: 0 | 1): void {
+  if (prototype?.[method] === undefined) return
+  const add = counter(name)
+  intercept(prototype, method, (first, second) => {
+    add(kindAt === undefined ? undefined : kindOf(kindAt === 0 ? first : second))
+  })
+}
+
+/** `send` takes a message between replicas. Each other kind of message has its own method, such as `sendLease`. */
+function countPeerMessages(channel: Prototype | undefined): void {
+  if (channel === undefined) return
+  const add = counter('peerMessages')
+  for (const method of methodsOf(channel).filter(name => name.startsWith('send'))) {
+    const kind = method.replace(/^send(.)/, (_, letter: string) => letter.toLowerCase())
+    intercept(channel, method, (_to, _partition, message) => {
+      add(method === 'send' ? kindOf(message) : kind)
+    })
+  }
+}
+
+/** A call that makes a frame longer adds a record, whose kind is the name of the method. */
+function countWalRecords(builder: Prototype | undefined): void {
+  if (builder === undefined) return
+  const [addRecord, addBytes] = [counter('walRecords'), counter('walBytes')]
+  for (const method of methodsOf(builder)) {
+    const original = builder[method]!
+    builder[method] = function (...args) {
+      const before = lengthOf(this)
+      const result = original.apply(this, args)
+      if (lengthOf(this) > before) {
+        addRecord(method)
+        addBytes(undefined, lengthOf(this) - before)
+      }
+      return result
+    }
+  }
+}
+
+async function installCounters(): Promise<void> {
+  const effects = await prototypeOf('EffectQueue', 'store/replication/protocol/effects', 'store/log/effects')
+  const connection = ['membership/transport/websocket/connection', 'membership/transport/connection']
+  const { WebSocket } = createRequire(dist)('ws') as { WebSocket: { prototype: Prototype } }
+  countCalls('replicaInputs', await prototypeOf('Replica', 'store/replication/replica'), 'apply', 1)
+  countCalls('replicaEffects', effects, 'push', 0)
+  countPeerMessages(await prototypeOf('PeerChannel', 'store/peers/channel'))
+  countCalls('transportMessages', await prototypeOf('Connection', ...connection), 'send')
+  countCalls('socketFrames', WebSocket.prototype, 'send')
+  countWalRecords(await prototypeOf('FrameBuilder', 'store/storage/frames'))
+  countCalls('walFrames', await prototypeOf('Wal', 'store/storage/wal'), 'append')
+}
+
+/** Returns a function that returns the bytes allocated since: the heap's growth, plus what was collected meanwhile. */
+function trackAllocation(): () => number {
+  const profiler = new GCProfiler()
+  const usedBefore = getHeapStatistics().used_heap_size
+  profiler.start()
+  return () => {
+    let bytes = getHeapStatistics().used_heap_size - usedBefore
+    for (const { beforeGC, afterGC } of profiler.stop().statistics)
+      bytes += beforeGC.heapStatistics.usedHeapSize - afterGC.heapStatistics.usedHeapSize
+    return bytes
+  }
+}
+
+let allocatedBytes: () => number
+const session = new Session()
+
+const commands = {
+  /** Comes before the warm-up, because replacing a method discards the compiled code of its callers. */
+  async install(): Promise<Counts> {
+    await installCounters()
+    return {}
+  },
+  startCounts(): Counts {
+    for (const parts of counters.values()) parts.clear()
+    allocatedBytes = trackAllocation()
+    return {}
+  },
+  takeCounts(): Counts {
+    const counts: Counts = { heapBytes: allocatedBytes() }
+    for (const [name, parts] of counters) {
+      counts[name] = [...parts.values()].reduce((total, count) => total + count, 0)
+      for (const [kind, count] of parts) if (kind !== undefined) counts[`${name}.${kind}`] = count
+    }
+    return counts
+  },
+  async startCoverage(): Promise<Counts> {
+    session.connect()
+    await session.post('Profiler.enable')
+    await session.post('Profiler.startPreciseCoverage', { callCount: true, detailed: false })
+    return {}
+  },
+  /** The calls of each of the product's functions since the previous command, by `URL#offset`. */
+  async takeCoverage(): Promise<Counts> {
+    const { result } = await session.post('Profiler.takePreciseCoverage')
+    const files = result.filter(({ url }) => url.startsWith(dist) && !url.startsWith(`${dist}test/`))
+    return Object.fromEntries(
+      files.flatMap(({ url, functions }) =>
+        functions.map(({ ranges: [whole] }) => [`${url}#${whole!.startOffset}`, whole!.count])
+      )
+    )
+  }
+}
+
+if (isMainThread) {
+  createServer(socket => {
+    socket.once('data', command => {
+      void Promise.resolve(commands[String(command) as ProbeCommand]()).then(result =>
+        socket.end(JSON.stringify(result))
+      )
+    })
+  })
+    .listen(join(directory, String(process.pid)))
+    .unref()
+}
