@@ -103,22 +103,25 @@ test('a node that has not learned of level 2 yet serves blocks, and its requests
   expect(responses).toContain('done')
 })
 
-test.each(seedsToRun(2, 1))('accounts add up despite loss, duplicates, reordering and restarts: seed %i', async seed => {
-  const cluster = await UpgradingCluster.of([NEW, NEW, NEW], { seed, partitions: PARTITIONS })
-  const { simulation } = cluster
-  const { faults } = simulation.network
-  await underTransfers(cluster, async () => {
-    faults.setEverywhere({ lossProbability: 0.02, duplicateProbability: 0.1, reorderProbability: 0.1 })
-    for (const index of [0, 1, 2]) {
-      await simulation.runFor(simulation.random.between(500, 1000))
-      cluster.crash(index, simulation.random.chance(0.5))
-      cluster.start(index)
-      await simulation.settle(cluster.starts.get(index)!)
-    }
-    faults.setEverywhere({ lossProbability: 0, duplicateProbability: 0, reorderProbability: 0 })
-    await simulation.runFor(1000)
-  })
-})
+test.each(seedsToRun(2, 1))(
+  'accounts add up despite loss, duplicates, reordering and restarts: seed %i',
+  async seed => {
+    const cluster = await UpgradingCluster.of([NEW, NEW, NEW], { seed, partitions: PARTITIONS })
+    const { simulation } = cluster
+    const { faults } = simulation.network
+    await underTransfers(cluster, async () => {
+      faults.setEverywhere({ lossProbability: 0.02, duplicateProbability: 0.1, reorderProbability: 0.1 })
+      for (const index of [0, 1, 2]) {
+        await simulation.runFor(simulation.random.between(500, 1000))
+        cluster.crash(index, simulation.random.chance(0.5))
+        cluster.start(index)
+        await simulation.settle(cluster.starts.get(index)!)
+      }
+      faults.setEverywhere({ lossProbability: 0, duplicateProbability: 0, reorderProbability: 0 })
+      await simulation.runFor(1000)
+    })
+  }
+)
 
 test('a prepare in a block is checked like a request, and only a member may send it', async () => {
   const cluster = await UpgradingCluster.of([NEW, NEW, NEW], { partitions: PARTITIONS })
