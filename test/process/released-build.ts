@@ -1,0 +1,31 @@
+/** Builds an earlier release, unchanged, from the history of this repository. */
+import { execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { mkdir, rename, rm } from 'node:fs/promises'
+import { join, resolve } from 'node:path'
+import { promisify } from 'node:util'
+
+/** The commit of release 0.2.0, which supports only level 1. */
+export const COMMIT_0_2_0 = 'cf1ac94520ea1afe9039aff554216a9ca7a463eb'
+
+const run = promisify(execFile)
+
+/**
+ * Returns the directory of the built package. It is kept in `dist/releases/` for later runs.
+ * @throws {Error} if the checkout lacks the commit, as a shallow clone does
+ */
+export async function buildRelease(commit: string): Promise<string> {
+  const directory = resolve('dist/releases', commit)
+  if (existsSync(directory)) return directory
+  const cwd = `${directory}.partial`
+  await rm(cwd, { recursive: true, force: true })
+  await mkdir(cwd, { recursive: true })
+  await run('git', ['archive', '--output', join(cwd, 'source.tar'), commit]).catch((cause: unknown) => {
+    throw new Error(`this checkout lacks commit ${commit}: clone the repository with its history`, { cause })
+  })
+  await run('tar', ['-xf', 'source.tar'], { cwd })
+  await run('npm', ['ci', '--ignore-scripts', '--include=dev', '--no-audit', '--no-fund'], { cwd })
+  await run('npm', ['run', 'build'], { cwd })
+  await rename(cwd, directory)
+  return directory
+}
