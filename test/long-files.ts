@@ -20,7 +20,10 @@ export const LONG_FILES = [
   'test/unit/store/storage/{engine-crashes,level-directory,migration}'
 ].map(pattern => `${pattern}.test.ts`)
 
-/** The tests of the benchmark programs. Only `npm run test:extended` runs them, and CI does not. */
-export const EXTENDED_FILES = ['test/process/{bench,bench-large}', 'test/unit/bench/membership-bench'].map(
+/**
+ * The tests of the benchmark programs, and the upgrade from a real release, which needs the git history and minutes to
+ * build. Only `npm run test:extended` runs them, and CI does not.
+ */
+export const EXTENDED_FILES = ['test/process/{bench,bench-large,released-upgrade}', 'test/unit/bench/membership-bench'].map(
   pattern => `${pattern}.test.ts`
 )

@@ -1,8 +1,8 @@
 /**
  * The steps of `coterie verify --upgrade-from`, which run while clients of the old release keep the cluster busy.
  *
- * The cluster starts on the old release. Half of the nodes are upgraded and rolled back, then all are upgraded, and
- * `coterie upgrade` runs. If that raises the level, the old release must be refused as a joiner and on a member's
+ * The cluster starts on the old release. Half of the nodes are upgraded, killed and rolled back. Then all are upgraded,
+ * and `coterie upgrade` runs. If that raises the level, the old release must be refused as a joiner and on a member's
  * directory. No replica may move at any step.
  */
 import { join } from 'node:path'
@@ -53,7 +53,7 @@ export class RollingUpgrade {
     const { version, level } = before[0]!
     progress(`the nodes run ${version} at level ${level}: ${cluster.addresses.join(' ')}`)
     for (const index of half) await this.#install(index, CLI, `upgrade node ${index}`)
-    for (const index of half) await this.#install(index, oldCli, `roll back node ${index}`)
+    for (const index of half) await this.#install(index, oldCli, `kill node ${index}, and roll it back`, 'SIGKILL')
     for (const index of all) await this.#install(index, CLI, `upgrade node ${index}`)
     if ((await this.#healthy()).some(status => status.level !== level)) problem('the level rose before coterie upgrade')
 
@@ -98,16 +98,16 @@ export class RollingUpgrade {
     else this.#components.problem(`the old release was not refused with ${code}: ${node.errors}`)
   }
 
-  async #install(index: number, cli: string, step: string): Promise<void> {
+  async #install(index: number, cli: string, step: string, signal?: NodeJS.Signals): Promise<void> {
     this.#components.signal?.throwIfAborted()
     this.#components.progress(step)
-    await this.#stop(index)
+    await this.#stop(index, signal)
     await this.#start(index, cli)
   }
 
-  async #stop(index: number): Promise<void> {
+  async #stop(index: number, signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
     const node = this.#components.cluster.node(index)
-    node.signal('SIGTERM')
+    node.signal(signal)
     await node.exit()
   }
 
