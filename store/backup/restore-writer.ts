@@ -147,8 +147,9 @@ export class RestoreWriter {
       if (list === undefined) byPartition.set(partition, [operation])
       else list.push(operation)
     }
+    const load = Symbol('load')
     await inParallel([...byPartition], byPartition.size, signal, async ([partition, list], signal) => {
-      const written = await this.#write(partition, list, signal)
+      const written = await this.#write(partition, list, load, signal)
       this.counts.keys += written.length
       this.counts.bytes += bytesOf(written)
       this.counts.kept += list.length - written.length
@@ -156,7 +157,12 @@ export class RestoreWriter {
   }
 
   /** Returns the operations that it has applied. */
-  async #write(partition: number, all: readonly Operation[], signal: AbortSignal): Promise<readonly Operation[]> {
+  async #write(
+    partition: number,
+    all: readonly Operation[],
+    load: symbol,
+    signal: AbortSignal
+  ): Promise<readonly Operation[]> {
     const scope = this.#scope
     const options = { deadlineMs: this.#options.deadlineMs, signal }
     const marker = scope.kind === 'cluster' ? { restore: scope.epoch } : {}
@@ -164,7 +170,7 @@ export class RestoreWriter {
       if (scope.kind === 'range' && !scope.overwrite) operations = await this.#ifAbsent(operations, signal)
       if (operations.length === 0) return operations
       try {
-        const payload = { kind: 'write', operations, isBatch: true, ...marker } as const
+        const payload = { kind: 'write', operations, isBatch: true, load, ...marker } as const
         await repeatIfExpired(() => this.#client.runner.perform(payload, partition, bytesOf(operations), options))
         return operations
       } catch (error) {

@@ -14,7 +14,8 @@ import { NOT_COVERED, type Page } from '../protocol/scan-messages.ts'
 import { backoff, jitter } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { Address, LinkEvent, Random } from '../../membership/environment/index.ts'
-import type { ClientRequest } from '../protocol/client-messages.ts'
+import { ORDERED_STREAM } from '../protocol/bundles.ts'
+import { type ClientRequest, REQUEST_LEVELS } from '../protocol/client-messages.ts'
 import { StoreError } from '../errors.ts'
 import type { Attempt, Call, ErrorResponse, SuccessResponse } from './call.ts'
 import type { NodeHealth } from './node-health.ts'
@@ -33,10 +34,12 @@ const HINTS_MAX = 5
 const VISITED_MAX = 32
 /** Maximum number of new bases for one write. Only a node that violates the protocol needs more. */
 const REBASES_MAX = 3
-/** A transport may send a larger request in segments, which later requests overtake. */
+/** A larger request has its own stream, so later requests may overtake it. */
 const IN_ORDER_BYTES_MAX = 64 * 1024
 /** An upper bound for the encoding of an operation, besides its key and value. */
 const OPERATION_BYTES = 64
+/** After a load got no response, the client sends bundles for this long. They suit a slow link better. */
+const LOAD_PAUSE_MS = 60_000
 
 export interface AttemptsComponents {
   readonly random: Random
@@ -51,7 +54,7 @@ export interface AttemptsComponents {
 }
 
 export interface AttemptsHost {
-  readonly send: (to: Address, message: ClientRequest) => void
+  readonly send: (to: Address, message: ClientRequest, stream?: number, load?: symbol) => void
   /** Schedules the call's next timeout, or the end of its backoff. */
   readonly wakeCall: (call: Call, at: number) => void
   /** Called when a call starts to back off, because no known node could serve it. */
@@ -73,6 +76,7 @@ export class Attempts {
   readonly #relays: Relays
   /** The number of the last write. */
   #writes = 0
+  #loadsPausedUntil = -Infinity
   /** The attempts whose responses are still accepted, by request number. */
   readonly #attempts = new AttemptTable()
   /** By partition, the log index that a new write uses as its base. */
@@ -130,10 +134,10 @@ export class Attempts {
   }
 
   /** True if a request that is sent to the call's partition now cannot arrive before the call. */
-  isUnderway({ attempt, abandoned, bytes, partition, payload }: Call): boolean {
+  isUnderway(call: Call): boolean {
+    const { attempt, abandoned, partition } = call
     if (attempt?.mayTakeEffect !== true || abandoned !== undefined) return false
-    const operations = payload.kind === 'write' ? payload.operations.length : 1
-    return bytes + OPERATION_BYTES * operations <= IN_ORDER_BYTES_MAX && attempt.to === this.#first(partition)
+    return isSmall(call) && attempt.to === this.#first(partition)
   }
 
   #first(partition: number): Address | undefined {
@@ -147,6 +151,7 @@ export class Attempts {
   lost(now: number, call: Call): void {
     const attempt = call.attempt!
     attempt.abandoned = true
+    if (attempt.isInLoad) this.#loadsPausedUntil = now + LOAD_PAUSE_MS
     if (attempt.mayTakeEffect) call.attemptsInDoubt++
     const abandoned = (call.abandoned ??= [])
     abandoned.push(attempt)
@@ -355,12 +360,14 @@ export class Attempts {
       call.address !== undefined
         ? []
         : this.#relays.unreachable(call.partition, call.hints).filter(address => address !== to)
+    const load = this.#loadOf(now, call)
     const attempt: Attempt = {
       call,
       request,
       to,
       sentAt: now,
       mayTakeEffect,
+      isInLoad: load !== undefined,
       unreachable,
       abandoned: false,
       timeoutAt: now,
@@ -371,8 +378,20 @@ export class Attempts {
     call.state = 'sent'
     this.checks.start(now, attempt)
     const relay = this.#relays.request(unreachable, this.checks.timeoutMsOf(call), this.#options.attemptTimeoutMs)
-    this.#host.send(to, call.request(now, request, this.#router.cluster, this.#components.clientId, relay))
+    const message = call.request(now, request, this.#router.cluster, this.#components.clientId, relay)
+    const isOrdered = (payload.kind === 'write' || payload.kind === 'run') && isSmall(call)
+    this.#host.send(to, message, isOrdered ? ORDERED_STREAM : request, load)
     if (unreachable.length > 0) this.#probe(now, call.partition, unreachable)
+  }
+
+  /**
+   * Returns the load in which a write may travel now. If another partition of the load stalls, the write gets its
+   * response only after a check, so its deadline must leave time for that.
+   */
+  #loadOf(now: number, { payload, deadline }: Call): symbol | undefined {
+    if (payload.kind !== 'write' || payload.load === undefined || now < this.#loadsPausedUntil) return undefined
+    const hasTime = deadline - now >= 2 * this.#options.attemptTimeoutMs
+    return hasTime && this.#router.level >= REQUEST_LEVELS.load! ? payload.load : undefined
   }
 
   /** Sends probes to find out whether these nodes have recovered. */
@@ -435,6 +454,11 @@ export class Attempts {
   #onError(now: number, call: Call, attempt: Attempt, response: ErrorResponse): void {
     const { to } = attempt
     if (response.code !== 'NOT_READY' && response.code !== 'STORE_OVERLOADED') call.backoffsAtNode = 0
+    if (attempt.isInLoad && (response.code === 'STORE_UPGRADE_REQUIRED' || response.code === 'STORE_NOT_SUPPORTED')) {
+      // The node has an older view or release than this client expects.
+      this.#loadsPausedUntil = now + LOAD_PAUSE_MS
+      return this.#send(now, call, to)
+    }
     switch (response.code) {
       case 'BASE_REQUIRED':
         // A write that had a base must not get this error, so try another node.
@@ -563,3 +587,6 @@ export class Attempts {
     check(attempts === this.#attempts.all().length, 'a settled call still has attempts')
   }
 }
+
+const isSmall = ({ bytes, payload }: Call): boolean =>
+  bytes + OPERATION_BYTES * (payload.kind === 'write' ? payload.operations.length : 1) <= IN_ORDER_BYTES_MAX

@@ -2,7 +2,8 @@
  * Writes the batches of a client, once their keys and values are bytes.
  *
  * A batch within one partition is a plain write. A batch across partitions, or with checks, is a transaction without
- * reads. With `atomic: false`, or if it is too large for a transaction, it is one plain write per partition.
+ * reads. With `atomic: false`, or if it is too large for a transaction, it is one plain write per partition, and
+ * the writes to a node share a `load` request (../protocol/bundles.ts).
  *
  * Owns the queue of atomic batches.
  */
@@ -112,14 +113,15 @@ function checkPart(operations: number, bytes: number): void {
 async function writeParts(
   runner: Runner,
   parts: readonly TransactionPart[],
-  options: ByteWriteOptions | undefined
+  options: ByteBatchOptions | undefined
 ): Promise<void> {
   if (parts.length === 0) return
+  const load = parts.length > 1 || options?.atomic === false ? Symbol('load') : undefined
   const calls = parts.map(({ partition, steps }) => {
     const operations: Operation[] = steps.filter(isWrite)
     const bytes = stepsBytes(operations)
     checkPart(operations.length, bytes)
-    return { payload: { kind: 'write', operations, isBatch: true } as const, partition, bytes }
+    return { payload: { kind: 'write', operations, isBatch: true, load } as const, partition, bytes }
   })
   const versions = options?.[VERSIONS]
   const failures: StoreError[] = []

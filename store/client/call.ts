@@ -40,6 +40,8 @@ export type CallPayload =
       readonly kind: 'write'
       readonly operations: readonly Operation[]
       readonly isBatch?: true
+      /** Shared by the writes of a batch that is not atomic, which may travel in one `load` request per node. */
+      readonly load?: symbol | undefined
       /** The deletions of `clear`, which has taken one turn for all of them (write-order.ts). */
       readonly isClear?: true
       readonly restore?: number
@@ -86,6 +88,8 @@ export interface Attempt {
   readonly sentAt: number
   /** True for a write or a command that has a base, and for a change to a node. */
   readonly mayTakeEffect: boolean
+  /** True for a write that may have been sent in a `load`. */
+  readonly isInLoad: boolean
   /**
    * The addresses that the request listed as unreachable. The node may have relayed to one, so a success does not prove
    * that it is the leader.
@@ -101,7 +105,7 @@ export interface Attempt {
   progress: 'unchecked' | 'checking' | 'stalled'
 }
 
-/** A larger write omits its operations while it has no base, because the node would discard them. */
+/** A larger write, or one of a load, omits its operations while it has no base, because the node would discard them. */
 const BASELESS_BYTES_MAX = 16 * 1024
 
 /** Each step of a transaction may add a partition that has to prepare and finish. */
@@ -246,7 +250,8 @@ export class Call {
       }
       case 'write': {
         const id = { client: clientId, number: this.number!, base: this.base }
-        const operations = this.base < 0 && this.bytes > BASELESS_BYTES_MAX ? [] : payload.operations
+        const isLarge = this.bytes > BASELESS_BYTES_MAX || payload.load !== undefined
+        const operations = this.base < 0 && isLarge ? [] : payload.operations
         const { restore } = payload
         if (restore !== undefined)
           return { kind: 'write', request, cluster, partition, id, operations, restore, ...relaying }

@@ -8,23 +8,22 @@
  * Owns a microtask while writes are waiting.
  */
 import { type Address, inMicrotask } from '../../membership/environment/index.ts'
-import { fitsBundle } from '../protocol/bundles.ts'
-import type { ClientRequest } from '../protocol/client-messages.ts'
+import { ORDERED_STREAM, type OutgoingRequest } from '../protocol/bundles.ts'
 
 export class Outbox {
-  readonly #send: (to: Address, requests: readonly ClientRequest[]) => void
+  readonly #send: (to: Address, requests: readonly OutgoingRequest[]) => void
   /** A client talks to few nodes, so a list is faster than a map. */
-  #queues: { readonly to: Address; readonly requests: ClientRequest[] }[] = []
+  #queues: { readonly to: Address; readonly requests: OutgoingRequest[] }[] = []
   /** True if a request would gain nothing by waiting. */
   #isUrgent = false
   #isScheduled = false
 
-  constructor(send: (to: Address, requests: readonly ClientRequest[]) => void) {
+  constructor(send: (to: Address, requests: readonly OutgoingRequest[]) => void) {
     this.#send = send
   }
 
-  add(to: Address, request: ClientRequest): void {
-    this.#isUrgent ||= !fitsBundle(request)
+  add(to: Address, request: OutgoingRequest): void {
+    this.#isUrgent ||= request.message.kind !== 'write' || request.stream !== ORDERED_STREAM
     for (const queue of this.#queues) if (queue.to === to) return void queue.requests.push(request)
     this.#queues.push({ to, requests: [request] })
   }
@@ -43,7 +42,7 @@ export class Outbox {
     for (const { to, requests } of queues) this.#send(to, requests)
   }
 
-  /** Sends all requests before the end of this task, and at once unless all of them can be bundled. */
+  /** Sends all requests before the end of this task, and at once unless all of them are small writes. */
   flushSoon(): void {
     if (this.#isUrgent) return this.flush()
     if (this.#isScheduled || this.#queues.length === 0) return

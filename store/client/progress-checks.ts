@@ -10,6 +10,7 @@
  * Pure: time is an argument.
  */
 import type { Address } from '../../membership/environment/index.ts'
+import { ORDERED_STREAM } from '../protocol/bundles.ts'
 import { type ClientRequest, SLOW_BYTES_PER_MS, WIRE_LIMITS } from '../protocol/client-messages.ts'
 import type { Attempt, Call, ProgressResponse } from './call.ts'
 import type { NodeHealth } from './node-health.ts'
@@ -32,7 +33,7 @@ export interface ProgressChecksComponents {
   readonly health: NodeHealth
   readonly nextRequest: () => number
   readonly attemptOf: (request: number) => Attempt | undefined
-  readonly send: (to: Address, message: ClientRequest) => void
+  readonly send: (to: Address, message: ClientRequest, stream: number) => void
   readonly wakeCall: (call: Call, at: number) => void
 }
 
@@ -110,10 +111,10 @@ export class ProgressChecks {
     const { router, nextRequest, send } = this.#components
     const { cluster } = router
     const waitMs = Math.min(WIRE_LIMITS.relayWaitMsMax, Math.ceil(this.#timeoutMs * VERIFY_SHARE))
-    for (const { to, requests } of messagesFor(this.#toCancel))
-      send(to, { kind: 'cancel', request: nextRequest(), cluster, requests })
-    for (const { to, requests } of messagesFor(this.#toCheck))
-      send(to, { kind: 'check', request: nextRequest(), cluster, requests, waitMs })
+    for (const { to, requests, stream } of messagesFor(this.#toCancel))
+      send(to, { kind: 'cancel', request: nextRequest(), cluster, requests }, stream)
+    for (const { to, requests, stream } of messagesFor(this.#toCheck))
+      send(to, { kind: 'check', request: nextRequest(), cluster, requests, waitMs }, stream)
     this.#toCheck = []
     this.#toCancel = []
   }
@@ -126,6 +127,7 @@ export class ProgressChecks {
 interface RequestList {
   readonly to: Address
   readonly requests: number[]
+  readonly stream: number
 }
 
 /** Groups the request numbers of attempts into one list per message. */
@@ -137,7 +139,7 @@ function messagesFor(attempts: readonly Attempt[]): RequestList[] {
     const list = isLarge ? undefined : shared.get(to)
     if (list !== undefined && list.requests.length < WIRE_LIMITS.listedRequestsMax) list.requests.push(request)
     else {
-      lists.push({ to, requests: [request] })
+      lists.push({ to, requests: [request], stream: isLarge ? request : ORDERED_STREAM })
       if (!isLarge) shared.set(to, lists.at(-1)!)
     }
   }

@@ -17,9 +17,9 @@ import {
 } from '../../membership/environment/index.ts'
 import { whenAborted } from '../../membership/base/index.ts'
 import type { TransportAccess } from '../../membership/transport/index.ts'
-import type { ClientRequest, ClusterView, NodeResponse } from '../protocol/client-messages.ts'
+import type { ClusterView, NodeResponse } from '../protocol/client-messages.ts'
 import { decodeResponse, requestNumberOf } from '../protocol/client-codec.ts'
-import { unpackResponses, bundleRequests } from '../protocol/bundles.ts'
+import { bundleRequests, type OutgoingRequest, unpackResponses } from '../protocol/bundles.ts'
 import { isWatchResponse } from '../protocol/watch-messages.ts'
 import { StoreError } from '../errors.ts'
 import { Call, type CallPayload, type SuccessResponse } from './call.ts'
@@ -373,7 +373,7 @@ export class Runner {
     for (const effect of effects) {
       switch (effect.kind) {
         case 'send':
-          this.#outbox.add(effect.to, effect.message)
+          this.#outbox.add(effect.to, effect)
           break
         case 'settled':
           effect.call.resolve(effect.response)
@@ -406,11 +406,10 @@ export class Runner {
     }
   }
 
-  #send(to: Address, requests: readonly ClientRequest[]): void {
+  #send(to: Address, requests: readonly OutgoingRequest[]): void {
     // After a failure, the transport backs off and drops messages until it reconnects. Connect explicitly, so that the
     // request is not lost.
     if (this.#session.needsConnecting(to)) this.#transport.connect(to)
-    // Each message has its own stream, so that small messages do not wait behind large messages.
     bundleRequests(requests, (message, stream) => {
       this.#transport.send(to, CHANNELS.client, message, stream)
     })

@@ -9,6 +9,7 @@
  * effects.
  */
 import { type Address, areStaticSeeds, type LinkEvent, type Random } from '../../membership/environment/index.ts'
+import type { OutgoingRequest } from '../protocol/bundles.ts'
 import type { ClientRequest, ClusterView, NodeResponse } from '../protocol/client-messages.ts'
 import { describeCluster, NO_CLUSTER } from '../protocol/cluster-number.ts'
 import { StoreError } from '../errors.ts'
@@ -43,7 +44,7 @@ export type SessionInput =
   | { readonly kind: 'close' }
 
 export type SessionEffect =
-  | { readonly kind: 'send'; readonly to: Address; readonly message: ClientRequest }
+  | ({ readonly kind: 'send'; readonly to: Address } & OutgoingRequest)
   | { readonly kind: 'settled'; readonly call: Call; readonly response: SuccessResponse }
   | { readonly kind: 'failed'; readonly call: Call; readonly error: StoreError }
   /** A node has returned its view. `view` is the newest view that this client knows. */
@@ -103,8 +104,8 @@ export class Session {
     if (areStaticSeeds(options.seeds)) this.#router.seeds = options.seeds
     this.#limiter = new CallLimiter(options)
     const shared = { random, router: this.#router, health: this.#health, nextRequest: () => ++this.#requests }
-    const send = (to: Address, message: ClientRequest): void => {
-      this.#effects.push({ kind: 'send', to, message })
+    const send = (to: Address, message: ClientRequest, stream = message.request, load?: symbol): void => {
+      this.#effects.push({ kind: 'send', to, message, stream, load })
     }
     this.#views = new ViewUpdates(shared, options, {
       send,

@@ -94,7 +94,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     name: 'the writes of a bundle lose their token',
     rule: 'A3',
     file: 'store/node/bundled-remote.ts',
-    find: 'principal: remote.principal,',
+    find: 'this.principal = remote.principal',
     replace: '',
     test: 'test/unit/store/access/cluster.test.ts'
   },

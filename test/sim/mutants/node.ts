@@ -98,6 +98,46 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/client/outbox.test.ts'
   },
   {
+    name: 'a stalled partition holds back the other responses of a load',
+    rule: 'S9',
+    file: 'store/node/client-handler.ts',
+    find: 'if (load.connectionId === remote.connectionId) load.release()',
+    replace: 'void load',
+    test: 'test/sim/store/loads.test.ts'
+  },
+  {
+    name: 'a load is sent although its deadline comes before the first check',
+    rule: 'S9',
+    file: 'store/client/attempts.ts',
+    find: 'return hasTime && ',
+    replace: 'return ',
+    test: 'test/sim/store/loads.test.ts'
+  },
+  {
+    name: 'a later write can overtake a load',
+    rule: 'S9',
+    file: 'store/client/attempts.ts',
+    find: 'isOrdered ? ORDERED_STREAM : request',
+    replace: 'load === undefined ? request : ORDERED_STREAM',
+    test: 'test/unit/store/client/loads.test.ts'
+  },
+  {
+    name: 'a load is sent at level 1',
+    rule: 'U2',
+    file: 'store/client/attempts.ts',
+    find: ' && this.#router.level >= REQUEST_LEVELS.load!',
+    replace: '',
+    test: 'test/sim/store/loads.test.ts'
+  },
+  {
+    name: 'a load is accepted at level 1',
+    rule: 'U2',
+    file: 'store/node/client-handler.ts',
+    find: 'if (!this.#isAboveLevel(load.kind, write.request, bundled))',
+    replace: '',
+    test: 'test/unit/store/node/client-handler.test.ts'
+  },
+  {
     name: 'a relayed request can be relayed again',
     rule: 'S9',
     file: 'store/node/client-relay.ts',

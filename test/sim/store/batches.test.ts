@@ -1,5 +1,5 @@
 /**
- * Batches that span many partitions, as transactions and as bundles of writes, while nodes crash, join and leave and
+ * Batches that span many partitions, as transactions and as loads, while nodes crash, join and leave and
  * messages are lost, duplicated and reordered. What each batch reported is compared with the committed history.
  */
 import { expect, test } from 'vitest'

@@ -63,7 +63,10 @@ const packet = (sent: GroupMessage): Sample =>
 
 function bundle(writes: readonly WriteRequest[]): unknown {
   const bundles: unknown[] = []
-  bundleRequests(writes, sent => bundles.push(sent))
+  bundleRequests(
+    writes.map(write => ({ message: write, stream: 0 })),
+    sent => bundles.push(sent)
+  )
   return bundles[0]
 }
 

@@ -83,6 +83,8 @@ const TABLE: Record<GuardedRequest['kind'], readonly Case[]> = {
     [{ operations: [put], restore: 0 }, ADMINS],
     [{ operations: [put, { kind: 'del', key: bytes('z') }] }, [...ADMINS, 'anonymousWrite']]
   ],
+  // cluster.test.ts shows that each of its writes is authorized.
+  load: [[{}, EVERY_CALLER]],
   transaction: STEPS,
   validate: STEPS,
   reserve: STEPS,

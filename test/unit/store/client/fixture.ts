@@ -18,7 +18,7 @@ import type { ClientRequest, ClusterView } from '../../../../store/protocol/clie
 import { clusterNumber } from '../../../../store/protocol/cluster-number.ts'
 import { isWatchRequest, type WatchRequest, watchRequests } from '../../../../store/protocol/watch-messages.ts'
 import { Client, type ClientOptions } from '../../../../store/client/client.ts'
-import { isWriteBundle, unpackWrites } from '../../../../store/protocol/bundles.ts'
+import { isWriteBundle, unpackLoad, unpackWrites } from '../../../../store/protocol/bundles.ts'
 import { checkBundledWrite, decodeRequest } from '../../../../store/protocol/client-codec.ts'
 
 export const PARTITIONS = 8
@@ -74,8 +74,11 @@ export interface Sent {
 }
 
 /** The requests in a message of a client. */
-export const requestsIn = (message: unknown): ClientRequest[] =>
-  isWriteBundle(message) ? unpackWrites(message).map(checkBundledWrite) : [decodeRequest(message)]
+export function requestsIn(message: unknown): ClientRequest[] {
+  if (isWriteBundle(message)) return unpackWrites(message).map(checkBundledWrite)
+  const request = decodeRequest(message)
+  return request.kind === 'load' ? unpackLoad(request).map(checkBundledWrite) : [request]
+}
 
 /** Records the client's messages. The test supplies the responses. */
 export class NotingTransport implements Transport {

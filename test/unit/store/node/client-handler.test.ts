@@ -18,7 +18,8 @@ import type { AgreedState } from '../../../../store/protocol/agreed-state.ts'
 import { REPLICATION_DEFAULTS } from '../../../../store/node/options.ts'
 import { ClientHandler, type ClientHandlerComponents } from '../../../../store/node/client-handler.ts'
 import { clusterNumber } from '../../../../store/protocol/cluster-number.ts'
-import { requestNumberOf } from '../../../../store/protocol/client-codec.ts'
+import { unpackResponses } from '../../../../store/protocol/bundles.ts'
+import { decodeResponse, requestNumberOf } from '../../../../store/protocol/client-codec.ts'
 import { CLIENT_PROTOCOL_VERSION } from '../../../../store/protocol/client-messages.ts'
 import type { ReplicaResponse } from '../../../../store/replication/protocol/effects.ts'
 
@@ -44,6 +45,7 @@ interface Service {
   readonly ask: (message: object) => void
   /** Closes the client's connection. */
   readonly hangUp: () => void
+  readonly stop: () => void
   /** Fails the node. */
   readonly fail: () => void
 }
@@ -54,13 +56,15 @@ const cluster = clusterNumber('c1')
 const ANSWER_BYTES_MAX = 100_000
 
 /** A client handler whose partition responds when the test tells it to. */
-function service(bytesInFlightMax: number, answerBytesMax = 1000): Service {
+function service(bytesInFlightMax: number, answerBytesMax = 1000, level = 1): Service {
   let [queued, unwrittenBytes] = [0, 0]
   let receive: (message: unknown, remote: Remote) => void = () => {}
   let linkEvent: (event: LinkEvent) => void = () => {}
   const [taken, answers]: [number[], Answered[]] = [[], []]
   const reply = (message: unknown, stream?: number): void => {
     if (encodeMessage(message).length > ANSWER_BYTES_MAX) throw new RangeError('too long')
+    const bundled = unpackResponses(message)
+    if (bundled[0] !== message) return void answers.push(...bundled.map(decodeResponse))
     expect(stream, 'each answer has a stream of its own').toBe(requestNumberOf(message))
     answers.push(message as Answered)
   }
@@ -103,7 +107,7 @@ function service(bytesInFlightMax: number, answerBytesMax = 1000): Service {
   made.start()
   made.changeView(
     { epoch: 3, clusterId: 'c1', clusterName: 'test', members: [] } as unknown as Configuration,
-    { placement: {}, partitions: 1, controls: { level: 1, revoked: [] } } as unknown as AgreedState
+    { placement: {}, partitions: 1, controls: { level, revoked: [] } } as unknown as AgreedState
   )
   return {
     put: (request, valueBytes) => {
@@ -137,6 +141,9 @@ function service(bytesInFlightMax: number, answerBytesMax = 1000): Service {
     },
     hangUp: () => {
       linkEvent({ kind: 'closed', address: 'client#1', connectionId: 1 })
+    },
+    stop: () => {
+      made.stop()
     },
     fail: () => {
       made.fail(new Error('the disk is gone'))
@@ -349,4 +356,47 @@ test('a client that waits for the next view is forgotten when its connection clo
     fail()
     expect(answers).toHaveLength(answered)
   }
+})
+
+/** A load with a put of 101 bytes for each request number. */
+const loadOf = (...requests: number[]): object => ({
+  kind: 'load',
+  request: requests[0] ?? 9,
+  cluster,
+  client: 'c',
+  numbers: requests.flatMap(request => [request, 0, request, 0, 1, 1, 100, 0]),
+  bytes: Buffer.alloc(101 * requests.length)
+})
+
+test('each write of a load is admitted by itself; errors are sent at once, and successes together', async () => {
+  const { ask, answer, answers } = service(250, 1000, 2)
+  ask(loadOf(1, 2, 3))
+  await Promise.resolve()
+  expect(answers).toMatchObject([{ request: 3, code: 'STORE_OVERLOADED', definite: true }])
+  answer(0)
+  await Promise.resolve()
+  expect(answers).toHaveLength(1)
+  answer(1)
+  expect(answers.slice(1)).toMatchObject([1, 2].map(request => ({ request, kind: 'written' })))
+})
+
+test('a node that stops sends the responses that it holds', () => {
+  const { ask, answer, answers, stop } = service(1000, 1000, 2)
+  ask(loadOf(1, 2))
+  answer(1)
+  stop()
+  expect(answers).toMatchObject([{ request: 2, kind: 'written' }])
+})
+
+test.each([
+  ['at level 1', 1, loadOf(1, 2), [1, 2], 'STORE_UPGRADE_REQUIRED'],
+  ['for another cluster', 2, { ...loadOf(1, 2), cluster: cluster + 1 }, [1, 2], 'STORE_WRONG_CLUSTER'],
+  ['of a restore that is not running', 2, { ...loadOf(1, 2), restore: 1 }, [1, 2], 'STORE_CHANGE_REFUSED'],
+  ['without writes', 2, loadOf(), [9], 'STORE_INVALID_MESSAGE'],
+  ['with too few bytes', 2, { ...loadOf(1, 2), bytes: Buffer.alloc(201) }, [1], 'STORE_INVALID_MESSAGE']
+])('a load %s is refused', (_, level, load, requests, code) => {
+  const { ask, answers, taken } = service(1000, 1000, level)
+  ask(load)
+  expect(answers).toMatchObject(requests.map(request => ({ request, code, definite: true })))
+  expect(taken).toEqual([])
 })

@@ -5,15 +5,17 @@ import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { decodeMessage, encodeMessage } from '../../../../membership/transport/framing/message-codec.ts'
 import { UNSEGMENTED_BYTES_MAX } from '../../../../membership/transport/framing/segments.ts'
-import { bundledRemote } from '../../../../store/node/bundled-remote.ts'
+import { BundledRemote } from '../../../../store/node/bundled-remote.ts'
 import {
   unpackResponses,
-  BUNDLE_WRITES_MAX,
   bundleRequests,
+  LOAD_BYTES_MAX,
   packResponses,
   unpackWrites
 } from '../../../../store/protocol/bundles.ts'
+import type { WriteRequest } from '../../../../store/protocol/client-codec.ts'
 import type { ClientRequest, Operation } from '../../../../store/protocol/client-messages.ts'
+import { BUNDLE_WRITES_MAX } from '../../../../store/protocol/wire-limits.ts'
 import { Fixture, PARTITIONS, requestsIn, type Sent, watch, write } from '../client/fixture.ts'
 
 const writeOf = (request: number, operations: readonly Operation[]): ClientRequest & { kind: 'write' } => ({
@@ -25,11 +27,14 @@ const writeOf = (request: number, operations: readonly Operation[]): ClientReque
   operations
 })
 
-function encoded(requests: readonly ClientRequest[]): Uint8Array[] {
+function encoded(requests: readonly ClientRequest[], load?: symbol): Uint8Array[] {
   const messages: Uint8Array[] = []
-  bundleRequests(requests, message => {
-    messages.push(Uint8Array.from(encodeMessage(message)))
-  })
+  bundleRequests(
+    requests.map(message => ({ message, stream: 0, load })),
+    message => {
+      messages.push(Uint8Array.from(encodeMessage(message)))
+    }
+  )
   return messages
 }
 
@@ -37,7 +42,7 @@ function encoded(requests: readonly ClientRequest[]): Uint8Array[] {
 const plain = (value: unknown): unknown => decodeMessage(Buffer.from(encodeMessage(value)))
 
 describe('the encoding', () => {
-  test('keeps all requests, in their order', () => {
+  test.each([undefined, Symbol('load')])('keeps all requests, in their order, with load %s', load => {
     const key = fc.uint8Array()
     const operation = fc.oneof(
       { weight: 4, arbitrary: fc.record({ kind: fc.constant('put' as const), key, value: key }) },
@@ -53,7 +58,7 @@ describe('the encoding', () => {
               ? { kind: 'read', request: index, cluster: 7, partition: 0, keys: [] }
               : { ...writeOf(index, operations), ...(kind === 1 ? { relay: { around: ['a:1'], waitMs: 5 } } : {}) }
         )
-        const received = encoded(requests).flatMap(bytes => requestsIn(decodeMessage(bytes)))
+        const received = encoded(requests, load).flatMap(bytes => requestsIn(decodeMessage(bytes)))
         expect(plain(received)).toEqual(plain(requests))
       })
     )
@@ -64,7 +69,7 @@ describe('the encoding', () => {
     [0, 50, 19],
     [1000, 1, 27]
   ])(
-    'keeps every bundle too small to be overtaken, with values of %i bytes and %i per write',
+    'keeps every bundle too small to be segmented, with values of %i bytes and %i per write',
     (bytes, count, messages) => {
       const operations = Array.from(
         { length: count },
@@ -76,12 +81,26 @@ describe('the encoding', () => {
     }
   )
 
+  test('cuts a load at its limit, keeps the marker of a restore, and lets no write keep the whole load alive', () => {
+    const operations = [{ kind: 'put', key: new Uint8Array(1), value: new Uint8Array(10_000).fill(7) }] as const
+    const requests = Array.from({ length: 250 }, (_, index) => ({ ...writeOf(index, operations), restore: 5 }))
+    const sent = encoded(requests, Symbol('load'))
+    expect(sent.map(({ length }) => length <= LOAD_BYTES_MAX)).toEqual([true, true, true])
+    const received = sent.flatMap(bytes => requestsIn(decodeMessage(bytes)))
+    expect(received).toMatchObject(requests.map(({ request, id }) => ({ request, id, restore: 5 })))
+    expect(Buffer.compare(encodeMessage((received.at(-1) as WriteRequest).operations), encodeMessage(operations))).toBe(
+      0
+    )
+    expect((received[0] as WriteRequest).operations[0]!.key.buffer.byteLength).toBe(10_001)
+  })
+
   test.each<[string, unknown, unknown]>([
     ['no numbers', null, new Uint8Array(0)],
     ['no bytes', [], 'text'],
     ['truncated numbers', [1, 0, 1, 0, 2, 1, -1, 0], new Uint8Array(1)],
     ['a key beyond the end', [1, 0, 1, 0, 1, 2, -1, 0], new Uint8Array(8).subarray(0, 1)],
     ['a value beyond the end', [1, 0, 1, 0, 1, 1, 1, 0], new Uint8Array(8).subarray(0, 1)],
+    ['a negative request number', [-1, 0, 1, 0, 1, 1, -1, 0], new Uint8Array(1)],
     ['a negative length', [1, 0, 1, 0, 1, 1, -2, 0], new Uint8Array(1)],
     ['bytes that are left over', [1, 0, 1, 0, 1, 1, -1, 0], new Uint8Array(2)],
     ['too many writes', new Array(5 * (BUNDLE_WRITES_MAX + 1)).fill(0), new Uint8Array(0)]
@@ -94,7 +113,7 @@ describe('the encoding', () => {
 
 test('a node bundles the responses that are ready, and does not wait for the others', async () => {
   const sent: unknown[] = []
-  const remote = bundledRemote({
+  const remote = new BundledRemote({
     address: undefined,
     connectionId: 1,
     queuedBytes: () => 0,
@@ -141,8 +160,9 @@ describe('a batch over all partitions', () => {
 
   /** Starts the batch, and returns its writes once they have a base. */
   async function started(fixture: Fixture): Promise<Sent[]> {
+    const baseless = await fixture.take()
     fixture.transport.messages = 0
-    respondToAll(fixture, await fixture.take(), () => refusal('BASE_REQUIRED', { seq: 1 }))
+    respondToAll(fixture, baseless, () => refusal('BASE_REQUIRED', { seq: 1 }))
     return fixture.take()
   }
 
