@@ -24,6 +24,8 @@ import type { LeaderModule, Term } from '../state/term.ts'
 
 /** The version cache is cleared when it exceeds this many keys, and at every tick. */
 const CACHED_MAX = 1000
+/** Maximum number of versions that clients' reads may add to the cache after the last condition. */
+const CREDIT_MAX = 8
 
 /** A key that may have a condition, or keep its TTL. */
 type Conditional = Pick<Operation, 'key' | 'ifVersion'> & { readonly keepTtl?: true }
@@ -64,6 +66,8 @@ export class Conditions implements LeaderModule {
   readonly #cached = new Map<string, KeyState>()
   /** False only while `#reading` and `#cached` are empty, which lets writes skip them. */
   #hasVersions = false
+  /** How many versions `remember` may still cache. Each condition earns one, so reads alone pay nothing for the cache. */
+  #credit = 0
 
   constructor(term: Term, out: EffectQueue) {
     this.#term = term
@@ -119,10 +123,26 @@ export class Conditions implements LeaderModule {
   failed(operations: readonly Conditional[]): FailedCondition | undefined {
     for (const [operation, { key, ifVersion }] of operations.entries()) {
       if (ifVersion === undefined) continue
+      if (this.#credit < CREDIT_MAX) this.#credit++
       const version = this.#version(key)!
       if (version !== ifVersion) return { operation, version }
     }
     return undefined
+  }
+
+  /**
+   * Caches the versions that a client has just read from disk, because its conditions are likely to follow.
+   * @param commit the commit index when the read started
+   */
+  remember(keys: readonly Uint8Array[], found: StoredValues, commit: number): void {
+    // After any later entry, the disk may not have had the versions at the end of the log.
+    if (this.#credit < found.length || this.#term.data.log.last !== commit) return
+    this.#credit -= found.length
+    this.#hasVersions = true
+    if (this.#cached.size > CACHED_MAX) this.#cached.clear()
+    found.forEach((item, index) => {
+      this.#cached.set(keyText(keys[index]!), { version: item?.seq ?? 0, expires: item?.expires })
+    })
   }
 
   /**

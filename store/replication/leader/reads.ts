@@ -13,9 +13,12 @@ import type { Item, StoredValues } from '../../log/item-block.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import type { ReadRequest } from '../state/host.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
+import type { Conditions } from './conditions.ts'
 import { remainingMs } from './expiry.ts'
 import type { ReadLease } from './read-lease.ts'
 import { Access, type LockTable, plainClaim } from './transactions/locks.ts'
+
+const NO_KEYS: readonly Uint8Array[] = Object.freeze([])
 
 /**
  * Collects the values for one read: unapplied changes from memory, and the rest from disk. If the values are large, the
@@ -24,12 +27,17 @@ import { Access, type LockTable, plainClaim } from './transactions/locks.ts'
 export class Lookup {
   readonly request: ReadRequest
   readonly data: ReplicaData
+  /** The commit index when the read started. */
+  readonly commit: number
+  /** The keys that `fetch` has requested from the disk. */
+  fetched: readonly Uint8Array[] = NO_KEYS
   /** One per key: null if it has no value, or undefined until it has been read from disk. */
   readonly #values: (Item | null | undefined)[]
 
   constructor(request: ReadRequest, data: ReplicaData) {
     this.request = request
     this.data = data
+    this.commit = data.commit
     this.#values = request.keys.map(key => {
       const pending = data.unappliedChange(key)
       if (pending === undefined) return undefined
@@ -42,6 +50,7 @@ export class Lookup {
   fetch(out: EffectQueue): number | undefined {
     const keys = this.request.keys.filter((_, index) => this.#values[index] === undefined)
     if (keys.length === 0) return undefined
+    this.fetched = keys
     const token = out.token()
     out.push({
       kind: 'readKeys',
@@ -100,6 +109,7 @@ export class Reads implements LeaderModule {
   readonly #out: EffectQueue
   readonly #lease: ReadLease
   readonly #locks: LockTable
+  readonly #conditions: Conditions
   readonly #ttlOf: (expires: number) => number
   /** Reads waiting for a leadership check. */
   readonly #unconfirmed = new Set<ReadRequest>()
@@ -107,11 +117,19 @@ export class Reads implements LeaderModule {
   /** Number of reads served under a lease. */
   leased = 0
 
-  constructor(term: Term, out: EffectQueue, lease: ReadLease, locks: LockTable, ttlOf: (expires: number) => number) {
+  constructor(
+    term: Term,
+    out: EffectQueue,
+    lease: ReadLease,
+    locks: LockTable,
+    conditions: Conditions,
+    ttlOf: (expires: number) => number
+  ) {
     this.#term = term
     this.#out = out
     this.#lease = lease
     this.#locks = locks
+    this.#conditions = conditions
     this.#ttlOf = ttlOf
   }
 
@@ -170,6 +188,7 @@ export class Reads implements LeaderModule {
     this.#keyReads.delete(token)
     const { lookup, leased } = fetch
     lookup.keysRead(found)
+    this.#conditions.remember(lookup.fetched, found, lookup.commit)
     if (!leased || this.#lease.valid(now)) this.#respond(fetch)
     else
       this.#confirm(lookup.request, () => {

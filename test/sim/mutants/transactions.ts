@@ -292,6 +292,21 @@ const MUTANTS: readonly Mutant[] = [
     test: 'test/sim/store/transactions.test.ts'
   },
   {
+    name: 'a check trusts a version that was overwritten while a client read it',
+    rule: 'S10',
+    file: `${LEADER}/conditions.ts`,
+    find: 'this.#term.data.log.last !== commit',
+    replace: 'this.#term.data.log.last < commit',
+    test: 'test/unit/store/replication/leader/conditions.test.ts'
+  },
+  {
+    name: 'a decision that is not due at the first tick is never erased',
+    rule: 'X7',
+    file: DECISIONS,
+    find: '({ slot }) => slot) }) this.#wakeForErasure()',
+    replace: '({ slot }) => slot) }); this.#wakeAt = Infinity'
+  },
+  {
     name: 'call blocks: a restarted home takes a vote that was meant for its earlier process',
     rule: 'X4',
     file: EXCHANGE,

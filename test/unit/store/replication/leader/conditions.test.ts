@@ -144,6 +144,53 @@ describe('what a condition is compared with', () => {
   })
 })
 
+describe('versions that a client has read', () => {
+  /** `x` has the version 2, and is only on disk. One condition has been tested. */
+  function afterCondition(): ReplicaNet {
+    const net = formed()
+    write(net, 'A', [onlyIf(0, 'x', '1')])
+    net.pass(500)
+    return net
+  }
+
+  /** Reads a key, and returns whether a condition on it then needs the disk. */
+  function needsDiskAfterRead(net: ReplicaNet, key: string): boolean {
+    net.read('A', key)
+    net.settle()
+    write(net, 'A', [onlyIf(2, key, '2')])
+    return net.store('A').reads.length > 0
+  }
+
+  test('a condition that follows the read does not read the disk again', () => {
+    const net = afterCondition()
+    expect(needsDiskAfterRead(net, 'x')).toBe(false)
+    net.pass(500)
+    expect(net.data('A')).toEqual({ x: '2' })
+  })
+
+  test('reads that no conditions follow stop filling the cache', () => {
+    const net = afterCondition()
+    net.read('A', 'y')
+    net.settle()
+    expect(needsDiskAfterRead(net, 'x')).toBe(true)
+  })
+
+  test('a version that was overwritten during the read is not remembered', () => {
+    const net = afterCondition()
+    net.read('A', 'x')
+    net.input('A', { kind: 'flush' })
+    net.deliver(net.take(of('confirm')))
+    net.deliver(net.take(of('confirmed')))
+    const [fetch] = net.store('A').reads.splice(0)
+    write(net, 'A', [put('x', '3')])
+    net.pass(500)
+    net.input('A', { kind: 'keysRead', token: fetch!.token, values: [{ value: bytes('1'), seq: 2 }] })
+    const conditional = write(net, 'A', [onlyIf(2, 'x', '2')])
+    net.settle()
+    expect(told(net, conditional)).toBe('operation 0 met 3')
+  })
+})
+
 test('a version is current although the commit index was learned from a transfer', () => {
   const { state, out } = new FakeHost('A')
   const term = new FakeTerm(state)

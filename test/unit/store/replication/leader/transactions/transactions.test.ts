@@ -50,6 +50,19 @@ const values = (world: Partitions): string[] => [world.get(world.home, 'a'), wor
 const NEW = ['value new', 'value new']
 const UNCHANGED = ['value old', 'value old']
 
+test('a busy home overwrites its finished decisions instead of erasing them', () => {
+  const world = formed()
+  const { log } = world.home.replica('A').data!
+  const before = log.last
+  for (let count = 0; count < 8; count++) {
+    world.commit(BOTH)
+    world.pass(1000)
+  }
+  expect(log.last - before).toBe(8)
+  world.pass(CLEANUP_MS)
+  expect(world.records()).toEqual([])
+})
+
 test('a transaction takes one prepare and one finish, and leaves no record', () => {
   const world = formed()
   const ticket = world.commit(BOTH)
