@@ -8,7 +8,12 @@
  * Pure.
  */
 import { operationName } from '../../../log/entries.ts'
-import type { Operation, OperationId } from '../../../protocol/client-messages.ts'
+import {
+  type Operation,
+  type OperationId,
+  type TwoPhaseMessage,
+  WIRE_LIMITS
+} from '../../../protocol/client-messages.ts'
 import type { DecidedPart } from '../../../protocol/snapshot-messages.ts'
 import type { CommitRecord } from '../../../protocol/transaction-records.ts'
 import type { ReplicaErrorResponse, ReplicaResponse } from '../../protocol/effects.ts'
@@ -121,7 +126,12 @@ export class Decisions implements LeaderModule {
           if (decision.finished.size === votes.size) this.#complete(decision)
           return true
         }
-        calls.send({ partition, message: { kind: 'finish', attempt, seq, operation }, isWanted: () => true, handle })
+        // The name only helps a repeated finish to find its versions. One that is too long would never be accepted.
+        const message: TwoPhaseMessage =
+          operation.length <= WIRE_LIMITS.textMax
+            ? { kind: 'finish', attempt, seq, operation }
+            : { kind: 'finish', attempt, seq }
+        calls.send({ partition, message, isWanted: () => true, handle })
       }
     })
   }

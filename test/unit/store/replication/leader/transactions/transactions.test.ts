@@ -3,7 +3,7 @@
  * otherwise, a transaction writes `a` at its home and `b` at a participant.
  */
 import { describe, expect, test } from 'vitest'
-import type { TransactionStep } from '../../../../../../store/protocol/client-messages.ts'
+import { type TransactionStep, TwoPhaseMessage, WIRE_LIMITS } from '../../../../../../store/protocol/client-messages.ts'
 import { LOCK_WAIT_MS_MAX, STUCK_MS } from '../../../../../../store/replication/leader/transactions/locks.ts'
 import type { Durability } from '../../../../../../store/replication/protocol/effects.ts'
 import { bytes, of, OPTIONS, put } from '../../replica-harness.ts'
@@ -49,6 +49,16 @@ function release(world: Partitions, ms = 0): void {
 const values = (world: Partitions): string[] => [world.get(world.home, 'a'), world.get(world.participant, 'b')]
 const NEW = ['value new', 'value new']
 const UNCHANGED = ['value old', 'value old']
+
+test('a finish is a valid message even if the client has the longest possible ID', () => {
+  const world = formed()
+  world.hold('finish')
+  world.commit(BOTH, { id: { ...world.newId(), client: 'c'.repeat(WIRE_LIMITS.textMax) } })
+  world.settle()
+  expect(() => TwoPhaseMessage.decode(world.calls[0]!.message, 'finish')).not.toThrow()
+  release(world, 100)
+  expect(values(world)).toEqual(NEW)
+})
 
 test('a busy home overwrites its finished decisions instead of erasing them', () => {
   const world = formed()
