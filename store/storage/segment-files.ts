@@ -1,6 +1,10 @@
 /**
  * Stores segments as files in the data directory, next to LevelDB's files. LevelDB ignores their names.
  *
+ * The newest log segment may end with zeros, which are written ahead of its frames. A sync of bytes that overwrite
+ * zeros changes neither the file's size nor its extents, so the file system need not commit its journal. Recovery treats
+ * the zeros as a torn tail.
+ *
  * Owns: a cache of file descriptors for reading. Each appender owns its own descriptors.
  */
 import { closeSync, constants, openSync, read, readSync } from 'node:fs'
@@ -10,7 +14,13 @@ import { promisify } from 'node:util'
 import { socketsMax } from '../../membership/transport/index.ts'
 import { PRIVATE_FILE, syncDirectory } from '../files.ts'
 import { beginsWithText } from './foreign-files.ts'
-import { parseSegmentName, type SegmentAppender, segmentName, type SegmentStore } from './segment-store.ts'
+import {
+  isLogSegment,
+  parseSegmentName,
+  type SegmentAppender,
+  segmentName,
+  type SegmentStore
+} from './segment-store.ts'
 
 /** Below this size, the extra read that a pointer costs outweighs what LevelDB saves in compactions. */
 const VALUE_BYTES_MIN = 256
@@ -19,6 +29,11 @@ const VALUE_BYTES_MIN = 256
  * fits in the descriptors that the transport leaves free.
  */
 const READERS = Object.freeze({ min: 16, max: 1024, share: 1 / 16 })
+/**
+ * A synced write of up to `writeBytesMax` that grows a log segment is followed by as many zeros as the segment has
+ * bytes, up to `bytesMax`. For larger writes, writing every byte twice would cost more than it saves.
+ */
+const ZEROS = Object.freeze({ bytesMax: 256 * 1024, writeBytesMax: 32 * 1024 })
 
 const readAsync = promisify(read)
 
@@ -37,9 +52,50 @@ export function segmentOfFile(directory: string, name: string): number | undefin
   return segment !== undefined && !name.startsWith('0') && beginsWithText(join(directory, name)) ? undefined : segment
 }
 
-async function writeFully(file: FileHandle, offset: number, bytes: Uint8Array): Promise<void> {
-  for (let done = 0; done < bytes.length; )
-    done += (await file.write(bytes, done, bytes.length - done, offset + done)).bytesWritten
+class FileAppender implements SegmentAppender {
+  readonly #file: FileHandle
+  /** The same file, opened with O_DSYNC. */
+  readonly #synchronous: FileHandle | undefined
+  /** Empty if nothing is written ahead. */
+  readonly #zeros: Uint8Array
+  /** The end of the last completed write. */
+  #end: number
+  /** The size of the file. Invariant: the bytes from `#end` to here are zeros, unless a write has failed. */
+  #fileBytes: number
+
+  constructor(file: FileHandle, synchronous: FileHandle | undefined, size: number, zeros: Uint8Array) {
+    this.#file = file
+    this.#synchronous = synchronous
+    this.#zeros = zeros
+    this.#end = this.#fileBytes = size
+  }
+
+  async write(offset: number, bytes: Uint8Array, sync: boolean): Promise<void> {
+    const file = sync ? (this.#synchronous ?? this.#file) : this.#file
+    let done = 0
+    if (sync && offset + bytes.length > this.#fileBytes && bytes.length <= ZEROS.writeBytesMax)
+      // On a nearly full disk this is a short write, and the zeros that did not fit are left out.
+      done = (await file.writev([bytes, this.#zeros.subarray(0, offset)], offset)).bytesWritten
+    while (done < bytes.length) done += (await file.write(bytes, done, bytes.length - done, offset + done)).bytesWritten
+    if (sync && this.#synchronous === undefined) await file.datasync()
+    this.#end = offset + bytes.length
+    this.#fileBytes = Math.max(this.#fileBytes, offset + done)
+  }
+
+  sync(): Promise<void> {
+    return this.#file.datasync()
+  }
+
+  /** Removes the remaining zeros. They may reappear after a power loss, and are then ignored. */
+  async close(): Promise<void> {
+    const hasZeros = this.#fileBytes > this.#end
+    this.#fileBytes = this.#end
+    try {
+      if (hasZeros) await this.#file.truncate(this.#end)
+    } finally {
+      await Promise.all([this.#file.close(), this.#synchronous?.close()])
+    }
+  }
 }
 
 export class SegmentFiles implements SegmentStore {
@@ -79,16 +135,7 @@ export class SegmentFiles implements SegmentStore {
       await file.close()
       throw error
     }
-    return {
-      write: async (offset, bytes, sync) => {
-        await writeFully(sync ? (synchronous ?? file) : file, offset, bytes)
-        if (sync && synchronous === undefined) await file.datasync()
-      },
-      sync: () => file.datasync(),
-      close: async () => {
-        await Promise.all([file.close(), synchronous?.close()])
-      }
-    }
+    return new FileAppender(file, synchronous, size, Buffer.alloc(isLogSegment(segment) ? ZEROS.bytesMax : 0))
   }
 
   #reader(segment: number): Reader {
