@@ -29,12 +29,23 @@ export type KeyBounds = ({ readonly gte: Uint8Array } | { readonly gt: Uint8Arra
  */
 const RECORDS_PER_CALL = Object.freeze({ first: 128 as number, max: 1024 })
 
+/** The most records that a large update handles in one turn of the event loop. That takes about a millisecond. */
+export const SLICE_RECORDS = 512
+
 /**
  * Wraps a write error in an error without a code, because open.ts treats an unexplained database I/O error as a sign of
  * damaged data.
  */
 export const writeError = (cause: unknown): Error =>
   new Error(cause instanceof Error ? cause.message : String(cause), { cause })
+
+const NONE = Object.freeze({})
+
+const nextTurn = (clock: Clock): Promise<void> =>
+  new Promise(resolve => {
+    if (clock.afterTurn === undefined) resolve()
+    else clock.afterTurn(resolve)
+  })
 
 /** Writes changes atomically. Retries while the database is locked, since such a failed write has no effect. */
 export async function writeBatch(
@@ -44,13 +55,17 @@ export async function writeBatch(
   sync: boolean
 ): Promise<void> {
   // A chained batch takes a third of the time of an array batch, because each operation goes straight to the database.
-  const write = (): Promise<void> => {
+  const write = async (): Promise<void> => {
     const batch = database.batch()
-    for (const [key, value] of changes) {
-      if (value === null) batch.del(key, BINARY)
-      else batch.put(key, value, BINARY)
+    // Options double the cost of an operation.
+    const options = database.keyEncoding().name === 'view' && database.valueEncoding().name === 'view' ? NONE : BINARY
+    for (let index = 0; index < changes.length; index++) {
+      if (index > 0 && index % (2 * SLICE_RECORDS) === 0) await nextTurn(clock)
+      const [key, value] = changes[index]!
+      if (value === null) batch.del(key, options)
+      else batch.put(key, value, options)
     }
-    return batch.write({ sync } as object)
+    await batch.write({ sync } as object)
   }
   try {
     await write()

@@ -18,7 +18,7 @@
  */
 import { read16, read32, write16, write32 } from '../log/big-endian.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
-import type { DatabaseChange } from './batches.ts'
+import { type DatabaseChange, SLICE_RECORDS } from './batches.ts'
 import { CHECKSUM_BYTES, damaged, writeChecksum, verifyChecksum } from './checksum.ts'
 import { replicaOf, indexKey, userKeyOf } from './layout.ts'
 import { mapKeyOf } from './memtable.ts'
@@ -84,23 +84,41 @@ export async function indexChanges(
   dataEdits: readonly IndexEdit[],
   read: (keys: Uint8Array[]) => Promise<(Uint8Array | undefined)[]>
 ): Promise<DatabaseChange[]> {
-  const edits = dataEdits.filter(({ dataKey }) => !isInternalKey(userKeyOf(dataKey)))
-  const keys = edits.map(({ dataKey }) => indexKey(userKeyOf(dataKey)))
-  const stored = await read(keys)
-  // Several replicas may change the same key in one batch.
-  const edited = new Map<string, { readonly key: Uint8Array; readonly entries: IndexEntry[] }>()
-  edits.forEach(({ dataKey, sizeClass }, position) => {
-    const key = keys[position]!
-    const name = mapKeyOf(key)
-    const record = stored[position]
-    const { partition, dataId } = replicaOf(dataKey)
-    const before = edited.get(name)?.entries ?? (record === undefined ? [] : decodeIndexRecord(key, record))
-    const entries = before.filter(entry => entry.partition !== partition || entry.dataId !== dataId)
-    if (sizeClass !== undefined) entries.push({ partition, dataId, sizeClass })
-    edited.set(name, { key, entries })
-  })
-  return Array.from(edited.values(), ({ key, entries }) => [
-    key,
-    entries.length === 0 ? null : encodeIndexRecord(key, entries)
-  ])
+  const changes: DatabaseChange[] = []
+  /** The position of each key in `changes`. Several replicas may change the same key in one batch. */
+  const positions = new Map<string, number>()
+  for (let from = 0; from < dataEdits.length; from += SLICE_RECORDS) {
+    const edits: IndexEdit[] = []
+    const keys: Uint8Array[] = []
+    for (const edit of dataEdits.slice(from, from + SLICE_RECORDS)) {
+      const userKey = userKeyOf(edit.dataKey)
+      if (isInternalKey(userKey)) continue
+      edits.push(edit)
+      keys.push(indexKey(userKey))
+    }
+    const stored = await read(keys)
+    keys.forEach((key, index) => {
+      const name = mapKeyOf(key)
+      const position = positions.get(name) ?? changes.length
+      const before = position < changes.length ? changes[position]![1] : stored[index]
+      positions.set(name, position)
+      changes[position] = [key, editedRecord(key, before, edits[index]!)]
+    })
+  }
+  return changes
+}
+
+/** Returns an index record after an edit, or null if no replica has the key any more. */
+function editedRecord(
+  key: Uint8Array,
+  record: Uint8Array | null | undefined,
+  { dataKey, sizeClass }: IndexEdit
+): Uint8Array | null {
+  const { partition, dataId } = replicaOf(dataKey)
+  const entries =
+    record == null
+      ? []
+      : decodeIndexRecord(key, record).filter(entry => entry.partition !== partition || entry.dataId !== dataId)
+  if (sizeClass !== undefined) entries.push({ partition, dataId, sizeClass })
+  return entries.length === 0 ? null : encodeIndexRecord(key, entries)
 }

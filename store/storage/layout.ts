@@ -280,8 +280,20 @@ export function encodeValue(key: Uint8Array, seq: number, value: Uint8Array | Po
 
 const valueStart = (record: Uint8Array): number => SEQ_BYTES + ((record[0]! & EXPIRES_BIT) === 0 ? 0 : EXPIRES_BYTES)
 
-/** The length of the value in a data record of layout 2. Does not verify the record. */
+/** The length of the value in a data record without a pointer. Does not verify the record. */
 export const inlineLength = (record: Uint8Array): number => record.length - valueStart(record) - CHECKSUM_BYTES
+
+/** Returns the pointer in a data record, if it has one. Does not verify the record. */
+export function pointerIn(record: Uint8Array): Pointer | undefined {
+  if ((record[0]! & POINTER_BIT) === 0) return undefined
+  const from = valueStart(record)
+  return {
+    segment: read32(record, from),
+    offset: read32(record, from + 4),
+    length: read32(record, from + 8),
+    checksum: read32(record, from + 12)
+  }
+}
 
 /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
 export function decodeValue(key: Uint8Array, record: Uint8Array): DataRecord {
@@ -290,15 +302,7 @@ export function decodeValue(key: Uint8Array, record: Uint8Array): DataRecord {
   const from = valueStart(body)
   if (body.length < from + ((flags & POINTER_BIT) === 0 ? 0 : POINTER_BYTES)) throw damaged('a value is too short')
   const seq = read48(body, 0) - flags * 2 ** 40
-  const value =
-    (flags & POINTER_BIT) === 0
-      ? body.subarray(from)
-      : {
-          segment: read32(body, from),
-          offset: read32(body, from + 4),
-          length: read32(body, from + 8),
-          checksum: read32(body, from + 12)
-        }
+  const value = pointerIn(body) ?? body.subarray(from)
   return (flags & EXPIRES_BIT) === 0 ? { value, seq } : { value, seq, expires: read48(body, SEQ_BYTES) }
 }
 

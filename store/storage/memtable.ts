@@ -2,43 +2,57 @@
  * Holds the records that are in the write-ahead log but not yet in the database. Only the latest change to each key is
  * kept.
  *
+ * Data and expiry records are grouped by replica. A checkpoint therefore reads and writes neighboring keys together.
+ *
  * Pure.
  */
+import { read16, read32 } from '../log/big-endian.ts'
 import { asBuffer } from '../log/byte-writer.ts'
 import type { DatabaseChange } from './batches.ts'
-import { replicaKey, replicaOf, isDataKey, isExpiryKey } from './layout.ts'
+import { replicaKey, isDataKey, isExpiryKey } from './layout.ts'
 
 /** Converts a key to a string for use in maps, with one character per byte. */
 export const mapKeyOf = (key: Uint8Array): string => asBuffer(key).toString('latin1')
 
-export class Memtable {
-  readonly #changes = new Map<string, DatabaseChange>()
-  /** The replicas that have data or expiry changes in this memtable. */
-  readonly #replicas = new Set<number>()
-  /** The size of all changes added, including changes that were later replaced. */
-  bytes = 0
+/** The group of the records that belong to no replica's data. */
+const OTHERS = -1
 
-  get size(): number {
-    return this.#changes.size
-  }
-  get changes(): Iterable<DatabaseChange> {
-    return this.#changes.values()
-  }
+const groupOf = (key: Uint8Array): number =>
+  isDataKey(key) || isExpiryKey(key) ? replicaKey(read16(key, 1), read32(key, 3)) : OTHERS
+
+export class Memtable {
+  readonly #groups = new Map<number, Map<string, DatabaseChange>>()
+  /** The number of keys. */
+  size = 0
+  /** The size of the keys and their latest records. */
+  bytes = 0
+  /** The number of changes added, including changes that were later replaced. */
+  added = 0
 
   /** Takes ownership of `key` and `record`, which must not be modified afterwards. A null record deletes the key. */
   set(key: Uint8Array, record: Uint8Array | null): void {
-    this.#changes.set(mapKeyOf(key), [key, record])
-    this.bytes += key.length + (record?.length ?? 0)
-    if (!isDataKey(key) && !isExpiryKey(key)) return
-    const { partition, dataId } = replicaOf(key)
-    this.#replicas.add(replicaKey(partition, dataId))
+    let group = this.#groups.get(groupOf(key))
+    if (group === undefined) this.#groups.set(groupOf(key), (group = new Map<string, DatabaseChange>()))
+    const name = mapKeyOf(key)
+    const before = group.get(name)
+    // Keeping the earlier key lets the new one die young, which spares the garbage collector a copy.
+    group.set(name, [before?.[0] ?? key, record])
+    if (before === undefined) this.size++
+    this.bytes += (record?.length ?? 0) + (before === undefined ? key.length : -(before[1]?.length ?? 0))
+    this.added++
   }
 
-  get(name: string): DatabaseChange | undefined {
-    return this.#changes.get(name)
+  get(key: Uint8Array): DatabaseChange | undefined {
+    return this.#groups.get(groupOf(key))?.get(mapKeyOf(key))
   }
 
   hasChangesOf(partition: number, dataId: number): boolean {
-    return this.#replicas.has(replicaKey(partition, dataId))
+    return this.#groups.has(replicaKey(partition, dataId))
+  }
+
+  /** Appends all changes to `changes`, and returns that array. */
+  copyTo(changes: DatabaseChange[]): DatabaseChange[] {
+    for (const group of this.#groups.values()) for (const change of group.values()) changes.push(change)
+    return changes
   }
 }

@@ -16,7 +16,7 @@ import type { Clock, Database } from '../../membership/environment/index.ts'
 import { ItemCursor } from '../log/item-block.ts'
 import { readSummaries } from '../log/entry-summary.ts'
 import type { BatchChain } from './batch-chain.ts'
-import { type DatabaseChange, writeBatch } from './batches.ts'
+import { type DatabaseChange, SLICE_RECORDS, writeBatch } from './batches.ts'
 import { checksumOf, unlessDamaged } from './checksum.ts'
 import type { Compactor } from './compactor.ts'
 import { retryTransient } from './disk-errors.ts'
@@ -33,25 +33,30 @@ import {
   encodeRecord,
   encodeValue,
   expiryKey,
+  inlineLength,
   isDataKey,
-  isPointer,
+  pointerIn,
   userKeyLength
 } from './layout.ts'
 import { LogIndex } from './log-index.ts'
-import { Memtable, mapKeyOf } from './memtable.ts'
+import { Memtable } from './memtable.ts'
 import { type SegmentTable, weightOf } from './segment-table.ts'
 import { positionAfter, type WalPosition } from './wal.ts'
 
 /**
- * A checkpoint is due when the memtable reaches this many changes or bytes, or this age. Larger checkpoints would block
- * the event loop for longer.
+ * A checkpoint is due when the memtable reaches this many keys or bytes, or when the log has moved on to a new segment.
+ * The larger a checkpoint, the more often a key is overwritten before it costs the database anything.
  */
-const DUE = Object.freeze({ changes: 4096, bytes: 4 * 1024 * 1024, ms: 1000 })
+const DUE = Object.freeze({ keys: 32 * 1024, bytes: 8 * 1024 * 1024 })
+/** A checkpoint is also due when this much time has passed with fewer changes than this. */
+const QUIET = Object.freeze({ changes: 2048, ms: 1000 })
+/** Every page of a scan examines the whole memtable, so a scan makes a checkpoint due at this many keys. */
+const SCANNED_KEYS_MAX = 4096
 /**
  * The log waits for a checkpoint at this multiple of `DUE`, or when it is this many segments ahead. That bounds memory
  * use and recovery time.
  */
-const BACKLOG_FACTOR = 4
+const BACKLOG = Object.freeze({ factor: 2, segments: 4 })
 
 /** The `c` record: the log position that the database reflects, and the data totals at that position. */
 export interface Checkpoint extends WalPosition {
@@ -107,8 +112,13 @@ export class StoreIndex {
   #checkpointed: WalPosition
   /** The position after the last frame that was applied. */
   #applied: WalPosition
-  /** When the first frame after the last checkpoint was applied. */
-  #dirtySince = Infinity
+  /**
+   * When the next checkpoint is due by time, and the memtable's `added` when that was set. Undefined if no frame has
+   * been applied since the last checkpoint.
+   */
+  #due: { readonly at: number; readonly added: number } | undefined
+  /** True if a scan has found the memtable too large. */
+  #slowsScans = false
   /** The reads in progress that writes to the database must wait for; see `readStable`. */
   readonly #stableReads = new Set<Promise<unknown>>()
   #liveBytes: number
@@ -139,7 +149,8 @@ export class StoreIndex {
     this.segments.appended(now, segment, offset + frame.length)
     if (!isNew) return
     this.#applied = positionAfter(position, frame.length, isLastFrame(frame))
-    this.#dirtySince = Math.min(this.#dirtySince, now)
+    const { added } = this.#memtable
+    if (this.#due === undefined || added - this.#due.added >= QUIET.changes) this.#due = { at: now + QUIET.ms, added }
   }
 
   #visitor(frame: Buffer, { segment, offset }: WalPosition, withData: boolean): FrameVisitor {
@@ -195,9 +206,7 @@ export class StoreIndex {
 
   /** Returns a key's latest change, if the database may not have it yet. */
   buffered(key: Uint8Array): DatabaseChange | undefined {
-    if (this.#memtable.size === 0 && this.#frozen === undefined) return undefined
-    const name = mapKeyOf(key)
-    return this.#memtable.get(name) ?? this.#frozen?.memtable.get(name)
+    return this.#memtable.get(key) ?? this.#frozen?.memtable.get(key)
   }
 
   /** Resolves when the database has all of a replica's applied changes. Returns undefined if it already does. */
@@ -215,7 +224,8 @@ export class StoreIndex {
 
   /** The changes that the database may not have yet. If a key occurs twice, the later change is the newer one. */
   bufferedChanges(): DatabaseChange[] {
-    return [...(this.#frozen?.memtable.changes ?? []), ...this.#memtable.changes]
+    if (this.#memtable.size >= SCANNED_KEYS_MAX) this.#slowsScans = true
+    return this.#memtable.copyTo(this.#frozen?.memtable.copyTo([]) ?? [])
   }
 
   /**
@@ -236,22 +246,23 @@ export class StoreIndex {
     }
   }
 
-  #isBehind(factor: number): boolean {
+  #isBehind(factor: number, segments: number): boolean {
     const { size, bytes } = this.#memtable
     return (
-      size >= factor * DUE.changes ||
+      size >= factor * DUE.keys ||
       bytes >= factor * DUE.bytes ||
-      this.#applied.segment - this.#checkpointed.segment >= factor
+      this.#applied.segment - this.#checkpointed.segment >= segments
     )
   }
 
   isCheckpointDue(now: number): boolean {
-    return this.#queued === undefined && (this.#isBehind(1) || now - this.#dirtySince >= DUE.ms)
+    if (this.#queued !== undefined || this.#due === undefined) return false
+    return now >= this.#due.at || this.#slowsScans || this.#isBehind(1, 1)
   }
 
   /** True if the log should wait for a checkpoint before it accepts more writes. */
   get isBacklogged(): boolean {
-    return this.#isBehind(BACKLOG_FACTOR)
+    return this.#isBehind(BACKLOG.factor, BACKLOG.segments)
   }
 
   /** Resolves when everything applied so far is durable in the database. */
@@ -259,11 +270,12 @@ export class StoreIndex {
     if (this.#queued !== undefined) return this.#queued
     const written: Promise<void> = (this.#queued = this.#enqueue(async () => {
       this.#queued = undefined
-      if (this.#dirtySince === Infinity) return
+      if (this.#due === undefined) return
       const memtable = this.#memtable
       this.#frozen = { memtable, written }
       this.#memtable = new Memtable()
-      this.#dirtySince = Infinity
+      this.#due = undefined
+      this.#slowsScans = false
       await this.#writeCheckpoint(memtable)
       this.#frozen = undefined
     }))
@@ -274,16 +286,24 @@ export class StoreIndex {
     for (let { segment } = this.#checkpointed; segment <= this.#applied.segment; segment++) this.segments.touch(segment)
     this.#checkpointed = this.#applied
     const { changes, written } = this.logs.takeChanges(this.#applied.segment)
-    const data: DatabaseChange[] = []
-    for (const change of memtable.changes) (isDataKey(change[0]) ? data : changes).push(change)
     const batch: PendingBatch = { changes, indexEdits: [] }
     const earlierReads = Promise.allSettled([...this.#stableReads])
-    const [before] = await Promise.all([this.#read(data.map(([key]) => key)), this.#components.syncLog()])
-    data.forEach(([key, after], index) => {
-      this.#replace(batch, key, before[index], after)
-    })
+    await Promise.all([this.#addChanges(batch, memtable.copyTo([])), this.#components.syncLog()])
     await this.#write(batch, earlierReads)
     written()
+  }
+
+  /** Adds changes to a batch in slices. The event loop runs while the records that a slice replaces are read. */
+  async #addChanges(batch: PendingBatch, changes: readonly DatabaseChange[]): Promise<void> {
+    for (let from = 0; from < changes.length; from += SLICE_RECORDS) {
+      const data: DatabaseChange[] = []
+      for (const change of changes.slice(from, from + SLICE_RECORDS))
+        (isDataKey(change[0]) ? data : batch.changes).push(change)
+      const before = await this.#read(data.map(change => change[0]))
+      data.forEach((change, index) => {
+        this.#replace(batch, change[0], before[index], change[1])
+      })
+    }
   }
 
   /** Runs `work` while nothing else changes the database, then writes its changes durably. */
@@ -318,7 +338,9 @@ export class StoreIndex {
     if (isDataKey(key)) {
       const sizeClass = sizeClassOf(after)
       if (sizeClass !== sizeClassOf(before)) batch.indexEdits.push({ dataKey: key, sizeClass })
-      if (before !== undefined) this.#count(key, before, -1)
+      // A damaged record must stay deletable, or its replica could not be rebuilt. Its bytes then remain counted as live.
+      if (before !== undefined && unlessDamaged(() => decodeValue(key, before)) !== undefined)
+        this.#count(key, before, -1)
       if (after !== null) this.#count(key, after, 1)
     }
     // A record that shrinks a lot counts as a deletion, since its small successors would not trigger a compaction.
@@ -328,12 +350,10 @@ export class StoreIndex {
   }
 
   #count(key: Uint8Array, record: Uint8Array, sign: 1 | -1): void {
-    // A damaged record must stay deletable, or its replica could not be rebuilt. Its bytes then remain counted as live.
-    const value = unlessDamaged(() => decodeValue(key, record))?.value
-    if (value === undefined) return
-    this.#liveBytes += sign * (userKeyLength(key) + value.length)
+    const pointer = pointerIn(record)
+    this.#liveBytes += sign * (userKeyLength(key) + (pointer?.length ?? inlineLength(record)))
     this.#recordBytes += sign * (key.length + record.length)
-    if (isPointer(value)) this.segments.count(value.segment, sign * weightOf(userKeyLength(key), value))
+    if (pointer !== undefined) this.segments.count(pointer.segment, sign * weightOf(userKeyLength(key), pointer))
   }
 
   /** @param earlierReads settles when the stable reads that must not see this batch have ended */

@@ -91,8 +91,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     name: 'scan: a page lacks the memtable that is being checkpointed',
     rule: 'S10',
     file: 'store/storage/store-index.ts',
-    find: '...(this.#frozen?.memtable.changes ?? []),',
-    replace: ''
+    find: 'this.#frozen?.memtable.copyTo([]) ?? []',
+    replace: '[]'
   },
   {
     ...READER,
