@@ -14,8 +14,6 @@
 import type { KeyRange } from '../protocol/key-range.ts'
 import { ArchivedLog } from './archived-log.ts'
 import { type Entry, type EntryBody, isKeysOnly } from './entries.ts'
-import { keyFingerprint } from './fingerprint.ts'
-import { sameKey } from './keys.ts'
 import { PartitionLog, type LogOptions } from './log.ts'
 import { type LogAccount, LogMemory } from './log-memory.ts'
 import type { StoreWrite } from './store-writes.ts'
@@ -150,28 +148,12 @@ export class ReplicaData {
    * `applying` had after this call.
    */
   takeUnappliedWrites(): StoreWrite[] {
-    const writes: (StoreWrite & { kind: 'item' })[] = []
-    /**
-     * By key fingerprint, the offset of the latest write. After a collision a key may be written twice, but in the
-     * right order.
-     */
-    const indexes = new Map<number, number>()
-    const dataId = this.id
-    for (let seq = this.#applying + 1; seq <= this.#commit; seq++) {
-      const { body } = this.log.entry(seq)!
-      if (body.kind !== 'write') continue
-      for (const change of body.operations!) {
-        const { key } = change
-        const fingerprint = keyFingerprint(key)
-        let index = indexes.get(fingerprint)
-        if (index === undefined || !sameKey(writes[index]!.key, key)) indexes.set(fingerprint, (index = writes.length))
-        if (change.kind === 'del') writes[index] = { kind: 'item', dataId, key, value: null, seq }
-        else if (change.expires === undefined) writes[index] = { kind: 'item', dataId, key, value: change.value, seq }
-        else writes[index] = { kind: 'item', dataId, key, value: change.value, seq, expires: change.expires }
-      }
-    }
+    if (!this.hasUnapplied) return []
+    const first = this.#applying + 1
+    const bodies: EntryBody[] = []
+    for (let seq = first; seq <= this.#commit; seq++) bodies.push(this.log.entry(seq)!.body)
     this.#applying = this.#commit
-    return writes
+    return [{ kind: 'apply', dataId: this.id, first, bodies }]
   }
 
   /** Records that the entries up to `seq` are durably applied. */

@@ -3,7 +3,7 @@
  *
  * Pure: types.
  */
-import type { Ballot, Entry, Group } from './entries.ts'
+import type { Ballot, Entry, EntryBody, Group } from './entries.ts'
 
 /**
  * A replica's state record. It is synced whenever a field other than `compactedIndex`, `time` or `applied` changes.
@@ -44,6 +44,11 @@ export type StoreWrite =
   | { readonly kind: 'state'; readonly state: DurableState }
   /** Appends an entry. If the log already has that index, it is truncated there first. */
   | { readonly kind: 'entry'; readonly dataId: number; readonly entry: Entry }
+  /**
+   * Writes the changes of the committed entries from `first` on to the items. The entries must already have been handed
+   * to the disk, because recovery may read them from the log.
+   */
+  | { readonly kind: 'apply'; readonly dataId: number; readonly first: number; readonly bodies: readonly EntryBody[] }
   /** Removes the oldest entries, up to and including `to`. */
   | { readonly kind: 'dropEntries'; readonly dataId: number; readonly to: number }
   /** Removes the newest entries, starting at `from`. */

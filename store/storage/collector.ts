@@ -5,7 +5,8 @@
  * Each step is crash-safe:
  * 1. A segment is kept while it holds an unapplied entry. Otherwise its replicas are notified that the values of its
  *    entries are going away.
- * 2. A checkpoint writes every pointer into the segment to the database. No new pointers into it can appear.
+ * 2. A checkpoint writes every pointer into the segment to the database. No new pointers into it can appear, and
+ *    recovery no longer needs its entries.
  * 3. Values are synced to their new segment before their pointers change. Nothing else updates the database in between,
  *    so no newer write is undone.
  * 4. The segment is durably removed from the segment table, and is deleted once the reads that may still use it have
@@ -18,7 +19,6 @@
  * Owns: the value segment being filled, and the timer that throttles collection.
  */
 import type { Clock, Database } from '../../membership/environment/index.ts'
-import { forEachChange } from '../log/encoded-write.ts'
 import { ItemCursor } from '../log/item-block.ts'
 import { pagesOf } from './batches.ts'
 import { unlessDamaged } from './checksum.ts'
@@ -26,6 +26,7 @@ import { retryTransient } from './disk-errors.ts'
 import { FrameBuilder, frameAt, visitFrame } from './frames.ts'
 import { replicaOf, dataKey, decodeValue, encodeValue, isPointer, ranges, userKeyLength, userKeyOf } from './layout.ts'
 import type { LogEntryId } from './log-index.ts'
+import { changesIn } from './logged-entries.ts'
 import { planCollection, segmentBytesFor, type CollectionContext } from './retention.ts'
 import { type SegmentAppender, segmentName, type SegmentStore, VALUE_SEGMENTS } from './segment-store.ts'
 import { weightOf } from './segment-table.ts'
@@ -158,41 +159,27 @@ export class Collector {
     for (let offset = 0; offset < bytes.length; ) {
       const frame = frameAt(bytes, { salt, segment, offset })
       if (frame === undefined) break
-      const found = (
-        partition: number,
-        dataId: number,
-        keyStart: number,
-        keyEnd: number,
-        valueStart: number,
-        valueEnd: number
-      ): void => {
-        const length = valueEnd - valueStart
+      /** Both `key` and `value` are views of `bytes`. */
+      const found = (partition: number, dataId: number, key: Uint8Array, { byteOffset, length }: Uint8Array): void => {
         if (length < valueBytesMin) return
         stepBytes += length
         const count = steps
           .at(-1)!
-          .push({ key: dataKey(partition, dataId, frame, keyStart, keyEnd), offset: offset + valueStart, length })
+          .push({ key: dataKey(partition, dataId, key), offset: byteOffset - bytes.byteOffset, length })
         if (count < STEP.values && stepBytes < STEP.bytes) return
         steps.push([])
         stepBytes = 0
       }
       visitFrame(frame, {
-        entry: (partition, dataId, { summaryStart, summaryEnd, bodyStart }) => {
-          if (summaryStart === summaryEnd)
-            forEachChange(frame, bodyStart, (...offsets) => {
-              found(partition, dataId, ...offsets)
-            })
+        entry: (partition, dataId, { bodyStart, bodyEnd }) => {
+          if (bodyEnd - bodyStart < valueBytesMin) return
+          for (const change of changesIn(frame.subarray(bodyStart, bodyEnd)))
+            if (change.kind === 'put') found(partition, dataId, change.key, change.value)
         },
-        items: (partition, dataId, block, start) => {
+        items: (partition, dataId, block) => {
           for (const item = new ItemCursor(block); item.next(); ) {
-            found(
-              partition,
-              dataId,
-              start + item.keyStart,
-              start + item.valueStart,
-              start + item.valueStart,
-              start + item.end
-            )
+            const { keyStart, valueStart, end } = item
+            found(partition, dataId, block.subarray(keyStart, valueStart), block.subarray(valueStart, end))
           }
         }
       })

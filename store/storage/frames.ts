@@ -13,6 +13,8 @@
  *     7 put        <length:2> <key> <length:4> <record>, for the database (layout.ts)
  *     8 delete     <length:2> <key>
  *     9 block      <length:4> <entries of many partitions (../log/entry-block.ts)>, from level 2
+ *    10 applied    <partition:2> <dataId:4> <first:6> <count:4>: the data gets the changes of these entries, which
+ *                  are earlier in the log; from level 2
  *
  * `synced` is the offset up to which the segment was durable when the frame was written. It distinguishes damage from a
  * torn tail: an invalid frame is damage if a later frame shows that it had been synced. The header checksum is seeded
@@ -28,10 +30,12 @@ import { BlockCursor, NOT_LOGGED } from '../log/entry-block.ts'
 import { type Item, ITEM_HEADER_BYTES, writeItemHead } from '../log/item-block.ts'
 import { ballotBytes, ballotEnd, readBallot, type StoredForm, writeBallot } from '../log/entry-summary.ts'
 import { checksumOf, damaged } from './checksum.ts'
+import type { AppliedEntries } from './logged-entries.ts'
 
 const MAGIC = 0xc07e_81e3
 const HEADER_BYTES = 21
-const [BALLOT, ENTRY, TRUNCATE, DROP, SUMMARIES, ITEMS, PUT, DELETE, BLOCK] = [1, 2, 3, 4, 5, 6, 7, 8, 9]
+const [BALLOT, ENTRY, TRUNCATE, DROP, SUMMARIES, ITEMS, PUT, DELETE] = [1, 2, 3, 4, 5, 6, 7, 8]
+const [BLOCK, APPLIED] = [9, 10]
 const REPLICA_BYTES = 6
 
 /** A builder's initial buffer size. A grown buffer is reused for the next frame if it is at most `KEPT_BYTES_MAX`. */
@@ -54,6 +58,8 @@ const headerChecksum = (bytes: Buffer, at: number, { salt, segment, offset }: Fr
 export const entryChecksum = (body: Uint8Array, seq: number): number => checksumOf(body, seq >>> 0)
 
 export class FrameBuilder {
+  /** The entries of each `applied` record, which need not be read back once the frame is written. */
+  readonly appliedEntries: AppliedEntries[] = []
   #out = new ByteWriter(INITIAL_BYTES)
   #ballot: Ballot | undefined
 
@@ -71,6 +77,7 @@ export class FrameBuilder {
     if (this.#out.bytes.length > KEPT_BYTES_MAX) this.#out = new ByteWriter(INITIAL_BYTES)
     this.#out.length = HEADER_BYTES
     this.#ballot = undefined
+    this.appliedEntries.length = 0
   }
 
   #begin(type: number, bytes: number): number {
@@ -110,6 +117,12 @@ export class FrameBuilder {
     const at = this.#begin(BLOCK, 4 + block.length)
     this.#out.bytes.set(block, write32(this.#out.bytes, at, block.length))
     return at + 4
+  }
+
+  applied(partition: number, dataId: number, first: number, entries: AppliedEntries): void {
+    const at = this.#beginReplicaRecord(APPLIED, partition, dataId, 10)
+    write32(this.#out.bytes, write48(this.#out.bytes, at, first), entries.length)
+    this.appliedEntries.push(entries)
   }
 
   truncate(partition: number, dataId: number, from: number): void {
@@ -208,6 +221,7 @@ export interface FrameEntry {
 /** Receives the records of a frame. Buffers are views of the frame, and an entry is valid only during the call. */
 export interface FrameVisitor {
   entry?(partition: number, dataId: number, entry: FrameEntry): void
+  applied?(partition: number, dataId: number, first: number, count: number): void
   truncate?(partition: number, dataId: number, from: number): void
   drop?(partition: number, dataId: number, to: number): void
   summaries?(partition: number, dataId: number, first: number, block: Buffer): void
@@ -271,6 +285,9 @@ function visitReplicaRecord(
       })
       return bodyEnd
     }
+    case APPLIED:
+      visitor.applied?.(partition, dataId, read48(frame, at), read32(frame, at + 6))
+      return at + 10
     case TRUNCATE:
       visitor.truncate?.(partition, dataId, read48(frame, at))
       return at + 6

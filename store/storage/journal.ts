@@ -2,16 +2,19 @@
  * Encodes the replicas' writes into frames of the write-ahead log. It builds the next frame while the previous frame is
  * being written.
  *
- * A large value is written only once. When its entry is applied, the data record gets a pointer to the entry's bytes in
- * the log (Lu et al., "WiscKey: Separating Keys from Values in SSD-conscious Storage", FAST '16). The collector keeps
- * the segment until then.
+ * An entry is written once. Applying it adds only a record that names it, and a data record gets a pointer to a large
+ * value in the entry (logged-entries.ts). The collector keeps the segment until then.
  *
  * Owns: the frames under construction.
  */
 import type { BodyBytes } from '../log/body-bytes.ts'
+import { asBuffer } from '../log/byte-writer.ts'
+import type { EntryBody } from '../log/entries.ts'
+import { BlockCursor, NOT_LOGGED } from '../log/entry-block.ts'
 import type { DurableState, StoreWrite } from '../log/store-writes.ts'
 import { storedForm } from '../log/entry-summary.ts'
-import { checksumOf } from './checksum.ts'
+import { BLOCK_LEVEL, FIRST_LEVEL } from '../protocol/levels.ts'
+import { itemsOf } from './applied-items.ts'
 import { FrameBuilder } from './frames.ts'
 import {
   replicaKey,
@@ -27,6 +30,7 @@ import {
   stateKey,
   stateRecord
 } from './layout.ts'
+import { type AppliedEntries, type LoggedBody, mayHaveLargeValue, pointerInto } from './logged-entries.ts'
 import { positionAfter, type Wal, type WalPosition } from './wal.ts'
 
 export interface JournalComponents {
@@ -39,12 +43,9 @@ export interface JournalComponents {
   readonly backpressure: () => Promise<void> | undefined
 }
 
-/** The log position of an ordinary write's body, and the same bytes in memory. */
-interface LoggedBody extends WalPosition {
-  readonly bytes: Uint8Array
-}
-
 export class Journal {
+  /** The cluster level whose records may be written. */
+  level: number = FIRST_LEVEL
   readonly #components: JournalComponents
   #frame = new FrameBuilder()
   /** The frame being written, or the next frame to reuse. */
@@ -79,6 +80,9 @@ export class Journal {
         case 'entry':
           this.#entry(partition, write, bodies)
           break
+        case 'apply':
+          this.#apply(partition, write)
+          break
         case 'truncate':
           frame.truncate(partition, write.dataId, write.from)
           this.#forgetEntries(partition, write.dataId, seq => seq >= write.from)
@@ -100,9 +104,18 @@ export class Journal {
     if (applied !== undefined) this.#forgetEntries(partition, applied.dataId, seq => seq <= applied.seq)
   }
 
-  /** Adds a block of entries to the next frame. */
+  /** Adds a block of entries to the next frame. It must not change afterwards. */
   addBlock(block: Uint8Array): void {
-    this.#frame.block(block)
+    const start = this.#frame.block(block)
+    const { valueBytesMin } = this.#components
+    if (block.length < valueBytesMin) return
+    for (const cursor = new BlockCursor(asBuffer(block), 0, block.length); cursor.nextRun(); ) {
+      while (cursor.dataId !== NOT_LOGGED && cursor.nextEntry()) {
+        const { partition, dataId, seq, bodyStart, bodyEnd } = cursor
+        if (bodyEnd - bodyStart >= valueBytesMin)
+          this.#remember(partition, dataId, seq, start + bodyStart, block.subarray(bodyStart, bodyEnd))
+      }
+    }
   }
 
   /** Adds a database record to the next frame. */
@@ -129,14 +142,38 @@ export class Journal {
 
   #entry(partition: number, { dataId, entry }: StoreWrite & { kind: 'entry' }, bodies: BodyBytes): void {
     const bytes = bodies.of(entry.body)
-    const form = storedForm(entry, bytes)
-    const offset = this.#position.offset + this.#frame.entry(partition, dataId, entry, form)
-    // The collector finds values only in ordinary writes, which have no separate summary.
-    if (form.summary !== undefined || bytes.length < this.#components.valueBytesMin) return
+    const start = this.#frame.entry(partition, dataId, entry, storedForm(entry, bytes))
+    if (bytes.length >= this.#components.valueBytesMin) this.#remember(partition, dataId, entry.seq, start, bytes)
+  }
+
+  /** @param start the offset of the body in the next frame */
+  #remember(partition: number, dataId: number, seq: number, start: number, bytes: Uint8Array): void {
     let entries = this.#unapplied.get(replicaKey(partition, dataId))
     if (entries === undefined)
       this.#unapplied.set(replicaKey(partition, dataId), (entries = new Map<number, LoggedBody>()))
-    entries.set(entry.seq, { segment: this.#position.segment, offset, bytes })
+    const { segment, offset } = this.#position
+    entries.set(seq, { kind: 'logged', segment, offset: offset + start, bytes })
+  }
+
+  #apply(partition: number, write: StoreWrite & { kind: 'apply' }): void {
+    const { dataId, first, bodies } = write
+    const entries = this.level >= BLOCK_LEVEL ? this.#locate(partition, dataId, first, bodies) : undefined
+    if (entries === undefined) for (const item of itemsOf(write)) this.#item(partition, item)
+    else this.#frame.applied(partition, dataId, first, entries)
+    this.#forgetEntries(partition, dataId, seq => seq < first + bodies.length)
+  }
+
+  /** Returns undefined if a large value's position is unknown, because an earlier process has logged it. */
+  #locate(partition: number, dataId: number, first: number, bodies: readonly EntryBody[]): AppliedEntries | undefined {
+    const entries: (EntryBody | LoggedBody)[] = []
+    for (const body of bodies) {
+      const entry = mayHaveLargeValue(body, this.#components.valueBytesMin)
+        ? this.#unapplied.get(replicaKey(partition, dataId))?.get(first + entries.length)
+        : body
+      if (entry === undefined) return undefined
+      entries.push(entry)
+    }
+    return entries
   }
 
   #item(partition: number, { dataId, key: userKey, value, seq, expires }: StoreWrite & { kind: 'item' }): void {
@@ -156,13 +193,16 @@ export class Journal {
     frame.change(expiring, encodeExpiring(expiring, seq))
   }
 
-  /** Returns a pointer into entry `seq`, if `value` is a view of the bytes that were logged for it. */
+  /**
+   * Returns a pointer into entry `seq`, if `value` is a view of the bytes that were logged for it. That holds only for
+   * ordinary writes, which are the only entries that the collectors of level 1 search.
+   */
   #pointerTo(partition: number, dataId: number, seq: number, value: Uint8Array): Pointer | undefined {
     const logged = this.#unapplied.get(replicaKey(partition, dataId))?.get(seq)
     if (logged?.bytes.buffer !== value.buffer) return undefined
     const start = value.byteOffset - logged.bytes.byteOffset
     if (start < 0 || start + value.length > logged.bytes.length) return undefined
-    return { segment: logged.segment, offset: logged.offset + start, length: value.length, checksum: checksumOf(value) }
+    return pointerInto(logged, value)
   }
 
   #forgetEntries(partition: number, dataId: number, matches: (seq: number) => boolean): void {

@@ -283,6 +283,10 @@ const valueStart = (record: Uint8Array): number => SEQ_BYTES + ((record[0]! & EX
 /** The length of the value in a data record without a pointer. Does not verify the record. */
 export const inlineLength = (record: Uint8Array): number => record.length - valueStart(record) - CHECKSUM_BYTES
 
+/** Returns the expiry time in a data record, if it has one. Does not verify the record. */
+export const expiresIn = (record: Uint8Array): number | undefined =>
+  (record[0]! & EXPIRES_BIT) === 0 ? undefined : read48(record, SEQ_BYTES)
+
 /** Returns the pointer in a data record, if it has one. Does not verify the record. */
 export function pointerIn(record: Uint8Array): Pointer | undefined {
   if ((record[0]! & POINTER_BIT) === 0) return undefined

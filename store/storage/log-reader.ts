@@ -30,6 +30,34 @@ export interface LocatedSummary {
   readonly summary: EntrySummary
 }
 
+/** The position of an entry's complete body. */
+export interface BodyPlace {
+  readonly seq: number
+  readonly segment: number
+  readonly offset: number
+  readonly length: number
+}
+
+/**
+ * Reads and verifies complete bodies.
+ * @throws {StoreError} STORE_DIRECTORY_DAMAGED
+ */
+export async function readBodies(segments: SegmentReader, places: readonly BodyPlace[]): Promise<Buffer[]> {
+  const reads = places.map(({ segment, offset, length }) => ({
+    segment,
+    offset: offset - 4,
+    target: Buffer.allocUnsafe(4 + length)
+  }))
+  await segments.readAll(reads)
+  return places.map(({ seq, segment, offset }, index) => {
+    const record = reads[index]!.target
+    const body = record.subarray(4)
+    if (entryChecksum(body, seq) !== read32(record, 0))
+      throw damaged(`the entry at offset ${offset} of ${segmentName(segment)} does not match its checksum`)
+    return body
+  })
+}
+
 export class LogReader {
   readonly #database: Database
   readonly #index: StoreIndex
@@ -92,24 +120,17 @@ export class LogReader {
    */
   complete(summaries: readonly LocatedSummary[]): Promise<Entry[]> {
     return this.#segments.protect(async () => {
-      const reads = summaries.map(located =>
-        this.isComplete(located)
-          ? {
-              segment: located.segment,
-              offset: located.summary.offset - 4,
-              target: Buffer.allocUnsafe(4 + located.summary.length)
-            }
-          : undefined
+      const isComplete = summaries.map(located => this.isComplete(located))
+      const places = summaries.flatMap(({ segment, summary }, index) =>
+        isComplete[index]! ? [{ ...summary, segment }] : []
       )
-      await this.#segments.readAll(reads.filter(read => read !== undefined))
-      return summaries.map(({ segment, summary }, index) => {
-        const record = reads[index]?.target
-        if (record === undefined) return entryOf(summary)
-        const body = record.subarray(4)
-        if (entryChecksum(body, summary.seq) !== read32(record, 0))
-          throw damaged(`the entry at offset ${summary.offset} of ${segmentName(segment)} does not match its checksum`)
-        return { seq: summary.seq, ballot: summary.ballot, body: decodeBody(body) }
-      })
+      const bodies = await readBodies(this.#segments, places)
+      let next = 0
+      return summaries.map(({ summary }, index) =>
+        isComplete[index]!
+          ? { seq: summary.seq, ballot: summary.ballot, body: decodeBody(bodies[next++]!) }
+          : entryOf(summary)
+      )
     })
   }
 

@@ -26,19 +26,16 @@ import {
   batchKey,
   BINARY,
   checkpointKey,
-  dataKey,
   decodeValue,
   encodeBatch,
-  encodeExpiring,
   encodeRecord,
-  encodeValue,
-  expiryKey,
   inlineLength,
   isDataKey,
   pointerIn,
   userKeyLength
 } from './layout.ts'
 import { LogIndex } from './log-index.ts'
+import { type AppliedEntries, changesIn, changesOf, pointerInto } from './logged-entries.ts'
 import { Memtable } from './memtable.ts'
 import { type SegmentTable, weightOf } from './segment-table.ts'
 import { positionAfter, type WalPosition } from './wal.ts'
@@ -140,12 +137,20 @@ export class StoreIndex {
     return this.#recordBytes
   }
 
-  /** Applies a log frame. For a frame before the checkpoint, recovery applies only the summaries. */
-  apply(frame: Buffer, position: WalPosition): void {
+  /** False for a frame that recovery replays although the checkpoint covers it. */
+  isNew({ segment, offset }: WalPosition): boolean {
+    return segment > this.#applied.segment || offset >= this.#applied.offset
+  }
+
+  /**
+   * Applies a log frame, or only its summaries if it is not new.
+   * @param applied the entries of each `applied` record in a new frame
+   */
+  apply(frame: Buffer, position: WalPosition, applied: readonly AppliedEntries[]): void {
     const { segment, offset } = position
     const now = this.#components.clock.now()
-    const isNew = segment > this.#applied.segment || offset >= this.#applied.offset
-    visitFrame(frame, this.#visitor(frame, position, isNew))
+    const isNew = this.isNew(position)
+    visitFrame(frame, this.#visitor(frame, position, applied, isNew))
     this.segments.appended(now, segment, offset + frame.length)
     if (!isNew) return
     this.#applied = positionAfter(position, frame.length, isLastFrame(frame))
@@ -153,8 +158,14 @@ export class StoreIndex {
     if (this.#due === undefined || added - this.#due.added >= QUIET.changes) this.#due = { at: now + QUIET.ms, added }
   }
 
-  #visitor(frame: Buffer, { segment, offset }: WalPosition, withData: boolean): FrameVisitor {
+  #visitor(
+    frame: Buffer,
+    { segment, offset }: WalPosition,
+    applied: readonly AppliedEntries[],
+    withData: boolean
+  ): FrameVisitor {
     const { logs } = this
+    let runs = 0
     return {
       entry: (partition, dataId, { seq, ballot, lacksOutcome, summaryStart, summaryEnd, bodyStart, bodyEnd }) => {
         const summaries = logs.append(partition, dataId, segment, seq)
@@ -181,6 +192,9 @@ export class StoreIndex {
       items: (partition, dataId, block, start) => {
         if (withData) this.#applyItems(partition, dataId, block, { segment, offset: offset + start })
       },
+      applied: (partition, dataId, first) => {
+        if (withData) this.#applyEntries(partition, dataId, first, applied[runs++]!)
+      },
       change: (key, record) => {
         if (withData) this.#memtable.set(Buffer.from(key), record === null ? null : Buffer.from(record))
       }
@@ -190,17 +204,30 @@ export class StoreIndex {
   #applyItems(partition: number, dataId: number, block: Buffer, { segment, offset }: WalPosition): void {
     for (const cursor = new ItemCursor(block); cursor.next(); ) {
       const { keyStart, valueStart, end, seq, expires } = cursor
-      const key = dataKey(partition, dataId, block, keyStart, valueStart)
       const bytes = block.subarray(valueStart, end)
       const { length } = bytes
       const value =
         length < this.#components.valueBytesMin
           ? bytes
           : { segment, offset: offset + valueStart, length, checksum: checksumOf(bytes) }
-      this.#memtable.set(key, encodeValue(key, seq, value, expires))
-      if (expires === undefined) continue
-      const expiring = expiryKey(partition, dataId, expires, block.subarray(keyStart, valueStart))
-      this.#memtable.set(expiring, encodeExpiring(expiring, seq))
+      this.#memtable.setItem(partition, dataId, block.subarray(keyStart, valueStart), seq, value, expires)
+    }
+  }
+
+  #applyEntries(partition: number, dataId: number, first: number, entries: AppliedEntries): void {
+    const { valueBytesMin } = this.#components
+    const memtable = this.#memtable
+    let seq = first
+    for (const entry of entries) {
+      for (const change of entry.kind === 'logged' ? changesIn(entry.bytes) : changesOf(entry)) {
+        if (change.kind === 'del') memtable.setItem(partition, dataId, change.key, seq, null)
+        else {
+          const { key, value, expires } = change
+          const isLarge = entry.kind === 'logged' && value.length >= valueBytesMin
+          memtable.setItem(partition, dataId, key, seq, isLarge ? pointerInto(entry, value) : value, expires)
+        }
+      }
+      seq++
     }
   }
 

@@ -14,6 +14,7 @@ import type { Clock } from '../../membership/environment/index.ts'
 import { damaged } from './checksum.ts'
 import { retryTransient } from './disk-errors.ts'
 import { type FrameBuilder, frameAt, isLastFrame, wasSynced } from './frames.ts'
+import type { AppliedEntries } from './logged-entries.ts'
 import { isLogSegment, type SegmentAppender, segmentName, type SegmentStore } from './segment-store.ts'
 
 export interface WalPosition {
@@ -26,12 +27,12 @@ export interface WalComponents {
   readonly clock: Clock
   /** Derived from the store ID. It seeds the frame checksums. */
   readonly salt: number
-  /**
-   * Receives every frame once it is written, in order, and again during recovery. The frame is valid only during the
-   * call.
-   */
-  readonly written: (frame: Buffer, position: WalPosition) => void
+  /** Receives every appended frame once it is written. The frame is valid only during the call. */
+  readonly written: (frame: Buffer, position: WalPosition, applied: readonly AppliedEntries[]) => void
 }
+
+/** Receives every frame that recovery finds, in order, with the contents of its segment. */
+export type Replay = (frame: Buffer, position: WalPosition, segmentBytes: Buffer) => Promise<void>
 
 /** The position after a frame. */
 export const positionAfter = ({ segment, offset }: WalPosition, length: number, isLast: boolean): WalPosition =>
@@ -67,16 +68,17 @@ export class Wal {
   static async recover(
     components: WalComponents,
     checkpoint: WalPosition,
-    sizes: ReadonlyMap<number, number>
+    sizes: ReadonlyMap<number, number>,
+    replay: Replay
   ): Promise<Wal> {
-    const { segments, salt, written } = components
+    const { segments, salt } = components
     let position: WalPosition = { segment: checkpoint.segment, offset: 0 }
     for (let segment = checkpoint.segment; position.segment === segment; segment++) {
       const size = sizes.get(segment)
       if (size === undefined) throw damaged(`${segmentName(segment)} is missing (it holds the latest writes)`)
       const bytes = await readSegment(segments, segment, size)
       for (let frame; position.segment === segment && (frame = frameAt(bytes, { salt, ...position })) !== undefined; ) {
-        written(frame, position)
+        await replay(frame, position, bytes)
         position = positionAfter(position, frame.length, isLastFrame(frame))
       }
       if (position.segment > segment) continue
@@ -139,7 +141,7 @@ export class Wal {
     this.#end = positionAfter(position, frame.length, isLast)
     if (isSynced) this.#synced = this.#end.offset
     this.#appender = next ?? appender
-    written(frame, position)
+    written(frame, position, builder.appliedEntries)
   }
 
   /** Makes every written frame durable. It may be called during an `append`. */

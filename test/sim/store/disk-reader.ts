@@ -82,14 +82,14 @@ export class DiskReader {
   at(content: SortedMap): this {
     if (content === this.#content) return this
     this.#content = content
-    const { segment } = this.#checkpoint
+    const { segment, offset } = this.#checkpoint
     const record = content.get(checkpointKey)
     if (record !== this.#checkpointRecord)
       this.#checkpoint = record === undefined ? START : decodeNumbers(checkpointKey, record)
     this.#checkpointRecord = record
     const isLost = this.#lastChunk !== undefined && content.get(this.#lastChunk[0]) !== this.#lastChunk[1]
     if (record === undefined) return this
-    if (isLost || segment !== this.#checkpoint.segment) this.#restart()
+    if (isLost || segment !== this.#checkpoint.segment || offset > this.#checkpoint.offset) this.#restart()
     while (this.#readFrame());
     return this
   }
@@ -126,6 +126,11 @@ export class DiskReader {
     const change = (key: Uint8Array, record: Uint8Array | null): void => {
       this.#changes.set(hex(key), { key, record, position })
     }
+    const put = (partition: number, copy: number, { key, value, seq, expires }: Item): void => {
+      change(dataKey(partition, copy, key), encodeValue(dataKey(partition, copy, key), seq, value, expires))
+      if (expires === undefined) return
+      change(expiryKey(partition, copy, expires, key), encodeExpiring(expiryKey(partition, copy, expires, key), seq))
+    }
     const logFrom = (partition: number, copy: number, seq: number): LogEnd['entries'] => {
       const log = this.#logs.get(`${partition}/${copy}`) ?? { from: seq, entries: new Map<number, () => Entry>() }
       log.from = Math.min(log.from, seq)
@@ -147,19 +152,25 @@ export class DiskReader {
         for (const seq of entries.keys()) if (seq >= from) entries.delete(seq)
       },
       items: (partition, copy, block) => {
-        for (const { key, value, seq, expires } of unpackItems(block)) {
-          change(dataKey(partition, copy, key), encodeValue(dataKey(partition, copy, key), seq, value, expires))
-          if (expires !== undefined)
-            change(
-              expiryKey(partition, copy, expires, key),
-              encodeExpiring(expiryKey(partition, copy, expires, key), seq)
-            )
+        for (const item of unpackItems(block)) put(partition, copy, item)
+      },
+      applied: (partition, copy, first, count) => {
+        // The segments of entries that a checkpoint covers may be gone.
+        if (!this.#isPending({ position })) return
+        for (let seq = first; seq < first + count; seq++) {
+          const body = this.entry(partition, copy, seq)?.body
+          if (body === undefined || (body.kind === 'write' && body.operations === null))
+            throw new Error(`recovery would need entry ${seq} of partition ${partition}, which is not on the disk`)
+          for (const operation of body.kind === 'write' ? body.operations! : []) {
+            if (operation.kind === 'del') change(dataKey(partition, copy, operation.key), null)
+            else put(partition, copy, { ...operation, seq })
+          }
         }
       }
     })
   }
 
-  #isPending({ position: { segment, offset } }: Change): boolean {
+  #isPending({ position: { segment, offset } }: Pick<Change, 'position'>): boolean {
     return segment > this.#checkpoint.segment || offset >= this.#checkpoint.offset
   }
 

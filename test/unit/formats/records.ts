@@ -180,6 +180,7 @@ const place = { salt: saltOf('s'), segment: 1, offset: 2 }
 /** For each kind of record in a segment: how it is written, and the arguments that its reader gets. */
 const FRAMES: Readonly<Record<keyof FrameVisitor, readonly [(frame: FrameBuilder) => unknown, unknown]>> = {
   entry: [frame => frame.entry(1, 2, entry, storedForm(entry, encodeBody(entry.body))), [1, 2, entry]],
+  applied: [frame => frame.applied(1, 2, 3, [ordinary, BODIES.noop]), [1, 2, 3, 2]],
   truncate: [frame => frame.truncate(1, 2, 3), [1, 2, 3]],
   drop: [frame => frame.drop(1, 2, 3), [1, 2, 3]],
   summaries: [frame => frame.summaries(1, 2, 3, value), [1, 2, 3, value]],
@@ -193,6 +194,7 @@ function readFrame(bytes: Buffer): unknown[] {
   visitFrame(frameAt(bytes, place, 0)!, {
     entry: (partition, dataId, { seq, ballot, bodyStart, bodyEnd }) =>
       push(partition, dataId, { seq, ballot, body: decodeBody(bytes.subarray(bodyStart, bodyEnd)) }),
+    applied: push,
     truncate: push,
     drop: push,
     summaries: push,

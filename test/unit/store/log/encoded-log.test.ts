@@ -16,6 +16,7 @@ import {
 } from '../../../../store/log/entries.ts'
 import { keyFingerprint, operationFingerprint } from '../../../../store/log/fingerprint.ts'
 import { ballot, bytes } from '../replication/replica-harness.ts'
+import { appliedItems } from './applied-items.ts'
 
 const OWN = ballot(1, 0, 'A')
 const ALL = { from: new Uint8Array(0), to: null }
@@ -85,8 +86,7 @@ test('reads and pins see the committed state at any moment', () => {
       if (random.chance(0.5)) data.advanceCommit(data.log.last - random.below(2))
       if (held === undefined && random.chance(0.1)) held = { release: data.pin(), applied: new Map(applied) }
       if (random.chance(0.3)) {
-        for (const item of data.takeUnappliedWrites())
-          if (item.kind === 'item') applied.set(keyText(item.key), item.seq)
+        for (const item of appliedItems(data.takeUnappliedWrites())) applied.set(keyText(item.key), item.seq)
         data.markApplied(data.applying)
         data.compact()
         expect(applied).toEqual(committed())
@@ -108,7 +108,7 @@ test('two keys with the same fingerprint are both applied, with their latest val
   const data = shortLog()
   for (const key of [one, other, one, one]) data.log.propose(OWN, write(key, 'value'))
   data.advanceCommit(4)
-  expect(data.takeUnappliedWrites().map(item => item.kind === 'item' && [keyText(item.key), item.seq])).toEqual([
+  expect(appliedItems(data.takeUnappliedWrites()).map(item => [keyText(item.key), item.seq])).toEqual([
     [one, 1],
     [other, 2],
     [one, 4]

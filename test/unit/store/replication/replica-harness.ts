@@ -45,6 +45,7 @@ import type { ReplicaInput } from '../../../../store/replication/state/host.ts'
 import type { Absence, PartitionView, ReplicaOptions } from '../../../../store/replication/state/replica-state.ts'
 import { Replica } from '../../../../store/replication/replica.ts'
 import { Closing } from '../../../../store/replication/state/closing.ts'
+import { itemsOf } from '../../../../store/storage/applied-items.ts'
 
 export const id = (name: string): StoreId => name as StoreId
 export const bytes = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text))
@@ -434,6 +435,12 @@ export class ReplicaNet {
         for (const summary of readSummaries(write.block, write.first))
           append(filed(disk.logs, write.dataId), entryOf(summary))
         return
+      case 'apply': {
+        // Recovery takes the entries from the log, so they must be there.
+        const bodies = write.bodies.map((_, offset) => disk.logs.get(write.dataId)!.get(write.first + offset)!.body)
+        for (const item of itemsOf({ ...write, bodies })) this.#write(disk, item)
+        return
+      }
       case 'items':
         for (const item of unpackItems(write.block)) this.#write(disk, { kind: 'item', dataId: write.dataId, ...item })
         return

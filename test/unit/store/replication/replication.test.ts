@@ -94,7 +94,7 @@ describe('writes (S2)', () => {
     expect(written()).toEqual(['entry', 'entry', 'entry'])
     net.pass(600)
     // Once for the commit index in the appends, and once for the final commit index.
-    expect(written().slice(3)).toEqual(['state', 'item', 'state', 'item'])
+    expect(written().slice(3)).toEqual(['state', 'apply', 'state', 'apply'])
     net.sync('B')
     expect([net.data('B'), net.store('B').disk.state!.applied]).toEqual([{ x: '3' }, 4])
   })

@@ -13,6 +13,7 @@ import { StoreError } from '../../../../store/errors.ts'
 import { BodyBytes } from '../../../../store/log/body-bytes.ts'
 import { compacted, type Entry, isKeysOnly, plainEntry, withoutValues } from '../../../../store/log/entries.ts'
 import { type Item, unpackItems } from '../../../../store/log/item-block.ts'
+import { BLOCK_LEVEL, FIRST_LEVEL } from '../../../../store/protocol/levels.ts'
 import { pagesOf } from '../../../../store/storage/batches.ts'
 import { DatabaseSegments } from '../../../../store/storage/database-segments.ts'
 import {
@@ -72,6 +73,8 @@ class Scenario {
   #store!: RunningStore
   #writer!: StoreWriter
   #isRunning = false
+  /** The cluster is upgraded at a random moment. */
+  #level = FIRST_LEVEL
   /** The error that stopped the running engine. */
   #error: unknown
   readonly #work = new Set<Promise<void>>()
@@ -121,6 +124,7 @@ class Scenario {
     this.#written = this.#synced = commit
     await host.simulation.settle(this.#checkRecovered())
 
+    engine.changeLevel(this.#level)
     const { clock } = host.environment
     const failed = (error: unknown): void => {
       this.#error ??= error
@@ -167,6 +171,7 @@ class Scenario {
     const partition = random.pick(PARTITIONS)
     if (random.chance(0.3)) this.#track(this.#checkRead(partition))
     else this.#persist(partition, step => step.any())
+    if (random.chance(0.01)) this.#store.engine.changeLevel((this.#level = BLOCK_LEVEL))
     if (random.chance(0.03)) this.#store.engine.limitGarbage(random.pick([0, 0, Infinity]))
     this.#host.environment.clock.setTimer(random.next() * random.pick([1, 10, 10, 10, 100, 1000, 5000]), () => {
       this.#drive()

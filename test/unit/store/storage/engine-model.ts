@@ -88,7 +88,7 @@ export class Step {
       if (random.chance(0.3))
         return change(random.chance(0.8) ? { live: partial, partial: undefined } : { partial: undefined })
       return change({
-        partial: random.chance(0.5) ? this.#chunk(partial) : this.#apply(this.#append(partial), Infinity)
+        partial: random.chance(0.5) ? this.#chunk(partial) : this.#apply(this.#append(partial), Infinity, true)
       })
     }
     if (partial === undefined && random.chance(0.04))
@@ -180,7 +180,8 @@ export class Step {
     return { ...replica, log: [...replica.log.filter(({ seq }) => seq < entry.seq), entry] }
   }
 
-  #change(replica: ReplicaModel, changes: readonly EntryChange[], seq: number): ReplicaModel {
+  /** @param writes where the items go */
+  #change(replica: ReplicaModel, changes: readonly EntryChange[], seq: number, writes = this.#writes): ReplicaModel {
     const data = new Map(replica.data)
     for (const change of changes) {
       const { key } = change
@@ -188,23 +189,26 @@ export class Step {
         change.kind === 'del'
           ? undefined
           : { key, value: change.value, seq, ...(change.expires === undefined ? {} : { expires: change.expires }) }
-      this.#writes.push({ kind: 'item', dataId: replica.number, ...(item ?? { key, value: null, seq }) })
+      writes.push({ kind: 'item', dataId: replica.number, ...(item ?? { key, value: null, seq }) })
       if (item === undefined) data.delete(Buffer.from(key).toString())
       else data.set(Buffer.from(key).toString(), item)
     }
     return { ...replica, data }
   }
 
-  #apply(before: ReplicaModel, to: number): ReplicaModel {
-    return before.log
-      .filter(({ seq }) => seq > before.applied && seq <= to)
-      .reduce(
-        (replica, { seq, body }) => ({
-          ...this.#change(replica, body.kind === 'write' ? body.operations! : [], seq),
-          applied: seq
-        }),
-        before
-      )
+  /** @param asItems as the receiver of a transfer does */
+  #apply(before: ReplicaModel, to: number, asItems = false): ReplicaModel {
+    const entries = before.log.filter(({ seq }) => seq > before.applied && seq <= to)
+    const bodies = entries.map(({ body }) => body)
+    if (!asItems && bodies.length > 0)
+      this.#writes.push({ kind: 'apply', dataId: before.number, first: before.applied + 1, bodies })
+    return entries.reduce(
+      (replica, { seq, body }) => ({
+        ...this.#change(replica, body.kind === 'write' ? body.operations! : [], seq, asItems ? this.#writes : []),
+        applied: seq
+      }),
+      before
+    )
   }
 
   #truncate(replica: ReplicaModel, from: number): ReplicaModel {

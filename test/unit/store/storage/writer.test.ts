@@ -62,7 +62,8 @@ async function writing(
   const wal = await Wal.recover(
     { segments, clock: STILL, salt: 1, written() {} },
     { segment: 1, offset: 0 },
-    new Map([[1, 0]])
+    new Map([[1, 0]]),
+    () => Promise.resolve()
   )
   const journal = new Journal({
     wal,

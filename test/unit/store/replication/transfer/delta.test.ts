@@ -16,6 +16,7 @@ import { type Entry, withoutValues } from '../../../../../store/log/entries.ts'
 import type { GroupMessage } from '../../../../../store/replication/protocol/messages.ts'
 import type { Item } from '../../../../../store/log/item-block.ts'
 import { ballot, brief, bytes, of, put, ReplicaNet } from '../replica-harness.ts'
+import { appliedItems } from '../../log/applied-items.ts'
 
 type Data = Map<string, { value: Uint8Array; seq: number }>
 
@@ -67,8 +68,7 @@ describe('a delta', () => {
         if (random.chance(0.6)) write()
         if (random.chance(0.5)) data.advanceCommit(data.commit + random.below(data.log.last - data.commit + 1))
         if (!random.chance(0.4)) return
-        for (const item of data.takeUnappliedWrites()) {
-          if (item.kind !== 'item') continue
+        for (const item of appliedItems(data.takeUnappliedWrites())) {
           if (item.value === null) applied.delete(keyText(item.key))
           else applied.set(keyText(item.key), { value: item.value, seq: item.seq })
         }
