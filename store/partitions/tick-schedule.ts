@@ -70,10 +70,15 @@ export class TickSchedule {
 
   /** Called when a partition's replica has had an input. May tick the replica. */
   touch(partition: number): void {
-    this.#awake.add(partition)
     this.#active.add(partition)
+    this.#activity(partition).left = BUSY_TICKS
+    this.wake(partition)
+  }
+
+  /** Like `touch`, after an input that leaves only work that can wait. */
+  wake(partition: number): void {
+    this.#awake.add(partition)
     const activity = this.#activity(partition)
-    activity.left = BUSY_TICKS
     if (!activity.isDue) return
     activity.isDue = false
     this.#replicas.tick(partition)

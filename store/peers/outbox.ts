@@ -62,18 +62,24 @@ export class PeerOutbox {
       this.#sendLarge(to, partition, message)
       return
     }
-    if (this.#large.size > 0 && this.#hasLargeInFlight(to, partition)) {
-      this.#sendAlone(to, CHANNELS.store, partition, message)
-      return
-    }
+    if (this.hasLargeInFlight(to, partition)) this.#sendAlone(to, CHANNELS.store, partition, message)
+    else this.#builderFor(to, bytes).add(partition, message)
+  }
+
+  addBlock(to: Address, incarnation: number, block: Uint8Array): void {
+    this.#builderFor(to, MESSAGE_BYTES + block.length).addBlock(incarnation, block)
+  }
+
+  /** Returns the peer's open packet, or starts another if `bytes` more do not fit. */
+  #builderFor(to: Address, bytes: number): PacketBuilder {
     let open = this.#open.get(to)
     if (open !== undefined && open.bytes + bytes > PACKET_BYTES) {
       this.#close(to, open)
       open = undefined
     }
     if (open === undefined) this.#open.set(to, (open = { builder: new PacketBuilder(this.#bodies), bytes: 0 }))
-    open.builder.add(partition, message)
     open.bytes += bytes
+    return open.builder
   }
 
   #sendLarge(to: Address, partition: number, message: GroupMessage): void {
@@ -87,7 +93,8 @@ export class PeerOutbox {
   }
 
   /** True while a large message of the partition is in flight to the peer. */
-  #hasLargeInFlight(to: Address, partition: number): boolean {
+  hasLargeInFlight(to: Address, partition: number): boolean {
+    if (this.#large.size === 0) return false
     return this.#large.get(to)?.has(partition) === true && this.#host.isBusy(to, CHANNELS.store, streamOf(partition))
   }
 

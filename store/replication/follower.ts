@@ -14,6 +14,8 @@ import type { ReplicaData } from '../log/replica-data.ts'
 import type { EffectQueue } from './protocol/effects.ts'
 import type { StoreWrite } from '../log/store-writes.ts'
 import { type Ballot, compareBallots, type Entry, entryBytes } from '../log/entries.ts'
+import type { RunHeader } from '../log/entry-block.ts'
+import type { ReceivedBlock } from '../log/received-block.ts'
 import type { GroupMessage } from './protocol/messages.ts'
 import type { ReplicaDisk } from './state/disk.ts'
 import type { ReplicaHost } from './state/host.ts'
@@ -56,7 +58,7 @@ export class Follower {
    */
   #follows(generation: number, ballot: Ballot): boolean {
     const { group, promised, fenced } = this.#state
-    return !fenced && group!.generation === generation && compareBallots(promised, ballot) === 0
+    return !fenced && group?.generation === generation && compareBallots(promised, ballot) === 0
   }
 
   /**
@@ -158,26 +160,46 @@ export class Follower {
       this.#hasEntry(ballot, seq)
     if (complete) state.markLogComplete()
     const acknowledge = (): void => {
-      if (!this.#follows(generation, ballot)) return
-      const unsynced = disk.syncedUpTo >= seq ? undefined : true
-      const lease = state.leases.numberFor(from)
-      out.send(from, {
-        kind: 'appended',
-        generation,
-        ballot,
-        incarnation: state.incarnation,
-        seq,
-        commit,
-        settled: message.settled,
-        lease,
-        unsynced
-      })
+      const ack = this.ackOf(from, { generation, ballot, last: seq, commit, settled: message.settled })
+      if (ack !== undefined) out.send(from, ack)
     }
     if (raised || settled || complete || writes.length > 0) disk.log(writes, acknowledge)
     // Earlier entries may still be in flight to the disk. An empty batch waits for them.
     else if (out.hasPendingWrites) out.persist([], acknowledge, false)
     else acknowledge()
     this.#advance(now, data, commit)
+  }
+
+  /**
+   * Logs the current run of a block, if the append that it stands for would do nothing else than extend the log and
+   * advance the commit index (rule S17). Otherwise changes nothing and returns false.
+   */
+  appendRun(now: number, block: ReceivedBlock): boolean {
+    const state = this.#state
+    const { data } = state
+    const run = block.cursor
+    if (data?.log.last !== run.first - 1 || !this.#follows(run.generation, run.ballot)) return false
+    if (!this.#hasEntry(run.ballot, run.first - 1) || !state.hasBase || this.#host.isLeading) return false
+    // These need a report to the leader, or a new state record.
+    if (state.isDamaged || state.mayLackEntries || state.slot?.completed === false) return false
+    this.#host.heardFromLeader()
+    this.mayBeBehind = false
+    block.appendRun(data.log, state.promised)
+    this.#disk.beginRun(run.last)
+    this.#advance(now, data, run.commit)
+    return true
+  }
+
+  /** Returns the ack for entries that have become durable, unless this store has promised another ballot since. */
+  ackOf(
+    to: StoreId,
+    { generation, ballot, last, commit, settled }: Omit<RunHeader, 'first'>
+  ): GroupMessage | undefined {
+    if (!this.#follows(generation, ballot)) return undefined
+    const { incarnation, leases } = this.#state
+    const unsynced = this.#disk.syncedUpTo >= last ? undefined : true
+    const lease = leases.numberFor(to)
+    return { kind: 'appended', generation, ballot, incarnation, seq: last, commit, settled, lease, unsynced }
   }
 
   /** Tells the leader that this replica is marked as damaged, unless that leader was told recently. */

@@ -195,6 +195,7 @@ export class EffectQueue {
   /** A linked list of the batches in flight, which become durable in order. */
   #first: PendingBatch | undefined
   #last: PendingBatch | undefined
+  #runs = 0
   /** The callbacks of the log reads in flight, by token. */
   readonly #logReads = new Map<number, (entries: readonly Entry[]) => void>()
   /** Callbacks of the `call` effects in flight, by token. Created on first use. */
@@ -225,9 +226,18 @@ export class EffectQueue {
     first.then()
   }
 
-  /** True while a batch is in flight. */
+  /** Counts a run of entries that goes to the disk in a block, and not in a batch of this replica. */
+  beginRun(): void {
+    this.#runs++
+  }
+
+  endRun(): void {
+    this.#runs--
+  }
+
+  /** True while a batch or a run is in flight. */
   get hasPendingWrites(): boolean {
-    return this.#first !== undefined
+    return this.#first !== undefined || this.#runs > 0
   }
 
   /**

@@ -67,6 +67,11 @@ class SyncedLog {
     }
   }
 
+  /** Records that the live entries up to `last` are handed to the disk, in a block. */
+  issueRun(last: number): void {
+    this.#issued = last
+  }
+
   /** Called when the entries from `from` on are removed. */
   truncate(from: number): void {
     this.#truncations++
@@ -141,6 +146,21 @@ export class ReplicaDisk {
    */
   log(writes: readonly StoreWrite[], then: () => void): void {
     this.#persist(this.#mayApplyLater ? writes : this.#withApplied(writes), then, false)
+  }
+
+  /**
+   * Records that the entries up to `last` go to the disk in a block, with the configured durability. They are writes of
+   * the promised ballot, so the state record is unchanged.
+   */
+  beginRun(last: number): void {
+    this.#syncedLog.issueRun(last)
+    this.#out.beginRun()
+  }
+
+  /** Called when a run is durable. Applies the committed entries if `log` would have. */
+  endRun(): void {
+    this.#out.endRun()
+    if (this.#state.data?.hasUnapplied === true && !this.#mayApplyLater) this.applyCommitted()
   }
 
   get #mayApplyLater(): boolean {

@@ -67,6 +67,7 @@ class Stores {
       onMessage: (partition, from, message) => {
         this.received.push(`${name} < ${from} ${message.kind} ${partition}`)
       },
+      onBlock: () => {},
       onLease: (from, message) => {
         this.received.push(`${name} < ${from} ${message.kind}`)
       },
