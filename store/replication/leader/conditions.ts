@@ -215,12 +215,16 @@ export class Conditions implements LeaderModule {
     return entry
   }
 
-  /** Called when an entry commits. From then on `ReplicaData` has its versions. */
-  committed({ seq, body }: Entry): void {
-    if (seq > this.#indexed || body.kind !== 'write') return
-    for (const { key } of body.operations!) {
-      const text = keyText(key)
-      if (this.#uncommitted.get(text)?.seq === seq) this.#uncommitted.delete(text)
+  /** Called when the entries after `before` have been committed. From then on `ReplicaData` has their versions. */
+  committed(before: number): void {
+    const { commit, log } = this.#term.data
+    for (let seq = before + 1; seq <= Math.min(commit, this.#indexed); seq++) {
+      const { body } = log.entry(seq)!
+      if (body.kind !== 'write') continue
+      for (const { key } of body.operations!) {
+        const text = keyText(key)
+        if (this.#uncommitted.get(text)?.seq === seq) this.#uncommitted.delete(text)
+      }
     }
   }
 

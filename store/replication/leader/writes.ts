@@ -16,7 +16,7 @@
  * Pure.
  */
 import type { EffectQueue, ReplicaResponse, Ticket } from '../protocol/effects.ts'
-import { compareBallots, type Entry, operationName } from '../../log/entries.ts'
+import { compareBallots, type EntryBody, operationName } from '../../log/entries.ts'
 import type { Operation } from '../../protocol/client-messages.ts'
 import type { CommandReadRequest, CommandResult, TransactionRequest, ReplicaWriteRequest } from '../state/host.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
@@ -33,6 +33,12 @@ export type OperationRequest = ReplicaWriteRequest | CommandReadRequest | Transa
 
 const isPlain = (request: OperationRequest): boolean =>
   request.kind === 'write' ? request.command === undefined : request.kind === 'transaction'
+
+interface Waiter {
+  readonly seq: number
+  readonly request: OperationRequest
+  next: Waiter | undefined
+}
 
 export interface WritesComponents {
   readonly state: ReplicaState
@@ -58,8 +64,9 @@ export class Writes implements LeaderModule {
   readonly #reading = new Set<OperationRequest>()
   /** For requests whose fingerprint matched an evicted entry: no entry up to this index is the same write. */
   readonly #checkedUpTo = new WeakMap<OperationRequest, number>()
-  /** By log index, the requests waiting for that entry to commit. */
-  readonly #waiters = new Map<number, OperationRequest[]>()
+  /** The requests waiting for their entries to commit, as a list in the order of the entries. */
+  #firstWaiter: Waiter | undefined
+  #lastWaiter: Waiter | undefined
   #waiting = 0
 
   constructor({ state, term, out, locks, conditions, expiry, commandReads, transactions }: WritesComponents) {
@@ -178,7 +185,7 @@ export class Writes implements LeaderModule {
     this.#out.readLog({ dataId: this.#term.data.id, from: seq, to: seq, keysOnly: isPlain(request) }, ([entry]) => {
       if (this.#term.ended || !this.#reading.delete(request)) return
       if (entry?.body.kind === 'write' && operationName(entry.body.id) === operationName(id))
-        this.#respond(entry, request)
+        this.#respond(seq, entry.body, request)
       else {
         this.#checkedUpTo.set(request, seq)
         this.request(request)
@@ -249,39 +256,49 @@ export class Writes implements LeaderModule {
   respondOnCommit(seq: number, request: OperationRequest): void {
     const { data } = this.#term
     if (seq <= data.commit) {
-      this.#respond(data.log.entry(seq)!, request)
+      this.#respond(seq, data.log.decodedBody(seq), request)
       return
     }
-    const requests = this.#waiters.get(seq)
-    if (requests === undefined) this.#waiters.set(seq, [request])
-    else requests.push(request)
+    let before = this.#lastWaiter
+    if (before !== undefined && before.seq > seq) {
+      // A retry waits for an earlier entry.
+      before = undefined
+      for (let waiter = this.#firstWaiter!; waiter.seq <= seq; waiter = waiter.next!) before = waiter
+    }
+    const waiter = { seq, request, next: before === undefined ? this.#firstWaiter : before.next }
+    if (before === undefined) this.#firstWaiter = waiter
+    else before.next = waiter
+    if (waiter.next === undefined) this.#lastWaiter = waiter
     this.#waiting++
   }
 
-  #respond({ seq, body }: Entry, request: OperationRequest): void {
-    const { failed = undefined, outcome = undefined } = body.kind === 'write' ? body : {}
+  /** @param body undefined for an ordinary write */
+  #respond(seq: number, body: EntryBody | undefined, request: OperationRequest): void {
+    const write = body?.kind === 'write' ? body : undefined
+    const outcome = write?.outcome
     const { ticket } = request
-    if (failed !== undefined) this.#out.respond(ticket, conditionFailed(this.#state, failed, seq))
+    if (write?.failed !== undefined) this.#out.respond(ticket, conditionFailed(this.#state, write.failed, seq))
     else if (request.kind === 'transaction') this.#transactions.respond(request, seq)
     else this.#out.respond(ticket, outcome === undefined ? { kind: 'written', seq } : { kind: 'ran', outcome, seq })
   }
 
-  /** Responds to the writes that are waiting for this entry. */
-  committed(entry: Entry): void {
-    const { seq } = entry
-    this.#conditions.committed(entry)
-    const requests = this.#waiters.get(seq)
-    if (requests === undefined) return
-    this.#waiters.delete(seq)
-    this.#waiting -= requests.length
-    for (const request of requests) this.#respond(entry, request)
+  /** Responds to the writes that were waiting for the entries after `before`, which have just been committed. */
+  committed(before: number): void {
+    const { commit, log } = this.#term.data
+    this.#conditions.committed(before)
+    for (let waiter; (waiter = this.#firstWaiter) !== undefined && waiter.seq <= commit; ) {
+      this.#firstWaiter = waiter.next
+      if (waiter.next === undefined) this.#lastWaiter = undefined
+      this.#waiting--
+      this.#respond(waiter.seq, log.decodedBody(waiter.seq), waiter.request)
+    }
   }
 
   /** Fails the uncommitted writes. The next leader decides whether they commit. */
   stop(response: ReplicaResponse): void {
-    for (const requests of this.#waiters.values())
-      for (const { ticket } of requests) this.#out.respond(ticket, response)
-    this.#waiters.clear()
+    for (let waiter = this.#firstWaiter; waiter !== undefined; waiter = waiter.next)
+      this.#out.respond(waiter.request.ticket, response)
+    this.#firstWaiter = this.#lastWaiter = undefined
     this.#waiting = 0
   }
 
