@@ -10,10 +10,9 @@ import { EncodedWrite, ORDINARY } from '../log/encoded-write.ts'
 import type { EntryBody, EntryChange } from '../log/entries.ts'
 import { checksumOf } from './checksum.ts'
 import type { Pointer } from './layout.ts'
-import type { WalPosition } from './wal.ts'
 
 /** The log position of an entry's body, and the same bytes in memory. */
-export interface LoggedBody extends WalPosition {
+export interface LoggedBody extends Pick<Pointer, 'segment' | 'offset'> {
   readonly kind: 'logged'
   readonly bytes: Uint8Array
 }

@@ -263,7 +263,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'keys with the same fingerprint are confused',
     rule: 'S2',
-    file: 'store/log/replica-data.ts',
+    file: 'store/storage/applied-items.ts',
     find: ' || !sameKey(writes[index]!.key, key)',
     replace: '',
     test: 'test/unit/store/log/encoded-log.test.ts'
@@ -288,8 +288,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a tick comes before new entries are sent',
     rule: 'S2',
     file: 'store/partitions/host.ts',
-    find: 'of this.#touched.take()) {',
-    replace: 'of this.#touched.take()) { this.#ticks.touch(partition)',
+    find: 'const touched = this.#touched.take()',
+    replace: 'const touched = this.#touched.take(); for (const partition of touched) this.#ticks.touch(partition)',
     test: 'test/sim/store/retries.test.ts'
   },
   {
@@ -374,8 +374,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a slow disk applies no backpressure',
     rule: 'S8',
     file: 'store/partitions/host.ts',
-    find: 'if (this.unwrittenBytes > this.#components.unwrittenBytesMax && carriesData(message)) return',
-    replace: '',
+    find: 'return this.unwrittenBytes > this.#components.unwrittenBytesMax',
+    replace: 'return false',
     test: 'test/sim/store/slow-disk.test.ts'
   },
   {

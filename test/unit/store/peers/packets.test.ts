@@ -275,7 +275,7 @@ describe('packets', () => {
     ['null', null, 'the columns are missing'],
     ['an object', {}, 'the columns are missing'],
     ['an attachment that is not a message', [columns([1, 0]), 7], 'a message must be an object'],
-    ['an unknown kind', [columns([1, 5])], 'the kind of a message'],
+    ['an unknown kind', [columns([1, 6])], 'the kind of a message'],
     ['a partition beyond the last', [columns([0x80, 0x80, 4, 0]), RELEASE], 'a partition'],
     ['a ballot that is not in the table', [columns([1, 3, 0, 1, 1])], 'a ballot'],
     ['a ballot without its store', [columns([1, 3, 0, 0, 1, 1, 1])], 'an attachment is missing'],
