@@ -85,7 +85,8 @@ export class EntryFinder {
     if (places.includes(undefined) && !this.#stored.has(key))
       this.#stored.set(key, await this.#loadPlaces(partition, dataId, first))
     return places.map((replayed, index) => {
-      const place = replayed ?? this.#stored.get(key)!.get(first + index)
+      if (replayed !== undefined) return replayed
+      const place = this.#stored.get(key)!.get(first + index)
       if (place === undefined || (place.length > 0 && this.#components.table.get(place.segment) === undefined))
         throw damaged(`entry ${first + index} of partition ${partition} is missing, although its data needs it`)
       return place

@@ -12,6 +12,7 @@ import type { SeededRandom } from '../../../../membership/environment/seeded-ran
 import { StoreError } from '../../../../store/errors.ts'
 import { BodyBytes } from '../../../../store/log/body-bytes.ts'
 import { compacted, type Entry, isKeysOnly, plainEntry, withoutValues } from '../../../../store/log/entries.ts'
+import { BlockWriter } from '../../../../store/log/entry-block.ts'
 import { type Item, unpackItems } from '../../../../store/log/item-block.ts'
 import { BLOCK_LEVEL, FIRST_LEVEL } from '../../../../store/protocol/levels.ts'
 import { pagesOf } from '../../../../store/storage/batches.ts'
@@ -31,7 +32,16 @@ import { weightOf } from '../../../../store/storage/segment-table.ts'
 import { StoreWriter } from '../../../../store/storage/writer.ts'
 import { seedsToRun } from '../../../effort.ts'
 import { EngineHost, PLACES, type RunningStore, type SegmentPlace } from './engine-host.ts'
-import { type ReplicaModel, KEYS, lastOf, NO_COPIES, type PartitionModel, stateOf, Step } from './engine-model.ts'
+import {
+  type ReplicaModel,
+  KEYS,
+  lastOf,
+  LEADER,
+  NO_COPIES,
+  type PartitionModel,
+  stateOf,
+  Step
+} from './engine-model.ts'
 import { keyIndexProblem, readRange } from './page-harness.ts'
 
 const PARTITIONS = [0, 1, 2]
@@ -73,8 +83,8 @@ class Scenario {
   #store!: RunningStore
   #writer!: StoreWriter
   #isRunning = false
-  /** The cluster is upgraded at a random moment. */
-  #level = FIRST_LEVEL
+  /** A cluster that starts at the first level is upgraded at a random moment. */
+  #level: number
   /** The error that stopped the running engine. */
   #error: unknown
   readonly #work = new Set<Promise<void>>()
@@ -83,6 +93,7 @@ class Scenario {
     this.#host = new EngineHost(seed, place, LOG_DISK_BYTES)
     this.#random = this.#host.simulation.random
     this.#syncedShare = seed % 2 === 0 ? 1 : 0.1
+    this.#level = seed % 3 === 0 ? BLOCK_LEVEL : FIRST_LEVEL
   }
 
   async run(): Promise<void> {
@@ -102,6 +113,7 @@ class Scenario {
 
   #crash(losesPower = this.#random.chance(0.6)): void {
     this.#host.crash(losesPower)
+    this.#host.files.leaveZeros()
     if (losesPower) this.#written = this.#synced
     this.#work.clear()
   }
@@ -170,6 +182,7 @@ class Scenario {
     const random = this.#random
     const partition = random.pick(PARTITIONS)
     if (random.chance(0.3)) this.#track(this.#checkRead(partition))
+    else if (this.#level >= BLOCK_LEVEL && random.chance(0.2)) this.#persistBlock()
     else this.#persist(partition, step => step.any())
     if (random.chance(0.01)) this.#store.engine.changeLevel((this.#level = BLOCK_LEVEL))
     if (random.chance(0.03)) this.#store.engine.limitGarbage(random.pick([0, 0, Infinity]))
@@ -211,6 +224,22 @@ class Scenario {
       },
       isSynced
     )
+    this.#writer.flush()
+  }
+
+  #persistBlock(): void {
+    const random = this.#random
+    const block = new BlockWriter(LEADER)
+    const models = this.#history
+      .at(-1)!
+      .map((model, partition) => (random.chance(0.6) ? new Step(random, model).run(block, partition).model : model))
+    const commit = this.#history.push(models) - 1
+    const isSynced = random.chance(this.#syncedShare)
+    const done = (): void => {
+      this.#written = commit
+      if (isSynced) this.#synced = commit
+    }
+    this.#writer.persistBlock(block.whole(), done, isSynced)
     this.#writer.flush()
   }
 

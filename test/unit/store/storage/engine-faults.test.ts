@@ -8,6 +8,7 @@ import { BytePool } from '../../../../store/log/byte-pool.ts'
 import type { DurableState, StoreWrite } from '../../../../store/log/store-writes.ts'
 import { ERA_NUMBERS, NO_BALLOT } from '../../../../store/log/entries.ts'
 import { retainedBody } from '../../../../store/log/entry-codec.ts'
+import { BLOCK_LEVEL } from '../../../../store/protocol/levels.ts'
 import { chunkKey, encodeRecord, identityKey } from '../../../../store/storage/layout.ts'
 import { EngineHost, PLACES, type RunningStore, type SegmentPlace } from './engine-host.ts'
 import { NO_COPIES, stateOf } from './engine-model.ts'
@@ -15,7 +16,7 @@ import { NO_COPIES, stateOf } from './engine-model.ts'
 const STATE: DurableState = { ...stateOf(NO_COPIES), dataId: 0, nextDataId: 1 }
 
 /** An entry of about 1,100 bytes. */
-function entry(seq: number): StoreWrite {
+function entry(seq: number): StoreWrite & { kind: 'entry' } {
   const operations = [{ kind: 'put', key: Buffer.from('key'), value: Buffer.alloc(1000, seq) }] as const
   const body = retainedBody({ kind: 'write', id: { client: 'c', number: seq, base: 0 }, operations }, new BytePool())
   return { kind: 'entry', dataId: 0, entry: { seq, ballot: NO_BALLOT, body } }
@@ -48,6 +49,24 @@ test('restarts the log of a forced partition after a truncation has emptied it',
   host.crash(true)
   expect((await open(host)).partitions.get(0)!.entries.map(({ seq }) => seq)).toEqual([ERA_NUMBERS])
 })
+
+test.each(PLACES)(
+  'with segments in %s, recovers an entry that the first frame of a segment logs and applies',
+  async place => {
+    const host = newHost(place)
+    const store = await open(host)
+    store.engine.changeLevel(BLOCK_LEVEL)
+    const logged = entry(1)
+    await commit(host, store, [logged, { kind: 'apply', dataId: 0, first: 1, bodies: [logged.entry.body] }], {
+      ...STATE,
+      applied: 1
+    })
+    host.crash(true)
+    const { reader } = (await open(host)).engine
+    const [item] = reader.fetchSync({ partition: 0, dataId: 0, keys: [Buffer.from('key')] })
+    expect(Buffer.from(item!.value)).toEqual(Buffer.alloc(1000, 1))
+  }
+)
 
 test.each(PLACES)('with segments in %s, a write that fails during recovery is not reported as damage', async place => {
   for (let events = 0, isOpen = false; !isOpen; events++) {

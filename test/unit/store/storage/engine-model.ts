@@ -17,6 +17,7 @@ import {
   NO_BALLOT,
   withoutValues
 } from '../../../../store/log/entries.ts'
+import { type BlockWriter, NOT_LOGGED } from '../../../../store/log/entry-block.ts'
 import { retainedBody } from '../../../../store/log/entry-codec.ts'
 import { type Item, packItems } from '../../../../store/log/item-block.ts'
 import { packDedupRecords, summaryOf } from '../../../../store/log/entry-summary.ts'
@@ -37,12 +38,14 @@ export interface PartitionModel {
   readonly nextDataId: number
 }
 
-export const NO_COPIES: PartitionModel = Object.freeze({ live: undefined, partial: undefined, nextDataId: 0 })
+export const NO_COPIES: PartitionModel = Object.freeze({ live: undefined, partial: undefined, nextDataId: 1 })
 
 export const KEYS: readonly Buffer[] = ['', 'a', 'b', 'c', 'd', 'e', 'f', 'g'.repeat(300)].map(key => Buffer.from(key))
 
 /** Sizes around the threshold at which a value stays in its segment. */
 const VALUE_BYTES = [0, 20, 255, 256, 257, 700, 1500]
+
+export const LEADER = 'a' as StoreId
 
 export const lastOf = ({ compactedIndex, log }: ReplicaModel): number => compactedIndex + log.length
 
@@ -101,7 +104,8 @@ export class Step {
     }
     const last = lastOf(live)
     const choice = random.below(100)
-    if (choice < 40) return change({ live: this.#append(live) })
+    if (choice < 32) return change({ live: this.#append(live) })
+    if (choice < 40) return change({ live: this.#apply(this.#append(live), Infinity) })
     if (choice < 45)
       return change({ live: this.#append(live, this.#entry(live.applied + 1 + random.below(last - live.applied + 1))) })
     if (choice < 70) return change({ live: this.#apply(live, live.applied + random.below(last - live.applied + 1)) })
@@ -115,6 +119,23 @@ export class Step {
       })
     if (choice < 93) return change({ live: this.#delta(live) })
     return change({ live: choice < 97 ? this.#force(live) : undefined })
+  }
+
+  /** Adds a run of writes to a block. Some runs are marked as not logged, and change nothing. */
+  run(block: BlockWriter, partition: number): this {
+    const random = this.#random
+    const { live } = this.#model
+    const isLogged = live !== undefined && random.chance(0.8)
+    const first = isLogged ? lastOf(live) + 1 : 1 + random.below(50)
+    const ballot = { epoch: 1, attempt: random.below(2), store: LEADER }
+    const entries = Array.from({ length: 1 + random.below(2) }, (_, index) => ({
+      ...this.#entry(first + index, 1 + random.below(5)),
+      ballot
+    }))
+    const header = { generation: 0, ballot, settled: 0, commit: 0, first, last: entries.at(-1)!.seq }
+    block.addRun(partition, isLogged ? live.number : NOT_LOGGED, header, { entry: seq => entries[seq - first] })
+    if (isLogged) this.#model = { ...this.#model, live: { ...live, log: [...live.log, ...entries] } }
+    return this
   }
 
   /**
@@ -154,10 +175,10 @@ export class Step {
     })
   }
 
-  #entry(seq: number): Entry {
+  /** @param kind 0 for a no-op, 1 for a write with TTLs, 2 for a command, and more for an ordinary write */
+  #entry(seq: number, kind = this.#random.below(10)): Entry {
     const random = this.#random
     const id = { client: random.id(), number: seq, base: 0 }
-    const kind = random.below(10)
     const body: EntryBody =
       kind === 0
         ? { kind: 'noop' }
@@ -169,7 +190,7 @@ export class Step {
           }
     return {
       seq,
-      ballot: { epoch: 1, attempt: random.below(2), store: 'a' as StoreId },
+      ballot: { epoch: 1, attempt: random.below(2), store: LEADER },
       body: retainedBody(body, this.#pool)
     }
   }

@@ -9,7 +9,12 @@
  */
 import type { Clock } from '../../../../membership/environment/environment.ts'
 import type { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
-import { type SegmentAppender, segmentName, type SegmentStore } from '../../../../store/storage/segment-store.ts'
+import {
+  isLogSegment,
+  type SegmentAppender,
+  segmentName,
+  type SegmentStore
+} from '../../../../store/storage/segment-store.ts'
 
 interface Write {
   readonly offset: number
@@ -81,6 +86,18 @@ export class SimulatedSegments {
         file.durable = overwritten(file.durable, { offset: offset + start, bytes: bytes.subarray(start, end) })
       }
       file.content = file.durable
+    }
+  }
+
+  /** Appends zeros to some of the newest log segments, as if they had been written ahead of the frames. */
+  leaveZeros(): void {
+    const segments = [...this.#files.keys()].filter(isLogSegment).sort((a, b) => b - a)
+    for (const segment of segments.slice(0, 2)) {
+      const file = this.#files.get(segment)!
+      if (file.durable.length === 0 || this.#random.chance(0.5)) continue
+      const zeros = { offset: file.content.length, bytes: Buffer.alloc(this.#random.below(50)) }
+      file.content = overwritten(file.content, zeros)
+      file.durable = overwritten(file.durable, zeros)
     }
   }
 
