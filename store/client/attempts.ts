@@ -34,10 +34,6 @@ const HINTS_MAX = 5
 const VISITED_MAX = 32
 /** Maximum number of new bases for one write. Only a node that violates the protocol needs more. */
 const REBASES_MAX = 3
-/** A larger request has its own stream, so later requests may overtake it. */
-const IN_ORDER_BYTES_MAX = 64 * 1024
-/** An upper bound for the encoding of an operation, besides its key and value. */
-const OPERATION_BYTES = 64
 /** After a load got no response, the client sends bundles for this long. They suit a slow link better. */
 const LOAD_PAUSE_MS = 60_000
 
@@ -133,11 +129,11 @@ export class Attempts {
     this.#host.fail(now, call, call.error('SNAPSHOT_LOST', message))
   }
 
-  /** True if a request that is sent to the call's partition now cannot arrive before the call. */
+  /** True if a small write that is sent to the call's partition now cannot arrive before the call. */
   isUnderway(call: Call): boolean {
     const { attempt, abandoned, partition } = call
     if (attempt?.mayTakeEffect !== true || abandoned !== undefined) return false
-    return isSmall(call) && attempt.to === this.#first(partition)
+    return call.isSmall && attempt.to === this.#first(partition)
   }
 
   #first(partition: number): Address | undefined {
@@ -379,7 +375,7 @@ export class Attempts {
     this.checks.start(now, attempt)
     const relay = this.#relays.request(unreachable, this.checks.timeoutMsOf(call), this.#options.attemptTimeoutMs)
     const message = call.request(now, request, this.#router.cluster, this.#components.clientId, relay)
-    const isOrdered = (payload.kind === 'write' || payload.kind === 'run') && isSmall(call)
+    const isOrdered = (payload.kind === 'write' || payload.kind === 'run') && call.isSmall
     this.#host.send(to, message, isOrdered ? ORDERED_STREAM : request, load)
     if (unreachable.length > 0) this.#probe(now, call.partition, unreachable)
   }
@@ -587,6 +583,3 @@ export class Attempts {
     check(attempts === this.#attempts.all().length, 'a settled call still has attempts')
   }
 }
-
-const isSmall = ({ bytes, payload }: Call): boolean =>
-  bytes + OPERATION_BYTES * (payload.kind === 'write' ? payload.operations.length : 1) <= IN_ORDER_BYTES_MAX

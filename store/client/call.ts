@@ -108,6 +108,10 @@ export interface Attempt {
 /** A larger write, or one of a load, omits its operations while it has no base, because the node would discard them. */
 const BASELESS_BYTES_MAX = 16 * 1024
 
+const SMALL_BYTES_MAX = 64 * 1024
+/** An upper bound for the encoding of an operation, besides its key and value. */
+const OPERATION_BYTES = 64
+
 /** Each step of a transaction may add a partition that has to prepare and finish. */
 const TRANSACTION_WAIT = Object.freeze({ stepMs: 4, msMax: 4000 })
 
@@ -192,6 +196,12 @@ export class Call {
   get address(): Address | undefined {
     const { payload } = this
     return payload.kind === 'status' || payload.kind === 'snapshot' ? payload.address : undefined
+  }
+
+  /** Small writes and commands share a stream. A larger one has its own, so it can overtake them or be overtaken. */
+  get isSmall(): boolean {
+    const { bytes, payload } = this
+    return bytes + OPERATION_BYTES * (payload.kind === 'write' ? payload.operations.length : 1) <= SMALL_BYTES_MAX
   }
 
   /** True for a read that any replica may serve. */

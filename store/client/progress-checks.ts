@@ -22,8 +22,6 @@ const CHECK_STEP = 1 / 8
 const VERIFY_SHARE = 3 / 8
 /** A timer that is this late shows that this process was blocked, so responses may be waiting in its sockets. */
 const BLOCKED_MS = 250
-/** Other messages may overtake a request of this size, so its check is sent separately, in the request's stream. */
-const LARGE_BYTES = 64 * 1024
 
 /** The requests of a snapshot get this many timeouts. They may be queued at low priority, and have no other node. */
 const SNAPSHOT_TIMEOUTS = 3
@@ -135,7 +133,8 @@ function messagesFor(attempts: readonly Attempt[]): RequestList[] {
   const lists: RequestList[] = []
   const shared = new Map<Address, RequestList>()
   for (const { to, request, call } of attempts) {
-    const isLarge = call.bytes > LARGE_BYTES
+    // Other messages may overtake a large request, so its check is sent separately, in the request's stream.
+    const isLarge = !call.isSmall
     const list = isLarge ? undefined : shared.get(to)
     if (list !== undefined && list.requests.length < WIRE_LIMITS.listedRequestsMax) list.requests.push(request)
     else {

@@ -2,8 +2,8 @@
  * Makes a client's writes to a key take effect in the order of their calls, even if the caller does not await them.
  *
  * A write is held back until the earlier writes to its keys have settled, however they end. The exception keeps a hot
- * key fast: a small write that is on its way to the leader cannot be overtaken on that connection, so the next write
- * follows it at once. Only a retry, as after a failover, can reorder such writes. Under overload, a write also follows
+ * key fast: small writes cannot overtake each other on a connection, so one follows another at once if that is on its
+ * way to the leader. Only a retry, as after a failover, can reorder such writes. Under overload, a write also follows
  * an earlier one into the client's queue, which serves the calls that can still succeed. Holding it back here would
  * start every write just before its deadline.
  *
@@ -36,7 +36,7 @@ export interface WriteOrderHost {
   readonly submit: (calls: readonly Call[]) => void
   /** Fails a call that has not been submitted. */
   readonly fail: (call: Call, error: StoreError) => void
-  /** True if a request that is sent to the call's partition now cannot arrive before the call. */
+  /** True if a small write that is sent to the call's partition now cannot arrive before the call. */
   readonly isUnderway: (call: Call) => boolean
   /** True if `call` is queued because calls miss their deadlines at a busy node, and `next` would be queued with it. */
   readonly isCongested: (call: Call, next: Call) => boolean
@@ -158,7 +158,9 @@ export class WriteOrder {
     if (payload.kind === 'write') turn.slots = payload.operations.map(({ key }) => this.#enterKey(turn, key))
     else {
       turn.slots = [this.#enterKey(turn, payload.tag)]
-      if (!payload.command.startsWith(BUILT_IN)) this.#enterTag(turn, payload.tag)
+      if (payload.command.startsWith(BUILT_IN)) return turn
+      this.#enterTag(turn, payload.tag)
+      if (!call.isSmall) this.#awaitTag(turn, payload.tag)
     }
     return turn
   }
@@ -195,6 +197,13 @@ export class WriteOrder {
     this.#byTag.delete(name)
   }
 
+  /** Makes a large command wait for all writes within its tag, because it can overtake even those that are underway. */
+  #awaitTag(turn: Turn<Call>, tag: Uint8Array): void {
+    const routing = routingKey(tag)
+    for (const { key, item } of this.#latest.slots())
+      if (item !== turn && compareKeys(routingKey(key), routing) === 0) this.#link(item, turn)
+  }
+
   #link(earlier: Turn<Call>, later: Turn<Call>): void {
     if (earlier.successors?.at(-1) === later) return
     ;(earlier.successors ??= []).push(later)
@@ -212,7 +221,8 @@ export class WriteOrder {
   /** A leader logs writes as they arrive, and runs the commands of a tag in order. But a write overtakes a command. */
   #mayFollow(earlier: Turn<Call>, { call }: Turn<Call>): boolean {
     if (call === undefined || earlier.call === undefined) return false
-    if (!this.#host.isUnderway(earlier.call) && !this.#host.isCongested(earlier.call, call)) return false
+    const staysBehind = call.isSmall && this.#host.isUnderway(earlier.call)
+    if (!staysBehind && !this.#host.isCongested(earlier.call, call)) return false
     const { payload } = earlier.call
     if (payload.kind !== 'run') return true
     return call.payload.kind === 'run' && compareKeys(call.payload.tag, payload.tag) === 0

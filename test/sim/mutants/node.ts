@@ -122,6 +122,22 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/client/loads.test.ts'
   },
   {
+    name: 'a large write can overtake a load',
+    rule: 'S9',
+    file: 'store/client/write-order.ts',
+    find: 'call.isSmall && this.#host.isUnderway(earlier.call)',
+    replace: 'this.#host.isUnderway(earlier.call)',
+    test: 'test/unit/store/client/loads.test.ts'
+  },
+  {
+    name: 'a large command can overtake a load',
+    rule: 'S9',
+    file: 'store/client/write-order.ts',
+    find: 'if (!call.isSmall) this.#awaitTag(turn, payload.tag)',
+    replace: '',
+    test: 'test/unit/store/client/loads.test.ts'
+  },
+  {
     name: 'a load is sent at level 1',
     rule: 'U2',
     file: 'store/client/attempts.ts',

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { ORDERED_STREAM } from '../../../../store/protocol/bundles.ts'
 import { BLOCK_LEVEL } from '../../../../store/protocol/levels.ts'
-import { FakeCluster, Fixture, values, watch, write } from './fixture.ts'
+import { FakeCluster, Fixture, values, watch, write, written } from './fixture.ts'
 
 /** A client of one node that has a base for the partitions of these keys, and a list of its messages. */
 async function open(keys: string[]): Promise<{ fixture: Fixture; messages: [kind: unknown, stream: unknown][] }> {
@@ -42,6 +42,21 @@ test('neither a later write nor a cancellation can overtake a load, and batches 
   controller.abort()
   await fixture.turn()
   expect(messages).toEqual(['load', 'load', 'short', 'cancel'].map(kind => [kind, ORDERED_STREAM]))
+})
+
+test.each([
+  ['write to the same key', ({ client }: Fixture, large: string) => client.put('{a}k', large)],
+  ['command of the same tag', ({ client }: Fixture, large: string) => client.run('set', large, { tag: 'a' })]
+])('a large %s, which has its own stream, waits for a load', async (_, start) => {
+  const { fixture, messages } = await open(['{a}k', ...KEYS])
+  const operations = ['{a}k', ...KEYS].map(key => ({ type: 'put', key, value: 'v' }) as const)
+  watch(fixture.client.batch(operations, { atomic: false }))
+  watch<unknown>(start(fixture, 'x'.repeat(70_000)))
+  const sent = await fixture.take()
+  expect(messages).toEqual([['load', ORDERED_STREAM]])
+  for (const one of sent) fixture.answer(one, written(11))
+  await fixture.turn()
+  expect(messages).toHaveLength(2)
 })
 
 test('sends bundles for a minute after a load got no response', async () => {
