@@ -161,5 +161,70 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     find: '  await discardLog(components)\n',
     replace: '',
     test: 'test/unit/store/storage/migration.test.ts'
+  },
+  {
+    name: 'storage: recovery applies the first entry that was logged at an index',
+    rule: 'S2',
+    file: 'store/storage/entry-finder.ts',
+    find: 'this.#replayed.get(key)!.set(seq,',
+    replace: 'if (!this.#replayed.get(key)!.has(seq)) this.#replayed.get(key)!.set(seq,',
+    test: 'test/unit/store/storage/engine-crashes.test.ts'
+  },
+  {
+    name: 'storage: recovery applies a stored entry that a later segment has replaced',
+    rule: 'S2',
+    file: 'store/storage/entry-finder.ts',
+    find: 'seq >= from && seq < end',
+    replace: 'seq >= from',
+    test: 'test/unit/store/storage/engine-faults.test.ts'
+  },
+  {
+    name: 'storage: recovery looks for the entries of records that the checkpoint covers',
+    rule: 'S8',
+    file: 'store/storage/entry-finder.ts',
+    find: 'if (!isNew) return []',
+    replace: '',
+    test: 'test/unit/store/storage/engine-crashes.test.ts'
+  },
+  {
+    name: 'storage: recovery misses an entry that the first frame of a segment applies',
+    rule: 'S8',
+    file: 'store/storage/entry-finder.ts',
+    find: 'if (replayed !== undefined) return replayed',
+    replace:
+      'if (replayed !== undefined) { if (this.#components.table.get(replayed.segment) === undefined) throw damaged("an entry is missing"); return replayed }',
+    test: 'test/unit/store/storage/engine-faults.test.ts'
+  },
+  {
+    name: 'storage: recovery logs the runs that a follower has not taken',
+    rule: 'S17',
+    file: 'store/storage/frames.ts',
+    find: 'if (cursor.dataId !== NOT_LOGGED) while',
+    replace: 'while',
+    test: 'test/unit/store/storage/engine-crashes.test.ts'
+  },
+  {
+    name: 'storage: an applied record is written at level 1',
+    rule: 'U2',
+    file: 'store/storage/journal.ts',
+    find: 'this.level >= BLOCK_LEVEL ?',
+    replace: 'true ?',
+    test: 'test/unit/store/storage/engine-faults.test.ts'
+  },
+  {
+    name: 'storage: the collector finds no values in entries with TTLs or results',
+    rule: 'S8',
+    file: 'store/storage/collector.ts',
+    find: 'if (bodyEnd - bodyStart < valueBytesMin) return',
+    replace: 'if (bodyEnd - bodyStart < valueBytesMin || frame[bodyStart] === 0) return',
+    test: 'test/unit/store/storage/engine-crashes.test.ts'
+  },
+  {
+    name: 'storage: the memtable drops the expiry record of a value that keeps its expiry time',
+    rule: 'S6',
+    file: 'store/storage/memtable.ts',
+    find: 'if (expires === undefined) return',
+    replace: 'if (expires === undefined || expires === expiredBefore) return',
+    test: 'test/unit/store/storage/engine-crashes.test.ts'
   }
 ]

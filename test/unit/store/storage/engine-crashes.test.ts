@@ -154,6 +154,9 @@ class Scenario {
     })
     engine.start({
       failed,
+      salvaged: what => {
+        assert.fail(what)
+      },
       dropValues: ({ partition, dataId: replica, seq }) => {
         const live = this.#history
           .slice(this.#written)

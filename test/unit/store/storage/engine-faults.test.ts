@@ -8,16 +8,18 @@ import { BytePool } from '../../../../store/log/byte-pool.ts'
 import type { DurableState, StoreWrite } from '../../../../store/log/store-writes.ts'
 import { ERA_NUMBERS, NO_BALLOT } from '../../../../store/log/entries.ts'
 import { retainedBody } from '../../../../store/log/entry-codec.ts'
-import { BLOCK_LEVEL } from '../../../../store/protocol/levels.ts'
+import { BLOCK_LEVEL, FIRST_LEVEL } from '../../../../store/protocol/levels.ts'
+import { frameAt, saltOf, visitFrame } from '../../../../store/storage/frames.ts'
 import { chunkKey, encodeRecord, identityKey } from '../../../../store/storage/layout.ts'
+import { readSegment } from '../../../../store/storage/wal.ts'
 import { EngineHost, PLACES, type RunningStore, type SegmentPlace } from './engine-host.ts'
 import { NO_COPIES, stateOf } from './engine-model.ts'
 
 const STATE: DurableState = { ...stateOf(NO_COPIES), dataId: 0, nextDataId: 1 }
 
 /** An entry of about 1,100 bytes. */
-function entry(seq: number): StoreWrite & { kind: 'entry' } {
-  const operations = [{ kind: 'put', key: Buffer.from('key'), value: Buffer.alloc(1000, seq) }] as const
+function entry(seq: number, fill = seq): StoreWrite & { kind: 'entry' } {
+  const operations = [{ kind: 'put', key: Buffer.from('key'), value: Buffer.alloc(1000, fill) }] as const
   const body = retainedBody({ kind: 'write', id: { client: 'c', number: seq, base: 0 }, operations }, new BytePool())
   return { kind: 'entry', dataId: 0, entry: { seq, ballot: NO_BALLOT, body } }
 }
@@ -50,21 +52,54 @@ test('restarts the log of a forced partition after a truncation has emptied it',
   expect((await open(host)).partitions.get(0)!.entries.map(({ seq }) => seq)).toEqual([ERA_NUMBERS])
 })
 
-test.each(PLACES)(
-  'with segments in %s, recovers an entry that the first frame of a segment logs and applies',
-  async place => {
-    const host = newHost(place)
+const apply = (...logged: ReturnType<typeof entry>[]): StoreWrite => ({
+  kind: 'apply',
+  dataId: 0,
+  first: logged[0]!.entry.seq,
+  bodies: logged.map(write => write.entry.body)
+})
+
+async function recoveredValue(host: EngineHost): Promise<Buffer> {
+  host.crash(true)
+  const { reader } = (await open(host)).engine
+  return Buffer.from(reader.fetchSync({ partition: 0, dataId: 0, keys: [Buffer.from('key')] })[0]!.value)
+}
+
+test.each(PLACES)('with segments in %s, recovers an entry that the first frame of a segment applies', async place => {
+  const host = newHost(place)
+  const store = await open(host)
+  store.engine.changeLevel(BLOCK_LEVEL)
+  await commit(host, store, [entry(1), apply(entry(1))], { ...STATE, applied: 1 })
+  expect(await recoveredValue(host)).toEqual(Buffer.alloc(1000, 1))
+})
+
+test.each(PLACES)('with segments in %s, recovery applies the last entry that was logged at an index', async place => {
+  const host = newHost(place)
+  const store = await open(host)
+  store.engine.changeLevel(BLOCK_LEVEL)
+  // Each of these commits fills a segment.
+  await commit(host, store, [entry(1), entry(2), entry(3)])
+  await commit(host, store, [entry(2, 20), entry(3, 30), entry(4)])
+  await host.simulation.settle(store.engine.checkpoint())
+  await commit(host, store, [apply(entry(1), entry(2, 20))], { ...STATE, applied: 2 })
+  expect(await recoveredValue(host)).toEqual(Buffer.alloc(1000, 20))
+})
+
+test.each([FIRST_LEVEL, BLOCK_LEVEL])(
+  'at level %i, the log has an applied record only if the level knows it',
+  async level => {
+    const host = newHost()
     const store = await open(host)
-    store.engine.changeLevel(BLOCK_LEVEL)
-    const logged = entry(1)
-    await commit(host, store, [logged, { kind: 'apply', dataId: 0, first: 1, bodies: [logged.entry.body] }], {
-      ...STATE,
-      applied: 1
+    store.engine.changeLevel(level)
+    await commit(host, store, [entry(1), apply(entry(1))], { ...STATE, applied: 1 })
+    const bytes = await host.simulation.settle(
+      readSegment(host.files.open(host.environment.clock), 1, host.files.sizes.get(1)!)
+    )
+    let records = 0
+    visitFrame(frameAt(bytes, { salt: saltOf(store.identity.storeId), segment: 1, offset: 0 })!, {
+      applied: () => records++
     })
-    host.crash(true)
-    const { reader } = (await open(host)).engine
-    const [item] = reader.fetchSync({ partition: 0, dataId: 0, keys: [Buffer.from('key')] })
-    expect(Buffer.from(item!.value)).toEqual(Buffer.alloc(1000, 1))
+    expect(records).toBe(level === FIRST_LEVEL ? 0 : 1)
   }
 )
 

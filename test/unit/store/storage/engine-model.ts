@@ -170,7 +170,7 @@ export class Step {
         kind: 'put',
         key,
         value: this.#value(),
-        ...(canExpire && random.chance(0.5) ? { expires: random.below(1000) } : {})
+        ...(canExpire && random.chance(0.5) ? { expires: random.below(4) } : {})
       }
     })
   }
