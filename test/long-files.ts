@@ -24,6 +24,7 @@ export const LONG_FILES = [
  * The tests of the benchmark programs, and the upgrade from a real release, which needs the git history and minutes to
  * build. Only `npm run test:extended` runs them, and CI does not.
  */
-export const EXTENDED_FILES = ['test/process/{bench,bench-large,released-upgrade}', 'test/unit/bench/membership-bench'].map(
-  pattern => `${pattern}.test.ts`
-)
+export const EXTENDED_FILES = [
+  'test/process/{bench,bench-large,released-upgrade}',
+  'test/unit/bench/membership-bench'
+].map(pattern => `${pattern}.test.ts`)
