@@ -53,6 +53,8 @@ export class HotKeySampler {
   /** Invariant: size <= COUNTERS_MAX. */
   #counters = new Map<string, Counter>()
   #countersBefore = new Map<string, Counter>()
+  /** The rank of the counter that was removed last in this period. Invariant: no counter has a lower rank. */
+  #removedRank = 0
   #period = 0
   /** The number of samples in this period. */
   #samples = 0
@@ -107,20 +109,23 @@ export class HotKeySampler {
   }
 
   #addCounter(key: string): Counter {
-    let rank = 0
-    if (this.#counters.size >= COUNTERS_MAX) {
-      let coldest = ''
-      rank = Infinity
-      this.#counters.forEach((counter, name) => {
-        if (counter.rank >= rank) return
-        coldest = name
-        rank = counter.rank
-      })
-      this.#counters.delete(coldest)
-    }
-    const counter = { rank, reads: 0, writes: 0 }
+    if (this.#counters.size >= COUNTERS_MAX) this.#removeColdest()
+    const counter = { rank: this.#removedRank, reads: 0, writes: 0 }
     this.#counters.set(key, counter)
     return counter
+  }
+
+  #removeColdest(): void {
+    let coldest = ''
+    let lowest = Infinity
+    for (const [name, { rank }] of this.#counters) {
+      if (rank >= lowest) continue
+      coldest = name
+      lowest = rank
+      if (rank === this.#removedRank) break
+    }
+    this.#counters.delete(coldest)
+    this.#removedRank = lowest
   }
 
   #rotate(wallNow: number): void {
@@ -130,7 +135,7 @@ export class HotKeySampler {
     this.#countersBefore = period === this.#period + 1 ? this.#counters : new Map()
     this.#counters = new Map()
     this.#period = period
-    this.#samples = 0
+    this.#samples = this.#removedRank = 0
     this.#stride = this.#untilSample = 1
   }
 
