@@ -21,8 +21,11 @@ import { PartitionSet } from './partition-set.ts'
 const BUSY_TICKS = 10
 const REST_TICKS = 10
 const SLEEP_TICKS = 600
-/** A replica counts as taking writes for this many ticks after it logs an entry. */
-const WRITTEN_TICKS = 5
+/**
+ * A replica counts as taking writes for this many ticks after it logs an entry. A leader would not send its commit index
+ * any sooner.
+ */
+const WRITTEN_TICKS = 8
 const WRITTEN_TURNS = 3
 
 export interface TickedReplicas {
