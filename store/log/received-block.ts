@@ -15,6 +15,9 @@ import type { PartitionLog } from './log.ts'
 
 const { fail } = entryChecks
 
+/** No leader puts a larger body into a block. On disk it would need another checksum (../storage/checksum.ts). */
+const BODY_BYTES_MAX = 256 * 1024
+
 export class ReceivedBlock {
   /** Before the first run. */
   readonly cursor: BlockCursor
@@ -53,6 +56,7 @@ export class ReceivedBlock {
     const { seq, ballot, lacksOutcome, summaryStart, summaryEnd, bodyStart, bodyEnd } = this.cursor
     const { bytes } = this.#memory
     const encoded = this.#memory.view(bodyStart, bodyEnd)
+    if (encoded.length > BODY_BYTES_MAX) fail('its size')
     if (bodyChecksum(encoded, seq) !== read32(bytes, bodyStart - 4)) fail('its checksum')
     if (encoded[0] === ORDINARY) {
       if (summaryEnd > summaryStart || lacksOutcome) fail('its summary')
