@@ -1,6 +1,7 @@
 /** The type of a hand-written format's sample, and the values that samples share. */
 import type { StoreId } from '../../../membership/model/index.ts'
 import { decodeMessage, encodeMessage } from '../../../membership/transport/index.ts'
+import { runOf } from '../store/log/blocks.ts'
 
 /** A sample of a hand-written format. Once it is released, it never changes: add another instead. */
 export interface Sample {
@@ -40,3 +41,16 @@ export const id = { client: 'c', number: 14, base: 15 }
 export const ballot = { epoch: 21, attempt: 22, store: 's' as StoreId }
 export const put = { kind: 'put', key, value } as const
 export const del = { kind: 'del', key } as const
+
+const term = { generation: 23, ballot, commit: 26, settled: 27 }
+/** The runs of a block. The second has a summary, which lacks the outcome. */
+export const RUNS = [
+  runOf({ ...term, partition: 13, dataId: 2, first: 30, bodies: [{ kind: 'write', id, operations: [put, del] }] }),
+  runOf({
+    ...term,
+    partition: 31,
+    dataId: 3,
+    first: 200,
+    bodies: [{ kind: 'write', id, operations: [{ ...put, expires: 32 }], outcome: new Uint8Array(513), time: 33 }]
+  })
+]

@@ -38,7 +38,8 @@ import type { LockRefusal, TakeInput } from '../../../store/protocol/lock-record
 import { ChangeReader, packEntry } from '../../../store/protocol/packed-changes.ts'
 import { decodeUserValue, encodeUserValue } from '../../../store/protocol/user-values.ts'
 import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
-import { ballot, computed, del, id, key, message, put, type Sample, sample, value } from './format.ts'
+import { blockOf, entriesOf } from '../store/log/blocks.ts'
+import { ballot, computed, del, id, key, message, put, RUNS, type Sample, sample, value } from './format.ts'
 
 const header = { request: 11, cluster: 12 }
 const write: WriteRequest = { kind: 'write', ...header, partition: 13, id, operations: [put] }
@@ -226,5 +227,17 @@ export const MESSAGES: Readonly<Record<string, Sample>> = {
   }),
   appended: packet({ kind: 'appended', ...follower, seq: 28, lease: 30, unsynced: true }),
   confirm: packet({ kind: 'confirm', ...round }),
-  confirmed: packet({ kind: 'confirmed', ...round, lease: 30 })
+  confirmed: packet({ kind: 'confirmed', ...round, lease: 30 }),
+  block: message(
+    RUNS.map(run => ({
+      partition: run.partition,
+      message: { kind: 'append', ...follower, prev: { ballot, seq: run.first - 1 }, entries: entriesOf(run) }
+    })),
+    () => {
+      const builder = new PacketBuilder(new BodyBytes())
+      builder.addBlock(follower.incarnation, blockOf(...RUNS))
+      return builder.build()
+    },
+    received => unpack(received, new BodyBytes())
+  )
 }

@@ -15,6 +15,7 @@ import { MemberStorage } from '../../../membership/view-change/storage.ts'
 import { foldPlacement, type PlacementStrategy, type PlacementTable, tokenRing } from '../../../ring/index.ts'
 import { claim } from '../../../store/commands/claim.ts'
 import type { Entry, EntryBody, Group } from '../../../store/log/entries.ts'
+import { NOT_LOGGED } from '../../../store/log/entry-block.ts'
 import { decodeBody, encodeBody } from '../../../store/log/entry-codec.ts'
 import { entryOf, readSummaries, storedForm, SummaryWriter } from '../../../store/log/entry-summary.ts'
 import { packItems, unpackItems } from '../../../store/log/item-block.ts'
@@ -33,7 +34,8 @@ import { FrameBuilder, frameAt, type FrameVisitor, saltOf, visitFrame } from '..
 import { decodeIndexRecord, encodeIndexRecord } from '../../../store/storage/key-index.ts'
 import * as layout from '../../../store/storage/layout.ts'
 import type { Checkpoint } from '../../../store/storage/store-index.ts'
-import { ballot, computed, del, id, key, message, put, type Sample, sample, value } from './format.ts'
+import { blockOf, entriesOf } from '../store/log/blocks.ts'
+import { ballot, computed, del, id, key, message, put, RUNS, type Sample, sample, value } from './format.ts'
 
 // The types below make the compiler ask for a sample of each new kind or field.
 
@@ -327,6 +329,10 @@ export const RECORDS: Readonly<Record<string, Sample>> = {
   ...named('record', DATABASE, same => same),
   'record data with a pointer': data({ seq: 3, expires: 4, value: { segment: 5, offset: 6, length: 7, checksum: 8 } }),
   ...named('frame', FRAMES, frame),
+  'frame block': frame([
+    builder => builder.block(blockOf(...RUNS, { ...RUNS[0]!, dataId: NOT_LOGGED })),
+    RUNS.flatMap(run => [run.partition, run.dataId, ...entriesOf(run)])
+  ]),
   ...named<EntryBody>('entry', { ...BODIES, ordinary, keysOnly }, body => sample(body, encodeBody, decodeBody)),
   'block of items': sample([item], packItems, unpackItems),
   'block of summaries': sample([keysOnly, keysOnly], summaries, bytes =>
