@@ -1,6 +1,7 @@
 /** All mutants. */
 import { ACCESS_MUTANTS } from './access.ts'
 import { BACKUP_MUTANTS } from './backup.ts'
+import { BLOCK_MUTANTS } from './blocks.ts'
 import { CLIENT_MUTANTS } from './client.ts'
 import { MEMBERSHIP_MUTANTS } from './membership.ts'
 import type { Mutant } from './mutant.ts'
@@ -21,6 +22,7 @@ import { WATCH_MUTANTS } from './watches.ts'
 export const MUTANTS: readonly Mutant[] = [
   ...ACCESS_MUTANTS,
   ...BACKUP_MUTANTS,
+  ...BLOCK_MUTANTS,
   ...CLIENT_MUTANTS,
   ...MEMBERSHIP_MUTANTS,
   ...NODE_MUTANTS,

@@ -1,0 +1,190 @@
+/** How a node collects the runs of its partitions into blocks, and how it distributes the runs of a received block. */
+import { describe, expect, test } from 'vitest'
+import type { StoreId } from '../../../../membership/model/index.ts'
+import { BLOCK_BYTES, NOT_LOGGED } from '../../../../store/log/entry-block.ts'
+import type { ReplicaData } from '../../../../store/log/replica-data.ts'
+import { BlockReceiver } from '../../../../store/partitions/block-receiver.ts'
+import { BlockSender } from '../../../../store/partitions/block-sender.ts'
+import type { Replica } from '../../../../store/replication/replica.ts'
+import { blockOf, LEADER, logOf, received, type Run, runOf, runsOf, writeOf } from '../log/blocks.ts'
+import { ballot, id, ReplicaNet } from '../replication/replica-harness.ts'
+
+const partitionsOf = (block: Uint8Array): string => String(runsOf(block).map(({ partition }) => partition))
+
+/** Records events, and holds blocks until the test makes them durable. */
+class Node {
+  readonly #events: string[] = []
+  readonly #callbacks: (() => void)[] = []
+
+  record(event: string): void {
+    this.#events.push(event)
+  }
+
+  persist(description: string, done: () => void): void {
+    this.record(`persist ${description}`)
+    this.#callbacks.push(done)
+  }
+
+  /** Returns the events since the last call. */
+  take(): string[] {
+    return this.#events.splice(0)
+  }
+
+  /** Makes the oldest block durable. */
+  sync(): void {
+    this.#callbacks.shift()!()
+  }
+}
+
+describe('BlockSender', () => {
+  class Sending extends Node {
+    /** The large messages in flight, as `peer partition`. */
+    readonly large = new Set<string>()
+    readonly sender = new BlockSender({
+      self: LEADER,
+      peers: {
+        sendBlock: (to, incarnation, block) => this.record(`send ${partitionsOf(block)} to ${to}${incarnation}`),
+        hasLargeInFlight: (to, partition) => this.large.has(`${to} ${partition}`)
+      },
+      persist: (block, done) => this.persist(partitionsOf(block), done),
+      added: () => {},
+      logged: (partition, { last }) => this.record(`logged ${partition} up to ${last}`)
+    })
+
+    /** Adds a run for some peers, and returns those that need an append. */
+    add(fields: Partial<Run>, peers: string, incarnation = 1): string[] {
+      const run = runOf(fields)
+      this.sender.addRun(run.partition, { id: run.dataId, log: logOf(run) } as ReplicaData, run)
+      return [...peers].filter(peer => !this.sender.sendRun(id(peer), incarnation))
+    }
+  }
+
+  test('logs one block, sends each peer only its runs, and reports the runs once they are durable', () => {
+    const node = new Sending()
+    node.add({ partition: 4 }, 'BC')
+    node.add({ partition: 5, first: 7 }, 'BD')
+    node.add({ partition: 6 }, 'BC')
+    expect(node.take()).toEqual([])
+    node.sender.close()
+    expect(node.take()).toEqual(['send 4,5,6 to B1', 'send 4,6 to C1', 'send 5 to D1', 'persist 4,5,6'])
+    node.add({ partition: 7 }, 'D')
+    node.sender.close()
+    node.sender.close()
+    expect(node.take()).toEqual(['send 7 to D1', 'persist 7'])
+    node.sync()
+    expect(node.take()).toEqual(['logged 4 up to 2', 'logged 5 up to 7', 'logged 6 up to 2'])
+  })
+
+  test('starts another block when one is full', () => {
+    const node = new Sending()
+    const bodies = [writeOf('x', 'v'.repeat(BLOCK_BYTES / 2))]
+    for (const partition of [0, 1, 2]) node.add({ partition, bodies }, 'B')
+    node.sender.close()
+    expect(node.take()).toEqual(['send 0,1 to B1', 'persist 0,1', 'send 2 to B1', 'persist 2'])
+  })
+
+  test('sends no run that would overtake a large message of its partition', () => {
+    const node = new Sending()
+    node.large.add('B 1')
+    expect([0, 1, 2].map(partition => node.add({ partition }, 'BC'))).toEqual([[], ['B'], []])
+    node.sender.close()
+    expect(node.take()).toEqual(['send 0,2 to B1', 'send 0,1,2 to C1', 'persist 0,1,2'])
+  })
+
+  test('sends no run under another incarnation than its leader knows', () => {
+    const node = new Sending()
+    expect([node.add({ partition: 0 }, 'B', 2), node.add({ partition: 1 }, 'B', 1)]).toEqual([[], ['B']])
+    node.sender.close()
+    expect(node.take()).toEqual(['send 0 to B2', 'persist 0,1'])
+  })
+})
+
+describe('BlockReceiver', () => {
+  /** A follower of A whose log holds A's no-op. */
+  function follower(): Replica {
+    const net = new ReplicaNet('ABC')
+    net.view(1, 'ABC', 'ABC')
+    net.pass(500)
+    return net.replica('B')
+  }
+
+  class Receiving extends Node {
+    readonly replicas = [follower(), follower(), follower()]
+    isAdmitting = true
+    readonly #receiver = new BlockReceiver({
+      peers: { send: (to, partition, { kind }) => this.record(`${kind} ${partition} to ${to}`) },
+      ticks: { written: () => {}, wake: partition => this.record(`wake ${partition}`) },
+      persist: (block, done) => {
+        const runs = runsOf(block).map(({ partition, dataId }) =>
+          dataId === NOT_LOGGED ? '-' : `${partition}/${dataId}`
+        )
+        this.persist(String(runs), done)
+      },
+      now: () => 1000,
+      replica: partition => this.replicas[partition],
+      admits: () => this.isAdmitting,
+      receive: (partition, from: StoreId, message) => {
+        if (message.kind === 'append')
+          this.record(`append ${partition} after ${message.prev.seq} from ${from} for ${message.incarnation}`)
+      },
+      perform: (partition, { kind }) => this.record(`${kind} of ${partition}`),
+      sent: () => this.record('sent'),
+      failed: (partition, error) => this.record(`${partition} failed: ${String(error)}`)
+    })
+
+    /** Receives runs that carry the leader's data ID, 9. */
+    receive(...runs: Partial<Run>[]): string[] {
+      const block = received(blockOf(...runs.map(fields => runOf({ dataId: 9, ...fields }))))
+      this.#receiver.receive(LEADER, { block, incarnation: 3 })
+      return this.take()
+    }
+  }
+
+  test('logs the runs under its own data IDs, and acks them once the block is durable', () => {
+    const node = new Receiving()
+    expect(node.receive({ partition: 2 }, { partition: 0 })).toEqual(['persist 2/1,0/1'])
+    node.sync()
+    expect(node.take()).toEqual(['appended 2 to A', 'wake 2', 'appended 0 to A', 'wake 0', 'sent'])
+  })
+
+  test('neither logs nor acks a run that needs an append, and takes the other runs', () => {
+    const node = new Receiving()
+    expect(node.receive({ partition: 0, first: 5 }, { partition: 1 }, { partition: 7 })).toEqual([
+      'persist -,1/1,-',
+      'append 0 after 4 from A for 3',
+      'append 7 after 1 from A for 3'
+    ])
+    node.sync()
+    expect(node.take()).toEqual(['appended 1 to A', 'wake 1', 'sent'])
+  })
+
+  test('hands the block to the disk before an append that follows a run of the same partition', () => {
+    const node = new Receiving()
+    expect(node.receive({}, { first: 3, ballot: ballot(1, 1, 'A') })).toEqual([
+      'persist 0/1,-',
+      'append 0 after 2 from A for 3'
+    ])
+  })
+
+  test('logs nothing of a block that the node does not admit', () => {
+    const node = new Receiving()
+    node.isAdmitting = false
+    expect(node.receive({})).toEqual(['append 0 after 1 from A for 3'])
+    expect(node.replicas[0]!.data!.log.last).toBe(1)
+  })
+
+  test('performs the batch that applies the entries which a run has committed', () => {
+    const node = new Receiving()
+    node.receive({ bodies: [...'wxyz'].map(key => writeOf(key)) }, { first: 6 })
+    node.sync()
+    expect(node.take()).toContain('persist of 0')
+  })
+
+  test('stops at a replica that throws, and logs nothing', () => {
+    const node = new Receiving()
+    node.replicas[1]!.appendRun = () => {
+      throw new Error('broken')
+    }
+    expect(node.receive({ partition: 0 }, { partition: 1 })).toEqual(['1 failed: Error: broken'])
+  })
+})
