@@ -45,11 +45,11 @@ test('neither a later write nor a cancellation can overtake a load, and batches 
 })
 
 test.each([
-  ['write to the same key', ({ client }: Fixture, large: string) => client.put('{a}k', large)],
-  ['command of the same tag', ({ client }: Fixture, large: string) => client.run('set', large, { tag: 'a' })]
+  ['write to the same key', ({ client }: Fixture, large: string) => client.put('{z}k', large)],
+  ['command of the same tag', ({ client }: Fixture, large: string) => client.run('set', large, { tag: 'z' })]
 ])('a large %s, which has its own stream, waits for a load', async (_, start) => {
-  const { fixture, messages } = await open(['{a}k', ...KEYS])
-  const operations = ['{a}k', ...KEYS].map(key => ({ type: 'put', key, value: 'v' }) as const)
+  const { fixture, messages } = await open(['{z}k', ...KEYS])
+  const operations = ['{z}k', ...KEYS].map(key => ({ type: 'put', key, value: 'v' }) as const)
   watch(fixture.client.batch(operations, { atomic: false }))
   watch<unknown>(start(fixture, 'x'.repeat(70_000)))
   const sent = await fixture.take()
