@@ -3,6 +3,7 @@ import type { Mutant } from './mutant.ts'
 
 const RUNS = 'test/unit/store/replication/runs.test.ts'
 const NODE = 'test/unit/store/partitions/blocks.test.ts'
+const SIM = 'test/sim/store/blocks.test.ts'
 const CODEC = 'test/unit/store/log/entry-block.test.ts'
 
 export const BLOCK_MUTANTS: readonly Mutant[] = [
@@ -254,5 +255,53 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     find: "if (bodyChecksum(encoded, seq) !== read32(bytes, bodyStart - 4)) fail('its checksum')",
     replace: '',
     test: CODEC
+  },
+  {
+    name: "a batch overtakes its replica's run in the open block",
+    rule: 'S17',
+    file: 'store/partitions/host.ts',
+    find: 'this.#blockSender.close() if (effect.writes',
+    replace: 'if (effect.writes',
+    test: SIM
+  },
+  {
+    name: 'a block is not synced',
+    rule: 'S17',
+    file: 'store/partitions/host.ts',
+    find: "done, components.durability === 'sync')",
+    replace: 'done, false)',
+    test: SIM
+  },
+  {
+    name: 'blocks are sent at level 1',
+    rule: 'S17',
+    file: 'store/partitions/host.ts',
+    find: 'this.#level >= BLOCK_LEVEL ? this.#blockSender : undefined',
+    replace: 'this.#blockSender',
+    test: SIM
+  },
+  {
+    name: 'a node logs a block before it has recorded level 2',
+    rule: 'S17',
+    file: 'store/partitions/host.ts',
+    find: 'bytes => this.#level >= BLOCK_LEVEL &&',
+    replace: 'bytes =>',
+    test: SIM
+  },
+  {
+    name: 'a node logs blocks however far its disk is behind',
+    rule: 'S17',
+    file: 'store/partitions/host.ts',
+    find: '&& !this.#isBacklogged && this.space',
+    replace: '&& this.space',
+    test: 'test/sim/store/slow-disk.test.ts'
+  },
+  {
+    name: 'a node logs blocks however full its disk is',
+    rule: 'S17',
+    file: 'store/partitions/space-manager.ts',
+    find: 'if (!this.#monitor.hasRoomFor(bytes)) return false',
+    replace: '',
+    test: SIM
   }
 ]

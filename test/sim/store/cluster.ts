@@ -6,11 +6,12 @@
 import type { StoreId } from '../../../membership/model/configuration.ts'
 import type { Environment } from '../../../membership/environment/environment.ts'
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
+import { PARTITIONS_MAX } from '../../../ring/index.ts'
 import { Client } from '../../../store/client/client.ts'
 import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
 import { StoreNode } from '../../../store/node/node.ts'
 import { BodyBytes } from '../../../store/log/body-bytes.ts'
-import { type Packet, unpack } from '../../../store/peers/packets.ts'
+import { appendOfRun, type Packet, readPacket } from '../../../store/peers/packets.ts'
 import type { NodeOptions } from '../../../store/node/options.ts'
 import type { NodeComponents } from '../../../store/node/plugins.ts'
 import type { DiskGauge } from '../../../store/partitions/disk-monitor.ts'
@@ -66,13 +67,17 @@ export interface StoreClusterOptions extends SimulationOptions {
 /** A node's address, unless it has moved. */
 export const addressOf = (index: number): string => `10.1.0.${index + 1}:7000`
 
-/** Passes every replica message that a store sends to the oracle. */
-function overheard(environment: Environment, heard: (partition: number, message: GroupMessage) => void): Environment {
+type Listener = (partition: number, message: GroupMessage, isRun: boolean) => void
+
+/** Passes every replica message that a store sends to the oracle. A run in a block is passed as its append. */
+function overheard(environment: Environment, heard: Listener): Environment {
   const { transport } = environment
   const send: typeof transport.send = (to, channel, message, stream) => {
     const { m: packet } = message as { m?: Packet }
-    if (packet !== undefined)
-      for (const { partition, message } of unpack(packet, new BodyBytes())) heard(partition, message)
+    for (const item of packet === undefined ? [] : readPacket(packet, new BodyBytes(), PARTITIONS_MAX)) {
+      if ('message' in item) heard(item.partition, item.message, false)
+      else while (item.block.cursor.nextRun()) heard(item.block.cursor.partition, appendOfRun(item), true)
+    }
     transport.send(to, channel, message, stream)
   }
   const tapped = new Proxy(transport, {
@@ -108,6 +113,8 @@ export class StoreCluster {
   readonly levels = new Map<number, LevelRange>()
   /** Called with every replica message before it is sent. */
   onMessage: (index: number, message: GroupMessage) => void = () => {}
+  /** Number of runs that nodes have sent in blocks. */
+  runsSent = 0
   /** The nodes that the test expects to fail. Any other failure ends the simulation. */
   readonly mayFail = new Set<number>()
   readonly failed = new Map<number, Error>()
@@ -159,7 +166,8 @@ export class StoreCluster {
     const environment = host.running ? host.environment : host.restart()
     const seeds = [...this.nodes.keys()].map(other => this.addressOf(other))
     const { zones = 1000, replication, durability, clusterName, gauge } = this.options
-    const heard = (partition: number, message: GroupMessage): void => {
+    const heard: Listener = (partition, message, isRun) => {
+      if (isRun) this.runsSent++
       try {
         this.oracle.sent(partition, node.storeId, message)
       } catch (error) {

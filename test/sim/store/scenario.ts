@@ -51,6 +51,8 @@ export interface ScenarioResult {
   readonly localReads: number
   /** Number of messages that were sent in fragments. */
   readonly longMessages: number
+  /** Number of runs that were sent in blocks. */
+  readonly runs: number
   readonly viewChanges: number
   readonly moves: {
     readonly planned: number
@@ -260,6 +262,7 @@ class Scenario {
       expired: cluster.oracle.expired,
       localReads: this.#localReads,
       longMessages: cluster.simulation.network.statistics.long,
+      runs: cluster.runsSent,
       viewChanges: epoch,
       moves
     }

@@ -5,6 +5,7 @@
  */
 import { expect, test } from 'vitest'
 import { seedsToRun } from '../../effort.ts'
+import { levelPlanOf } from './level-plan.ts'
 import { runStoreScenario } from './scenario.ts'
 
 const SEEDS_PER_TEST = 5
@@ -26,6 +27,9 @@ export function testSeeds(count: number, from: number): void {
           // With one partition, faults may disable its group for most of a run, and then only this many operations
           // succeed.
           expect(result.operations, `seed ${seed} did some work`).toBeGreaterThan(0)
+          expect(result.runs > 0, `seed ${seed} used blocks unless it stayed at level 1`).toBe(
+            levelPlanOf(seed) !== 'first'
+          )
           operations += result.operations
           watched += result.watched
           longMessages += result.longMessages
