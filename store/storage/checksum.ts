@@ -40,6 +40,27 @@ export function checksumOf(bytes: Uint8Array, seed = 0): number {
   return sum
 }
 
+/** A large value within some bytes, and its `checksumOf`. */
+export interface HashedValue {
+  readonly start: number
+  readonly end: number
+  readonly checksum: number
+}
+
+/**
+ * Computes a checksum of the bytes from `from` on, in which each of `values` counts through its own checksum instead of
+ * being hashed again. Without values, it equals `checksumOf`.
+ * @param values in order, and not overlapping
+ */
+export function checksumAround(bytes: Uint8Array, from: number, values: readonly HashedValue[], seed = 0): number {
+  let [at, sum] = [from, seed]
+  for (const { start, end, checksum } of values) {
+    sum = (checksumOf(bytes.subarray(at, start), sum) ^ checksum) >>> 0
+    at = end
+  }
+  return checksumOf(at === 0 ? bytes : bytes.subarray(at), sum)
+}
+
 function sumOf(key: Uint8Array, body: Uint8Array): number {
   let seed = 0x811c_9dc5
   for (let index = 0; index < key.length; index++) seed = Math.imul(seed ^ key[index]!, 0x0100_0193)

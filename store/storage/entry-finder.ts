@@ -14,7 +14,7 @@ import { damaged } from './checksum.ts'
 import { visitFrame } from './frames.ts'
 import { decodeLogBlock, replicaKey, replicaRange, segmentOfLog } from './layout.ts'
 import { type BodyPlace, readBodies } from './log-reader.ts'
-import type { AppliedEntries, LoggedBody } from './logged-entries.ts'
+import { type AppliedEntries, type LoggedBody, NO_VALUES } from './logged-entries.ts'
 import type { SegmentReader } from './segment-reader.ts'
 import type { SegmentTable } from './segment-table.ts'
 import type { WalPosition } from './wal.ts'
@@ -117,7 +117,7 @@ export class EntryFinder {
     return places.map(place => {
       const { segment, offset, length } = place
       const bytes = isOnDisk(place) ? bodies[next++]! : segmentBytes.subarray(offset, offset + length)
-      return { kind: 'logged', segment, offset, bytes }
+      return { kind: 'logged', segment, offset, bytes, values: NO_VALUES }
     })
   }
 }

@@ -1,7 +1,7 @@
 /**
  * The format of a segment, which is a sequence of frames. A frame is one atomic batch of records.
  *
- *     frame   <magic:4> <records length:4> <synced:4> <1 if last:1> <records checksum:4> <header checksum:4> <records>
+ *     frame   <magic:4> <records length:4> <synced:4> <flags:1> <records checksum:4> <header checksum:4> <records>
  *
  *     1 ballot     <ballot>, which applies to the entries after it in the frame (../log/entry-summary.ts)
  *     2 entry      <partition:2> <dataId:4> <seq:6> <1 if the summary lacks the outcome:1> <length:4> <summary>
@@ -15,6 +15,11 @@
  *     9 block      <length:4> <entries of many partitions (../log/entry-block.ts)>, from level 2
  *    10 applied    <partition:2> <dataId:4> <first:6> <count:4>: the data gets the changes of these entries, which
  *                  are earlier in the log; from level 2
+ *    11 values     { <start:4> <end:4> } <count:4>: the very large values in the frame's entries. It is the last record,
+ *                  and the header flags it; from level 2
+ *
+ * A value in a `values` record is hashed once. The checksums of the frame and of its entry are computed from the value's
+ * checksum (`checksumAround`), which is also the one that a pointer to it gets.
  *
  * `synced` is the offset up to which the segment was durable when the frame was written. It distinguishes damage from a
  * torn tail: an invalid frame is damage if a later frame shows that it had been synced. The header checksum is seeded
@@ -29,13 +34,15 @@ import { type Ballot, compareBallots, type Entry } from '../log/entries.ts'
 import { BlockCursor, NOT_LOGGED } from '../log/entry-block.ts'
 import { type Item, ITEM_HEADER_BYTES, writeItemHead } from '../log/item-block.ts'
 import { ballotBytes, ballotEnd, readBallot, type StoredForm, writeBallot } from '../log/entry-summary.ts'
-import { checksumOf, damaged } from './checksum.ts'
-import type { AppliedEntries } from './logged-entries.ts'
+import { checksumAround, checksumOf, damaged, type HashedValue } from './checksum.ts'
+import { type AppliedEntries, NO_VALUES } from './logged-entries.ts'
 
 const MAGIC = 0xc07e_81e3
 const HEADER_BYTES = 21
 const [BALLOT, ENTRY, TRUNCATE, DROP, SUMMARIES, ITEMS, PUT, DELETE] = [1, 2, 3, 4, 5, 6, 7, 8]
-const [BLOCK, APPLIED] = [9, 10]
+const [BLOCK, APPLIED, VALUES] = [9, 10, 11]
+/** The flags of a frame. */
+const [IS_LAST, HAS_VALUES] = [1, 2]
 const REPLICA_BYTES = 6
 
 /** A builder's initial buffer size. A grown buffer is reused for the next frame if it is at most `KEPT_BYTES_MAX`. */
@@ -55,13 +62,18 @@ const headerChecksum = (bytes: Buffer, at: number, { salt, segment, offset }: Fr
   checksumOf(bytes.subarray(at, at + HEADER_BYTES - 4), (salt ^ Math.imul(segment, 0x9e37_79b1) ^ offset) >>> 0)
 
 /** The checksum that precedes an entry's complete body. */
-export const entryChecksum = (body: Uint8Array, seq: number): number => checksumOf(body, seq >>> 0)
+export const entryChecksum = (body: Uint8Array, seq: number, values = NO_VALUES): number =>
+  checksumAround(body, 0, values, seq >>> 0)
+
+const valuesRecordBytes = (count: number): number => (count === 0 ? 0 : 5 + 8 * count)
 
 export class FrameBuilder {
   /** The entries of each `applied` record, which need not be read back once the frame is written. */
   readonly appliedEntries: AppliedEntries[] = []
   #out = new ByteWriter(INITIAL_BYTES)
   #ballot: Ballot | undefined
+  /** The values for the record that `finish` adds. */
+  #values = NO_VALUES
 
   constructor() {
     this.reset()
@@ -69,7 +81,7 @@ export class FrameBuilder {
 
   /** The size of the frame so far, or 0 if it has no records. */
   get length(): number {
-    return this.#out.length === HEADER_BYTES ? 0 : this.#out.length
+    return this.#out.length === HEADER_BYTES ? 0 : this.#out.length + valuesRecordBytes(this.#values.length)
   }
 
   /** Starts a new frame, invalidating the bytes of the previous frame. */
@@ -77,6 +89,7 @@ export class FrameBuilder {
     if (this.#out.bytes.length > KEPT_BYTES_MAX) this.#out = new ByteWriter(INITIAL_BYTES)
     this.#out.length = HEADER_BYTES
     this.#ballot = undefined
+    this.#values = NO_VALUES
     this.appliedEntries.length = 0
   }
 
@@ -91,12 +104,16 @@ export class FrameBuilder {
     return write32(this.#out.bytes, write16(this.#out.bytes, at, partition), dataId)
   }
 
-  /** Adds an entry, and returns the offset of its complete body in the frame. */
+  /**
+   * Adds an entry, and returns the offset of its complete body in the frame.
+   * @param values the values of the body that are already hashed; none at level 1
+   */
   entry(
     partition: number,
     dataId: number,
     { seq, ballot }: Entry,
-    { complete = EMPTY, summary = EMPTY, lacksOutcome }: StoredForm
+    { complete = EMPTY, summary = EMPTY, lacksOutcome }: StoredForm,
+    values = NO_VALUES
   ): number {
     if (this.#ballot === undefined || compareBallots(this.#ballot, ballot) !== 0) {
       const at = this.#begin(BALLOT, ballotBytes(ballot))
@@ -107,8 +124,12 @@ export class FrameBuilder {
     at = write48(bytes, at, seq)
     bytes[at] = lacksOutcome ? 1 : 0
     at = copyBytes(bytes, write32(bytes, at + 1, summary.length), summary)
-    at = write32(bytes, write32(bytes, at, complete.length), entryChecksum(complete, seq))
+    at = write32(bytes, write32(bytes, at, complete.length), entryChecksum(complete, seq, values))
     bytes.set(complete, at)
+    if (values.length > 0)
+      this.#values = this.#values.concat(
+        values.map(value => ({ ...value, start: at + value.start, end: at + value.end }))
+      )
     return at
   }
 
@@ -164,13 +185,22 @@ export class FrameBuilder {
     if (record !== null) bytes.set(record, write32(bytes, at, record.length))
   }
 
+  #addValues(): void {
+    let at = this.#begin(VALUES, valuesRecordBytes(this.#values.length) - 1)
+    const { bytes } = this.#out
+    for (const { start, end } of this.#values) at = write32(bytes, write32(bytes, at, start), end)
+    write32(bytes, at, this.#values.length)
+    this.#values = NO_VALUES
+  }
+
   /** Writes the header, and returns the frame. */
   finish(place: FramePlace, synced: number, isLast: boolean): Buffer {
+    const values = this.#values
+    if (values.length > 0) this.#addValues()
     const frame = this.#out.written
-    frame[write32(frame, write32(frame, write32(frame, 0, MAGIC), frame.length - HEADER_BYTES), synced)] = isLast
-      ? 1
-      : 0
-    write32(frame, 13, checksumOf(frame.subarray(HEADER_BYTES)))
+    const flags = (isLast ? IS_LAST : 0) | (values.length > 0 ? HAS_VALUES : 0)
+    frame[write32(frame, write32(frame, write32(frame, 0, MAGIC), frame.length - HEADER_BYTES), synced)] = flags
+    write32(frame, 13, checksumAround(frame, HEADER_BYTES, values))
     write32(frame, 17, headerChecksum(frame, 0, place))
     return frame
   }
@@ -190,12 +220,26 @@ const isHeader = (bytes: Buffer, at: number, place: FramePlace): boolean =>
 export function frameAt(bytes: Buffer, place: FramePlace, at = place.offset): Buffer | undefined {
   if (!isHeader(bytes, at, place)) return undefined
   const end = at + HEADER_BYTES + read32(bytes, at + 4)
-  return end <= bytes.length && checksumOf(bytes.subarray(at + HEADER_BYTES, end)) === read32(bytes, at + 13)
-    ? bytes.subarray(at, end)
-    : undefined
+  if (end > bytes.length) return undefined
+  const frame = bytes.subarray(at, end)
+  const values = (frame[12]! & HAS_VALUES) === 0 ? NO_VALUES : hashValuesOf(frame)
+  return values !== undefined && checksumAround(frame, HEADER_BYTES, values) === read32(frame, 13) ? frame : undefined
 }
 
-export const isLastFrame = (frame: Buffer): boolean => frame[12] === 1
+/** Returns undefined if the `values` record, which no checksum has verified yet, makes no sense. */
+function hashValuesOf(frame: Buffer): HashedValue[] | undefined {
+  const record = frame.length - valuesRecordBytes(read32(frame, frame.length - 4))
+  if (record < HEADER_BYTES) return undefined
+  const values: HashedValue[] = []
+  for (let at = record + 1; at < frame.length - 4; at += 8) {
+    const [start, end] = [read32(frame, at), read32(frame, at + 4)]
+    if (start < (values.at(-1)?.end ?? HEADER_BYTES) || end <= start || end > record) return undefined
+    values.push({ start, end, checksum: checksumOf(frame.subarray(start, end)) })
+  }
+  return values
+}
+
+export const isLastFrame = (frame: Buffer): boolean => (frame[12]! & IS_LAST) !== 0
 
 /** True if a later frame in the segment shows that the bytes at `place` had been synced. */
 export function wasSynced(bytes: Buffer, place: FramePlace): boolean {
@@ -235,6 +279,7 @@ export function visitFrame(frame: Buffer, visitor: FrameVisitor): void {
   let ballot: Ballot | undefined
   for (let at = HEADER_BYTES; at < frame.length; ) {
     const type = frame[at++]!
+    if (type === VALUES) return
     if (type === BALLOT) {
       ballot = readBallot(frame, at)
       at = ballotEnd(frame, at)

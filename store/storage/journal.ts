@@ -30,7 +30,14 @@ import {
   stateKey,
   stateRecord
 } from './layout.ts'
-import { type AppliedEntries, type LoggedBody, mayHaveLargeValue, pointerInto } from './logged-entries.ts'
+import {
+  type AppliedEntries,
+  hashValuesIn,
+  type LoggedBody,
+  mayHaveLargeValue,
+  NO_VALUES,
+  pointerInto
+} from './logged-entries.ts'
 import { positionAfter, type Wal, type WalPosition } from './wal.ts'
 
 export interface JournalComponents {
@@ -142,17 +149,27 @@ export class Journal {
 
   #entry(partition: number, { dataId, entry }: StoreWrite & { kind: 'entry' }, bodies: BodyBytes): void {
     const bytes = bodies.of(entry.body)
-    const start = this.#frame.entry(partition, dataId, entry, storedForm(entry, bytes))
-    if (bytes.length >= this.#components.valueBytesMin) this.#remember(partition, dataId, entry.seq, start, bytes)
+    const form = storedForm(entry, bytes)
+    const values = this.level >= BLOCK_LEVEL && form.complete !== undefined ? hashValuesIn(bytes) : NO_VALUES
+    const start = this.#frame.entry(partition, dataId, entry, form, values)
+    if (bytes.length >= this.#components.valueBytesMin)
+      this.#remember(partition, dataId, entry.seq, start, bytes, values)
   }
 
   /** @param start the offset of the body in the next frame */
-  #remember(partition: number, dataId: number, seq: number, start: number, bytes: Uint8Array): void {
+  #remember(
+    partition: number,
+    dataId: number,
+    seq: number,
+    start: number,
+    bytes: Uint8Array,
+    values = NO_VALUES
+  ): void {
     let entries = this.#unapplied.get(replicaKey(partition, dataId))
     if (entries === undefined)
       this.#unapplied.set(replicaKey(partition, dataId), (entries = new Map<number, LoggedBody>()))
     const { segment, offset } = this.#position
-    entries.set(seq, { kind: 'logged', segment, offset: offset + start, bytes })
+    entries.set(seq, { kind: 'logged', segment, offset: offset + start, bytes, values })
   }
 
   #apply(partition: number, write: StoreWrite & { kind: 'apply' }): void {

@@ -1,5 +1,6 @@
 /** Reads replicas' logs: summaries from the log index, and complete entries from the segments that still exist. */
 import type { Database } from '../../membership/environment/index.ts'
+import { StoreError } from '../errors.ts'
 import { read32 } from '../log/big-endian.ts'
 import type { EntriesSpec } from '../replication/protocol/effects.ts'
 import { type Entry, withoutValues } from '../log/entries.ts'
@@ -15,6 +16,7 @@ import {
 import { damaged } from './checksum.ts'
 import { entryChecksum } from './frames.ts'
 import { BINARY, decodeLogBlock, logKey } from './layout.ts'
+import { HASHED_BYTES_MIN, hashValuesIn } from './logged-entries.ts'
 import type { SegmentReader } from './segment-reader.ts'
 import { segmentName } from './segment-store.ts'
 import type { StoreIndex } from './store-index.ts'
@@ -52,10 +54,27 @@ export async function readBodies(segments: SegmentReader, places: readonly BodyP
   return places.map(({ seq, segment, offset }, index) => {
     const record = reads[index]!.target
     const body = record.subarray(4)
-    if (entryChecksum(body, seq) !== read32(record, 0))
+    if (!matches(body, seq, read32(record, 0)))
       throw damaged(`the entry at offset ${offset} of ${segmentName(segment)} does not match its checksum`)
     return body
   })
+}
+
+/** The checksum of a very large body depends on the level at which it was logged, which its position does not tell. */
+function matches(body: Uint8Array, seq: number, checksum: number): boolean {
+  if (body.length >= HASHED_BYTES_MIN && isBody(body) && entryChecksum(body, seq, hashValuesIn(body)) === checksum)
+    return true
+  return entryChecksum(body, seq) === checksum
+}
+
+function isBody(bytes: Uint8Array): boolean {
+  try {
+    const body = decodeBody(bytes)
+    return body.kind === 'write' && body.operations !== null
+  } catch (error) {
+    if (error instanceof StoreError) return false
+    throw error
+  }
 }
 
 export class LogReader {

@@ -8,14 +8,24 @@ import { Unpackr } from 'msgpackr'
 import { Block } from '../log/byte-pool.ts'
 import { EncodedWrite, ORDINARY } from '../log/encoded-write.ts'
 import type { EntryBody, EntryChange } from '../log/entries.ts'
-import { checksumOf } from './checksum.ts'
+import { checksumOf, type HashedValue } from './checksum.ts'
 import type { Pointer } from './layout.ts'
 
 /** The log position of an entry's body, and the same bytes in memory. */
 export interface LoggedBody extends Pick<Pointer, 'segment' | 'offset'> {
   readonly kind: 'logged'
   readonly bytes: Uint8Array
+  /** The values in `bytes` whose checksums are known. */
+  readonly values: readonly HashedValue[]
 }
+
+/**
+ * From level 2, a value of this size is hashed once for its entry, its frame and its pointer (frames.ts). The number is
+ * part of the format.
+ */
+export const HASHED_BYTES_MIN = 32 * 1024
+
+export const NO_VALUES: readonly HashedValue[] = []
 
 /** The entries of one `applied` record, in order. An entry that has a large value must be a `LoggedBody`. */
 export type AppliedEntries = readonly (EntryBody | LoggedBody)[]
@@ -35,6 +45,16 @@ export function changesIn(bytes: Uint8Array): readonly EntryChange[] {
   return changesOf(unpackr.unpack(bytes.subarray(1)) as EntryBody)
 }
 
+/** Hashes the values of a valid complete body that have at least `HASHED_BYTES_MIN`. */
+export function hashValuesIn(body: Uint8Array): readonly HashedValue[] {
+  if (body.length < HASHED_BYTES_MIN) return NO_VALUES
+  return changesIn(body).flatMap(change => {
+    if (change.kind === 'del' || change.value.length < HASHED_BYTES_MIN) return []
+    const start = change.value.byteOffset - body.byteOffset
+    return { start, end: start + change.value.length, checksum: checksumOf(change.value) }
+  })
+}
+
 /** False if all values of the entry are smaller than `valueBytesMin`. */
 export function mayHaveLargeValue(body: EntryBody, valueBytesMin: number): boolean {
   if (body instanceof EncodedWrite) return body.length >= valueBytesMin
@@ -42,7 +62,8 @@ export function mayHaveLargeValue(body: EntryBody, valueBytesMin: number): boole
 }
 
 /** @param value a view of `logged.bytes` */
-export function pointerInto({ segment, offset, bytes }: LoggedBody, value: Uint8Array): Pointer {
-  const { byteOffset, length } = value
-  return { segment, offset: offset + byteOffset - bytes.byteOffset, length, checksum: checksumOf(value) }
+export function pointerInto({ segment, offset, bytes, values }: LoggedBody, value: Uint8Array): Pointer {
+  const start = value.byteOffset - bytes.byteOffset
+  const checksum = values.find(hashed => hashed.start === start)?.checksum ?? checksumOf(value)
+  return { segment, offset: offset + start, length: value.length, checksum }
 }

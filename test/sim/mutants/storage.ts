@@ -226,5 +226,21 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     find: 'if (expires === undefined) return',
     replace: 'if (expires === undefined || expires === expiredBefore) return',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
+  },
+  {
+    name: 'storage: the checksums of frames and entries omit very large values',
+    rule: 'S8',
+    file: 'store/storage/checksum.ts',
+    find: ' ^ checksum) >>> 0',
+    replace: ') >>> 0',
+    test: 'test/unit/store/storage/large-values.test.ts'
+  },
+  {
+    name: 'storage: very large values are hashed once at level 1',
+    rule: 'U2',
+    file: 'store/storage/journal.ts',
+    find: 'this.level >= BLOCK_LEVEL && form.complete',
+    replace: 'form.complete',
+    test: 'test/unit/store/storage/large-values.test.ts'
   }
 ]

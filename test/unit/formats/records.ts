@@ -30,6 +30,7 @@ import { levelTags } from '../../../store/protocol/levels.ts'
 import * as locks from '../../../store/protocol/lock-records.ts'
 import * as transactions from '../../../store/protocol/transaction-records.ts'
 import { StateStore } from '../../../store/service/state-store.ts'
+import { checksumOf } from '../../../store/storage/checksum.ts'
 import { FrameBuilder, frameAt, type FrameVisitor, saltOf, visitFrame } from '../../../store/storage/frames.ts'
 import { decodeIndexRecord, encodeIndexRecord } from '../../../store/storage/key-index.ts'
 import * as layout from '../../../store/storage/layout.ts'
@@ -190,6 +191,15 @@ const FRAMES: Readonly<Record<keyof FrameVisitor, readonly [(frame: FrameBuilder
   change: [frame => [frame.change(key, value), frame.change(key, null)], [key, value, key, null]]
 }
 
+/** The record does not depend on the size of the value, so a small one stands in for it. */
+function hashedEntry(builder: FrameBuilder): void {
+  const body = Buffer.from(encodeBody(entry.body))
+  const start = body.indexOf(value)
+  builder.entry(1, 2, entry, storedForm(entry, body), [
+    { start, end: start + value.length, checksum: checksumOf(value) }
+  ])
+}
+
 function readFrame(bytes: Buffer): unknown[] {
   const read: unknown[] = []
   const push = (...values: unknown[]): void => void read.push(...values)
@@ -329,6 +339,7 @@ export const RECORDS: Readonly<Record<string, Sample>> = {
   ...named('record', DATABASE, same => same),
   'record data with a pointer': data({ seq: 3, expires: 4, value: { segment: 5, offset: 6, length: 7, checksum: 8 } }),
   ...named('frame', FRAMES, frame),
+  'frame values': frame([hashedEntry, [1, 2, entry]]),
   'frame block': frame([
     builder => builder.block(blockOf(...RUNS, { ...RUNS[0]!, dataId: NOT_LOGGED })),
     RUNS.flatMap(run => [run.partition, run.dataId, ...entriesOf(run)])

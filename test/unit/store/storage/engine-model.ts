@@ -21,6 +21,7 @@ import { type BlockWriter, NOT_LOGGED } from '../../../../store/log/entry-block.
 import { retainedBody } from '../../../../store/log/entry-codec.ts'
 import { type Item, packItems } from '../../../../store/log/item-block.ts'
 import { packDedupRecords, summaryOf } from '../../../../store/log/entry-summary.ts'
+import { HASHED_BYTES_MIN } from '../../../../store/storage/logged-entries.ts'
 
 export interface ReplicaModel {
   readonly number: number
@@ -158,7 +159,8 @@ export class Step {
   }
 
   #value(): Buffer {
-    return Buffer.alloc(this.#random.pick(VALUE_BYTES), this.#random.id())
+    const random = this.#random
+    return Buffer.alloc(random.chance(0.005) ? HASHED_BYTES_MIN : random.pick(VALUE_BYTES), random.id())
   }
 
   #changes(canExpire: boolean): EntryChange[] {
