@@ -44,8 +44,8 @@ export function writeSegmentHeader(
 interface IncompleteMessage {
   readonly total: number
   /**
-   * Grows with the received data, so that an announced message takes no memory in advance. Invariant: received <=
-   * bytes.length <= total.
+   * Grows with the received data, so that a message that a client has only announced takes no memory. Invariant:
+   * received <= bytes.length <= total.
    */
   bytes: Buffer
   received: number
@@ -67,17 +67,22 @@ export class Reassembler {
     return this.#bytes
   }
 
-  /** The memory that incomplete messages currently use: at most twice the received bytes. */
+  /** The memory that incomplete messages currently use: for a client, at most twice the received bytes. */
   get allocatedBytes(): number {
     return this.#slots.reduce((sum, incomplete) => sum + (incomplete?.bytes.length ?? 0), 0)
   }
 
   /**
    * Reads the segment that starts at `start`, and copies its bytes.
+   * @param isMember true if the sender is a member. Its message gets all of its memory at once, and is never moved
    * @returns the offset after it, and the message if this was its last segment
    * @throws {TypeError} if the segment is invalid, or is not the next segment of the message in its slot
    */
-  read(frame: Uint8Array, start: number): { readonly end: number; readonly message: Buffer | undefined } {
+  read(
+    frame: Uint8Array,
+    start: number,
+    isMember = false
+  ): { readonly end: number; readonly message: Buffer | undefined } {
     const dataStart = start + SEGMENT_HEADER_BYTES
     if (dataStart > frame.length) throw new TypeError('a segment header is truncated')
     const slot = frame[start + 1]!
@@ -91,7 +96,8 @@ export class Reassembler {
     if (incomplete.total !== total || incomplete.received !== offset)
       throw new TypeError('a segment does not continue the message in its slot')
     incomplete.received += end - dataStart
-    if (incomplete.received > incomplete.bytes.length) grow(incomplete)
+    if (incomplete.received > incomplete.bytes.length)
+      grow(incomplete, isMember ? total : Math.min(total, 2 * incomplete.received))
     incomplete.bytes.set(frame.subarray(dataStart, end), offset)
     if (incomplete.received < total) return { end, message: undefined }
     this.#slots[slot] = undefined
@@ -111,10 +117,9 @@ export class Reassembler {
   }
 }
 
-/** Allocates room for twice the received bytes. */
-function grow(incomplete: IncompleteMessage): void {
-  const { bytes, received, total } = incomplete
-  incomplete.bytes = Buffer.allocUnsafeSlow(Math.min(total, 2 * received))
+function grow(incomplete: IncompleteMessage, size: number): void {
+  const { bytes } = incomplete
+  incomplete.bytes = Buffer.allocUnsafeSlow(size)
   incomplete.bytes.set(bytes)
 }
 

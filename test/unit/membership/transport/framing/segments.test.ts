@@ -338,6 +338,12 @@ describe('the decoder', () => {
     )
   })
 
+  test("allocates a member's message once", () => {
+    const reassembler = new Reassembler(32 * MIB)
+    reassembler.read(segment(2, 0, MIB, 0), 0, true)
+    expect(reassembler.allocatedBytes).toBe(MIB)
+  })
+
   test('allocates at most twice the received bytes of an incomplete message', () => {
     const reassembler = new Reassembler(32 * MIB)
     const length = 31 * MIB
