@@ -3,7 +3,7 @@
  * by itself.
  *
  * The simulated disks never reclaim anything: each byte written stays used, and a test makes room by raising the
- * capacity. The nodes keep their segments in the database, which is the worst case: each value is written
+ * capacity. The nodes keep their segments in the database, which is the worst case: each value is written up to
  * `WRITE_AMPLIFICATION` times.
  *
  * Mutations caught: a leader considers only its own disk; writes between two measurements are not limited.
@@ -97,9 +97,9 @@ class Disks {
   }
 
   /** Sends all puts at once. Returns the keys of those that succeed; the others must be refused for lack of space. */
-  async burst(count: number): Promise<string[]> {
-    const keys = Array.from({ length: count }, (_, index) => `key ${index}`)
-    const results = await this.simulation.settle(Promise.allSettled(keys.map(key => this.client.put(key, VALUE))))
+  async burst(count: number, value = VALUE, prefix = 'key'): Promise<string[]> {
+    const keys = Array.from({ length: count }, (_, index) => `${prefix} ${index}`)
+    const results = await this.simulation.settle(Promise.allSettled(keys.map(key => this.client.put(key, value))))
     for (const result of results) if (result.status === 'rejected') expect(result.reason).toMatchObject(REFUSED)
     return keys.filter((_, index) => results[index]!.status === 'fulfilled').sort()
   }
@@ -124,6 +124,12 @@ test.each(SHAPES.flatMap(shape => seedsToRun(10).map(seed => ({ ...shape, seed }
     expect(WRITE_AMPLIFICATION * written.length * VALUE.length, 'most of the room is used').toBeGreaterThan(0.4 * SMALL)
     expect(await disks.keys()).toEqual(written)
     await simulation.runFor(15_000)
+    // The node has assumed the worst case, so it may find that there is room for more.
+    for (const bytes of [VALUE.length, VALUE.length, 1000, 100]) {
+      if (disks.status(2).space.full) break
+      await disks.burst(250, VALUE.slice(0, bytes), 'more')
+      await simulation.runFor(15_000)
+    }
     expect(disks.free(2), 'half of the reserve is left for reclaiming space').toBeGreaterThan(SMALL / 4)
     expect(disks.status(2).space).toMatchObject({
       full: true,
@@ -275,7 +281,7 @@ test.each([
   expect(written).toHaveLength(250)
   cluster.start(index)
   await simulation.runFor(30_000)
-  expect(disks.status(index).space.full).toBe(true)
+  expect(disks.free(index), 'no other value fits').toBeLessThan(SMALL / 2 + WRITE_AMPLIFICATION * VALUE.length)
   expect(disks.free(index)).toBeGreaterThan(SMALL / 5)
   expect(await disks.keys()).toEqual(written)
   await simulation.settle(disks.client.clear({ gte: 'key 5' }))
