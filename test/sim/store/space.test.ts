@@ -120,6 +120,8 @@ test.each(SHAPES.flatMap(shape => seedsToRun(10).map(seed => ({ ...shape, seed }
   async ({ capacities, seed }) => {
     const disks = await Disks.form([...capacities], seed)
     const { simulation, client, cluster } = disks
+    // A node that has just joined may have missed its peers' first reports. They are repeated every second.
+    await simulation.runFor(1100)
     const written = await disks.burst(250)
     expect(WRITE_AMPLIFICATION * written.length * VALUE.length, 'most of the room is used').toBeGreaterThan(0.4 * SMALL)
     expect(await disks.keys()).toEqual(written)
