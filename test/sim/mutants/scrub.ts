@@ -146,6 +146,14 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     test: NEXT_GROUP
   },
   {
+    name: 'a handover waits for a full member that needs only entries',
+    rule: 'S16',
+    file: 'store/replication/transfer/handover.ts',
+    find: 'isFull(store) && this.#senders.has(store)',
+    replace: 'isFull(store) && this.#senders.get(store)?.matchIndex === -1',
+    test: NEXT_GROUP
+  },
+  {
     name: 'a full member keeps its transfer permit',
     rule: 'S16',
     file: 'store/replication/transfer/sender.ts',

@@ -1,7 +1,7 @@
 /** Interim groups: stores that cannot take a replica hold back only their own (rule S16). */
 import { expect, test, vi } from 'vitest'
 import { nextMembers } from '../../../../../store/replication/transfer/next-group.ts'
-import { id, of, ReplicaNet } from '../replica-harness.ts'
+import { id, of, OPTIONS, ReplicaNet } from '../replica-harness.ts'
 
 /** F and G are full, S and T are silent, and X is absent. */
 test.each([
@@ -64,6 +64,24 @@ test('generations do not outrun epochs: an interim group waits for a view change
   net.view(4, 'ABCDF', 'ABFCD')
   net.pass(1000)
   expect(groupAt(net, 'A')).toBe('ABFD')
+})
+
+test('a full member that drops the entries that it has missed does not hold back a store that joins', () => {
+  const net = raised('ABC', 2, 'ABC')
+  net.crash('C')
+  net.write('A', 'key', 'missed')
+  net.view(3, 'ABD', 'ACB')
+  net.pass(1000)
+  net.full.add('C')
+  net.lost = of('catchUp', undefined, 'C')
+  net.restart('C')
+  net.view(4, 'ABCD', 'ACBD')
+  net.pass(1000)
+  const { handover } = net.replica('A').leader!
+  expect(handover.waitsFor(net.now)).toEqual({ state: 'space', stores: ['C'] })
+  net.pass(OPTIONS.patienceMs)
+  expect([groupAt(net, 'A'), groupAt(net, 'D')]).toEqual(['ACBD', 'ACBD'])
+  expect([net.data('D'), net.faults]).toEqual([{ key: 'missed' }, []])
 })
 
 test('a transfer takes no permit until its receiver has responded', () => {
