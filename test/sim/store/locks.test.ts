@@ -224,6 +224,8 @@ test('a call that ended without leaving the queue does not block the other calls
   const ended = expect(world.turn(contender, 'ended', { signal: ending.signal })).rejects.toMatchObject({
     code: 'STORE_ABORTED'
   })
+  // Calls that start together may join the queue in either order.
+  await world.simulation.runFor(100)
   void world.turn(contender, 'waiting')
   await world.simulation.runFor(100)
   const { faults } = world.simulation.network

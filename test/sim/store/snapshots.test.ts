@@ -12,7 +12,9 @@ import { Runner } from '../../../store/client/runner.ts'
 import { takeClusterSnapshot } from '../../../store/client/snapshot/backup-snapshot.ts'
 import { requestStep } from '../../../store/client/snapshot/pin-set.ts'
 import type { Snapshot } from '../../../store/client/snapshot/snapshot.ts'
+import { decodeCallBlock, isCallBlock } from '../../../store/node/call-block.ts'
 import { decodeRecords } from '../../../store/protocol/backup-page.ts'
+import type { TwoPhaseMessage } from '../../../store/protocol/client-messages.ts'
 import { SNAPSHOT_LIMITS } from '../../../store/protocol/snapshot-messages.ts'
 import { ranges } from '../../../store/storage/layout.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
@@ -28,8 +30,12 @@ const KEYS = Array.from({ length: PARTITIONS }, (_, partition) => {
 interface Message {
   readonly kind?: string
   readonly step?: { readonly kind: string }
-  readonly message?: { readonly kind: string }
 }
+
+/** True for a block with a two-phase call of this kind. */
+const hasCall = (message: Message, kind: TwoPhaseMessage['kind']): boolean =>
+  isCallBlock(message) &&
+  decodeCallBlock(message).items.some(item => item.kind === 'call' && item.call.message.kind === kind)
 
 /** Keeps back the matching messages of a transport. The result sends them, and stops matching. */
 function keepBack(transport: Transport, matches: (to: string, message: Message) => boolean): () => void {
@@ -285,7 +291,7 @@ describe('transactions', () => {
     const third = KEYS.find(key => !keys.some(other => addressOf(other) === addressOf(key)))!
     const [home, stalled] = [addressOf(keys[0]), addressOf(kind === 'finish' ? keys[1] : third)]
     const { transport } = simulation.host(home).environment
-    const resume = keepBack(transport, (to, { message }) => to === stalled && message?.kind === kind)
+    const resume = keepBack(transport, (to, message) => to === stalled && hasCall(message, kind))
     const committing = writer.batch([
       { type: 'put', key: keys[0], value: 'new, and the largest part' },
       { type: 'put', key: keys[1], value: 'new', keepTtl: true },
@@ -338,7 +344,7 @@ describe('transactions', () => {
     const undecided = await position()
     const { transport } = simulation.host(addressOf(keys[0])).environment
     resume()
-    const finish = keepBack(transport, (_, { message }) => message?.kind === 'finish')
+    const finish = keepBack(transport, (_, message) => hasCall(message, 'finish'))
     await simulation.runFor(60)
     const decided = await position()
     expect([decided[0] === undecided[0], decided[1] === undecided[1]]).toEqual([true, false])
