@@ -22,7 +22,11 @@ class CountedFiles extends SegmentFiles {
   override async append(segment: number, size: number): Promise<SegmentAppender> {
     const appender = await super.append(segment, size)
     step()
-    return { ...appender, write: (offset, bytes, sync) => appender.write(offset, bytes, sync).then(step) }
+    return {
+      write: (offset, bytes, sync) => appender.write(offset, bytes, sync).then(step),
+      sync: () => appender.sync(),
+      close: () => appender.close()
+    }
   }
 }
 
