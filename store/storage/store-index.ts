@@ -20,6 +20,7 @@ import { type DatabaseChange, SLICE_RECORDS, writeBatch } from './batches.ts'
 import { checksumOf, unlessDamaged } from './checksum.ts'
 import type { Compactor } from './compactor.ts'
 import { retryTransient } from './disk-errors.ts'
+import { FrameBacklog } from './frame-backlog.ts'
 import { type FrameVisitor, isLastFrame, visitFrame } from './frames.ts'
 import { type IndexEdit, indexChanges, sizeClassOf } from './key-index.ts'
 import {
@@ -95,10 +96,14 @@ interface PendingBatch {
 }
 
 export class StoreIndex {
-  readonly logs = new LogIndex()
   readonly segments: SegmentTable
   readonly #components: StoreIndexComponents
-  #memtable = new Memtable()
+  /** These two lack the frames in the backlog, so read them through `logs` and `#memtable`. */
+  readonly #logIndex = new LogIndex()
+  #changes = new Memtable()
+  readonly #backlog = new FrameBacklog((frame, position, applied) => {
+    visitFrame(frame, this.#visitor(frame, position, applied, true))
+  })
   /** The memtable being written, and a promise for that write. */
   #frozen: { readonly memtable: Memtable; readonly written: Promise<void> } | undefined
   /** A checkpoint that is queued but has not started. */
@@ -137,6 +142,17 @@ export class StoreIndex {
     return this.#recordBytes
   }
 
+  /** The log index of all frames so far. Get it again after an `await`. */
+  get logs(): LogIndex {
+    this.#backlog.drain()
+    return this.#logIndex
+  }
+
+  get #memtable(): Memtable {
+    this.#backlog.drain()
+    return this.#changes
+  }
+
   /** False for a frame that recovery replays although the checkpoint covers it. */
   isNew({ segment, offset }: WalPosition): boolean {
     return segment > this.#applied.segment || offset >= this.#applied.offset
@@ -150,11 +166,12 @@ export class StoreIndex {
     const { segment, offset } = position
     const now = this.#components.clock.now()
     const isNew = this.isNew(position)
-    visitFrame(frame, this.#visitor(frame, position, applied, isNew))
+    if (isNew) this.#backlog.add(frame, position, applied)
+    else visitFrame(frame, this.#visitor(frame, position, applied, false))
     this.segments.appended(now, segment, offset + frame.length)
     if (!isNew) return
     this.#applied = positionAfter(position, frame.length, isLastFrame(frame))
-    const { added } = this.#memtable
+    const { added } = this.#changes
     if (this.#due === undefined || added - this.#due.added >= QUIET.changes) this.#due = { at: now + QUIET.ms, added }
   }
 
@@ -164,7 +181,7 @@ export class StoreIndex {
     applied: readonly AppliedEntries[],
     withData: boolean
   ): FrameVisitor {
-    const { logs } = this
+    const logs = this.#logIndex
     let runs = 0
     return {
       entry: (partition, dataId, { seq, ballot, lacksOutcome, summaryStart, summaryEnd, bodyStart, bodyEnd }) => {
@@ -196,7 +213,7 @@ export class StoreIndex {
         if (withData) this.#applyEntries(partition, dataId, first, applied[runs++]!)
       },
       change: (key, record) => {
-        if (withData) this.#memtable.set(Buffer.from(key), record === null ? null : Buffer.from(record))
+        if (withData) this.#changes.set(Buffer.from(key), record === null ? null : Buffer.from(record))
       }
     }
   }
@@ -210,13 +227,13 @@ export class StoreIndex {
         length < this.#components.valueBytesMin
           ? bytes
           : { segment, offset: offset + valueStart, length, checksum: checksumOf(bytes) }
-      this.#memtable.setItem(partition, dataId, block.subarray(keyStart, valueStart), seq, value, expires)
+      this.#changes.setItem(partition, dataId, block.subarray(keyStart, valueStart), seq, value, expires)
     }
   }
 
   #applyEntries(partition: number, dataId: number, first: number, entries: AppliedEntries): void {
     const { valueBytesMin } = this.#components
-    const memtable = this.#memtable
+    const memtable = this.#changes
     let seq = first
     for (const entry of entries) {
       for (const change of entry.kind === 'logged' ? changesIn(entry.bytes) : changesOf(entry)) {
@@ -274,7 +291,7 @@ export class StoreIndex {
   }
 
   #isBehind(factor: number, segments: number): boolean {
-    const { size, bytes } = this.#memtable
+    const { size, bytes } = this.#changes
     return (
       size >= factor * DUE.keys ||
       bytes >= factor * DUE.bytes ||
@@ -300,7 +317,7 @@ export class StoreIndex {
       if (this.#due === undefined) return
       const memtable = this.#memtable
       this.#frozen = { memtable, written }
-      this.#memtable = new Memtable()
+      this.#changes = new Memtable()
       this.#due = undefined
       this.#slowsScans = false
       await this.#writeCheckpoint(memtable)
