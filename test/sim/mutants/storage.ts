@@ -42,6 +42,14 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     test: 'test/bad-input/wrong-cluster.test.ts'
   },
   {
+    name: 'storage: reads and checkpoints miss the frames that wait to be indexed',
+    rule: 'S10',
+    file: 'store/storage/frame-backlog.ts',
+    find: 'if (frames.length === 0) return',
+    replace: 'if (frames.length < 2) return',
+    test: 'test/unit/store/storage/engine-crashes.test.ts'
+  },
+  {
     name: 'storage: a checkpoint does not sync the log',
     rule: 'S8',
     file: 'store/storage/store-index.ts',
