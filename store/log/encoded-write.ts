@@ -190,7 +190,10 @@ export class EncodedWrite implements OrdinaryWrite {
   }
 }
 
-/** Calls `visit` with the offsets of each key and value in a valid encoded write. A deletion has an empty value. */
+/**
+ * Calls `visit` with the offsets of each key and value in a valid encoded write. The value of a deletion is empty, and
+ * starts where the key ends.
+ */
 export function forEachChange(
   bytes: Uint8Array,
   start: number,

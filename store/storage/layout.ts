@@ -137,6 +137,9 @@ function partitionKey(tag: number, partition: number): Uint8Array {
 export const stateKey = (partition: number): Uint8Array => partitionKey(TAG.state, partition)
 export const positionsKey = (partition: number): Uint8Array => partitionKey(TAG.positions, partition)
 
+/** The offset of the user's key in the key of a data record. */
+export const USER_KEY_START = 7
+
 function replicaPrefix(tag: number, partition: number, dataId: number, extra: number): Buffer {
   const key = Buffer.allocUnsafe(7 + extra)
   key[0] = tag
@@ -166,7 +169,14 @@ export function dataKey(
   end = bytes.length
 ): Uint8Array {
   const full = replicaPrefix(TAG.data, partition, dataId, end - start)
-  copyBytes(full, 7, bytes, start, end)
+  copyBytes(full, USER_KEY_START, bytes, start, end)
+  return full
+}
+
+/** Like `dataKey`, from a `replicaKey` and a user's key as a string with one character per byte. */
+export function dataKeyOfText(replica: number, text: string): Uint8Array {
+  const full = replicaPrefix(TAG.data, replica % 0x1_0000, Math.floor(replica / 0x1_0000), text.length)
+  for (let index = 0; index < text.length; index++) full[USER_KEY_START + index] = text.charCodeAt(index)
   return full
 }
 
@@ -229,8 +239,8 @@ export const isIndexKey = (key: Uint8Array): boolean => key[0] === TAG.index
 export const userKeyOfIndex = (key: Uint8Array): Uint8Array => key.subarray(1)
 export const isExpiryKey = (key: Uint8Array): boolean => key[0] === TAG.expiry
 export const segmentOfLog = (key: Uint8Array): number => read32(key, 7)
-export const userKeyOf = (key: Uint8Array): Uint8Array => key.subarray(7)
-export const userKeyLength = (key: Uint8Array): number => key.length - 7
+export const userKeyOf = (key: Uint8Array): Uint8Array => key.subarray(USER_KEY_START)
+export const userKeyLength = (key: Uint8Array): number => key.length - USER_KEY_START
 export const partitionOfState = (key: Uint8Array): number => (key[1]! << 8) | key[2]!
 export const epochOfRebalanceStats = (key: Uint8Array): number => Buffer.from(key).readUIntBE(1, 6)
 export const numberOfBatch = epochOfRebalanceStats
@@ -259,22 +269,32 @@ const POINTER_BYTES = 16
 const EXPIRES_BIT = 0x80
 const POINTER_BIT = 0x40
 
-export function encodeValue(key: Uint8Array, seq: number, value: Uint8Array | Pointer, expires?: number): Uint8Array {
-  const from = SEQ_BYTES + (expires === undefined ? 0 : EXPIRES_BYTES)
-  const record = Buffer.allocUnsafe(from + (isPointer(value) ? POINTER_BYTES : value.length) + CHECKSUM_BYTES)
-  write48(record, 0, seq)
+/** The size of a data record without its checksum. */
+export const valueBytes = (value: Uint8Array | Pointer, expires?: number): number =>
+  SEQ_BYTES + (expires === undefined ? 0 : EXPIRES_BYTES) + (isPointer(value) ? POINTER_BYTES : value.length)
+
+/** Writes a data record without its checksum. */
+export function writeValue(
+  bytes: Uint8Array,
+  start: number,
+  seq: number,
+  value: Uint8Array | Pointer,
+  expires?: number
+): void {
+  let at = write48(bytes, start, seq)
   if (expires !== undefined) {
-    record[0]! |= EXPIRES_BIT
-    write48(record, SEQ_BYTES, expires)
+    bytes[start]! |= EXPIRES_BIT
+    at = write48(bytes, at, expires)
   }
-  if (isPointer(value)) {
-    record[0]! |= POINTER_BIT
-    write32(
-      record,
-      write32(record, write32(record, write32(record, from, value.segment), value.offset), value.length),
-      value.checksum
-    )
-  } else record.set(value, from)
+  if (!isPointer(value)) return bytes.set(value, at)
+  bytes[start]! |= POINTER_BIT
+  at = write32(bytes, write32(bytes, at, value.segment), value.offset)
+  write32(bytes, write32(bytes, at, value.length), value.checksum)
+}
+
+export function encodeValue(key: Uint8Array, seq: number, value: Uint8Array | Pointer, expires?: number): Uint8Array {
+  const record = Buffer.allocUnsafe(valueBytes(value, expires) + CHECKSUM_BYTES)
+  writeValue(record, 0, seq, value, expires)
   return writeChecksum(key, record)
 }
 
@@ -283,9 +303,9 @@ const valueStart = (record: Uint8Array): number => SEQ_BYTES + ((record[0]! & EX
 /** The length of the value in a data record without a pointer. Does not verify the record. */
 export const inlineLength = (record: Uint8Array): number => record.length - valueStart(record) - CHECKSUM_BYTES
 
-/** Returns the expiry time in a data record, if it has one. Does not verify the record. */
-export const expiresIn = (record: Uint8Array): number | undefined =>
-  (record[0]! & EXPIRES_BIT) === 0 ? undefined : read48(record, SEQ_BYTES)
+/** Returns the expiry time in the data record that starts at `start`, if it has one. Does not verify the record. */
+export const expiresIn = (bytes: Uint8Array, start = 0): number | undefined =>
+  (bytes[start]! & EXPIRES_BIT) === 0 ? undefined : read48(bytes, start + SEQ_BYTES)
 
 /** Returns the pointer in a data record, if it has one. Does not verify the record. */
 export function pointerIn(record: Uint8Array): Pointer | undefined {

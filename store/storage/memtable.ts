@@ -4,98 +4,187 @@
  *
  * Data and expiry records are grouped by replica. A checkpoint therefore reads and writes neighboring keys together.
  *
+ * Applied items wait here for seconds, and many are overwritten before anything reads them. So they are packed into one
+ * buffer, which the garbage collector need not move, and become records with keys and checksums only on demand.
+ *
  * Pure.
  */
-import { read16, read32 } from '../log/big-endian.ts'
-import { asBuffer } from '../log/byte-writer.ts'
+import { read16, read32, write32 } from '../log/big-endian.ts'
+import { asBuffer, ByteWriter } from '../log/byte-writer.ts'
 import type { DatabaseChange } from './batches.ts'
+import { CHECKSUM_BYTES, writeChecksum } from './checksum.ts'
 import {
-  dataKey,
+  dataKeyOfText,
   encodeExpiring,
-  encodeValue,
   expiresIn,
   expiryKey,
   isDataKey,
   isExpiryKey,
   type Pointer,
-  replicaKey
+  replicaKey,
+  USER_KEY_START,
+  valueBytes,
+  writeValue
 } from './layout.ts'
 
 /** Converts a key to a string for use in maps, with one character per byte. */
 export const mapKeyOf = (key: Uint8Array): string => asBuffer(key).toString('latin1')
 
+/**
+ * The changes of one kind and replica, by `nameOf` their keys. A number is the offset of a packed item:
+ * `<length:4> <data record without its checksum>`, with a length of 0 for a deletion.
+ */
+type Group = Map<string, DatabaseChange | number>
+
+const LENGTH_BYTES = 4
+
 /** The group of the records that belong to no replica's data. */
 const OTHERS = -1
+/** A replica's data records are in the group with its `replicaKey`. */
+const expiryGroup = (replica: number): number => OTHERS - 1 - replica
 
-const groupOf = (key: Uint8Array): number =>
-  isDataKey(key) || isExpiryKey(key) ? replicaKey(read16(key, 1), read32(key, 3)) : OTHERS
+function groupOf(key: Uint8Array): number {
+  if (!isDataKey(key) && !isExpiryKey(key)) return OTHERS
+  const replica = replicaKey(read16(key, 1), read32(key, 3))
+  return isDataKey(key) ? replica : expiryGroup(replica)
+}
+
+const nameOf = (key: Uint8Array): string => asBuffer(key).toString('latin1', isDataKey(key) ? USER_KEY_START : 0)
 
 export class Memtable {
-  readonly #groups = new Map<number, Map<string, DatabaseChange>>()
+  readonly #groups = new Map<number, Group>()
+  readonly #packed = new ByteWriter(0)
+  /** The size of the keys, and of the records that are not packed. */
+  #otherBytes = 0
   /** The number of keys. */
   size = 0
-  /** The size of the keys and their latest records. */
-  bytes = 0
   /** The number of changes added, including changes that were later replaced. */
   added = 0
 
-  /** Takes ownership of `key` and `record`, which must not be modified afterwards. A null record deletes the key. */
-  set(key: Uint8Array, record: Uint8Array | null): void {
-    this.#set(key, record)
+  /** The approximate size of the keys and their latest records. */
+  get bytes(): number {
+    return this.#packed.length + this.#otherBytes
   }
 
-  /** Copies an item into a data record and, if it expires, into a record of the expiry index. Null deletes the item. */
+  /** Takes ownership of `key` and `record`, which must not be modified afterwards. A null record deletes the key. */
+  set(key: Uint8Array, record: Uint8Array | null): void {
+    const [group, name] = [this.#group(groupOf(key)), nameOf(key)]
+    this.#replacing(group.get(name), key.length)
+    this.#otherBytes += record?.length ?? 0
+    group.set(name, [key, record])
+  }
+
+  /**
+   * Copies an item and, if it expires, adds a record of the expiry index. Null deletes the item.
+   * @param name the user's key, as `mapKeyOf` returns it
+   */
   setItem(
     partition: number,
     dataId: number,
-    userKey: Uint8Array,
+    name: string,
     seq: number,
     value: Uint8Array | Pointer | null,
     expires?: number
   ): void {
-    const key = dataKey(partition, dataId, userKey)
-    const before = this.#set(key, value === null ? null : encodeValue(key, seq, value, expires))
+    const group = this.#group(replicaKey(partition, dataId))
+    const packed = this.#packed
+    const before = group.get(name)
+    const expiredBefore = before === undefined ? undefined : this.#expiryOf(before)
+    const length = value === null ? 0 : valueBytes(value, expires)
+    const fits = typeof before === 'number' && read32(packed.bytes, before) >= length
+    const at = fits ? before : packed.reserve(LENGTH_BYTES + length)
+    write32(packed.bytes, at, length)
+    if (value !== null) writeValue(packed.bytes, at + LENGTH_BYTES, seq, value, expires)
+    this.#replacing(before, USER_KEY_START + name.length)
+    if (!fits) group.set(name, at)
+    if (expiredBefore === undefined && expires === undefined) return
+    const userKey = Buffer.from(name, 'latin1')
     // Readers would ignore the index record of the replaced value, so the database need not get it.
-    const expiredBefore = before == null ? undefined : expiresIn(before)
     if (expiredBefore !== undefined) this.#forget(expiryKey(partition, dataId, expiredBefore, userKey))
     if (expires === undefined) return
     const expiring = expiryKey(partition, dataId, expires, userKey)
-    this.#set(expiring, encodeExpiring(expiring, seq))
+    this.set(expiring, encodeExpiring(expiring, seq))
   }
 
-  /** Returns the record that this change replaces in the memtable. */
-  #set(key: Uint8Array, record: Uint8Array | null): Uint8Array | null | undefined {
-    let group = this.#groups.get(groupOf(key))
-    if (group === undefined) this.#groups.set(groupOf(key), (group = new Map<string, DatabaseChange>()))
-    const name = mapKeyOf(key)
-    const before = group.get(name)
-    // Keeping the earlier key lets the new one die young, which spares the garbage collector a copy.
-    group.set(name, [before?.[0] ?? key, record])
-    if (before === undefined) this.size++
-    this.bytes += (record?.length ?? 0) + (before === undefined ? key.length : -(before[1]?.length ?? 0))
+  #group(id: number): Group {
+    let group = this.#groups.get(id)
+    if (group === undefined) this.#groups.set(id, (group = new Map() as Group))
+    return group
+  }
+
+  /** Counts a change to a key that had the change `before`. */
+  #replacing(before: DatabaseChange | number | undefined, keyBytes: number): void {
     this.added++
-    return before?.[1]
+    if (before === undefined) {
+      this.size++
+      this.#otherBytes += keyBytes
+    } else if (typeof before !== 'number') this.#otherBytes -= before[1]?.length ?? 0
+  }
+
+  #expiryOf(change: DatabaseChange | number): number | undefined {
+    if (typeof change !== 'number') return change[1] === null ? undefined : expiresIn(change[1])
+    const { bytes } = this.#packed
+    return read32(bytes, change) === 0 ? undefined : expiresIn(bytes, change + LENGTH_BYTES)
   }
 
   #forget(key: Uint8Array): void {
     const change = this.get(key)
     if (change === undefined) return
-    this.#groups.get(groupOf(key))!.delete(mapKeyOf(key))
+    this.#groups.get(groupOf(key))!.delete(nameOf(key))
     this.size--
-    this.bytes -= key.length + (change[1]?.length ?? 0)
+    this.#otherBytes -= key.length + (change[1]?.length ?? 0)
   }
 
   get(key: Uint8Array): DatabaseChange | undefined {
-    return this.#groups.get(groupOf(key))?.get(mapKeyOf(key))
+    const id = groupOf(key)
+    const group = this.#groups.get(id)
+    if (group === undefined) return undefined
+    const name = nameOf(key)
+    const change = group.get(name)
+    return typeof change === 'number' ? this.#unpack(id, group, name, change) : change
+  }
+
+  /** Replaces a packed item with its record, so that later reads need not build it again. */
+  #unpack(replica: number, group: Group, name: string, at: number): DatabaseChange {
+    const { bytes } = this.#packed
+    const key = dataKeyOfText(replica, name)
+    const length = read32(bytes, at)
+    let record: Buffer | null = null
+    if (length > 0) {
+      record = Buffer.allocUnsafe(length + CHECKSUM_BYTES)
+      bytes.copy(record, 0, at + LENGTH_BYTES, at + LENGTH_BYTES + length)
+      writeChecksum(key, record)
+      this.#otherBytes += record.length
+    }
+    const change: DatabaseChange = [key, record]
+    group.set(name, change)
+    return change
   }
 
   hasChangesOf(partition: number, dataId: number): boolean {
-    return this.#groups.has(replicaKey(partition, dataId))
+    const replica = replicaKey(partition, dataId)
+    return this.#groups.has(replica) || this.#groups.has(expiryGroup(replica))
+  }
+
+  /** Yields all changes, in arrays of up to `count`. The memtable must not change meanwhile. */
+  *slices(count: number): Generator<DatabaseChange[]> {
+    let slice: DatabaseChange[] = []
+    for (const [id, group] of this.#groups) {
+      for (const [name, change] of group) {
+        if (slice.push(typeof change === 'number' ? this.#unpack(id, group, name, change) : change) < count) continue
+        yield slice
+        slice = []
+      }
+    }
+    if (slice.length > 0) yield slice
   }
 
   /** Appends all changes to `changes`, and returns that array. */
   copyTo(changes: DatabaseChange[]): DatabaseChange[] {
-    for (const group of this.#groups.values()) for (const change of group.values()) changes.push(change)
+    for (const [id, group] of this.#groups)
+      group.forEach((change, name) => {
+        changes.push(typeof change === 'number' ? this.#unpack(id, group, name, change) : change)
+      })
     return changes
   }
 }

@@ -13,6 +13,7 @@
  * database-segments.ts.
  */
 import type { Clock, Database } from '../../membership/environment/index.ts'
+import { EncodedWrite, forEachChange } from '../log/encoded-write.ts'
 import { ItemCursor } from '../log/item-block.ts'
 import { readSummaries } from '../log/entry-summary.ts'
 import type { BatchChain } from './batch-chain.ts'
@@ -37,7 +38,7 @@ import {
 } from './layout.ts'
 import { LogIndex } from './log-index.ts'
 import { type AppliedEntries, changesIn, changesOf, pointerInto } from './logged-entries.ts'
-import { Memtable } from './memtable.ts'
+import { mapKeyOf, Memtable } from './memtable.ts'
 import { type SegmentTable, weightOf } from './segment-table.ts'
 import { positionAfter, type WalPosition } from './wal.ts'
 
@@ -227,24 +228,35 @@ export class StoreIndex {
         length < this.#components.valueBytesMin
           ? bytes
           : { segment, offset: offset + valueStart, length, checksum: checksumOf(bytes) }
-      this.#changes.setItem(partition, dataId, block.subarray(keyStart, valueStart), seq, value, expires)
+      this.#changes.setItem(partition, dataId, block.toString('latin1', keyStart, valueStart), seq, value, expires)
     }
   }
 
   #applyEntries(partition: number, dataId: number, first: number, entries: AppliedEntries): void {
-    const { valueBytesMin } = this.#components
-    const memtable = this.#changes
     let seq = first
     for (const entry of entries) {
-      for (const change of entry.kind === 'logged' ? changesIn(entry.bytes) : changesOf(entry)) {
-        if (change.kind === 'del') memtable.setItem(partition, dataId, change.key, seq, null)
-        else {
-          const { key, value, expires } = change
-          const isLarge = entry.kind === 'logged' && value.length >= valueBytesMin
-          memtable.setItem(partition, dataId, key, seq, isLarge ? pointerInto(entry, value) : value, expires)
-        }
+      if (entry instanceof EncodedWrite) this.#applyWrite(partition, dataId, seq++, entry)
+      else this.#applyEntry(partition, dataId, seq++, entry)
+    }
+  }
+
+  /** Like `#applyEntry`, without decoding the write. */
+  #applyWrite(partition: number, dataId: number, seq: number, { block, start }: EncodedWrite): void {
+    forEachChange(block.bytes, start, (keyStart, keyEnd, valueStart, valueEnd) => {
+      const value = valueStart === keyEnd ? null : block.view(valueStart, valueEnd)
+      this.#changes.setItem(partition, dataId, block.bytes.toString('latin1', keyStart, keyEnd), seq, value)
+    })
+  }
+
+  #applyEntry(partition: number, dataId: number, seq: number, entry: AppliedEntries[number]): void {
+    for (const change of entry.kind === 'logged' ? changesIn(entry.bytes) : changesOf(entry)) {
+      const name = mapKeyOf(change.key)
+      if (change.kind === 'del') this.#changes.setItem(partition, dataId, name, seq, null)
+      else {
+        const { value, expires } = change
+        const isLarge = entry.kind === 'logged' && value.length >= this.#components.valueBytesMin
+        this.#changes.setItem(partition, dataId, name, seq, isLarge ? pointerInto(entry, value) : value, expires)
       }
-      seq++
     }
   }
 
@@ -332,17 +344,16 @@ export class StoreIndex {
     const { changes, written } = this.logs.takeChanges(this.#applied.segment)
     const batch: PendingBatch = { changes, indexEdits: [] }
     const earlierReads = Promise.allSettled([...this.#stableReads])
-    await Promise.all([this.#addChanges(batch, memtable.copyTo([])), this.#components.syncLog()])
+    await Promise.all([this.#addChanges(batch, memtable), this.#components.syncLog()])
     await this.#write(batch, earlierReads)
     written()
   }
 
   /** Adds changes to a batch in slices. The event loop runs while the records that a slice replaces are read. */
-  async #addChanges(batch: PendingBatch, changes: readonly DatabaseChange[]): Promise<void> {
-    for (let from = 0; from < changes.length; from += SLICE_RECORDS) {
+  async #addChanges(batch: PendingBatch, memtable: Memtable): Promise<void> {
+    for (const slice of memtable.slices(SLICE_RECORDS)) {
       const data: DatabaseChange[] = []
-      for (const change of changes.slice(from, from + SLICE_RECORDS))
-        (isDataKey(change[0]) ? data : batch.changes).push(change)
+      for (const change of slice) (isDataKey(change[0]) ? data : batch.changes).push(change)
       const before = await this.#read(data.map(change => change[0]))
       data.forEach((change, index) => {
         this.#replace(batch, change[0], before[index], change[1])
