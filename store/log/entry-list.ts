@@ -38,8 +38,13 @@ const FINGERPRINT = 4
 const TOTAL = 5
 const SLOTS = 6
 
+const ROWS_MIN = 4
+
 export class EntryList {
-  readonly #slots: (Block | EntryBody | Ballot | number)[] = []
+  /** Rows before and after the entries are free. Invariant: their sources are 0. */
+  #slots: (Block | EntryBody | Ballot | number)[] = []
+  /** The offset of the first entry's row. */
+  #start = 0
   #before: number
   #last: number
   /** The totals at `#before` and at `#last`. */
@@ -64,7 +69,7 @@ export class EntryList {
   }
 
   #row(seq: number): number {
-    return SLOTS * (seq - this.#before - 1)
+    return this.#start + SLOTS * (seq - this.#before - 1)
   }
 
   #number(seq: number, slot: number): number {
@@ -76,17 +81,50 @@ export class EntryList {
     const { ballot, body } = entry
     if (body instanceof EncodedWrite) return this.addWrite(ballot, body.block, body.start, body.start + body.length)
     const bytes = entryBytes(entry)
-    this.#slots.push(body, 0, 0, ballot, fingerprintOf(entry), (this.#total += bytes))
-    this.#last++
-    return bytes
+    return this.#addRow(body, 0, 0, ballot, fingerprintOf(entry), bytes)
   }
 
   /** Like `add`, for the ordinary write in `block[start..end)`. */
   addWrite(ballot: Ballot, block: Block, start: number, end: number): number {
     const bytes = writeBytes(block.bytes, start)
-    this.#slots.push(block, start, end, ballot, writeFingerprint(block.bytes, start), (this.#total += bytes))
-    this.#last++
+    return this.#addRow(block, start, end, ballot, writeFingerprint(block.bytes, start), bytes)
+  }
+
+  #addRow(
+    source: Block | EntryBody,
+    start: number,
+    end: number,
+    ballot: Ballot,
+    fingerprint: number,
+    bytes: number
+  ): number {
+    if (this.#row(this.#last + 1) === this.#slots.length) this.#makeRoom()
+    const slots = this.#slots
+    const row = this.#row(++this.#last)
+    slots[row + SOURCE] = source
+    slots[row + START] = start
+    slots[row + END] = end
+    slots[row + BALLOT] = ballot
+    slots[row + FINGERPRINT] = fingerprint
+    slots[row + TOTAL] = this.#total += bytes
     return bytes
+  }
+
+  /** Moves the entries to the start of an array with about as many free rows. In a steady state it is the same array. */
+  #makeRoom(): void {
+    const old = this.#slots
+    const used = SLOTS * (this.#last - this.#before)
+    const fits = 3 * used < 2 * old.length && old.length <= 4 * used
+    const slots = fits ? old : new Array<number>(2 * used + ROWS_MIN * SLOTS).fill(0)
+    for (let at = 0; at < used; at++) slots[at] = old[this.#start + at]!
+    if (fits) slots.fill(0, used)
+    this.#slots = slots
+    this.#start = 0
+  }
+
+  /** Lets go of the entries in `(from, to]`. */
+  #free(from: number, to: number): void {
+    for (let seq = from + 1; seq <= to; seq++) this.#slots[this.#row(seq) + SOURCE] = 0
   }
 
   entry(seq: number): Entry | undefined {
@@ -177,15 +215,17 @@ export class EntryList {
   /** Removes the entries up to `to`. */
   drop(to: number): void {
     this.#totalBefore = this.#totalAt(to)
-    this.#slots.splice(0, this.#row(to + 1))
+    this.#free(this.#before, to)
+    this.#start = this.#row(to + 1)
     this.#before = to
+    if (SLOTS * (this.#last - to + 2 * ROWS_MIN) < this.#slots.length / 4) this.#makeRoom()
   }
 
   /** Removes the entries from `from` on. */
   truncate(from: number): void {
     if (from > this.#last) return
     this.#total = this.#totalAt(from - 1)
-    this.#slots.length = this.#row(from)
+    this.#free(from - 1, this.#last)
     this.#last = from - 1
   }
 }

@@ -24,7 +24,7 @@ export interface EvictableLog {
 }
 
 /** Number of ages in a full budget. The entries of one age are evicted together. */
-const AGES = 32
+const AGES = 16
 /**
  * Older ages are evicted even within the budget. Short logs may never use up the budget, and the list of ages would
  * grow without limit.
