@@ -133,7 +133,7 @@ export class SummaryWriter {
   /** Writes a summary's header, and returns the offset for its body. */
   #begin(ballot: Ballot, lacksOutcome: boolean, offset: number, length: number, bodyLength: number): number {
     const isNew = this.#ballot === undefined || compareBallots(this.#ballot, ballot) !== 0
-    this.#ballot = ballot
+    if (isNew) this.#ballot = ballot
     let at = this.#out.reserve(1 + (isNew ? ballotBytes(ballot) : 0) + FIELDS_BYTES + bodyLength)
     const { bytes } = this.#out
     bytes[at++] = (isNew ? HAS_BALLOT : 0) | (lacksOutcome ? LACKS_OUTCOME : 0)

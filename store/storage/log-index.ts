@@ -26,6 +26,11 @@ export interface LogBlock {
   summaries: SummaryWriter | undefined
 }
 
+/** A block that may still grow. */
+interface OpenBlock extends LogBlock {
+  readonly dataId: number
+}
+
 interface ReplicaLog {
   readonly partition: number
   readonly dataId: number
@@ -44,20 +49,24 @@ export interface LogEntryId {
 
 export class LogIndex {
   readonly #logs = new Map<number, ReplicaLog>()
+  /** By partition, the block that got its latest entry, as long as no other change has been made to that log. */
+  readonly #open: (OpenBlock | undefined)[] = []
   /** The blocks that are not in the database yet. */
   readonly #unwritten = new Map<LogBlock, ReplicaLog>()
   /** Keys of blocks to delete from the database. */
   #obsolete: Uint8Array[] = []
 
+  /** Returns a log that is about to change. */
   #log(partition: number, dataId: number): ReplicaLog {
+    this.#open[partition] = undefined
     let log = this.#logs.get(replicaKey(partition, dataId))
     if (log === undefined)
       this.#logs.set(replicaKey(partition, dataId), (log = { partition, dataId, compactedIndex: 0, blocks: [] }))
     return log
   }
 
-  #start(log: ReplicaLog, segment: number, first: number): LogBlock {
-    const block = { segment, first, last: first - 1, summaries: new SummaryWriter() }
+  #start(log: ReplicaLog, segment: number, first: number): OpenBlock {
+    const block = { dataId: log.dataId, segment, first, last: first - 1, summaries: new SummaryWriter() }
     log.blocks.push(block)
     this.#unwritten.set(block, log)
     return block
@@ -73,15 +82,21 @@ export class LogIndex {
    * returned writer.
    */
   append(partition: number, dataId: number, segment: number, seq: number): SummaryWriter {
+    const open = this.#open[partition]
+    if (open?.last === seq - 1 && open.segment === segment && open.dataId === dataId) {
+      open.last = seq
+      return open.summaries!
+    }
     const log = this.#log(partition, dataId)
     if (seq <= (log.blocks.at(-1)?.last ?? 0)) this.truncate(partition, dataId, segment, seq)
     // An empty log may continue at any index, as it does after a forced recovery.
     if (log.blocks.length === 1 && log.blocks[0]!.last < log.blocks[0]!.first) this.#discard(log, log.blocks.pop()!)
     const newest = log.blocks.at(-1)
-    const block = newest?.segment === segment ? newest : this.#start(log, segment, seq)
+    const block = newest?.segment === segment ? (newest as OpenBlock) : this.#start(log, segment, seq)
     if (newest !== undefined && seq !== newest.last + 1)
       throw damaged(`the log of partition ${partition} has entry ${seq} after entry ${newest.last}`)
     block.last = seq
+    this.#open[partition] = block
     return block.summaries!
   }
 
