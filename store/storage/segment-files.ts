@@ -7,7 +7,7 @@
  *
  * Owns: a cache of file descriptors for reading. Each appender owns its own descriptors.
  */
-import { closeSync, constants, openSync, read, readSync } from 'node:fs'
+import { closeSync, constants, openSync, read, readSync, write } from 'node:fs'
 import { type FileHandle, open, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
@@ -62,6 +62,7 @@ class FileAppender implements SegmentAppender {
   #end: number
   /** The size of the file. Invariant: the bytes from `#end` to here are zeros, unless a write has failed. */
   #fileBytes: number
+  #writing: Promise<number> | undefined
 
   constructor(file: FileHandle, synchronous: FileHandle | undefined, size: number, zeros: Uint8Array) {
     this.#file = file
@@ -76,10 +77,20 @@ class FileAppender implements SegmentAppender {
     if (sync && offset + bytes.length > this.#fileBytes && bytes.length <= ZEROS.writeBytesMax)
       // On a nearly full disk this is a short write, and the zeros that did not fit are left out.
       done = (await file.writev([bytes, this.#zeros.subarray(0, offset)], offset)).bytesWritten
-    while (done < bytes.length) done += (await file.write(bytes, done, bytes.length - done, offset + done)).bytesWritten
+    while (done < bytes.length) done += await this.#writeFrom(file, bytes, done, offset)
     if (sync && this.#synchronous === undefined) await file.datasync()
     this.#end = offset + bytes.length
     this.#fileBytes = Math.max(this.#fileBytes, offset + done)
+  }
+
+  /** `FileHandle.write` costs twice as much, but it makes `close` wait. This write is therefore tracked here. */
+  #writeFrom({ fd }: FileHandle, bytes: Uint8Array, from: number, offset: number): Promise<number> {
+    return (this.#writing = new Promise((resolve, reject) => {
+      write(fd, bytes, from, bytes.length - from, offset + from, (error, count) => {
+        if (error === null) resolve(count)
+        else reject(error)
+      })
+    }))
   }
 
   sync(): Promise<void> {
@@ -88,6 +99,7 @@ class FileAppender implements SegmentAppender {
 
   /** Removes the remaining zeros. They may reappear after a power loss, and are then ignored. */
   async close(): Promise<void> {
+    await Promise.allSettled([this.#writing])
     const hasZeros = this.#fileBytes > this.#end
     this.#fileBytes = this.#end
     try {
