@@ -34,6 +34,9 @@ export type OperationRequest = ReplicaWriteRequest | CommandReadRequest | Transa
 const isPlain = (request: OperationRequest): boolean =>
   request.kind === 'write' ? request.command === undefined : request.kind === 'transaction'
 
+const isUnconditional = (operation: Operation): boolean =>
+  operation.ifVersion === undefined && (operation.kind === 'del' || operation.keepTtl === undefined)
+
 interface Waiter {
   readonly seq: number
   readonly request: OperationRequest
@@ -142,6 +145,8 @@ export class Writes implements LeaderModule {
       this.#commandReads.read(request, () => {
         this.#reading.delete(request)
       })
+    } else if (request.command === undefined && request.operations.every(isUnconditional)) {
+      this.#log(request)
     } else {
       const { command, operations } = request
       const unknown = this.#conditions.unknown(command === undefined ? operations : [...command.reads, ...operations])

@@ -177,6 +177,8 @@ export class ReplicaState implements ReplicaContext {
   /** The epoch of the placement for which a leader last started a transfer to this store. */
   #placementEpoch = 0
   #crashed = NO_STORES
+  /** True if `missingMajority` has found nobody missing from this view and group. Every request asks. */
+  #hasMajority = false
 
   constructor(
     { self, options, transfers, leases, slowdown, closing, slow = NONE_SLOW, cancelled, quotas }: ReplicaContext,
@@ -332,7 +334,10 @@ export class ReplicaState implements ReplicaContext {
 
   /** Returns the members that are not in the configuration if the rest are not a majority. Otherwise undefined. */
   missingMajority(): StoreId[] | undefined {
-    return this.#missing(NO_STORES)
+    if (this.#hasMajority) return undefined
+    const missing = this.#missing(NO_STORES)
+    this.#hasMajority = missing === undefined
+    return missing
   }
 
   /** Like `missingMajority`, but also counts crashed members as missing. */
@@ -392,6 +397,7 @@ export class ReplicaState implements ReplicaContext {
 
   changeView(view: PartitionView): void {
     this.#view = view
+    this.#hasMajority = false
     this.#incarnation = view.live.get(this.self) ?? this.#incarnation
   }
 
@@ -415,6 +421,7 @@ export class ReplicaState implements ReplicaContext {
    */
   enterGeneration(group: Group, known: Ballot = NO_BALLOT): void {
     this.#group = group
+    this.#hasMajority = false
     this.#mayLackEntries = false
     this.#promised = this.#highestBallot = inheritedBallot(group)
     this.observeBallot(known)
