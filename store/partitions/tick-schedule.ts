@@ -10,12 +10,12 @@
  * A handover that is waiting for a permit, the rate limit or a grace period is not active. It is woken explicitly
  * (transfer-waker.ts).
  *
- * Replicas take turns, so each tick covers only some of them. Under load that is still a hundred replicas, and all
- * writes would wait for them. So a replica that is taking writes uses only one turn in `WRITTEN_TURNS`, and gets that
- * tick with its next input.
+ * Replicas take turns, so each tick covers only some of them. A replica that is taking writes uses only one turn in
+ * `WRITTEN_TURNS`, so that it applies more entries at a time.
  *
  * Pure.
  */
+import { PARTITIONS_MAX } from '../../ring/index.ts'
 import { PartitionSet } from './partition-set.ts'
 
 const BUSY_TICKS = 10
@@ -39,22 +39,15 @@ export interface TickedReplicas {
   tick(partition: number): void
 }
 
-interface Activity {
-  /** The tick count when the replica last logged an entry. */
-  writtenAt: number
-  /** How many more ticks the replica stays active without another input. */
-  left: number
-  /** True if the replica gets a tick with its next input. */
-  isDue: boolean
-}
-
 export class TickSchedule {
   readonly #replicas: TickedReplicas
   #ticks = 0
   /** The partitions whose replicas may need every tick. */
   readonly #active = new PartitionSet()
-  /** Indexed by partition. */
-  readonly #activities: Activity[] = []
+  /** By partition: how many more ticks the replica stays active without another input. */
+  readonly #left = new Uint8Array(PARTITIONS_MAX)
+  /** By partition: the tick count up to which the replica counts as taking writes. */
+  readonly #writtenUntil = new Uint32Array(PARTITIONS_MAX)
   /** The partitions whose replicas may have work that can wait. */
   readonly #awake = new PartitionSet()
 
@@ -62,29 +55,22 @@ export class TickSchedule {
     this.#replicas = replicas
   }
 
-  #activity(partition: number): Activity {
-    return (this.#activities[partition] ??= { writtenAt: -WRITTEN_TICKS, left: 0, isDue: false })
+  /** True if a replica may need the next tick. */
+  get hasActive(): boolean {
+    return this.#active.size > 0
   }
 
-  /** Called when a partition's replica has logged an entry. */
+  /** Called when a partition's replica has logged an entry, which it will have to apply. */
   written(partition: number): void {
-    this.#activity(partition).writtenAt = this.#ticks
+    this.#writtenUntil[partition] = this.#ticks + WRITTEN_TICKS
+    this.#awake.add(partition)
   }
 
-  /** Called when a partition's replica has had an input. May tick the replica. */
+  /** Called when a partition's replica has had an input. */
   touch(partition: number): void {
     this.#active.add(partition)
-    this.#activity(partition).left = BUSY_TICKS
-    this.wake(partition)
-  }
-
-  /** Like `touch`, after an input that leaves only work that can wait. */
-  wake(partition: number): void {
+    this.#left[partition] = BUSY_TICKS
     this.#awake.add(partition)
-    const activity = this.#activity(partition)
-    if (!activity.isDue) return
-    activity.isDue = false
-    this.#replicas.tick(partition)
   }
 
   /**
@@ -93,14 +79,13 @@ export class TickSchedule {
    */
   run(ticks: number, partitions: number): boolean {
     for (const partition of this.#active.take()) {
-      const activity = this.#activities[partition]!
-      if (activity.left === 0 || this.#replicas.canDeferTick(partition)) continue
-      activity.left--
+      if (this.#left[partition] === 0 || this.#replicas.canDeferTick(partition)) continue
+      this.#left[partition]!--
       this.#active.add(partition)
       this.#replicas.tick(partition)
     }
     for (let count = 0; count < ticks; count++) this.#takeTurns(++this.#ticks, partitions)
-    return this.#active.size > 0
+    return this.hasActive
   }
 
   /** Ticks the replicas whose turn it is. */
@@ -118,9 +103,7 @@ export class TickSchedule {
 
   /** Called on a replica's turn. Returns true if its tick is postponed. */
   #postpones(partition: number, tick: number): boolean {
-    const activity = this.#activities[partition]!
-    const waits = tick - activity.writtenAt <= WRITTEN_TICKS && this.#replicas.hasMemory()
-    activity.isDue = waits && (tick + partition) % (WRITTEN_TURNS * REST_TICKS) === 0
-    return waits
+    const isWritten = tick <= this.#writtenUntil[partition]! && this.#replicas.hasMemory()
+    return isWritten && (tick + partition) % (WRITTEN_TURNS * REST_TICKS) !== 0
   }
 }

@@ -66,8 +66,10 @@ export class PeerOutbox {
     else this.#builderFor(to, bytes).add(partition, message)
   }
 
-  addBlock(to: Address, incarnation: number, block: Uint8Array): void {
-    this.#builderFor(to, MESSAGE_BYTES + block.length).addBlock(incarnation, block)
+  /** Sends the queued messages to a peer now, so that a message from elsewhere does not overtake them. */
+  flushTo(to: Address): void {
+    const open = this.#open.get(to)
+    if (open !== undefined) this.#close(to, open)
   }
 
   /** Returns the peer's open packet, or starts another if `bytes` more do not fit. */
@@ -84,8 +86,7 @@ export class PeerOutbox {
 
   #sendLarge(to: Address, partition: number, message: GroupMessage): void {
     // Earlier messages of the partition in this turn go first.
-    const open = this.#open.get(to)
-    if (open !== undefined) this.#close(to, open)
+    this.flushTo(to)
     const partitions = this.#large.get(to)
     if (partitions === undefined) this.#large.set(to, new Set([partition]))
     else partitions.add(partition)

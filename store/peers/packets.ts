@@ -16,8 +16,6 @@
  *     2 appended    generation, ballot, incarnation, commit, settled, seq, lease, 1 if unsynced or else 0
  *     3 confirm     generation, ballot, round
  *     4 confirmed   generation, ballot, round, lease
- *     5 block       the receiver's incarnation; the block is the next attachment (../log/entry-block.ts). The partition
- *                   is 0. From cluster level 2
  *
  * - A ballot is an index into the packet's earlier ballots. The next unused index adds a ballot: its epoch and attempt
  *   follow, and its store is the next attachment.
@@ -37,7 +35,6 @@ import { EncodedWrite, ORDINARY } from '../log/encoded-write.ts'
 import { decodeBody } from '../log/entry-codec.ts'
 import { type Ballot, compareBallots, type Entry, type EntryBody } from '../log/entries.ts'
 import { validateStoreId } from '../log/entry-checks.ts'
-import { ReceivedBlock } from '../log/received-block.ts'
 import { varintBytes, VarintReader, writeVarint } from '../log/varint.ts'
 import {
   decodeGroupMessage,
@@ -56,26 +53,11 @@ export interface PartitionMessage {
   readonly message: GroupMessage
 }
 
-/** Stands for one `append` per run of the block. */
-export interface BlockMessage {
-  readonly block: ReceivedBlock
-  /** See `append`. */
-  readonly incarnation: number
-}
-
-/** Returns the append that the current run of a block stands for. */
-export function appendOfRun({ block, incarnation }: BlockMessage): GroupMessage & { kind: 'append' } {
-  const { generation, ballot, first, commit, settled } = block.cursor
-  const prev = { ballot, seq: first - 1 }
-  return { kind: 'append', generation, ballot, incarnation, prev, entries: block.entriesOfRun(), commit, settled }
-}
-
 const OTHER = 0
 const APPEND = 1
 const APPENDED = 2
 const CONFIRM = 3
 const CONFIRMED = 4
-const BLOCK = 5
 
 /** Bytes before the writes. */
 const HEADER_BYTES = 4
@@ -126,11 +108,6 @@ export class PacketBuilder {
         numbers.push(partition, OTHER)
         this.#attachments.push(encodeGroupMessage(message))
     }
-  }
-
-  addBlock(incarnation: number, block: Uint8Array): void {
-    this.#numbers.push(0, BLOCK, incarnation)
-    this.#attachments.push(block)
   }
 
   build(): Packet {
@@ -193,7 +170,7 @@ export class PacketBuilder {
  * @param partitions the number of partitions
  * @throws {StoreError} STORE_INVALID_MESSAGE
  */
-export function readPacket(value: unknown, bodies: BodyBytes, partitions: number): (PartitionMessage | BlockMessage)[] {
+export function unpack(value: unknown, bodies: BodyBytes, partitions = PARTITIONS_MAX): PartitionMessage[] {
   if (!Array.isArray(value) || !(value[0] instanceof Uint8Array) || value[0].length < HEADER_BYTES)
     return fail('the columns are missing')
   try {
@@ -202,18 +179,6 @@ export function readPacket(value: unknown, bodies: BodyBytes, partitions: number
     bodies.clear()
     throw error
   }
-}
-
-/** Like `readPacket`, but replaces each block with the appends that it stands for. */
-export function unpack(value: unknown, bodies: BodyBytes, partitions = PARTITIONS_MAX): PartitionMessage[] {
-  const messages: PartitionMessage[] = []
-  for (const item of readPacket(value, bodies, partitions)) {
-    if ('message' in item) messages.push(item)
-    else
-      while (item.block.cursor.nextRun())
-        messages.push({ partition: item.block.cursor.partition, message: appendOfRun(item) })
-  }
-  return messages
 }
 
 class PacketReader {
@@ -242,24 +207,16 @@ class PacketReader {
     this.#writesEnd = start + writesBytes
   }
 
-  messages(partitions: number): (PartitionMessage | BlockMessage)[] {
-    const messages: (PartitionMessage | BlockMessage)[] = []
+  messages(partitions: number): PartitionMessage[] {
+    const messages: PartitionMessage[] = []
     while (!this.#numbers.ended) {
       if (messages.length === PACKET_MESSAGES_MAX) return fail('it has too many messages')
       const partition = this.#numbers.next('a partition', partitions - 1)
-      const kind = this.#numbers.next('the kind of a message', BLOCK)
-      messages.push(kind === BLOCK ? this.#block(partitions) : { partition, message: this.#message(kind) })
+      messages.push({ partition, message: this.#message(this.#numbers.next('the kind of a message', CONFIRMED)) })
     }
     return this.#writesStart === this.#writesEnd && this.#nextAttachment === this.#packet.length
       ? messages
       : fail('it has data that belongs to no message')
-  }
-
-  #block(partitions: number): BlockMessage {
-    const incarnation = this.#number('an incarnation')
-    const bytes = this.#attachment()
-    if (!(bytes instanceof Uint8Array)) return fail('a block is not bytes')
-    return { block: new ReceivedBlock(bytes, this.#bodies.pool, partitions), incarnation }
   }
 
   #message(kind: number): GroupMessage {

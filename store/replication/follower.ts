@@ -13,12 +13,13 @@ import type { StoreId } from '../../membership/model/index.ts'
 import type { ReplicaData } from '../log/replica-data.ts'
 import type { EffectQueue } from './protocol/effects.ts'
 import type { StoreWrite } from '../log/store-writes.ts'
-import { type Ballot, compareBallots, type Entry, entryBytes } from '../log/entries.ts'
+import { type Ballot, compareBallots, type Entry, entryBytes, NO_BALLOT } from '../log/entries.ts'
 import type { RunHeader } from '../log/entry-block.ts'
 import type { ReceivedBlock } from '../log/received-block.ts'
 import type { GroupMessage } from './protocol/messages.ts'
 import type { ReplicaDisk } from './state/disk.ts'
 import type { ReplicaHost } from './state/host.ts'
+import type { BlockCount } from './state/open-block.ts'
 import type { ReplicaState } from './state/replica-state.ts'
 import type { ReplicaSlot } from './transfer/replica-slot.ts'
 
@@ -35,6 +36,9 @@ export class Follower {
   mayBeBehind: boolean
   /** Since when committed entries have been waiting to be applied. */
   #unappliedSince = 0
+  /** The generation and ballot of the latest run, unless the replica has had an input since. Only inputs change them. */
+  #runGeneration = -1
+  #runBallot = NO_BALLOT
   /** The latest report of damage: the leader's ballot, and the time. */
   #reported: { readonly ballot: Ballot; readonly at: number } | undefined
 
@@ -160,8 +164,20 @@ export class Follower {
       this.#hasEntry(ballot, seq)
     if (complete) state.markLogComplete()
     const acknowledge = (): void => {
-      const ack = this.ackOf(from, { generation, ballot, last: seq, commit, settled: message.settled })
-      if (ack !== undefined) out.send(from, ack)
+      if (!this.#follows(generation, ballot)) return
+      const unsynced = disk.syncedUpTo >= seq ? undefined : true
+      const lease = state.leases.numberFor(from)
+      out.send(from, {
+        kind: 'appended',
+        generation,
+        ballot,
+        incarnation: state.incarnation,
+        seq,
+        commit,
+        settled: message.settled,
+        lease,
+        unsynced
+      })
     }
     if (raised || settled || complete || writes.length > 0) disk.log(writes, acknowledge)
     // Earlier entries may still be in flight to the disk. An empty batch waits for them.
@@ -174,32 +190,36 @@ export class Follower {
    * Logs the current run of a block, if the append that it stands for would do nothing else than extend the log and
    * advance the commit index (rule S17). Otherwise changes nothing and returns false.
    */
-  appendRun(now: number, block: ReceivedBlock): boolean {
-    const state = this.#state
-    const { data } = state
+  appendRun(now: number, block: ReceivedBlock, blocks: BlockCount): boolean {
+    const { data } = this.#state
     const run = block.cursor
-    if (data?.log.last !== run.first - 1 || !this.#follows(run.generation, run.ballot)) return false
-    if (!this.#hasEntry(run.ballot, run.first - 1) || !state.hasBase || this.#host.isLeading) return false
-    // These need a report to the leader, or a new state record.
-    if (state.isDamaged || state.mayLackEntries || state.slot?.completed === false) return false
-    this.#host.heardFromLeader()
-    this.mayBeBehind = false
-    block.appendRun(data.log, state.promised)
-    this.#disk.beginRun(run.last)
+    if (data?.log.last !== run.first - 1) return false
+    const continues = run.generation === this.#runGeneration && compareBallots(run.ballot, this.#runBallot) === 0
+    if (!continues && !this.#beginRuns(now, run)) return false
+    block.appendRun(data.log, this.#runBallot)
     this.#advance(now, data, run.commit)
+    this.#disk.logRun(run.last, blocks)
     return true
   }
 
-  /** Returns the ack for entries that have become durable, unless this store has promised another ballot since. */
-  ackOf(
-    to: StoreId,
-    { generation, ballot, last, commit, settled }: Omit<RunHeader, 'first'>
-  ): GroupMessage | undefined {
-    if (!this.#follows(generation, ballot)) return undefined
-    const { incarnation, leases } = this.#state
-    const unsynced = this.#disk.syncedUpTo >= last ? undefined : true
-    const lease = leases.numberFor(to)
-    return { kind: 'appended', generation, ballot, incarnation, seq: last, commit, settled, lease, unsynced }
+  /** Checks the first run after an input. The following runs of the same ballot need only continue the log. */
+  #beginRuns(now: number, run: RunHeader): boolean {
+    const state = this.#state
+    if (!this.#follows(run.generation, run.ballot)) return false
+    if (!this.#hasEntry(run.ballot, run.first - 1) || !state.hasBase || this.#host.isLeading) return false
+    // These need a report to the leader, or a new state record.
+    if (state.isDamaged || state.mayLackEntries || state.slot?.completed === false) return false
+    state.beginInput(now)
+    this.#host.heardFromLeader()
+    this.mayBeBehind = false
+    this.#runGeneration = run.generation
+    this.#runBallot = state.promised
+    return true
+  }
+
+  /** Called before every input of the replica. */
+  endRuns(): void {
+    this.#runGeneration = -1
   }
 
   /** Tells the leader that this replica is marked as damaged, unless that leader was told recently. */
@@ -247,8 +267,9 @@ export class Follower {
     if (!data.hasUnapplied) this.#unappliedSince = now
     data.advanceCommit(commit)
     const body = data.log.decodedBody(commit)
-    if (body?.kind === 'stop' && body.next.generation > this.#state.group!.generation)
-      this.#host.adoptGroup(now, body.next)
+    if (body?.kind !== 'stop' || body.next.generation <= this.#state.group!.generation) return
+    this.endRuns()
+    this.#host.adoptGroup(now, body.next)
   }
 
   /** Applies committed entries that no other batch has applied within `applyDelayMs`. */

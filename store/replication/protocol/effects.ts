@@ -13,6 +13,7 @@ import type { Ballot, Entry } from '../../log/entries.ts'
 import type { DedupRecords } from '../../log/entry-summary.ts'
 import type { GroupMessage } from './messages.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
+import type { BlockCount } from '../state/open-block.ts'
 
 /**
  * Selects the entries `from` to `to`, inclusive, stopping after about `bytesMax` bytes. `keysOnly` omits their values.
@@ -179,6 +180,8 @@ export interface LogRead {
   readonly keysOnly?: boolean
 }
 
+const NO_BLOCKS: BlockCount = { handed: 0, durable: 0 }
+
 interface PendingBatch {
   readonly token: number
   readonly then: () => void
@@ -195,7 +198,9 @@ export class EffectQueue {
   /** A linked list of the batches in flight, which become durable in order. */
   #first: PendingBatch | undefined
   #last: PendingBatch | undefined
-  #runs = 0
+  /** The latest block with a run of this replica, and the count that tells when it is durable. */
+  #block = 0
+  #blocks = NO_BLOCKS
   /** The callbacks of the log reads in flight, by token. */
   readonly #logReads = new Map<number, (entries: readonly Entry[]) => void>()
   /** Callbacks of the `call` effects in flight, by token. Created on first use. */
@@ -226,18 +231,15 @@ export class EffectQueue {
     first.then()
   }
 
-  /** Counts a run of entries that goes to the disk in a block, and not in a batch of this replica. */
-  beginRun(): void {
-    this.#runs++
-  }
-
-  endRun(): void {
-    this.#runs--
+  /** Records that a run of entries goes to the disk in the next block, and not in a batch of this replica. */
+  beginRun(blocks: BlockCount): void {
+    if (this.#blocks !== blocks) this.#blocks = blocks
+    this.#block = blocks.handed + 1
   }
 
   /** True while a batch or a run is in flight. */
   get hasPendingWrites(): boolean {
-    return this.#first !== undefined || this.#runs > 0
+    return this.#first !== undefined || this.#blocks.durable < this.#block
   }
 
   /**

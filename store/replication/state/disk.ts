@@ -12,6 +12,7 @@ import type { Durability, EffectQueue } from '../protocol/effects.ts'
 import type { DurableState, StoreWrite } from '../../log/store-writes.ts'
 import { compareBallots, type Entry, type Group, NO_BALLOT } from '../../log/entries.ts'
 import type { ReplicaHost } from './host.ts'
+import type { BlockCount } from './open-block.ts'
 import type { ReplicaState } from './replica-state.ts'
 
 const NOTHING = (): void => {}
@@ -149,18 +150,13 @@ export class ReplicaDisk {
   }
 
   /**
-   * Records that the entries up to `last` go to the disk in a block, with the configured durability. They are writes of
-   * the promised ballot, so the state record is unchanged.
+   * Records that the entries up to `last` go to the disk in the next block, with the configured durability. They are
+   * writes of the promised ballot, so the state record is unchanged. Applies the committed entries if `log` would.
    */
-  beginRun(last: number): void {
+  logRun(last: number, blocks: BlockCount): void {
     this.#syncedLog.issueRun(last)
-    this.#out.beginRun()
-  }
-
-  /** Called when a run is durable. Applies the committed entries if `log` would have. */
-  endRun(): void {
-    this.#out.endRun()
-    if (this.#state.data?.hasUnapplied === true && !this.#mayApplyLater) this.applyCommitted()
+    this.#out.beginRun(blocks)
+    if (this.#state.data!.hasUnapplied && !this.#mayApplyLater) this.applyCommitted()
   }
 
   get #mayApplyLater(): boolean {

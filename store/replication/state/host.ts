@@ -8,10 +8,9 @@ import type { Chunk, ExpiryRecord, Findings, ReplicaResponse, Ticket } from '../
 import type { StoredValues } from '../../log/item-block.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
 import type { Ballot, Entry, Group } from '../../log/entries.ts'
-import type { RunHeader } from '../../log/entry-block.ts'
-import type { ReplicaData } from '../../log/replica-data.ts'
 import type { GroupMessage } from '../protocol/messages.ts'
 import type { Operation, OperationId, TransactionStep, TwoPhaseMessage } from '../../protocol/client-messages.ts'
+import type { OpenBlock } from './open-block.ts'
 import type { PartitionView } from './replica-state.ts'
 import type { TransactionPart } from '../../protocol/transaction-parts.ts'
 
@@ -75,17 +74,6 @@ export type ReserveRequest = Request & { kind: 'reserve' }
 export type TwoPhaseRequest = Request & { kind: 'twoPhase' }
 export type ReadRequest = Request & { kind: 'read' }
 
-/** The block that the leaders of a node share in one turn. */
-export interface OpenBlock {
-  /**
-   * Adds entries, which reach the disk before any later batch of the replica. A `runLogged` input follows once they are
-   * durable.
-   */
-  addRun(partition: number, data: ReplicaData, run: RunHeader): void
-  /** Sends the latest run to a follower, in place of an append. Returns false if it needs an append after all. */
-  sendRun(to: StoreId, incarnation: number): boolean
-}
-
 export type ReplicaInput =
   | Request
   | { readonly kind: 'view'; readonly view: PartitionView }
@@ -118,8 +106,8 @@ export type ReplicaInput =
    * append per follower and one disk batch.
    */
   | { readonly kind: 'flush'; readonly block?: OpenBlock | undefined }
-  /** A run that this store added to a block, as the leader, is durable. */
-  | { readonly kind: 'runLogged'; readonly run: RunHeader }
+  /** A member has logged a run of this leader (see `PendingRun`). */
+  | { readonly kind: 'advance' }
   | { readonly kind: 'tick' }
 
 export interface ReplicaHost {

@@ -68,14 +68,18 @@ function countCalls(name: string, prototype: Prototype | undefined, method: stri
   })
 }
 
-/** `send` takes a message between replicas. Each other kind of message has its own method, such as `sendLease`. */
+/**
+ * `send` takes a message between replicas, and `sendBlock` a block or its ack. Each other kind of message has its own
+ * method, such as `sendLease`.
+ */
 function countPeerMessages(channel: Prototype | undefined): void {
   if (channel === undefined) return
   const add = counter('peerMessages')
   for (const method of methodsOf(channel).filter(name => name.startsWith('send'))) {
     const kind = method.replace(/^send(.)/, (_, letter: string) => letter.toLowerCase())
-    intercept(channel, method, (_to, _partition, message) => {
-      add(method === 'send' ? kindOf(message) : kind)
+    intercept(channel, method, (_to, second, third) => {
+      if (method === 'send') add(kindOf(third))
+      else add(method === 'sendBlock' && typeof second === 'object' ? kindOf(second) : kind)
     })
   }
 }

@@ -11,6 +11,7 @@ import { DiskMonitor } from '../../../store/partitions/disk-monitor.ts'
 import { PartitionHost } from '../../../store/partitions/host.ts'
 import { PeerChannel } from '../../../store/peers/channel.ts'
 import { Leader } from '../../../store/replication/leader/leader.ts'
+import { LeaderRun } from '../../../store/replication/leader/pending-run.ts'
 import { Journal } from '../../../store/storage/journal.ts'
 import { checkHistory } from '../../../store/testing/verify/checker.ts'
 import { runWorkload } from '../../../store/testing/verify/workload.ts'
@@ -112,6 +113,10 @@ describe('the other partitions of a block commit at their usual speed', () => {
     const { send } = PeerChannel.prototype
     vi.spyOn(PeerChannel.prototype, 'send').mockImplementation(function (this: PeerChannel, to, partition, message) {
       if (partition !== 0 || message.kind !== 'appended') send.call(this, to, partition, message)
+    })
+    const { acknowledged } = LeaderRun.prototype
+    vi.spyOn(LeaderRun.prototype, 'acknowledged').mockImplementation(function (this: LeaderRun, ...args) {
+      return this.partition === 0 ? 'nothing' : acknowledged.apply(this, args)
     })
     const counts = meterBlocks()
     expect(await delayed(cluster, client)).toEqual([0])

@@ -4,14 +4,15 @@
  * Owns its nodes, its clients and the oracle.
  */
 import type { StoreId } from '../../../membership/model/configuration.ts'
-import type { Environment } from '../../../membership/environment/environment.ts'
+import { CHANNELS, type Environment } from '../../../membership/environment/environment.ts'
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import { PARTITIONS_MAX } from '../../../ring/index.ts'
 import { Client } from '../../../store/client/client.ts'
 import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
 import { StoreNode } from '../../../store/node/node.ts'
 import { BodyBytes } from '../../../store/log/body-bytes.ts'
-import { appendOfRun, type Packet, readPacket } from '../../../store/peers/packets.ts'
+import { appendOfRun, decodeBlockMessage } from '../../../store/peers/block-messages.ts'
+import { type Packet, unpack } from '../../../store/peers/packets.ts'
 import type { NodeOptions } from '../../../store/node/options.ts'
 import type { NodeComponents } from '../../../store/node/plugins.ts'
 import type { DiskGauge } from '../../../store/partitions/disk-monitor.ts'
@@ -73,11 +74,14 @@ type Listener = (partition: number, message: GroupMessage, isRun: boolean) => vo
 function overheard(environment: Environment, heard: Listener): Environment {
   const { transport } = environment
   const send: typeof transport.send = (to, channel, message, stream) => {
-    const { m: packet } = message as { m?: Packet }
-    for (const item of packet === undefined ? [] : readPacket(packet, new BodyBytes(), PARTITIONS_MAX)) {
-      if ('message' in item) heard(item.partition, item.message, false)
-      else while (item.block.cursor.nextRun()) heard(item.block.cursor.partition, appendOfRun(item), true)
+    if (channel === CHANNELS.store && message instanceof Uint8Array) {
+      const { message: sent } = decodeBlockMessage(message, new BodyBytes().pool, PARTITIONS_MAX)
+      while (sent.kind === 'block' && sent.block.cursor.nextRun())
+        heard(sent.block.cursor.partition, appendOfRun(sent), true)
     }
+    const { m: packet } = message as { m?: Packet }
+    for (const item of packet === undefined ? [] : unpack(packet, new BodyBytes()))
+      heard(item.partition, item.message, false)
     transport.send(to, channel, message, stream)
   }
   const tapped = new Proxy(transport, {

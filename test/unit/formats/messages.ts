@@ -20,6 +20,13 @@ import { decodeCursor, encodeCursor } from '../../../store/client/watch/cursor.t
 import { createToken } from '../../../store/index.ts'
 import { BodyBytes } from '../../../store/log/body-bytes.ts'
 import { type CallBlockItem, CallBlockWriter, decodeCallBlock } from '../../../store/node/call-block.ts'
+import {
+  appendOfRun,
+  type BlockAck,
+  decodeBlockMessage,
+  encodeBlockMessage,
+  linkOf
+} from '../../../store/peers/block-messages.ts'
 import { PacketBuilder, unpack } from '../../../store/peers/packets.ts'
 import { decodeRecords, encodeRecords } from '../../../store/protocol/backup-page.ts'
 import type { ClaimInput, IncrementInput, TouchInput } from '../../../store/protocol/built-in-inputs.ts'
@@ -61,6 +68,12 @@ const packet = (sent: GroupMessage): Sample =>
     },
     received => unpack(received, new BodyBytes())[0]!.message
   )
+
+const marks = { run: 31, start: 32, mark: 33 }
+const link = linkOf('c', ballot.store, 'to' as typeof ballot.store)
+const blockMessageIn = (bytes: unknown): ReturnType<typeof decodeBlockMessage> =>
+  decodeBlockMessage(bytes as Uint8Array, new BodyBytes().pool, 1024)
+const ack: BlockAck = { kind: 'ack', number: 34, incarnation: 25, lease: 30, unsynced: true, declined: [1, 200] }
 
 function bundle(writes: readonly WriteRequest[]): unknown {
   const bundles: unknown[] = []
@@ -229,15 +242,22 @@ export const MESSAGES: Readonly<Record<string, Sample>> = {
   confirm: packet({ kind: 'confirm', ...round }),
   confirmed: packet({ kind: 'confirmed', ...round, lease: 30 }),
   block: message(
-    RUNS.map(run => ({
-      partition: run.partition,
-      message: { kind: 'append', ...follower, prev: { ballot, seq: run.first - 1 }, entries: entriesOf(run) }
-    })),
-    () => {
-      const builder = new PacketBuilder(new BodyBytes())
-      builder.addBlock(follower.incarnation, blockOf(...RUNS))
-      return builder.build()
+    {
+      ...marks,
+      number: 34,
+      appends: RUNS.map(run => ({
+        partition: run.partition,
+        message: { kind: 'append', ...follower, prev: { ballot, seq: run.first - 1 }, entries: entriesOf(run) }
+      }))
     },
-    received => unpack(received, new BodyBytes())
-  )
+    () => encodeBlockMessage(link, marks, { kind: 'block', number: 34, incarnation: 25, block: blockOf(...RUNS) }),
+    received => {
+      const { message: sent, ...rest } = blockMessageIn(received)
+      const appends = []
+      while (sent.kind === 'block' && sent.block.cursor.nextRun())
+        appends.push({ partition: sent.block.cursor.partition, message: appendOfRun(sent) })
+      return { ...rest, number: sent.number, appends }
+    }
+  ),
+  'block ack': message({ ...marks, message: ack }, () => encodeBlockMessage(link, marks, ack), blockMessageIn)
 }

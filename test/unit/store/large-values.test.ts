@@ -15,7 +15,9 @@ import { BodyBytes } from '../../../store/log/body-bytes.ts'
 import type { Operation } from '../../../store/protocol/client-messages.ts'
 import { Client } from '../../../store/client/client.ts'
 import { StoreNode } from '../../../store/node/node.ts'
+import { appendOfRun, decodeBlockMessage } from '../../../store/peers/block-messages.ts'
 import { type Packet, unpack } from '../../../store/peers/packets.ts'
+import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../../store/testing/verify/eventually.ts'
 import { decodeRequest } from '../../../store/protocol/client-codec.ts'
 
@@ -37,14 +39,24 @@ const nameOf = (operations: readonly Pick<Operation, 'kind'>[]): string => {
   return value === undefined ? 'nothing' : value.length === LONG ? 'large' : Buffer.from(value).toString()
 }
 
+/** The messages between replicas in a packet, or the appends that a block stands for. */
+function* replicaMessagesIn(message: unknown): Generator<GroupMessage> {
+  if (message instanceof Uint8Array) {
+    const { message: sent } = decodeBlockMessage(message, new BodyBytes().pool, PARTITIONS)
+    while (sent.kind === 'block' && sent.block.cursor.nextRun()) yield appendOfRun(sent)
+  }
+  const { m: packet } = message as { m?: Packet }
+  if (packet !== undefined) for (const item of unpack(packet, new BodyBytes())) yield item.message
+}
+
 function listen(transport: Transport, who: () => string): Transport {
   const heard = (channel: Channel, message: unknown): void => {
     if (channel === CHANNELS.client) {
       const request = decodeRequest(message)
       if (request.kind === 'read') tell(`${who()}: read ${request.keys.length}`)
       else if (request.kind === 'write') tell(`${who()}: write ${nameOf(request.operations)}`)
-    } else if (channel === CHANNELS.store && (message as { m?: Packet }).m !== undefined) {
-      for (const { message: said } of unpack((message as { m: Packet }).m, new BodyBytes())) {
+    } else if (channel === CHANNELS.store) {
+      for (const said of replicaMessagesIn(message)) {
         if (said.kind !== 'append') continue
         for (const { body } of said.entries)
           if (body.kind === 'write' && body.operations !== null) tell(`${who()}: append ${nameOf(body.operations)}`)

@@ -2,10 +2,12 @@
 import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
 import { BLOCK_BYTES, NOT_LOGGED } from '../../../../store/log/entry-block.ts'
-import type { ReplicaData } from '../../../../store/log/replica-data.ts'
+import type { PartitionLog } from '../../../../store/log/log.ts'
 import { BlockReceiver } from '../../../../store/partitions/block-receiver.ts'
 import { BlockSender } from '../../../../store/partitions/block-sender.ts'
+import type { BlockAck } from '../../../../store/peers/block-messages.ts'
 import type { Replica } from '../../../../store/replication/replica.ts'
+import type { PendingRun } from '../../../../store/replication/state/open-block.ts'
 import { blockOf, LEADER, logOf, received, type Run, runOf, runsOf, writeOf } from '../log/blocks.ts'
 import { ballot, id, ReplicaNet } from '../replication/replica-harness.ts'
 
@@ -40,22 +42,69 @@ describe('BlockSender', () => {
   class Sending extends Node {
     /** The large messages in flight, as `peer partition`. */
     readonly large = new Set<string>()
-    readonly sender = new BlockSender({
-      self: LEADER,
-      peers: {
-        sendBlock: (to, incarnation, block) => this.record(`send ${partitionsOf(block)} to ${to}${incarnation}`),
-        hasLargeInFlight: (to, partition) => this.large.has(`${to} ${partition}`)
-      },
-      persist: (block, done) => this.persist(partitionsOf(block), done),
-      added: () => {},
-      logged: (partition, { last }) => this.record(`logged ${partition} up to ${last}`)
-    })
+    /** The numbers of the blocks that were sent. */
+    readonly numbers: number[] = []
+    /** What the runs of a partition need after an ack. @default 'nothing' */
+    readonly needs = new Map<number, ReturnType<PendingRun['acknowledged']>>()
+    readonly inputs: unknown[] = []
+    readonly written: number[] = []
+    readonly sender: BlockSender
+
+    constructor(nonce = 1000) {
+      super()
+      this.sender = new BlockSender({
+        self: LEADER,
+        nonce,
+        peers: {
+          sendBlock: (to, message) => {
+            if (message.kind !== 'block') throw new Error('a sender has sent an ack')
+            this.numbers.push(message.number)
+            this.record(`send ${partitionsOf(message.block)} to ${to}${message.incarnation}`)
+          },
+          hasLargeInFlight: (to, partition) => this.large.has(`${to} ${partition}`)
+        },
+        ticks: {
+          written: partition => this.written.push(partition),
+          touch: partition => this.record(`touch ${partition}`)
+        },
+        persist: (block, done) => this.persist(partitionsOf(block), done),
+        now: () => 1000,
+        apply: (partition, input) => this.inputs.push([partition, input])
+      })
+    }
 
     /** Adds a run for some peers, and returns those that need an append. */
     add(fields: Partial<Run>, peers: string, incarnation = 1): string[] {
       const run = runOf(fields)
-      this.sender.addRun(run.partition, { id: run.dataId, log: logOf(run) } as ReplicaData, run)
-      return [...peers].filter(peer => !this.sender.sendRun(id(peer), incarnation))
+      const { partition } = run
+      const followers = [...peers].map(peer => ({ peer, incarnation }))
+      const pending: PendingRun = {
+        ...run,
+        logged: () => {
+          this.record(`logged ${partition} up to ${run.last}`)
+          return this.needs.has(partition)
+        },
+        acknowledged: (_, follower) => {
+          this.record(`${followers.find(own => own === follower)?.peer} has ${partition} up to ${run.last}`)
+          return this.needs.get(partition) ?? 'nothing'
+        }
+      }
+      this.sender.addRun(pending, run.dataId, logOf(run) as PartitionLog)
+      return followers.filter(follower => !this.sender.sendRun(id(follower.peer), follower)).map(({ peer }) => peer)
+    }
+
+    /** Closes a block with a run of each partition, for B. Returns its number. */
+    send(...partitions: number[]): number {
+      for (const partition of partitions) this.add({ partition }, 'B')
+      this.sender.close()
+      this.take()
+      return this.numbers.at(-1)!
+    }
+
+    ack(from: string, number: number, fields: Partial<BlockAck> = {}): string[] {
+      const ack = { kind: 'ack', number, incarnation: 1, lease: 7, unsynced: false, declined: [], ...fields } as const
+      this.sender.acknowledged(id(from), ack)
+      return this.take()
     }
   }
 
@@ -111,9 +160,18 @@ describe('BlockReceiver', () => {
   class Receiving extends Node {
     readonly replicas = [follower(), follower(), follower()]
     isAdmitting = true
+    lease = 7
+    readonly acks: unknown[] = []
+    readonly written: number[] = []
     readonly #receiver = new BlockReceiver({
-      peers: { send: (to, partition, { kind }) => this.record(`${kind} ${partition} to ${to}`) },
-      ticks: { written: () => {}, wake: partition => this.record(`wake ${partition}`) },
+      peers: {
+        sendBlock: (to, ack) => {
+          this.acks.push(ack)
+          if (ack.kind === 'ack') this.record(`ack to ${to} without [${String(ack.declined)}]`)
+        }
+      },
+      ticks: { written: partition => this.written.push(partition) },
+      ackFor: () => ({ incarnation: 4, lease: this.lease, unsynced: true }),
       persist: (block, done) => {
         const runs = runsOf(block).map(({ partition, dataId }) =>
           dataId === NOT_LOGGED ? '-' : `${partition}/${dataId}`
@@ -128,14 +186,13 @@ describe('BlockReceiver', () => {
           this.record(`append ${partition} after ${message.prev.seq} from ${from} for ${message.incarnation}`)
       },
       perform: (partition, { kind }) => this.record(`${kind} of ${partition}`),
-      sent: () => this.record('sent'),
       failed: (partition, error) => this.record(`${partition} failed: ${String(error)}`)
     })
 
     /** Receives runs that carry the leader's data ID, 9. */
     receive(...runs: Partial<Run>[]): string[] {
       const block = received(blockOf(...runs.map(fields => runOf({ dataId: 9, ...fields }))))
-      this.#receiver.receive(LEADER, { block, incarnation: 3 })
+      this.#receiver.receive(LEADER, { kind: 'block', number: 55, block, incarnation: 3 })
       return this.take()
     }
   }
@@ -144,7 +201,8 @@ describe('BlockReceiver', () => {
     const node = new Receiving()
     expect(node.receive({ partition: 2 }, { partition: 0 })).toEqual(['persist 2/1,0/1'])
     node.sync()
-    expect(node.take()).toEqual(['appended 2 to A', 'wake 2', 'appended 0 to A', 'wake 0', 'sent'])
+    expect(node.take()).toEqual(['ack to A without []'])
+    expect(node.written, 'they will get a tick').toEqual([2, 0])
   })
 
   test('neither logs nor acks a run that needs an append, and takes the other runs', () => {
@@ -155,7 +213,8 @@ describe('BlockReceiver', () => {
       'append 7 after 1 from A for 3'
     ])
     node.sync()
-    expect(node.take()).toEqual(['appended 1 to A', 'wake 1', 'sent'])
+    expect(node.take()).toEqual(['ack to A without [0,2]'])
+    expect(node.written).toEqual([1])
   })
 
   test('hands the block to the disk before an append that follows a run of the same partition', () => {
@@ -175,9 +234,8 @@ describe('BlockReceiver', () => {
 
   test('performs the batch that applies the entries which a run has committed', () => {
     const node = new Receiving()
-    node.receive({ bodies: [...'wxyz'].map(key => writeOf(key)) }, { first: 6 })
-    node.sync()
-    expect(node.take()).toContain('persist of 0')
+    const events = node.receive({ bodies: [...'wxyz'].map(key => writeOf(key)) }, { first: 6 })
+    expect(events, 'it follows the block').toEqual(['persist 0/1,0/1', 'persist of 0'])
   })
 
   test('stops at a replica that throws, and logs nothing', () => {

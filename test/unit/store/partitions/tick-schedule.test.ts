@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { TickSchedule } from '../../../../store/partitions/tick-schedule.ts'
 
-/** The ticks of partition 0, by the number of the regular tick. Those that came with a message are negative. */
+/** The ticks of partition 0, by the number of the regular tick. */
 function ticksOf(
   events: (tick: number) => 'write' | 'read' | undefined,
   { isHurried = false, isIdle = false, hasMemory = true, last = 65 } = {}
@@ -19,10 +19,10 @@ function ticksOf(
     }
   })
   for (let tick = 0; tick < last; tick++) {
-    now = -tick
     const event = events(tick)
     if (event === 'write') schedule.written(0)
-    if (event !== undefined) schedule.touch(0)
+    // A follower's run, or a steady leader's, is no input.
+    if (event === 'read' || (event === 'write' && isHurried)) schedule.touch(0)
     now = tick + 1
     schedule.run(1, 1)
   }
@@ -33,7 +33,7 @@ const once = (tick: number): 'write' | undefined => (tick === 0 ? 'write' : unde
 
 /** The numbers of ticks between consecutive ticks of the replica, from tick 0 to `last`. */
 function gapsOf(ticks: readonly number[], last: number): number[] {
-  const all = [0, ...ticks.map(Math.abs), last]
+  const all = [0, ...ticks, last]
   return all.slice(1).map((tick, index) => tick - all[index]!)
 }
 
@@ -55,15 +55,15 @@ test('an idle replica gets a tick only every now and then', () => {
   expect(Math.max(...gaps)).toBeLessThanOrEqual(2 * MINUTE)
 })
 
-test('a replica that takes writes gets fewer ticks than one that rests, and only with its messages', () => {
+test('a replica that takes writes gets fewer ticks than one that rests', () => {
   const ticks = ticksOf(() => 'write', { last: MINUTE })
   expect(ticks.length).toBeGreaterThan(0)
   expect(ticks.length).toBeLessThanOrEqual(ticksOf(once, { last: MINUTE }).length / 2)
-  expect(ticks.filter(tick => tick > 0)).toEqual([])
+  expect(new Set(gapsOf(ticks, MINUTE).slice(1, -1)).size, 'they are regular').toBe(1)
 })
 
 test('once writes stop, a replica gets the ticks of one that rests, even if reads continue', () => {
-  const later = (ticks: number[]): number[] => ticks.filter(tick => Math.abs(tick) > 3 * SECOND)
+  const later = (ticks: number[]): number[] => ticks.filter(tick => tick > 3 * SECOND)
   const ticks = later(ticksOf(tick => (tick < SECOND ? 'write' : 'read'), { last: MINUTE }))
   expect(ticks.length).toBeGreaterThan(0)
   expect(ticks).toEqual(later(ticksOf(once, { last: MINUTE })))

@@ -79,20 +79,23 @@ describe.each(['run', 'append'])('a follower that gets entries as one %s', form 
     expect([responses(net), net.log('B')]).toMatchObject([[{ kind: 'refused', promised: LATER }], ['1 noop']])
   })
 
-  test('sends no ack if it promises a higher ballot before the entries are durable', () => {
+  /** The ack of a block describes the moment of the append, so nothing that happens later withholds it. */
+  const lateAck = form === 'run' ? [{ kind: 'appended', generation: 0, ballot: ballot(1, 0, 'A'), seq: 2 }] : []
+
+  test('reports the entries to a higher ballot that it promises before they are durable', () => {
     const net = started()
     send(net)
     promise(net)
-    expect(responses(net)).toMatchObject([{ kind: 'promise', last: { seq: 2 } }])
+    expect(responses(net)).toMatchObject([...lateAck, { kind: 'promise', last: { seq: 2 } }])
   })
 
-  test('sends no ack if the generation ends before the entries are durable', () => {
+  test('replaces the entries if the generation ends before they are durable', () => {
     const net = started()
     send(net)
     const previous = { ballot: ballot(1, 0, 'A'), seq: 1 }
     const group = { generation: 1, members: [...'ABC'].map(id), base: 2, previous, epoch: 1 }
     net.receive('A', 'B', { kind: 'groupUpdate', group })
-    expect(responses(net)).toEqual([])
+    expect(responses(net)).toMatchObject(lateAck)
     expect(net.storedLog('B').map(({ body }) => body.kind)).toEqual(['noop', 'stop'])
   })
 
@@ -248,10 +251,10 @@ describe('a leader', () => {
     flushed(net)
     net.deliver(net.take(of('append')))
     const ticket = net.write('A', 'y', '2')
-    // The acks of the first write make the leader send the second.
+    // The acks of the first write make the leader send the second, if it gets them as messages.
     for (let round = 0; round < 2; round++) {
       for (const name of 'BC') net.sync(name)
-      net.deliver(net.take(of('appended')))
+      for (const { from, message } of net.take(of('appended'))) net.receive(from, 'A', { ...message })
       net.deliver(net.take(of('append')))
     }
     expect(net.answer(ticket)).toBe('written 3')

@@ -1,0 +1,72 @@
+/**
+ * A leader's record of one follower: how much of the log it has, and what is in flight to it.
+ *
+ * Pure.
+ */
+import type { RunAck } from '../state/open-block.ts'
+import type { RetryTimer } from '../state/retry-timer.ts'
+
+export class FollowerProgress {
+  /** Acks from earlier incarnations do not count, because the disk may have lost entries across the restart. */
+  incarnation: number
+  /** The follower's durable log matches the leader's up to this index. -1 before its first ack. */
+  match = -1
+  /** The part of `match` that would survive a power loss. Invariant: `synced <= match`. */
+  synced = -1
+  /** The next entry to send. Invariant: `next > match`. */
+  next: number
+  /**
+   * True while the match point is unknown, or after a lost message. The leader then sends one append at a time instead
+   * of pipelining. Otherwise every append behind a lost one would trigger a resend of them all.
+   */
+  probing = true
+  /** The commit index that the follower has acknowledged. */
+  knownCommit = 0
+  /** When the last append was sent. */
+  sentAt = -Infinity
+  /** The highest `settledEpoch` that the follower has acknowledged. */
+  settled = 0
+  /** When the follower last acknowledged new entries, or was sent an append with nothing else in flight. */
+  progressAt = -Infinity
+  readonly retryTimer: RetryTimer
+  /** True while the follower's next entries are being read from disk. Nothing is sent meanwhile. */
+  readingLog = false
+  /** True if the follower needs a delta or a snapshot before it can follow the log. */
+  lagging: boolean
+  /**
+   * The commit index when the leader started tracking this process. The follower has caught up once `match` reaches it.
+   */
+  readonly target: number
+  /** Number of retransmissions since the follower last acknowledged new entries. */
+  misses = 0
+  /** The lease that the follower named in its latest `appended`. */
+  lease: number | undefined
+
+  constructor(incarnation: number, next: number, target: number, retryTimer: RetryTimer, lagging = false) {
+    this.target = target
+    this.incarnation = incarnation
+    this.next = next
+    this.retryTimer = retryTimer
+    this.lagging = lagging
+  }
+
+  /** True if an ack tells the leader nothing but that the follower has more entries. */
+  expects({ incarnation, lease }: RunAck): boolean {
+    return incarnation === this.incarnation && lease === this.lease && !this.probing && !this.lagging
+  }
+
+  /** Records that the follower has the entries up to `seq`, and knows this commit index and settled epoch. */
+  acknowledged(now: number, seq: number, commit: number, settled: number, isSynced: boolean): void {
+    this.knownCommit = Math.max(this.knownCommit, commit)
+    this.settled = Math.max(this.settled, settled)
+    if (seq > this.match) {
+      if (this.progressAt > -Infinity) this.retryTimer.answered(now - this.progressAt)
+      this.match = seq
+      this.misses = 0
+      this.progressAt = now
+    }
+    if (isSynced) this.synced = Math.max(this.synced, seq)
+    if (seq >= this.next - 1) this.probing = false
+    this.next = Math.max(this.next, this.match + 1)
+  }
+}
