@@ -4,15 +4,11 @@
  * Owns its nodes, its clients and the oracle.
  */
 import type { StoreId } from '../../../membership/model/configuration.ts'
-import { CHANNELS, type Environment } from '../../../membership/environment/environment.ts'
+import type { Environment } from '../../../membership/environment/environment.ts'
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
-import { PARTITIONS_MAX } from '../../../ring/index.ts'
 import { Client } from '../../../store/client/client.ts'
 import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
 import { StoreNode } from '../../../store/node/node.ts'
-import { BodyBytes } from '../../../store/log/body-bytes.ts'
-import { appendOfRun, decodeBlockMessage } from '../../../store/peers/block-messages.ts'
-import { type Packet, unpack } from '../../../store/peers/packets.ts'
 import type { NodeOptions } from '../../../store/node/options.ts'
 import type { NodeComponents } from '../../../store/node/plugins.ts'
 import type { DiskGauge } from '../../../store/partitions/disk-monitor.ts'
@@ -21,6 +17,7 @@ import type { CrashOptions, SimulatedHost } from '../../../store/testing/world/h
 import { Simulation, type SimulationOptions } from '../../../store/testing/world/simulation.ts'
 import { BANK_COMMANDS } from './bank-commands.ts'
 import { StoreOracle } from './oracle.ts'
+import { type Listener, Wiretap } from './wiretap.ts'
 import { PageOracle } from './page-oracle.ts'
 import { SimulatedSegments } from './segments.ts'
 import { ViewMemory } from '../membership/view-memory.ts'
@@ -68,32 +65,6 @@ export interface StoreClusterOptions extends SimulationOptions {
 /** A node's address, unless it has moved. */
 export const addressOf = (index: number): string => `10.1.0.${index + 1}:7000`
 
-type Listener = (partition: number, message: GroupMessage, isRun: boolean) => void
-
-/** Passes every replica message that a store sends to the oracle. A run in a block is passed as its append. */
-function overheard(environment: Environment, heard: Listener): Environment {
-  const { transport } = environment
-  const send: typeof transport.send = (to, channel, message, stream) => {
-    if (channel === CHANNELS.store && message instanceof Uint8Array) {
-      const { message: sent } = decodeBlockMessage(message, new BodyBytes().pool, PARTITIONS_MAX)
-      while (sent.kind === 'block' && sent.block.cursor.nextRun())
-        heard(sent.block.cursor.partition, appendOfRun(sent), true)
-    }
-    const { m: packet } = message as { m?: Packet }
-    for (const item of packet === undefined ? [] : unpack(packet, new BodyBytes()))
-      heard(item.partition, item.message, false)
-    transport.send(to, channel, message, stream)
-  }
-  const tapped = new Proxy(transport, {
-    get(target, name) {
-      if (name === 'send') return send
-      const value: unknown = Reflect.get(target, name, target)
-      return typeof value === 'function' ? (value.bind(target) as unknown) : value
-    }
-  })
-  return { ...environment, transport: tapped }
-}
-
 const withoutSnapshots = (environment: Environment): Environment => ({
   ...environment,
   storage: directory => {
@@ -129,6 +100,7 @@ export class StoreCluster {
   /** The addresses of the nodes that have moved, by index. */
   readonly #moved = new Map<number, string>()
   readonly #views = new ViewMemory()
+  readonly #wiretap = new Wiretap()
   #clients = 0
 
   constructor(options: StoreClusterOptions) {
@@ -171,9 +143,9 @@ export class StoreCluster {
     const seeds = [...this.nodes.keys()].map(other => this.addressOf(other))
     const { zones = 1000, replication, durability, clusterName, gauge } = this.options
     const heard: Listener = (partition, message, isRun) => {
-      if (isRun) this.runsSent++
+      if (isRun && message.kind === 'append') this.runsSent++
       try {
-        this.oracle.sent(partition, node.storeId, message)
+        this.oracle.sent(partition, node.storeId, message, isRun)
       } catch (error) {
         // Fail the simulation directly, or the sender would treat this as its own error.
         this.#failures.push(error as Error)
@@ -182,8 +154,9 @@ export class StoreCluster {
     }
     const diskGauge = (): Promise<DiskGauge | undefined> => Promise.resolve(gauge?.(index))
     const components = {
-      environment: overheard(
+      environment: this.#wiretap.tap(
         this.options.engineSnapshots === false ? withoutSnapshots(environment) : environment,
+        this.addressOf(index),
         heard
       ),
       bootId: host.bootId,

@@ -104,8 +104,8 @@ export class StoreOracle {
   }
 
   /** Checks a sent message: what it reports must be on disk, and its promises must never decrease. */
-  sent(partition: number, store: StoreId, message: GroupMessage): void {
-    this.#sent.check(partition, this.#memory(partition), store, message)
+  sent(partition: number, store: StoreId, message: GroupMessage, isRun = false): void {
+    this.#sent.check(partition, this.#memory(partition), store, message, isRun)
   }
 
   #noteServing(memory: PartitionMemory, { group, leader }: Replica): void {

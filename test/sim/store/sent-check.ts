@@ -26,7 +26,8 @@ export class SentCheck {
     this.#components = components
   }
 
-  check(partition: number, memory: PartitionMemory, store: StoreId, message: GroupMessage): void {
+  /** @param isRun true if the message is part of a block or of a block's ack */
+  check(partition: number, memory: PartitionMemory, store: StoreId, message: GroupMessage, isRun: boolean): void {
     switch (message.kind) {
       case 'prepare':
         this.#checkPromise(partition, store, message)
@@ -38,7 +39,8 @@ export class SentCheck {
         return
       case 'appended':
         this.#checkPromise(partition, store, message)
-        this.#checkDurable(partition, store, message.kind, message.seq, message.unsynced === true)
+        if (!isRun || !this.#hasMovedOn(partition, store, message))
+          this.#checkDurable(partition, store, message.kind, message.seq, message.unsynced === true)
         this.#checkPrefix(partition, store, message)
         this.#promises(memory, store, message)
         return
@@ -61,6 +63,16 @@ export class SentCheck {
         return
       default:
     }
+  }
+
+  /**
+   * True if a store has promised a higher ballot or left the generation since it appended a run. The block's ack is
+   * still sent, although the run's entries may have been replaced (rule S17).
+   */
+  #hasMovedOn(partition: number, store: StoreId, { generation, ballot }: GroupMessage & { kind: 'appended' }): boolean {
+    const hasMovedOn = ({ self, group, promised }: Replica): boolean =>
+      self === store && (group?.generation !== generation || compareBallots(promised, ballot) > 0)
+    return this.#components.find(partition, hasMovedOn) !== undefined
   }
 
   /** Invariants 20 and 21: a ballot is durably promised before it is sent. */
