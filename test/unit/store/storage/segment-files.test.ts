@@ -42,3 +42,16 @@ test.each([
   expect(statSync(pathOf(segment)).size).toBe(size + bytes + zeros)
   await appender.close()
 })
+
+test('closing waits for a write in flight, and keeps its bytes', async () => {
+  const appender = await new SegmentFiles(directory).append(1, 0)
+  const frames = [Buffer.alloc(100, 1), Buffer.alloc(8 * 1024 * 1024, 2)] as const
+  await appender.write(0, frames[0], true)
+  const events: string[] = []
+  await Promise.all([
+    appender.write(100, frames[1], false).then(() => events.push('written')),
+    appender.close().then(() => events.push('closed'))
+  ])
+  expect(events).toEqual(['written', 'closed'])
+  expect(readFileSync(pathOf(1)).equals(Buffer.concat(frames))).toBe(true)
+})
