@@ -146,6 +146,87 @@ describe('BlockSender', () => {
     node.sender.close()
     expect(node.take()).toEqual(['send 0 to B2', 'persist 0,1'])
   })
+
+  test("hands a peer's ack to the runs that it was sent", () => {
+    const node = new Sending()
+    node.add({ partition: 4 }, 'B')
+    node.add({ partition: 5, first: 7 }, 'BC')
+    node.sender.close()
+    node.take()
+    const [toB, toC] = node.numbers as [number, number]
+    expect(node.ack('C', toC)).toEqual(['C has 5 up to 7'])
+    expect(node.ack('B', toB)).toEqual(['B has 4 up to 2', 'B has 5 up to 7'])
+    expect([node.inputs, node.written]).toEqual([[], [4, 5]])
+  })
+
+  test('gives a replica only the input that its run asks for', () => {
+    const node = new Sending()
+    node.needs.set(1, 'advance').set(2, 'message')
+    node.ack('B', node.send(0, 1, 2), { incarnation: 3, unsynced: true })
+    const run = { generation: 0, ballot: ballot(1, 0, 'A'), seq: 2, commit: 1, settled: 0 }
+    const message = { kind: 'appended', ...run, incarnation: 3, lease: 7, unsynced: true }
+    expect(node.inputs.splice(0)).toEqual([
+      [1, { kind: 'advance' }],
+      [2, { kind: 'message', from: 'B', message }]
+    ])
+    node.sync()
+    expect(node.inputs).toEqual([1, 2].map(partition => [partition, { kind: 'advance' }]))
+  })
+
+  test('takes acks in any order, and each only once', () => {
+    const node = new Sending()
+    const [first, second] = [node.send(0), node.send(1)]
+    expect([second, second, first, first].map(number => node.ack('B', number))).toEqual([
+      ['B has 1 up to 2'],
+      [],
+      ['B has 0 up to 2'],
+      []
+    ])
+  })
+
+  test('ignores an ack from another peer, or for a block that it has not sent', () => {
+    const node = new Sending()
+    const number = node.send(0)
+    expect([node.ack('C', number), node.ack('B', number + 1)]).toEqual([[], []])
+    expect(node.ack('B', number)).toEqual(['B has 0 up to 2'])
+  })
+
+  test('ignores an ack for an earlier process', () => {
+    const [earlier, node] = [new Sending(1000), new Sending(2 ** 48)]
+    const number = node.send(0)
+    expect([node.ack('B', earlier.send(0)), node.ack('B', number)]).toEqual([[], ['B has 0 up to 2']])
+  })
+
+  test("does not count declined runs, whose positions are those in the peer's block, and has their leaders ticked", () => {
+    const node = new Sending()
+    node.add({ partition: 9 }, '')
+    expect(node.ack('B', node.send(0, 1, 2, 3), { declined: [0, 2, 7] })).toEqual([
+      'touch 0',
+      'B has 1 up to 2',
+      'touch 2',
+      'B has 3 up to 2'
+    ])
+  })
+
+  test('asks for a tick, at which it wakes the leaders of unacknowledged runs once', () => {
+    const node = new Sending()
+    expect(node.sender.needsTick).toBe(false)
+    node.ack('B', node.send(0))
+    node.send(1, 2)
+    expect(node.sender.needsTick).toBe(true)
+    node.sender.tick()
+    node.sender.tick()
+    expect([node.take(), node.sender.needsTick]).toEqual([['touch 1', 'touch 2'], false])
+  })
+
+  test('forgets a block that has had no ack for 100 ticks', () => {
+    const node = new Sending()
+    const [first, second] = [node.send(0), node.send(1)]
+    for (let tick = 0; tick < 99; tick++) node.sender.tick()
+    expect(node.ack('B', first)).toContain('B has 0 up to 2')
+    node.sender.tick()
+    expect(node.ack('B', second)).toEqual([])
+  })
 })
 
 describe('BlockReceiver', () => {
@@ -203,6 +284,14 @@ describe('BlockReceiver', () => {
     node.sync()
     expect(node.take()).toEqual(['ack to A without []'])
     expect(node.written, 'they will get a tick').toEqual([2, 0])
+  })
+
+  test('names the block in its ack, and the lease at the time of the append', () => {
+    const node = new Receiving()
+    node.receive({})
+    node.lease++
+    node.sync()
+    expect(node.acks).toEqual([{ kind: 'ack', number: 55, incarnation: 4, lease: 7, unsynced: true, declined: [] }])
   })
 
   test('neither logs nor acks a run that needs an append, and takes the other runs', () => {

@@ -5,7 +5,7 @@
  * Mutations caught: a send error aborts the turn; every send error is swallowed; a message is delivered although it is
  * for another store, another cluster or an unknown partition, or arrives before the first placement.
  */
-import { expect, test } from 'vitest'
+import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/configuration.ts'
 import type { Address, Channel, Environment, Remote } from '../../../../membership/environment/environment.ts'
 import { BodyBytes } from '../../../../store/log/body-bytes.ts'
@@ -13,6 +13,7 @@ import type { GroupMessage } from '../../../../store/replication/protocol/messag
 import { PeerChannel } from '../../../../store/peers/channel.ts'
 import { WriteMarks, type WriteMarksComponents } from '../../../../store/peers/write-marks.ts'
 import type { StoreError } from '../../../../store/errors.ts'
+import { blockOf, runOf } from '../log/blocks.ts'
 
 const PARTITIONS = 8
 const PREPARE: GroupMessage = {
@@ -31,6 +32,7 @@ class Stores {
   /** The error that the transport throws for a send to a port. */
   readonly sendErrors = new Map<number, Error>()
   readonly errors: unknown[] = []
+  readonly marks = new Map<string, WriteMarks>()
 
   add(name: string, port: number, marks: Partial<WriteMarksComponents> = {}): PeerChannel {
     const receivers = new Map<Channel, (message: unknown) => void>()
@@ -56,18 +58,21 @@ class Stores {
         this.errors.push([to, error])
       }
     }
+    this.marks.set(name, new WriteMarks({ run: 1, start: 0, mark: () => 0, stored: undefined, ...marks }))
     const channel = new PeerChannel({
       environment: { transport, log } as unknown as Environment,
       self: name as StoreId,
       bodies: new BodyBytes(),
-      marks: new WriteMarks({ run: 1, start: 0, mark: () => 0, stored: undefined, ...marks }),
+      marks: this.marks.get(name)!,
       onRolledBack: error => {
         this.received.push(`${name} stops: ${(error as StoreError).code}`)
       },
       onMessage: (partition, from, message) => {
         this.received.push(`${name} < ${from} ${message.kind} ${partition}`)
       },
-      onBlock: () => {},
+      onBlock: (from, { kind, number }) => {
+        this.received.push(`${name} < ${from} ${kind} ${number}`)
+      },
       onLease: (from, message) => {
         this.received.push(`${name} < ${from} ${message.kind}`)
       },
@@ -208,4 +213,80 @@ test('does not stop a process because of a late message from its predecessor', (
   for (const channel of [old, a, b]) view(channel, { A: 1, B: 2 })
   for (const channel of [a, old, a]) channel.sendLease('B' as StoreId, { kind: 'ask', request: 1 })
   expect(stores.received).toEqual(['B < A ask', 'B < A ask'])
+})
+
+describe.each(['block', 'ack'] as const)('a message of the kind %s', kind => {
+  function send(channel: PeerChannel, to: string, partition = 3): void {
+    const header = { number: 9, incarnation: 1 }
+    channel.sendBlock(
+      to as StoreId,
+      kind === 'block'
+        ? { kind, ...header, block: blockOf(runOf({ partition })) }
+        : { kind, ...header, lease: 1, unsynced: false, declined: [partition] }
+    )
+  }
+
+  function pair(): [Stores, PeerChannel, PeerChannel] {
+    const stores = new Stores()
+    const [a, b] = [stores.add('A', 1), stores.add('B', 2)]
+    for (const channel of [a, b]) view(channel, { A: 1, B: 2 })
+    return [stores, a, b]
+  }
+
+  test('reaches its store after the messages that are queued for it', () => {
+    const [stores, a] = pair()
+    a.send('B' as StoreId, 3, PREPARE)
+    send(a, 'B')
+    send(a, 'C')
+    a.flush()
+    expect([stores.received, stores.dropped]).toEqual([['B < A prepare 3', `B < A ${kind} 9`], []])
+  })
+
+  test('is ignored by another store at the same address', () => {
+    const [stores, a] = pair()
+    view(a, { A: 1, C: 2 })
+    send(a, 'C')
+    expect(stores.received).toEqual([])
+  })
+
+  test('is ignored in another cluster, from an unknown store, and before the first placement', () => {
+    const stores = new Stores()
+    const [a, b] = [stores.add('A', 1), stores.add('B', 2)]
+    view(a, { A: 1, B: 2 })
+    send(a, 'B')
+    view(b, { A: 1, B: 2 }, 'another')
+    send(a, 'B')
+    view(b, { B: 2, C: 1 })
+    send(a, 'B')
+    expect(stores.received).toEqual([])
+    view(b, { A: 1, B: 2 })
+    send(a, 'B')
+    expect(stores.received).toEqual([`B < A ${kind} 9`])
+  })
+
+  test('is logged and dropped if it exceeds the number of partitions', () => {
+    const [stores, a] = pair()
+    send(a, 'B', PARTITIONS)
+    expect([stores.received, stores.dropped]).toEqual([[], [expect.stringMatching(/its partition|a position/)]])
+  })
+
+  test('carries its mark, and stops a sender that was rolled back', () => {
+    const [stores] = pair()
+    for (const [run, start, mark] of [
+      [1, 0, 50],
+      [2, 49, 900]
+    ] as const) {
+      const a = stores.add('A', 1, { run, start, mark: () => mark })
+      view(a, { A: 1, B: 2 })
+      send(a, 'B')
+    }
+    expect(stores.received).toEqual([`B < A ${kind} 9`, 'A stops: STORE_ROLLED_BACK'])
+  })
+
+  test('is ignored if its sender was abandoned', () => {
+    const [stores, a] = pair()
+    stores.marks.get('B')!.changeView(5, ['A' as StoreId])
+    send(a, 'B')
+    expect(stores.received).toEqual([])
+  })
 })

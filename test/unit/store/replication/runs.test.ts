@@ -17,6 +17,26 @@ function started(options: Partial<ReplicaOptions> = {}, durability: Durability =
 }
 
 const LATER = ballot(1, 1, 'C')
+const LEASES = { leaseMs: 1000, leaseDriftPercent: 5, leaseReadsMin: 1 }
+
+/** Renews A's leases, and returns true if it then serves a read without any message. */
+function readsLocally(net: BlockNet, granters = 'BC'): boolean {
+  net.read('A', 'x')
+  net.renewLeases('A', granters)
+  const read = net.read('A', 'x')
+  net.turn()
+  return net.answer(read) !== 'waits'
+}
+
+/** Like `started`, and A holds leases from both followers. */
+function leased(): BlockNet {
+  const net = new BlockNet('ABC', {}, 'sync', LEASES)
+  net.view(1, 'ABC', 'ABC')
+  net.pass(1200)
+  expect(readsLocally(net)).toBe(true)
+  net.settle()
+  return net
+}
 
 describe.each(['run', 'append'])('a follower that gets entries as one %s', form => {
   /** Delivers a run to B, or a copy of its append, which is not recognized as a block. */
@@ -77,6 +97,52 @@ describe.each(['run', 'append'])('a follower that gets entries as one %s', form 
     responses(net)
     send(net)
     expect([responses(net), net.log('B')]).toMatchObject([[{ kind: 'refused', promised: LATER }], ['1 noop']])
+  })
+
+  describe('checks them again, although it has just taken others,', () => {
+    const next = { first: 3, commit: 1, bodies: [writeOf('y')] }
+    const group = {
+      generation: 1,
+      members: [...'ABC'].map(id),
+      base: 3,
+      previous: { ballot: ballot(1, 0, 'A'), seq: 2 },
+      epoch: 1
+    }
+    test.each<[string, (net: BlockNet) => void, Partial<Run>, string]>([
+      ['after a promise', promise, {}, 'refused'],
+      [
+        'after damage',
+        net => net.input('B', { kind: 'markDamaged', dataId: net.replica('B').data!.id }),
+        {},
+        'damaged'
+      ],
+      [
+        'after a new slot',
+        net => {
+          net.view(2, 'ABC', 'AC', 'B')
+          net.view(3, 'ABC', 'ABC', 'B')
+        },
+        { settled: 3 },
+        'appended'
+      ],
+      [
+        'after a new generation',
+        net => net.receive('A', 'B', { kind: 'groupUpdate', group }),
+        { first: 4 },
+        'groupUpdate'
+      ],
+      ['if they have another generation', () => {}, { generation: 1 }, 'groupRequest'],
+      ['if they have another ballot', () => {}, { ballot: LATER }, 'mismatch'],
+      ['if they leave a gap', () => {}, { first: 4 }, 'mismatch']
+    ])('%s', (_, change, fields, response) => {
+      const net = started()
+      send(net)
+      change(net)
+      const logged = [...net.logged]
+      send(net, { ...next, ...fields })
+      expect(net.logged).toEqual(logged)
+      expect(responses(net).map(({ kind }) => kind)).toContain(response)
+    })
   })
 
   /** The ack of a block describes the moment of the append, so nothing that happens later withholds it. */
@@ -297,4 +363,109 @@ describe('a leader', () => {
     }
     expect(net.logged.filter(run => run.startsWith('C'))).toEqual(['C 2..2', 'C 3..3', 'C 4..4', 'C 5..5'])
   })
+})
+
+describe('the reports of a run', () => {
+  /** Writes once, and returns the inputs that the reports have caused. */
+  function reported(net: BlockNet): string[] {
+    net.reported.length = 0
+    const ticket = net.write('A', 'x', '1')
+    net.settle()
+    expect(net.answer(ticket)).toMatch('written')
+    return net.reported
+  }
+
+  test('cause one input at a steady leader, which still records them all', () => {
+    const net = started()
+    expect(reported(net)).toEqual(['A advance'])
+    expect([net.replica('A').awaitsOnlyAcks, net.replica('A').canDeferTick]).toEqual([true, true])
+  })
+
+  test("with durability 'os', do not count as synced", () => {
+    const net = started({}, 'os')
+    expect(reported(net)).toEqual(['A advance'])
+    const { members } = net.replica('A').leader!
+    expect([members.matchIndex(id('B')), members.hasSynced(id('B'), 2)]).toEqual([2, false])
+  })
+
+  test('reach the replica if they name a new lease', () => {
+    const net = leased()
+    net.leases.get('B')!.revoke(id('A'))
+    expect([[...reported(net)], reported(net)]).toEqual([['A appended'], ['A advance']])
+    net.leases.get('C')!.revoke(id('A'))
+    expect([[...reported(net)], reported(net)]).toEqual([['A advance', 'A appended'], ['A advance']])
+    net.now += 400
+    expect(readsLocally(net), 'it counts the new leases').toBe(true)
+  })
+
+  test('reach the replica if they come from a new process', () => {
+    const net = started()
+    net.crash('B')
+    net.restart('B')
+    expect(reported(net)).toContain('A appended')
+  })
+
+  test('of an earlier process do not count for its successor', () => {
+    const net = started()
+    net.lost = of('*', 'A', 'C')
+    const ticket = net.write('A', 'x', '1')
+    net.settle(of('appended'))
+    const late = net.take(of('appended', 'B'))
+    net.crash('B')
+    net.restart('B')
+    net.view(2, 'ABC', 'ABC', 'A')
+    net.deliver(late)
+    expect([late.length, net.answer(ticket)]).toEqual([1, 'waits'])
+  })
+
+  test('reach the replica after a view change', () => {
+    const net = started()
+    net.write('A', 'x', '1')
+    net.turn()
+    net.view(2, 'ABC', 'ABC')
+    net.settle()
+    expect(net.reported).toEqual(['A appended', 'A appended'])
+  })
+
+  test('reopen the window of a follower, which gets the held entries without a tick', () => {
+    const net = started({ batchEntriesMax: 1 })
+    net.store('C').slow = true
+    for (let count = 0; count < 6; count++) reported(net)
+    expect([net.replica('A').awaitsOnlyAcks, net.log('C').length]).toEqual([false, 5])
+    net.store('C').slow = false
+    net.settle()
+    expect([net.log('C'), reported(net)]).toEqual([net.log('A').slice(0, 7), ['A advance']])
+  })
+
+  test('reach the replica during a handover', () => {
+    const net = started()
+    net.lost = of('*', undefined, 'D')
+    net.view(2, 'ABCD', 'ABD')
+    net.pass(100)
+    expect([reported(net), net.replica('A').awaitsOnlyAcks]).toEqual([['A advance', 'A appended', 'A appended'], false])
+  })
+
+  test('leave a leader in need of ticks if a value will expire', () => {
+    const net = started()
+    net.writeFor('A', 'x', '1', 5000)
+    net.settle()
+    expect(net.replica('A').awaitsOnlyAcks).toBe(false)
+  })
+})
+
+test('a promise between a run and its ack ends the lease of the leader, although the ack commits the run', () => {
+  const net = leased()
+  net.lost = of('*', 'A', 'C')
+  net.store('B').slow = true
+  const ticket = net.write('A', 'x', '2')
+  net.settle()
+  net.receive('C', 'B', { kind: 'prepare', generation: 0, ballot: LATER })
+  net.sync('B')
+  net.deliver(net.take(of('appended', 'B')))
+  expect(net.answer(ticket)).toBe('written 2')
+  expect(net.take(of('promise'))).toMatchObject([{ message: { last: { seq: 2 } } }])
+  // C may commit once the leases granted so far have expired, so no renewal by B may count.
+  net.now += LEASES.leaseMs
+  expect(readsLocally(net, 'B')).toBe(false)
+  expect(net.leases.get('A')!.holds(net.now, id('B'))).toBeDefined()
 })
