@@ -63,7 +63,9 @@ export class TickSchedule {
   /** Called when a partition's replica has logged an entry, which it will have to apply. */
   written(partition: number): void {
     this.#writtenUntil[partition] = this.#ticks + WRITTEN_TICKS
-    this.#awake.add(partition)
+    // A replica that has used up its ticks may be waiting for a timeout, which writes must not postpone.
+    if (this.#left[partition] === 0) this.touch(partition)
+    else this.#awake.add(partition)
   }
 
   /** Called when a partition's replica has had an input. */

@@ -22,7 +22,7 @@ function ticksOf(
     const event = events(tick)
     if (event === 'write') schedule.written(0)
     // A follower's run, or a steady leader's, is no input.
-    if (event === 'read' || (event === 'write' && isHurried)) schedule.touch(0)
+    if (event === 'read' || tick === 0) schedule.touch(0)
     now = tick + 1
     schedule.run(1, 1)
   }
@@ -47,6 +47,11 @@ test('an active replica gets every tick, and far fewer once it has no inputs', (
   expect(gaps.slice(0, SECOND / 2), 'it can retransmit promptly').toEqual([1, 1, 1, 1, 1])
   expect(gaps.length).toBeLessThan(MINUTE / 4)
   expect(Math.max(...gaps)).toBeLessThanOrEqual(2 * SECOND)
+})
+
+test('a replica that has used up its ticks, and still has work that cannot wait, gets more with each write', () => {
+  const ticks = ticksOf(tick => (tick >= 2 * SECOND ? 'write' : undefined), { isHurried: true, last: MINUTE })
+  expect(ticks.filter(tick => tick > 2 * SECOND)).toHaveLength(MINUTE - 2 * SECOND)
 })
 
 test('an idle replica gets a tick only every now and then', () => {
