@@ -4,6 +4,10 @@ import type { Mutant } from './mutant.ts'
 const RUNS = 'test/unit/store/replication/runs.test.ts'
 const NODE = 'test/unit/store/partitions/blocks.test.ts'
 const SIM = 'test/sim/store/blocks.test.ts'
+const STEADY = 'test/sim/store/steady-leaders.test.ts'
+const TICKS = 'test/unit/store/partitions/tick-schedule.test.ts'
+const CHANNEL = 'test/unit/store/peers/channel.test.ts'
+const MESSAGES = 'test/unit/store/peers/block-messages.test.ts'
 const CODEC = 'test/unit/store/log/entry-block.test.ts'
 
 export const BLOCK_MUTANTS: readonly Mutant[] = [
@@ -11,16 +15,16 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a run is logged although it does not continue the log',
     rule: 'S17',
     file: 'store/replication/follower.ts',
-    find: 'data?.log.last !== run.first - 1 ||',
-    replace: 'data === undefined ||',
+    find: 'if (data?.log.last !== run.first - 1) return false',
+    replace: 'if (data === undefined) return false',
     test: RUNS
   },
   {
     name: 'a run is logged after a higher promise',
     rule: 'S17',
     file: 'store/replication/follower.ts',
-    find: '|| !this.#follows(run.generation, run.ballot)) return false',
-    replace: '|| state.group?.generation !== run.generation) return false',
+    find: 'if (!this.#follows(run.generation, run.ballot)) return false',
+    replace: 'if (state.group?.generation !== run.generation) return false',
     test: RUNS
   },
   {
@@ -80,20 +84,20 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     test: RUNS
   },
   {
-    name: 'a run is acknowledged after a higher promise',
+    name: 'an append is acknowledged after a higher promise',
     rule: 'S17',
     file: 'store/replication/follower.ts',
-    find: 'if (!this.#follows(generation, ballot)) return undefined',
-    replace: '',
+    find: 'if (!this.#follows(generation, ballot)) return const unsynced',
+    replace: 'const unsynced',
     test: RUNS
   },
   {
     name: 'an unsynced run is acknowledged as synced',
     rule: 'S17',
-    file: 'store/replication/follower.ts',
-    find: 'this.#disk.syncedUpTo >= last ? undefined : true',
-    replace: 'undefined',
-    test: RUNS
+    file: 'store/partitions/host.ts',
+    find: "unsynced: components.durability === 'os'",
+    replace: 'unsynced: false',
+    test: SIM
   },
   {
     name: 'a sync does not cover earlier runs',
@@ -107,7 +111,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a duplicate is acknowledged while its run is in flight to the disk',
     rule: 'S17',
     file: 'store/replication/protocol/effects.ts',
-    find: '|| this.#runs > 0',
+    find: '|| this.#blocks.durable < this.#block',
     replace: '',
     test: RUNS
   },
@@ -123,16 +127,16 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a leader counts its run before it is durable',
     rule: 'S17',
     file: 'store/replication/leader/leader.ts',
-    find: 'this.#disk.beginRun(last)',
-    replace: 'this.#disk.beginRun(last); this.members.ownDurable(last)',
+    find: 'this.#disk.logRun(run.last, block.count)',
+    replace: 'this.#disk.logRun(run.last, block.count); run.logged()',
     test: RUNS
   },
   {
     name: 'a leader counts a run of its earlier term',
     rule: 'S17',
-    file: 'store/replication/leader/leader.ts',
-    find: 'if (generation !== this.group.generation || compareBallots(ballot, this.ballot) !== 0) return',
-    replace: '',
+    file: 'store/replication/replica.ts',
+    find: "case 'advance':",
+    replace: "case 'advance': this.#leader?.members.ownDurable(this.#leader.data.log.last);",
     test: RUNS
   },
   {
@@ -155,24 +159,24 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a follower that is being probed is sent runs',
     rule: 'S17',
     file: 'store/replication/leader/followers.ts',
-    find: 'follower.next !== first || follower.probing ||',
-    replace: 'follower.next !== first ||',
+    find: 'follower.next === first && !follower.probing &&',
+    replace: 'follower.next === first &&',
     test: RUNS
   },
   {
     name: 'a follower is sent runs beyond its window',
     rule: 'S17',
     file: 'store/replication/leader/followers.ts',
-    find: '|| !this.#hasWindow(follower) || !block.sendRun(',
-    replace: '|| !block.sendRun(',
+    find: 'isNext && this.#hasWindow(follower) &&',
+    replace: 'isNext &&',
     test: RUNS
   },
   {
     name: 'a block is acknowledged before it is durable',
     rule: 'S17',
     file: 'store/partitions/block-receiver.ts',
-    find: 'persist(block.bytes, () => this.#acknowledge(from, cursor))',
-    replace: '{ persist(block.bytes, () => {}); this.#acknowledge(from, cursor) }',
+    find: 'persist(block.bytes, () => { this.#count.durable++',
+    replace: 'persist(block.bytes, () => this.#count.durable++); Array.of(0).forEach(() => {',
     test: RUNS
   },
   {
@@ -187,7 +191,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: "a run is logged under its leader's data ID",
     rule: 'S17',
     file: 'store/partitions/block-receiver.ts',
-    find: 'cursor.setDataId(replica.data!.id)',
+    find: 'cursor.setDataId(replica!.data!.id)',
     replace: '',
     test: NODE
   },
@@ -195,24 +199,24 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a run that was not logged is acknowledged',
     rule: 'S17',
     file: 'store/partitions/block-receiver.ts',
-    find: 'dataId === NOT_LOGGED ? undefined : replicaOf(partition)',
-    replace: 'replicaOf(partition)',
+    find: 'outcome.declined.push(position)',
+    replace: '',
     test: NODE
   },
   {
     name: 'an append overtakes the run before it on the disk',
     rule: 'S17',
     file: 'store/partitions/block-receiver.ts',
-    find: 'if (logged > 0) persist(',
+    find: 'if (outcome.logged > 0) {',
     replace:
-      'for (const { partition, message: append } of appends.splice(0)) receive(partition, from, append)\nif (logged > 0) persist(',
+      'for (const { partition, message: append } of outcome.appends.splice(0)) receive(partition, from, append)\nif (outcome.logged > 0) {',
     test: NODE
   },
   {
     name: "a follower's replica gets no tick after a run",
     rule: 'S17',
     file: 'store/partitions/block-receiver.ts',
-    find: 'ticks.wake(partition)',
+    find: 'ticks.written(partition)',
     replace: '',
     test: NODE
   },
@@ -220,7 +224,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a run overtakes a large message of its partition',
     rule: 'S17',
     file: 'store/partitions/block-sender.ts',
-    find: 'if (this.#components.peers.hasLargeInFlight(to, this.#partition)) return false',
+    find: 'if (this.#components.peers.hasLargeInFlight(to, runs[runs.length - 1]!.partition)) return false',
     replace: '',
     test: NODE
   },
@@ -236,8 +240,8 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'every peer gets the whole block',
     rule: 'S17',
     file: 'store/partitions/block-sender.ts',
-    find: 'runs.length === writer.runs ? block : writer.select(runs)',
-    replace: 'block',
+    find: 'positions.length === runs.length ? whole : writer.select(positions)',
+    replace: 'whole',
     test: NODE
   },
   {
@@ -303,5 +307,206 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     find: 'if (!this.#monitor.hasRoomFor(bytes)) return false',
     replace: '',
     test: SIM
+  },
+  {
+    name: "a follower's checks of a run outlast an input",
+    rule: 'S17',
+    file: 'store/replication/replica.ts',
+    find: 'if (this.#leader === undefined) this.#follower.endRuns()',
+    replace: '',
+    test: RUNS
+  },
+  {
+    name: "a follower's checks of a run cover other ballots",
+    rule: 'S17',
+    file: 'store/replication/follower.ts',
+    find: '&& compareBallots(run.ballot, this.#runBallot) === 0',
+    replace: '',
+    test: RUNS
+  },
+  {
+    name: "a follower's checks of a run cover other generations",
+    rule: 'S17',
+    file: 'store/replication/follower.ts',
+    find: 'run.generation === this.#runGeneration &&',
+    replace: 'this.#runGeneration >= 0 &&',
+    test: RUNS
+  },
+  {
+    name: "a block's ack names the lease at the time when it is sent",
+    rule: 'S17',
+    file: 'store/partitions/block-receiver.ts',
+    find: 'number, incarnation, lease, unsynced, declined:',
+    replace: 'number, incarnation, lease: ackFor(from).lease, unsynced, declined:',
+    test: RUNS
+  },
+  {
+    name: 'a steady leader overlooks a new lease',
+    rule: 'S17',
+    file: 'store/replication/leader/follower-progress.ts',
+    find: '&& lease === this.lease',
+    replace: '',
+    test: RUNS
+  },
+  {
+    name: 'a steady leader overlooks a new process',
+    rule: 'S17',
+    file: 'store/replication/leader/follower-progress.ts',
+    find: 'incarnation === this.incarnation &&',
+    replace: '',
+    test: RUNS
+  },
+  {
+    name: 'a steady leader counts unsynced runs as synced',
+    rule: 'S17',
+    file: 'store/replication/leader/pending-run.ts',
+    find: '!ack.unsynced',
+    replace: 'true',
+    test: RUNS
+  },
+  {
+    name: 'every report of a run is an input',
+    rule: 'S17',
+    file: 'store/replication/leader/pending-run.ts',
+    find: 'return this.last > commit && this.#members.committed() > commit',
+    replace: 'return true',
+    test: RUNS
+  },
+  {
+    name: 'a leader is steady during a handover',
+    rule: 'S17',
+    file: 'store/replication/leader/leader.ts',
+    find: 'isSent && this.handover.quiescent',
+    replace: 'isSent',
+    test: RUNS
+  },
+  {
+    name: 'a leader is steady although a follower was not sent the run',
+    rule: 'S17',
+    file: 'store/replication/leader/followers.ts',
+    find: 'else isSentToAll = false',
+    replace: '',
+    test: RUNS
+  },
+  {
+    name: 'a leader stays steady after a view change',
+    rule: 'S17',
+    file: 'store/replication/leader/leader.ts',
+    find: 'this.#wasSteady = false this.#rejectRetryable',
+    replace: 'this.#rejectRetryable',
+    test: RUNS
+  },
+  {
+    name: 'a steady leader gets no ticks for a TTL',
+    rule: 'S17',
+    file: 'store/replication/replica.ts',
+    find: '&& this.#leader.expiry.quiescent',
+    replace: '',
+    test: STEADY
+  },
+  {
+    name: "a block's ack counts for any peer",
+    rule: 'S17',
+    file: 'store/partitions/block-sender.ts',
+    find: 'share?.to !== from',
+    replace: 'share === undefined',
+    test: NODE
+  },
+  {
+    name: "a block's ack counts for an earlier process",
+    rule: 'S17',
+    file: 'store/partitions/block-sender.ts',
+    find: 'const share = this.#unacknowledged.get(ack.number - nonce)',
+    replace:
+      'const share = this.#unacknowledged.get(ack.number % 1000) ?? this.#unacknowledged.get(ack.number - nonce)',
+    test: NODE
+  },
+  {
+    name: 'a declined run counts as acknowledged',
+    rule: 'S17',
+    file: 'store/partitions/block-sender.ts',
+    find: 'ticks.touch(run.partition) continue',
+    replace: 'ticks.touch(run.partition)',
+    test: NODE
+  },
+  {
+    name: 'blocks without an ack are remembered forever',
+    rule: 'S17',
+    file: 'store/partitions/block-sender.ts',
+    find: 'if (++share.age === ACK_TICKS) this.#unacknowledged.delete(number)',
+    replace: 'share.age++',
+    test: NODE
+  },
+  {
+    name: 'a lost block does not wake its leaders',
+    rule: 'S17',
+    file: 'store/partitions/host.ts',
+    find: 'this.#blockSender.tick()',
+    replace: '',
+    test: STEADY
+  },
+  {
+    name: 'a lost block waits for a ticker at rest',
+    rule: 'S17',
+    file: 'store/partitions/host.ts',
+    find: '|| this.#blockSender.needsTick',
+    replace: '',
+    test: STEADY
+  },
+  {
+    name: 'every commit makes its leader need ticks',
+    rule: 'S17',
+    file: 'store/partitions/host.ts',
+    find: "&& kind !== 'advance') ||",
+    replace: ') ||',
+    test: STEADY
+  },
+  {
+    name: 'writes postpone the timeouts of a replica',
+    rule: 'S17',
+    file: 'store/partitions/tick-schedule.ts',
+    find: 'if (this.#left[partition] === 0) this.touch(partition) else',
+    replace: '',
+    test: TICKS
+  },
+  {
+    name: 'a block overtakes queued messages',
+    rule: 'S17',
+    file: 'store/peers/channel.ts',
+    find: 'this.#outbox.flushTo(address)',
+    replace: '',
+    test: CHANNEL
+  },
+  {
+    name: 'a block is accepted from a store that was rolled back',
+    rule: 'S17',
+    file: 'store/peers/channel.ts',
+    find: 'if (this.#isTrusted(from, received)) onBlock',
+    replace: 'onBlock',
+    test: CHANNEL
+  },
+  {
+    name: 'a block is accepted from another cluster',
+    rule: 'S17',
+    file: 'store/peers/block-messages.ts',
+    find: '[clusterId, from, to]',
+    replace: '[from, to]',
+    test: CHANNEL
+  },
+  {
+    name: 'a block is accepted by another store at the same address',
+    rule: 'S17',
+    file: 'store/peers/block-messages.ts',
+    find: '[clusterId, from, to]',
+    replace: '[clusterId, from]',
+    test: CHANNEL
+  },
+  {
+    name: 'declined runs may come in any order',
+    rule: 'S17',
+    file: 'store/peers/block-messages.ts',
+    find: "if (position <= (declined.at(-1) ?? -1)) fail('the order of its declined runs')",
+    replace: '',
+    test: MESSAGES
   }
 ]

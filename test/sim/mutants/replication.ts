@@ -288,16 +288,16 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a tick comes before new entries are sent',
     rule: 'S2',
     file: 'store/partitions/host.ts',
-    find: 'const touched = this.#touched.take()',
-    replace: 'const touched = this.#touched.take(); for (const partition of touched) this.#ticks.touch(partition)',
+    find: 'if (hasUnsent) this.#unflushed.add(partition)',
+    replace: "if (hasUnsent) this.#unflushed.add(partition)\nif (isFirstWrite) this.apply(partition, { kind: 'tick' })",
     test: 'test/sim/store/retries.test.ts'
   },
   {
     name: 'a replica that takes writes gets no tick',
     rule: 'S2',
     file: 'store/partitions/tick-schedule.ts',
-    find: 'if (!activity.isDue) return',
-    replace: 'if (activity.left > 0) return',
+    find: 'isWritten && (tick + partition) % (WRITTEN_TURNS * REST_TICKS) !== 0',
+    replace: 'isWritten',
     test: 'test/unit/store/partitions/tick-schedule.test.ts'
   },
   {

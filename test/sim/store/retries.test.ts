@@ -1,7 +1,7 @@
 /**
  * On a lossless network, a leader never retransmits an append.
  *
- * Mutation caught: a postponed tick runs before new entries are sent.
+ * Mutation caught: a tick runs before new entries are sent.
  */
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { RetryTimer } from '../../../store/replication/state/retry-timer.ts'
