@@ -100,6 +100,14 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     test: SIM
   },
   {
+    name: 'an unsynced append is acknowledged as synced',
+    rule: 'S17',
+    file: 'store/replication/follower.ts',
+    find: 'disk.syncedUpTo >= seq ? undefined : true',
+    replace: 'undefined',
+    test: RUNS
+  },
+  {
     name: 'a sync does not cover earlier runs',
     rule: 'S17',
     file: 'store/replication/state/disk.ts',
@@ -134,9 +142,10 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a leader counts a run of its earlier term',
     rule: 'S17',
-    file: 'store/replication/replica.ts',
-    find: "case 'advance':",
-    replace: "case 'advance': this.#leader?.members.ownDurable(this.#leader.data.log.last);",
+    file: 'store/replication/leader/leader.ts',
+    find: 'block.addRun(run, id, log)',
+    replace:
+      'run.logged = () => { this.#host.leader?.members.ownDurable(run.last); return true }; block.addRun(run, id, log)',
     test: RUNS
   },
   {

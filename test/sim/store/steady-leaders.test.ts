@@ -3,6 +3,7 @@ import { afterEach, describe, expect, test, vi } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { PartitionHost } from '../../../store/partitions/host.ts'
+import { TickSchedule } from '../../../store/partitions/tick-schedule.ts'
 import { PeerChannel } from '../../../store/peers/channel.ts'
 import { LOCK_WAIT_MS_MAX } from '../../../store/replication/leader/transactions/locks.ts'
 import { EffectQueue } from '../../../store/replication/protocol/effects.ts'
@@ -62,6 +63,7 @@ class Steady {
 test('a write costs its leader three inputs and its followers none, apart from a few ticks', async () => {
   const steady = await Steady.start()
   const apply = vi.spyOn(Replica.prototype, 'apply')
+  const touch = vi.spyOn(TickSchedule.prototype, 'touch')
   await steady.writeUntil(10_000)
   const count = (kind: ReplicaInput['kind']): number =>
     apply.mock.calls.filter(
@@ -72,6 +74,7 @@ test('a write costs its leader three inputs and its followers none, apart from a
   expect(writes).toBeGreaterThan(200)
   expect([count('flush'), count('advance'), count('message')]).toEqual([writes, writes, 0])
   expect(count('tick'), 'of 100 ticks, for three replicas').toBeLessThan(50)
+  expect(touch.mock.calls.length, 'few inputs make a replica active').toBeLessThan(writes / 2)
 })
 
 describe.each(['block', 'ack'])('a lost %s is repaired at the first tick after the retry delay', kind => {
