@@ -197,7 +197,7 @@ describe('BlockSender', () => {
     expect([node.ack('B', earlier.send(0)), node.ack('B', number)]).toEqual([[], ['B has 0 up to 2']])
   })
 
-  test("does not count declined runs, whose positions are those in the peer's block, and has their leaders ticked", () => {
+  test("skips the declined runs, by their positions in the peer's block, and wakes their leaders", () => {
     const node = new Sending()
     node.add({ partition: 9 }, '')
     expect(node.ack('B', node.send(0, 1, 2, 3), { declined: [0, 2, 7] })).toEqual([

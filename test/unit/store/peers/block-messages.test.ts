@@ -88,7 +88,7 @@ test('a truncated message is rejected, unless it ends between two runs', () => {
   expect(boundaries).toEqual(expect.arrayContaining(accepted(block)))
 })
 
-test('a flipped bit causes no other error than STORE_INVALID_MESSAGE, and always does so in the kind or a value', () => {
+test('a flipped bit causes STORE_INVALID_MESSAGE or no error, and is always noticed in the kind or a value', () => {
   for (const bytes of [encodedAck({ declined: [1, 200] }), encodedBlock()]) {
     const value = Buffer.from(bytes).indexOf('value')
     for (const at of bytes.keys()) {

@@ -1,6 +1,7 @@
 /**
  * A `ReplicaNet` at cluster level 2: each store has a real block sender and receiver. A block travels as the append that
- * it stands for, and waits for the disk among the replica's batches. Its ack travels as the `appended` that it stands for.
+ * it stands for, and waits for the disk among the replica's batches. Its ack travels as the `appended` that
+ * it stands for.
  */
 import type { StoreId } from '../../../../membership/model/index.ts'
 import { NOT_LOGGED } from '../../../../store/log/entry-block.ts'
