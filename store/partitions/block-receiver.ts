@@ -13,7 +13,7 @@ import type { PartitionMessage } from '../peers/packets.ts'
 import type { Effect } from '../replication/protocol/effects.ts'
 import type { GroupMessage } from '../replication/protocol/messages.ts'
 import type { Replica } from '../replication/replica.ts'
-import type { RunAck } from '../replication/state/open-block.ts'
+import type { RunAck } from '../replication/protocol/open-block.ts'
 import type { TickSchedule } from './tick-schedule.ts'
 
 export interface BlockReceiverComponents {

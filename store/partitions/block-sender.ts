@@ -12,7 +12,7 @@ import type { BlockAck } from '../peers/block-messages.ts'
 import type { PeerChannel } from '../peers/channel.ts'
 import type { GroupMessage } from '../replication/protocol/messages.ts'
 import type { ReplicaInput } from '../replication/state/host.ts'
-import type { OpenBlock, PendingRun, RunAck, RunFollower } from '../replication/state/open-block.ts'
+import type { OpenBlock, PendingRun, RunAck, RunFollower } from '../replication/protocol/open-block.ts'
 import type { TickSchedule } from './tick-schedule.ts'
 
 /** A block's ack is ignored after this many ticks, by when the leaders have long been retransmitting. */

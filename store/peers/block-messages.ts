@@ -21,7 +21,7 @@ import { NUMBER_MAX } from '../log/entries.ts'
 import { ReceivedBlock } from '../log/received-block.ts'
 import { VARINT_BYTES_MAX, VarintReader, writeVarint } from '../log/varint.ts'
 import type { GroupMessage } from '../replication/protocol/messages.ts'
-import type { RunAck } from '../replication/state/open-block.ts'
+import type { RunAck } from '../replication/protocol/open-block.ts'
 
 /** Stands for one `append` per run of the block. */
 export interface BlockMessage<Block = ReceivedBlock> {

@@ -19,7 +19,7 @@ import type { ReceivedBlock } from '../log/received-block.ts'
 import type { GroupMessage } from './protocol/messages.ts'
 import type { ReplicaDisk } from './state/disk.ts'
 import type { ReplicaHost } from './state/host.ts'
-import type { BlockCount } from './state/open-block.ts'
+import type { BlockCount } from './protocol/open-block.ts'
 import type { ReplicaState } from './state/replica-state.ts'
 import type { ReplicaSlot } from './transfer/replica-slot.ts'
 

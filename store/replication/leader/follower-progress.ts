@@ -3,7 +3,7 @@
  *
  * Pure.
  */
-import type { RunAck } from '../state/open-block.ts'
+import type { RunAck } from '../protocol/open-block.ts'
 import type { RetryTimer } from '../state/retry-timer.ts'
 
 export class FollowerProgress {

@@ -9,7 +9,7 @@
  */
 import type { Ballot } from '../../log/entries.ts'
 import type { ReplicaData } from '../../log/replica-data.ts'
-import type { PendingRun, RunAck } from '../state/open-block.ts'
+import type { PendingRun, RunAck } from '../protocol/open-block.ts'
 import type { Term } from '../state/term.ts'
 import type { FollowerProgress } from './follower-progress.ts'
 

@@ -13,7 +13,7 @@ import type { Ballot, Entry } from '../../log/entries.ts'
 import type { DedupRecords } from '../../log/entry-summary.ts'
 import type { GroupMessage } from './messages.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
-import type { BlockCount } from '../state/open-block.ts'
+import type { BlockCount } from './open-block.ts'
 
 /**
  * Selects the entries `from` to `to`, inclusive, stopping after about `bytesMax` bytes. `keysOnly` omits their values.

@@ -12,7 +12,7 @@ import type { Durability, EffectQueue } from '../protocol/effects.ts'
 import type { DurableState, StoreWrite } from '../../log/store-writes.ts'
 import { compareBallots, type Entry, type Group, NO_BALLOT } from '../../log/entries.ts'
 import type { ReplicaHost } from './host.ts'
-import type { BlockCount } from './open-block.ts'
+import type { BlockCount } from '../protocol/open-block.ts'
 import type { ReplicaState } from './replica-state.ts'
 
 const NOTHING = (): void => {}

@@ -10,7 +10,7 @@ import type { StoreWrite } from '../../log/store-writes.ts'
 import type { Ballot, Entry, Group } from '../../log/entries.ts'
 import type { GroupMessage } from '../protocol/messages.ts'
 import type { Operation, OperationId, TransactionStep, TwoPhaseMessage } from '../../protocol/client-messages.ts'
-import type { OpenBlock } from './open-block.ts'
+import type { OpenBlock } from '../protocol/open-block.ts'
 import type { PartitionView } from './replica-state.ts'
 import type { TransactionPart } from '../../protocol/transaction-parts.ts'
 

@@ -6,7 +6,7 @@ import { type Ballot, type Entry, type EntryBody, plainEntry } from '../../../..
 import { BlockCursor, BlockWriter, type RunHeader } from '../../../../store/log/entry-block.ts'
 import { ReceivedBlock } from '../../../../store/log/received-block.ts'
 import type { GroupMessage } from '../../../../store/replication/protocol/messages.ts'
-import type { RunAck } from '../../../../store/replication/state/open-block.ts'
+import type { RunAck } from '../../../../store/replication/protocol/open-block.ts'
 
 export const PARTITIONS = 1024
 export const LEADER = 'A' as StoreId

@@ -7,7 +7,7 @@ import { BlockReceiver } from '../../../../store/partitions/block-receiver.ts'
 import { BlockSender } from '../../../../store/partitions/block-sender.ts'
 import type { BlockAck } from '../../../../store/peers/block-messages.ts'
 import type { Replica } from '../../../../store/replication/replica.ts'
-import type { PendingRun } from '../../../../store/replication/state/open-block.ts'
+import type { PendingRun } from '../../../../store/replication/protocol/open-block.ts'
 import { blockOf, LEADER, logOf, received, type Run, runOf, runsOf, writeOf } from '../log/blocks.ts'
 import { ballot, id, ReplicaNet } from '../replication/replica-harness.ts'
 
