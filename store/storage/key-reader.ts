@@ -98,9 +98,11 @@ export class KeyReader {
     const wanted = lists.flatMap(({ partition, dataId, keys }) => keys.map(key => dataKey(partition, dataId, key)))
     if (wanted.length === 0) return lists.map(() => [])
     const buffered = wanted.map(key => this.#index.buffered(key))
-    const found = (await this.#database.getMany(wanted, BINARY)) as (Uint8Array | undefined)[]
+    const missing = wanted.filter((_, index) => buffered[index] === undefined)
+    const found = missing.length === 0 ? [] : await this.#database.getMany<Uint8Array, Uint8Array>(missing, BINARY)
+    let next = 0
     const stored = wanted.map((key, index) => {
-      const record = buffered[index] === undefined ? found[index] : buffered[index][1]
+      const record = buffered[index] === undefined ? found[next++] : buffered[index][1]
       return record == null ? null : decodeValue(key, record)
     })
     const chosen = withinLimits(lists, stored)
