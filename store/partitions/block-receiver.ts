@@ -62,13 +62,15 @@ export class BlockReceiver {
     } catch (error) {
       return failed(block.cursor.partition, error)
     }
-    if (outcome.logged > 0) {
-      // The ack describes this moment, at which the replicas follow the sender. A later promise changes the lease.
-      const { incarnation, lease, unsynced } = ackFor(from)
+    // The ack describes this moment, at which the replicas follow the sender. A later promise changes the lease.
+    const { incarnation, lease, unsynced } = ackFor(from)
+    const ack = { kind: 'ack', number, incarnation, lease, unsynced, declined: outcome.declined } as const
+    if (outcome.logged === 0) peers.sendBlock(from, ack)
+    else {
       this.#count.handed++
       persist(block.bytes, () => {
         this.#count.durable++
-        peers.sendBlock(from, { kind: 'ack', number, incarnation, lease, unsynced, declined: outcome.declined })
+        peers.sendBlock(from, ack)
       })
     }
     // Only now, because they may write to the disk, and must not overtake a run of the same partition.

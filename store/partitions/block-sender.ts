@@ -64,6 +64,8 @@ const appendedOf = (run: PendingRun, { incarnation, lease, unsynced }: RunAck): 
 
 export class BlockSender implements OpenBlock {
   readonly count = { handed: 0, durable: 0 }
+  /** True if a block was sent since the last tick. */
+  needsTick = false
   readonly #components: BlockSenderComponents
   readonly #writer: BlockWriter
   /** The runs and shares of the open block. */
@@ -77,9 +79,6 @@ export class BlockSender implements OpenBlock {
     this.#components = components
     this.#writer = new BlockWriter(components.self)
   }
-
-  /** True while a block has had neither an ack nor a tick. */
-  needsTick = false
 
   addRun(run: PendingRun, dataId: number, log: PartitionLog): void {
     if (this.#writer.length >= BLOCK_BYTES) this.close()
@@ -148,12 +147,12 @@ export class BlockSender implements OpenBlock {
   }
 
   /** Gives ticks to the leaders whose runs have no ack yet, so that they retransmit in time. */
-  tick(): void {
+  tick(ticks = 1): void {
     this.needsTick = false
     for (const [number, share] of this.#unacknowledged) {
       if (share.age === 0)
         for (const position of share.positions) this.#components.ticks.touch(share.runs[position]!.partition)
-      if (++share.age === ACK_TICKS) this.#unacknowledged.delete(number)
+      if ((share.age += ticks) >= ACK_TICKS) this.#unacknowledged.delete(number)
     }
   }
 }

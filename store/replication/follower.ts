@@ -199,6 +199,7 @@ export class Follower {
     block.appendRun(data.log, this.#runBallot)
     this.#advance(now, data, run.commit)
     this.#disk.logRun(run.last, blocks)
+    this.#disk.applyIfDue()
     return true
   }
 

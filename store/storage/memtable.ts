@@ -61,7 +61,7 @@ export class Memtable {
   /** The number of changes added, including changes that were later replaced. */
   added = 0
 
-  /** The approximate size of the keys and their latest records. */
+  /** The approximate memory of the keys and records. An item that has been read is also still packed. */
   get bytes(): number {
     return this.#packed.length + this.#otherBytes
   }

@@ -36,6 +36,7 @@ const READERS = Object.freeze({ min: 16, max: 1024, share: 1 / 16 })
 const ZEROS = Object.freeze({ bytesMax: 256 * 1024, writeBytesMax: 32 * 1024 })
 
 const readAsync = promisify(read)
+const writeAsync = promisify(write)
 
 interface Reader {
   readonly descriptor: number
@@ -62,7 +63,8 @@ class FileAppender implements SegmentAppender {
   #end: number
   /** The size of the file. Invariant: the bytes from `#end` to here are zeros, unless a write has failed. */
   #fileBytes: number
-  #writing: Promise<number> | undefined
+  /** The latest write. It uses the descriptor, because `FileHandle.write` costs twice as much, so `close` must wait. */
+  #writing: Promise<void> | undefined
 
   constructor(file: FileHandle, synchronous: FileHandle | undefined, size: number, zeros: Uint8Array) {
     this.#file = file
@@ -71,26 +73,21 @@ class FileAppender implements SegmentAppender {
     this.#end = this.#fileBytes = size
   }
 
-  async write(offset: number, bytes: Uint8Array, sync: boolean): Promise<void> {
+  write(offset: number, bytes: Uint8Array, sync: boolean): Promise<void> {
+    return (this.#writing = this.#write(offset, bytes, sync))
+  }
+
+  async #write(offset: number, bytes: Uint8Array, sync: boolean): Promise<void> {
     const file = sync ? (this.#synchronous ?? this.#file) : this.#file
     let done = 0
     if (sync && offset + bytes.length > this.#fileBytes && bytes.length <= ZEROS.writeBytesMax)
       // On a nearly full disk this is a short write, and the zeros that did not fit are left out.
       done = (await file.writev([bytes, this.#zeros.subarray(0, offset)], offset)).bytesWritten
-    while (done < bytes.length) done += await this.#writeFrom(file, bytes, done, offset)
+    while (done < bytes.length)
+      done += (await writeAsync(file.fd, bytes, done, bytes.length - done, offset + done)).bytesWritten
     if (sync && this.#synchronous === undefined) await file.datasync()
     this.#end = offset + bytes.length
     this.#fileBytes = Math.max(this.#fileBytes, offset + done)
-  }
-
-  /** `FileHandle.write` costs twice as much, but it makes `close` wait. This write is therefore tracked here. */
-  #writeFrom({ fd }: FileHandle, bytes: Uint8Array, from: number, offset: number): Promise<number> {
-    return (this.#writing = new Promise((resolve, reject) => {
-      write(fd, bytes, from, bytes.length - from, offset + from, (error, count) => {
-        if (error === null) resolve(count)
-        else reject(error)
-      })
-    }))
   }
 
   sync(): Promise<void> {

@@ -151,11 +151,15 @@ export class ReplicaDisk {
 
   /**
    * Records that the entries up to `last` go to the disk in the next block, with the configured durability. They are
-   * writes of the promised ballot, so the state record is unchanged. Applies the committed entries if `log` would.
+   * writes of the promised ballot, so the state record is unchanged.
    */
   logRun(last: number, blocks: BlockCount): void {
     this.#syncedLog.issueRun(last)
     this.#out.beginRun(blocks)
+  }
+
+  /** Applies the committed entries if `log` would. A replica that logs runs has no batches that could do so. */
+  applyIfDue(): void {
     if (this.#state.data!.hasUnapplied && !this.#mayApplyLater) this.applyCommitted()
   }
 

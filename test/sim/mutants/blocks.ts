@@ -216,9 +216,9 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'an append overtakes the run before it on the disk',
     rule: 'S17',
     file: 'store/partitions/block-receiver.ts',
-    find: 'if (outcome.logged > 0) {',
+    find: 'if (outcome.logged === 0)',
     replace:
-      'for (const { partition, message: append } of outcome.appends.splice(0)) receive(partition, from, append)\nif (outcome.logged > 0) {',
+      'for (const { partition, message: append } of outcome.appends.splice(0)) receive(partition, from, append)\nif (outcome.logged === 0)',
     test: NODE
   },
   {
@@ -442,15 +442,31 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'blocks without an ack are remembered forever',
     rule: 'S17',
     file: 'store/partitions/block-sender.ts',
-    find: 'if (++share.age === ACK_TICKS) this.#unacknowledged.delete(number)',
+    find: 'if ((share.age += ticks) >= ACK_TICKS) this.#unacknowledged.delete(number)',
     replace: 'share.age++',
     test: NODE
+  },
+  {
+    name: 'a leader stays steady although it is closing',
+    rule: 'S17',
+    file: 'store/replication/leader/leader.ts',
+    find: 'this.#wasSteady &&= this.handover.quiescent',
+    replace: '',
+    test: RUNS
+  },
+  {
+    name: 'a leader that logs runs applies them only at a tick',
+    rule: 'S17',
+    file: 'store/replication/leader/leader.ts',
+    find: 'if (this.#logsRuns) this.#disk.applyIfDue()',
+    replace: '',
+    test: RUNS
   },
   {
     name: 'a lost block does not wake its leaders',
     rule: 'S17',
     file: 'store/partitions/host.ts',
-    find: 'this.#blockSender.tick()',
+    find: 'this.#blockSender.tick(ticks)',
     replace: '',
     test: STEADY
   },

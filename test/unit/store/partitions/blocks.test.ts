@@ -314,10 +314,10 @@ describe('BlockReceiver', () => {
     ])
   })
 
-  test('logs nothing of a block that the node does not admit', () => {
+  test('logs nothing of a block that the node does not admit, and says so at once', () => {
     const node = new Receiving()
     node.isAdmitting = false
-    expect(node.receive({})).toEqual(['append 0 after 1 from A for 3'])
+    expect(node.receive({})).toEqual(['ack to A without [0]', 'append 0 after 1 from A for 3'])
     expect(node.replicas[0]!.data!.log.last).toBe(1)
   })
 

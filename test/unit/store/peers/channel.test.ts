@@ -242,6 +242,14 @@ describe.each(['block', 'ack'] as const)('a message of the kind %s', kind => {
     expect([stores.received, stores.dropped]).toEqual([['B < A prepare 3', `B < A ${kind} 9`], []])
   })
 
+  test('is logged and lost if the transport rejects it', () => {
+    const [stores, a] = pair()
+    const refusal = new RangeError('too long')
+    stores.sendErrors.set(2, refusal)
+    send(a, 'B')
+    expect([stores.received, stores.errors]).toEqual([[], [[at(2), refusal]]])
+  })
+
   test('is ignored by another store at the same address', () => {
     const [stores, a] = pair()
     view(a, { A: 1, C: 2 })

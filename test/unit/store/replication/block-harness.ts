@@ -1,7 +1,7 @@
 /**
  * A `ReplicaNet` at cluster level 2: each store has a real block sender and receiver. A block travels as the append that
  * it stands for, and waits for the disk among the replica's batches. Its ack travels as the `appended` that
- * it stands for.
+ * it stands for. The ack of a declined run stands for nothing, and is left out.
  */
 import type { StoreId } from '../../../../membership/model/index.ts'
 import { NOT_LOGGED } from '../../../../store/log/entry-block.ts'
@@ -90,12 +90,10 @@ export class BlockNet extends ReplicaNet {
   #start(name: string, replica: Replica): Process {
     const shared = {
       peers: {
-        sendBlock: (to: StoreId, sent: BlockMessage<Uint8Array> | BlockAck) =>
-          this.#send(
-            name,
-            to,
-            sent.kind === 'ack' ? this.#ackOf(sent) : this.messageOf(sent.block, sent.incarnation, sent.number)
-          ),
+        sendBlock: (to: StoreId, sent: BlockMessage<Uint8Array> | BlockAck) => {
+          if (sent.kind === 'block') this.#send(name, to, this.messageOf(sent.block, sent.incarnation, sent.number))
+          else if (sent.declined.length === 0) this.#send(name, to, this.#ackOf(sent))
+        },
         hasLargeInFlight: () => false
       },
       ticks: { written: () => {}, touch: () => {} },

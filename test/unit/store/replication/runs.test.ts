@@ -445,6 +445,29 @@ describe('the reports of a run', () => {
     expect([reported(net), net.replica('A').awaitsOnlyAcks]).toEqual([['A advance', 'A appended', 'A appended'], false])
   })
 
+  test('reach the replica once a tick has found that the leader is closing', () => {
+    const net = started()
+    net.write('A', 'x', '1')
+    net.settle(of('appended', 'B'))
+    net.closing.changeView(net.replica('A').view!.live)
+    net.closing.add(id('A'), 1)
+    net.input('A', { kind: 'tick' })
+    expect(net.replica('A').leader!.phase, 'its successor is behind').toBe('serving')
+    net.deliver(net.take(of('appended', 'B')))
+    expect(net.take(of('transferLeader', 'A', 'B'))).toHaveLength(1)
+  })
+
+  test('apply a batch of committed entries at the commit, so that no flush has to split its block', () => {
+    const net = started({ batchEntriesMax: 2 })
+    for (const key of 'wxyz') {
+      net.write('A', key, '1')
+      net.input('A', { kind: 'flush' })
+      expect(net.store('A').persists).toHaveLength(1)
+      net.settle()
+    }
+    expect(Object.keys(net.data('A'))).toEqual([...'wxyz'])
+  })
+
   test('leave a leader in need of ticks if a value will expire', () => {
     const net = started()
     net.writeFor('A', 'x', '1', 5000)
