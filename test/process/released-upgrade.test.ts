@@ -12,12 +12,13 @@ test(
   async () => {
     const progress: string[] = []
     const upgradeFrom = await buildRelease(COMMIT_0_2_0)
-    const report = await verify({ upgradeFrom, nodes: 3, durationMs: 1000, progress: line => progress.push(line) })
+    // Among three nodes no replica could move. Among five, the 192 replicas do not divide evenly.
+    const report = await verify({ upgradeFrom, nodes: 5, durationMs: 1000, progress: line => progress.push(line) })
     expect(report, progress.join('\n')).toMatchObject({
       problems: [],
       failedDefinite: 0,
       failedIndefinite: 0,
-      moves: 0,
+      moves: progress.filter(line => line.startsWith('the replicas do not divide evenly')).length,
       upgrade: { from: { version: '0.2.0', level: 1 }, to: { version: RELEASE_VERSION, level: LEVELS.max } }
     })
     expect(report.succeeded).toBeGreaterThan(0)

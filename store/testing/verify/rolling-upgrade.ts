@@ -3,7 +3,7 @@
  *
  * The cluster starts on the old release. Half of the nodes are upgraded, killed and rolled back. Then all are upgraded,
  * and `coterie upgrade` runs. If that raises the level, the old release must be refused as a joiner and on a member's
- * directory. No replica may move at any step.
+ * directory. After each step, every replica that was copied must be accounted for (restart-moves.ts).
  */
 import { join } from 'node:path'
 import { RELEASE_VERSION } from '../../../membership/base/index.ts'
@@ -12,13 +12,14 @@ import type { Client } from '../../client/client.ts'
 import { WAIT_TIMEOUT_MS } from './eventually.ts'
 import { CLI, NodeProcess, runCli } from './node-process.ts'
 import type { ProcessCluster } from './process-cluster.ts'
+import { restartMoves } from './restart-moves.ts'
 
 /** The field `upgrade` of the report. */
 export interface UpgradeReport {
   readonly from: { readonly version: string; readonly level: number }
   readonly to: { readonly version: string; readonly level: number }
   readonly restarts: number
-  /** The replicas that were copied to a node. */
+  /** The replicas that were copied to a node. Unless a problem is reported, each was a restarted node's extra one. */
   readonly moves: number
 }
 
@@ -32,13 +33,12 @@ export interface RollingUpgradeComponents {
   readonly problem: (sentence: string) => void
 }
 
-/** A node that returns gets its replica slots back, which counts as moves although only the missed writes are sent. */
-const copiedReplicas = (statuses: readonly NodeStatus[]): number =>
-  statuses.reduce((sum, { rebalanceTotals }) => sum + rebalanceTotals.snapshots, 0)
-
 export class RollingUpgrade {
   readonly #components: RollingUpgradeComponents
   #restarts = 0
+  #moves = 0
+  /** The statuses after the previous step. */
+  #statuses: readonly NodeStatus[] | undefined
 
   constructor(components: RollingUpgradeComponents) {
     this.#components = components
@@ -71,9 +71,12 @@ export class RollingUpgrade {
     if (raised.some(status => status.level !== max)) problem(`coterie upgrade did not raise the level to ${max}`)
     if (max > before[0]!.levels.max) await this.#tryOldRelease()
 
-    const moves = copiedReplicas(await this.#healthy()) - copiedReplicas(before)
-    if (moves !== 0) problem(`the upgrade moved ${moves} replicas`)
-    return { from: { version, level }, to: { version: RELEASE_VERSION, level: max }, restarts: this.#restarts, moves }
+    return {
+      from: { version, level },
+      to: { version: RELEASE_VERSION, level: max },
+      restarts: this.#restarts,
+      moves: this.#moves
+    }
   }
 
   async #tryOldRelease(): Promise<void> {
@@ -114,14 +117,29 @@ export class RollingUpgrade {
   async #start(index: number, cli: string): Promise<void> {
     await this.#components.cluster.restartWith(index, cli).event('ready')
     this.#restarts++
-    await this.#healthy()
+    await this.#healthy(index)
   }
 
-  /** Waits until the next node may be stopped. */
-  #healthy(): Promise<NodeStatus[]> {
-    const { cluster, client } = this.#components
-    return cluster.settled(client, undefined, WAIT_TIMEOUT_MS, statuses =>
-      statuses.some(isCatchingUp) ? 'a node is catching up' : undefined
+  /**
+   * Waits until the next node may be stopped, and checks what has moved since the previous call.
+   * @param restarted the node that was restarted in between, if any
+   */
+  async #healthy(restarted?: number): Promise<NodeStatus[]> {
+    const { cluster, client, progress, problem } = this.#components
+    const statuses = await cluster.settled(client, undefined, WAIT_TIMEOUT_MS, statuses =>
+      statuses.some(isIncomplete) ? 'a node is catching up' : undefined
     )
+    const { moves, heir, problems } = restartMoves(this.#statuses ?? statuses, statuses, restarted)
+    this.#statuses = statuses
+    this.#moves += moves
+    if (heir !== undefined)
+      progress(`the replicas do not divide evenly, and the extra one of node ${restarted!} moved to node ${heir}`)
+    const when = restarted === undefined ? 'without a restart' : `in restart ${this.#restarts}, of node ${restarted}`
+    for (const sentence of problems) problem(`${when}, ${sentence}`)
+    return statuses
   }
 }
+
+/** The nodes respond at different times, so a receiver's status may predate a transfer that its leader reports as done. */
+const isIncomplete = (status: NodeStatus): boolean =>
+  isCatchingUp(status) || status.partitions.replicas < status.partitions.seats
