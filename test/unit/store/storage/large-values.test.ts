@@ -1,13 +1,16 @@
 /** Very large values, whose one checksum must protect their frame, their entry and their pointer. */
+import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { BodyBytes } from '../../../../store/log/body-bytes.ts'
 import { BytePool } from '../../../../store/log/byte-pool.ts'
 import { type EntryBody, NO_BALLOT } from '../../../../store/log/entries.ts'
-import { retainedBody } from '../../../../store/log/entry-codec.ts'
+import { encodeBody, retainedBody } from '../../../../store/log/entry-codec.ts'
 import { BLOCK_LEVEL, FIRST_LEVEL } from '../../../../store/protocol/levels.ts'
 import { checksumOf } from '../../../../store/storage/checksum.ts'
-import { frameAt, saltOf } from '../../../../store/storage/frames.ts'
-import { HASHED_BYTES_MIN } from '../../../../store/storage/logged-entries.ts'
+import { entryChecksum, frameAt, saltOf } from '../../../../store/storage/frames.ts'
+import { readBodies } from '../../../../store/storage/log-reader.ts'
+import { HASHED_BYTES_MIN, hashValuesIn } from '../../../../store/storage/logged-entries.ts'
+import type { SegmentReader } from '../../../../store/storage/segment-reader.ts'
 import { EngineHost, type RunningStore } from './engine-host.ts'
 import { NO_COPIES, stateOf } from './engine-model.ts'
 
@@ -86,4 +89,41 @@ describe.each([
       if (offset >= 0 && offset < HASHED_BYTES_MIN) expect(() => valuesOf(store)).toThrow('does not match its checksum')
     }
   )
+
+  // The reader finds the values by decoding the body, before any checksum has verified it.
+  describe.each([FIRST_LEVEL, BLOCK_LEVEL])('logged at level %i', level => {
+    const body = encodeBody(write)
+    const intact = Buffer.concat([Buffer.alloc(4), body])
+    intact.writeUInt32BE(entryChecksum(body, 1, level === FIRST_LEVEL ? [] : hashValuesIn(body)))
+    const values = VALUES.map(value => ({ start: intact.indexOf(value), length: value.length }))
+    const outsideValues = [...intact.keys()].filter(at =>
+      values.every(({ start, length }) => at < start || at >= start + length)
+    )
+
+    /** Reads the record with some bytes overwritten. The read must succeed exactly if that changes nothing. */
+    async function check(damage: readonly (readonly [at: number, bytes: Uint8Array])[]): Promise<void> {
+      const record = Buffer.from(intact)
+      for (const [at, bytes] of damage) record.set(bytes.subarray(0, record.length - at), at)
+      const segments: Pick<SegmentReader, 'readAll'> = {
+        readAll: reads => Promise.resolve(reads[0]!.target.set(record))
+      }
+      const place = { seq: 1, segment: 1, offset: 4, length: body.length }
+      const outcome = await readBodies(segments as SegmentReader, [place]).then(
+        () => 'read',
+        (error: { code?: string }) => error.code ?? error
+      )
+      expect(outcome).toBe(record.equals(intact) ? 'read' : DAMAGED.code)
+    }
+
+    test('is reported as damaged if any bit outside its values flips', async () => {
+      for (const at of outsideValues)
+        for (let bit = 0; bit < 8; bit++) await check([[at, Uint8Array.of(intact[at]! ^ (1 << bit))]])
+    })
+
+    test('is reported as damaged after arbitrary overwrites', async () => {
+      const offset = fc.oneof(fc.constantFrom(...outsideValues), fc.nat(intact.length - 1))
+      const damage = fc.array(fc.tuple(offset, fc.uint8Array({ maxLength: 64 })), { maxLength: 4 })
+      await fc.assert(fc.asyncProperty(damage, check), { numRuns: 1000 })
+    })
+  })
 })
