@@ -470,7 +470,8 @@ export class Connection {
     let values: unknown[]
     try {
       if (this.#state !== 'open' || this.#skipsHello) return this.#receiveHandshake(data)
-      values = this.#frames.receive(data, this.#isClient ? this.#owner.clientHeapBytesMax : Infinity)
+      const isMember = !this.#isClient
+      values = this.#frames.receive(data, isMember ? Infinity : this.#owner.clientHeapBytesMax, isMember)
     } catch (error) {
       return error instanceof OtherVersionError ? this.#failVersion(error) : this.fail((error as Error).message)
     }

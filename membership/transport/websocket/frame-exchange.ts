@@ -129,15 +129,16 @@ export class FrameExchange {
   /**
    * Decodes a frame.
    * @param heapBytesMax maximum memory of its decoded messages
+   * @param isMember true if the sender is a member
    * @returns channel, message, channel, message and so on; nothing for a duplicate
    * @throws {TypeError} for an invalid frame
    */
-  receive(data: Buffer, heapBytesMax: number): unknown[] {
+  receive(data: Buffer, heapBytesMax: number, isMember: boolean): unknown[] {
     const frame = this.#resend.receive(data)
     if (frame === undefined) return []
     if (frame.hasNewAck) this.#onAck()
     const { reassembled } = this.#decoder
-    const values = this.#decoder.decode(frame.content, heapBytesMax)
+    const values = this.#decoder.decode(frame.content, heapBytesMax, isMember)
     this.#hasCompleted ||= this.#decoder.reassembled > reassembled || this.#decoder.incompleteBytes === 0
     this.#context.received.count(values.length / 2, data.length)
     return values

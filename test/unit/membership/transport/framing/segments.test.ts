@@ -344,6 +344,15 @@ describe('the decoder', () => {
     expect(reassembler.allocatedBytes).toBe(MIB)
   })
 
+  test('takes a sender for a member only if it is told so, even without a heap limit', () => {
+    const allocated = [true, false].map(isMember => {
+      const decoder = new FrameDecoder(32 * MIB)
+      decoder.decode(segment(2, 0, MIB, 0), Infinity, isMember)
+      return decoder.allocatedBytes
+    })
+    expect(allocated).toEqual([MIB, 2 * SEGMENT_BYTES])
+  })
+
   test('allocates at most twice the received bytes of an incomplete message', () => {
     const reassembler = new Reassembler(32 * MIB)
     const length = 31 * MIB
