@@ -61,8 +61,14 @@ class Disks {
     })
   }
 
-  static async form(capacities: number[], seed = 1, options: Partial<StoreClusterOptions> = {}): Promise<Disks> {
+  static async form(
+    capacities: number[],
+    seed = 1,
+    options: Partial<StoreClusterOptions> = {},
+    foreign: number[] = []
+  ): Promise<Disks> {
     const disks = new Disks(capacities, seed, options)
+    disks.foreign.push(...foreign)
     await disks.cluster.form()
     await disks.cluster.rest()
     disks.client = disks.cluster.client()
@@ -120,8 +126,6 @@ test.each(SHAPES.flatMap(shape => seedsToRun(10).map(seed => ({ ...shape, seed }
   async ({ capacities, seed }) => {
     const disks = await Disks.form([...capacities], seed)
     const { simulation, client, cluster } = disks
-    // A node that has just joined may have missed its peers' first reports. They are repeated every second.
-    await simulation.runFor(1100)
     const written = await disks.burst(250)
     expect(WRITE_AMPLIFICATION * written.length * VALUE.length, 'most of the room is used').toBeGreaterThan(0.4 * SMALL)
     expect(await disks.keys()).toEqual(written)
@@ -150,6 +154,12 @@ test.each(SHAPES.flatMap(shape => seedsToRun(10).map(seed => ({ ...shape, seed }
     expect(await disks.burst(50)).toHaveLength(50)
   }
 )
+
+test.each(seedsToRun(10))('the first leaders of a cluster know that a disk is nearly full, seed %i', async seed => {
+  // Node 0 admits the others, so its first report can reach them before their first configuration does.
+  const disks = await Disks.form([LARGE, LARGE, LARGE], seed, {}, [LARGE - SMALL])
+  expect(await disks.burst(20)).toEqual([])
+})
 
 test('while a disk is nearly full, only writes with new data are refused', async () => {
   const disks = await Disks.form([LARGE, LARGE, LARGE])
