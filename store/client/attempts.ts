@@ -73,6 +73,8 @@ export class Attempts {
   /** The number of the last write. */
   #writes = 0
   #loadsPausedUntil = -Infinity
+  /** When a node last responded with STORE_RESTORING. */
+  #restoringAt = -Infinity
   /** The attempts whose responses are still accepted, by request number. */
   readonly #attempts = new AttemptTable()
   /** By partition, the log index that a new write uses as its base. */
@@ -95,6 +97,11 @@ export class Attempts {
   /** Returns the attempt with this request number, if its response is still accepted. */
   get(request: number): Attempt | undefined {
     return this.#attempts.get(request)
+  }
+
+  /** True if a node has reported a restore so recently that the call which it refused may still be retrying. */
+  isRestoring(now: number): boolean {
+    return now - this.#restoringAt <= this.#options.backoffMaxMs + this.#options.attemptTimeoutMs
   }
 
   /** Starts a call, or resumes it after a backoff, at the node that is most likely to serve it. */
@@ -482,6 +489,7 @@ export class Attempts {
         return this.#next(now, call)
       }
       case 'STORE_RESTORING':
+        this.#restoringAt = now
         // The node may be behind the others, and the restore may be about to finish.
         return this.#backOff(now, call)
       case 'NOT_READY':

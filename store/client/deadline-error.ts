@@ -7,6 +7,7 @@
 import type { StoreId } from '../../membership/model/index.ts'
 import type { Address } from '../../membership/environment/index.ts'
 import type { StoreError } from '../errors.ts'
+import { RESTORE_UNFINISHED } from '../protocol/restore-state.ts'
 import type { Call, ErrorResponse } from './call.ts'
 import { findRejection } from './lockout.ts'
 import type { NodeHealth, FailureKind } from './node-health.ts'
@@ -20,6 +21,8 @@ export interface DeadlineContext {
   readonly silenceMs: number
   /** The number of this client's operations in flight. */
   readonly inFlight: number
+  /** True if the nodes are refusing this client's calls because of a restore. */
+  readonly isRestoring: boolean
 }
 
 /** Maximum number of nodes that a message lists. */
@@ -85,6 +88,9 @@ export function deadlineError(call: Call, context: DeadlineContext): StoreError 
   if (rejection !== undefined && rejection.code !== 'STORE_CLOSED') return call.error(rejection.code, rejection.message)
   if (call.address !== undefined) return nodeError(call.address, context, fail)
   if (lastError?.code === 'STORE_RESTORING') return call.error(lastError.code, lastError.message)
+  const isPartOfRestore = call.payload.kind === 'write' && call.payload.restore !== undefined
+  if (lastError === undefined && context.isRestoring && !isPartOfRestore)
+    return call.error('STORE_RESTORING', RESTORE_UNFINISHED)
   if (!router.ready) {
     return fail(
       'the cluster is still waiting for its first nodes. ' +

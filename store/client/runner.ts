@@ -119,6 +119,7 @@ export class Runner {
       fail,
       isUnderway: call => this.#session.isUnderway(call),
       isCongested: (call, next) => this.#session.isCongested(call, next),
+      isRestoring: () => this.#session.isRestoring(this.#clock.now()),
       deadlineError: call => this.#session.deadlineError(this.#clock.now(), call)
     })
     this.watches = this.#createWatchLinks()

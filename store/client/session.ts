@@ -182,6 +182,11 @@ export class Session {
     return this.#attempts.isUnderway(call)
   }
 
+  /** See `Attempts.isRestoring`. */
+  isRestoring(now: number): boolean {
+    return this.#attempts.isRestoring(now)
+  }
+
   /** See `CallLimiter.isCongested`. */
   isCongested(call: Call, next: Call): boolean {
     return this.#limiter.isCongested(call, next)
@@ -446,7 +451,8 @@ export class Session {
       router: this.#router,
       health: this.#health,
       silenceMs,
-      inFlight: this.#limiter.inFlight
+      inFlight: this.#limiter.inFlight,
+      isRestoring: this.isRestoring(now)
     })
   }
 

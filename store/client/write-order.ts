@@ -25,6 +25,7 @@ import { StoreError, type StoreErrorCode } from '../errors.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
 import { compareKeys, isWithin, type KeyRange, keyText } from '../protocol/key-range.ts'
+import { RESTORE_UNFINISHED } from '../protocol/restore-state.ts'
 import type { Call } from './call.ts'
 import { type KeySlot, KeyTable } from './key-table.ts'
 import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from './options.ts'
@@ -40,6 +41,8 @@ export interface WriteOrderHost {
   readonly isUnderway: (call: Call) => boolean
   /** True if `call` is queued because calls miss their deadlines at a busy node, and `next` would be queued with it. */
   readonly isCongested: (call: Call, next: Call) => boolean
+  /** True if the nodes are refusing this client's calls because of a restore. */
+  readonly isRestoring: () => boolean
   /** Returns the error that a call would fail with if its deadline passed now. */
   readonly deadlineError: (call: Call) => StoreError
 }
@@ -139,8 +142,8 @@ export class WriteOrder {
     try {
       return await write(turn.blockers === 0 ? this.#clock.now() : await this.#wait(turn, options, signal))
     } catch (error) {
-      failure = error
-      throw error
+      failure = error instanceof StoreError ? this.#withCause(error) : error
+      throw failure
     } finally {
       this.#settle(turn, failure)
     }
@@ -284,6 +287,12 @@ export class WriteOrder {
     if (cause === undefined || (timeout === undefined && cause.code === 'STORE_DEADLINE_EXCEEDED'))
       return new StoreError('STORE_DEADLINE_EXCEEDED', STILL_WAITING)
     return new StoreError(cause.code, cause.message, { waitingFor: cause.waitingFor })
+  }
+
+  /** A batch or a `clear` may spend its deadline waiting in this client, where no response tells it of a restore. */
+  #withCause(error: StoreError): StoreError {
+    if (error.code !== 'STORE_DEADLINE_EXCEEDED' || !this.#host.isRestoring()) return error
+    return new StoreError('STORE_RESTORING', RESTORE_UNFINISHED, { definite: error.definite, cause: error })
   }
 
   // Leaving the order

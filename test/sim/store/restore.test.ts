@@ -11,6 +11,7 @@ import { RestoreControl } from '../../../store/backup/restore-control.ts'
 import { checkOptions, repeatIfExpired } from '../../../store/backup/work.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { INTERNALS } from '../../../store/client/internals.ts'
+import type { StoreError } from '../../../store/errors.ts'
 import type { RestoreChange, RestoreState } from '../../../store/protocol/restore-state.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
@@ -113,6 +114,36 @@ describe('a restore', () => {
     await target.settle(Promise.all([restoring, reading]))
     expect(seen).toEqual([])
     await target.expectRestored()
+  })
+
+  test('is the reported cause for writes that wait in the client', async () => {
+    const target = await Target.form(1, 3)
+    await target.settle(target.start())
+    const client = target.cluster.client(2000)
+    await target.settle(client.open())
+    const batch = KEYS.map(key => ({ type: 'del', key }) as const)
+    const codesOf = async (writes: Promise<unknown>[]): Promise<Set<unknown>> =>
+      new Set(await target.settle(Promise.all(writes.map(write => write.catch((error: StoreError) => error.code)))))
+    const expected = new Set(['STORE_RESTORING'])
+    // They wait for an earlier write to the same key, whose deadline passes before, with or after theirs.
+    for (const deadlineMs of [undefined, 1000, 2000, 2001, 3000]) {
+      const first = client.batch(batch)
+      expect(await codesOf([first, client.batch(batch, { deadlineMs })])).toEqual(expected)
+      const again = client.batch(batch)
+      expect(await codesOf([again, client.put(KEYS[0]!, 'value', { deadlineMs })])).toEqual(expected)
+      const put = client.put(KEYS[0]!, 'value')
+      expect(await codesOf([put, client.batch(batch, { deadlineMs })])).toEqual(expected)
+    }
+    // They wait for room in the queue of batches.
+    const many = Array.from({ length: 200 }, (_, index) =>
+      client.batch(batch.map(({ type, key }) => ({ type, key: `${key} ${index}` })))
+    )
+    expect(await codesOf(many)).toEqual(expected)
+
+    await target.settle(target.change({ kind: 'restoreAbort', number: 1 }))
+    await target.cluster.simulation.runFor(5000)
+    const late = [client.batch(batch, { deadlineMs: 1 }), client.batch(batch, { deadlineMs: 1 })]
+    expect(await codesOf(late)).toEqual(new Set(['STORE_DEADLINE_EXCEEDED']))
   })
 
   test('keeps the cluster closed through a restart of all nodes, and an abort discards its keys', async () => {

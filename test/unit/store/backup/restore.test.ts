@@ -164,9 +164,8 @@ describe('an interrupted restore', () => {
       db.get('user:1', soon),
       db.get('user:1', { ...soon, consistency: 'stale' }),
       db.put('user:1', 'x', soon),
-      // With the put's key, the batch would wait in the client, and might reach its deadline first.
       db.batch(
-        [2, 3, 4, 5].map(key => ({ type: 'del', key: `user:${key}` })),
+        [1, 2, 3, 4].map(key => ({ type: 'del', key: `user:${key}` })),
         soon
       ),
       db.increment('n', 1, soon),
