@@ -154,7 +154,8 @@ export class Attempts {
   lost(now: number, call: Call): void {
     const attempt = call.attempt!
     attempt.abandoned = true
-    if (attempt.isInLoad) this.#loadsPausedUntil = now + LOAD_PAUSE_MS
+    // A node that has reported the write as stalled is busy, and has received the load.
+    if (attempt.isInLoad && attempt.progress !== 'stalled') this.#loadsPausedUntil = now + LOAD_PAUSE_MS
     if (attempt.mayTakeEffect) call.attemptsInDoubt++
     const abandoned = (call.abandoned ??= [])
     abandoned.push(attempt)

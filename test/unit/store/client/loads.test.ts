@@ -1,6 +1,7 @@
 /** When a client sends a batch as a load, and in which stream. test/sim/store/loads.test.ts has a whole cluster. */
 import { expect, test } from 'vitest'
 import { ORDERED_STREAM } from '../../../../store/protocol/bundles.ts'
+import type { ClientRequest } from '../../../../store/protocol/client-messages.ts'
 import { BLOCK_LEVEL } from '../../../../store/protocol/levels.ts'
 import { FakeCluster, Fixture, values, watch, write, written } from './fixture.ts'
 
@@ -67,6 +68,21 @@ test('sends bundles for a minute after a load got no response', async () => {
   expect(messages).toContainEqual(['short', ORDERED_STREAM])
   await fixture.clock.advance(3000)
   load(fixture)
+  await fixture.turn()
+  expect(messages.at(-1)).toEqual(['load', ORDERED_STREAM])
+})
+
+test('keeps sending loads if a busy node has reported their writes as stalled', async () => {
+  const { fixture, messages } = await open(KEYS)
+  load(fixture)
+  await fixture.take()
+  await fixture.clock.advance(600)
+  const { request, cluster, requests } = fixture.transport.control.at(-1)!.message as ClientRequest & { kind: 'check' }
+  fixture.transport.deliver({ kind: 'progress', request, cluster, working: [], stalled: requests })
+  await fixture.clock.advance(800)
+  expect(messages, 'the writes have timed out').toContainEqual(['short', ORDERED_STREAM])
+  const operations = KEYS.map(tag => ({ type: 'put', key: `{${tag}}other`, value: 'v' }) as const)
+  watch(fixture.client.batch(operations, { atomic: false }))
   await fixture.turn()
   expect(messages.at(-1)).toEqual(['load', ORDERED_STREAM])
 })
