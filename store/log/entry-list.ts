@@ -122,7 +122,7 @@ export class EntryList {
     this.#start = 0
   }
 
-  /** Lets go of the entries in `(from, to]`. */
+  /** Releases the entries in `(from, to]` for garbage collection. */
   #free(from: number, to: number): void {
     for (let seq = from + 1; seq <= to; seq++) this.#slots[this.#row(seq) + SOURCE] = 0
   }

@@ -218,7 +218,7 @@ export class Follower {
     return true
   }
 
-  /** Called before every input of the replica. */
+  /** Called before every input, unless the replica is leading. */
   endRuns(): void {
     this.#runGeneration = -1
   }

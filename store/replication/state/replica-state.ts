@@ -177,7 +177,7 @@ export class ReplicaState implements ReplicaContext {
   /** The epoch of the placement for which a leader last started a transfer to this store. */
   #placementEpoch = 0
   #crashed = NO_STORES
-  /** True if `missingMajority` has found nobody missing from this view and group. Every request asks. */
+  /** True if a majority of the group is known to be in this view. Cached, because every request checks it. */
   #hasMajority = false
 
   constructor(
