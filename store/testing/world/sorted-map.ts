@@ -15,7 +15,12 @@ interface TreapNode {
   readonly right: TreapNode | undefined
 }
 
-export const compareBytes = (a: Uint8Array, b: Uint8Array): number => Buffer.compare(a, b)
+/** Orders keys as `Buffer.compare` does. Keys are short, so a loop costs less than a native call. */
+export function compareBytes(a: Uint8Array, b: Uint8Array): number {
+  const length = Math.min(a.length, b.length)
+  for (let index = 0; index < length; index++) if (a[index] !== b[index]) return a[index]! < b[index]! ? -1 : 1
+  return Math.sign(a.length - b.length)
+}
 
 function priorityOf(key: Uint8Array): number {
   let hash = 0x811c9dc5

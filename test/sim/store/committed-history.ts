@@ -6,7 +6,8 @@
  */
 import { type Entry, operationName, OUTCOME_KEPT_BYTES_MAX, timeOf } from '../../../store/log/entries.ts'
 
-export const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
+export const hex = ({ buffer, byteOffset, length }: Uint8Array): string =>
+  Buffer.from(buffer, byteOffset, length).toString('hex')
 
 /**
  * An entry without its ballot, which changes when a later leader proposes it again, and without values, which
@@ -35,6 +36,17 @@ export const contentOfValue = (seq: number, value: Uint8Array, expires: number |
 interface Committed {
   readonly content: string
   entry: Entry
+  /** What the entry does to the items, in the form of `replay`. Every page of a scan needs it, so it is kept. */
+  changes?: readonly (readonly [key: string, content: string | undefined])[]
+}
+
+function changesOf(seq: number, { body }: Entry): NonNullable<Committed['changes']> {
+  if (body.kind !== 'write') return []
+  if (body.operations === null) throw new Error(`the oracle never saw the values of ${seq}`)
+  return body.operations.map(operation => [
+    hex(operation.key),
+    operation.kind === 'put' ? contentOfValue(seq, operation.value, operation.expires) : undefined
+  ])
 }
 
 export class CommittedHistory {
@@ -68,7 +80,11 @@ export class CommittedHistory {
   }
 
   inOrder(): readonly (readonly [seq: number, committed: Readonly<Committed>])[] {
-    return [...this.#committed].sort(([a], [b]) => a - b)
+    return this.#sorted()
+  }
+
+  #sorted(): [seq: number, committed: Committed][] {
+    return [...this.#committed].sort((a, b) => a[0] - b[0])
   }
 
   /**
@@ -163,18 +179,11 @@ export class CommittedHistory {
   /** Replays the committed entries up to `to`, and returns the items by hexadecimal key. */
   replay(to: number): Map<string, string> {
     const data = new Map<string, string>()
-    for (const [
-      seq,
-      {
-        entry: { body }
-      }
-    ] of this.inOrder()) {
-      if (body.kind !== 'write' || seq > to) continue
-      if (body.operations === null) throw new Error(`the oracle never saw the values of ${seq}`)
-      for (const operation of body.operations) {
-        if (operation.kind === 'put')
-          data.set(hex(operation.key), contentOfValue(seq, operation.value, operation.expires))
-        else data.delete(hex(operation.key))
+    for (const [seq, committed] of this.#sorted()) {
+      if (seq > to) break
+      for (const [key, content] of (committed.changes ??= changesOf(seq, committed.entry))) {
+        if (content === undefined) data.delete(key)
+        else data.set(key, content)
       }
     }
     return data
