@@ -137,11 +137,13 @@ export class DiskQuotaTracker implements DiskQuotas {
     for (const change of changes)
       bytes += OVERHEAD_BYTES + change.key.length + (change.kind === 'put' ? change.value.length : 0)
     const costBytes = WRITE_AMPLIFICATION * bytes
-    // Usually this store's own report is the only one.
-    for (const store of this.#reports.keys())
-      if (this.#obstacle(store, costBytes) !== undefined && members.includes(store) && changes.some(isNewData))
+    for (const store of members)
+      if (this.#obstacle(store, costBytes) !== undefined && changes.some(isNewData))
         return this.#rejection(members, costBytes)
-    for (const [store, report] of this.#reports) if (members.includes(store)) report.shareBytes -= costBytes
+    for (const store of members) {
+      const report = this.#reports.get(store)
+      if (report !== undefined) report.shareBytes -= costBytes
+    }
     this.#admitted(bytes)
     return undefined
   }
