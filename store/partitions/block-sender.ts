@@ -8,11 +8,10 @@
 import type { StoreId } from '../../membership/model/index.ts'
 import { BLOCK_BYTES, BlockWriter } from '../log/entry-block.ts'
 import type { PartitionLog } from '../log/log.ts'
-import type { BlockAck } from '../peers/block-messages.ts'
+import { appendedOf, type BlockAck } from '../peers/block-messages.ts'
 import type { PeerChannel } from '../peers/channel.ts'
-import type { GroupMessage } from '../replication/protocol/messages.ts'
 import type { ReplicaInput } from '../replication/state/host.ts'
-import type { OpenBlock, PendingRun, RunAck, RunFollower } from '../replication/protocol/open-block.ts'
+import type { OpenBlock, PendingRun, RunFollower } from '../replication/protocol/open-block.ts'
 import type { TickSchedule } from './tick-schedule.ts'
 
 /** A block's ack is ignored after this many ticks, by when the leaders have long been retransmitting. */
@@ -44,22 +43,6 @@ interface Share {
   readonly followers: RunFollower[]
   /** Number of ticks since it was sent. */
   age: number
-}
-
-/** Returns the `appended` that an ack stands for. */
-const appendedOf = (run: PendingRun, { incarnation, lease, unsynced }: RunAck): GroupMessage => {
-  const { generation, ballot, last: seq, commit, settled } = run
-  return {
-    kind: 'appended',
-    generation,
-    ballot,
-    incarnation,
-    seq,
-    commit,
-    settled,
-    lease,
-    unsynced: unsynced || undefined
-  }
 }
 
 export class BlockSender implements OpenBlock {
@@ -147,7 +130,7 @@ export class BlockSender implements OpenBlock {
   }
 
   /** Gives ticks to the leaders whose runs have no ack yet, so that they retransmit in time. */
-  tick(ticks = 1): void {
+  tick(ticks: number): void {
     this.needsTick = false
     for (const [number, share] of this.#unacknowledged) {
       if (share.age === 0)

@@ -18,6 +18,7 @@ import { StoreError } from '../errors.ts'
 import { read48, write48 } from '../log/big-endian.ts'
 import type { BytePool } from '../log/byte-pool.ts'
 import { NUMBER_MAX } from '../log/entries.ts'
+import type { RunHeader } from '../log/entry-block.ts'
 import { ReceivedBlock } from '../log/received-block.ts'
 import { VARINT_BYTES_MAX, VarintReader, writeVarint } from '../log/varint.ts'
 import type { GroupMessage } from '../replication/protocol/messages.ts'
@@ -67,6 +68,22 @@ export function appendOfRun({ block, incarnation }: BlockMessage): GroupMessage 
   const { generation, ballot, first, commit, settled } = block.cursor
   const prev = { ballot, seq: first - 1 }
   return { kind: 'append', generation, ballot, incarnation, prev, entries: block.entriesOfRun(), commit, settled }
+}
+
+/** Returns the `appended` that an ack stands for, for one run of its block. */
+export function appendedOf(run: RunHeader, { incarnation, lease, unsynced }: RunAck): GroupMessage {
+  const { generation, ballot, last: seq, commit, settled } = run
+  return {
+    kind: 'appended',
+    generation,
+    ballot,
+    incarnation,
+    seq,
+    commit,
+    settled,
+    lease,
+    unsynced: unsynced || undefined
+  }
 }
 
 export function encodeBlockMessage(

@@ -27,7 +27,7 @@ export interface LogBlock {
 }
 
 /** A block that may still grow. */
-interface OpenBlock extends LogBlock {
+interface GrowingBlock extends LogBlock {
   readonly dataId: number
 }
 
@@ -50,7 +50,7 @@ export interface LogEntryId {
 export class LogIndex {
   readonly #logs = new Map<number, ReplicaLog>()
   /** By partition, the block that got its latest entry, as long as no other change has been made to that log. */
-  readonly #open: (OpenBlock | undefined)[] = []
+  readonly #open: (GrowingBlock | undefined)[] = []
   /** The blocks that are not in the database yet. */
   readonly #unwritten = new Map<LogBlock, ReplicaLog>()
   /** Keys of blocks to delete from the database. */
@@ -65,7 +65,7 @@ export class LogIndex {
     return log
   }
 
-  #start(log: ReplicaLog, segment: number, first: number): OpenBlock {
+  #start(log: ReplicaLog, segment: number, first: number): GrowingBlock {
     const block = { dataId: log.dataId, segment, first, last: first - 1, summaries: new SummaryWriter() }
     log.blocks.push(block)
     this.#unwritten.set(block, log)
@@ -92,7 +92,7 @@ export class LogIndex {
     // An empty log may continue at any index, as it does after a forced recovery.
     if (log.blocks.length === 1 && log.blocks[0]!.last < log.blocks[0]!.first) this.#discard(log, log.blocks.pop()!)
     const newest = log.blocks.at(-1)
-    const block = newest?.segment === segment ? (newest as OpenBlock) : this.#start(log, segment, seq)
+    const block = newest?.segment === segment ? (newest as GrowingBlock) : this.#start(log, segment, seq)
     if (newest !== undefined && seq !== newest.last + 1)
       throw damaged(`the log of partition ${partition} has entry ${seq} after entry ${newest.last}`)
     block.last = seq

@@ -3,10 +3,9 @@ import { type Address, CHANNELS, type Environment } from '../../../membership/en
 import { PARTITIONS_MAX } from '../../../ring/index.ts'
 import { BodyBytes } from '../../../store/log/body-bytes.ts'
 import type { RunHeader } from '../../../store/log/entry-block.ts'
-import { appendOfRun, decodeBlockMessage } from '../../../store/peers/block-messages.ts'
+import { appendedOf, appendOfRun, decodeBlockMessage } from '../../../store/peers/block-messages.ts'
 import { type Packet, unpack } from '../../../store/peers/packets.ts'
 import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
-import { appendedOf } from '../../unit/store/log/blocks.ts'
 
 /** @param isRun true for the `append` that a run stands for, and for the `appended` that its block's ack stands for */
 export type Listener = (partition: number, message: GroupMessage, isRun: boolean) => void

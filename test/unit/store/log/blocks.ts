@@ -5,8 +5,6 @@ import { BytePool } from '../../../../store/log/byte-pool.ts'
 import { type Ballot, type Entry, type EntryBody, plainEntry } from '../../../../store/log/entries.ts'
 import { BlockCursor, BlockWriter, type RunHeader } from '../../../../store/log/entry-block.ts'
 import { ReceivedBlock } from '../../../../store/log/received-block.ts'
-import type { GroupMessage } from '../../../../store/replication/protocol/messages.ts'
-import type { RunAck } from '../../../../store/replication/protocol/open-block.ts'
 
 export const PARTITIONS = 1024
 export const LEADER = 'A' as StoreId
@@ -65,19 +63,3 @@ export function runsOf(bytes: Uint8Array): Run[] {
 
 /** A cursor before the first run of a block. */
 export const cursorOf = (block: Uint8Array): BlockCursor => new BlockCursor(asBuffer(block), 0, block.length)
-
-/** Returns the `appended` that the ack of a block stands for, for one of its runs. */
-export function appendedOf(run: RunHeader, { incarnation, lease, unsynced }: RunAck): GroupMessage {
-  const { generation, ballot, last: seq, commit, settled } = run
-  return {
-    kind: 'appended',
-    generation,
-    ballot,
-    incarnation,
-    seq,
-    commit,
-    settled,
-    lease,
-    unsynced: unsynced || undefined
-  }
-}

@@ -214,17 +214,17 @@ describe('BlockSender', () => {
     node.ack('B', node.send(0))
     node.send(1, 2)
     expect(node.sender.needsTick).toBe(true)
-    node.sender.tick()
-    node.sender.tick()
+    node.sender.tick(1)
+    node.sender.tick(1)
     expect([node.take(), node.sender.needsTick]).toEqual([['touch 1', 'touch 2'], false])
   })
 
   test('forgets a block that has had no ack for 100 ticks', () => {
     const node = new Sending()
     const [first, second] = [node.send(0), node.send(1)]
-    for (let tick = 0; tick < 99; tick++) node.sender.tick()
+    for (let tick = 0; tick < 99; tick++) node.sender.tick(1)
     expect(node.ack('B', first)).toContain('B has 0 up to 2')
-    node.sender.tick()
+    node.sender.tick(1)
     expect(node.ack('B', second)).toEqual([])
   })
 })
