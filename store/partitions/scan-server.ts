@@ -299,15 +299,6 @@ export class ScanServer {
 
   async #read(scan: Scan): Promise<void> {
     const { spec } = scan
-    if (this.#waitsForLocks(scan)) return
-    if (this.#coveringLeader(scan, scan.anchor) === undefined) {
-      const message =
-        this.#servingLeader(scan.anchor) === undefined
-          ? 'the partition stopped serving while the scan was queued'
-          : 'a key in the range is locked by a transaction that has not completed yet'
-      this.#refuse(scan, 'NOT_READY', message)
-      return
-    }
     const partitions: number[] = []
     const dataIds = new Array<number | undefined>(scan.isConfirmed.length)
     const unapplied: PageSource['unapplied'][number][] = []
@@ -322,6 +313,16 @@ export class ScanServer {
       if (data.applied < data.commit) unapplied.push({ partition, changes: data.changesWithin(spec) })
       return data.commit
     })
+    // Only a partition that is left out can have a lock, so most pages need no second pass.
+    if (partitions.length < logIndexes.length && this.#waitsForLocks(scan)) return
+    if (dataIds[scan.anchor] === undefined) {
+      const message =
+        this.#servingLeader(scan.anchor) === undefined
+          ? 'the partition stopped serving while the scan was queued'
+          : 'a key in the range is locked by a transaction that has not completed yet'
+      this.#refuse(scan, 'NOT_READY', message)
+      return
+    }
     const now = this.#components.clock.now()
     const remainingMs = (partition: number, expires: number): number =>
       leaders[partition]!.expiry.remainingMs(expires, now)
