@@ -345,8 +345,8 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: "a block's ack names the lease at the time when it is sent",
     rule: 'S17',
     file: 'store/partitions/block-receiver.ts',
-    find: 'number, incarnation, lease, unsynced, declined:',
-    replace: 'number, incarnation, lease: ackFor(from).lease, unsynced, declined:',
+    find: 'this.#count.durable++ peers.sendBlock(from, ack)',
+    replace: 'this.#count.durable++; peers.sendBlock(from, { ...ack, lease: ackFor(from).lease })',
     test: RUNS
   },
   {
