@@ -39,6 +39,9 @@ const SUMMED = [
   'events'
 ] as const
 
+/** A simulation allocates quickly and keeps little, so a large young generation saves most garbage collections. */
+const WORKER_FLAGS = ['--max-semi-space-size=64', ...process.execArgv]
+
 const SCENARIOS = { store: runStoreScenario, transactions: runTransactionScenario }
 type Scenario = keyof typeof SCENARIOS
 
@@ -82,7 +85,7 @@ async function runAll(
       { length: Math.min(workers, seeds.length) },
       () =>
         new Promise<void>((resolve, reject) => {
-          const child = fork(fileURLToPath(import.meta.url), ['--worker'])
+          const child = fork(fileURLToPath(import.meta.url), ['--worker'], { execArgv: WORKER_FLAGS })
           let current: number | undefined
           const next = (): void => {
             current = queue.shift()
