@@ -58,6 +58,12 @@ interface LogEnd {
   readonly entries: Map<number, () => Entry>
 }
 
+interface DecodedState {
+  readonly record: Uint8Array
+  readonly positions: Uint8Array | undefined
+  readonly state: DurableState
+}
+
 const START: Checkpoint = { segment: 0, offset: 0, liveBytes: 0, recordBytes: 0 }
 
 function* within(content: SortedMap, { gte, lt }: RecordRange): Generator<readonly [Uint8Array, Uint8Array]> {
@@ -77,6 +83,8 @@ export class DiskReader {
   #lastChunk: readonly [Uint8Array, Uint8Array] | undefined
   #changes = new Map<string, Change>()
   #logs = new Map<string, LogEnd>()
+  /** By partition, the state that was decoded last. The oracle needs it for nearly every message. */
+  readonly #states = new Map<number, DecodedState>()
 
   /** Switches to another state of the disk. */
   at(content: SortedMap): this {
@@ -190,10 +198,14 @@ export class DiskReader {
   state(partition: number): DurableState | undefined {
     const [record, positions] = [this.get(stateKey(partition)), this.get(positionsKey(partition))]
     if (record === undefined) return undefined
-    return {
+    const known = this.#states.get(partition)
+    if (known?.record === record && known.positions === positions) return known.state
+    const state = {
       ...decodeState(stateKey(partition), record),
       ...(positions === undefined ? {} : decodePositions(positionsKey(partition), positions))
     }
+    this.#states.set(partition, { record, positions, state })
+    return state
   }
 
   /** Undefined if the segment does not have these bytes. */

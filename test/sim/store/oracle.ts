@@ -86,13 +86,15 @@ export class StoreOracle {
   /** Checks every replica of every running node. */
   check(): void {
     for (const node of this.#components.nodes())
-      for (const [partition, replica] of node.replicas) this.#noteServing(this.#memory(partition), replica)
+      for (const [partition, replica] of node.replicas)
+        if (replica.leader !== undefined) this.#noteServing(this.#memory(partition), replica)
     for (const node of this.#components.nodes()) {
       for (const [partition, replica] of node.replicas) {
         try {
           replica.invariants()
-          this.#checkReplica(partition, this.#memory(partition), replica)
-          this.#checkLease(this.#memory(partition), node, replica)
+          const memory = this.#memory(partition)
+          this.#checkReplica(partition, memory, replica)
+          this.#checkLease(memory, node, replica)
         } catch (cause) {
           throw new Error(
             `partition ${partition} at ${node.address} (${replica.self.slice(0, 6)}): ${(cause as Error).message}`,
@@ -124,24 +126,26 @@ export class StoreOracle {
   #checkLease(memory: PartitionMemory, node: StoreNode, { group, leader, leases }: Replica): void {
     if (group === undefined || leader === undefined || !(leases instanceof Leases)) return
     const answered = leader.reads.leased - (memory.leased.get(leader) ?? 0)
-    memory.leased.set(leader, leader.reads.leased)
+    if (answered > 0) memory.leased.set(leader, leader.reads.leased)
     this.leasedReads += answered
+    const { served, chain } = memory
+    const isEnded = chain.length > group.generation + 1
+    const isDeposed = served?.generation === group.generation && compareBallots(served.ballot, leader.ballot) > 0
+    if (!isEnded && !isDeposed) return
     const clock = this.#components.clock(node)
     const now = clock.now()
     leases.tell(now, clock.wallNow())
     if (answered === 0 && !leader.lease.valid(now)) return
-    const { served, chain } = memory
     // A restore does not wait for the leases of the history that it ends. It has stopped the reads instead.
     if (answered === 0 && this.#wasEndedByRestore(memory, group)) return
     const what = answered > 0 ? 'answered under' : 'has'
     const name = `${group.generation}/${ballotText(leader.ballot)}`
-    if (chain.length > group.generation + 1)
+    if (isEnded)
       throw new Error(
         `invariant 34: the leader of ${name} ${what} a lease, and generation ${chain.length - 1} has begun`
       )
-    if (served?.generation !== group.generation || compareBallots(served.ballot, leader.ballot) <= 0) return
     throw new Error(
-      `invariant 23: the leader of ${name} ${what} a lease, and ${served.generation}/${ballotText(served.ballot)} has committed an entry`
+      `invariant 23: the leader of ${name} ${what} a lease, and ${served!.generation}/${ballotText(served!.ballot)} has committed an entry`
     )
   }
 
@@ -171,6 +175,7 @@ export class StoreOracle {
     }
     if (copy === undefined) return
     const from = Math.max(memory.compared.get(copy) ?? 0, copy.log.compactedIndex)
+    if (from >= copy.commit) return
     // A snapshot's dedup records are not in memory, and may still be in flight to the disk.
     if (from < copy.log.archivedIndex && !copy.readable) return
     for (let seq = from + 1; seq <= copy.commit; seq++) {
@@ -181,7 +186,7 @@ export class StoreOracle {
         seq
       )
     }
-    memory.compared.set(copy, Math.max(from, copy.commit))
+    memory.compared.set(copy, copy.commit)
   }
 
   #checkCommitted(partition: number, memory: PartitionMemory, entry: Entry, seq: number): void {
