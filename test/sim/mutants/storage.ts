@@ -18,6 +18,13 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/storage/engine-crashes.test.ts'
   },
   {
+    name: "storage: an empty batch writes an unsynced frame with durability 'sync'",
+    rule: 'S8',
+    file: 'store/partitions/host.ts',
+    find: "effect.synced || this.#components.durability === 'sync'",
+    replace: 'effect.synced'
+  },
+  {
     name: 'storage: old entries keep their values beyond the log budget',
     rule: 'S2',
     file: 'store/storage/retention.ts',

@@ -232,6 +232,8 @@ class Scenario {
     for (const node of cluster.nodes.values()) {
       const status = node.status()
       epoch = status.epoch
+      if (cluster.options.durability === 'sync' && status.disk!.unsynced.count > 0)
+        throw new Error(`rule S8: ${status.address} has written a frame without a sync`)
       for (const page of status.rebalances) {
         if (page.duplicates > 0)
           throw new Error(
