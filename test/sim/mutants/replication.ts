@@ -790,7 +790,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/replication/transfer/sender.ts',
     find: 'if (!this.#complete) this.#releasePermit()',
     replace: '',
-    test: 'test/sim/store/slow-disk.test.ts'
+    test: 'test/unit/store/replication/transfer/next-group.test.ts'
   },
   {
     name: 'a chunk in flight counts as lost when a progress request overtakes it',

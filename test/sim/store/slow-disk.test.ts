@@ -2,7 +2,7 @@
  * A store with a slow disk: its groups continue without it, and its write backlog stays within its limit. A store whose
  * disk hangs does not delay transfers to other stores.
  *
- * Mutations caught: a slow disk applies no backpressure; a transfer keeps its permit while the receiver is silent.
+ * Mutation caught: a slow disk applies no backpressure.
  */
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'

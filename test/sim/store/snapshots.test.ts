@@ -18,6 +18,7 @@ import type { TwoPhaseMessage } from '../../../store/protocol/client-messages.ts
 import { SNAPSHOT_LIMITS } from '../../../store/protocol/snapshot-messages.ts'
 import { ranges } from '../../../store/storage/layout.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
+import { StoreDisks } from './disks.ts'
 
 const PARTITIONS = 4
 /** One key in each partition. Each is its own tag. */
@@ -267,10 +268,17 @@ describe('pins', () => {
   })
 
   test("a backup's snapshot survives a power loss with durability 'os'", async () => {
-    const { cluster, settle, writer, runner } = await formed({ durability: 'os' })
+    const { cluster, simulation, settle, writer, runner, leaderOf } = await formed({ durability: 'os' })
     const backups = await runner()
     await settle(writer.put(KEYS[0]!, 'new', { ttlMs: 600_000 }))
+    // A power loss may happen to spare unsynced writes, so check the leader's disk too.
+    const leader = cluster.nodes.get(leaderOf(KEYS[0]!))!
+    const disk = simulation.host(leader.address).disk('data')
+    const disks = new StoreDisks({ disk: () => disk.content, synced: () => disk.synced })
+    const { commit } = leader.replicas.get(0)!.data!
+    expect(disks.keeps(0, leader.storeId, commit)).toBe(false)
     const snapshot = await settle(takeClusterSnapshot(backups, { deadlineMs: 10_000 }))
+    expect(disks.keeps(0, leader.storeId, commit)).toBe(true)
     const { page, next } = await settle(snapshot.readPage(0, new Uint8Array(0), { since: 0, fingerprints: false }))
     const [record] = decodeRecords(page.records)!
     expect([Buffer.from(record!.value!).toString(), next]).toEqual(['new', null])

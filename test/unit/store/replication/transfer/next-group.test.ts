@@ -96,3 +96,20 @@ test('a transfer takes no permit until its receiver has responded', () => {
   expect(acquire).toHaveBeenCalled()
   expect(groupAt(net, 'A')).toBe('AB')
 })
+
+test('a transfer gives up its permit while its receiver is silent', () => {
+  const net = raised('A', 2, 'A')
+  const { transfers } = net.replica('A').state
+  const [acquire, release] = [vi.spyOn(transfers, 'acquire'), vi.spyOn(transfers, 'release')]
+  const toReceiver = of('*', 'B')
+  net.lost = (...message) => acquire.mock.calls.length > 0 && toReceiver(...message)
+  net.view(3, 'ABCDF', 'AB')
+  net.pass(1000)
+  expect(acquire).toHaveReturnedWith(true)
+  expect(release).not.toHaveBeenCalled()
+  net.pass(5000)
+  expect(release).toHaveBeenCalled()
+  net.lost = () => false
+  net.pass(30_000)
+  expect([groupAt(net, 'A'), net.faults]).toEqual(['AB', []])
+})
