@@ -105,7 +105,13 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   }
 
   async _close(): Promise<void> {
-    for (const connection of [this.#writer, ...this.#readers.splice(0)]) connection.close()
+    try {
+      // libsql closes a connection only when its statements are garbage-collected. Without this checkpoint it would
+      // write to the database file then, while another engine may be inspecting the directory.
+      this.#writer.exec('PRAGMA wal_checkpoint(TRUNCATE)')
+    } finally {
+      for (const connection of [this.#writer, ...this.#readers.splice(0)]) connection.close()
+    }
   }
 
   /** Returns a connection in a read transaction. */

@@ -9,6 +9,7 @@ import {
   readFileSync,
   readlinkSync,
   rmSync,
+  statSync,
   symlinkSync,
   writeFileSync
 } from 'node:fs'
@@ -68,6 +69,12 @@ describe('a directory of another engine', () => {
       expect(await run(directory, storage)).toBe(storeId)
     }
   )
+
+  test('a closed SQLite database has nothing left to write, which would look like the work of the next engine', async () => {
+    const directory = newDirectory()
+    await run(directory, ENGINES['sqlite'])
+    expect(statSync(join(directory, 'data.sqlite-wal'), { throwIfNoEntry: false })?.size ?? 0).toBe(0)
+  })
 
   test('LevelDB without segment files, as in layout 2, is refused by a plugin', async () => {
     const directory = newDirectory()
