@@ -13,6 +13,7 @@
 import { DeficitQueue } from './deficit-queue.ts'
 import type { Draft } from './draft.ts'
 import { mix } from './hash.ts'
+import { compareForShedding } from './keep-order.ts'
 import { repair } from './repair.ts'
 import { EMPTY, type FormerHolders } from './table-data.ts'
 
@@ -193,7 +194,7 @@ function shed(draft: Draft, targets: Int32Array, deficits: Deficits): void {
         tie: mix(draft.seeds[storeIndex]!, partition)
       }
     })
-    cells.sort((a, b) => b.epoch - a.epoch || a.tie - b.tie || a.cell - b.cell)
+    cells.sort((a, b) => compareForShedding(a, b) || a.cell - b.cell)
     for (const { cell, partition } of cells) {
       if (draft.counts[storeIndex]! === targets[storeIndex]!) break
       const taker = deficits.take(partition, cell)

@@ -8,6 +8,7 @@ export type { Draft } from './draft.ts'
 export { RingError, type RingErrorCode } from './errors.ts'
 export { foldPlacement, type FoldState } from './fold-placement.ts'
 export { mix } from './hash.ts'
+export { keepOrder } from './keep-order.ts'
 export { isPartitionCount, PARTITIONS_MAX, type PartitionIndex, partitionOf, routingKey } from './partition.ts'
 export {
   completeOptions,

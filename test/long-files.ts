@@ -10,7 +10,7 @@ export const LONG_FILES = [
   'test/sim/service/{handover,member-service,ownership,service}',
   'test/sim/store/{batches,blackout,determinism,disks,drain,force,gap,grace,list-append,locks,power,relay,restart}',
   'test/sim/store/{replica-count,scans,scrub,seeds,space,strangers,transactions,upgrade*,watches}',
-  'test/sim/store/{blocks,file-snapshots,lost-quorum,restart-moves}',
+  'test/sim/store/{blocks,file-snapshots,lost-quorum,restart-moves,staggered-joins}',
   'test/{sim/store/snapshots,unit/store/client/snapshot/snapshot}',
   'test/sim/store/restore',
   'test/unit/store/backup/{backup,restore,under-faults}',

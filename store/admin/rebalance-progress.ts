@@ -42,6 +42,7 @@ export function pendingHandovers(now: number, replicas: Iterable<Replica>): Pend
     grace: 0,
     majority: 0,
     space: 0,
+    deferred: 0,
     place: 0,
     rate: 0,
     silent: 0,
@@ -121,7 +122,8 @@ export class ProgressMeter {
     const left = Object.values(pending).reduce((sum, count) => sum + count, 0) - pending.grace
     const last = this.#measurements.at(-1)
     if (left === 0 || last === undefined || left !== last.left || sentBytes !== this.#sentBytes) this.#movedAt = now
-    if (pending.comparing > 0) this.#movedAt = now
+    // A receiver that defers a transfer is busy with those of other leaders.
+    if (pending.comparing > 0 || pending.deferred === left) this.#movedAt = now
     this.#sentBytes = sentBytes
     if (left === 0 || (last !== undefined && left > last.left)) this.#measurements = []
     if (this.#measurements.length === 0 || now - this.#measurements.at(-1)!.at >= MEASURE_MS)
@@ -144,7 +146,7 @@ export class ProgressMeter {
 function mostCommonState(pending: PendingHandovers['pending']): HandoverState {
   let [state, most]: [HandoverState, number] = ['ending', 0]
   for (const [other, count] of Object.entries(pending) as [HandoverState, number][])
-    if (other !== 'grace' && count > most) [state, most] = [other, count]
+    if (other !== 'grace' && other !== 'deferred' && count > most) [state, most] = [other, count]
   return state
 }
 
@@ -224,6 +226,8 @@ export class ProgressReporter {
     const now = this.#clock.now()
     const sent = this.#host.schedule.status(now)
     const pending = pendingHandovers(now, this.#host.replicas.values())
-    return { ...sent, ...pending, ...this.#progress.measure(now, pending, sent.bytesSent) }
+    // A transfer that its receiver defers is waiting for its turn too.
+    const waiting = sent.waiting + pending.pending.deferred
+    return { ...sent, waiting, ...pending, ...this.#progress.measure(now, pending, sent.bytesSent) }
   }
 }

@@ -56,8 +56,13 @@ export class TransferRate {
 
   /** True if the next chunk may be sent. */
   ready(now: number): boolean {
+    return this.availableBytes(now) > 0
+  }
+
+  /** Bytes that may be sent now. */
+  availableBytes(now: number): number {
     this.#fill(now)
-    return this.#tokens > 0
+    return Math.max(0, this.#tokens)
   }
 
   /** Milliseconds until the next chunk may be sent, if nothing else is sent meanwhile. */

@@ -1,9 +1,13 @@
 /**
- * Decides which snapshots a node sends. A transfer needs one of `transfersMax` *permits*. A free permit goes to the
- * partition with the fewest live replicas, so that redundancy is restored before load is balanced.
+ * Decides which snapshots a node sends. A transfer needs one of `transfersMax` *permits*, and each of its chunks needs
+ * the rate limit. Both go to the partition with the fewest live replicas, so that redundancy is restored before load is
+ * balanced. Among equals they go to the replica that its receiver keeps longest, so that a later joiner catches up with
+ * earlier ones before these get replicas that they may lose again (rule S18).
  *
  * Pure.
  */
+import type { StoreId } from '../../membership/model/index.ts'
+import { keepOrder, type Placement } from '../../ring/index.ts'
 import { TransferRate, type TransferRateStatus } from './transfer-rate.ts'
 
 export interface TransferScheduleOptions {
@@ -11,6 +15,8 @@ export interface TransferScheduleOptions {
   readonly transfersMax: number
   /** Maximum rate at which this node sends snapshots, in bytes per second. */
   readonly transferBytesPerSecondMax: number
+  /** The size of a snapshot's chunks. */
+  readonly chunkBytes: number
 }
 
 export interface TransferStatus extends TransferRateStatus {
@@ -19,11 +25,27 @@ export interface TransferStatus extends TransferRateStatus {
   readonly waiting: number
 }
 
+/** What decides a transfer's turn. */
+export interface TransferClaim {
+  readonly partition: number
+  /** Number of replicas that remain if the transfer fails. */
+  readonly liveReplicas: number
+  /** The replica's position in its receiver's keep order (../../ring/keep-order.ts). */
+  readonly rank: number
+}
+
+const compareClaims = (a: TransferClaim, b: TransferClaim): number => a.liveReplicas - b.liveReplicas || a.rank - b.rank
+
 export class TransferSchedule {
   readonly #options: TransferScheduleOptions
   readonly #running = new Set<object>()
-  /** Indexed by the number of live replicas: the waiting holders and their partitions, in order of arrival. */
-  readonly #queues: Map<object, number>[] = []
+  /** In order of arrival. */
+  readonly #waiting = new Map<object, TransferClaim>()
+  /** The transfers whose next chunk is waiting for the rate limit. */
+  readonly #throttled = new Map<object, TransferClaim>()
+  #placement: Placement | undefined
+  /** By receiver and partition, for the receivers that have been looked up in this placement. */
+  readonly #ranks = new Map<StoreId, ReadonlyMap<number, number>>()
   /** Limits how fast the running transfers send. */
   readonly rate: TransferRate
 
@@ -32,45 +54,86 @@ export class TransferSchedule {
     this.rate = new TransferRate(options.transferBytesPerSecondMax)
   }
 
+  changeView(placement: Placement): void {
+    this.#placement = placement
+    this.#ranks.clear()
+  }
+
+  /** The rank of a transfer. It is 0 if the receiver has no slot in the partition. */
+  rankOf(partition: number, receiver: StoreId): number {
+    let ranks = this.#ranks.get(receiver)
+    if (ranks === undefined) {
+      ranks = new Map(keepOrder(this.#placement!, receiver).map((own, rank) => [own, rank]))
+      this.#ranks.set(receiver, ranks)
+    }
+    return ranks.get(partition) ?? 0
+  }
+
   /** Number of holders waiting for a permit. */
   get waiting(): number {
-    return this.#queues.reduce((sum, { size }) => sum + size, 0)
+    return this.#waiting.size
   }
 
   /**
    * Requests a permit, and queues the holder if none is available. A queued holder may retry at any time, and must
    * retry when `next` returns its partition.
    */
-  acquire(holder: object, partition: number, liveReplicas: number): boolean {
+  acquire(holder: object, claim: TransferClaim): boolean {
     if (this.#running.has(holder)) return true
-    const queues = this.#queues
-    while (queues.length <= liveReplicas) queues.push(new Map())
-    let ahead = 0
-    queues.forEach((queue, replicas) => {
-      if (replicas !== liveReplicas) queue.delete(holder)
-      if (replicas < liveReplicas) ahead += queue.size
-    })
-    if (this.#running.size + ahead >= this.#options.transfersMax) {
-      queues[liveReplicas]!.set(holder, partition)
+    if (!this.#hasTurn(holder, claim)) {
+      this.#waiting.set(holder, claim)
       return false
     }
-    queues[liveReplicas]!.delete(holder)
+    this.#waiting.delete(holder)
     this.#running.add(holder)
     return true
   }
 
+  /** True if a permit is left once all more urgent holders have theirs. */
+  #hasTurn(holder: object, claim: TransferClaim): boolean {
+    let free = this.#options.transfersMax - this.#running.size
+    for (const [other, otherClaim] of this.#waiting) {
+      if (free <= 0) break
+      if (other !== holder && compareClaims(otherClaim, claim) < 0) free--
+    }
+    return free > 0
+  }
+
   /** Releases a permit, or withdraws the request for one. Returns false if the holder had neither. */
   release(holder: object): boolean {
-    return this.#running.delete(holder) || this.#queues.some(queue => queue.delete(holder))
+    this.#throttled.delete(holder)
+    return this.#running.delete(holder) || this.#waiting.delete(holder)
   }
 
   /** The partition that should get a free permit, or undefined if no permit is free or no holder is waiting. */
   next(): number | undefined {
     if (this.#running.size >= this.#options.transfersMax) return undefined
-    return this.#queues
-      .find(({ size }) => size > 0)
-      ?.values()
-      .next().value
+    let first: TransferClaim | undefined
+    for (const claim of this.#waiting.values())
+      if (first === undefined || compareClaims(claim, first) < 0) first = claim
+    return first?.partition
+  }
+
+  /** True if a chunk may be sent without waiting for its turn. */
+  isUnthrottled(now: number): boolean {
+    return this.#throttled.size === 0 && this.rate.ready(now)
+  }
+
+  get hasThrottled(): boolean {
+    return this.#throttled.size > 0
+  }
+
+  /** Queues a transfer's next chunk for the rate limit. */
+  throttle(holder: object, claim: TransferClaim): void {
+    this.#throttled.set(holder, claim)
+  }
+
+  /** Removes and returns the most urgent throttled transfers: as many as the rate limit allows a chunk each. */
+  takeThrottled(now: number): [holder: object, claim: TransferClaim][] {
+    const count = Math.ceil(this.rate.availableBytes(now) / this.#options.chunkBytes)
+    const taken = [...this.#throttled].sort(([, a], [, b]) => compareClaims(a, b)).slice(0, count)
+    for (const [holder] of taken) this.#throttled.delete(holder)
+    return taken
   }
 
   status(now: number): TransferStatus {

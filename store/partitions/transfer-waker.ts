@@ -5,9 +5,11 @@
  * Owns one timer for all throttled transfers.
  */
 import { type CancelTimer, type Clock, inMicrotask } from '../../membership/environment/index.ts'
-import type { Transfers } from '../replication/state/replica-state.ts'
-import { PartitionSet } from './partition-set.ts'
-import type { TransferSchedule } from './transfer-schedule.ts'
+import type { Sender, Transfers } from '../replication/state/replica-state.ts'
+import type { TransferClaim, TransferSchedule } from './transfer-schedule.ts'
+
+/** The shortest time between two rounds of chunks. A chunk counts against the limit only once it has been read. */
+const PACE_MS = 10
 
 export interface TransferWakerComponents {
   readonly schedule: TransferSchedule
@@ -18,9 +20,10 @@ export interface TransferWakerComponents {
 
 export class TransferWaker {
   readonly #components: TransferWakerComponents
-  /** The partitions with a chunk waiting for the rate limit. Invariant: the timer is set unless this is empty. */
-  readonly #throttled = new PartitionSet()
+  /** Invariant: the timer is set while any transfer is throttled. */
   #cancelTimer: CancelTimer | undefined
+  /** The throttled transfer that is being woken, and may send a chunk. */
+  #chosen: object | undefined
   #isOffering = false
   #stopped = false
 
@@ -32,13 +35,14 @@ export class TransferWaker {
   transfersOf(partition: number): Transfers {
     const { schedule } = this.#components
     return {
-      acquire: (sender, liveReplicas) => schedule.acquire(sender, partition, liveReplicas),
+      acquire: sender => schedule.acquire(sender, this.#claim(partition, sender)),
       release: sender => {
         if (schedule.release(sender)) this.#offerPermits()
       },
-      ready: now => {
-        if (schedule.rate.ready(now)) return true
-        this.#awaitRate(now, partition)
+      ready: (sender, now) => {
+        if (sender === this.#chosen || schedule.isUnthrottled(now)) return true
+        schedule.throttle(sender, this.#claim(partition, sender))
+        this.#awaitRate(now)
         return false
       },
       spend: (now, bytes) => {
@@ -50,6 +54,10 @@ export class TransferWaker {
   stop(): void {
     this.#stopped = true
     this.#cancelTimer?.()
+  }
+
+  #claim(partition: number, { target, liveReplicas }: Sender): TransferClaim {
+    return { partition, liveReplicas, rank: this.#components.schedule.rankOf(partition, target) }
   }
 
   /** Offers free permits to the most urgent transfers, after the releasing replica has finished its current input. */
@@ -67,13 +75,17 @@ export class TransferWaker {
     })
   }
 
-  #awaitRate(now: number, partition: number): void {
+  #awaitRate(now: number): void {
     if (this.#stopped) return
     const { schedule, clock, wake } = this.#components
-    this.#throttled.add(partition)
-    this.#cancelTimer ??= clock.setTimer(schedule.rate.readyInMs(now), () => {
+    this.#cancelTimer ??= clock.setTimer(Math.max(PACE_MS, schedule.rate.readyInMs(now)), () => {
       this.#cancelTimer = undefined
-      for (const throttled of this.#throttled.take()) wake(throttled)
+      for (const [sender, { partition }] of schedule.takeThrottled(clock.now())) {
+        this.#chosen = sender
+        wake(partition)
+      }
+      this.#chosen = undefined
+      if (schedule.hasThrottled) this.#awaitRate(clock.now())
     })
   }
 }

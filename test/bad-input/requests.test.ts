@@ -272,7 +272,8 @@ const KINDS: Readonly<Record<number, readonly string[]>> = {
     'leading',
     'release',
     'transferStart',
-    'transferAck'
+    'transferAck',
+    'transferDue'
   ],
   [BULK]: ['chunk', 'catchUp']
 }

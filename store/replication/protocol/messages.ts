@@ -204,8 +204,12 @@ export const GroupMessage = union({
     /** True if all keys of the snapshot have arrived, and only the `catchUp` entries are missing. */
     scanned: boolean,
     /** The last key of the snapshot that has arrived. */
-    cursor: nullable(key)
+    cursor: nullable(key),
+    /** The receiver wants other replicas first, and will send `transferDue`. Only at level 2. */
+    deferred: optional<true | undefined>(flag)
   }),
+  /** Receiver to leader: the turn of a deferred transfer has come. Only at level 2. */
+  transferDue: object(underBallot),
   /** A chunk of a snapshot. `start`, `compactedIndex`, `time` and `retries` are set only in the first chunk. */
   chunk: object({
     ...inTransfer,

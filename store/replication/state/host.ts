@@ -99,6 +99,8 @@ export type ReplicaInput =
     }
   /** The response to `verifyReplicas`. `findings` is undefined if the comparison was interrupted. */
   | { readonly kind: 'verified'; readonly ballot: Ballot; readonly findings: Findings | undefined }
+  /** The node is ready for the transfer that it had deferred. */
+  | { readonly kind: 'transferDue' }
   /** A comparison is about to need the followers to know the commit index. */
   | { readonly kind: 'announceCommit' }
   /**

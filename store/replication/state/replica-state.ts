@@ -100,19 +100,34 @@ export interface PartitionView {
   readonly forced?: ForcedRecovery | undefined
 }
 
+/** A transfer, as the node's schedule sees it. */
+export interface Sender {
+  readonly target: StoreId
+  /** Number of replicas that remain if this transfer fails. The lowest number is served first. */
+  readonly liveReplicas: number
+}
+
 /** The limits shared by all transfers of a node. See ../../partitions/transfer-schedule.ts. */
 export interface Transfers {
   /**
    * Requests a transfer permit. If none is free, returns false, and the replica gets a tick when it is this sender's
    * turn.
    */
-  acquire(sender: object, liveReplicas: number): boolean
+  acquire(sender: Sender): boolean
   /** Releases the permit, or withdraws the request for one. */
-  release(sender: object): void
+  release(sender: Sender): void
   /** True if the next chunk may be sent. Otherwise the replica gets a tick when it may. */
-  ready(now: number): boolean
+  ready(sender: Sender, now: number): boolean
   /** Counts sent bytes against the rate limit. */
   spend(now: number, bytes: number): void
+}
+
+/** The order in which a node receives its new replicas. See ../../partitions/receive-order.ts. */
+export interface Intake {
+  /** True if the sender should wait. The replica then gets a `transferDue` input when its turn comes. */
+  defers(): boolean
+  /** Records that snapshot data has arrived, and whether it completes the replica. */
+  received(isComplete: boolean): void
 }
 
 /** What an earlier process of this store left on disk. */
@@ -138,6 +153,8 @@ export interface ReplicaContext {
   readonly self: StoreId
   readonly options: ReplicaOptions
   readonly transfers: Transfers
+  /** @default no transfer is deferred */
+  readonly intake?: Intake | undefined
   readonly leases: ReplicaLeases
   readonly slowdown: Slowdown
   /** The stores that are about to close, and so should not lead. */
@@ -150,12 +167,14 @@ export interface ReplicaContext {
 }
 
 const NO_STORES: ReadonlySet<StoreId> = new Set()
+const ANY_ORDER: Intake = Object.freeze({ defers: () => false, received() {} })
 const NONE_SLOW: SlowStores = Object.freeze({ stores: NO_STORES })
 
 export class ReplicaState implements ReplicaContext {
   readonly self: StoreId
   readonly options: ReplicaOptions
   readonly transfers: Transfers
+  readonly intake: Intake
   readonly leases: ReplicaLeases
   readonly slowdown: Slowdown
   readonly closing: ClosingStores
@@ -180,13 +199,12 @@ export class ReplicaState implements ReplicaContext {
   /** True if a majority of the group is known to be in this view. Cached, because every request checks it. */
   #hasMajority = false
 
-  constructor(
-    { self, options, transfers, leases, slowdown, closing, slow = NONE_SLOW, cancelled, quotas }: ReplicaContext,
-    stored?: StoredReplica
-  ) {
+  constructor(context: ReplicaContext, stored?: StoredReplica) {
+    const { self, options, transfers, leases, slowdown, closing, slow = NONE_SLOW, cancelled, quotas } = context
     this.self = self
     this.options = options
     this.transfers = transfers
+    this.intake = context.intake ?? ANY_ORDER
     this.leases = leases
     this.slowdown = slowdown
     this.closing = closing

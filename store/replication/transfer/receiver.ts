@@ -75,6 +75,8 @@ export class TransferReceiver {
   #round = 0
   /** The epoch in which this store got its slot, according to the sender. Received bytes are counted under it. */
   #slotEpoch = 0
+  /** The sender that was last told to wait for its turn (rule S18). */
+  #deferredSender: StoreId | undefined
 
   constructor(
     state: ReplicaState,
@@ -224,7 +226,7 @@ export class TransferReceiver {
       this.#drop(this.#partial)
     const partial = this.#partial
     const known = this.#lastCommitted
-    const message: GroupMessage = {
+    const message: GroupMessage & { kind: 'transferAck' } = {
       kind: 'transferAck',
       generation: this.#generation,
       ballot: this.#ballot,
@@ -238,8 +240,17 @@ export class TransferReceiver {
     const data = partial?.data ?? live
     this.#disk.persist([], () => {
       // With a slow disk, the reported data may have been scheduled for deletion in the meantime.
-      if (data === undefined || data === this.#state.data || data === this.#partial?.data) this.#out.send(to, message)
+      if (data !== undefined && data !== this.#state.data && data !== this.#partial?.data) return
+      const isDeferred = data === undefined && this.#state.intake.defers()
+      if (isDeferred) this.#deferredSender = to
+      this.#out.send(to, isDeferred ? { ...message, deferred: true } : message)
     })
+  }
+
+  /** Tells the waiting sender to start. It needs no disk, so that a sender notices if this store's disk hangs. */
+  due(): void {
+    if (this.#deferredSender !== undefined)
+      this.#out.send(this.#deferredSender, { kind: 'transferDue', generation: this.#generation, ballot: this.#ballot })
   }
 
   /** The last entry known to be committed, if its ballot is known. This store may not have that entry yet. */
@@ -351,7 +362,9 @@ export class TransferReceiver {
    * entries can ever commit.
    */
   #finish(partial: PartialSnapshot, writes: StoreWrite[]): void {
-    if (!partial.scanned || partial.data.commit < partial.coversUpTo) return
+    const isComplete = partial.scanned && partial.data.commit >= partial.coversUpTo
+    this.#state.intake.received(isComplete)
+    if (!isComplete) return
     const live = this.#state.data
     const end = partial.data.commit
     const common =

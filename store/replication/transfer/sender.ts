@@ -19,7 +19,7 @@ import { type Item, type StoredValues, summarizeItems } from '../../log/item-blo
 import { type Ballot, totalBytes } from '../../log/entries.ts'
 import type { GroupMessage } from '../protocol/messages.ts'
 import { sameKey } from '../../log/keys.ts'
-import type { ReplicaState } from '../state/replica-state.ts'
+import type { ReplicaState, Sender } from '../state/replica-state.ts'
 import { RetryTimer } from '../state/retry-timer.ts'
 import type { Term } from '../state/term.ts'
 import { CatchUpStream } from './catch-up-stream.ts'
@@ -45,11 +45,15 @@ const DEDUP_RECORDS_MAX = 8192
  */
 const SILENT_MS = 3000
 
+/** How often a deferred transfer asks again, in case the receiver's notice was lost or the receiver hangs. */
+const DEFERRAL_MS = 10_000
+
 /** How often a chunk with a wrong checksum is read again. Its damaged keys may have been overwritten or deleted. */
 const REREAD_MS = 5000
 
 /**
  * What a transfer is waiting for:
+ * - `deferred`: the receiver, which wants other replicas first.
  * - `place`: a permit, because the node is already sending `transfersMax` snapshots.
  * - `rate`: the node's rate limit.
  * - `silent`: the receiver, which has not responded for `SILENT_MS`.
@@ -58,7 +62,7 @@ const REREAD_MS = 5000
  * - `damaged`: an operator, because that comparison found no replica to repair it from.
  * - `ending`: the generation's stop sign. The receiver's replica is complete.
  */
-export type SenderState = 'place' | 'rate' | 'silent' | 'copying' | 'comparing' | 'damaged' | 'ending'
+export type SenderState = 'deferred' | 'place' | 'rate' | 'silent' | 'copying' | 'comparing' | 'damaged' | 'ending'
 
 /**
  * A chunk that is being read from disk: the items after the key `after`. `start` was the applied index when the read
@@ -78,7 +82,7 @@ interface Coverage {
 
 const NOTHING = (): void => {}
 
-export class TransferSender {
+export class TransferSender implements Sender {
   readonly target: StoreId
   /** The receiver's incarnation. All state in this sender applies only to that process. */
   readonly incarnation: number
@@ -93,6 +97,8 @@ export class TransferSender {
   #hasResponded = false
   /** A transfer holds its permit until the receiver's replica is complete, or the receiver is silent. */
   #hasPermit = false
+  /** Set while the receiver wants other replicas first (rule S18): when to ask it again. */
+  #deferredUntil: number | undefined
   /** True if the next chunk is waiting for the rate limit. A tick arrives when it may be sent. */
   #awaitsRate = false
   /** True if the receiver has a complete replica up to `#position`, and can continue from the log. */
@@ -153,8 +159,9 @@ export class TransferSender {
     if (this.#complete) return 'ending'
     if (this.#isSilent(now)) return 'silent'
     if (this.#damage !== undefined) return this.#damage.state
+    if (this.#deferredUntil !== undefined) return 'deferred'
     if (this.#hasResponded && !this.#hasPermit) return 'place'
-    return this.#throttled(now) ? 'rate' : 'copying'
+    return this.#awaitsRate ? 'rate' : 'copying'
   }
 
   /**
@@ -201,6 +208,7 @@ export class TransferSender {
   tick(now: number): void {
     if (!this.#term.view.live.has(this.target)) return
     if (this.#damage !== undefined && now < this.#damage.rereadAt) return
+    if (now >= (this.#deferredUntil ?? Infinity)) this.due(now)
     if (this.#isSilent(now)) {
       if (!this.#complete) this.#releasePermit()
     } else if (this.#hasResponded && !this.#complete && !this.#acquirePermit()) return
@@ -218,22 +226,32 @@ export class TransferSender {
     return this.#chunkRead !== undefined || this.#delta !== undefined
   }
 
-  /** Returns false if no permit is free. A tick arrives when one is. A full receiver comes after all others. */
+  /** Returns false if the transfer is deferred, or no permit is free. A tick arrives when one is. */
   #acquirePermit(): boolean {
-    const { transfers, quotas } = this.#state
-    this.#hasPermit ||= transfers.acquire(this, quotas.isFull(this.target) ? REPLICAS_MAX + 1 : this.#liveReplicas)
+    if (this.#deferredUntil !== undefined && this.#isRepair) this.#deferredUntil = undefined
+    if (this.#deferredUntil !== undefined) {
+      this.#releasePermit()
+      return false
+    }
+    this.#hasPermit ||= this.#state.transfers.acquire(this)
     return this.#hasPermit
   }
 
-  /** Number of live members that are not lagging: the replicas that remain if this transfer fails. */
-  get #liveReplicas(): number {
-    const { group, view } = this.#term
-    return group.members.filter(member => view.live.has(member) && !this.#term.members.isLagging(member)).length
+  /** A full receiver comes after all others. */
+  get liveReplicas(): number {
+    return this.#state.quotas.isFull(this.target) ? REPLICAS_MAX + 1 : this.#liveMembers
   }
 
-  /** True if the next chunk is waiting for the rate limit. */
-  #throttled(now: number): boolean {
-    return this.#nextChunk !== undefined && this.#chunkRead === undefined && !this.#state.transfers.ready(now)
+  /** True if the partition lacks redundancy, which is more urgent than the receiver's order. */
+  get #isRepair(): boolean {
+    const { group, view } = this.#term
+    return group.members.includes(this.target) || this.#liveMembers < view.slots.length
+  }
+
+  /** Number of live members that are not lagging: the replicas that remain if this transfer fails. */
+  get #liveMembers(): number {
+    const { group, view } = this.#term
+    return group.members.filter(member => view.live.has(member) && !this.#term.members.isLagging(member)).length
   }
 
   /** Asks the receiver for its progress. */
@@ -260,10 +278,12 @@ export class TransferSender {
   /** Handles the receiver's progress report. */
   learned(
     now: number,
-    { round, position, complete: whole, scanned, cursor }: GroupMessage & { kind: 'transferAck' }
+    { round, position, complete: whole, scanned, cursor, deferred }: GroupMessage & { kind: 'transferAck' }
   ): void {
     if (round < this.#round) return
     this.#hasResponded = true
+    this.#deferredUntil = deferred === true ? now + DEFERRAL_MS : undefined
+    if (deferred === true) this.#out.wake(DEFERRAL_MS + 1)
     if (this.#unansweredSince !== undefined) this.#retryTimer.answered(now - this.#unansweredSince)
     this.#unansweredSince = this.#silentSince = undefined
     this.#chunkBytes = 0
@@ -287,6 +307,15 @@ export class TransferSender {
     } else if (whole && this.#readDelta()) return
     else if (!canContinue || !scanned) this.#nextChunk = { after: canContinue ? cursor : null }
     this.#continue(now)
+  }
+
+  /** Handles the receiver's notice that this transfer's turn has come. */
+  due(now: number): void {
+    if (this.#deferredUntil === undefined) return
+    this.#deferredUntil = undefined
+    // Like the first request, this one needs no permit, and is repeated if it is lost.
+    this.#hasResponded = false
+    this.#requestProgress(now)
   }
 
   /** Stops sending. The transfer resumes by asking the receiver again, because the log may drop what it needs. */
@@ -389,7 +418,7 @@ export class TransferSender {
     const nextChunk = this.#nextChunk
     // A snapshot may continue only once this store has applied all catch-up entries that the receiver has.
     const resumable = nextChunk !== undefined && (nextChunk.after === null || data.applied >= this.#position)
-    this.#awaitsRate = resumable && this.#chunkRead === undefined && !transfers.ready(now)
+    this.#awaitsRate = resumable && this.#chunkRead === undefined && !transfers.ready(this, now)
     if (resumable && this.#chunkRead === undefined && !this.#awaitsRate) {
       this.#nextChunk = undefined
       const token = this.#out.token()

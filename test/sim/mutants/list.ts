@@ -6,6 +6,7 @@ import { CLIENT_MUTANTS } from './client.ts'
 import { MEMBERSHIP_MUTANTS } from './membership.ts'
 import type { Mutant } from './mutant.ts'
 import { NODE_MUTANTS } from './node.ts'
+import { ORDER_MUTANTS } from './order.ts'
 import { OVERLOAD_MUTANTS } from './overload.ts'
 import { RECOVERY_MUTANTS } from './recovery.ts'
 import { REPLICATION_MUTANTS } from './replication.ts'
@@ -26,6 +27,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...CLIENT_MUTANTS,
   ...MEMBERSHIP_MUTANTS,
   ...NODE_MUTANTS,
+  ...ORDER_MUTANTS,
   ...OVERLOAD_MUTANTS,
   ...RECOVERY_MUTANTS,
   ...REPLICATION_MUTANTS,

@@ -43,7 +43,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a snapshot goes live before it is complete',
     rule: 'S2',
     file: 'store/replication/transfer/receiver.ts',
-    find: 'if (!partial.scanned || partial.data.commit < partial.coversUpTo) return',
+    find: 'if (!isComplete) return',
     replace: ''
   },
   {
@@ -129,8 +129,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a receiver reports what is not durable',
     rule: 'S5',
     file: 'store/replication/transfer/receiver.ts',
-    find: ' this.#out.send(to, message)\n})\n',
-    replace: ' return\n})\nthis.#out.send(to, message)\n'
+    find: 'this.#out.send(to, isDeferred ? { ...message, deferred: true } : message)\n})',
+    replace: '})\nthis.#out.send(to, message)\n'
   },
   {
     name: 'a store accepts any log as the base of a generation',
@@ -382,8 +382,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a receiver reports data that it has deleted',
     rule: 'S2',
     file: 'store/replication/transfer/receiver.ts',
-    find: 'if (data === undefined || data === this.#state.data || data === this.#partial?.data) this.#out.send(to, message)',
-    replace: 'this.#out.send(to, message)',
+    find: 'if (data !== undefined && data !== this.#state.data && data !== this.#partial?.data) return',
+    replace: '',
     test: 'test/unit/store/replication/replica-modules.test.ts'
   },
   {
@@ -555,7 +555,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'permits ignore the number of live replicas',
     rule: 'S11',
     file: 'store/partitions/transfer-schedule.ts',
-    find: 'if (replicas < liveReplicas) ahead += queue.size',
+    find: 'a.liveReplicas - b.liveReplicas ||',
     replace: '',
     test: 'test/unit/store/partitions/transfer-schedule.test.ts'
   },
@@ -563,7 +563,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a transfer that waits for the rate limit is not woken',
     rule: 'S11',
     file: 'store/partitions/transfer-waker.ts',
-    find: 'this.#throttled.add(partition)',
+    find: 'this.#awaitRate(now)',
     replace: '',
     test: 'test/sim/store/parked.test.ts'
   },

@@ -13,6 +13,7 @@ const NOTHING = {
   grace: 0,
   majority: 0,
   space: 0,
+  deferred: 0,
   place: 0,
   rate: 0,
   silent: 0,

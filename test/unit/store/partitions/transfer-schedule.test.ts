@@ -9,14 +9,15 @@ import { TransferSchedule } from '../../../../store/partitions/transfer-schedule
 
 const MAX = 1_000_000
 const schedule = (transfersMax = 2): TransferSchedule =>
-  new TransferSchedule({ transfersMax, transferBytesPerSecondMax: MAX })
+  new TransferSchedule({ transfersMax, transferBytesPerSecondMax: MAX, chunkBytes: MAX / 4 })
+const claim = (partition: number, liveReplicas: number, rank = 0) => ({ partition, liveReplicas, rank })
 
 describe('permits', () => {
   test('are limited, and go to the partition with the fewest live replicas, then to the earliest request', () => {
     const places = schedule()
     const holders = [3, 3, 3, 2, 1, 2].map((liveReplicas, partition) => ({ partition, liveReplicas }))
     const ask = ({ partition }: { partition: number }): boolean =>
-      places.acquire(holders[partition]!, partition, holders[partition]!.liveReplicas)
+      places.acquire(holders[partition]!, claim(partition, holders[partition]!.liveReplicas))
     expect(holders.map(ask)).toEqual([true, true, false, false, false, false])
     const order: number[] = []
     for (const held of [0, 1]) {
@@ -39,13 +40,13 @@ describe('permits', () => {
   test('are not held up by a withdrawn request', () => {
     const places = schedule(1)
     const [running, urgent, other] = [{}, {}, {}]
-    places.acquire(running, 0, 3)
-    places.acquire(urgent, 1, 1)
-    places.acquire(other, 2, 3)
+    places.acquire(running, claim(0, 3))
+    places.acquire(urgent, claim(1, 1))
+    places.acquire(other, claim(2, 3))
     places.release(running)
     places.release(urgent)
     expect(places.next()).toBe(2)
-    expect(places.acquire(other, 2, 3)).toBe(true)
+    expect(places.acquire(other, claim(2, 3))).toBe(true)
     expect(places.status(0)).toMatchObject({ running: 1, waiting: 0 })
   })
 })
@@ -135,5 +136,34 @@ describe('the rate', () => {
       send(rate, start + 1000, 1000, 100, false)
     }
     expect(rate.status(60_000).bytesPerSecondMax).toBe(Math.round(MAX / 32))
+  })
+})
+
+describe('among equally urgent transfers', () => {
+  test('a permit goes to the replica that its receiver keeps longest', () => {
+    const places = schedule(1)
+    const [running, late, early, repair] = [{}, {}, {}, {}]
+    places.acquire(running, claim(0, 3))
+    places.acquire(late, claim(1, 3, 40))
+    places.acquire(early, claim(2, 3, 7))
+    places.release(running)
+    expect([places.next(), places.acquire(late, claim(1, 3, 40))]).toEqual([2, false])
+    expect(places.acquire(repair, claim(3, 2, 90))).toBe(true)
+  })
+
+  test('so does the rate limit, which admits only the chunks that it has room for', () => {
+    const places = schedule()
+    const take = (now: number): number[] => places.takeThrottled(now).map(([, { partition }]) => partition)
+    places.rate.spend(0, MAX)
+    const withdrawn = {}
+    places.throttle(withdrawn, claim(9, 1))
+    for (const waiting of [claim(0, 3, 40), claim(1, 3, 7), claim(2, 2, 90), claim(3, 3, 8)])
+      places.throttle({}, waiting)
+    places.release(withdrawn)
+    expect(take(0)).toEqual([])
+    expect(places.isUnthrottled(400)).toBe(false)
+    expect(take(400)).toEqual([2, 1])
+    expect(take(400)).toEqual([3, 0])
+    expect(places.isUnthrottled(400)).toBe(true)
   })
 })

@@ -176,8 +176,10 @@ const kinds: Record<GroupMessage['kind'], fc.Arbitrary<object>> = {
       digest: fc.constantFrom('', 'placement ABC')
     })
   ),
+  transferDue: fc.record(said),
   transferAck: fc.record({
     ...said,
+    deferred: fc.constantFrom(true, undefined),
     round: number,
     position: fc.oneof(number, fc.constant(-1)),
     known: fc.option(position, { nil: undefined }),

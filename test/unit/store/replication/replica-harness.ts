@@ -134,6 +134,8 @@ export class ReplicaNet {
   readonly exhaustedEpochs: number[] = []
   /** The stores whose disks are nearly full. */
   readonly full = new Set<string>()
+  /** The stores that want other replicas first. */
+  readonly deferring = new Set<string>()
   readonly stats: string[] = []
   /** The rebalance counters that replicas have reported. */
   readonly counted: number[] = []
@@ -257,6 +259,7 @@ export class ReplicaNet {
     const components = {
       self: id(name),
       transfers,
+      intake: { defers: () => this.deferring.has(name), received: () => {} },
       nonce,
       durability: this.#durability,
       closing,

@@ -1,0 +1,51 @@
+/** Mutants of the order in which replicas are copied (rule S18). */
+import type { Mutant } from './mutant.ts'
+
+const SIMULATED = 'test/sim/store/staggered-joins.test.ts'
+const WINDOW = 'test/unit/store/partitions/receive-order.test.ts'
+const DEFERRAL = 'test/unit/store/replication/transfer/deferral.test.ts'
+const ORDER = 'store/partitions/receive-order.ts'
+const SENDER = 'store/replication/transfer/sender.ts'
+
+const mutant = (name: string, file: string, find: string, replace: string, test: string): Mutant => ({
+  name: `order: ${name}`,
+  rule: 'S18',
+  file,
+  find,
+  replace,
+  test
+})
+
+export const ORDER_MUTANTS: readonly Mutant[] = [
+  mutant(
+    'replicas arrive in the order in which they are given up',
+    'ring/keep-order.ts',
+    'compareForShedding(b, a)',
+    'compareForShedding(a, b)',
+    'test/unit/ring/keep-order.test.ts'
+  ),
+  mutant(
+    'senders ignore the order',
+    'store/partitions/transfer-schedule.ts',
+    'ranks.get(partition) ?? 0',
+    '0',
+    SIMULATED
+  ),
+  mutant(
+    'receivers ignore the order',
+    'store/node/placement-tracker.ts',
+    'keepOrder(placement, self)',
+    '[]',
+    SIMULATED
+  ),
+  mutant('the window never widens', ORDER, '2 * this.#active.size < this.#window', 'false', WINDOW),
+  mutant('the window does not advance', ORDER, 'this.#advance(1)', 'void 0', WINDOW),
+  mutant('a repair waits for its turn', SENDER, '&& this.#isRepair', '&& false', DEFERRAL),
+  mutant(
+    'a deferred transfer never asks again',
+    SENDER,
+    '?? Infinity)) this.due(now)',
+    '?? Infinity)) void 0',
+    DEFERRAL
+  )
+]

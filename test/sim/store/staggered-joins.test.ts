@@ -1,0 +1,44 @@
+/** Nodes that join at random times during a rebalance copy hardly more than if they had joined together (rule S18). */
+import { expect, test } from 'vitest'
+import { foldPlacement, plan } from '../../../ring/index.ts'
+import { seedsToRun } from '../../effort.ts'
+import { StoreCluster } from './cluster.ts'
+
+const PARTITIONS = 128
+const VALUE = 'x'.repeat(1000)
+/** What the founders may send per second, together: about six replicas. */
+const BYTES_PER_SECOND = 24_000
+const SHAPES = [
+  { size: 3, joiners: 6 },
+  { size: 4, joiners: 4 },
+  { size: 6, joiners: 6 }
+]
+
+test.each(seedsToRun(6))('seed %i', async seed => {
+  const { size, joiners } = SHAPES[seed % SHAPES.length]!
+  const replication = { transferBytesPerSecondMax: BYTES_PER_SECOND / size, chunkBytes: 4096 }
+  const zones = seed % 2 === 0 ? 3 : 1000
+  const cluster = new StoreCluster({ seed, size, zones, partitions: PARTITIONS, replication })
+  const { simulation, nodes } = cluster
+  await cluster.form()
+  const client = cluster.client()
+  await simulation.settle(client.open())
+  await simulation.settle(Promise.all(Array.from({ length: 4 * PARTITIONS }, (_, key) => client.put(`${key}`, VALUE))))
+  await cluster.rest()
+  const { membership } = nodes.get(0)!
+  const before = membership.state.placement!
+  for (let index = size; index < size + joiners; index++) {
+    // The joiners have no limit, so they send whatever a receiver lets them.
+    cluster.start(index, { replication: { chunkBytes: 4096 } })
+    await simulation.settle(cluster.starts.get(index)!)
+    await simulation.runFor(simulation.random.between(500, 4000))
+    for (const node of nodes.values()) expect(node.status().transfers.standsStill).toBeUndefined()
+  }
+  const { configuration } = membership
+  expect(configuration.epoch).toBe(before.epoch + joiners)
+  await cluster.rest(600_000)
+  await cluster.compareData()
+  const together = foldPlacement.next(before, { ...configuration, epoch: before.epoch + 1 })
+  const copies = [...nodes.values()].reduce((sum, node) => sum + node.status().rebalanceTotals.snapshots, 0)
+  expect(copies).toBeLessThanOrEqual(1.1 * plan(before, together).moves.length)
+})

@@ -1,0 +1,60 @@
+/** A receiver defers a transfer until its turn comes, unless the partition lacks redundancy (rule S18). */
+import { expect, test, vi } from 'vitest'
+import { of, ReplicaNet } from '../replica-harness.ts'
+
+/** D replaces C, and defers its transfer. */
+function deferred(): ReplicaNet {
+  const net = new ReplicaNet('ABC')
+  net.view(1, 'ABCD', 'ABC')
+  net.settle()
+  net.write('A', 'key', 'value')
+  net.deferring.add('D')
+  net.view(2, 'ABCD', 'ABD')
+  net.pass(1000)
+  return net
+}
+
+const stateOf = (net: ReplicaNet): string | undefined => net.replica('A').leader!.handover.waitsFor(net.now)?.state
+
+test('a deferred transfer holds no permit and sends nothing, until the receiver says that it is due', () => {
+  const net = deferred()
+  const acquire = vi.spyOn(net.replica('A').state.transfers, 'acquire')
+  net.pass(5000)
+  expect(acquire).not.toHaveBeenCalled()
+  expect([stateOf(net), net.sent.filter(of('transferStart chunk')).length]).toEqual(['deferred', 1])
+  net.deferring.clear()
+  net.input('D', { kind: 'transferDue' })
+  net.pass(1000)
+  expect([stateOf(net), net.data('D'), net.faults]).toEqual([undefined, { key: 'value' }, []])
+})
+
+test('the sender asks again by itself if that notice is lost', () => {
+  const net = deferred()
+  net.deferring.clear()
+  net.pass(11_000)
+  expect([stateOf(net), net.data('D')]).toEqual([undefined, { key: 'value' }])
+})
+
+test('a receiver that hangs meanwhile does not hold back the handover for ever', () => {
+  const net = deferred()
+  net.store('D').slow = true
+  net.pass(15_000)
+  expect(net.replica('A').group!.members.join('')).toBe('ABD')
+})
+
+test('a lost request does not make a waiting receiver count as silent', () => {
+  const net = deferred()
+  vi.spyOn(net.replica('A').state.transfers, 'acquire').mockReturnValue(false)
+  net.lost = of('transferStart')
+  net.pass(9500)
+  net.lost = () => false
+  net.pass(5000)
+  expect(stateOf(net)).toBe('deferred')
+})
+
+test('a transfer stops waiting when the partition loses a replica', () => {
+  const net = deferred()
+  net.view(3, 'ABD', 'ABD')
+  net.pass(1000)
+  expect([stateOf(net), net.data('D')]).toEqual([undefined, { key: 'value' }])
+})
