@@ -26,6 +26,8 @@ export {
   decodeAgreedState,
   type StoreSettings
 } from './protocol/agreed-state.ts'
+export type { AnnouncementStatus } from './admin/announcement-timer.ts'
+export type { BurstStatus } from './admin/burst.ts'
 export type { ClusterChange, Controls } from './protocol/cluster-change.ts'
 export { Client, type ClientOptions } from './client/client.ts'
 export type { CheckProgress, CheckReport, ClusterCheckOptions } from './client/check.ts'

@@ -36,8 +36,8 @@ metadata:
   labels: { app: coterie }
 spec:
   serviceName: coterie
-  # Scale by changing this number and applying the file, so that the two always agree: a lower number stops all surplus pods at once.
-  # Lower it by one at a time, after draining the last pod (see README.md).
+  # Scale by changing this number and running scale.sh. Applying a lower number yourself stops all surplus pods at once,
+  # without draining them.
   replicas: 3
   # All pods start at once, because none is ready until a majority runs.
   podManagementPolicy: Parallel

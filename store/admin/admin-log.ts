@@ -28,7 +28,12 @@ const CHANGES: Readonly<Record<ClusterChange['kind'], string>> = Object.freeze({
   restoreFinish: 'finish a restore',
   restoreAbort: 'abort a restore',
   revoke: 'revoke a token',
-  unrevoke: 'accept a revoked token again'
+  unrevoke: 'accept a revoked token again',
+  announce: 'wait for an announced change of nodes',
+  endAnnouncement: 'stop waiting for the announced change',
+  pauseRebalance: 'pause rebalancing',
+  resumeRebalance: 'resume rebalancing',
+  transferRate: 'change the transfer rate'
 })
 
 export function logChange(log: Log, caller: string, { leave, update, force, drain, configure }: NodeChange): void {

@@ -12,6 +12,7 @@ import { isUnderReplicated, type PartitionState } from './partition-states.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex } from '../../ring/index.ts'
 import {
+  announcedChange,
   departingNodes,
   type Finding,
   fullDisks,
@@ -20,6 +21,7 @@ import {
   joinFlagsOf,
   joiningNodes,
   noResponse,
+  pausedRebalance,
   placementViolations,
   problem,
   rebalanceProgress,
@@ -140,6 +142,8 @@ function assessFindings(
     ...placementViolations(placement, partitions, joinFlags, missing.length > 0),
     ...incompleteReplicas(partitions, cluster, placement.replicas),
     ...rebalanceProgress(statuses, cluster),
+    ...pausedRebalance(statuses.map(({ status }) => status)),
+    ...announcedChange(statuses.map(({ status }) => status)),
     ...departingNodes(statuses),
     ...unfinishedUpgrade(working, working.length === members + missing.length)
   ])

@@ -56,11 +56,16 @@ export interface DrainOptions {
 /**
  * Why the other nodes cannot take over all data; undefined if they can. With fewer of them than replicas, either a
  * group would have to shrink, which it never does (rule R2), or a group member is missing, and the old replicas must
- * stay until it is replaced.
+ * stay until it is replaced. Nodes that an operator has announced count as if they had joined.
  */
-function drainBlocker(placement: Placement, self: StoreId): string | undefined {
-  const others = placement.stores.filter(store => store !== self && placement.weightOf(store) > 0).length
-  if (others >= placement.replicas) return undefined
+function drainBlocker(
+  { state, configuration: { members } }: Membership<AgreedState>,
+  self: StoreId
+): string | undefined {
+  const { placement, controls } = state
+  const announced = Math.max(0, (controls.announcement?.nodes ?? 0) - members.length)
+  const others = announced + members.filter(({ storeId, metadata }) => storeId !== self && metadata.weight > 0).length
+  if (placement === undefined || others >= placement.replicas) return undefined
   return `only ${others} other nodes in the cluster can take data, too few for ${placement.replicas} replicas; add a node, or start one that is missing`
 }
 
@@ -104,17 +109,13 @@ export class Drain {
     }
     const seats = this.#placement?.partitionsOf(self).length ?? 0
     const isDone = leading + members + copies + seats === 0
-    const state = this.#hasZeroWeight(membership.state.placement) ? (isDone ? 'drained' : 'draining') : 'none'
-    const blocked =
-      state === 'draining' && this.#placement !== undefined ? drainBlocker(this.#placement, self) : undefined
+    // The placement does not show the weight while a change is announced.
+    const isDraining = membership.configuration.members.some(
+      ({ storeId, metadata }) => storeId === self && metadata.weight === 0
+    )
+    const state = isDraining ? (isDone ? 'drained' : 'draining') : 'none'
+    const blocked = state === 'draining' ? drainBlocker(membership, self) : undefined
     return { state, leading, members, copies, ...(blocked === undefined ? {} : { blocked }) }
-  }
-
-  /** True if this store has weight 0 in the current configuration. */
-  #hasZeroWeight(placement: Placement | undefined): boolean {
-    const { self, membership } = this.#components
-    if (placement !== undefined) return placement.stores.includes(self) && placement.weightOf(self) === 0
-    return membership.configuration.members.some(member => member.storeId === self && member.metadata.weight === 0)
   }
 
   /**
@@ -122,10 +123,8 @@ export class Drain {
    * @throws {StoreError} STORE_TOO_FEW_STORES, in which case nothing was changed
    */
   async start({ signal }: DrainOptions = {}): Promise<void> {
-    const { self } = this.#components
-    const placement = this.#placement
-    const blocked =
-      placement === undefined || placement.partitionsOf(self).length === 0 ? undefined : drainBlocker(placement, self)
+    const { self, membership } = this.#components
+    const blocked = this.#placement?.partitionsOf(self).length === 0 ? undefined : drainBlocker(membership, self)
     if (blocked !== undefined) throw new StoreError('STORE_TOO_FEW_STORES', `this node cannot be drained: ${blocked}`)
     await this.#removeWeight(signal)
   }
@@ -168,7 +167,7 @@ export class Drain {
     const { self, membership } = this.#components
     const placement = this.#placement
     if (placement === undefined || membership.configuration.members.length === 1) return
-    if (drainBlocker(placement, self) === undefined) {
+    if (drainBlocker(membership, self) === undefined) {
       await this.start(options)
       await this.waitUntilDrained(options)
       return

@@ -24,8 +24,10 @@ import type {
   NodeReport,
   StatusReport
 } from './member-states.ts'
+import { burstOf, describeBurst } from './burst.ts'
 import { hasStalled, movementOf } from './movement.ts'
 import { DAMAGE_ADVICE } from './scrub-status.ts'
+import type { NodeStatus } from './status.ts'
 
 export interface Finding {
   readonly kind: /** None of the queried nodes responded. */
@@ -72,6 +74,10 @@ export interface Finding {
     | 'standstill'
     /** A rebalance is in progress. */
     | 'moving'
+    /** An operator has paused rebalancing. The nodes are the leaders whose handovers wait. */
+    | 'paused'
+    /** Joins and drains wait until an announced change is complete. */
+    | 'announced'
     /** A node is draining, drained or leaving. */
     | 'leaving'
     /** Nodes run different releases, or the cluster's level is lower than they support. */
@@ -348,13 +354,43 @@ export function rebalanceProgress(
     findings.push(problem('standstill', addressesOf(leaders), message, next))
   }
   if (moving.length > 0) {
+    const burst = burstOf(statuses.map(({ status }) => status))
     const estimate = leftMs > 0 ? `, for about ${duration(leftMs)} more` : ''
-    const message = `${count(moving.length, 'partition')} ${are(moving.length)} moving to other nodes${estimate}`
+    const message = `${count(moving.length, 'partition')} ${are(moving.length)} moving to other nodes${estimate}${burst === undefined ? '' : `; ${describeBurst(burst)}`}`
     findings.push(note('moving', [], message))
   } else if (stalled.length === 0 && transfers > 0) {
     findings.push(note('moving', [], `${count(transfers, 'replica')} ${are(transfers)} still being built`))
   }
   return findings
+}
+
+/** The statuses of the highest epoch. The other nodes may not have seen the latest controls. */
+function newest<Status extends Pick<NodeStatus, 'epoch'>>(statuses: readonly Status[]): Status[] {
+  const latest = Math.max(...statuses.map(({ epoch }) => epoch))
+  return statuses.filter(({ epoch }) => epoch === latest)
+}
+
+export function pausedRebalance(statuses: readonly NodeStatus[]): Finding[] {
+  if (newest(statuses)[0]?.rebalancePaused !== true) return []
+  const leaders = statuses.filter(({ transfers }) => transfers.pending.paused > 0)
+  const waiting = leaders.reduce((sum, { transfers }) => sum + transfers.pending.paused, 0)
+  const message = `Rebalancing is paused${waiting === 0 ? '' : `: ${count(waiting, 'partition')} ${are(waiting)} waiting to move`}`
+  const nodes = leaders.map(({ address }) => address)
+  return [{ ...note('paused', nodes, message), next: 'run coterie rebalance resume' }]
+}
+
+export function announcedChange(statuses: readonly NodeStatus[]): Finding[] {
+  const current = newest(statuses)
+  const announcements = current.flatMap(({ announcement }) => announcement ?? [])
+  if (announcements.length === 0) return []
+  const { nodes, leaving } = announcements[0]!
+  const conditions = [
+    ...(nodes === undefined ? [] : [`the cluster has ${count(nodes, 'node')} (now ${number(current[0]!.members)})`]),
+    ...(leaving === undefined ? [] : [`${count(leaving, 'node')} ${are(leaving)} draining`])
+  ]
+  const leftMs = Math.min(...announcements.map(({ leftMs }) => leftMs))
+  const message = `Joins and drains move no data until ${conditions.join(' and ')}, or for at most ${duration(leftMs)}`
+  return [{ ...note('announced', [], message), next: 'to stop waiting, run coterie announce --end' }]
 }
 
 /** Nodes that are draining, drained or leaving. */

@@ -4,8 +4,8 @@
  *
  * Progress is measured about once a second. The rate covers the last ten measurements, and is reset when the number of
  * handovers grows. Handovers that wait for an absent store to return (grace-period.ts) are not counted, because they
- * may turn out to be unnecessary. The estimate counts finished handovers and not bytes, so it assumes partitions of
- * similar size, and is not available until the first handover has finished.
+ * may turn out to be unnecessary. The estimate divides the bytes left to send by the rate. A node knows only the
+ * average size of its replicas, and uses that for each. While no bytes flow, the estimate counts handovers instead.
  *
  * Owns the timer of `ProgressReporter`, from its first `start` to its `stop`.
  */
@@ -22,7 +22,7 @@ export interface PendingHandovers {
    * for.
    */
   readonly pending: Readonly<Record<HandoverState, number>>
-  /** The partitions among them that wait neither for an absent store nor for a quorum. */
+  /** The partitions among them that wait neither for an absent store, nor for a quorum, nor for the end of a pause. */
   readonly handovers: readonly number[]
   /** The stores that these handovers are waiting for or copying to; at most 16. */
   readonly stores: readonly StoreId[]
@@ -42,6 +42,7 @@ export function pendingHandovers(now: number, replicas: Iterable<Replica>): Pend
     grace: 0,
     majority: 0,
     space: 0,
+    paused: 0,
     deferred: 0,
     place: 0,
     rate: 0,
@@ -58,7 +59,8 @@ export function pendingHandovers(now: number, replicas: Iterable<Replica>): Pend
     const waits = leader?.handover.waitsFor(now)
     if (waits === undefined) continue
     pending[waits.state]++
-    if (waits.state !== 'grace' && waits.state !== 'majority') handovers.push(view!.partition)
+    if (waits.state !== 'grace' && waits.state !== 'majority' && waits.state !== 'paused')
+      handovers.push(view!.partition)
     for (const store of waits.stores) if (stores.size < STORES_MAX) stores.add(store)
     if (waits.until !== undefined) graceEnds = Math.min(graceEnds, waits.until)
   }
@@ -104,6 +106,7 @@ export interface ProgressStatus {
 interface Measurement {
   readonly at: number
   readonly left: number
+  readonly sentBytes: number
 }
 
 export class ProgressMeter {
@@ -113,29 +116,35 @@ export class ProgressMeter {
   /** The last time that there was progress, or nothing to do. */
   #movedAt = -Infinity
 
-  /** @param sentBytes the total bytes that this node has sent in replica transfers */
+  /**
+   * @param sentBytes the total bytes that this node has sent in replica transfers
+   * @param bytesLeft an estimate of the bytes that it still has to send
+   */
   measure(
     now: number,
     { pending, stores }: Pick<PendingHandovers, 'pending' | 'stores'>,
-    sentBytes: number
+    sentBytes: number,
+    bytesLeft = 0
   ): ProgressStatus {
     const left = Object.values(pending).reduce((sum, count) => sum + count, 0) - pending.grace
     const last = this.#measurements.at(-1)
     if (left === 0 || last === undefined || left !== last.left || sentBytes !== this.#sentBytes) this.#movedAt = now
     // A receiver that defers a transfer is busy with those of other leaders.
-    if (pending.comparing > 0 || pending.deferred === left) this.#movedAt = now
+    if (pending.comparing > 0 || pending.deferred + pending.paused === left) this.#movedAt = now
     this.#sentBytes = sentBytes
     if (left === 0 || (last !== undefined && left > last.left)) this.#measurements = []
     if (this.#measurements.length === 0 || now - this.#measurements.at(-1)!.at >= MEASURE_MS)
-      this.#measurements.push({ at: now, left })
+      this.#measurements.push({ at: now, left, sentBytes })
     if (this.#measurements.length > MEASUREMENTS_MAX) this.#measurements.shift()
     const first = this.#measurements[0]!
     const perMs = now > first.at ? (first.left - left) / (now - first.at) : 0
+    const bytesPerMs = now > first.at ? (sentBytes - first.sentBytes) / (now - first.at) : 0
+    const leftMs = bytesLeft > 0 && bytesPerMs > 0 ? bytesLeft / bytesPerMs : left / perMs
     const forMs = now - this.#movedAt
     return {
       handoversLeft: left,
       handoversPerSecond: Math.round(perMs * 1_000_000) / 1000,
-      ...(left > 0 && perMs > 0 ? { leftMs: Math.round(left / perMs) } : {}),
+      ...(left > 0 && leftMs < Infinity ? { leftMs: Math.round(leftMs) } : {}),
       ...(left > 0 && forMs >= STALL_MS
         ? { standsStill: { state: mostCommonState(pending), stores, forMs: Math.round(forMs) } }
         : {})
@@ -146,7 +155,7 @@ export class ProgressMeter {
 function mostCommonState(pending: PendingHandovers['pending']): HandoverState {
   let [state, most]: [HandoverState, number] = ['ending', 0]
   for (const [other, count] of Object.entries(pending) as [HandoverState, number][])
-    if (other !== 'grace' && other !== 'deferred' && count > most) [state, most] = [other, count]
+    if (other !== 'grace' && other !== 'deferred' && other !== 'paused' && count > most) [state, most] = [other, count]
   return state
 }
 
@@ -167,7 +176,7 @@ export const NO_TRANSFERS: TransfersStatus = Object.freeze({
 
 export class ProgressReporter {
   readonly #clock: Clock
-  readonly #host: Pick<PartitionHost, 'schedule' | 'replicas'>
+  readonly #host: Pick<PartitionHost, 'schedule' | 'replicas' | 'liveBytes'>
   readonly #report: (status: TransfersStatus) => void
   readonly #progress = new ProgressMeter()
   #state: 'new' | 'measuring' | 'idle' | 'stopped' = 'new'
@@ -178,7 +187,7 @@ export class ProgressReporter {
   /** @param report is called once a second while a handover is pending, and once more after the last */
   constructor(
     clock: Clock,
-    host: Pick<PartitionHost, 'schedule' | 'replicas'>,
+    host: Pick<PartitionHost, 'schedule' | 'replicas' | 'liveBytes'>,
     report: (status: TransfersStatus) => void
   ) {
     this.#clock = clock
@@ -226,8 +235,15 @@ export class ProgressReporter {
     const now = this.#clock.now()
     const sent = this.#host.schedule.status(now)
     const pending = pendingHandovers(now, this.#host.replicas.values())
+    const bytesLeft = pending.handovers.length === 0 ? 0 : this.#bytesLeft()
     // A transfer that its receiver defers is waiting for its turn too.
     const waiting = sent.waiting + pending.pending.deferred
-    return { ...sent, waiting, ...pending, ...this.#progress.measure(now, pending, sent.bytesSent) }
+    return { ...sent, waiting, ...pending, ...this.#progress.measure(now, pending, sent.bytesSent, bytesLeft) }
+  }
+
+  #bytesLeft(): number {
+    const replicas = [...this.#host.replicas.values()]
+    const replicaBytes = this.#host.liveBytes / Math.max(1, replicas.filter(({ data }) => data !== undefined).length)
+    return replicas.reduce((sum, { leader }) => sum + (leader?.handover.bytesLeft(replicaBytes) ?? 0), 0)
   }
 }

@@ -5,6 +5,8 @@
  * Pure. The reports are plain data, and their field names are public.
  */
 import type { AccessStatus } from '../access/status.ts'
+import type { AnnouncementStatus } from './announcement-timer.ts'
+import type { BurstStatus } from './burst.ts'
 import type { ReplicaSummary } from './replica-summary.ts'
 import type { OperationStatus } from './operation-meter.ts'
 import type { Explanation, Membership, MembershipMetrics, Role } from '../../membership/index.ts'
@@ -89,6 +91,10 @@ export interface NodeStatus {
   readonly nextLevel?: number
   /** Present while a restore is unfinished. The cluster serves no applications then. */
   readonly restoring?: true
+  /** Present while the cluster waits for a change of nodes that an operator has announced. */
+  readonly announcement?: AnnouncementStatus
+  /** Present while an operator has paused rebalancing. */
+  readonly rebalancePaused?: true
   /** `waiting` means that the node has joined a cluster that has not reached its expected size yet. */
   readonly state: 'joining' | 'ready' | 'waiting' | 'failed' | 'closed'
   /** Whether the node votes on view changes; absent until it has joined. */
@@ -200,6 +206,10 @@ export interface NodeStatus {
   readonly rebalances: readonly RebalanceStatus[]
   /** The totals over all rebalances, including older rebalances that `rebalances` no longer lists. */
   readonly rebalanceTotals: RebalanceCounts
+  /** This node's share of the latest run of overlapping rebalances; absent until it has seen a placement. */
+  readonly burst?: BurstStatus
+  /** The sum of `burst.movedOn` over all bursts since the node started. */
+  readonly movedOnTotal?: number
   /**
    * A summary of this node's replicas, from which the cluster's health is computed. It is present only in responses to
    * clients, and is not meant for programs.

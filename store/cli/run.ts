@@ -40,6 +40,8 @@ import { nextStep } from './advice.ts'
 import { ReaderGone } from './output.ts'
 import { planCommand } from './commands/plan.ts'
 import { countCommand, scanCommand, watchCommand } from './commands/range.ts'
+import { announceCommand } from './commands/announce.ts'
+import { rebalanceCommand } from './commands/rebalance.ts'
 import { replicasCommand } from './commands/replicas.ts'
 import { runCommand } from './commands/run.ts'
 import { forceCommand } from './commands/force.ts'
@@ -60,6 +62,8 @@ export const COMMANDS: readonly CliCommand[] = [
   ringCommand,
   drainCommand,
   leaveCommand,
+  announceCommand,
+  rebalanceCommand,
   upgradeCommand,
   forceCommand,
   updateCommand,

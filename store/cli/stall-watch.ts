@@ -1,6 +1,6 @@
-/** Explains a stalled rebalance to the operator of a command that waits for it. */
+/** Explains a stalled or paused rebalance to the operator of a command that waits for it. */
 import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
-import { type Finding, rebalanceProgress } from '../admin/findings.ts'
+import { type Finding, pausedRebalance, rebalanceProgress } from '../admin/findings.ts'
 import { movementOf } from '../admin/movement.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import { StoreError } from '../errors.ts'
@@ -45,7 +45,7 @@ export class StallWatch {
   }
 
   #print(statuses: readonly NodeStatus[]): void {
-    const stall = this.#stallOf(statuses)
+    const stall = this.#stallOf(statuses) ?? pausedRebalance(statuses)[0]
     if (stall === undefined || this.#printed.has(stall.next!)) return
     this.#printed.add(stall.next!)
     this.#terminal?.error(`warning: ${stall.message}`)

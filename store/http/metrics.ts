@@ -343,6 +343,27 @@ const FAMILIES: readonly Family[] = [
     read: total('duplicates')
   },
   {
+    name: 'coterie_copies_moved_on_total',
+    type: 'counter',
+    help: 'Replicas copied to this node that an overlapping view change then assigned to another node.',
+    read: ({ movedOnTotal }) => ifKnown(movedOnTotal)
+  },
+  {
+    name: 'coterie_burst_copies',
+    type: 'gauge',
+    help: 'Replica transfers to this node in the latest run of overlapping rebalances, by outcome.',
+    read: ({ burst }) => {
+      const { planned = 0, done = 0, superseded = 0, movedOn = 0 } = burst ?? {}
+      return by('state', { planned, done, superseded, moved_on: movedOn })
+    }
+  },
+  {
+    name: 'coterie_rebalance_paused',
+    type: 'gauge',
+    help: '1 while an operator has paused rebalancing.',
+    read: ({ rebalancePaused }) => one(rebalancePaused === true ? 1 : 0)
+  },
+  {
     name: 'coterie_copied_bytes_total',
     type: 'counter',
     help: 'Bytes received by this node in replica transfers.',

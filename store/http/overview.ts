@@ -37,11 +37,12 @@ const FRESH_MS = 1000
  * - `moving`: partitions are being handed over.
  * - `stalled`: partitions should be handed over, but make no progress.
  * - `building`: replicas are being transferred, after their handover or to catch up.
+ * - `paused`: handovers wait for an operator to resume rebalancing.
  * - `grace`: handovers wait for a missing node to return.
  * - `quorum`: handovers wait for a quorum.
  * - `idle`: nothing has to move.
  */
-export type Activity = 'moving' | 'stalled' | 'building' | 'grace' | 'quorum' | 'idle'
+export type Activity = 'moving' | 'stalled' | 'building' | 'paused' | 'grace' | 'quorum' | 'idle'
 
 export interface Overview {
   readonly clusterName: string
@@ -89,10 +90,12 @@ export interface LocalFacts {
 }
 
 function activityOf({ moving, stalled, transfers }: Movement, statuses: readonly NodeStatus[]): Activity {
-  const waitsFor = (state: 'grace' | 'majority'): boolean => statuses.some(node => node.transfers.pending[state] > 0)
+  const waitsFor = (state: 'paused' | 'grace' | 'majority'): boolean =>
+    statuses.some(node => node.transfers.pending[state] > 0)
   if (moving.length > 0) return 'moving'
   if (stalled.length > 0) return 'stalled'
   if (transfers > 0) return 'building'
+  if (waitsFor('paused')) return 'paused'
   return waitsFor('grace') ? 'grace' : waitsFor('majority') ? 'quorum' : 'idle'
 }
 

@@ -8,12 +8,17 @@
  * Pure.
  */
 import type { PartitionIndex, Placement } from '../../ring/index.ts'
+import { burstOf } from '../admin/burst.ts'
 import { movementOf } from '../admin/movement.ts'
 import type { PartitionState } from '../admin/partition-states.ts'
 import type { NodeStatus } from '../admin/status.ts'
 
 export interface RebalanceOverview {
   readonly epoch: number
+  /** The first epoch, if several rebalances overlap. The counts then cover all of them. */
+  readonly since?: number
+  /** Replicas that one of them copied and a later one assigned to another node. Present with `since`. */
+  readonly movedOn?: number
   /** Number of replicas that the plan moves. `lowerBound` is the minimum for any placement. */
   readonly planned: number
   readonly lowerBound: number
@@ -48,11 +53,12 @@ function unfinishedEpoch(stats: readonly RebalanceEntry[]): number | undefined {
 
 /**
  * Summarizes the rebalance of the current epoch or, if that moves nothing, an earlier unfinished rebalance.
+ * Rebalances that overlap are summarized as one.
  * @param doneAtSilent counts the finished moves of an epoch to the members that have no status
  */
 export function rebalanceOf(
   latest: number,
-  statuses: readonly Pick<NodeStatus, 'rebalances' | 'transfers' | 'missing'>[],
+  statuses: readonly Pick<NodeStatus, 'rebalances' | 'transfers' | 'missing' | 'burst'>[],
   addresses: Readonly<Record<string, string>>,
   doneAtSilent: (epoch: number) => number = () => 0
 ): RebalanceOverview | undefined {
@@ -75,6 +81,7 @@ export function rebalanceOf(
     statuses.flatMap(({ missing }) => missing.map(({ storeId, address }) => [storeId, address]))
   )
   const nameOf = (store: string): string => addresses[store] ?? former.get(store) ?? `store ${store}`
+  const burst = burstOf(statuses)
   return {
     epoch,
     planned,
@@ -83,6 +90,7 @@ export function rebalanceOf(
     superseded: sum(({ superseded }) => superseded),
     duplicates: sum(({ duplicates }) => duplicates),
     bytes: sum(({ bytes }) => bytes),
+    ...(burst !== undefined && burst.since <= epoch && epoch <= burst.epoch ? burst : {}),
     underWay: total(({ running }) => running),
     waiting: total(({ waiting }) => waiting),
     bytesPerSecond: total(({ bytesPerSecond }) => bytesPerSecond),

@@ -30,6 +30,8 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
   const waitsFor = membership?.waitsFor
   const awaitsQuorum = running?.forcing.awaitsQuorum()
   const stats = directory?.rebalanceStats ?? new RebalanceStats()
+  const announcement = running?.announcement.status
+  const burst = running?.placement.bursts.status(stats)
   return {
     storeId,
     address,
@@ -41,6 +43,8 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     ...(self === undefined ? {} : { role: roleOf(self) }),
     uptimeMs: running === undefined ? 0 : Math.round(clock.now() - running.startedAt),
     ...(isRestoring(view?.state.controls.restore) ? { restoring: true } : {}),
+    ...(announcement === undefined ? {} : { announcement }),
+    ...(view?.state.controls.isRebalancePaused === true ? { rebalancePaused: true } : {}),
     membership: membership?.status ?? 'idle',
     ...(waitsFor === undefined ? {} : { waitsFor }),
     ...(awaitsQuorum === undefined ? {} : { awaitsQuorum }),
@@ -67,6 +71,8 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     transfers: running?.progress.status() ?? NO_TRANSFERS,
     ...(membership === undefined ? {} : { membershipMetrics: membership.metrics() }),
     rebalances: rebalanceStatus(stats, running?.placement.planSizes ?? new Map()),
-    rebalanceTotals: stats.totals
+    rebalanceTotals: stats.totals,
+    ...(burst === undefined ? {} : { burst }),
+    movedOnTotal: running?.placement.bursts.movedOnTotal ?? 0
   }
 }

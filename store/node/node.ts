@@ -284,7 +284,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    * Changes a setting of the whole cluster in one view change. Resolves when the cluster has agreed. The change is
    * durable and idempotent.
    * @throws {StoreError} STORE_INVALID_OPTIONS; STORE_CHANGE_REFUSED if the state of the cluster does not allow the
-   * change; NOT_READY if the cluster is still forming or this node is not currently a member; STORE_CLOSED
+   * change; STORE_UPGRADE_REQUIRED if its level is too low; NOT_READY if the cluster is still forming or this node is
+   * not currently a member; STORE_CLOSED
    * @throws {MembershipError} the same codes as `update`
    */
   async configure(change: ClusterChange): Promise<void> {

@@ -19,6 +19,7 @@ import {
 } from '../../membership/index.ts'
 import { checkMetadata, type ClusterId, type Metadata } from '../../membership/model/index.ts'
 import { accessOf } from '../access/gate.ts'
+import { AnnouncementTimer } from '../admin/announcement-timer.ts'
 import { configureCluster } from '../admin/configure.ts'
 import { FormationNotice } from '../admin/formation-notice.ts'
 import { summarizeReplicas } from '../admin/replica-summary.ts'
@@ -95,6 +96,7 @@ export class RunningNode {
   readonly forcing: Forcing
   readonly leaving: LeaveController
   readonly progress: ProgressReporter
+  readonly announcement: AnnouncementTimer
   readonly scrubber: Scrubber
   /** On the monotonic clock. */
   readonly startedAt: number
@@ -184,6 +186,11 @@ export class RunningNode {
     this.progress = new ProgressReporter(clock, host, status => {
       owner.emit('progress', status)
     })
+    this.announcement = new AnnouncementTimer({
+      clock,
+      log: environment.log,
+      configure: change => this.configure(change)
+    })
     this.#formation = new FormationNotice(environment)
     const announceDamage = (): void => {
       ServiceTags.of(membership).setLater(DAMAGED_TAG, 'files')
@@ -213,6 +220,8 @@ export class RunningNode {
     } else {
       this.#formation.stop()
       this.progress.start()
+      const turn = configuration.members.findIndex(member => member.storeId === storeId)
+      this.announcement.changeView(state.controls.announcement, Math.max(0, turn))
       this.scrubber.changeView(configuration, state.partitions)
     }
     return rebalance
@@ -248,9 +257,10 @@ export class RunningNode {
     if (typeof result === 'string') throw new StoreError('STORE_CHANGE_REFUSED', result)
   }
 
-  /** Stops the `progress` events and the periodic log message of a cluster that is still forming. */
+  /** Stops the `progress` events, an announcement's timer, and the log messages of a cluster that is still forming. */
   stopReporting(): void {
     this.progress.stop()
+    this.announcement.stop()
     this.#formation.stop()
   }
 

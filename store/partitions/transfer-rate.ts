@@ -39,7 +39,7 @@ export interface TransferRateStatus {
 }
 
 export class TransferRate {
-  readonly #maximum: number
+  #maximum: number
   #limit: number
   /** Invariant: `-#maximum <= #tokens <= #maximum`. */
   #tokens: number
@@ -52,6 +52,11 @@ export class TransferRate {
 
   constructor(bytesPerSecondMax: number) {
     this.#maximum = this.#limit = this.#tokens = bytesPerSecondMax
+  }
+
+  /** Changes the maximum. The limit starts again from there. */
+  setMaximum(bytesPerSecondMax: number): void {
+    if (bytesPerSecondMax !== this.#maximum) this.#maximum = this.#limit = bytesPerSecondMax
   }
 
   /** True if the next chunk may be sent. */

@@ -8,6 +8,7 @@
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import { keepOrder, type Placement } from '../../ring/index.ts'
+import type { Controls } from '../protocol/cluster-change.ts'
 import { TransferRate, type TransferRateStatus } from './transfer-rate.ts'
 
 export interface TransferScheduleOptions {
@@ -43,6 +44,7 @@ export class TransferSchedule {
   readonly #waiting = new Map<object, TransferClaim>()
   /** The transfers whose next chunk is waiting for the rate limit. */
   readonly #throttled = new Map<object, TransferClaim>()
+  #isPaused = false
   #placement: Placement | undefined
   /** By receiver and partition, for the receivers that have been looked up in this placement. */
   readonly #ranks = new Map<StoreId, ReadonlyMap<number, number>>()
@@ -54,7 +56,15 @@ export class TransferSchedule {
     this.rate = new TransferRate(options.transferBytesPerSecondMax)
   }
 
-  changeView(placement: Placement): void {
+  /** True while an operator has paused all transfers but repairs. */
+  get isPaused(): boolean {
+    return this.#isPaused
+  }
+
+  /** Call it before the replicas learn of the view, so that paused transfers stop or resume at once. */
+  changeView(placement: Placement, { isRebalancePaused, transferRate }: Controls): void {
+    this.#isPaused = isRebalancePaused === true
+    this.rate.setMaximum(transferRate ?? this.#options.transferBytesPerSecondMax)
     this.#placement = placement
     this.#ranks.clear()
   }

@@ -35,6 +35,7 @@ export class TransferWaker {
   transfersOf(partition: number): Transfers {
     const { schedule } = this.#components
     return {
+      isPaused: () => schedule.isPaused,
       acquire: sender => schedule.acquire(sender, this.#claim(partition, sender)),
       release: sender => {
         if (schedule.release(sender)) this.#offerPermits()

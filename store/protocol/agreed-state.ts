@@ -25,6 +25,7 @@ import {
 } from '../../ring/index.ts'
 import { checks, type Checks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
+import { withWeightsOf } from './announcement.ts'
 import { WIRE_LIMITS } from './client-messages.ts'
 import { Controls, INITIAL_CONTROLS, nextControls } from './cluster-change.ts'
 import { ERA_NUMBERS, eraAfter, ordersOf } from './force-order.ts'
@@ -260,7 +261,8 @@ export function createAgreedStateFold(strategy: PlacementStrategy<PlacementTable
         const keyBytesMax = Math.min(before.keyBytesMax, keyLimitOf(configuration.members))
         const forces = applyForceOrder({ ...before, placement }, configuration)
         const controls = activateLevel(nextControls(before, configuration), configuration.members)
-        const next = nextPlacement(strategy, placement, configuration, controls)
+        const roster = controls.announcement === undefined ? configuration : withWeightsOf(placement, configuration)
+        const next = nextPlacement(strategy, placement, roster, controls)
         if ((controls.restore?.base ?? 0) === (before.controls.restore?.base ?? 0))
           return stateOf(before, before.genesis, next.placement, keyBytesMax, forces, next.controls)
         // Rule B8: a restore starts a new history from this placement, which supersedes all forced recoveries.

@@ -15,8 +15,9 @@
 import { wire } from '../../membership/base/index.ts'
 import type { Configuration } from '../../membership/model/index.ts'
 import { type PlacementTable, REPLICAS_MAX } from '../../ring/index.ts'
+import { ANNOUNCED_FIELDS, Announcement, endsAnnouncement } from './announcement.ts'
 import { RESERVED_TAGS } from './force-order.ts'
-import { FIRST_LEVEL, orderLevel } from './levels.ts'
+import { featureRefusal, FIRST_LEVEL, orderLevel } from './levels.ts'
 import { type ForcedEras, RESTORE_CHANGES, restoreAfter, RestoreState } from './restore-state.ts'
 
 /** The tag that holds a member's latest proposal, as JSON. Membership limits a tag to 512 characters. */
@@ -25,6 +26,13 @@ export const CHANGE_TAG = `${RESERVED_TAGS}change`
 /** Maximum number of token names that are revoked at the same time. */
 const REVOKED_MAX = 1024
 
+/** The level from which an operator can announce a change, pause rebalancing and set its rate. */
+export const PLANNED_CHANGE_LEVEL = 2
+
+/** In bytes per second. A node sends at least one chunk per second, which is 256 KiB by default. */
+export const TRANSFER_RATE_LIMITS = Object.freeze({ min: 256 * 1024, max: 2 ** 31 })
+
+const transferRate = wire.optional<number | undefined>(wire.integer(TRANSFER_RATE_LIMITS.min, TRANSFER_RATE_LIMITS.max))
 const tokenName = wire.text(64, 1)
 const replicaCount = wire.integer(1, REPLICAS_MAX)
 
@@ -38,7 +46,16 @@ export const ClusterChange = wire.union({
   /** Refuses all tokens with this name. */
   revoke: wire.object({ name: tokenName }),
   /** Accepts tokens with this name again. */
-  unrevoke: wire.object({ name: tokenName })
+  unrevoke: wire.object({ name: tokenName }),
+  /** Holds back joins, drains and changes of weight until the announced change is complete. Needs level 2. */
+  announce: wire.object(ANNOUNCED_FIELDS),
+  /** Ends the announcement now. With an `epoch`, it ends only the announcement that was made then. */
+  endAnnouncement: wire.object({ epoch: wire.optional(wire.natural()) }),
+  /** Stops all transfers except those that restore lost replicas. Needs level 2. */
+  pauseRebalance: wire.object({}),
+  resumeRebalance: wire.object({}),
+  /** Overrides `transferBytesPerSecondMax` on every node, or ends the override if no rate is given. Needs level 2. */
+  transferRate: wire.object({ bytesPerSecond: transferRate })
 })
 /** A change to the settings of a running cluster: the argument of `node.configure()`. */
 export type ClusterChange = wire.Infer<typeof ClusterChange>
@@ -56,7 +73,13 @@ export const Controls = wire.object({
   /** The latest restore; absent if there has been none. */
   restore: wire.optional(RestoreState),
   /** The names of revoked tokens, sorted. */
-  revoked: wire.list(tokenName, REVOKED_MAX)
+  revoked: wire.list(tokenName, REVOKED_MAX),
+  /** The change of nodes that the cluster is waiting for. */
+  announcement: wire.optional(Announcement),
+  /** Present while rebalancing is paused. */
+  isRebalancePaused: wire.optional<true | undefined>(wire.flag),
+  /** The bytes per second that each node may send in transfers. Absent if each node uses its own option. */
+  transferRate
 })
 /** The settings of a cluster that `node.configure()` changes. */
 export type Controls = wire.Infer<typeof Controls>
@@ -68,6 +91,39 @@ export interface ControlledState {
   readonly controls: Controls
   readonly placement: PlacementTable | undefined
   readonly forced: ForcedEras
+}
+
+/** What the changes that level 1 does not have are called in errors. */
+const LATER_CHANGES: Partial<Record<ClusterChange['kind'], string>> = Object.freeze({
+  announce: 'announcing a change',
+  endAnnouncement: 'announcing a change',
+  pauseRebalance: 'pausing a rebalance',
+  resumeRebalance: 'pausing a rebalance',
+  transferRate: 'setting the transfer rate'
+})
+
+/** The error for a change that the cluster's level does not have. Undefined if it has the change. */
+export function levelRefusal({ kind }: ClusterChange, controls: Controls): ReturnType<typeof featureRefusal> {
+  const feature = LATER_CHANGES[kind]
+  return feature === undefined ? undefined : featureRefusal(controls, PLANNED_CHANGE_LEVEL, feature)
+}
+
+/** Sets an optional field. An undefined value removes it, so that equal controls have the same keys. */
+function withField<Name extends 'announcement' | 'isRebalancePaused' | 'transferRate'>(
+  controls: Controls,
+  name: Name,
+  value: Controls[Name]
+): Controls {
+  const { [name]: _old, ...rest } = controls
+  return (value === undefined ? rest : { ...rest, [name]: value }) as Controls
+}
+
+/** Removes an announcement that ends with this configuration. */
+function withoutEnded(controls: Controls, { placement }: ControlledState, configuration: Configuration): Controls {
+  const { announcement, replicas = placement!.replicas } = controls
+  return announcement !== undefined && endsAnnouncement(announcement, placement!, replicas, configuration)
+    ? withField(controls, 'announcement', undefined)
+    : controls
 }
 
 /**
@@ -99,6 +155,24 @@ export function controlsAfter(
       return { ...controls, revoked: [...controls.revoked, change.name].sort() }
     case 'unrevoke':
       return { ...controls, revoked: controls.revoked.filter(name => name !== change.name) }
+    case 'announce': {
+      const { nodes, leaving, timeoutMs } = change
+      if (nodes === undefined && leaving === undefined) return 'an announcement needs nodes, leaving or both'
+      const current = controls.announcement
+      if (current?.timeoutMs === timeoutMs && current.nodes === nodes && current.leaving === leaving) return controls
+      const conditions = { ...(nodes === undefined ? {} : { nodes }), ...(leaving === undefined ? {} : { leaving }) }
+      const announcement = { ...conditions, timeoutMs, epoch: configuration.epoch }
+      return withoutEnded({ ...controls, announcement }, state, configuration)
+    }
+    case 'endAnnouncement':
+      if (change.epoch !== undefined && change.epoch !== controls.announcement?.epoch) return controls
+      return withField(controls, 'announcement', undefined)
+    case 'pauseRebalance':
+      return withField(controls, 'isRebalancePaused', true)
+    case 'resumeRebalance':
+      return withField(controls, 'isRebalancePaused', undefined)
+    case 'transferRate':
+      return withField(controls, 'transferRate', change.bytesPerSecond)
   }
 }
 
@@ -123,10 +197,16 @@ function decodeProposal(text: string | undefined): Proposal | undefined {
 
 /** Returns the controls of a configuration, given the state of the previous configuration. */
 export function nextControls(before: ControlledState, configuration: Configuration): Controls {
+  const controls = withProposal(before, configuration)
+  return controls.announcement === undefined ? controls : withoutEnded(controls, before, configuration)
+}
+
+function withProposal(before: ControlledState, configuration: Configuration): Controls {
   const { revision } = before.controls
   for (const { metadata } of configuration.members) {
     const proposal = decodeProposal(metadata.tags[CHANGE_TAG])
-    if (proposal?.revision !== revision) continue
+    // Rule U7: a release that does not know the change skips it too.
+    if (proposal?.revision !== revision || levelRefusal(proposal.change, before.controls) !== undefined) continue
     const result = controlsAfter(proposal.change, before, configuration)
     return { ...(typeof result === 'string' ? before.controls : result), revision: revision + 1 }
   }

@@ -146,6 +146,41 @@ describe('a rollout in Kubernetes', () => {
   })
 })
 
+describe('scale.sh', () => {
+  function scale(current: number, wanted: string): { status: number | null; calls: string[] } {
+    const bin = mkdtempSync(join(folder, 'bin-'))
+    const kubectl = `#!/bin/sh\nif [ "$1" = get ]; then echo ${current}; else echo "$*"; fi`
+    writeFileSync(join(bin, 'kubectl'), kubectl, { mode: 0o755 })
+    const file = readFileSync(pathOf('kubernetes.yaml'), 'utf8').replace('replicas: 3', `replicas: ${wanted}`)
+    writeFileSync(join(bin, 'kubernetes.yaml'), file)
+    const env = { PATH: `${bin}:${process.env.PATH!}` }
+    const { status, stdout } = spawnSync(pathOf('scale.sh'), { env, cwd: bin, encoding: 'utf8' })
+    return { status, calls: stdout.split('\n').filter(line => line !== '') }
+  }
+
+  const inPod = (pod: number, line: string): string => `exec coterie-${pod} -- coterie ${line}`
+  const LAST = ['apply --filename kubernetes.yaml', inPod(0, 'status --wait balanced --deadline 24h')]
+
+  test('announces the new size before it adds pods', () => {
+    expect(scale(3, '9')).toEqual({ status: 0, calls: [inPod(0, 'announce --nodes 9'), ...LAST] })
+  })
+
+  test('drains all surplus pods together, and stops them one at a time', () => {
+    const stop = (pod: number): string[] => [
+      `scale statefulset coterie --replicas ${pod}`,
+      `wait --for delete pod/coterie-${pod} --timeout 5m`,
+      inPod(0, 'status --wait healthy')
+    ]
+    const drains = ['drain --no-wait', 'drain'].flatMap(line => [inPod(4, line), inPod(3, line)])
+    const calls = [inPod(0, 'announce --leaving 2'), ...drains, ...stop(4), ...stop(3), ...LAST]
+    expect(scale(5, '3')).toEqual({ status: 0, calls })
+  })
+
+  test('does nothing without a valid number', () => {
+    expect(scale(3, '0')).toEqual({ status: 2, calls: [] })
+  })
+})
+
 test('three nodes with that command bootstrap a cluster, pass all probes and exit in time', async () => {
   const addresses = (await freePorts(3)).map(port => `127.0.0.1:${port}`)
   const seeds = join(folder, 'seeds')

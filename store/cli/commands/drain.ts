@@ -6,6 +6,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { StoreError } from '../../errors.ts'
 import type { NodeStatus } from '../../admin/status.ts'
+import { announceDrains } from '../cluster-controls.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../command.ts'
 import { requireStatuses, parseTarget, withClient } from '../connection.ts'
 import { StallWatch } from '../stall-watch.ts'
@@ -20,7 +21,7 @@ const progressOf = ({ address, drain }: NodeStatus): string =>
 export const drainCommand: CliCommand = {
   name: 'drain',
   usage: '',
-  summary: 'move all data off a node so that it can be stopped without affecting reads or writes',
+  summary: 'move all data off nodes so that they can be stopped without affecting reads or writes',
   positionals: [0, 0],
   changesNodes: true,
   options: {
@@ -31,6 +32,7 @@ export const drainCommand: CliCommand = {
   async run(given, terminal) {
     const target = parseTarget(given, terminal)
     const json = given.flag('json')
+    if (!given.flag('undo')) await announceDrains(target, json ? undefined : terminal)
     let statuses = await requireStatuses(target, { drain: !given.flag('undo') })
     let lastProgress = ''
     let stalls: StallWatch | undefined

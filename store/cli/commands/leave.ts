@@ -10,6 +10,7 @@ import type { ClusterView } from '../../protocol/client-messages.ts'
 import { StoreError, STORE_ERROR_CODES, type StoreErrorCode } from '../../errors.ts'
 import { countUnsettled, type NodeStatus } from '../../admin/status.ts'
 import { count } from '../../../membership/base/index.ts'
+import { announceDrains } from '../cluster-controls.ts'
 import { CLIENT_OPTIONS, codeOf, type CliCommand, EXIT } from '../command.ts'
 import { requireStatuses, fetchStatuses, parseTarget, type ClusterTarget, withClient } from '../connection.ts'
 import { StallWatch } from '../stall-watch.ts'
@@ -40,8 +41,10 @@ function checkLeaving({ address, leaving }: NodeStatus): void {
  * @param leaving the store IDs of the nodes that are leaving
  */
 export function leaveWarning({ addresses, state }: ClusterView, leaving: ReadonlySet<string>): string | undefined {
-  const { placement } = decodeAgreedState(state)
+  const { placement, controls } = decodeAgreedState(state)
   if (placement === undefined) return undefined
+  // The placement does not show the nodes that an announced change adds.
+  if ((controls.announcement?.nodes ?? 0) - leaving.size >= placement.replicas) return undefined
   if (Object.keys(addresses).every(store => leaving.has(store))) {
     return 'no nodes will remain, so nothing can be read; the data stays in the data directories'
   }
@@ -67,7 +70,7 @@ async function fetchUnsettledCount(target: ClusterTarget): Promise<number> {
 export const leaveCommand: CliCommand = {
   name: 'leave',
   usage: '',
-  summary: 'decommission a node: drain it, remove it from the cluster and stop its process',
+  summary: 'decommission nodes: drain them, remove them from the cluster and stop their processes',
   positionals: [0, 0],
   changesNodes: true,
   options: {
@@ -89,6 +92,7 @@ export const leaveCommand: CliCommand = {
       if (!given.flag('now'))
         terminal.error(`next: coterie drain --undo ${nodes} cancels this while the drain is still running`)
     }
+    if (!given.flag('now')) await announceDrains(target, json ? undefined : terminal)
     const asked = await requireStatuses(target, { leave: given.flag('now') ? 'now' : 'drained' })
     const stores = new Set<string>(asked.map(({ storeId }) => storeId))
     const others = Object.entries(members)

@@ -11,6 +11,7 @@ import { countUnsettled } from '../../admin/status.ts'
 import { StoreError } from '../../errors.ts'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
+import { oneNodeOf } from '../cluster-controls.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
 import { type ClusterTarget, fetchStatuses, parseTarget, requireStatuses, withClient } from '../connection.ts'
 import { StallWatch } from '../stall-watch.ts'
@@ -84,9 +85,7 @@ export const replicasCommand: CliCommand = {
     const before = await fetchPlacement(target)
     let { placement } = before
     if (wanted !== undefined) {
-      // The other nodes may not have seen the change yet, so later requests go to the node that proposed it.
-      const results = await fetchStatuses(target.nodes, { ...target, deadlineMs: STATUS_TIMEOUT_MS })
-      target = { ...target, nodes: [(results.find(result => 'status' in result) ?? results[0]!).node] }
+      target = await oneNodeOf(target)
       await requireStatuses(target, { configure: { kind: 'replicas', replicas: wanted } })
       ;({ placement } = await fetchPlacement(target))
       const warning = shortageWarning(placement)

@@ -62,12 +62,15 @@ async function inspectCluster(target: ClusterTarget): Promise<Inspection> {
   return { named, all: nodes, health }
 }
 
+const isPendingMove = ({ kind, nodes }: Finding): boolean =>
+  kind === 'moving' || kind === 'announced' || (kind === 'paused' && nodes.length > 0)
+
 /** The conditions of `--wait`. Each implies the conditions before it. */
 const GOALS: Readonly<Record<string, (health: Health) => boolean>> = Object.freeze({
   available: ({ state, findings }) =>
     (state === 'healthy' || state === 'degraded') && !findings.some(({ kind }) => kind === 'electing'),
   healthy: ({ state }) => state === 'healthy',
-  balanced: ({ state, findings }) => state === 'healthy' && !findings.some(({ kind }) => kind === 'moving')
+  balanced: ({ state, findings }) => state === 'healthy' && !findings.some(isPendingMove)
 })
 
 /** Inspects the cluster until all named nodes have joined it and its health meets `goal`. */

@@ -15,7 +15,7 @@ export interface RebalanceSummary {
 export function rebalanceSummary({ activity, moving, stalled, rebalance, stuck }: Overview): RebalanceSummary {
   const { planned = 0, done = 0, superseded = 0 } = rebalance ?? {}
   const left = planned - done - superseded
-  const progress = left > 0 ? `${Math.floor((100 * (planned - left)) / planned)}%` : 'Running'
+  const progress = left > 0 ? `${Math.floor((100 * done) / (done + left))}%` : 'Running'
   switch (activity) {
     case 'moving':
       return { value: progress, note: `${count(moving.length, 'partition')} moving`, tone: 'move' }
@@ -23,6 +23,8 @@ export function rebalanceSummary({ activity, moving, stalled, rebalance, stuck }
       return { value: progress, note: 'replicas are being built', tone: 'move' }
     case 'stalled':
       return { value: 'Stalled', note: `${count(stalled.length, 'partition')} should move`, tone: 'bad' }
+    case 'paused':
+      return { value: 'Paused', note: 'an operator has paused rebalancing', tone: 'warn' }
     case 'grace':
       return { value: 'Waiting', note: 'a missing node may return', tone: 'warn' }
     case 'quorum':
@@ -52,22 +54,27 @@ export function rebalancePanel(overview: Overview): TemplateResult {
     return html`<h2>Rebalance</h2><p class="quiet">${text}</p>`
   }
   const { epoch, planned, lowerBound, done, superseded, duplicates, bytes, bytesPerSecond, leftMs } = rebalance
+  const { since, movedOn = 0 } = rebalance
+  // Of overlapping rebalances, the moves that a later one cancelled were never part of the whole change.
+  const total = since === undefined ? planned : planned - superseded
   const change = changes.find(change => change.epoch === epoch)
   const left = Math.max(0, planned - done - superseded)
   const isActive = activity === 'moving' || activity === 'building'
   const inFlight = isActive ? Math.min(rebalance.underWay, left) : 0
-  const width = (replicas: number): string => `width: ${(100 * replicas) / Math.max(1, planned)}%`
+  const width = (replicas: number): string => `width: ${(100 * replicas) / Math.max(1, total)}%`
+  const cause = change === undefined ? '' : `: ${whatChanged(change)}`
+  const title = since === undefined ? `Epoch ${epoch}${cause}` : `Epochs ${since} to ${epoch} overlap`
   const outcome = value === 'Idle' ? 'Rebalance complete.' : sentence(value === 'Waiting' ? `waiting: ${note}` : note)
   return html`
     <h2>Rebalance</h2>
-    <p>Epoch ${epoch}${change === undefined ? '' : `: ${whatChanged(change)}`}. ${outcome}</p>
-    <div class="bar" aria-hidden="true"><i class="done" style=${width(planned - left)}></i><i class="running" style=${width(inFlight)}></i></div>
+    <p>${title}. ${outcome}</p>
+    <div class="bar" aria-hidden="true"><i class="done" style=${width(total - left)}></i><i class="running" style=${width(inFlight)}></i></div>
     <dl class="figures">
-      ${figure('replicas to move', number(planned), lowerBound === planned ? 'the minimum' : `minimum ${number(lowerBound)}`)}
-      ${figure('done', number(done), superseded === 0 ? '' : `${number(superseded)} no longer needed`)}
+      ${figure('replicas to move', number(total), lowerBound === total ? 'the minimum' : `minimum ${number(lowerBound)}`)}
+      ${figure('done', number(done), total < planned || superseded === 0 ? '' : `${number(superseded)} no longer needed`)}
       ${figure('in flight', number(inFlight), left === inFlight ? '' : `${number(left - inFlight)} waiting`)}
       ${figure('transferred', binarySize(bytes), isActive && bytesPerSecond > 0 ? `${binarySize(bytesPerSecond)}/s` : '')}
-      ${figure('moved twice', number(duplicates))}
+      ${figure('moved twice', number(duplicates + movedOn))}
       ${leftMs === undefined ? nothing : figure('time left', `about ${duration(leftMs)}`)}
     </dl>`
 }

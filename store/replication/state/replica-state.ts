@@ -109,6 +109,8 @@ export interface Sender {
 
 /** The limits shared by all transfers of a node. See ../../partitions/transfer-schedule.ts. */
 export interface Transfers {
+  /** True while only repairs may run. The replica gets a new view when that changes. */
+  isPaused(): boolean
   /**
    * Requests a transfer permit. If none is free, returns false, and the replica gets a tick when it is this sender's
    * turn.

@@ -53,6 +53,7 @@ const REREAD_MS = 5000
 
 /**
  * What a transfer is waiting for:
+ * - `paused`: an operator, who has paused rebalancing.
  * - `deferred`: the receiver, which wants other replicas first.
  * - `place`: a permit, because the node is already sending `transfersMax` snapshots.
  * - `rate`: the node's rate limit.
@@ -62,7 +63,8 @@ const REREAD_MS = 5000
  * - `damaged`: an operator, because that comparison found no replica to repair it from.
  * - `ending`: the generation's stop sign. The receiver's replica is complete.
  */
-export type SenderState = 'deferred' | 'place' | 'rate' | 'silent' | 'copying' | 'comparing' | 'damaged' | 'ending'
+export type SenderState =
+  'paused' | 'deferred' | 'place' | 'rate' | 'silent' | 'copying' | 'comparing' | 'damaged' | 'ending'
 
 /**
  * A chunk that is being read from disk: the items after the key `after`. `start` was the applied index when the read
@@ -128,6 +130,8 @@ export class TransferSender implements Sender {
   /** Set while the next chunk has a wrong checksum. */
   #damage: { readonly state: 'comparing' | 'damaged'; readonly rereadAt: number } | undefined
   #hasSentFirstChunk = false
+  /** Key and value bytes of the current snapshot that have been sent. */
+  #sentBytes = 0
 
   /**
    * @param nextRound numbers the leader's messages across all its transfers
@@ -159,6 +163,7 @@ export class TransferSender implements Sender {
     if (this.#complete) return 'ending'
     if (this.#isSilent(now)) return 'silent'
     if (this.#damage !== undefined) return this.#damage.state
+    if (this.#isPaused) return 'paused'
     if (this.#deferredUntil !== undefined) return 'deferred'
     if (this.#hasResponded && !this.#hasPermit) return 'place'
     return this.#awaitsRate ? 'rate' : 'copying'
@@ -186,6 +191,11 @@ export class TransferSender implements Sender {
   /** The index up to which the receiver durably has a complete replica, or -1. */
   get matchIndex(): number {
     return this.#complete ? this.#position : -1
+  }
+
+  /** Estimates the bytes that are left to send, given the size of a replica. */
+  bytesLeft(replicaBytes: number): number {
+    return this.#complete ? 0 : Math.max(0, replicaBytes - this.#sentBytes)
   }
 
   /** True if the receiver's replica is a snapshot from this sender, and has no data of any other origin. */
@@ -226,11 +236,12 @@ export class TransferSender implements Sender {
     return this.#chunkRead !== undefined || this.#delta !== undefined
   }
 
-  /** Returns false if the transfer is deferred, or no permit is free. A tick arrives when one is. */
+  /** Returns false if the transfer is paused or deferred, or no permit is free. A tick arrives when one is. */
   #acquirePermit(): boolean {
     if (this.#deferredUntil !== undefined && this.#isRepair) this.#deferredUntil = undefined
-    if (this.#deferredUntil !== undefined) {
-      this.#releasePermit()
+    if (this.#deferredUntil !== undefined || this.#isPaused) {
+      // A read in progress needs its pin. The ack of what it sends leads here again.
+      if (!this.#isReading) this.#releasePermit()
       return false
     }
     this.#hasPermit ||= this.#state.transfers.acquire(this)
@@ -242,7 +253,11 @@ export class TransferSender implements Sender {
     return this.#state.quotas.isFull(this.target) ? REPLICAS_MAX + 1 : this.#liveMembers
   }
 
-  /** True if the partition lacks redundancy, which is more urgent than the receiver's order. */
+  get #isPaused(): boolean {
+    return this.#state.transfers.isPaused() && !this.#isRepair
+  }
+
+  /** True if the partition lacks redundancy. Its transfers wait neither for the receiver's order nor for an operator. */
   get #isRepair(): boolean {
     const { group, view } = this.#term
     return group.members.includes(this.target) || this.#liveMembers < view.slots.length
@@ -502,7 +517,9 @@ export class TransferSender implements Sender {
     if (first) this.#catchUp.pause()
     this.#hasSentFirstChunk ||= first
     this.#chunkBytes = items.length + retries.block.length
-    this.#state.transfers.spend(now, summarizeItems(items).bytes)
+    const { bytes } = summarizeItems(items)
+    this.#sentBytes = (first ? 0 : this.#sentBytes) + bytes
+    this.#state.transfers.spend(now, bytes)
     this.#out.send(this.target, {
       kind: 'chunk',
       generation: this.#term.group.generation,

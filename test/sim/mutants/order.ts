@@ -1,7 +1,8 @@
-/** Mutants of the order in which replicas are copied (rule S18). */
+/** Mutants of the order in which replicas are copied (rule S18), and of an operator's control over it (C2). */
 import type { Mutant } from './mutant.ts'
 
 const SIMULATED = 'test/sim/store/staggered-joins.test.ts'
+const PLANNED = 'test/sim/store/planned-changes.test.ts'
 const WINDOW = 'test/unit/store/partitions/receive-order.test.ts'
 const DEFERRAL = 'test/unit/store/replication/transfer/deferral.test.ts'
 const ORDER = 'store/partitions/receive-order.ts'
@@ -16,7 +17,31 @@ const mutant = (name: string, file: string, find: string, replace: string, test:
   test
 })
 
+const planned = (name: string, file: string, find: string, replace: string): Mutant => ({
+  ...mutant(name, file, find, replace, PLANNED),
+  rule: 'C2'
+})
+
 export const ORDER_MUTANTS: readonly Mutant[] = [
+  planned(
+    'an announcement holds nothing back',
+    'store/protocol/agreed-state.ts',
+    'withWeightsOf(placement, configuration)',
+    'configuration'
+  ),
+  planned(
+    'an announcement delays a repair',
+    'store/protocol/announcement.ts',
+    'return isWaiting &&',
+    'return false &&'
+  ),
+  planned(
+    'an old timer ends a new announcement',
+    'store/protocol/cluster-change.ts',
+    'change.epoch !== undefined &&',
+    'false &&'
+  ),
+  planned('a pause stops repairs', SENDER, 'isPaused() && !this.#isRepair', 'isPaused()'),
   mutant(
     'replicas arrive in the order in which they are given up',
     'ring/keep-order.ts',

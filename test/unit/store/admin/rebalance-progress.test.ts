@@ -13,6 +13,7 @@ const NOTHING = {
   grace: 0,
   majority: 0,
   space: 0,
+  paused: 0,
   deferred: 0,
   place: 0,
   rate: 0,
@@ -63,6 +64,20 @@ describe('progress', () => {
     expect(progress.measure(12_000, waiting({ silent: 2 }), 1), 'one is done').not.toHaveProperty('standsStill')
   })
 
+  test('estimates the time left from bytes, before any handover has finished', () => {
+    const progress = new ProgressMeter()
+    progress.measure(0, waiting({ copying: 4 }), 500, 10_000)
+    expect(progress.measure(2000, waiting({ copying: 4 }), 2500, 8000).leftMs).toBe(8000)
+  })
+
+  test.each(['deferred', 'paused'])('does not report a stall while all handovers are %s', state => {
+    const progress = new ProgressMeter()
+    progress.measure(0, waiting({ [state]: 4 }), 0)
+    expect(progress.measure(60_000, waiting({ [state]: 4 }), 0)).not.toHaveProperty('standsStill')
+    progress.measure(61_000, waiting({ [state]: 3, silent: 1 }), 0)
+    expect(progress.measure(70_000, waiting({ [state]: 3, silent: 1 }), 0).standsStill?.state).toBe('silent')
+  })
+
   test('does not count handovers that wait for an absent store to return', () => {
     const progress = new ProgressMeter()
     progress.measure(0, waiting({ grace: 5 }), 0)
@@ -78,7 +93,7 @@ test('the reporter measures every second during handovers, and rarely when idle 
   let left = 0
   const measuredMs: number[] = []
   const toldMs: number[] = []
-  const handover = { waitsFor: () => (left > 0 ? { state: 'copying', stores: [D] } : undefined) }
+  const handover = { waitsFor: () => (left > 0 ? { state: 'copying', stores: [D] } : undefined), bytesLeft: () => 0 }
   const schedule = {
     status: () => {
       measuredMs.push(clock.now())

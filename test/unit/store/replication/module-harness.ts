@@ -57,7 +57,13 @@ export class FakeHost implements ReplicaHost {
   readonly neededAfter = undefined
 
   constructor(self: string, live = 'ABC') {
-    const transfers = { acquire: () => true, release: () => {}, ready: () => true, spend: () => {} }
+    const transfers = {
+      isPaused: () => false,
+      acquire: () => true,
+      release: () => {},
+      ready: () => true,
+      spend: () => {}
+    }
     this.state = new ReplicaState({
       self: id(self),
       options: OPTIONS,

@@ -249,7 +249,13 @@ export class ReplicaNet {
   }
 
   #replica(name: string, { state, logs }: Disk, logMemory: LogMemory): Replica {
-    const transfers = { acquire: () => true, release: () => {}, ready: () => true, spend: () => {} }
+    const transfers = {
+      isPaused: () => false,
+      acquire: () => true,
+      release: () => {},
+      ready: () => true,
+      spend: () => {}
+    }
     const nonce = 1000 * (this.now + 1)
     const entries =
       state?.dataId === undefined ? [] : [...(logs.get(state.dataId)?.values() ?? [])].sort((a, b) => a.seq - b.seq)
