@@ -59,12 +59,12 @@ export class Cluster {
   /**
    * Starts the threads or processes for `count` more nodes ahead of time. Otherwise the nodes would join one by one, as
    * their processes came up.
-   * @returns a function that starts all the nodes at once and resolves when they have joined
+   * @returns a function that starts the nodes, `staggerMs` apart, and resolves when they have joined
    */
-  async prepareToGrow(count: number): Promise<() => Promise<void>> {
+  async prepareToGrow(count: number, staggerMs = 0): Promise<() => Promise<void>> {
     const added = this.#create(count)
     await Promise.all(added.map(node => node.prepare()))
-    return () => this.#start(added)
+    return () => this.#start(added, staggerMs)
   }
 
   /** Starts `count` nodes in a new rack, using live members as seeds. */
@@ -115,10 +115,16 @@ export class Cluster {
     return added
   }
 
-  async #start(added: readonly NodeHandle[]): Promise<void> {
+  async #start(added: readonly NodeHandle[], staggerMs = 0): Promise<void> {
     // Start in random order, to show that the bootstrap node need not be first: the others wait for it.
     const order = added.map(node => ({ node, at: Math.random() })).sort((a, b) => a.at - b.at)
-    await Promise.all(order.map(({ node }) => node.start(this.#components.signal)))
+    const { signal } = this.#components
+    await Promise.all(
+      order.map(async ({ node }, position) => {
+        if (staggerMs > 0) await delay(position * staggerMs, undefined, { signal })
+        await node.start(signal)
+      })
+    )
   }
 
   #spec(index: number): NodeSpec {

@@ -16,8 +16,10 @@ export interface InputFile {
 export interface Options {
   /** Number of nodes that form the cluster. */
   readonly nodes: number
-  /** Number of nodes that join later, at the same time. */
+  /** Number of nodes that join later. */
   readonly join: number
+  /** The time between the starts of two of them; 0 if they start together. */
+  readonly staggerMs: number
   /** Number of nodes that crash at the same time, all in one rack. */
   readonly crash: number
   /** Number of keys that are written, and read back after every change. */
@@ -46,6 +48,7 @@ export class UsageError extends Error {
 
 /** Default number of nodes in a rack. */
 const RACK_NODES = 10
+const STAGGER_MS_MAX = 60_000
 /** Maximum number of keys, generated or from a file. The program keeps them all in memory. */
 export const KEYS_MAX = 10_000_000
 
@@ -55,7 +58,8 @@ Forms a cluster and writes data to it. Then some nodes join, and a rack of nodes
 
   --nodes N        number of nodes that form the cluster (100)
   --zones Z        number of racks for them (one per ten nodes, and more racks than replicas)
-  --join J         number of nodes that join, all at once (two racks)
+  --join J         number of nodes that join (two racks)
+  --stagger TIME   start the joining nodes this far apart, such as 500ms or 2s (all at once)
   --crash C        number of nodes that crash, all at once and in one rack (a whole rack)
   --keys M         number of keys to write (20000)
   --input FILE     write the records of a JSON Lines, JSON, CSV or TSV file instead, and verify each after every rebalance
@@ -79,6 +83,15 @@ function integer(name: string, text: string | undefined, fallback: number, minim
   return value
 }
 
+function staggerOf(text: string | undefined): number {
+  if (text === undefined) return 0
+  const [, amount, unit] = /^(\d+(?:\.\d+)?)(ms|s)$/.exec(text) ?? []
+  const ms = Number(amount) * (unit === 's' ? 1000 : 1)
+  if (!(ms <= STAGGER_MS_MAX))
+    throw new UsageError(`--stagger must be a time of up to 60s, such as 500ms or 2s, not '${text}'`)
+  return ms
+}
+
 function parse(argv: readonly string[]): Record<string, string | boolean | undefined> {
   const text = { type: 'string' } as const
   const flag = { type: 'boolean' } as const
@@ -89,6 +102,7 @@ function parse(argv: readonly string[]): Record<string, string | boolean | undef
         nodes: text,
         zones: text,
         join: text,
+        stagger: text,
         crash: text,
         keys: text,
         partitions: text,
@@ -159,6 +173,7 @@ export function parseOptions(argv: readonly string[]): Options | undefined {
   return {
     nodes,
     join,
+    staggerMs: staggerOf(values.stagger as string | undefined),
     crash,
     keys: number('keys', 20_000, 1, KEYS_MAX),
     input: inputOf(values),

@@ -205,12 +205,13 @@ export async function change(
   const { cluster, options, progress, signal } = context
   const before = await placementOf(client)
   const size = cluster.live.length + (name === 'join' ? count : -count)
+  const timing = name === 'join' && options.staggerMs > 0 ? `${options.staggerMs} ms apart` : 'at once'
   const traffic = new Traffic({ ...context, client }, name)
   progress.step(
     () =>
-      `${name === 'join' ? `adding ${count} nodes` : `crashing ${count} nodes in one rack`} at once, under traffic (${traffic.operations} operations so far)`
+      `${name === 'join' ? `adding ${count} nodes` : `crashing ${count} nodes in one rack`} ${timing}, under traffic (${traffic.operations} operations so far)`
   )
-  const act = name === 'join' ? await cluster.prepareToGrow(count) : () => cluster.crash(count)
+  const act = name === 'join' ? await cluster.prepareToGrow(count, options.staggerMs) : () => cluster.crash(count)
   await traffic.start()
   await delay(WARM_MS, undefined, { signal })
 
@@ -235,12 +236,13 @@ export async function change(
 
   // Count again, because another view change may have happened during the rebalance.
   const seen = seenAfter(cluster, before.epoch)
-  if (options.verbose || seen.viewChanges > 1) explain(context, before.epoch)
-  const plan = await planTotals(cluster, before.epoch)
+  if (options.verbose || (seen.viewChanges > 1 && timing === 'at once')) explain(context, before.epoch)
+  const after = await placementOf(client)
+  const plan = await planTotals(cluster, before, after)
   progress.done(
-    `balanced after ${seconds(balancedMs)}: ${plan.moves} moves planned, ${plan.done} done, ${plan.superseded} superseded, ${plan.duplicates} duplicated`
+    `balanced after ${seconds(balancedMs)}: ${plan.moves} moves planned, ${plan.done} done, ${plan.superseded} superseded, ${plan.duplicates} duplicated; ${plan.copies} replicas copied where ${plan.minimum} suffice`
   )
-  const affected = affectedPartitions(before, await placementOf(client))
+  const affected = affectedPartitions(before, after)
   const longest = (isAffected: boolean): number =>
     Math.round(
       Math.max(

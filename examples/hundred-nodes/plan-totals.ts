@@ -2,6 +2,7 @@
  * Totals the planned and completed moves of a rebalance. All nodes have the same plan, and each counts its incoming
  * moves.
  */
+import { type Placement, plan as planBetween } from 'coterie/ring'
 import type { Cluster } from './cluster.ts'
 import type { SeenPlan } from './node-handle.ts'
 
@@ -11,6 +12,10 @@ export interface PlanTotals {
   /** The minimum number of moves for any plan. */
   readonly lowerBound: number
   readonly done: number
+  /** Number of replicas that nodes began to copy, including those that a later plan assigned to another node. */
+  readonly copies: number
+  /** The minimum number of moves for the whole change, if it had been one view change. */
+  readonly minimum: number
   /** Number of moves that became unnecessary, because of a later plan or because their target crashed. */
   readonly superseded: number
   /** Number of moves that had to be restarted. */
@@ -40,12 +45,13 @@ function agreedPlans(cluster: Cluster, epoch: number): SeenPlan[] {
   return [...plans.values()].sort((a, b) => a.epoch - b.epoch)
 }
 
-/** Adds up all moves after `epoch`. */
-export async function planTotals(cluster: Cluster, epoch: number): Promise<PlanTotals> {
+/** Adds up all moves between two placements. */
+export async function planTotals(cluster: Cluster, before: Placement, after: Placement): Promise<PlanTotals> {
+  const { epoch } = before
   const plans = agreedPlans(cluster, epoch)
   const statuses = await cluster.statuses()
   const stats = statuses.flatMap(status => status.rebalances.filter(rebalance => rebalance.epoch > epoch))
-  const sum = (field: 'done' | 'superseded' | 'restarted' | 'duplicates' | 'bytes'): number =>
+  const sum = (field: 'done' | 'snapshots' | 'superseded' | 'restarted' | 'duplicates' | 'bytes'): number =>
     stats.reduce((total, entry) => total + entry[field], 0)
   const live = new Set(statuses.map(({ storeId }) => storeId))
   // A dead node cannot report its statistics and will never finish its moves, so count them all as superseded.
@@ -57,6 +63,8 @@ export async function planTotals(cluster: Cluster, epoch: number): Promise<PlanT
     moves: plans.reduce((total, plan) => total + plan.moves, 0),
     lowerBound: plans.reduce((total, plan) => total + plan.lowerBound, 0),
     done: sum('done'),
+    copies: sum('snapshots'),
+    minimum: planBetween(before, after).lowerBound,
     superseded: sum('superseded') + toDeadNodes,
     restarted: sum('restarted'),
     duplicates: sum('duplicates'),

@@ -84,6 +84,9 @@ export function summarize(measured: Omit<Summary, 'ok' | 'problems'>): Summary {
 const seconds = (ms: number): string => `${(ms / 1000).toFixed(2)} s`
 const count = (value: number): string => value.toLocaleString('en-US')
 
+const sizesOf = ({ distinctSizes: sizes }: Change): string =>
+  sizes.length > 3 ? `${sizes[0]!} to ${sizes.at(-1)!}` : sizes.join(' ') || '-'
+
 /** The summary as a table. */
 export function formatSummary(summary: Summary, crashedSize: number): string {
   const { nodes, formation, load, join, crash, sameConfigurationsEverywhere, ok, problems, totalMs } = summary
@@ -102,13 +105,14 @@ export function formatSummary(summary: Summary, crashedSize: number): string {
     '',
     row('', `${join.nodes} join`, `${crash.nodes} crash`),
     both('converged after', change => seconds(change.convergedMs)),
-    both('view changes, sizes', change => `${change.viewChanges}, ${change.distinctSizes.join(' ') || '-'}`),
+    both('view changes, sizes', change => `${change.viewChanges}, ${sizesOf(change)}`),
     both('balanced after', change => seconds(change.balancedMs)),
     both('moves planned, lower bound', ({ plan }) => `${count(plan.moves)}, ${count(plan.lowerBound)}`),
     both(
       'moves done, superseded, duplicated',
       ({ plan }) => `${count(plan.done)}, ${count(plan.superseded)}, ${count(plan.duplicates)}`
     ),
+    both('replicas copied, minimum', ({ plan }) => `${count(plan.copies)}, ${count(plan.minimum)}`),
     both('bytes moved', ({ plan }) => count(plan.bytes)),
     both('traffic: writes, reads', change => `${count(change.writes)}, ${count(change.reads)}`),
     both('failed: definite, unknown outcome', change => `${change.failedDefinite}, ${change.failedIndefinite}`),
