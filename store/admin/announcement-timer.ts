@@ -49,6 +49,15 @@ export class AnnouncementTimer {
     if (announcement !== undefined) this.#endAfter(announcement.timeoutMs + turn * TURN_MS, announcement.epoch)
   }
 
+  /** Ends the announcement before its timeout. */
+  expire(): void {
+    const now = this.#components.clock.now()
+    if (this.#current === undefined || this.#current.endsAt <= now) return
+    this.#cancel?.()
+    this.#current = { ...this.#current, endsAt: now }
+    this.#endAfter(0, this.#current.announcement.epoch)
+  }
+
   stop(): void {
     this.#stopped = true
     this.#cancel?.()
@@ -58,7 +67,7 @@ export class AnnouncementTimer {
   #endAfter(delayMs: number, epoch: number): void {
     const { clock, log, configure } = this.#components
     this.#cancel = clock.setTimer(delayMs, () => {
-      log.info({ epoch }, 'the announced change of nodes has timed out')
+      log.info({ epoch }, 'the cluster stops waiting for the announced change of nodes')
       configure({ kind: 'endAnnouncement', epoch }).catch((error: unknown) => {
         if (this.#current?.announcement.epoch !== epoch) return
         log.debug({ error }, 'could not end the announcement')

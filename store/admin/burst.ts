@@ -12,7 +12,6 @@ import type { StoreId } from '../../membership/model/index.ts'
 import { type PartitionIndex, type Placement, plan } from '../../ring/index.ts'
 import type { RebalanceCounts, RebalanceStats } from '../partitions/rebalance-stats.ts'
 import type { Replica } from '../replication/replica.ts'
-import type { NodeStatus } from './status.ts'
 
 type Progress = Pick<RebalanceCounts, 'planned' | 'done' | 'superseded' | 'duplicates' | 'bytes'>
 
@@ -28,6 +27,12 @@ export interface BurstStatus extends Progress {
   readonly lowerBound?: number
   /** Replicas that were copied to this node during the burst, and then assigned to another node. */
   readonly movedOn: number
+}
+
+/** The part of a node's status that describes its rebalances. */
+interface NodeRebalances {
+  readonly burst?: BurstStatus
+  readonly rebalances: readonly (Progress & { readonly epoch: number })[]
 }
 
 function sumOf(pages: readonly Progress[]): Progress {
@@ -99,9 +104,7 @@ export class BurstTracker {
 }
 
 /** Sums up the cluster's latest burst. Returns undefined if the latest rebalance did not overlap an earlier one. */
-export function burstOf(
-  statuses: readonly Pick<NodeStatus, 'burst' | 'rebalances'>[]
-): Required<BurstStatus> | undefined {
+export function burstOf(statuses: readonly NodeRebalances[]): Required<BurstStatus> | undefined {
   const bursts = statuses.flatMap(({ burst }) => burst ?? [])
   const epoch = Math.max(...bursts.map(burst => (burst.lowerBound === undefined ? 0 : burst.epoch)))
   const [longest] = bursts

@@ -63,9 +63,10 @@ function drainBlocker(
   self: StoreId
 ): string | undefined {
   const { placement, controls } = state
+  if (placement === undefined) return undefined
   const announced = Math.max(0, (controls.announcement?.nodes ?? 0) - members.length)
   const others = announced + members.filter(({ storeId, metadata }) => storeId !== self && metadata.weight > 0).length
-  if (placement === undefined || others >= placement.replicas) return undefined
+  if (others >= placement.replicas) return undefined
   return `only ${others} other nodes in the cluster can take data, too few for ${placement.replicas} replicas; add a node, or start one that is missing`
 }
 
@@ -179,8 +180,19 @@ export class Drain {
         `${needed} partitions would become unavailable without this node; leave({ drain: false }) leaves anyway`
       )
     }
+    // A node that leaves with its replicas relies on the others staying. It cannot check that for the end of an
+    // announcement, when all waiting nodes would leave together.
+    const isAnnounced = (): boolean => membership.state.controls.announcement !== undefined
+    if (isAnnounced()) {
+      throw new StoreError(
+        'STORE_TOO_FEW_STORES',
+        'too few nodes would remain after the announced change: announce more nodes, or end the announcement'
+      )
+    }
     await this.#removeWeight(options.signal)
-    await this.#until(({ leading }) => leading === 0, options.signal)
+    // The node may have learned of an announcement only now.
+    if (isAnnounced()) await this.waitUntilDrained(options)
+    else await this.#until(({ leading }) => leading === 0, options.signal)
   }
 
   /** Polls the status until `isDone` returns true or throws. */

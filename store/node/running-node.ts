@@ -185,6 +185,9 @@ export class RunningNode {
     this.leaving = this.#createLeaveController()
     this.progress = new ProgressReporter(clock, host, status => {
       owner.emit('progress', status)
+      // The waiting nodes may be the only ones with room for a repair.
+      if (status.pending.space > 0 && this.placement.waiting.size > 0 && owner.status().partitions.underReplicated > 0)
+        this.announcement.expire()
     })
     this.announcement = new AnnouncementTimer({
       clock,

@@ -5,8 +5,9 @@
  * join meanwhile, they take the replicas that it has not received yet, so nothing is copied twice. Only the receiver
  * can enforce this order, because each sender knows only its own partitions.
  *
- * A window of replicas is *due*, and it advances by one for each replica that arrives. Partitions may stall for any
- * length of time, so the window also widens whenever most of it stands still.
+ * A window of replicas is *due*, and it advances as they arrive. It grows while they arrive quickly, so that round
+ * trips do not slow down a small cluster, and shrinks again when they do not. Partitions may stall for any length of
+ * time, so the window also widens whenever most of it stands still.
  *
  * Owns one timer, which runs while a sender is waiting.
  */
@@ -15,6 +16,9 @@ import type { Intake } from '../replication/state/replica-state.ts'
 
 /** The window, as a share of the node's replicas. A further join can waste at most the replicas in the window. */
 const WINDOW_SHARE = 1 / 16
+/** A replica that arrives this soon after it became due makes `QUICK_ADVANCE` more due, instead of one. */
+const QUICK_MS = 500
+const QUICK_ADVANCE = 3
 /** How often the window's progress is checked. */
 const CHECK_MS = 2000
 
@@ -31,13 +35,15 @@ export class ReceiveOrder {
   readonly #windowMin: number
   /** The partitions that are not due yet, in order. */
   #later = new Set<number>()
-  /** The partitions that are due and have not arrived. */
-  readonly #due = new Set<number>()
+  /** The partitions that are due and have not arrived, and since when. */
+  readonly #due = new Map<number, number>()
   /** The partitions whose sender was told to wait. Invariant: a subset of `#later`. */
   readonly #deferred = new Set<number>()
   /** The partitions that have received data since the last check. */
   readonly #active = new Set<number>()
   #window = 0
+  /** The number of replicas by which quick arrivals have grown the window. */
+  #growth = 0
   #cancelTimer: CancelTimer | undefined
   #stopped = false
 
@@ -55,7 +61,7 @@ export class ReceiveOrder {
         // A repair does not wait for its turn.
         this.#later.delete(partition)
         this.#deferred.delete(partition)
-        if (isComplete && this.#due.delete(partition)) this.#advance(1)
+        if (isComplete) this.#arrived(partition)
       }
     }
   }
@@ -64,6 +70,7 @@ export class ReceiveOrder {
   changeView(partitions: readonly number[]): void {
     this.#later = new Set(partitions.filter(partition => !this.#components.hasData(partition)))
     this.#due.clear()
+    this.#growth = 0
     for (const partition of this.#deferred) if (!this.#later.has(partition)) this.#deferred.delete(partition)
     this.#window = Math.max(this.#windowMin, Math.ceil(WINDOW_SHARE * partitions.length))
     this.#advance(this.#window)
@@ -81,12 +88,22 @@ export class ReceiveOrder {
     return true
   }
 
+  #arrived(partition: number): void {
+    const dueAt = this.#due.get(partition)
+    if (dueAt === undefined) return
+    this.#due.delete(partition)
+    const isQuick = this.#components.clock.now() - dueAt < QUICK_MS
+    const count = isQuick ? QUICK_ADVANCE : this.#growth > 0 ? 0 : 1
+    this.#growth += count - 1
+    this.#advance(count)
+  }
+
   /** Makes the next `count` partitions due. */
   #advance(count: number): void {
     for (const partition of this.#later) {
       if (count-- === 0) return
       this.#later.delete(partition)
-      this.#due.add(partition)
+      this.#due.set(partition, this.#components.clock.now())
       if (this.#deferred.delete(partition)) this.#components.onDue(partition)
     }
   }

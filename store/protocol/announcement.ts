@@ -8,8 +8,8 @@
  * Pure.
  */
 import { wire } from '../../membership/base/index.ts'
-import type { Configuration } from '../../membership/model/index.ts'
-import type { PlacementTable } from '../../ring/index.ts'
+import type { Configuration, StoreId } from '../../membership/model/index.ts'
+import type { Placement, PlacementTable } from '../../ring/index.ts'
 
 export const ANNOUNCEMENT_LIMITS = Object.freeze({ timeoutMsMin: 1000, timeoutMsMax: 24 * 3600_000 })
 
@@ -33,6 +33,12 @@ export type Announcement = wire.Infer<typeof Announcement>
 
 export const countDraining = ({ members }: Pick<Configuration, 'members'>): number =>
   members.filter(({ metadata }) => metadata.weight === 0).length
+
+/** The members that will get replicas once the announcement has ended, and have no weight until then. */
+export const waitingStores = (placement: Placement, { members }: Configuration): StoreId[] =>
+  members
+    .filter(({ storeId, metadata }) => metadata.weight > 0 && placement.weightOf(storeId) === 0)
+    .map(({ storeId }) => storeId)
 
 /** Returns the configuration with the weights of an earlier placement. */
 export function withWeightsOf({ data }: PlacementTable, configuration: Configuration): Configuration {

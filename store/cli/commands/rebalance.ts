@@ -1,7 +1,7 @@
 /** `coterie rebalance`: pauses or resumes rebalancing, sets its rate, and prints both settings. */
 import { binarySize } from '../../../membership/base/index.ts'
 import { type ClusterChange, TRANSFER_RATE_LIMITS } from '../../protocol/cluster-change.ts'
-import { configure, fetchControls, oneNodeOf } from '../cluster-controls.ts'
+import { configure, fetchState, oneNodeOf } from '../cluster-controls.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
 import { parseTarget } from '../connection.ts'
 import { jsonLine } from '../text.ts'
@@ -45,7 +45,7 @@ export const rebalanceCommand: CliCommand = {
     if (action !== undefined) changes.push({ kind: action === 'pause' ? 'pauseRebalance' : 'resumeRebalance' })
     const node = await oneNodeOf(parseTarget(given, terminal))
     for (const change of changes) await configure(node, change)
-    const { isRebalancePaused: paused = false, transferRate } = await fetchControls(node)
+    const { isRebalancePaused: paused = false, transferRate } = (await fetchState(node)).controls
     if (given.flag('json')) terminal.out(jsonLine({ ok: true, paused, bytesPerSecond: transferRate ?? null }))
     else {
       terminal.out(paused ? 'rebalancing is paused; lost replicas are still repaired' : 'rebalancing is not paused')

@@ -23,6 +23,7 @@ import type { ReplicaState, Sender } from '../state/replica-state.ts'
 import { RetryTimer } from '../state/retry-timer.ts'
 import type { Term } from '../state/term.ts'
 import { CatchUpStream } from './catch-up-stream.ts'
+import { graceOf } from './grace-period.ts'
 
 /** The longest retry delay, as a multiple of `retryMs`. No client waits for a transfer, so retries may become rare. */
 const DELAY_FACTOR_MAX = 32
@@ -130,6 +131,8 @@ export class TransferSender implements Sender {
   /** Set while the next chunk has a wrong checksum. */
   #damage: { readonly state: 'comparing' | 'damaged'; readonly rereadAt: number } | undefined
   #hasSentFirstChunk = false
+  /** The end of the grace period for which a tick has been requested. */
+  #wakeAt: number | undefined
   /** Key and value bytes of the current snapshot that have been sent. */
   #sentBytes = 0
 
@@ -242,10 +245,17 @@ export class TransferSender implements Sender {
     if (this.#deferredUntil !== undefined || this.#isPaused) {
       // A read in progress needs its pin. The ack of what it sends leads here again.
       if (!this.#isReading) this.#releasePermit()
+      this.#wakeAfterGrace()
       return false
     }
     this.#hasPermit ||= this.#state.transfers.acquire(this)
     return this.#hasPermit
+  }
+
+  #wakeAfterGrace(): void {
+    const end = this.#graceEnd
+    if (end !== undefined && end !== this.#wakeAt) this.#out.wake(Math.ceil(end - this.#state.now) + 1)
+    this.#wakeAt = end
   }
 
   /** A full receiver comes after all others. */
@@ -253,11 +263,20 @@ export class TransferSender implements Sender {
     return this.#state.quotas.isFull(this.target) ? REPLICAS_MAX + 1 : this.#liveMembers
   }
 
+  /** A pause gives way only to a lasting loss, so that a rolling restart does not run the rebalance. */
   get #isPaused(): boolean {
-    return this.#state.transfers.isPaused() && !this.#isRepair
+    const { group, view } = this.#term
+    if (!this.#state.transfers.isPaused() || group.members.includes(this.target)) return false
+    return (
+      group.members.filter(member => view.live.has(member)).length >= view.slots.length || this.#graceEnd !== undefined
+    )
   }
 
-  /** True if the partition lacks redundancy. Its transfers wait neither for the receiver's order nor for an operator. */
+  get #graceEnd(): number | undefined {
+    return graceOf(this.#state.now, this.#term.group, this.#term.view, this.#state.options.rereplicateAfterMs)?.until
+  }
+
+  /** True if the partition lacks redundancy, which is more urgent than the receiver's order. */
   get #isRepair(): boolean {
     const { group, view } = this.#term
     return group.members.includes(this.target) || this.#liveMembers < view.slots.length

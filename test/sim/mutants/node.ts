@@ -6,8 +6,8 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     name: 'a cluster change is applied again from a stale tag',
     rule: 'C1',
     file: 'store/protocol/cluster-change.ts',
-    find: 'if (proposal?.revision !== revision) continue',
-    replace: 'if (proposal === undefined) continue',
+    find: 'proposal?.revision !== revision',
+    replace: 'proposal === undefined',
     test: 'test/sim/store/configure.test.ts'
   },
   {

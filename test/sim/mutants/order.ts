@@ -41,7 +41,7 @@ export const ORDER_MUTANTS: readonly Mutant[] = [
     'change.epoch !== undefined &&',
     'false &&'
   ),
-  planned('a pause stops repairs', SENDER, 'isPaused() && !this.#isRepair', 'isPaused()'),
+  planned('a pause stops repairs', SENDER, '.length >= view.slots.length', '.length >= 0'),
   mutant(
     'replicas arrive in the order in which they are given up',
     'ring/keep-order.ts',
@@ -64,7 +64,7 @@ export const ORDER_MUTANTS: readonly Mutant[] = [
     SIMULATED
   ),
   mutant('the window never widens', ORDER, '2 * this.#active.size < this.#window', 'false', WINDOW),
-  mutant('the window does not advance', ORDER, 'this.#advance(1)', 'void 0', WINDOW),
+  mutant('the window does not advance', ORDER, 'this.#advance(count)', 'void 0', WINDOW),
   mutant('a repair waits for its turn', SENDER, '&& this.#isRepair', '&& false', DEFERRAL),
   mutant(
     'a deferred transfer never asks again',

@@ -94,6 +94,43 @@ describe('an announcement', () => {
     expect([last.status().announcement, nodes.get(4)!.status().partitions.replicas]).toEqual([undefined, PARTITIONS])
   })
 
+  test.each([0, 1000])('lets no node leave with its replicas, %i ms after it was made', async afterMs => {
+    const { simulation, settle, nodes, configure } = await formed(3)
+    await configure({ kind: 'announce', leaving: 2, timeoutMs: 60_000 })
+    if (afterMs > 0) await simulation.runFor(afterMs)
+    await expect(settle(nodes.get(0)!.leave())).rejects.toMatchObject({ code: 'STORE_TOO_FEW_STORES' })
+  })
+
+  test('ends if only a waiting node has room for a repair', async () => {
+    const free = new Map<number, number>()
+    const gauge = (index: number) => ({
+      capacity: () => Promise.resolve({ totalBytes: 2 ** 30, freeBytes: free.get(index) ?? 2 ** 30 }),
+      usedBytes: () => Promise.resolve(0)
+    })
+    const { cluster, simulation, configure, join, last } = await formed(4, {
+      gauge,
+      replication: { rereplicateAfterMs: 0 }
+    })
+    await configure({ kind: 'announce', nodes: 9, timeoutMs: 3600_000 })
+    await join(4)
+    for (const index of [1, 2, 3]) free.set(index, 0)
+    await simulation.runFor(30_000)
+    expect(last.status()).toMatchObject({ space: { full: true }, announcement: { nodes: 9 } })
+    cluster.crash(0)
+    await simulation.runFor(30_000)
+    expect(last.status().announcement).toBeUndefined()
+  })
+
+  test('ends the grace period of a lost node when it admits the replacement', async () => {
+    const { cluster, configure, join } = await formed(4)
+    await configure({ kind: 'announce', nodes: 9, timeoutMs: 3600_000 })
+    cluster.crash(0)
+    await join(4)
+    await configure({ kind: 'endAnnouncement' })
+    await cluster.rest(20_000)
+    expect(cluster.nodes.get(4)!.status().partitions.replicas).toBe(12)
+  })
+
   test('is idempotent, has no effect if it is complete already, and is not ended by an older timer', async () => {
     const { configure, last } = await formed(3)
     const { epoch } = last.status()
@@ -129,6 +166,21 @@ describe('a pause', () => {
     await cluster.rest()
     await cluster.compareData()
     expect(statuses()[3]!.rebalanceTotals).toMatchObject({ done: 12, snapshots: 12, restarted: 0 })
+  })
+
+  test('outlasts a restart, but not the grace period', async () => {
+    const { cluster, simulation, settle, configure, join, copies } = await formed(3)
+    await configure({ kind: 'pauseRebalance' })
+    await join(3)
+    cluster.crash(0)
+    await simulation.runFor(10_000)
+    cluster.start(0)
+    await settle(cluster.starts.get(0)!)
+    await simulation.runFor(10_000)
+    expect(copies()).toBe(0)
+    cluster.crash(0)
+    await cluster.rest()
+    expect(cluster.nodes.get(3)!.status().partitions.replicas).toBe(PARTITIONS)
   })
 
   test('does not stop the repair of lost replicas', async () => {

@@ -48,6 +48,13 @@ test.each(['drain', 'leave'])('%s with three nodes moves each of their replicas 
   expect(nodes[0]!.status().announcement).toBeUndefined()
 })
 
+test('a drain that is refused leaves no announcement behind', async () => {
+  const { nodes, coterie } = await formed(3)
+  const { text } = await coterie('drain', ...nodes.slice(1).flatMap(({ address }) => ['--node', address]))
+  expect(text).toContain('STORE_TOO_FEW_STORES')
+  expect(nodes.map(node => node.membership.state.controls.revision)).toEqual([0, 0, 0])
+})
+
 test('status reports an announcement, and the cluster is not balanced until it has ended', async () => {
   const { join, coterie, rebalances } = await formed(3)
   expect((await coterie('announce', '--nodes', '3')).text).toMatch(/^Nothing to wait for/)

@@ -37,16 +37,27 @@ test('replicas that the node has do not count, and unknown partitions are not de
   expect(order.intakeOf(40).defers()).toBe(false)
 })
 
-test('each replica that arrives lets the next one start', () => {
-  const { told, receive } = joiner(40)
+test('each replica that arrives lets the next one start', async () => {
+  const { simulation, told, receive } = joiner(40)
+  await simulation.runFor(1000)
   receive(3, false)
   expect(told).toEqual([])
   for (const partition of [3, 0, 0]) receive(partition)
   expect(told).toEqual([8, 9])
 })
 
-test('a repair that arrives out of turn leaves the window as it is', () => {
-  const { told, receive } = joiner(40)
+test('the window grows while replicas arrive quickly, and shrinks back when they do not', async () => {
+  const { simulation, told, receive } = joiner(40)
+  receive(0)
+  expect(told).toEqual([8, 9, 10])
+  await simulation.runFor(1000)
+  for (const partition of [1, 2, 3]) receive(partition)
+  expect(told).toEqual([8, 9, 10, 11])
+})
+
+test('a repair that arrives out of turn leaves the window as it is', async () => {
+  const { simulation, told, receive } = joiner(40)
+  await simulation.runFor(1000)
   receive(8)
   expect(told).toEqual([])
   receive(0)
