@@ -111,6 +111,7 @@ export function unpackItems(block: Uint8Array): Item[] {
 export interface ItemSummary {
   /** Total size of the keys and values. */
   readonly bytes: number
+  readonly records: number
   /** A copy of the last key; undefined for an empty block. */
   readonly lastKey: Uint8Array | undefined
 }
@@ -119,9 +120,11 @@ export interface ItemSummary {
 export function summarizeItems(block: Uint8Array): ItemSummary {
   const cursor = new ItemCursor(block)
   let bytes = 0
-  while (cursor.next()) bytes += cursor.end - cursor.keyStart
+  let records = 0
+  for (; cursor.next(); records++) bytes += cursor.end - cursor.keyStart
   return {
     bytes,
+    records,
     lastKey: block.length === 0 ? undefined : new Uint8Array(block.subarray(cursor.keyStart, cursor.valueStart))
   }
 }

@@ -53,7 +53,7 @@ export class ReceiveOrder {
   }
 
   /** Returns the interface for one partition's replica. */
-  intakeOf(partition: number): Intake {
+  intakeOf(partition: number): Omit<Intake, 'waitMs'> {
     return {
       defers: () => this.#defers(partition),
       received: isComplete => {

@@ -1,18 +1,22 @@
 /**
- * Limits the rate at which a node sends snapshots, and lowers the limit while client latency is high.
+ * Limits how fast a node moves data, and lowers the limits while client latency is high.
  *
- * Chunks pass through a token bucket with one token per byte, which a single chunk may overdraw. Deltas and catch-up
- * entries are counted but never wait, because a receiver that falls behind on them would never catch up. They overdraw
- * the bucket by at most one second's worth, so chunks still make progress.
+ * There are two limits. The *byte limit* protects the network and the disks, and applies to everything that the node
+ * sends. The *work limit* protects the event loop, whose cost is mostly per record and per replica. It applies to the
+ * snapshots that the node sends or receives, and to the deletion of old replicas. Repairs count towards it, but do not
+ * wait for it. Deltas and catch-up entries wait for neither limit, because a receiver that falls behind on them would
+ * never catch up.
  *
- * The limit follows the mean latency of client writes. Unlike a high percentile, the mean can be estimated from the few
- * writes that a saturated node completes in a second. The normal latency is learned while no transfer runs. When
- * latency exceeds `LATENCY_FACTOR` times the normal value, the limit drops to half of the *achieved* rate: the CPU or
- * the disk often caps a transfer far below its limit, and halving an unused limit would change nothing. Otherwise the
- * limit grows.
+ * Both limits follow the mean latency of client writes. Unlike a high percentile, the mean can be estimated from the
+ * few writes that a saturated node completes in a second. The normal latency is learned while no data moves. When
+ * latency exceeds `LATENCY_FACTOR` times the normal value, a limit drops to half of the *achieved* rate: the CPU or the
+ * disk often caps a transfer far below its limit, and halving an unused limit would change nothing. Otherwise the
+ * limits grow.
  *
  * Pure.
  */
+import type { Workload } from '../replication/state/replica-state.ts'
+import { TokenBucket } from './token-bucket.ts'
 
 const LATENCY_FACTOR = 2
 /** The lower bound for the normal latency, so that jitter on a fast node does not slow a transfer. */
@@ -20,15 +24,23 @@ const LATENCY_FLOOR_MS = 5
 const WINDOW_MS = 1000
 /** A window with fewer writes gives no latency estimate. */
 const SAMPLES_MIN = 4
-/** The lowest limit, as a share of the maximum. */
+/** The lowest byte limit, as a share of the maximum. */
 const SHARE_MIN = 1 / 32
-/** The factor by which the limit grows per window: while clients write, and while they do not. */
+/** The factor by which the limits grow per window: while clients write, and while they do not. */
 const GROWTH = Object.freeze({ observed: 1.25, unobserved: 2 })
 /**
  * The normal latency falls immediately but rises by at most this factor per window, so that a bulk load or a view
  * change does not become the norm.
  */
 const NORMAL_GROWTH = 1.1
+
+/** The CPU time that a move takes on one node, in milliseconds. Only the proportions need to hold on other machines. */
+const WORK_MS = Object.freeze({ byte: 0.025 / 1024, record: 0.025, replica: 4 })
+/**
+ * The work limit, in milliseconds per second. The maximum is out of reach. Bursts are short because they delay every
+ * request. A receiver's debt is what all its senders have sent ahead, so it may be long.
+ */
+const WORK_LIMIT = Object.freeze({ rateMin: 150, rateMax: 100_000, burstMs: 50, debtMs: 10_000 })
 
 export interface TransferRateStatus {
   /** Bytes sent in the last full second, and the current limit per second. */
@@ -38,50 +50,52 @@ export interface TransferRateStatus {
   readonly bytesSent: number
 }
 
+export const workOf = ({ bytes, records, replicas }: Workload): number =>
+  bytes * WORK_MS.byte + records * WORK_MS.record + replicas * WORK_MS.replica
+
+const byteLimit = (rateMax: number): TokenBucket =>
+  new TokenBucket({ rateMin: SHARE_MIN * rateMax, rateMax, burstMs: 1000, debtMs: 1000 })
+
 export class TransferRate {
-  #maximum: number
-  #limit: number
-  /** Invariant: `-#maximum <= #tokens <= #maximum`. */
-  #tokens: number
-  #filledAt = -Infinity
-  #window = { start: -Infinity, bytes: 0, writes: 0, latencyMs: 0 }
-  #lastBytes = 0
+  #bytes: TokenBucket
+  readonly #work = new TokenBucket(WORK_LIMIT)
+  #window = { start: -Infinity, bytes: 0, workMs: 0, writes: 0, latencyMs: 0 }
+  #last = { bytes: 0, workMs: 0 }
   #sent = 0
   /** Infinite until it has been measured. */
   #normalMs = Infinity
 
   constructor(bytesPerSecondMax: number) {
-    this.#maximum = this.#limit = this.#tokens = bytesPerSecondMax
+    this.#bytes = byteLimit(bytesPerSecondMax)
   }
 
-  /** Changes the maximum. The limit starts again from there. */
+  get bytes(): Pick<TokenBucket, 'available' | 'availableInMs'> {
+    return this.#bytes
+  }
+
+  get work(): Pick<TokenBucket, 'available' | 'availableInMs'> {
+    return this.#work
+  }
+
+  /** Changes the maximum of the byte limit, which starts again from there. */
   setMaximum(bytesPerSecondMax: number): void {
-    if (bytesPerSecondMax !== this.#maximum) this.#maximum = this.#limit = bytesPerSecondMax
-  }
-
-  /** True if the next chunk may be sent. */
-  ready(now: number): boolean {
-    return this.availableBytes(now) > 0
-  }
-
-  /** Bytes that may be sent now. */
-  availableBytes(now: number): number {
-    this.#fill(now)
-    return Math.max(0, this.#tokens)
-  }
-
-  /** Milliseconds until the next chunk may be sent, if nothing else is sent meanwhile. */
-  readyInMs(now: number): number {
-    return this.ready(now) ? 0 : Math.floor((-this.#tokens * 1000) / this.#limit) + 1
+    if (bytesPerSecondMax !== this.#bytes.options.rateMax) this.#bytes = byteLimit(bytesPerSecondMax)
   }
 
   /** Counts bytes that were sent. */
-  spend(now: number, bytes: number): void {
+  sent(now: number, bytes: number): void {
     this.#adjust(now)
-    this.#fill(now)
-    this.#tokens = Math.max(this.#tokens - bytes, -this.#limit)
+    this.#bytes.spend(now, bytes)
     this.#window.bytes += bytes
     this.#sent += bytes
+  }
+
+  /** Counts data that was read for a snapshot, written from one, or deleted. */
+  worked(now: number, workload: Workload): void {
+    this.#adjust(now)
+    const workMs = workOf(workload)
+    this.#work.spend(now, workMs)
+    this.#window.workMs += workMs
   }
 
   /** Records the latency of a client's write. */
@@ -93,30 +107,33 @@ export class TransferRate {
 
   status(now: number): TransferRateStatus {
     this.#adjust(now)
-    return { bytesPerSecond: this.#lastBytes, bytesPerSecondMax: Math.round(this.#limit), bytesSent: this.#sent }
+    return { bytesPerSecond: this.#last.bytes, bytesPerSecondMax: Math.round(this.#bytes.rate), bytesSent: this.#sent }
   }
 
-  #fill(now: number): void {
-    const elapsed = now - this.#filledAt
-    this.#filledAt = now
-    this.#tokens = Math.min(
-      this.#limit,
-      Math.max(this.#tokens, -this.#limit) + (this.#limit * Math.min(elapsed, WINDOW_MS)) / 1000
-    )
-  }
-
-  /** Ends the current window if it is over, and adjusts the limit. */
+  /** Ends the current window if it is over, and adjusts the limits. */
   #adjust(now: number): void {
-    const { start, bytes, writes, latencyMs } = this.#window
+    const { start, bytes, workMs, writes, latencyMs } = this.#window
     if (now - start < WINDOW_MS) return
-    const isDisturbed = bytes + this.#lastBytes > 0
-    this.#lastBytes = now - start < 2 * WINDOW_MS ? bytes : 0
-    this.#window = { start: now, bytes: 0, writes: 0, latencyMs: 0 }
-    const meanMs = writes < SAMPLES_MIN ? undefined : latencyMs / writes
-    if (!isDisturbed && meanMs !== undefined)
+    const isSending = bytes + this.#last.bytes > 0
+    const isWorking = workMs + this.#last.workMs > 0
+    this.#last = now - start < 2 * WINDOW_MS ? { bytes, workMs } : { bytes: 0, workMs: 0 }
+    this.#window = { start: now, bytes: 0, workMs: 0, writes: 0, latencyMs: 0 }
+    if (writes < SAMPLES_MIN) {
+      for (const limit of [this.#bytes, this.#work]) limit.setRate(limit.rate * GROWTH.unobserved)
+      return
+    }
+    const meanMs = latencyMs / writes
+    // A joiner has never served clients at rest. It lowers the work limit to find out what latency it can reach.
+    const isUnknown = this.#normalMs === Infinity
+    if (!(isSending || isWorking) || (isUnknown && this.#work.isAtMinimum))
       this.#normalMs = Math.max(LATENCY_FLOOR_MS, Math.min(meanMs, NORMAL_GROWTH * this.#normalMs))
-    if (isDisturbed && meanMs !== undefined && meanMs > LATENCY_FACTOR * this.#normalMs) {
-      this.#limit = Math.max(SHARE_MIN * this.#maximum, Math.min(this.#limit, bytes) / 2)
-    } else this.#limit = Math.min(this.#maximum, this.#limit * GROWTH[meanMs === undefined ? 'unobserved' : 'observed'])
+    const isSlow = meanMs > LATENCY_FACTOR * this.#normalMs
+    const mayBeSlow = this.#normalMs === Infinity && meanMs > LATENCY_FACTOR * LATENCY_FLOOR_MS
+    follow(this.#bytes, bytes, isSending && isSlow)
+    follow(this.#work, workMs, isWorking && (isSlow || mayBeSlow))
   }
+}
+
+function follow(limit: TokenBucket, achieved: number, isTooFast: boolean): void {
+  limit.setRate(isTooFast ? Math.min(limit.rate, achieved) / 2 : limit.rate * GROWTH.observed)
 }

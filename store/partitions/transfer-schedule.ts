@@ -1,6 +1,6 @@
 /**
  * Decides which snapshots a node sends. A transfer needs one of `transfersMax` *permits*, and each of its chunks needs
- * the rate limit. Both go to the partition with the fewest live replicas, so that redundancy is restored before load is
+ * the rate limits. Both go to the partition with the fewest live replicas, so that redundancy is restored before load is
  * balanced. Among equals they go to the replica that its receiver keeps longest, so that a later joiner catches up with
  * earlier ones before these get replicas that they may lose again (rule S18).
  *
@@ -9,7 +9,7 @@
 import type { StoreId } from '../../membership/model/index.ts'
 import { keepOrder, type Placement } from '../../ring/index.ts'
 import type { Controls } from '../protocol/cluster-change.ts'
-import { TransferRate, type TransferRateStatus } from './transfer-rate.ts'
+import { TransferRate, type TransferRateStatus, workOf } from './transfer-rate.ts'
 
 export interface TransferScheduleOptions {
   /** Maximum number of snapshots that this node sends at a time. */
@@ -33,7 +33,12 @@ export interface TransferClaim {
   readonly liveReplicas: number
   /** The replica's position in its receiver's keep order (../../ring/keep-order.ts). */
   readonly rank: number
+  /** A repair does not wait for the work limit. */
+  readonly isRepair: boolean
 }
+
+/** The number of records that a chunk is assumed to have until it has been read. */
+const CHUNK_RECORDS = 1024
 
 const compareClaims = (a: TransferClaim, b: TransferClaim): number => a.liveReplicas - b.liveReplicas || a.rank - b.rank
 
@@ -125,8 +130,9 @@ export class TransferSchedule {
   }
 
   /** True if a chunk may be sent without waiting for its turn. */
-  isUnthrottled(now: number): boolean {
-    return this.#throttled.size === 0 && this.rate.ready(now)
+  isUnthrottled(now: number, isRepair: boolean): boolean {
+    const { bytes, work } = this.rate
+    return this.#throttled.size === 0 && bytes.available(now) > 0 && (isRepair || work.available(now) > 0)
   }
 
   get hasThrottled(): boolean {
@@ -138,10 +144,15 @@ export class TransferSchedule {
     this.#throttled.set(holder, claim)
   }
 
-  /** Removes and returns the most urgent throttled transfers: as many as the rate limit allows a chunk each. */
+  /** Removes and returns the most urgent throttled transfers: as many as the rate limits allow a chunk each. */
   takeThrottled(now: number): [holder: object, claim: TransferClaim][] {
-    const count = Math.ceil(this.rate.availableBytes(now) / this.#options.chunkBytes)
-    const taken = [...this.#throttled].sort(([, a], [, b]) => compareClaims(a, b)).slice(0, count)
+    const { chunkBytes } = this.#options
+    const { bytes, work } = this.rate
+    let others = Math.ceil(work.available(now) / workOf({ bytes: chunkBytes, records: CHUNK_RECORDS, replicas: 1 }))
+    const taken = [...this.#throttled]
+      .sort(([, a], [, b]) => compareClaims(a, b))
+      .filter(([, { isRepair }]) => isRepair || others-- > 0)
+      .slice(0, Math.ceil(bytes.available(now) / chunkBytes))
     for (const [holder] of taken) this.#throttled.delete(holder)
     return taken
   }

@@ -10,6 +10,8 @@ import type { TransferClaim, TransferSchedule } from './transfer-schedule.ts'
 
 /** The shortest time between two rounds of chunks. A chunk counts against the limit only once it has been read. */
 const PACE_MS = 10
+/** Rounds are no further apart than this because of the work limit, since repairs do not wait for it. */
+const WORK_WAIT_MS_MAX = 50
 
 export interface TransferWakerComponents {
   readonly schedule: TransferSchedule
@@ -41,13 +43,16 @@ export class TransferWaker {
         if (schedule.release(sender)) this.#offerPermits()
       },
       ready: (sender, now) => {
-        if (sender === this.#chosen || schedule.isUnthrottled(now)) return true
+        if (sender === this.#chosen || schedule.isUnthrottled(now, sender.isRepair)) return true
         schedule.throttle(sender, this.#claim(partition, sender))
         this.#awaitRate(now)
         return false
       },
       spend: (now, bytes) => {
-        schedule.rate.spend(now, bytes)
+        schedule.rate.sent(now, bytes)
+      },
+      worked: (now, workload) => {
+        schedule.rate.worked(now, workload)
       }
     }
   }
@@ -57,8 +62,8 @@ export class TransferWaker {
     this.#cancelTimer?.()
   }
 
-  #claim(partition: number, { target, liveReplicas }: Sender): TransferClaim {
-    return { partition, liveReplicas, rank: this.#components.schedule.rankOf(partition, target) }
+  #claim(partition: number, { target, liveReplicas, isRepair }: Sender): TransferClaim {
+    return { partition, liveReplicas, isRepair, rank: this.#components.schedule.rankOf(partition, target) }
   }
 
   /** Offers free permits to the most urgent transfers, after the releasing replica has finished its current input. */
@@ -79,7 +84,9 @@ export class TransferWaker {
   #awaitRate(now: number): void {
     if (this.#stopped) return
     const { schedule, clock, wake } = this.#components
-    this.#cancelTimer ??= clock.setTimer(Math.max(PACE_MS, schedule.rate.readyInMs(now)), () => {
+    const { bytes, work } = schedule.rate
+    const waitMs = Math.max(PACE_MS, bytes.availableInMs(now), Math.min(work.availableInMs(now), WORK_WAIT_MS_MAX))
+    this.#cancelTimer ??= clock.setTimer(waitMs, () => {
       this.#cancelTimer = undefined
       for (const [sender, { partition }] of schedule.takeThrottled(clock.now())) {
         this.#chosen = sender

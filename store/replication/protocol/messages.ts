@@ -206,7 +206,9 @@ export const GroupMessage = union({
     /** The last key of the snapshot that has arrived. */
     cursor: nullable(key),
     /** The receiver wants other replicas first, and will send `transferDue`. Only at level 2. */
-    deferred: optional<true | undefined>(flag)
+    deferred: optional<true | undefined>(flag),
+    /** The receiver is at its work limit, and wants the next chunk no sooner than this. Only at level 2. */
+    waitMs: optional(natural())
   }),
   /** Receiver to leader: the turn of a deferred transfer has come. Only at level 2. */
   transferDue: object(underBallot),

@@ -105,6 +105,16 @@ export interface Sender {
   readonly target: StoreId
   /** Number of replicas that remain if this transfer fails. The lowest number is served first. */
   readonly liveReplicas: number
+  /** True if the partition lacks redundancy until this transfer ends. */
+  readonly isRepair: boolean
+}
+
+/** An amount of data that a node moves or deletes. */
+export interface Workload {
+  readonly bytes: number
+  readonly records: number
+  /** Number of replicas whose fixed cost is included. */
+  readonly replicas: number
 }
 
 /** The limits shared by all transfers of a node. See ../../partitions/transfer-schedule.ts. */
@@ -120,14 +130,18 @@ export interface Transfers {
   release(sender: Sender): void
   /** True if the next chunk may be sent. Otherwise the replica gets a tick when it may. */
   ready(sender: Sender, now: number): boolean
-  /** Counts sent bytes against the rate limit. */
+  /** Counts sent bytes against the byte limit. */
   spend(now: number, bytes: number): void
+  /** Counts a chunk that was sent or received against the work limit. */
+  worked(now: number, workload: Workload): void
 }
 
 /** The order in which a node receives its new replicas. See ../../partitions/receive-order.ts. */
 export interface Intake {
   /** True if the sender should wait. The replica then gets a `transferDue` input when its turn comes. */
   defers(): boolean
+  /** How long the sender should wait before its next chunk, to keep this node within its work limit. */
+  waitMs(): number
   /** Records that snapshot data has arrived, and whether it completes the replica. */
   received(isComplete: boolean): void
 }
@@ -169,7 +183,7 @@ export interface ReplicaContext {
 }
 
 const NO_STORES: ReadonlySet<StoreId> = new Set()
-const ANY_ORDER: Intake = Object.freeze({ defers: () => false, received() {} })
+const ANY_ORDER: Intake = Object.freeze({ defers: () => false, waitMs: () => 0, received() {} })
 const NONE_SLOW: SlowStores = Object.freeze({ stores: NO_STORES })
 
 export class ReplicaState implements ReplicaContext {

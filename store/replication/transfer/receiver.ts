@@ -32,6 +32,7 @@ import type { SurplusReplica } from './replica-release.ts'
 import type { ReplicaSlot } from './replica-slot.ts'
 
 type TransferMessage = GroupMessage & { kind: 'transferStart' | 'chunk' | 'delta' | 'catchUp' }
+type TransferAck = GroupMessage & { kind: 'transferAck' }
 
 interface PartialSnapshot {
   readonly data: ReplicaData
@@ -226,7 +227,7 @@ export class TransferReceiver {
       this.#drop(this.#partial)
     const partial = this.#partial
     const known = this.#lastCommitted
-    const message: GroupMessage & { kind: 'transferAck' } = {
+    const message: TransferAck = {
       kind: 'transferAck',
       generation: this.#generation,
       ballot: this.#ballot,
@@ -241,10 +242,19 @@ export class TransferReceiver {
     this.#disk.persist([], () => {
       // With a slow disk, the reported data may have been scheduled for deletion in the meantime.
       if (data !== undefined && data !== this.#state.data && data !== this.#partial?.data) return
-      const isDeferred = data === undefined && this.#state.intake.defers()
-      if (isDeferred) this.#deferredSender = to
-      this.#out.send(to, isDeferred ? { ...message, deferred: true } : message)
+      this.#out.send(to, this.#withPace(to, message, data !== undefined))
     })
+  }
+
+  /** Adds a request to wait, if this store wants other replicas first or is at its work limit. */
+  #withPace(sender: StoreId, ack: TransferAck, hasData: boolean): TransferAck {
+    const { intake } = this.#state
+    if (!hasData && intake.defers()) {
+      this.#deferredSender = sender
+      return { ...ack, deferred: true }
+    }
+    const waitMs = ack.complete || ack.scanned ? 0 : intake.waitMs()
+    return waitMs > 0 ? { ...ack, waitMs } : ack
   }
 
   /** Tells the waiting sender to start. It needs no disk, so that a sender notices if this store's disk hangs. */
@@ -279,7 +289,8 @@ export class TransferReceiver {
     }
     for (const [key, seq] of partial.newest) if (seq <= partial.reported) partial.newest.delete(key)
     partial.reported = partial.data.commit
-    const { bytes, lastKey } = summarizeItems(message.items)
+    const { bytes, records, lastKey } = summarizeItems(message.items)
+    this.#state.transfers.worked(this.#state.now, { bytes, records, replicas: message.after === null ? 1 : 0 })
     if (lastKey !== undefined)
       writes.push({ kind: 'items', dataId: partial.data.id, block: withoutOutdated(message.items, partial.newest) })
     partial.cursor = lastKey ?? partial.cursor

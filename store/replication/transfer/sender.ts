@@ -46,7 +46,10 @@ const DEDUP_RECORDS_MAX = 8192
  */
 const SILENT_MS = 3000
 
-/** How often a deferred transfer asks again, in case the receiver's notice was lost or the receiver hangs. */
+/**
+ * How often a deferred transfer asks again, in case the receiver's notice was lost or the receiver hangs. It is also
+ * the longest that a receiver can make a chunk wait.
+ */
 const DEFERRAL_MS = 10_000
 
 /** How often a chunk with a wrong checksum is read again. Its damaged keys may have been overwritten or deleted. */
@@ -57,7 +60,7 @@ const REREAD_MS = 5000
  * - `paused`: an operator, who has paused rebalancing.
  * - `deferred`: the receiver, which wants other replicas first.
  * - `place`: a permit, because the node is already sending `transfersMax` snapshots.
- * - `rate`: the node's rate limit.
+ * - `rate`: the rate limits of this node or the receiver.
  * - `silent`: the receiver, which has not responded for `SILENT_MS`.
  * - `copying`: only the rest of the data.
  * - `comparing`: a comparison of the replicas, because the leader's data has a wrong checksum.
@@ -102,7 +105,9 @@ export class TransferSender implements Sender {
   #hasPermit = false
   /** Set while the receiver wants other replicas first (rule S18): when to ask it again. */
   #deferredUntil: number | undefined
-  /** True if the next chunk is waiting for the rate limit. A tick arrives when it may be sent. */
+  /** The receiver does not want the next chunk before this time. */
+  #nextChunkAt = -Infinity
+  /** True if the next chunk is waiting for a rate limit. A tick arrives when it may be sent. */
   #awaitsRate = false
   /** True if the receiver has a complete replica up to `#position`, and can continue from the log. */
   #complete = false
@@ -241,7 +246,7 @@ export class TransferSender implements Sender {
 
   /** Returns false if the transfer is paused or deferred, or no permit is free. A tick arrives when one is. */
   #acquirePermit(): boolean {
-    if (this.#deferredUntil !== undefined && this.#isRepair) this.#deferredUntil = undefined
+    if (this.#deferredUntil !== undefined && this.isRepair) this.#deferredUntil = undefined
     if (this.#deferredUntil !== undefined || this.#isPaused) {
       // A read in progress needs its pin. The ack of what it sends leads here again.
       if (!this.#isReading) this.#releasePermit()
@@ -276,8 +281,8 @@ export class TransferSender implements Sender {
     return graceOf(this.#state.now, this.#term.group, this.#term.view, this.#state.options.rereplicateAfterMs)?.until
   }
 
-  /** True if the partition lacks redundancy, which is more urgent than the receiver's order. */
-  get #isRepair(): boolean {
+  /** A repair is more urgent than the receiver's order and the work limits. */
+  get isRepair(): boolean {
     const { group, view } = this.#term
     return group.members.includes(this.target) || this.#liveMembers < view.slots.length
   }
@@ -312,13 +317,17 @@ export class TransferSender implements Sender {
   /** Handles the receiver's progress report. */
   learned(
     now: number,
-    { round, position, complete: whole, scanned, cursor, deferred }: GroupMessage & { kind: 'transferAck' }
+    { round, position, complete: whole, scanned, cursor, deferred, waitMs }: GroupMessage & { kind: 'transferAck' }
   ): void {
     if (round < this.#round) return
     this.#hasResponded = true
     this.#deferredUntil = deferred === true ? now + DEFERRAL_MS : undefined
     if (deferred === true) this.#out.wake(DEFERRAL_MS + 1)
-    if (this.#unansweredSince !== undefined) this.#retryTimer.answered(now - this.#unansweredSince)
+    // Acks of catch-up entries repeat the round. They must not postpone the chunk again and again.
+    if (this.#unansweredSince !== undefined) {
+      this.#retryTimer.answered(now - this.#unansweredSince)
+      this.#postponeChunk(now, Math.min(waitMs ?? 0, DEFERRAL_MS))
+    }
     this.#unansweredSince = this.#silentSince = undefined
     this.#chunkBytes = 0
     const { data } = this.#term
@@ -341,6 +350,11 @@ export class TransferSender implements Sender {
     } else if (whole && this.#readDelta()) return
     else if (!canContinue || !scanned) this.#nextChunk = { after: canContinue ? cursor : null }
     this.#continue(now)
+  }
+
+  #postponeChunk(now: number, waitMs: number): void {
+    this.#nextChunkAt = now + waitMs
+    if (waitMs > 0) this.#out.wake(waitMs + 1)
   }
 
   /** Handles the receiver's notice that this transfer's turn has come. */
@@ -452,7 +466,8 @@ export class TransferSender implements Sender {
     const nextChunk = this.#nextChunk
     // A snapshot may continue only once this store has applied all catch-up entries that the receiver has.
     const resumable = nextChunk !== undefined && (nextChunk.after === null || data.applied >= this.#position)
-    this.#awaitsRate = resumable && this.#chunkRead === undefined && !transfers.ready(this, now)
+    const isPostponed = now < this.#nextChunkAt && !this.isRepair
+    this.#awaitsRate = resumable && this.#chunkRead === undefined && (isPostponed || !transfers.ready(this, now))
     if (resumable && this.#chunkRead === undefined && !this.#awaitsRate) {
       this.#nextChunk = undefined
       const token = this.#out.token()
@@ -536,7 +551,8 @@ export class TransferSender implements Sender {
     if (first) this.#catchUp.pause()
     this.#hasSentFirstChunk ||= first
     this.#chunkBytes = items.length + retries.block.length
-    const { bytes } = summarizeItems(items)
+    const { bytes, records } = summarizeItems(items)
+    this.#state.transfers.worked(now, { bytes, records, replicas: first ? 1 : 0 })
     this.#sentBytes = (first ? 0 : this.#sentBytes) + bytes
     this.#state.transfers.spend(now, bytes)
     this.#out.send(this.target, {

@@ -65,7 +65,16 @@ export const ORDER_MUTANTS: readonly Mutant[] = [
   ),
   mutant('the window never widens', ORDER, '2 * this.#active.size < this.#window', 'false', WINDOW),
   mutant('the window does not advance', ORDER, 'this.#advance(count)', 'void 0', WINDOW),
-  mutant('a repair waits for its turn', SENDER, '&& this.#isRepair', '&& false', DEFERRAL),
+  mutant('a repair waits for its turn', SENDER, 'undefined && this.isRepair', 'undefined && false', DEFERRAL),
+  mutant('a receiver cannot slow down a sender', SENDER, 'now < this.#nextChunkAt', 'false', DEFERRAL),
+  mutant('a receiver slows down a repair', SENDER, '&& !this.isRepair', '', DEFERRAL),
+  mutant(
+    'records cost no work',
+    'store/partitions/transfer-rate.ts',
+    'records * WORK_MS.record',
+    '0 * records',
+    'test/unit/store/partitions/transfer-schedule.test.ts'
+  ),
   mutant(
     'a deferred transfer never asks again',
     SENDER,

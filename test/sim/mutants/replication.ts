@@ -129,7 +129,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a receiver reports what is not durable',
     rule: 'S5',
     file: 'store/replication/transfer/receiver.ts',
-    find: 'this.#out.send(to, isDeferred ? { ...message, deferred: true } : message)\n})',
+    find: 'this.#out.send(to, this.#withPace(to, message, data !== undefined))\n})',
     replace: '})\nthis.#out.send(to, message)\n'
   },
   {
@@ -571,16 +571,16 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'transfers run at four times the rate limit',
     rule: 'S11',
     file: 'store/partitions/transfer-rate.ts',
-    find: 'this.#tokens - bytes,',
-    replace: 'this.#tokens - bytes / 4,',
+    find: 'this.#bytes.spend(now, bytes)',
+    replace: 'this.#bytes.spend(now, bytes / 4)',
     test: 'test/unit/store/partitions/transfer-schedule.test.ts'
   },
   {
     name: 'transfers do not slow down for clients',
     rule: 'S11',
     file: 'store/partitions/transfer-rate.ts',
-    find: 'Math.min(this.#limit, bytes) / 2',
-    replace: 'this.#limit',
+    find: 'Math.min(limit.rate, achieved) / 2',
+    replace: 'limit.rate',
     test: 'test/unit/store/partitions/transfer-schedule.test.ts'
   },
   {

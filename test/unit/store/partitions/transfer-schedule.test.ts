@@ -10,7 +10,12 @@ import { TransferSchedule } from '../../../../store/partitions/transfer-schedule
 const MAX = 1_000_000
 const schedule = (transfersMax = 2): TransferSchedule =>
   new TransferSchedule({ transfersMax, transferBytesPerSecondMax: MAX, chunkBytes: MAX / 4 })
-const claim = (partition: number, liveReplicas: number, rank = 0) => ({ partition, liveReplicas, rank })
+const claim = (partition: number, liveReplicas: number, rank = 0) => ({
+  partition,
+  liveReplicas,
+  rank,
+  isRepair: liveReplicas < 3
+})
 
 describe('permits', () => {
   test('are limited, and go to the partition with the fewest live replicas, then to the earliest request', () => {
@@ -56,8 +61,8 @@ function send(rate: TransferSchedule, from: number, ms: number, latencyMs?: numb
   let sent = 0
   for (let now = from; now < from + ms; now += 10) {
     if (copying)
-      while (rate.rate.ready(now)) {
-        rate.rate.spend(now, 10_000)
+      while (rate.isUnthrottled(now, false)) {
+        rate.rate.sent(now, 10_000)
         sent += 10_000
       }
     if (latencyMs !== undefined) rate.rate.answered(now, latencyMs)
@@ -71,8 +76,8 @@ describe('the rate', () => {
     send(rate, 0, 1000)
     expect(send(rate, 1000, 10_000) / 10).toBeGreaterThan(0.95 * MAX)
     expect(send(rate, 11_000, 10_000) / 10).toBeLessThanOrEqual(1.02 * MAX)
-    rate.rate.spend(21_000, 5 * MAX)
-    expect(rate.rate.ready(25_000)).toBe(false)
+    rate.rate.sent(21_000, 5 * MAX)
+    expect([21_999, 22_001].map(now => rate.isUnthrottled(now, false))).toEqual([false, true])
   })
 
   test('drops while write latency is twice the normal value, and rises again afterwards', () => {
@@ -90,7 +95,7 @@ describe('the rate', () => {
     const rate = schedule()
     send(rate, 0, 5000, 20, false)
     for (let now = 5000; now < 6000; now += 200) {
-      rate.rate.spend(now, MAX / 25)
+      rate.rate.sent(now, MAX / 25)
       rate.rate.answered(now, 200)
     }
     expect(rate.status(6000).bytesPerSecondMax).toBe(MAX / 10)
@@ -139,6 +144,69 @@ describe('the rate', () => {
   })
 })
 
+describe('the work limit', () => {
+  const unlimited = (): TransferSchedule =>
+    new TransferSchedule({ transfersMax: 16, transferBytesPerSecondMax: 1e9, chunkBytes: 262_144 })
+
+  /** Moves up to 100 replicas of 500 records per second, while clients write. Returns the records per second. */
+  function move(node: TransferSchedule, from: number, ms: number, latencyMs: number, recordBytes = 100): number {
+    let records = 0
+    for (let now = from; now < from + ms; now += 10) {
+      if (node.isUnthrottled(now, false)) {
+        node.rate.worked(now, { bytes: 500 * recordBytes, records: 500, replicas: 1 })
+        records += 500
+      }
+      node.rate.answered(now, latencyMs)
+    }
+    return (1000 * records) / ms
+  }
+
+  /** A node whose clients have suffered from a move until the limit was at its minimum. */
+  function slowed(recordBytes?: number): TransferSchedule {
+    const node = unlimited()
+    send(node, 0, 5000, 5, false)
+    move(node, 5000, 10_000, 50, recordBytes)
+    return node
+  }
+
+  test('does not apply while clients are served as usual', () => {
+    const node = unlimited()
+    send(node, 0, 5000, 20, false)
+    expect(move(node, 5000, 10_000, 30)).toBe(50_000)
+  })
+
+  test('slows down small records, which are far below the byte limit, and never stops them', () => {
+    const [small, large] = [100, 1000].map(bytes => move(slowed(bytes), 15_000, 20_000, 50, bytes))
+    expect(small).toBeCloseTo(4250, -2.5)
+    expect(large).toBeCloseTo(2600, -2.5)
+  })
+
+  test('ends once clients are fast again', () => {
+    const node = slowed()
+    move(node, 15_000, 15_000, 6)
+    expect(move(node, 30_000, 1000, 6)).toBe(50_000)
+  })
+
+  test('does not hold back a repair', () => {
+    const node = slowed()
+    node.rate.worked(15_000, { bytes: 0, records: 10_000, replicas: 0 })
+    expect([node.isUnthrottled(15_000, false), node.isUnthrottled(15_000, true)]).toEqual([false, true])
+    for (const waiting of [claim(0, 3), claim(1, 2), claim(2, 2)]) node.throttle({}, waiting)
+    expect(node.takeThrottled(15_000).map(([, { partition }]) => partition)).toEqual([1, 2])
+    expect(node.takeThrottled(17_000).map(([, { partition }]) => partition)).toEqual([0])
+  })
+
+  test('protects a joiner, which takes the latency at the lowest limit for normal', () => {
+    const joiner = unlimited()
+    move(joiner, 0, 4000, 40)
+    expect(move(joiner, 4000, 1000, 40)).toBeLessThan(10_000)
+    move(joiner, 5000, 20_000, 40)
+    expect(move(joiner, 25_000, 1000, 40)).toBe(50_000)
+    move(joiner, 26_000, 6000, 100)
+    expect(move(joiner, 32_000, 1000, 100)).toBeLessThan(10_000)
+  })
+})
+
 describe('among equally urgent transfers', () => {
   test('a permit goes to the replica that its receiver keeps longest', () => {
     const places = schedule(1)
@@ -154,16 +222,16 @@ describe('among equally urgent transfers', () => {
   test('so does the rate limit, which admits only the chunks that it has room for', () => {
     const places = schedule()
     const take = (now: number): number[] => places.takeThrottled(now).map(([, { partition }]) => partition)
-    places.rate.spend(0, MAX)
+    places.rate.sent(0, MAX)
     const withdrawn = {}
     places.throttle(withdrawn, claim(9, 1))
     for (const waiting of [claim(0, 3, 40), claim(1, 3, 7), claim(2, 2, 90), claim(3, 3, 8)])
       places.throttle({}, waiting)
     places.release(withdrawn)
     expect(take(0)).toEqual([])
-    expect(places.isUnthrottled(400)).toBe(false)
+    expect(places.isUnthrottled(400, false)).toBe(false)
     expect(take(400)).toEqual([2, 1])
     expect(take(400)).toEqual([3, 0])
-    expect(places.isUnthrottled(400)).toBe(true)
+    expect(places.isUnthrottled(400, false)).toBe(true)
   })
 })

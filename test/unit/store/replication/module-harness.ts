@@ -62,7 +62,8 @@ export class FakeHost implements ReplicaHost {
       acquire: () => true,
       release: () => {},
       ready: () => true,
-      spend: () => {}
+      spend: () => {},
+      worked: () => {}
     }
     this.state = new ReplicaState({
       self: id(self),

@@ -136,6 +136,8 @@ export class ReplicaNet {
   readonly full = new Set<string>()
   /** The stores that want other replicas first. */
   readonly deferring = new Set<string>()
+  /** How long each store wants its senders to wait before a chunk. */
+  readonly waitsMs = new Map<string, number>()
   readonly stats: string[] = []
   /** The rebalance counters that replicas have reported. */
   readonly counted: number[] = []
@@ -254,7 +256,8 @@ export class ReplicaNet {
       acquire: () => true,
       release: () => {},
       ready: () => true,
-      spend: () => {}
+      spend: () => {},
+      worked: () => {}
     }
     const nonce = 1000 * (this.now + 1)
     const entries =
@@ -265,7 +268,7 @@ export class ReplicaNet {
     const components = {
       self: id(name),
       transfers,
-      intake: { defers: () => this.deferring.has(name), received: () => {} },
+      intake: { defers: () => this.deferring.has(name), waitMs: () => this.waitsMs.get(name) ?? 0, received: () => {} },
       nonce,
       durability: this.#durability,
       closing,

@@ -58,3 +58,33 @@ test('a transfer stops waiting when the partition loses a replica', () => {
   net.pass(1000)
   expect([stateOf(net), net.data('D')]).toEqual([undefined, { key: 'value' }])
 })
+
+/** D replaces C, and wants each chunk to wait. */
+function postponed(waitMs: number): ReplicaNet {
+  const net = new ReplicaNet('ABC')
+  net.view(1, 'ABCD', 'ABC')
+  net.settle()
+  net.write('A', 'key', 'value')
+  net.waitsMs.set('D', waitMs)
+  net.view(2, 'ABCD', 'ABD')
+  net.pass(1000)
+  return net
+}
+
+test.each([
+  [5000, 5000],
+  [3_600_000, 10_000]
+])('if a receiver asks for %i ms, the chunk waits for %i ms, without further requests', (askedMs, waitMs) => {
+  const net = postponed(askedMs)
+  net.pass(waitMs - 1500)
+  expect([stateOf(net), net.sent.filter(of('transferStart chunk')).length]).toEqual(['rate', 1])
+  net.pass(2000)
+  expect([stateOf(net), net.data('D'), net.faults]).toEqual([undefined, { key: 'value' }, []])
+})
+
+test('a repair does not wait for the receiver', () => {
+  const net = postponed(9000)
+  net.view(3, 'ABD', 'ABD')
+  net.pass(1000)
+  expect([stateOf(net), net.data('D')]).toEqual([undefined, { key: 'value' }])
+})
