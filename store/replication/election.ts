@@ -25,8 +25,11 @@ import type { SurplusReplica } from './transfer/replica-release.ts'
 const PATIENCE_RETRIES = 3
 /** The longest retry delay, as a multiple of `retryMs`. */
 const RETRY_FACTOR_MAX = 4
-/** With a live leader, a store polls after this many times `retryMs`, in case it missed news of a change. */
-const POLL_RETRIES = 10
+/**
+ * A live leader announces the next group and releases replicas unasked. In case such a message is lost, a store asks
+ * again after this many times `retryMs`. The delay doubles with each response, because a handover can wait for hours.
+ */
+const POLL_RETRIES = Object.freeze({ first: 10, max: 80 })
 
 export class Election {
   readonly #state: ReplicaState
@@ -35,6 +38,7 @@ export class Election {
   readonly #surplus: SurplusReplica
   /** When to send the next request, if one is needed. */
   #requestAt = -Infinity
+  #pollRetries: number = POLL_RETRIES.first
   readonly #retryTimer: RetryTimer
   /** When the first unanswered request to the current leader was sent. */
   #unansweredSince: number | undefined
@@ -126,17 +130,23 @@ export class Election {
 
   /** Forgets unanswered requests, because the leader or the configuration has changed. */
   leaderChanged(): void {
+    this.#pollRetries = POLL_RETRIES.first
     if (this.#unansweredSince === undefined) return
-    this.#unansweredSince = undefined
-    this.#retryTimer.reset()
+    this.#forgetRequests()
     this.#requestAt = this.#state.now + this.#retryTimer.delayMs
   }
 
   /** Any message from the current leader counts as a response to all requests. */
   heardFromLeader(): void {
     if (this.#unansweredSince === undefined) return
-    this.leaderChanged()
-    this.#requestAt = this.#state.now + POLL_RETRIES * this.#state.options.retryMs
+    this.#forgetRequests()
+    this.#requestAt = this.#state.now + this.#pollRetries * this.#state.options.retryMs
+    this.#pollRetries = Math.min(2 * this.#pollRetries, POLL_RETRIES.max)
+  }
+
+  #forgetRequests(): void {
+    this.#unansweredSince = undefined
+    this.#retryTimer.reset()
   }
 
   /** Called when a request was rejected with a higher ballot. Asks that ballot's owner immediately, if still needed. */
@@ -149,7 +159,7 @@ export class Election {
     this.#retryTimer.reset()
     // A new leader sees the same view change, so give it time to start before asking. A leader that stays in office
     // needs no request.
-    const retries = this.#hasLeader ? POLL_RETRIES : PATIENCE_RETRIES
+    const retries = this.#hasLeader ? POLL_RETRIES.first : PATIENCE_RETRIES
     this.#requestAt = now + retries * options.retryMs * slowdown.factor
   }
 
