@@ -3,8 +3,8 @@
  * and permanently lost.
  *
  * Events happen one at a time. Most wait for the cluster to settle first, so every partition always keeps a majority of
- * its replicas. The exception is killing a single node, which may happen as soon as all members are running, for
- * example while data is still moving to a new node.
+ * its replicas. A single node may be killed as soon as all members are running, for example while data is still moving
+ * to a new node. A join or a leave that follows a join does not wait either, so that their rebalances overlap.
  *
  * The seed determines the sequence of events.
  */
@@ -18,6 +18,7 @@ export type ChurnEvent = 'kill' | 'killTwo' | 'replace' | 'pause' | 'join' | 'le
 const EVENTS: readonly ChurnEvent[] = ['kill', 'killTwo', 'replace', 'pause', 'join', 'leave', 'lose']
 /** Events that kill and restart a single node. */
 const KILLS: ReadonlySet<ChurnEvent> = new Set(['kill', 'replace'])
+const RESIZES: ReadonlySet<ChurnEvent> = new Set(['join', 'leave'])
 /** Events after which all members are running, so a kill may follow before the cluster has settled. */
 const LEAVES_ALL_RUNNING: ReadonlySet<ChurnEvent> = new Set(['kill', 'replace', 'join', 'leave'])
 /** Longest delay before a kill that does not wait for the cluster to settle. */
@@ -72,7 +73,7 @@ export class Churn {
   }
 
   /**
-   * Runs one random event. Waits for the cluster to settle first, unless the event is an early kill.
+   * Runs one random event. Waits for the cluster to settle first, unless the event may overlap with the last one.
    * @throws {Error} if the cluster does not settle
    */
   async step(): Promise<void> {
@@ -83,7 +84,7 @@ export class Churn {
     const [victim, second] = victims as [number, number]
     if (KILLS.has(event) && this.#lastEvent !== undefined && LEAVES_ALL_RUNNING.has(this.#lastEvent))
       await sleep(random.next() * EARLY_KILL_DELAY_MS_MAX)
-    else await cluster.settled(client, this.#alive)
+    else if (this.#lastEvent !== 'join' || !RESIZES.has(event)) await cluster.settled(client, this.#alive)
     this.#lastEvent = event
     this.#counts[event]++
     switch (event) {
