@@ -1,5 +1,5 @@
 /**
- * Runs the disk effects of a node's replicas other than writes: reads and background deletions.
+ * Runs the disk effects of a node's replicas other than writes: reads, and trimming the expiry index.
  *
  * Small key reads run synchronously on the event loop while they are fast (read-cost.ts), for a limited time per turn.
  * A turn's other reads start together on the thread pool, where small reads share database requests (key-reader.ts). A
@@ -20,7 +20,7 @@ import { ReadCost } from '../storage/read-cost.ts'
 import { isTransient, retryTransient } from '../storage/disk-errors.ts'
 
 export type DiskEffect = Effect & {
-  kind: 'readKeys' | 'readSnapshot' | 'readLog' | 'readExpiryIndex' | 'trimExpiryIndex' | 'deleteData'
+  kind: 'readKeys' | 'readSnapshot' | 'readLog' | 'readExpiryIndex' | 'trimExpiryIndex'
 }
 
 export interface DiskTasksHost {
@@ -47,7 +47,6 @@ export class DiskTasks {
   readonly #cost = new ReadCost()
   readonly #inFlight = new Set<Promise<void>>()
   #keyReads: KeyRead[] = []
-  #deletions = 0
   #stopped = false
 
   constructor(
@@ -59,11 +58,6 @@ export class DiskTasks {
     this.#deleter = deleter
     this.#clock = clock
     this.#host = host
-  }
-
-  /** Number of replicas whose data is being deleted. */
-  get deletions(): number {
-    return this.#deletions
   }
 
   perform(partition: number, effect: DiskEffect): void {
@@ -188,14 +182,6 @@ export class DiskTasks {
       }
       case 'trimExpiryIndex':
         await this.#deleter.forgetExpired(partition, dataId, effect.time)
-        return
-      case 'deleteData':
-        this.#deletions++
-        try {
-          await this.#deleter.deleteReplica(partition, dataId)
-        } finally {
-          this.#deletions--
-        }
     }
   }
 

@@ -24,6 +24,7 @@ export class TransferWaker {
   readonly #components: TransferWakerComponents
   /** Invariant: the timer is set while any transfer is throttled. */
   #cancelTimer: CancelTimer | undefined
+  #cancelDeletionTimer: CancelTimer | undefined
   /** The throttled transfer that is being woken, and may send a chunk. */
   #chosen: object | undefined
   #isOffering = false
@@ -57,8 +58,19 @@ export class TransferWaker {
     }
   }
 
+  /** Resolves when the rate limit allows the next step of a deletion, and never after `stop`. */
+  paceDeletion(): Promise<void> {
+    const { schedule, clock } = this.#components
+    const waitMs = schedule.rate.readyInMs(clock.now())
+    return new Promise(resolve => {
+      if (waitMs === 0) resolve()
+      else this.#cancelDeletionTimer = clock.setTimer(waitMs, resolve)
+    })
+  }
+
   stop(): void {
     this.#stopped = true
+    this.#cancelDeletionTimer?.()
     this.#cancelTimer?.()
   }
 

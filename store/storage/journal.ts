@@ -53,6 +53,8 @@ export interface JournalComponents {
 export class Journal {
   /** The cluster level whose records may be written. */
   level: number = FIRST_LEVEL
+  /** The number of snapshot chunks added since startup. */
+  chunks = 0
   readonly #components: JournalComponents
   #frame = new FrameBuilder()
   /** The frame being written, or the next frame to reuse. */
@@ -102,6 +104,7 @@ export class Journal {
           break
         case 'items':
           frame.items(partition, write.dataId, write.block)
+          this.chunks++
           break
         case 'item':
           this.#item(partition, write)

@@ -97,8 +97,8 @@ export async function openStore(components: OpenComponents, options: OpenOptions
     )
     try {
       const { identity, partitions } = await beginRun(database, directory, started, await engine.load(), options)
-      for (const { partition, dataId } of await engine.orphanedReplicas())
-        await translateWriteErrors(directory, engine.deleter.deleteReplica(partition, dataId))
+      for (const { partition, dataId } of await engine.orphanedReplicas()) engine.deleter.add(partition, dataId)
+      await translateWriteErrors(directory, engine.deleter.run())
       return { identity, engine, partitions }
     } catch (error) {
       await engine.close(false)

@@ -257,5 +257,37 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     find: 'this.level >= BLOCK_LEVEL && form.complete',
     replace: 'form.complete',
     test: 'test/unit/store/storage/large-values.test.ts'
+  },
+  {
+    name: 'storage: a deletion does not wait for a checkpoint',
+    rule: 'S6',
+    file: 'store/storage/deleter.ts',
+    find: 'await this.#components.index.checkpoint()',
+    replace: '',
+    test: 'test/unit/store/storage/deleter.test.ts'
+  },
+  {
+    name: 'storage: a deletion skips the rest of a replica that takes several steps',
+    rule: 'S6',
+    file: 'store/storage/deleter.ts',
+    find: 'if (rest.length > 0)',
+    replace: 'if (rest.length > 3)',
+    test: 'test/unit/store/storage/deleter.test.ts'
+  },
+  {
+    name: 'storage: a restart does not finish deletions',
+    rule: 'S6',
+    file: 'store/storage/open.ts',
+    find: 'await translateWriteErrors(directory, engine.deleter.run())',
+    replace: '',
+    test: 'test/unit/store/storage/deleter.test.ts'
+  },
+  {
+    name: 'storage: deletions wait although the disk is short of space',
+    rule: 'S6',
+    file: 'store/storage/engine.ts',
+    find: '>= maxMs || this.#isShortOfSpace',
+    replace: '>= maxMs',
+    test: 'test/unit/store/storage/deleter.test.ts'
   }
 ]

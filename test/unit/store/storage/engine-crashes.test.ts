@@ -8,6 +8,7 @@
 import assert from 'node:assert/strict'
 import { isDeepStrictEqual } from 'node:util'
 import { describe, test } from 'vitest'
+import { delay } from '../../../../membership/environment/index.ts'
 import type { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { StoreError } from '../../../../store/errors.ts'
 import { BodyBytes } from '../../../../store/log/body-bytes.ts'
@@ -154,6 +155,7 @@ class Scenario {
     })
     engine.start({
       failed,
+      paceDeletion: () => delay(clock, this.#random.pick([0, 10, 1000])),
       salvaged: what => {
         assert.fail(what)
       },
@@ -223,7 +225,7 @@ class Scenario {
         if (isSynced) this.#synced = commit
         engine.stateWritten(partition, stateOf(model))
         for (const replica of copiesOf(before[partition]!))
-          if (!copiesOf(model).includes(replica)) this.#track(engine.deleter.deleteReplica(partition, replica))
+          if (!copiesOf(model).includes(replica)) engine.deleteReplica(partition, replica)
       },
       isSynced
     )

@@ -92,7 +92,8 @@ test('the pages of a range have exactly its keys, whichever layers their changes
       expect(texts(await readRange(engine, replicas, scan, changes))).toEqual(expected)
       const counted = await readPage(engine, replicas, { ...scan, returns: 'count', limit: 1000 }, changes)
       expect(counted).toMatchObject({ count: expected.length, lengths: [], next: null })
-      await engine.deleter.deleteReplica(0, 2)
+      engine.deleter.add(0, 2)
+      await engine.deleter.run()
       expect(keyIndexProblem(await database.iterator<Uint8Array, Uint8Array>(BINARY).all())).toBeUndefined()
     }
   )
