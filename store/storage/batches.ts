@@ -41,7 +41,7 @@ export const writeError = (cause: unknown): Error =>
 
 const NONE = Object.freeze({})
 
-const nextTurn = (clock: Clock): Promise<void> =>
+export const nextTurn = (clock: Clock): Promise<void> =>
   new Promise(resolve => {
     if (clock.afterTurn === undefined) resolve()
     else clock.afterTurn(resolve)

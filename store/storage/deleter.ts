@@ -120,7 +120,10 @@ export class Deleter {
     this.#lastCost = step.cost
     for (const rest of step.rests) {
       if (rest.length > 0) this.#round[0]!.ranges = rest
-      else this.#round.shift()
+      else {
+        const { partition, dataId } = this.#round.shift()!
+        index.stored.remove(partition, dataId)
+      }
     }
   }
 

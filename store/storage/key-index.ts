@@ -77,12 +77,14 @@ export function encodeIndexRecord(key: Uint8Array, entries: readonly IndexEntry[
 /**
  * Returns the changes to the index that correspond to `dataEdits`.
  *
- * @param read reads records as they are before the edits
+ * @param read reads records as they are before the edits. It is called once per slice, even with no keys.
+ * @param hasOneReplica true if no other replica has the keys of an edit's partition, so that they need no read
  * @throws {StoreError} STORE_DIRECTORY_DAMAGED
  */
 export async function indexChanges(
   dataEdits: readonly IndexEdit[],
-  read: (keys: Uint8Array[]) => Promise<(Uint8Array | undefined)[]>
+  read: (keys: Uint8Array[]) => Promise<(Uint8Array | undefined)[]>,
+  hasOneReplica: (partition: number) => boolean = () => false
 ): Promise<DatabaseChange[]> {
   const changes: DatabaseChange[] = []
   /** The position of each key in `changes`. Several replicas may change the same key in one batch. */
@@ -93,8 +95,12 @@ export async function indexChanges(
     for (const edit of dataEdits.slice(from, from + SLICE_RECORDS)) {
       const userKey = userKeyOf(edit.dataKey)
       if (isInternalKey(userKey)) continue
-      edits.push(edit)
-      keys.push(indexKey(userKey))
+      const key = indexKey(userKey)
+      if (hasOneReplica(replicaOf(edit.dataKey).partition)) changes.push([key, editedRecord(key, undefined, edit)])
+      else {
+        edits.push(edit)
+        keys.push(key)
+      }
     }
     const stored = await read(keys)
     keys.forEach((key, index) => {

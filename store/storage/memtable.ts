@@ -36,6 +36,8 @@ export const mapKeyOf = (key: Uint8Array): string => asBuffer(key).toString('lat
  */
 type Group = Map<string, DatabaseChange | number>
 
+type Slice = Readonly<Record<'added' | 'others', DatabaseChange[]>>
+
 const LENGTH_BYTES = 4
 
 /** The group of the records that belong to no replica's data. */
@@ -166,17 +168,23 @@ export class Memtable {
     return this.#groups.has(replica) || this.#groups.has(expiryGroup(replica))
   }
 
-  /** Yields all changes, in arrays of up to `count`. The memtable must not change meanwhile. */
-  *slices(count: number): Generator<DatabaseChange[]> {
-    let slice: DatabaseChange[] = []
+  /**
+   * Yields all changes, up to `count` at a time. The memtable must not change meanwhile.
+   * @param isNew called once for each change to a data record, to sort it into `added` or `others`
+   */
+  *slices(count: number, isNew: (partition: number, dataId: number, name: string) => boolean): Generator<Slice> {
+    let slice: Slice = { added: [], others: [] }
     for (const [id, group] of this.#groups) {
+      const [partition, dataId] = [id % 0x1_0000, Math.floor(id / 0x1_0000)]
       for (const [name, change] of group) {
-        if (slice.push(typeof change === 'number' ? this.#unpack(id, group, name, change) : change) < count) continue
+        const changes = id > OTHERS && isNew(partition, dataId, name) ? slice.added : slice.others
+        changes.push(typeof change === 'number' ? this.#unpack(id, group, name, change) : change)
+        if (slice.added.length + slice.others.length < count) continue
         yield slice
-        slice = []
+        slice = { added: [], others: [] }
       }
     }
-    if (slice.length > 0) yield slice
+    if (slice.added.length + slice.others.length > 0) yield slice
   }
 
   /** Appends all changes to `changes`, and returns that array. */

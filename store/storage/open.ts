@@ -97,8 +97,7 @@ export async function openStore(components: OpenComponents, options: OpenOptions
     )
     try {
       const { identity, partitions } = await beginRun(database, directory, started, await engine.load(), options)
-      for (const { partition, dataId } of await engine.orphanedReplicas()) engine.deleter.add(partition, dataId)
-      await translateWriteErrors(directory, engine.deleter.run())
+      await translateWriteErrors(directory, engine.deleteOrphans(await engine.orphanedReplicas()))
       return { identity, engine, partitions }
     } catch (error) {
       await engine.close(false)

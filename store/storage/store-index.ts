@@ -7,7 +7,7 @@
  * Snapshots and expiry wait for a checkpoint if their replica has changes in the memtable.
  *
  * Database updates run one at a time. Each reads the records that it replaces, which keeps the live byte counts and the
- * key index (key-index.ts) exact.
+ * key index (key-index.ts) exact. It skips the reads whose result is known (stored-replicas.ts).
  *
  * Owns: all database writes while the node runs, except for the identity, membership's records and
  * database-segments.ts.
@@ -17,7 +17,7 @@ import { EncodedWrite, forEachChange } from '../log/encoded-write.ts'
 import { ItemCursor } from '../log/item-block.ts'
 import { readSummaries } from '../log/entry-summary.ts'
 import type { BatchChain } from './batch-chain.ts'
-import { type DatabaseChange, SLICE_RECORDS, writeBatch } from './batches.ts'
+import { type DatabaseChange, nextTurn, SLICE_RECORDS, writeBatch } from './batches.ts'
 import { checksumOf, unlessDamaged } from './checksum.ts'
 import type { Compactor } from './compactor.ts'
 import { retryTransient } from './disk-errors.ts'
@@ -40,6 +40,7 @@ import { LogIndex } from './log-index.ts'
 import { type AppliedEntries, changesIn, changesOf, pointerInto } from './logged-entries.ts'
 import { mapKeyOf, Memtable } from './memtable.ts'
 import { type SegmentTable, weightOf } from './segment-table.ts'
+import { StoredReplicas } from './stored-replicas.ts'
 import { positionAfter, type WalPosition } from './wal.ts'
 
 /**
@@ -98,6 +99,7 @@ interface PendingBatch {
 
 export class StoreIndex {
   readonly segments: SegmentTable
+  readonly stored = new StoredReplicas()
   readonly #components: StoreIndexComponents
   /** These two lack the frames in the backlog, so read them through `logs` and `#memtable`. */
   readonly #logIndex = new LogIndex()
@@ -349,11 +351,13 @@ export class StoreIndex {
     written()
   }
 
-  /** Adds changes to a batch in slices. The event loop runs while the records that a slice replaces are read. */
+  /** Adds changes to a batch in slices, between which the event loop runs. */
   async #addChanges(batch: PendingBatch, memtable: Memtable): Promise<void> {
-    for (const slice of memtable.slices(SLICE_RECORDS)) {
+    for (const { added, others } of memtable.slices(SLICE_RECORDS, this.stored.add.bind(this.stored))) {
+      for (const change of added) this.#replace(batch, change[0], undefined, change[1])
       const data: DatabaseChange[] = []
-      for (const change of slice) (isDataKey(change[0]) ? data : batch.changes).push(change)
+      for (const change of others) (isDataKey(change[0]) ? data : batch.changes).push(change)
+      if (data.length === 0 && memtable.size > SLICE_RECORDS) await nextTurn(this.#components.clock)
       const before = await this.#read(data.map(change => change[0]))
       data.forEach((change, index) => {
         this.#replace(batch, change[0], before[index], change[1])
@@ -414,7 +418,9 @@ export class StoreIndex {
   /** @param earlierReads settles when the stable reads that must not see this batch have ended */
   async #write({ changes, indexEdits }: PendingBatch, earlierReads: Promise<unknown>): Promise<void> {
     const { database, clock, batches, compactor } = this.#components
-    for (const change of await indexChanges(indexEdits, keys => this.#read(keys))) {
+    const read = (keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> =>
+      keys.length === 0 && indexEdits.length > SLICE_RECORDS ? nextTurn(clock).then(() => []) : this.#read(keys)
+    for (const change of await indexChanges(indexEdits, read, partition => this.stored.hasOneReplica(partition))) {
       changes.push(change)
       if (change[1] === null) compactor.deletedFromIndex(clock.now(), change[0])
     }

@@ -277,8 +277,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a restart does not finish deletions',
     rule: 'S6',
-    file: 'store/storage/open.ts',
-    find: 'await translateWriteErrors(directory, engine.deleter.run())',
+    file: 'store/storage/engine.ts',
+    find: 'await this.deleter.run()',
     replace: '',
     test: 'test/unit/store/storage/deleter.test.ts'
   },
@@ -289,5 +289,29 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     find: '>= maxMs || this.#isShortOfSpace',
     replace: '>= maxMs',
     test: 'test/unit/store/storage/deleter.test.ts'
+  },
+  {
+    name: 'storage: the highest key of a replica is overwritten without a read',
+    rule: 'S8',
+    file: 'store/storage/stored-replicas.ts',
+    find: 'name <= highest',
+    replace: 'name < highest',
+    test: 'test/unit/store/storage/engine-crashes.test.ts'
+  },
+  {
+    name: 'storage: the key index forgets the other replica of a partition',
+    rule: 'S8',
+    file: 'store/storage/stored-replicas.ts',
+    find: '?.size === 1',
+    replace: '?.size !== 0',
+    test: 'test/unit/store/storage/deleter.test.ts'
+  },
+  {
+    name: 'storage: a restart takes the stored replicas for empty',
+    rule: 'S8',
+    file: 'store/storage/stored-replicas.ts',
+    find: '[[dataId, UNKNOWN]]',
+    replace: '[[dataId, UNKNOWN.slice(1)]]',
+    test: 'test/unit/store/storage/engine-crashes.test.ts'
   }
 ]

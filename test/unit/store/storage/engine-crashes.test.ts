@@ -35,7 +35,7 @@ import { seedsToRun } from '../../../effort.ts'
 import { EngineHost, PLACES, type RunningStore, type SegmentPlace } from './engine-host.ts'
 import {
   type ReplicaModel,
-  KEYS,
+  keysOf,
   lastOf,
   LEADER,
   NO_COPIES,
@@ -210,7 +210,7 @@ class Scenario {
   #persist(partition: number, change: (step: Step) => Step): void {
     const { engine } = this.#store
     const before = this.#history.at(-1)!
-    const { model, writes } = change(new Step(this.#random, before[partition]!))
+    const { model, writes } = change(new Step(this.#random, before[partition]!, partition))
     const commit = this.#history.push(before.map((other, index) => (index === partition ? model : other))) - 1
     const copiesOf = ({ live, partial }: PartitionModel): number[] =>
       [live, partial].flatMap(replica => replica?.number ?? [])
@@ -237,7 +237,9 @@ class Scenario {
     const block = new BlockWriter(LEADER)
     const models = this.#history
       .at(-1)!
-      .map((model, partition) => (random.chance(0.6) ? new Step(random, model).run(block, partition).model : model))
+      .map((model, partition) =>
+        random.chance(0.6) ? new Step(random, model, partition).run(block, partition).model : model
+      )
     const commit = this.#history.push(models) - 1
     const isSynced = random.chance(this.#syncedShare)
     const done = (): void => {
@@ -283,7 +285,7 @@ class Scenario {
     const from = this.#written
     const replica = this.#history[from]![partition]!.live
     if (replica === undefined) return
-    const key = this.#random.pick(KEYS)
+    const key = this.#random.pick(keysOf(partition))
     const wanted = { partition, dataId: replica.number, keys: [key] }
     const kind = this.#random.pick(['sync', 'fetch', 'range', 'chunk', 'log'] as const)
     if (kind === 'range') return await this.#checkPage(from)
@@ -321,8 +323,7 @@ class Scenario {
     // The memtable has a commit a moment before the writer reports it.
     const candidates = this.#history.slice(commit)
     const dataIds = candidates[0]!.map(({ live }) => live?.number)
-    // The partitions of this model share their keys, so a page covers only one. Listing a second one that has no data
-    // makes the page use the key index.
+    // Listing a second partition, which has no data, makes the page use the key index.
     const partition = this.#random.pick(PARTITIONS)
     if (candidates.some(model => model[partition]!.live?.number !== dataIds[partition])) return
     if (dataIds[partition] === undefined) return

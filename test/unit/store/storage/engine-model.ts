@@ -41,7 +41,9 @@ export interface PartitionModel {
 
 export const NO_COPIES: PartitionModel = Object.freeze({ live: undefined, partial: undefined, nextDataId: 1 })
 
-export const KEYS: readonly Buffer[] = ['', 'a', 'b', 'c', 'd', 'e', 'f', 'g'.repeat(300)].map(key => Buffer.from(key))
+/** As in a cluster, partitions share no keys. Partition 0 has the empty key. */
+export const keysOf = (partition: number): Buffer[] =>
+  ['', 'a', 'b', 'c', 'd', 'e', 'f', 'g'.repeat(300)].map(key => Buffer.from(key + '+'.repeat(partition)))
 
 /** Sizes around the threshold at which a value stays in its segment. */
 const VALUE_BYTES = [0, 20, 255, 256, 257, 700, 1500]
@@ -64,11 +66,13 @@ export const stateOf = ({ live, nextDataId }: PartitionModel): DurableState => (
 /** The changes of one commit to one partition. */
 export class Step {
   readonly #random: SeededRandom
+  readonly #keys: readonly Buffer[]
   readonly #pool = new BytePool()
   readonly #writes: StoreWrite[] = []
   #model: PartitionModel
 
-  constructor(random: SeededRandom, model: PartitionModel) {
+  constructor(random: SeededRandom, model: PartitionModel, partition: number) {
+    this.#keys = keysOf(partition)
     this.#random = random
     this.#model = model
   }
@@ -150,7 +154,7 @@ export class Step {
       if (clear)
         live = this.#change(
           live,
-          KEYS.map(key => ({ kind: 'del', key })),
+          this.#keys.map(key => ({ kind: 'del', key })),
           live.applied
         )
     }
@@ -166,7 +170,7 @@ export class Step {
   #changes(canExpire: boolean): EntryChange[] {
     const random = this.#random
     return Array.from({ length: 1 + random.below(3) }, (): EntryChange => {
-      const key = random.pick(KEYS)
+      const key = random.pick(this.#keys)
       if (random.chance(0.2)) return { kind: 'del', key }
       return {
         kind: 'put',

@@ -91,7 +91,10 @@ test('a memtable has the latest change to each key, and later writes do not alte
             if (found !== undefined && !returned.has(found)) returned.set(found, textOf(found))
           }
         } else if (action === 'slices') {
-          const slices = [...memtable.slices(3)]
+          const slices = [...memtable.slices(3, partition => partition === 0)].map(({ added, others }) => [
+            ...added,
+            ...others
+          ])
           expect(slices).toHaveLength(Math.ceil(twin.changes.size / 3))
           expectAll(slices.flat())
         } else expectAll(memtable.copyTo([]))

@@ -1,0 +1,49 @@
+/**
+ * Tracks which replicas have data records in the database, so that an update can skip reads whose result is known.
+ *
+ * - A key above all keys that a replica has ever stored has no record. The chunks of a snapshot arrive in key order.
+ * - A key belongs to one partition. If the database has only one replica of it, the key index lists no other.
+ *
+ * Nothing is stored. Until `restore` is called, as during recovery, every record must be read.
+ *
+ * Pure.
+ */
+
+/** Sorts after every key name, whose characters are bytes. */
+const UNKNOWN = '\u0100'
+
+export class StoredReplicas {
+  /** By partition and data ID, an upper bound for the names of the replica's keys. */
+  readonly #highest = new Map<number, Map<number, string>>()
+  #isRestored = false
+
+  /** @param states name every replica that has data records */
+  restore(states: ReadonlyMap<number, { readonly dataId: number | undefined }>): void {
+    for (const [partition, { dataId }] of states)
+      if (dataId !== undefined) this.#highest.set(partition, new Map([[dataId, UNKNOWN]]))
+    this.#isRestored = true
+  }
+
+  /**
+   * Notes that a key is about to be written. Returns true if it certainly has no record yet.
+   * @param name the user's key, with one character per byte
+   */
+  add(partition: number, dataId: number, name: string): boolean {
+    if (!this.#isRestored) return false
+    let replicas = this.#highest.get(partition)
+    if (replicas === undefined) this.#highest.set(partition, (replicas = new Map<number, string>()))
+    const highest = replicas.get(dataId)
+    if (highest !== undefined && name <= highest) return false
+    replicas.set(dataId, name)
+    return true
+  }
+
+  /** Call it once the database has no record of the replica left. */
+  remove(partition: number, dataId: number): void {
+    this.#highest.get(partition)?.delete(dataId)
+  }
+
+  hasOneReplica(partition: number): boolean {
+    return this.#highest.get(partition)?.size === 1
+  }
+}
