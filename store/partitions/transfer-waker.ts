@@ -58,10 +58,11 @@ export class TransferWaker {
     }
   }
 
-  /** Resolves when the rate limit allows the next step of a deletion, and never after `stop`. */
-  paceDeletion(): Promise<void> {
+  /** Counts a step of a deletion. Resolves when the work limit allows the next, and never after `stop`. */
+  paceDeletion(records: number): Promise<void> {
     const { schedule, clock } = this.#components
-    const waitMs = schedule.rate.readyInMs(clock.now())
+    schedule.rate.worked(clock.now(), { bytes: 0, records, replicas: 0 })
+    const waitMs = schedule.rate.work.availableInMs(clock.now())
     return new Promise(resolve => {
       if (waitMs === 0) resolve()
       else this.#cancelDeletionTimer = clock.setTimer(waitMs, resolve)
