@@ -68,8 +68,6 @@ const TOO_LARGE = `sent more than ${HANDSHAKE_BYTES_MAX} bytes before its hello`
 /** The services that a connection needs from its owner, and the events that it reports. */
 export interface ConnectionOwner extends FrameContext {
   readonly authenticator: Authenticator
-  /** The address that this side listens on. */
-  readonly address: Address | undefined
   readonly clock: Clock
   readonly helloTimeoutMs: number
   /** Maximum memory of the decoded messages of one frame from a client. */
@@ -435,7 +433,10 @@ export class Connection {
   #socketEvents(): SocketEvents {
     return {
       onMessage: (data, isBinary) => this.#receive(data, isBinary),
-      onPing: () => this.#onActivity(),
+      onPing: () => {
+        this.#onActivity()
+        this.#frames.onPing()
+      },
       onPong: payload => {
         this.#onActivity()
         this.#frames.onPong(payload)

@@ -6,9 +6,11 @@
  *
  * Owns the send queue, the unacknowledged frames and the incomplete received messages.
  */
+import type { Address } from '../../environment/environment.ts'
 import { FrameDecoder, FrameEncoder } from '../framing/frame-codec.ts'
 import { ACK_BYTES, ResendBuffer } from '../framing/resend-buffer.ts'
 import { SendQueue } from '../framing/send-queue.ts'
+import { AwaitedAcks } from './awaited-acks.ts'
 import type { ConnectionSocket } from './connection-socket.ts'
 import type { MoveFrame } from './hello.ts'
 import type { StallClock } from './stall-clock.ts'
@@ -21,9 +23,13 @@ const SEGMENT_BYTES_PER_TURN = 256 * 1024
  * After sending this many bytes, a connection pings for an ack, in case the peer sends no frames that would carry one.
  */
 export const BYTES_PER_PING = 1024 * 1024
+/** A larger frame always awaits an ack, because it stays in memory until it has one. */
+const RESPONSE_BYTES_MAX = 4096
 
 /** The limits, clock and counters that all connections of a transport share. */
 export interface FrameContext {
+  /** The address that this side listens on. */
+  readonly address: Address | undefined
   readonly stallClock: StallClock
   readonly queueBytesMax: number
   /** Maximum size of a message, whether it is segmented or not. */
@@ -48,6 +54,7 @@ export class FrameExchange {
   readonly #encoder = new FrameEncoder()
   readonly #decoder: FrameDecoder
   readonly #resend = new ResendBuffer()
+  readonly #awaited = new AwaitedAcks()
   readonly #stall: StallDetector
   #isStalled = false
   /** The bytes that the socket had to write at the last stall check. */
@@ -80,7 +87,8 @@ export class FrameExchange {
       const ackBytes = this.#resend.owesAck ? ACK_BYTES : 0
       const frame = this.#encoder.encode(contents.parts, contents.bytes, ackBytes)
       if (ackBytes > 0) this.#resend.writeAck(frame)
-      if (this.#resend.unackedCount === 0) this.#stall.progress(stallClock.now)
+      if (!this.#awaitsAck) this.#stall.progress(stallClock.now)
+      this.#awaited.sent(frame.length <= RESPONSE_BYTES_MAX)
       this.#resend.add(ackBytes > 0 ? frame.subarray(ackBytes) : frame)
       sent.count(contents.completed, frame.length)
       socket.send(frame, this.#flushRest)
@@ -105,6 +113,10 @@ export class FrameExchange {
     socket.ping(this.#resend.pingPayload())
   }
 
+  get #awaitsAck(): boolean {
+    return this.#awaited.isWaiting(this.#resend.unackedCount)
+  }
+
   get unackedCount(): number {
     return this.#resend.unackedCount
   }
@@ -121,6 +133,10 @@ export class FrameExchange {
     this.#stall.received(this.#context.stallClock.now)
   }
 
+  onPing(): void {
+    this.#awaited.pinged()
+  }
+
   onPong(payload: Buffer): void {
     this.#resend.onPong(payload)
     this.#onAck()
@@ -134,8 +150,11 @@ export class FrameExchange {
    * @throws {TypeError} for an invalid frame
    */
   receive(data: Buffer, heapBytesMax: number, isMember: boolean): unknown[] {
+    const awaitedAck = this.#awaitsAck
     const frame = this.#resend.receive(data)
     if (frame === undefined) return []
+    // A client cannot rely on its peer to migrate the connection, and a node must free its replies to idle clients.
+    if (isMember && this.#context.address !== undefined) this.#awaited.received(awaitedAck && frame.hasNewAck)
     if (frame.hasNewAck) this.#onAck()
     const { reassembled } = this.#decoder
     const values = this.#decoder.decode(frame.content, heapBytesMax, isMember)
@@ -179,14 +198,14 @@ export class FrameExchange {
     const { bufferedBytes } = socket
     if (bufferedBytes < this.#bufferedBytes) this.#stall.progress(now)
     this.#bufferedBytes = bufferedBytes
-    const state = this.#stall.check(now, this.#resend.unackedCount > 0, pingsWhenIdle)
+    const state = this.#stall.check(now, this.#awaitsAck, pingsWhenIdle)
     if (state === 'ping') this.ping(socket)
     if (state === 'stalled') this.#isStalled = true
     return state === 'stalled'
   }
 
   ticksUntilCheck(now: number, pingsWhenIdle: boolean): number {
-    return this.#stall.ticksUntilCheck(now, this.#resend.unackedCount > 0, pingsWhenIdle)
+    return this.#stall.ticksUntilCheck(now, this.#awaitsAck, pingsWhenIdle)
   }
 
   /** The counts that this side reports when it moves the connection. */
@@ -203,6 +222,7 @@ export class FrameExchange {
    */
   move(received: number, resentFrom: number): Uint8Array[] {
     const frames = this.#resend.move(received, resentFrom)
+    this.#awaited.moved()
     this.#isStalled = false
     this.#bufferedBytes = 0
     this.#stall.moved(this.#context.stallClock.now)

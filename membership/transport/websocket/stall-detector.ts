@@ -46,7 +46,7 @@ export class StallDetector {
   }
 
   /**
-   * Restarts the wait, because a frame is sent while no other is unacknowledged, or the operating system has written
+   * Restarts the wait, because a frame is sent while no ack is awaited, or the operating system has written
    * buffered data.
    */
   progress(now: number): void {
@@ -69,12 +69,12 @@ export class StallDetector {
   /**
    * Returns the state of the connection. `ping` means that the caller must ping the peer now. Must be called again
    * within `ticksUntilCheck`.
-   * @param hasUnacked whether any frame is unacknowledged
+   * @param awaitsAck whether a frame that needs an ack has none yet (awaited-acks.ts)
    * @param pingsWhenIdle whether to ping after a long silence even if nothing was sent
    */
-  check(now: number, hasUnacked: boolean, pingsWhenIdle: boolean): StallState {
+  check(now: number, awaitsAck: boolean, pingsWhenIdle: boolean): StallState {
     if (now - this.#movedTicks > FACTOR_RESET_TICKS) this.#timeoutFactor = 1
-    if (!hasUnacked && !this.#isPingPending) {
+    if (!awaitsAck && !this.#isPingPending) {
       if (!pingsWhenIdle || now - this.#receivedTicks < IDLE_TICKS) return 'idle'
       this.#sinceTicks = now
       this.#isPingPending = true
@@ -88,10 +88,10 @@ export class StallDetector {
   }
 
   /** The number of ticks for which the result of `check` cannot change, even if a first frame is sent now. */
-  ticksUntilCheck(now: number, hasUnacked: boolean, pingsWhenIdle: boolean): number {
+  ticksUntilCheck(now: number, awaitsAck: boolean, pingsWhenIdle: boolean): number {
     // The process must read its sockets several times before it concludes that a ping got no response.
     if (this.#isPingPending) return 1
-    if (hasUnacked) return this.#sinceTicks + PING_TICKS - now
+    if (awaitsAck) return this.#sinceTicks + PING_TICKS - now
     return pingsWhenIdle ? Math.min(PING_TICKS, this.#receivedTicks + IDLE_TICKS - now) : PING_TICKS
   }
 }
