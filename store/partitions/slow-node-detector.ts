@@ -5,7 +5,8 @@
  *
  * The measure is event-loop delay: how late a timer fires. Normally there is one sample every two seconds. A late
  * sample starts a window of frequent samples. After a late window the process asks a few peers for their delay, so
- * nothing changes in a cluster whose nodes are all equally slow.
+ * nothing changes in a cluster whose nodes are all equally slow. There it asks less and less often, because the
+ * messages only add to the load.
  *
  * | state | entered when | leads |
  * | --- | --- | --- |
@@ -51,6 +52,8 @@ const STILL_SLOW_RATIO = 2
 const BUSY_PER_SECOND = 1000
 /** Maximum number of peers that are asked for their delay. */
 const PEERS_ASKED = 4
+/** The longest pause between two requests for the peers' delay, while they are about as slow as this process. */
+const ASK_PAUSE_MS_MAX = 30_000
 /** How long a peer's message stays valid. */
 const VALID_MS = 12_000
 const PROBATION_MS = 30_000
@@ -108,6 +111,10 @@ export class SlowNodeDetector implements SlowStores {
   /** The peers that requested the result of the current window. */
   readonly #requesters = new Set<StoreId>()
   readonly #peerMeasurements = new Map<StoreId, Measurement & { readonly at: number }>()
+  /** The peers' delay when it was last known, however long ago. */
+  #peersDelayMs = 0
+  #askedAt = -Infinity
+  #askPauseMs = WINDOW_MS
   /** The peers that should not lead, and when each last announced it. */
   readonly #slowPeers = new Map<StoreId, number>()
   #ownStatus: Omit<SlowStatus, 'probationLeftMs'> | undefined
@@ -206,10 +213,20 @@ export class SlowNodeDetector implements SlowStores {
     const isLate = median(delaysMs) >= LATE_MS
     this.#lateMs = isLate ? [...this.#lateMs, delayMs].slice(-LATE_WINDOWS) : []
     this.#evaluate(now, { delayMs, perSecond })
-    if (isLate) for (const store of peers().slice(0, PEERS_ASKED)) send(store, { kind: 'ask' })
+    if (isLate) this.#askPeers(now, delayMs)
     if (this.#ownStatus !== undefined) for (const store of peers()) send(store, { kind: 'slow' })
     if (isLate || this.#ownStatus !== undefined) this.#startWindow(now)
     else this.#window = undefined
+  }
+
+  /** Asks after every late window if this process may be slow. Otherwise the pause doubles with each request. */
+  #askPeers(now: number, delayMs: number): void {
+    const { send, peers } = this.#components
+    const mayBeSlow = this.#ownStatus !== undefined || delayMs >= SLOW_RATIO * this.#peersDelayMs
+    if (!mayBeSlow && now < this.#askedAt + this.#askPauseMs) return
+    this.#askedAt = now
+    this.#askPauseMs = Math.min(2 * (mayBeSlow ? WINDOW_MS : this.#askPauseMs), ASK_PAUSE_MS_MAX)
+    for (const store of peers().slice(0, PEERS_ASKED)) send(store, { kind: 'ask' })
   }
 
   /** The median of the peers' measurements, or undefined if none is recent. */
@@ -235,6 +252,7 @@ export class SlowNodeDetector implements SlowStores {
       peers
     } = this.#components
     const others = this.#peerMedian(now)
+    if (others !== undefined) this.#peersDelayMs = others.delayMs
     if (others !== undefined && this.#isSlow(own, others)) {
       const delays = { delayMs: own.delayMs, peersDelayMs: others.delayMs }
       if (this.#ownStatus === undefined) {

@@ -127,3 +127,11 @@ test('peers forget a slow store that has restarted or gone silent', () => {
   stores.isMute = true
   expect(stores.run(20_000).watches[2]!.stores.size).toBe(0)
 })
+
+test('stores that are equally slow ask each other rarely, and still notice when only one stays slow', () => {
+  let isShared = true
+  const stores = new Stores(7, (store, dueMs) => (isShared || store === 0 ? throttled(dueMs) : 1)).run(300_000)
+  expect(stores.messages / 7 / 300, 'messages per store and second').toBeLessThan(0.5)
+  isShared = false
+  expect(stores.run(50_000).demotions.map(({ store }) => store)).toEqual([0])
+})
