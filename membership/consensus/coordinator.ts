@@ -70,7 +70,8 @@ export class ConsensusCoordinator {
   advance(now: number): void {
     const { electorate, fastVotes, isFormer, likelyFailed, schedule } = this.#state
     if (!schedule.isActive) return
-    schedule.update(now, isFormer || fastVotes.canReach(electorate.fastQuorum, likelyFailed))
+    const canSucceed = isFormer || fastVotes.canReach(electorate.fastQuorum, likelyFailed)
+    schedule.update(now, canSucceed, fastVotes.count, likelyFailed.size > 0)
     if (!schedule.isDue) return
     this.#updateRank()
     if (schedule.mayStart(now)) this.#startBallot(now)

@@ -19,8 +19,8 @@ import { hash64, hashFraction } from '../model/hash.ts'
  */
 export interface ConsensusOptions {
   /**
-   * T: how long the fast round may take, from the first vote seen, before classic ballots start. A higher value gives
-   * slow members more time to complete the fast round.
+   * T: how long the fast round may go without a new vote before classic ballots start. A higher value gives slow
+   * members more time to complete the fast round.
    * @default 1000
    */
   readonly recoveryTimeoutMs?: number
@@ -78,6 +78,9 @@ export function checkConsensusOptions(options: Required<ConsensusOptions>): void
   if (options.retransmitMaxMs < options.retransmitMs) refuse('retransmitMaxMs must not be less than retransmitMs.')
 }
 
+/** While votes keep arriving, the fast round may take up to this many times `recoveryTimeoutMs`. */
+const TIMEOUTS_MAX = 8
+
 /** Separate seeds keep the three uses of the hash independent. */
 const RANK_SEED = 1n
 const BALLOT_SEED = 2n
@@ -91,6 +94,11 @@ export class ConsensusSchedule {
   readonly #options: Required<ConsensusOptions>
   /** When this member first noticed that consensus is in progress. */
   #activeSinceMs: number | undefined
+  /** The number of known fast votes, and when the latest of them arrived. */
+  #votes = 0
+  #votedAtMs = -Infinity
+  /** When the fast round times out. */
+  #fastEndsMs = Infinity
   /** When classic ballots became due. */
   #dueAtMs: number | undefined
   /** When the latest known ballot times out. No new ballot starts before then. */
@@ -129,12 +137,19 @@ export class ConsensusSchedule {
   }
 
   /**
-   * Makes classic ballots due once the fast round cannot succeed, or `recoveryTimeoutMs` after `activate`. They stay
-   * due.
+   * Makes classic ballots due once the fast round cannot succeed or has timed out. They stay due.
+   * @param votes the number of known fast votes
+   * @param isUrgent true if a voter has probably failed. The timeout then counts from `activate`, and otherwise from
+   * the latest vote: while votes still arrive, the voters are merely slow, and ballots would slow them further.
    */
-  update(now: number, canFastRoundSucceed: boolean): void {
+  update(now: number, canFastRoundSucceed: boolean, votes = 0, isUrgent = false): void {
     if (this.#activeSinceMs === undefined || this.#dueAtMs !== undefined) return
-    if (!canFastRoundSucceed || now >= this.#activeSinceMs + this.#options.recoveryTimeoutMs) this.#dueAtMs = now
+    if (votes > this.#votes) this.#votedAtMs = now
+    this.#votes = votes
+    const { recoveryTimeoutMs } = this.#options
+    const extensionMs = isUrgent ? 0 : Math.max(0, this.#votedAtMs - this.#activeSinceMs)
+    this.#fastEndsMs = this.#activeSinceMs + Math.min(recoveryTimeoutMs + extensionMs, TIMEOUTS_MAX * recoveryTimeoutMs)
+    if (!canFastRoundSucceed || now >= this.#fastEndsMs) this.#dueAtMs = now
   }
 
   /** Makes classic ballots due immediately, regardless of the fast round. */
@@ -197,9 +212,7 @@ export class ConsensusSchedule {
 
   /** The next deadline, or Infinity. */
   nextAtMs(): number {
-    const dueAtMs =
-      this.#activeSinceMs === undefined || this.isDue ? Infinity : this.#activeSinceMs + this.#options.recoveryTimeoutMs
-    return Math.min(dueAtMs, this.#startAtMs(), this.#repeatAtMs)
+    return Math.min(this.isDue ? Infinity : this.#fastEndsMs, this.#startAtMs(), this.#repeatAtMs)
   }
 
   #startAtMs(): number {

@@ -91,6 +91,8 @@ export class CutDetector {
   readonly #updates = new Map<MemberId, Update>()
   /** Addresses of joiners that have delayed a cut. */
   readonly #delayed: Set<Address>
+  /** The same, as of the start of this configuration. */
+  readonly #delayedBefore: ReadonlySet<Address>
   /** When unstable joins stop delaying the cut. Set once, when there first is a cut to delay. */
   #delayUntilMs: number | undefined
   #isDelayOver = false
@@ -110,6 +112,7 @@ export class CutDetector {
     this.#joins = new JoinTallies(configuration, overlay, watermarks, this.#removals)
     this.#timeouts = new TallyTimeouts(this.#removals, this.#joins, settings.unstableTimeoutMs)
     this.#delayed = new Set(settings.delayedAddresses)
+    this.#delayedBefore = new Set(this.#delayed)
   }
 
   /** Returns true if the tally changed. Ignores reports from non-observers and about non-members. */
@@ -154,6 +157,28 @@ export class CutDetector {
   proposal(now: number): Cut | undefined {
     if (this.outline(now) === undefined) return undefined
     return normalizeCut(this.#joins.admissible(), this.#removals.stable, this.#updates.values())
+  }
+
+  /**
+   * When the newest joiner that is still on its way was first reported, or -Infinity if there is none. A cut of joins
+   * waits for such joiners (`proposal-delay.ts`). Call `outline` first.
+   */
+  get latestArrivalMs(): number {
+    let latestMs = -Infinity
+    for (const { firstAtMs } of this.#arriving()) latestMs = Math.max(latestMs, firstAtMs ?? -Infinity)
+    return latestMs
+  }
+
+  /** Records that a cut has waited in vain for the joiners that are on their way. No later cut waits for them. */
+  giveUpArrivals(): void {
+    for (const { joiner } of this.#arriving()) this.#delayed.add(joiner.address)
+  }
+
+  /** The joiners with fewer than H reports that are not blocked and did not delay an earlier cut. */
+  *#arriving(): Generator<JoinTally> {
+    for (const tallies of [this.#joins.noise, this.#joins.unstable])
+      for (const tally of tallies)
+        if (!this.#delayedBefore.has(tally.joiner.address) && !this.#joins.isBlocked(tally.joiner)) yield tally
   }
 
   /** The subjects between L and H. */

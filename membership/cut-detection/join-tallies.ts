@@ -53,6 +53,7 @@ export class JoinTallies {
   /** The tallies in each state, as of `#version`. */
   readonly #ready = new Set<JoinTally>()
   readonly #unstable = new Set<JoinTally>()
+  readonly #noise = new Set<JoinTally>()
   /** The version of the removal tallies that the states were computed from. */
   #version: number
   readonly #grown = new Set<JoinTally>()
@@ -94,6 +95,11 @@ export class JoinTallies {
   get unstable(): ReadonlySet<JoinTally> {
     this.#update()
     return this.#unstable
+  }
+
+  get noise(): ReadonlySet<JoinTally> {
+    this.#update()
+    return this.#noise
   }
 
   stateOf(tally: JoinTally): JoinState {
@@ -148,7 +154,7 @@ export class JoinTallies {
   forget(tallies: readonly JoinTally[]): void {
     for (const tally of tallies) {
       this.#tallies.delete(recordDigest(tally.joiner))
-      for (const set of [this.#ready, this.#unstable, this.#grown]) set.delete(tally)
+      for (const set of [this.#ready, this.#unstable, this.#noise, this.#grown]) set.delete(tally)
     }
   }
 
@@ -161,7 +167,8 @@ export class JoinTallies {
   invariants(): void {
     for (const [state, set] of [
       ['ready', this.ready],
-      ['unstable', this.unstable]
+      ['unstable', this.unstable],
+      ['noise', this.noise]
     ] as const) {
       for (const tally of this.#tallies.values()) {
         if (set.has(tally) !== (this.stateOf(tally) === state))
@@ -197,5 +204,7 @@ export class JoinTallies {
     else this.#ready.delete(tally)
     if (state === 'unstable') this.#unstable.add(tally)
     else this.#unstable.delete(tally)
+    if (state === 'noise') this.#noise.add(tally)
+    else this.#noise.delete(tally)
   }
 }

@@ -17,6 +17,9 @@ const QUIET_WINDOWS_GOSSIP = 2
 /**
  * The paper (section 4.2) proposes a stable cut immediately. Here the cut waits until no tally has changed for one or
  * two batch windows, because a split vote costs more time than this delay.
+ *
+ * A cut with joins and no removals also waits for joiners that have some reports but are not stable yet (rule M6). On a
+ * busy machine, the reports about one joiner can be seconds apart.
  */
 export class ProposalDelay {
   readonly #windowMs: number
@@ -24,6 +27,8 @@ export class ProposalDelay {
   #changedAtMs: number
   #stableSinceMs: number | undefined
   #windowsMax = DELAY_WINDOWS_MAX
+  /** Until when the cut waits for joiners that are not stable yet. */
+  #arrivalsEndMs = -Infinity
 
   /** @param changedAtMs when a tally last changed, in this or an earlier configuration */
   constructor({ batchWindowMs, unicastMembersMax }: MembershipTuning, voterCount: number, changedAtMs: number) {
@@ -36,19 +41,30 @@ export class ProposalDelay {
     this.#changedAtMs = now
   }
 
-  /** @param outline the kinds of change in the stable cut, or undefined if there is no stable cut */
-  update(now: number, outline: CutOutline | undefined): void {
+  /**
+   * @param outline the kinds of change in the stable cut, or undefined if there is no stable cut
+   * @param latestArrivalMs see `CutDetector.latestArrivalMs`
+   */
+  update(now: number, outline: CutOutline | undefined, latestArrivalMs: number): void {
     if (outline === undefined) {
       this.#stableSinceMs = undefined
       return
     }
     this.#stableSinceMs ??= now
-    this.#windowsMax = outline.joins && !outline.removals ? JOIN_DELAY_WINDOWS_MAX : DELAY_WINDOWS_MAX
+    const isJoin = outline.joins && !outline.removals
+    this.#windowsMax = isJoin ? JOIN_DELAY_WINDOWS_MAX : DELAY_WINDOWS_MAX
+    this.#arrivalsEndMs = isJoin ? latestArrivalMs + this.#windowMs * JOIN_DELAY_WINDOWS_MAX : -Infinity
+  }
+
+  /** True if the cut has waited for a joiner that is still not stable. */
+  get awaitsArrivals(): boolean {
+    return this.#arrivalsEndMs > (this.#stableSinceMs ?? Infinity)
   }
 
   /** When to propose the cut if nothing else changes. Infinity if there is no stable cut. */
   get endsAtMs(): number {
     if (this.#stableSinceMs === undefined) return Infinity
-    return Math.min(this.#changedAtMs + this.#quietMs, this.#stableSinceMs + this.#windowMs * this.#windowsMax)
+    const settledMs = Math.max(this.#changedAtMs + this.#quietMs, this.#arrivalsEndMs)
+    return Math.min(settledMs, this.#stableSinceMs + this.#windowMs * this.#windowsMax)
   }
 }

@@ -99,7 +99,7 @@ export interface MembershipTuning {
    */
   readonly alertRepeatMs: number
   /**
-   * How long to wait for a fast decision, from the first vote seen, before starting recovery.
+   * How long to wait for another vote of the fast round before starting recovery.
    * @default 1000
    */
   readonly recoveryTimeoutMs: number

@@ -3,6 +3,22 @@ import type { Mutant } from './mutant.ts'
 
 export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
   {
+    name: 'scarce CPU: a cut does not wait for joiners that are on their way',
+    rule: 'M6',
+    file: 'membership/cut-detection/proposal-delay.ts',
+    find: 'this.#arrivalsEndMs = isJoin ?',
+    replace: 'this.#arrivalsEndMs = isJoin && now < 0 ?',
+    test: 'test/sim/membership/scarce-cpu.test.ts'
+  },
+  {
+    name: 'scarce CPU: the fast round times out while votes arrive',
+    rule: 'M2',
+    file: 'membership/consensus/schedule.ts',
+    find: 'const TIMEOUTS_MAX = 8',
+    replace: 'const TIMEOUTS_MAX = 1',
+    test: 'test/sim/membership/scarce-cpu.test.ts'
+  },
+  {
     name: 'a member reports a silent subject without contact with a majority',
     rule: 'M14',
     file: 'membership/detection/monitor.ts',
