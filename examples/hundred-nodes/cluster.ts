@@ -9,7 +9,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import type { NodeHandle, NodeHosts, NodeSpec } from './node-handle.ts'
+import { type NodeHandle, type NodeHosts, type NodeSpec, ownCpuMs } from './node-handle.ts'
 import { type Options, rackOf } from './options.ts'
 import { freePorts } from './ports.ts'
 
@@ -157,6 +157,14 @@ export class Cluster {
 
   async statuses(): Promise<NodeStatus[]> {
     return Promise.all(this.live.map(node => node.status()))
+  }
+
+  /** The CPU time that this program and its nodes have used so far. */
+  async cpuMs(): Promise<number> {
+    // A process reports its CPU time with every response.
+    const started = this.live.filter(({ cpuMs, history }) => cpuMs !== undefined && history.last !== undefined)
+    await Promise.all(started.map(node => node.status()))
+    return this.#nodes.reduce((sum, { cpuMs = 0 }) => sum + cpuMs, ownCpuMs())
   }
 
   /** The errors of nodes that failed without being killed. */

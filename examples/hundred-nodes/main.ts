@@ -9,6 +9,7 @@
  * Exit codes: 0 if all checks passed, 1 if any failed, 2 for an invalid command line or input file, and 128 + n if
  * interrupted by signal n. In every case it cleans up its processes and files.
  */
+import './scaled-clock.ts'
 import { once, setMaxListeners } from 'node:events'
 import { resolve } from 'node:path'
 import { inspect } from 'node:util'
@@ -22,7 +23,7 @@ import { change, form, type DemoContext, load, openClient } from './phases.ts'
 import { processNodes } from './process-node.ts'
 import { Progress } from './progress.ts'
 import { stdout } from './stdout.ts'
-import { formatSummary, sameConfigurations, type Summary, summarize, WHERE_NEXT } from './summary.ts'
+import { formatSummary, type Metered, sameConfigurations, type Summary, summarize, WHERE_NEXT } from './summary.ts'
 import { threadNodes } from './thread-node.ts'
 import { Traffic } from './traffic.ts'
 
@@ -74,18 +75,24 @@ async function readDataset(input: InputFile, { json }: Options): Promise<Dataset
 async function run(context: DemoContext): Promise<Summary> {
   const { options, cluster } = context
   const startMs = performance.now()
-  const formation = await form(context)
+  const metered = async <Result>(phase: () => Promise<Result>): Promise<Metered<Result>> => {
+    const beforeMs = await cluster.cpuMs()
+    const result = await phase()
+    return { ...result, cpuSeconds: Math.round(((await cluster.cpuMs()) - beforeMs) / 10) / 100 }
+  }
+  const formation = await metered(() => form(context))
   const client = await openClient(context)
   const closeClient = (): void => {
     void client.close()
   }
   context.signal.addEventListener('abort', closeClient, { once: true })
   try {
-    const loaded = await load(context, client)
-    const join = await change(context, client, 'join', options.join)
-    const crash = await change(context, client, 'crash', options.crash)
+    const loaded = await metered(() => load(context, client))
+    const join = await metered(() => change(context, client, 'join', options.join))
+    const crash = await metered(() => change(context, client, 'crash', options.crash))
     return summarize({
       nodes: options.nodes,
+      speed: options.speed,
       formation,
       load: loaded,
       join,

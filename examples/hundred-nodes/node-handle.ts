@@ -69,7 +69,15 @@ export class NodeHistory {
   }
 }
 
+/** The CPU time that all threads of this process have used. */
+export function ownCpuMs(): number {
+  const { user, system } = process.cpuUsage()
+  return (user + system) / 1000
+}
+
 export interface NodeHandle {
+  /** The CPU time of the node's own process at its latest report. Undefined for a node in a thread. */
+  readonly cpuMs?: number
   readonly spec: NodeSpec
   readonly history: NodeHistory
   /** Starts the node's thread or process, but not the node itself. */

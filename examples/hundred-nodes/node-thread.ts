@@ -1,4 +1,5 @@
 /** The entry point of a worker thread that hosts many nodes. The main thread terminates it. */
+import './scaled-clock.ts'
 import { parentPort, workerData } from 'node:worker_threads'
 import { type Command, NodeHost, type Report } from './node-host.ts'
 

@@ -32,6 +32,8 @@ export interface Options {
   readonly replicas: number
   /** Number of racks for the initial nodes. Nodes that join later go into new racks of the same size. */
   readonly zones: number
+  /** How many times as fast the machine seems to the nodes (scaled-clock.ts). */
+  readonly speed: number
   /** True if every node runs in a process of its own. */
   readonly processes: boolean
   /** True if the cluster keeps running until Ctrl-C. */
@@ -68,6 +70,7 @@ Forms a cluster and writes data to it. Then some nodes join, and a rack of nodes
   --encoding NAME  the text encoding of the file, such as windows-1251 (detected)
   --partitions Q   number of partitions, a power of two (1024)
   --replicas R     number of replicas of each partition (3)
+  --speed F        scale all clocks so that the machine seems F times as fast, from 0.1 to 100 (1)
   --processes      run every node in its own process, and crash it with SIGKILL
   --keep           leave the cluster running until Ctrl-C, with dashboard buttons to add and stop nodes
   --json           print the summary as JSON on standard output, and everything else on standard error
@@ -92,6 +95,12 @@ function staggerOf(text: string | undefined): number {
   return ms
 }
 
+function speedOf(text = '1'): number {
+  const speed = /^\d+(?:\.\d+)?$/.test(text) ? Number(text) : NaN
+  if (!(speed >= 0.1 && speed <= 100)) throw new UsageError(`--speed must be a number from 0.1 to 100, not '${text}'`)
+  return speed
+}
+
 function parse(argv: readonly string[]): Record<string, string | boolean | undefined> {
   const text = { type: 'string' } as const
   const flag = { type: 'boolean' } as const
@@ -103,6 +112,7 @@ function parse(argv: readonly string[]): Record<string, string | boolean | undef
         zones: text,
         join: text,
         stagger: text,
+        speed: text,
         crash: text,
         keys: text,
         partitions: text,
@@ -180,6 +190,7 @@ export function parseOptions(argv: readonly string[]): Options | undefined {
     partitions,
     replicas,
     zones,
+    speed: speedOf(values.speed as string | undefined),
     processes: values.processes === true,
     keep: values.keep === true,
     json: values.json === true,

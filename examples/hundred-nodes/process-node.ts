@@ -18,6 +18,7 @@ const ENTRY = fileURLToPath(new URL('./node-process.js', import.meta.url))
 class ProcessNode implements NodeHandle {
   readonly spec: NodeSpec
   readonly history = new NodeHistory()
+  cpuMs = 0
   readonly #verbose: boolean
   readonly #link: HostLink
   #child: ChildProcess | undefined
@@ -60,6 +61,7 @@ class ProcessNode implements NodeHandle {
       })
     })
     child.on('message', report => {
+      this.cpuMs = (report as { cpuMs: number }).cpuMs
       this.#link.receive(report as Report)
     })
     child.on('error', error => {

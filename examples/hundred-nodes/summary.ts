@@ -6,16 +6,21 @@
 import type { Cluster } from './cluster.ts'
 import type { Change, Formation, Loaded } from './phases.ts'
 
+/** A phase's result, with the CPU time of all nodes and the client, including the verification of the keys. */
+export type Metered<Result> = Result & { readonly cpuSeconds: number }
+
 export interface Summary {
   /** True if there were no problems. */
   readonly ok: boolean
   readonly problems: readonly string[]
   /** Number of nodes that formed the cluster. */
   readonly nodes: number
-  readonly formation: Formation
-  readonly load: Loaded
-  readonly join: Change
-  readonly crash: Change
+  /** The `--speed`. All times except `cpuSeconds` are by the scaled clock. */
+  readonly speed: number
+  readonly formation: Metered<Formation>
+  readonly load: Metered<Loaded>
+  readonly join: Metered<Change>
+  readonly crash: Metered<Change>
   /** True if no two nodes ever had different configurations in the same epoch. */
   readonly sameConfigurationsEverywhere: boolean
   readonly totalMs: number
@@ -82,6 +87,7 @@ export function summarize(measured: Omit<Summary, 'ok' | 'problems'>): Summary {
 }
 
 const seconds = (ms: number): string => `${(ms / 1000).toFixed(2)} s`
+const cpu = ({ cpuSeconds }: Metered<unknown>): string => seconds(cpuSeconds * 1000)
 const count = (value: number): string => value.toLocaleString('en-US')
 
 const sizesOf = ({ distinctSizes: sizes }: Change): string =>
@@ -98,6 +104,7 @@ export function formatSummary(summary: Summary, crashedSize: number): string {
     '',
     row(`${nodes} nodes`, 'formation', 'load'),
     row('time', seconds(formation.ms), `${seconds(load.writeMs)} + ${seconds(load.readMs)}`),
+    row('CPU time', cpu(formation), cpu(load)),
     row('view changes, sizes', `${formation.configurations}, ${formation.distinctSizes.join(' ')}`, ''),
     row('keys written, verified', '', `${count(load.keys)}, ${count(load.verified)}`),
     row('write throughput', '', rate(load.keys, load.writeMs)),
@@ -107,6 +114,7 @@ export function formatSummary(summary: Summary, crashedSize: number): string {
     both('converged after', change => seconds(change.convergedMs)),
     both('view changes, sizes', change => `${change.viewChanges}, ${sizesOf(change)}`),
     both('balanced after', change => seconds(change.balancedMs)),
+    row('CPU time', cpu(join), cpu(crash)),
     both('moves planned, lower bound', ({ plan }) => `${count(plan.moves)}, ${count(plan.lowerBound)}`),
     both(
       'moves done, superseded, duplicated',
@@ -125,6 +133,7 @@ export function formatSummary(summary: Summary, crashedSize: number): string {
     both('partitions unavailable', change => count(change.unavailablePartitions)),
     '',
     `  ${sameConfigurationsEverywhere ? 'Every node saw the same configurations' : 'NODES SAW DIFFERENT CONFIGURATIONS'}; ${crashedSize} nodes were alive at the end. It took ${seconds(totalMs)}.`,
+    ...(summary.speed === 1 ? [] : [`  Times other than CPU time are by the clock of --speed ${summary.speed}.`]),
     ...(ok ? ['  All checks passed.'] : ['', '  PROBLEMS:', ...problems.map(problem => `    ${problem}`)]),
     ''
   ].join('\n')
