@@ -323,15 +323,24 @@ class Scenario {
     // The memtable has a commit a moment before the writer reports it.
     const candidates = this.#history.slice(commit)
     const dataIds = candidates[0]!.map(({ live }) => live?.number)
-    // Listing a second partition, which has no data, makes the page use the key index.
-    const partition = this.#random.pick(PARTITIONS)
-    if (candidates.some(model => model[partition]!.live?.number !== dataIds[partition])) return
-    if (dataIds[partition] === undefined) return
-    const replicas = new Map([[partition, dataIds[partition]]])
+    const covered = PARTITIONS.filter(
+      partition =>
+        dataIds[partition] !== undefined &&
+        candidates.every(model => model[partition]!.live?.number === dataIds[partition]) &&
+        this.#random.chance(0.7)
+    )
+    if (covered.length === 0) return
+    const replicas = new Map(covered.map(partition => [partition, dataIds[partition]!]))
+    // A page of one partition uses the key index only if it lists a second one, which has no data.
     if (this.#random.chance(0.7)) replicas.set(PARTITIONS.length, 1)
     const found = await readRange(this.#store.engine, replicas, { limit: 10_000 })
     const expected = (model: Model): unknown =>
-      plain(itemsOf(model[partition]!.live!).map(({ key, value }) => [key, value]))
+      plain(
+        covered
+          .flatMap(partition => itemsOf(model[partition]!.live!))
+          .sort((a, b) => Buffer.compare(a.key, b.key))
+          .map(({ key, value }) => [key, value])
+      )
     assert.ok(
       candidates.some(model => isDeepStrictEqual(plain(found), expected(model))),
       'a page is not the state in which it started'
