@@ -97,7 +97,8 @@ export class Deleter {
     while (this.#round.length > 0) {
       await this.#pause()
       if (this.#stopped) return
-      await this.#deleteStep()
+      // The loop must end in the microtask that empties the round, because the next round may start in any later one.
+      this.#advance(await this.#deleteStep())
     }
   }
 
@@ -110,19 +111,23 @@ export class Deleter {
     })
   }
 
-  async #deleteStep(): Promise<void> {
+  async #deleteStep(): Promise<Step> {
     const { index, clock } = this.#components
     let step!: Step
     await index.update(async update => {
       step = await retryTransient(clock, () => this.#readStep())
       for (const [key, record] of step.records) update.replace(key, record, null)
     })
-    this.#lastCost = step.cost
-    for (const rest of step.rests) {
+    return step
+  }
+
+  #advance({ cost, rests }: Step): void {
+    this.#lastCost = cost
+    for (const rest of rests) {
       if (rest.length > 0) this.#round[0]!.ranges = rest
       else {
         const { partition, dataId } = this.#round.shift()!
-        index.stored.remove(partition, dataId)
+        this.#components.index.stored.remove(partition, dataId)
       }
     }
   }

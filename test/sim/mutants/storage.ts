@@ -286,9 +286,33 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: 'storage: deletions wait although the disk is short of space',
     rule: 'S6',
     file: 'store/storage/engine.ts',
-    find: '>= maxMs || this.#isShortOfSpace',
-    replace: '>= maxMs',
+    find: 'return this.#isShortOfSpace || this.#replicas === 0',
+    replace: 'return this.#replicas === 0',
     test: 'test/unit/store/storage/deleter.test.ts'
+  },
+  {
+    name: 'storage: deletions wait although the node has no replica left',
+    rule: 'S6',
+    file: 'store/storage/engine.ts',
+    find: 'return this.#isShortOfSpace || this.#replicas === 0',
+    replace: 'return this.#isShortOfSpace',
+    test: 'test/unit/store/storage/deleter.test.ts'
+  },
+  {
+    name: 'storage: deletions ignore the work limit',
+    rule: 'S6',
+    file: 'store/partitions/host.ts',
+    find: 'paceDeletion: records => this.#waker.paceDeletion(records),',
+    replace: '',
+    test: 'test/sim/store/deletions.test.ts'
+  },
+  {
+    name: 'storage: deletions do not count towards the work limit',
+    rule: 'S6',
+    file: 'store/partitions/transfer-waker.ts',
+    find: '{ bytes: 0, records, replicas: 0 }',
+    replace: '{ bytes: 0, records: 0 * records, replicas: 0 }',
+    test: 'test/sim/store/deletions.test.ts'
   },
   {
     name: 'storage: the highest key of a replica is overwritten without a read',

@@ -1,11 +1,12 @@
 /** When released replicas are deleted, in which steps, and what a crash in between leaves. */
-import { describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { BodyBytes } from '../../../../store/log/body-bytes.ts'
 import { packItems } from '../../../../store/log/item-block.ts'
 import type { StoreWrite } from '../../../../store/log/store-writes.ts'
 import { STEP } from '../../../../store/storage/deleter.ts'
 import { DELETION_WAIT, type StorageEngine } from '../../../../store/storage/engine.ts'
 import { isDataKey, isExpiryKey, replicaOf } from '../../../../store/storage/layout.ts'
+import { StoredReplicas } from '../../../../store/storage/stored-replicas.ts'
 import { EngineHost, PLACES, type SegmentPlace } from './engine-host.ts'
 import { NO_COPIES, stateOf } from './engine-model.ts'
 import { keyIndexProblem, readRange } from './page-harness.ts'
@@ -112,26 +113,72 @@ describe.each(['sending', 'receiving'])('while the node is %s snapshots', activi
 test('small replicas share a step, a large one takes several, and each step is paced', async () => {
   // Simulated files stall for seconds, which would start a round between two releases.
   const { simulation, pacing, receive, release, stored } = await start('database')
-  for (let partition = 0; partition < 10; partition++) await receive(partition, 1, partition === 9 ? 1000 : 2)
+  for (let partition = 0; partition <= 10; partition++) await receive(partition, 1, partition === 9 ? 1000 : 2)
   for (let partition = 0; partition < 10; partition++) await release(partition, 1)
   await simulation.runFor(10_000)
-  expect(stored()).toEqual([])
+  expect(stored()).toEqual(['10/1'])
   expect(pacing.steps).toEqual([0, STEP.records, STEP.records, STEP.records])
 })
 
-test.each(['stop', 'a full disk'])('a step that waits for its turn delays neither a checkpoint nor %s', async end => {
-  const { simulation, engine, pacing, receive, release, stored } = await start()
-  pacing.isStuck = true
-  await receive(0, 1, 10)
+describe('a step that waits for its turn', () => {
+  async function startStuck() {
+    const node = await start()
+    node.pacing.isStuck = true
+    for (const partition of [0, 1]) await node.receive(partition, 1, 10)
+    await node.release(0, 1)
+    await node.simulation.runFor(10_000)
+    expect([node.stored(), node.pacing.steps]).toEqual([['0/1', '1/1'], [0]])
+    return node
+  }
+
+  test('delays neither a checkpoint nor closing', async () => {
+    const { simulation, engine, receive, stored } = await startStuck()
+    await receive(2, 1, 10)
+    await simulation.settle(engine.checkpoint())
+    await simulation.settle(engine.close(true))
+    expect(stored()).toEqual(['0/1', '1/1', '2/1'])
+  })
+
+  test('starts when the disk is full', async () => {
+    const { simulation, engine, stored } = await startStuck()
+    engine.limitGarbage(0)
+    await simulation.runFor(10_000)
+    expect(stored()).toEqual(['1/1'])
+  })
+
+  test('starts when the node releases its last replica, which is not paced either', async () => {
+    const { simulation, pacing, release, stored } = await startStuck()
+    await release(1, 1)
+    await simulation.runFor(10_000)
+    expect([stored(), pacing.steps]).toEqual([[], [0]])
+  })
+})
+
+test.each(['the disk is full', 'no replica is left'])('a round starts before the next tick if %s', async reason => {
+  const { engine, receive, release } = await start('database')
+  for (const partition of [0, 1]) await receive(partition, 1, 10)
   await release(0, 1)
+  expect(engine.deleter.waitingSince).toBeDefined()
+  if (reason === 'the disk is full') engine.limitGarbage(0)
+  else await release(1, 1)
+  expect(engine.deleter.waitingSince).toBeUndefined()
+})
+
+test('a round that starts in the turn in which the previous one ends runs alone, and can be stopped', async () => {
+  const { simulation, engine, pacing, receive, release } = await start('database')
+  for (const partition of [0, 1, 2]) await receive(partition, 1, 10)
+  await release(0, 1)
+  const rounds = [engine.deleter.run()]
+  engine.deleter.add(1, 1)
+  // With a storage plugin that needs no I/O, a replica can be released in any microtask.
+  const finished = vi.spyOn(StoredReplicas.prototype, 'remove').mockImplementationOnce(() => {
+    pacing.isStuck = true
+    queueMicrotask(() => rounds.push(engine.deleter.run()))
+  })
+  onTestFinished(() => finished.mockRestore())
   await simulation.runFor(10_000)
-  await receive(1, 1, 10)
-  await simulation.settle(engine.checkpoint())
-  expect([stored(), pacing.steps]).toEqual([['0/1', '1/1'], [0]])
-  if (end === 'stop') await simulation.settle(engine.close(true))
-  else engine.limitGarbage(0)
-  await simulation.runFor(1000)
-  expect(stored()).toEqual(end === 'stop' ? ['0/1', '1/1'] : ['1/1'])
+  expect(pacing.steps).toHaveLength(2)
+  await simulation.settle(Promise.all([engine.stop(), ...rounds]))
 })
 
 test('a replica that is released before its first checkpoint leaves nothing behind', async () => {
@@ -151,8 +198,9 @@ test.each(PLACES)(
       const { host, simulation, engine, receive, release, stored } = await start(place, events)
       for (const partition of [0, 1]) await receive(partition, 1, KEYS)
       await simulation.settle(engine.checkpoint())
-      for (const partition of [0, 1]) await release(partition, 1)
+      await release(0, 1)
       await receive(0, 2, KEYS / 2)
+      await release(1, 1)
       await host.runEvents(events, () => false)
       isDone = engine.deleter.pending === 0
       const expected = Array.from({ length: KEYS / 2 }, () => 2)
