@@ -43,6 +43,8 @@ export interface DrainComponents {
   readonly clock: Clock
   readonly self: StoreId
   readonly replicas: ReadonlyMap<number, Replica>
+  /** True once the released replicas have been deleted too. */
+  readonly isStorageEmpty: () => boolean
   /** True when the node has stopped. */
   readonly stopped: () => boolean
 }
@@ -109,7 +111,7 @@ export class Drain {
       if (replica.data !== undefined || replica.receiver.active) copies++
     }
     const seats = this.#placement?.partitionsOf(self).length ?? 0
-    const isDone = leading + members + copies + seats === 0
+    const isDone = leading + members + copies + seats === 0 && this.#components.isStorageEmpty()
     // The placement does not show the weight while a change is announced.
     const isDraining = membership.configuration.members.some(
       ({ storeId, metadata }) => storeId === self && metadata.weight === 0

@@ -177,7 +177,14 @@ export class RunningNode {
     const { membership } = this
     // A node that waits for its quorum accepts `force`, so it must refuse revoked tokens before it has a view.
     membership.onLoaded = state => accessOf(environment.transport)?.authenticator.setRevoked(state.controls.revoked)
-    this.drain = new Drain({ membership, clock, self, replicas: host.replicas, stopped: owner.hasStopped })
+    this.drain = new Drain({
+      membership,
+      clock,
+      self,
+      replicas: host.replicas,
+      isStorageEmpty: () => directory.engine.isEmpty,
+      stopped: owner.hasStopped
+    })
     this.forcing = new Forcing(
       { clock, membership, fold: components.plugins.fold, directory, host, placement: this.placement },
       options.restored

@@ -63,6 +63,8 @@ export class TransferWaker {
     const { schedule, clock } = this.#components
     schedule.rate.worked(clock.now(), { bytes: 0, records, replicas: 0 })
     const waitMs = schedule.rate.work.availableInMs(clock.now())
+    // The deleter may have stopped waiting for the previous timer.
+    this.#cancelDeletionTimer?.()
     return new Promise(resolve => {
       if (waitMs === 0) resolve()
       else this.#cancelDeletionTimer = clock.setTimer(waitMs, resolve)

@@ -29,9 +29,17 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     name: 'a node counts as drained while it still has replicas',
     rule: 'S5',
     file: 'store/admin/drain.ts',
-    find: 'leading + members + copies + seats === 0',
+    find: 'leading + members + copies + seats === 0 && this.#components.isStorageEmpty()',
     replace: 'leading + seats === 0',
     test: 'test/sim/store/drain.test.ts'
+  },
+  {
+    name: 'a node counts as drained before it has deleted its replicas',
+    rule: 'S6',
+    file: 'store/admin/drain.ts',
+    find: ' && this.#components.isStorageEmpty()',
+    replace: '',
+    test: 'test/sim/store/deletions.test.ts'
   },
   {
     name: 'a drain starts although too few other nodes can take the data',

@@ -3,6 +3,7 @@ import { afterEach, expect, test, vi } from 'vitest'
 import { TransferRate } from '../../../store/partitions/transfer-rate.ts'
 import { STEP } from '../../../store/storage/deleter.ts'
 import { DELETION_WAIT } from '../../../store/storage/engine.ts'
+import { isDataKey } from '../../../store/storage/layout.ts'
 import { StoreCluster } from './cluster.ts'
 
 /** Each of three nodes gives a quarter of the keys to a fourth, which takes more than one step to delete. */
@@ -27,7 +28,7 @@ async function afterJoin() {
   await cluster.rest()
   const deleting = () => [...cluster.nodes.values()].filter(({ storeId }) => cluster.oracle.strayOn(storeId))
   expect(deleting()).toHaveLength(3)
-  return { simulation, disk, deleting }
+  return { cluster, simulation, disk, deleting }
 }
 
 /** Like `afterJoin`, with deletions that wait for the work limit for an hour. */
@@ -65,4 +66,17 @@ test('a node closes while a deletion waits for the work limit', async () => {
   void node.close().then(closed)
   await simulation.runFor(30_000)
   expect(closed).toHaveBeenCalled()
+})
+
+test('a drained node has no records of its replicas left', async () => {
+  const { cluster, simulation } = await afterJoin()
+  const node = cluster.nodes.get(1)!
+  const disk = simulation.host(node.address).disk('data')
+  const records = (): number => [...disk.content.entries(undefined, false)].filter(([key]) => isDataKey(key)).length
+  expect(records()).toBeGreaterThan(STEP.records)
+  const drained = node.drain()
+  // Simulated deletions are faster than the polls of `drain`, so check the status after every event.
+  await simulation.run({ until: () => node.status().drain!.state === 'drained', everyMs: 0 })
+  expect(records()).toBe(0)
+  await simulation.settle(drained)
 })

@@ -33,6 +33,7 @@ class Bench {
       clock: undefined as never,
       self: 'a' as never,
       replicas: new Map(),
+      isStorageEmpty: () => true,
       stopped: () => false
     })
   }
