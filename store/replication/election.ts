@@ -39,6 +39,8 @@ export class Election {
   /** When to send the next request, if one is needed. */
   #requestAt = -Infinity
   #pollRetries: number = POLL_RETRIES.first
+  /** The latest leader that was seen at work, and when. */
+  #seen: { readonly generation: number; readonly ballot: Ballot; readonly at: number } | undefined
   readonly #retryTimer: RetryTimer
   /** When the first unanswered request to the current leader was sent. */
   #unansweredSince: number | undefined
@@ -144,6 +146,11 @@ export class Election {
     this.#pollRetries = Math.min(2 * this.#pollRetries, POLL_RETRIES.max)
   }
 
+  /** Notes a message that only a working leader sends. */
+  sawLeader(now: number, { generation, ballot }: { readonly generation: number; readonly ballot: Ballot }): void {
+    this.#seen = { generation, ballot, at: now }
+  }
+
   #forgetRequests(): void {
     this.#unansweredSince = undefined
     this.#retryTimer.reset()
@@ -161,6 +168,20 @@ export class Election {
     // needs no request.
     const retries = this.#hasLeader ? POLL_RETRIES.first : PATIENCE_RETRIES
     this.#requestAt = now + retries * options.retryMs * slowdown.factor
+  }
+
+  /**
+   * True if this store only waits for the transfers of a leader that it has seen recently, and sees no sign that the
+   * generation is ending. A poll would most likely bring no news.
+   */
+  #awaitsTransfers(now: number): boolean {
+    const { data, group, highestBallot, isMember, fenced, options } = this.#state
+    if (fenced || !this.#hasLeader || this.#unansweredSince !== undefined) return false
+    const seen = this.#seen
+    if (seen?.generation !== group!.generation || compareBallots(seen.ballot, highestBallot) !== 0) return false
+    if (now - seen.at >= POLL_RETRIES.max * options.retryMs) return false
+    if (data === undefined) return true
+    return isMember && (data.log.last === data.commit || data.log.entry(data.log.last)!.body.kind !== 'stop')
   }
 
   /** True if the owner of the highest known ballot is in the group and in the configuration. */
@@ -184,7 +205,7 @@ export class Election {
    * response.
    */
   sendRequest(now: number): void {
-    if (!this.#needsRequest) return
+    if (!this.#needsRequest || this.#awaitsTransfers(now)) return
     const { group, fenced } = this.#state
     if (group === undefined || fenced) this.#askSlotHolders(now)
     else this.#requestLeader(now, this.#surplus.present ? this.#surplus.ask() : 0)

@@ -621,6 +621,19 @@ describe('release (S5, S6)', () => {
     expect(questions, 'the delay doubles up to 8 s').toBeLessThanOrEqual(10)
   })
 
+  test('the members of a group do not poll while they wait for its transfer', () => {
+    const net = new ReplicaNet('ABC')
+    net.view(1, 'ABCD', 'ABC')
+    net.settle()
+    net.pass(1000)
+    net.lost = of('chunk')
+    const asked = net.sent.length
+    net.view(2, 'ABCD', 'ABD')
+    net.pass(7000)
+    expect(net.replica('A').group!.generation).toBe(0)
+    expect(net.sent.slice(asked).filter(of('transferLeader'))).toEqual([])
+  })
+
   test('a release from before a new transfer is ignored', () => {
     const net = left()
     net.pass(200, of('release'))
