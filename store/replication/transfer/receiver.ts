@@ -378,10 +378,11 @@ export class TransferReceiver {
     if (!isComplete) return
     const live = this.#state.data
     const end = partial.data.commit
-    const common =
-      live !== undefined &&
-      live.log.last >= end &&
-      (live.commit >= end || compareBallots(live.log.ballotAt(end)!, partial.data.log.ballotAt(end)!) === 0)
+    const ballot = partial.data.log.ballotAt(end)
+    const overlaps = live !== undefined && live.log.last >= end
+    // Without an entry, the snapshot cannot be compared with the log. The next catch-up entry settles it.
+    if (overlaps && live.commit < end && ballot === undefined) return
+    const common = overlaps && (live.commit >= end || compareBallots(live.log.ballotAt(end)!, ballot!) === 0)
     const { isDamaged } = this.#state
     if (common && isDamaged && !carryOverLog(live, partial.data, writes)) return
     this.#partial = undefined

@@ -280,6 +280,29 @@ describe('a message', () => {
     )
   }, 60_000)
 
+  test('that completes a snapshot without any entry does not stop a store whose log overlaps it', () => {
+    const net = cluster()
+    const { data } = net.replica('C')
+    const start = data!.log.last
+    expect(data!.commit).toBeLessThan(start)
+    const empty = new Uint8Array(0)
+    net.receive('A', 'C', {
+      kind: 'chunk',
+      generation: 0,
+      ballot: net.replica('A').leader!.ballot,
+      round: 0,
+      after: null,
+      items: empty,
+      done: true,
+      coversUpTo: 0,
+      start,
+      compactedIndex: start,
+      time: 0,
+      retries: empty
+    })
+    expect(net.replica('C').data).toBe(data)
+  })
+
   test('with arbitrary items and dedup records is rejected, reported as a fault, or leaves data that a real disk can store and read', async () => {
     const leader = ballotOf(1, 0, 'A')
     const logged = fc
