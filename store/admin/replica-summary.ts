@@ -53,27 +53,48 @@ export const isComplete = (condition: ReplicaCondition | undefined): boolean =>
 
 export function summarizeReplicas(replicas: ReadonlyMap<number, Replica>): ReplicaSummary {
   const indexes = new Map<StoreId, number>()
-  const indexOf = (store: StoreId): number => {
-    if (!indexes.has(store)) indexes.set(store, indexes.size)
-    return indexes.get(store)!
-  }
-  const entries = new Map<string, ReplicaSummaryEntry & { readonly partitions: number[] }>()
+  const indexOf = (store: StoreId): number => indexes.get(store) ?? indexes.set(store, indexes.size).size - 1
+  const root: Description = {}
+  const entries: ReplicaSummaryEntry[] = []
   for (const [partition, replica] of replicas) {
-    const { group, leader, state } = replica
+    const { group, state } = replica
     // A fenced group has been superseded by a forced recovery.
     if (group === undefined || state.fenced) continue
     const condition = conditionOf(replica)
-    const followers = (health: 'behind' | 'stalled'): number[] =>
-      condition === 'leading'
-        ? group.members.filter(member => leader!.members.health(member) === health).map(indexOf)
-        : []
-    const { forced = 0, generation } = group
-    const [members, behind, stalled] = [group.members.map(indexOf), followers('behind'), followers('stalled')]
-    const key = `${forced} ${generation} ${condition} ${members.join()} ${behind.join()} ${stalled.join()}`
-    const entry = entries.get(key)
-    if (entry === undefined)
-      entries.set(key, { partitions: [partition], forced, generation, members, condition, behind, stalled })
-    else entry.partitions.push(partition)
+    const followers = condition === 'leading' ? replica.leader!.members : undefined
+    const { forced = 0, generation, members } = group
+    let description = extend(extend(extend(root, forced), generation), condition)
+    for (const member of members) {
+      description = extend(description, member)
+      if (followers !== undefined) description = extend(description, followers.health(member))
+    }
+    if (description.partitions === undefined) {
+      const those = (health: 'behind' | 'stalled'): number[] =>
+        members.filter(member => followers?.health(member) === health).map(indexOf)
+      entries.push({
+        partitions: (description.partitions = []),
+        forced,
+        generation,
+        members: members.map(indexOf),
+        condition,
+        behind: those('behind'),
+        stalled: those('stalled')
+      })
+    }
+    description.partitions.push(partition)
   }
-  return { stores: [...indexes.keys()], entries: [...entries.values()] }
+  return { stores: [...indexes.keys()], entries }
+}
+
+/** A node of a trie of descriptions. A lookup allocates nothing, which matters with a thousand replicas per status. */
+interface Description {
+  longer?: Map<number | string, Description>
+  partitions?: number[]
+}
+
+function extend(description: Description, part: number | string): Description {
+  const longer = (description.longer ??= new Map<number | string, Description>())
+  let next = longer.get(part)
+  if (next === undefined) longer.set(part, (next = {}))
+  return next
 }

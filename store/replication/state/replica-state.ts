@@ -201,6 +201,8 @@ export class ReplicaState implements ReplicaContext {
   #now = 0
   #view: PartitionView | undefined
   #group: Group | undefined
+  /** True if `#group` has this store as a member. Cached, because nearly every input checks it. */
+  #isMember = false
   #promised: Ballot = NO_BALLOT
   #highestBallot: Ballot = NO_BALLOT
   #data: ReplicaData | undefined
@@ -231,6 +233,7 @@ export class ReplicaState implements ReplicaContext {
     if (stored === undefined) return
     const { state, entries, archive } = stored
     this.#group = state.group
+    this.#isMember = state.group?.members.includes(this.self) === true
     this.#promised = this.#highestBallot = state.promised
     this.#nextDataId = state.nextDataId
     this.#slot = state.slot
@@ -305,7 +308,7 @@ export class ReplicaState implements ReplicaContext {
   }
 
   get isMember(): boolean {
-    return this.#group?.members.includes(this.self) === true
+    return this.#isMember
   }
 
   /** True if this store has the whole state that the current generation started from. */
@@ -455,6 +458,7 @@ export class ReplicaState implements ReplicaContext {
    */
   enterGeneration(group: Group, known: Ballot = NO_BALLOT): void {
     this.#group = group
+    this.#isMember = group.members.includes(this.self)
     this.#hasMajority = false
     this.#mayLackEntries = false
     this.#promised = this.#highestBallot = inheritedBallot(group)
