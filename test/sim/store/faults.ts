@@ -1,6 +1,7 @@
 /** Picks the next fault for a simulated cluster, at random among the faults that the cluster can tolerate. */
 import { LeaderHunt } from './leader-hunt.ts'
 import { addressOf, type StoreCluster } from './cluster.ts'
+import { Overlaps } from './overlaps.ts'
 import { Victims } from './victims.ts'
 
 export class StoreFaults {
@@ -18,6 +19,11 @@ export class StoreFaults {
     this.#joinersMax = size < 10 ? 2 : 5
     this.victims = new Victims(cluster)
     this.#hunt = new LeaderHunt(cluster, this.victims)
+  }
+
+  /** Also lets nodes join and leave during rebalances, until `heal`. */
+  startOverlaps(): void {
+    new Overlaps(this.#cluster, this.victims, this.#sizeMax).start()
   }
 
   /** Injects one random fault, if it is possible now. */

@@ -25,6 +25,7 @@ import { StoreCluster } from './cluster.ts'
 import { clusterOptionsOf, SIZE_LARGE } from './scenario-options.ts'
 import { StoreFaults } from './faults.ts'
 import { LevelPlan } from './level-plan.ts'
+import { hasOverlaps } from './overlaps.ts'
 import { CoordinationWorkload } from '../../../store/testing/verify/coordination-workload.ts'
 import { runWorkload } from '../../../store/testing/verify/workload.ts'
 import { workloadKey } from '../../../store/testing/verify/workload-steps.ts'
@@ -169,6 +170,7 @@ class Scenario {
     teamwork.catch((error: unknown) => {
       simulation.trace('test', `coordination went wrong: ${String(error)}`)
     })
+    if (hasOverlaps(this.seed)) this.#faults.startOverlaps()
     const end = simulation.nowMs + durationMs
     while (simulation.nowMs < end) {
       await simulation.runFor(

@@ -146,7 +146,12 @@ export class Victims {
     this.#cluster.starts.get(index)!.then(done, done)
   }
 
-  leave(index: number): void {
+  /**
+   * @param options.keepsData true if the node may have the only replica of some entries. It then always drains, and
+   * returns if it fails to leave. That is necessary if other nodes may leave at the same time, or may have lost power
+   * without a sync.
+   */
+  leave(index: number, { keepsData = this.#cluster.options.durability === 'os' } = {}): void {
     this.count('leave')
     const cluster = this.#cluster
     this.busy.add(index)
@@ -157,19 +162,16 @@ export class Victims {
       cluster.simulation.host(addressOf(index)).crash()
     }
     // Most nodes drain first, under the current faults. A node that cannot be drained crashes.
-    node
-      .leave({ deadlineMs: 60_000, drain: index % 4 !== 0 || cluster.options.durability === 'os' })
-      .then(done, (error: unknown) => {
-        cluster.simulation.trace(addressOf(index), `leave failed: ${String(error)}`)
-        if (cluster.options.durability === 'sync' || cluster.nodes.get(index) !== node) {
-          done()
-          return
-        }
-        // After other nodes lost power, this store may have the only copy of some entries, so it returns.
-        this.busy.delete(index)
-        this.crash(index)
-        if (this.#healed) this.restart(index)
-      })
+    node.leave({ deadlineMs: 60_000, drain: index % 4 !== 0 || keepsData }).then(done, (error: unknown) => {
+      cluster.simulation.trace(addressOf(index), `leave failed: ${String(error)}`)
+      if (!keepsData || cluster.nodes.get(index) !== node) {
+        done()
+        return
+      }
+      this.busy.delete(index)
+      this.crash(index)
+      if (this.#healed) this.restart(index)
+    })
   }
 
   /** Pauses a process. If the machine is suspended, its clock stops too. */
