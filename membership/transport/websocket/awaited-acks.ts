@@ -36,8 +36,8 @@ export class AwaitedAcks {
     if (!mayBeResponse) this.#isPeerWaiting = true
   }
 
-  /** Records a ping. Its pong acknowledges all received frames. */
-  pinged(): void {
+  /** Records that all received frames were acknowledged outside a frame: by a pong, or by the hello of a migration. */
+  acknowledged(): void {
     this.#isPeerWaiting = false
   }
 

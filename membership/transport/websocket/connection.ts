@@ -334,6 +334,7 @@ export class Connection {
   /** The dialling side sends its hello once the peer is authenticated, and the accepting side sends it in response. */
   sendHello(): void {
     this.#hasSentHello = true
+    if (this.migrates !== undefined) this.migrates.#frames.onAcknowledged()
     this.#sendHandshakeFrame(encodeHello(this.#owner.hello(this)))
   }
 
@@ -435,7 +436,7 @@ export class Connection {
       onMessage: (data, isBinary) => this.#receive(data, isBinary),
       onPing: () => {
         this.#onActivity()
-        this.#frames.onPing()
+        this.#frames.onAcknowledged()
       },
       onPong: payload => {
         this.#onActivity()

@@ -133,8 +133,9 @@ export class FrameExchange {
     this.#stall.received(this.#context.stallClock.now)
   }
 
-  onPing(): void {
-    this.#awaited.pinged()
+  /** See `AwaitedAcks.acknowledged`. */
+  onAcknowledged(): void {
+    this.#awaited.acknowledged()
   }
 
   onPong(payload: Buffer): void {

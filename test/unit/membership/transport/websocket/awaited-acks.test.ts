@@ -33,7 +33,7 @@ class Side {
     ping: (payload: Buffer) => {
       this.pings++
       const deliver = (): void => {
-        this.peer.frames.onPing()
+        this.peer.frames.onAcknowledged()
         this.peer.inFlight.push({ isFrame: false, deliver: () => this.frames.onPong(payload) })
       }
       this.inFlight.push({ isFrame: false, deliver })

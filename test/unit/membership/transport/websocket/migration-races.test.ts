@@ -323,3 +323,19 @@ test('keeps the new connection of a restarted peer if a link listener reconnects
   await expectMessages(second, 1)
   expect(self.links).toEqual(['opened', 'closed', 'opened'])
 })
+
+test('awaits an ack for a response if an offer has already acknowledged the request', async () => {
+  const { self, peer, address, first, key } = await dialled()
+  await self.clock.advance(STALL_MS * 0.7)
+  await until(() => first.pings === 1)
+  first.pong()
+  first.send(0)
+  await until(() => self.messages.length === 1)
+  await peer.dial(self.port, { address, run: RUN, connection: key, received: 1 })
+  expect((await peer.socket(1)).hello!.received).toBe(1)
+  // The peer now awaits nothing. It has switched to the second WebSocket, but its move is held up.
+  self.transport.send(address, CHANNELS.store, 1)
+  await expectMessages(first, 0, 1)
+  await self.clock.advance(STALL_MS)
+  await until(() => first.pings === 1, 'the response is not watched')
+})
