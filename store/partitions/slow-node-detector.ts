@@ -6,7 +6,7 @@
  * The measure is event-loop delay: how late a timer fires. Normally there is one sample every two seconds. A late
  * sample starts a window of frequent samples. After a late window the process asks a few peers for their delay, so
  * nothing changes in a cluster whose nodes are all equally slow. There it asks less and less often, because the
- * messages only add to the load.
+ * messages only add to the load. A peer that has reported a late window also reports when it is on time again.
  *
  * | state | entered when | leads |
  * | --- | --- | --- |
@@ -110,6 +110,8 @@ export class SlowNodeDetector implements SlowStores {
   #lateMs: number[] = []
   /** The peers that requested the result of the current window. */
   readonly #requesters = new Set<StoreId>()
+  /** The peers that were told of a delay, and not yet that it is over. */
+  readonly #toldLate = new Set<StoreId>()
   readonly #peerMeasurements = new Map<StoreId, Measurement & { readonly at: number }>()
   /** The peers' delay when it was last known, however long ago. */
   #peersDelayMs = 0
@@ -208,15 +210,24 @@ export class SlowNodeDetector implements SlowStores {
     const { send, peers } = this.#components
     const delayMs = Math.round(delaysMs.reduce((sum, delay) => sum + delay, 0) / delaysMs.length)
     const perSecond = Math.round(((this.#components.answered() - answered) * 1000) / (now - startedAt))
-    for (const store of this.#requesters) send(store, { kind: 'delay', delayMs: Math.max(0, delayMs), perSecond })
-    this.#requesters.clear()
     const isLate = median(delaysMs) >= LATE_MS
+    // The first window after a late one may include part of the overload.
+    this.#report({ delayMs: Math.max(0, delayMs), perSecond }, !isLate && this.#lateMs.length === 0)
     this.#lateMs = isLate ? [...this.#lateMs, delayMs].slice(-LATE_WINDOWS) : []
     this.#evaluate(now, { delayMs, perSecond })
     if (isLate) this.#askPeers(now, delayMs)
     if (this.#ownStatus !== undefined) for (const store of peers()) send(store, { kind: 'slow' })
-    if (isLate || this.#ownStatus !== undefined) this.#startWindow(now)
+    if (isLate || this.#ownStatus !== undefined || this.#toldLate.size > 0) this.#startWindow(now)
     else this.#window = undefined
+  }
+
+  /** Sends a window's result to the peers that asked. If it was on time, the peers that know of a delay get it too. */
+  #report(own: Measurement, isOnTime: boolean): void {
+    for (const store of this.#requesters) this.#toldLate.add(store)
+    for (const store of isOnTime ? this.#toldLate : this.#requesters)
+      if (this.#live.has(store)) this.#components.send(store, { kind: 'delay', ...own })
+    this.#requesters.clear()
+    if (isOnTime) this.#toldLate.clear()
   }
 
   /** Asks after every late window if this process may be slow. Otherwise the pause doubles with each request. */

@@ -128,10 +128,15 @@ test('peers forget a slow store that has restarted or gone silent', () => {
   expect(stores.run(20_000).watches[2]!.stores.size).toBe(0)
 })
 
-test('stores that are equally slow ask each other rarely, and still notice when only one stays slow', () => {
-  let isShared = true
-  const stores = new Stores(7, (store, dueMs) => (isShared || store === 0 ? throttled(dueMs) : 1)).run(300_000)
+test('stores that are equally slow ask each other rarely', () => {
+  const stores = new Stores(7, (_, dueMs) => throttled(dueMs)).run(300_000)
   expect(stores.messages / 7 / 300, 'messages per store and second').toBeLessThan(0.5)
+})
+
+test.each([0, 7, 14, 21, 28])('a store that stays slow after its peers recover is noticed within 15 s (%i)', extra => {
+  let isShared = true
+  const stores = new Stores(7, (store, dueMs) => (isShared || store === 0 ? throttled(dueMs) : 1))
+  stores.run(120_000 + extra * 1000)
   isShared = false
-  expect(stores.run(50_000).demotions.map(({ store }) => store)).toEqual([0])
+  expect(stores.run(15_000).demotions.map(({ store }) => store)).toEqual([0])
 })
