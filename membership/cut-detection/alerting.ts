@@ -310,7 +310,7 @@ export class Alerting {
   /** Proposes the stable cut once its delay has passed. A sole voter first checks that joining voters are alive. */
   #proposeSettled(now: number): void {
     this.#delay.update(now, this.#detector.outline(now), this.#detector.latestArrivalMs)
-    if (now < this.#delay.endsAtMs) return
+    if (now < this.#delay.endsAtMs && !this.#loneVoterProbe.isProbing) return
     if (this.#delay.awaitsArrivals) this.#detector.giveUpArrivals()
     const cut = this.#detector.proposal(now)
     this.#propose(

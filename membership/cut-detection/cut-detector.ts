@@ -112,6 +112,8 @@ export class CutDetector {
     this.#joins = new JoinTallies(configuration, overlay, watermarks, this.#removals)
     this.#timeouts = new TallyTimeouts(this.#removals, this.#joins, settings.unstableTimeoutMs)
     this.#delayed = new Set(settings.delayedAddresses)
+    // An address is awaited again once it has been admitted: its joiner was merely slow.
+    if (this.#delayed.size > 0) for (const { address } of configuration.members) this.#delayed.delete(address)
     this.#delayedBefore = new Set(this.#delayed)
   }
 
@@ -160,8 +162,8 @@ export class CutDetector {
   }
 
   /**
-   * When the newest joiner that is still on its way was first reported, or -Infinity if there is none. A cut of joins
-   * waits for such joiners (`proposal-delay.ts`). Call `outline` first.
+   * When the newest joiner that is still on its way was first reported, or -Infinity if there is none or no joiner
+   * is ready. A cut of joins waits for such joiners (`proposal-delay.ts`). Call `outline` first.
    */
   get latestArrivalMs(): number {
     let latestMs = -Infinity
@@ -174,11 +176,18 @@ export class CutDetector {
     for (const { joiner } of this.#arriving()) this.#delayed.add(joiner.address)
   }
 
-  /** The joiners with fewer than H reports that are not blocked and did not delay an earlier cut. */
+  /**
+   * The joiners with fewer than H reports that are not blocked and did not delay an earlier cut. A joiner at the
+   * address of a ready joiner does not count, because a cut admits only one of them.
+   */
   *#arriving(): Generator<JoinTally> {
-    for (const tallies of [this.#joins.noise, this.#joins.unstable])
-      for (const tally of tallies)
-        if (!this.#delayedBefore.has(tally.joiner.address) && !this.#joins.isBlocked(tally.joiner)) yield tally
+    const { noise, unstable, ready } = this.#joins
+    if (ready.size === 0 || noise.size + unstable.size === 0) return
+    const taken = new Set(Array.from(ready, ({ joiner }) => joiner.address))
+    for (const tally of [...noise, ...unstable]) {
+      const { address } = tally.joiner
+      if (!taken.has(address) && !this.#delayedBefore.has(address) && !this.#joins.isBlocked(tally.joiner)) yield tally
+    }
   }
 
   /** The subjects between L and H. */

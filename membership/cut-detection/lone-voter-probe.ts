@@ -33,6 +33,11 @@ export class LoneVoterProbe {
     this.#pausedUntilMs = -Infinity
   }
 
+  /** True during a round. `take` must then be called without delay, or the responses become stale. */
+  get isProbing(): boolean {
+    return this.#round !== undefined
+  }
+
   /** Returns the part of a stable cut that is safe to vote for, or undefined if the voter must wait. */
   take(now: number, cut: Cut): Cut | undefined {
     const joiningVoters = cut.joins.filter(isVoter)

@@ -58,6 +58,27 @@ test('rule M6: a sole voter probes a joining voter again, so a dead joiner canno
   }
 })
 
+test('rule M6: a joiner that arrives while a sole voter probes does not make the responses stale', async () => {
+  for (let delayMs = 300; delayMs <= 700; delayMs += 40) {
+    const cluster = await form(1, 3)
+    const { simulation, epoch } = cluster
+    simulation.network.faults.setIngress(addressOf(9), { latencyMs: 100 })
+    cluster.start(addressOf(9), { role: 'voter' })
+    await simulation.runFor(delayMs)
+    // Only the voter reaches this joiner, so it never becomes stable.
+    const agents = [1, 2, 3].map(addressOf)
+    cluster.start(addressOf(10), { role: 'agent' }, false, {
+      incoming: message => (message.kind === 'probe' && sentBy(message, agents) ? undefined : message)
+    })
+    await simulation.runFor(1500 - delayMs)
+    const isAdmitted = cluster.epoch > epoch
+    cluster.crash(addressOf(9), true)
+    await simulation.runFor(3000)
+    expect(cluster.epoch > epoch, `second joiner after ${delayMs} ms`).toBe(isAdmitted)
+    cluster.finish()
+  }
+})
+
 test('rule M6: a sole voter admits a live joining voter together with other joiners', async () => {
   const cluster = await form(1, 3)
   for (const [index, role] of [

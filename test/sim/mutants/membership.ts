@@ -11,6 +11,14 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
     test: 'test/sim/membership/scarce-cpu.test.ts'
   },
   {
+    name: 'scarce CPU: a sole voter waits for other joiners after it has probed a joining voter',
+    rule: 'M6',
+    file: 'membership/cut-detection/alerting.ts',
+    find: ' && !this.#loneVoterProbe.isProbing',
+    replace: '',
+    test: 'test/sim/membership/ensemble.test.ts'
+  },
+  {
     name: 'scarce CPU: the fast round times out while votes arrive',
     rule: 'M2',
     file: 'membership/consensus/schedule.ts',

@@ -290,6 +290,24 @@ describe('M6: joins and removals do not block each other', () => {
     expect(removalsOf(fixture.detector.proposal(0))).toEqual([fixture.id(0)])
   })
 
+  it('an address is awaited again once its joiner has been admitted', () => {
+    const { address } = makeConfiguration(30).members[0]!
+    const { detector } = new Fixture(30, { delayedAddresses: [address, 'slow:7000'] })
+    expect(detector.delayedAddresses()).toEqual(['slow:7000'])
+  })
+
+  it('a restarted joiner does not wait for its own earlier process', () => {
+    const fixture = new Fixture(30)
+    const dead = makeMember('dead')
+    fixture.join(dead, 1)
+    fixture.join(makeMember('other'))
+    fixture.detector.outline(1000)
+    expect(fixture.detector.latestArrivalMs).toBe(1000)
+    fixture.join({ ...makeMember('restarted'), address: dead.address })
+    expect(fixture.detector.outline(1500)).toEqual({ joins: true, removals: false })
+    expect(fixture.detector.latestArrivalMs).toBe(-Infinity)
+  })
+
   it('joins that become stable within the window enter the same cut', () => {
     const fixture = new Fixture(100)
     const joiners = Array.from({ length: 20 }, (_, i) => makeMember(`joiner-${i}`))
