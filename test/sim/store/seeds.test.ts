@@ -2,6 +2,7 @@
 import { describe, expect, test } from 'vitest'
 import { levelPlanOf } from './level-plan.ts'
 import { clusterOptionsOf, SIZE_LARGE } from './scenario-options.ts'
+import { runStoreScenario } from './scenario.ts'
 import { testSeeds } from './seeds.ts'
 
 const COUNT = 15
@@ -10,6 +11,12 @@ const FIRST = 2
 describe('the store keeps its invariants', () => {
   testSeeds(COUNT, FIRST)
 })
+
+test('the store keeps its invariants while nodes join and leave during rebalances', async () => {
+  const { faults } = await runStoreScenario(66, 12_000)
+  expect(faults['join during a rebalance']).toBeGreaterThan(1)
+  expect(faults['leave during a rebalance']).toBeGreaterThan(1)
+}, 300_000)
 
 test('these seeds give each option every value that any seed gives it', () => {
   const choicesOf = (count: number): Set<string> =>
