@@ -49,6 +49,7 @@ export class Comparison {
   readonly #receivers: readonly StoreId[]
   readonly #receiverTally = new Tally(1)
   #keys = 0
+  #stopsAtDoubt = false
   /** Set by `run`, unless the leader changes. */
   findings: Findings | undefined
 
@@ -68,11 +69,24 @@ export class Comparison {
         this.#skipped.set(member, { reason: 'is behind', isFinal: true })
   }
 
+  /**
+   * Makes `run` end without findings or repairs as soon as a replica is damaged, differs or cannot be read. For a
+   * comparison that leaves out members, which might settle the doubt.
+   */
+  stoppingAtDoubt(): this {
+    this.#stopsAtDoubt = true
+    return this
+  }
+
   async run(): Promise<ScrubResult> {
+    const leftOut = this.#skipped.size
     let after: Uint8Array | null = null
     do {
       const end = await this.#comparePage({ after, upTo: null })
       if (end === undefined) return this.#result('retry', 'its leader changed', [])
+      const doubts = this.#skipped.size - leftOut + this.#tally.faults.size + this.#receiverTally.faults.size
+      if (this.#stopsAtDoubt && (doubts > 0 || this.#tally.hasConflict))
+        return this.#result('retry', 'it needs all members', [])
       after = end
     } while (after !== null)
     return await this.#conclude()

@@ -7,14 +7,13 @@
 import { setMaxListeners } from 'node:events'
 import { Semaphore } from '../../membership/base/index.ts'
 import { type Environment, delay } from '../../membership/environment/index.ts'
-import type { Configuration, StoreId } from '../../membership/model/index.ts'
+import { type Configuration, majorityOf, type StoreId } from '../../membership/model/index.ts'
 import type { ScrubStatus } from '../admin/scrub-status.ts'
 import { StoreError } from '../errors.ts'
-import type { Ballot } from '../log/entries.ts'
 import type { PartitionHost, ScrubListener } from '../partitions/host.ts'
 import type { Damage, ScrubJob, ScrubJobStatus, ScrubMessage, ScrubResult } from '../protocol/scrub-messages.ts'
 import type { Leader } from '../replication/leader/leader.ts'
-import type { Findings } from '../replication/protocol/effects.ts'
+import type { Findings, HandoverCheck } from '../replication/protocol/effects.ts'
 import { checksumOf, damaged, isCorruption } from '../storage/checksum.ts'
 import { diskErrorIn, diskMessage } from '../storage/disk-errors.ts'
 import type { StorageEngine } from '../storage/engine.ts'
@@ -65,6 +64,16 @@ const skipped = (partition: number, outcome: ScrubResult['outcome'], reason: str
   damage: [],
   keys: 0
 })
+
+/** Leaves out members that the next group drops, as long as a majority of the current group remains (rule D6). */
+function withoutSpareMembers(stores: readonly StoreId[], leader: Leader, next: readonly StoreId[]): readonly StoreId[] {
+  if (!leader.handover.damaged.isEmpty) return stores
+  const members = stores.filter(store => leader.group.members.includes(store))
+  const spare = members
+    .filter(store => store !== leader.ballot.store && !next.includes(store))
+    .slice(0, Math.max(0, members.length - majorityOf(leader.group.members.length)))
+  return stores.filter(store => !spare.includes(store))
+}
 
 export class Scrubber implements ScrubListener {
   readonly #components: ScrubberComponents
@@ -165,12 +174,13 @@ export class Scrubber implements ScrubListener {
     })
   }
 
-  onHandover(partition: number, ballot: Ballot, stores: readonly StoreId[]): void {
+  onHandover(partition: number, check: HandoverCheck): void {
     const { host } = this.#components
+    const { ballot } = check
     this.#enqueue(this.#handoverPermits, async () => {
       const { leader } = host.replica(partition)!
       if (leader?.ballot !== ballot) return
-      host.apply(partition, { kind: 'verified', ballot, findings: await this.#verify(partition, leader, stores) })
+      host.apply(partition, { kind: 'verified', ballot, findings: await this.#verify(partition, leader, check) })
     })
   }
 
@@ -185,7 +195,7 @@ export class Scrubber implements ScrubListener {
   }
 
   /** Compares the replicas for a handover, at about the rate that transfers may use. @throws {Cancelled} */
-  async #verify(partition: number, leader: Leader, stores: readonly StoreId[]): Promise<Findings | undefined> {
+  async #verify(partition: number, leader: Leader, { stores, next }: HandoverCheck): Promise<Findings | undefined> {
     const { host, environment } = this.#components
     if (this.#unreadable !== undefined)
       return { compared: [], damaged: [], unreadable: [host.self], isDisputed: false, isRepairing: false }
@@ -198,6 +208,12 @@ export class Scrubber implements ScrubListener {
       return this.#sleep(ms)
     }
     const responsive = stores.filter(store => !this.#pages.isSilent(store))
+    const fewest = withoutSpareMembers(responsive, leader, next)
+    if (fewest.length < responsive.length) {
+      const short = this.#comparison(partition, leader, pace, fewest).stoppingAtDoubt()
+      await this.#complete(partition, short)
+      if (short.findings !== undefined) return short.findings
+    }
     const comparison = this.#comparison(partition, leader, pace, responsive)
     await this.#complete(partition, comparison)
     return comparison.findings

@@ -137,13 +137,22 @@ export type Effect =
   /** Asks the scrubber to compare the replicas, because a follower is marked as damaged or a checksum has failed. */
   | { readonly kind: 'compareReplicas' }
   /** Asks the scrubber to compare these stores' replicas before the group changes. One `verified` input responds. */
-  | { readonly kind: 'verifyReplicas'; readonly ballot: Ballot; readonly stores: readonly StoreId[] }
+  | ({ readonly kind: 'verifyReplicas' } & HandoverCheck)
   /** Asks for a view change, because an interim group needs an epoch after this one (see ../transfer/next-group.ts). */
   | { readonly kind: 'needsEpoch'; readonly after: number }
   /** Reports that a snapshot has replaced damaged data. */
   | { readonly kind: 'rebuilt' }
   /** Adds to a counter in `RebalanceStats`. */
   | { readonly kind: 'count'; readonly epoch: number; readonly field: RebalanceCounter; readonly amount: number }
+
+/** The comparison that a leader needs before a handover. */
+export interface HandoverCheck {
+  readonly ballot: Ballot
+  /** The members and receivers that may be compared. */
+  readonly stores: readonly StoreId[]
+  /** The members of the next group. */
+  readonly next: readonly StoreId[]
+}
 
 /** What a comparison of replicas has found. A receiver is listed only if the leader's replica is intact. */
 export interface Findings {

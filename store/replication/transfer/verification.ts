@@ -110,7 +110,7 @@ export class Verification {
   /** @param stores the members and receivers that are up to date, and so can be compared without waiting */
   start(change: GroupChange, stores: readonly StoreId[]): void {
     this.#running = change
-    this.#out.push({ kind: 'verifyReplicas', ballot: this.#term.ballot, stores })
+    this.#out.push({ kind: 'verifyReplicas', ballot: this.#term.ballot, stores, next: change.next })
   }
 
   /** @param findings undefined if the comparison was interrupted */

@@ -74,6 +74,14 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     test: SCRUB
   },
   {
+    name: 'verification: a doubt is judged without the members that were left out',
+    rule: 'D6',
+    file: 'store/scrub/comparison.ts',
+    find: 'this.#stopsAtDoubt = true',
+    replace: '',
+    test: SCRUB
+  },
+  {
     name: 'verification: the good replicas leave the group before the rebuild',
     rule: 'D6',
     file: 'store/replication/transfer/verification.ts',

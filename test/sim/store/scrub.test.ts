@@ -419,6 +419,17 @@ describe('a change of members', () => {
     expect(scene.replica(position).group!.members).toEqual([scene.replica(position).self])
   })
 
+  test('reads only a majority of the group if those replicas agree', async () => {
+    const scene = await Scene.create()
+    const bytesRead = (): number[] => [0, 1, 2].map(position => nodeAt(scene, position).status().scrub.bytesRead)
+    const before = bytesRead()
+    await setReplicas(scene, 2)
+    await scene.cluster.rest()
+    const { members } = scene.cluster.oracle.latestGroup(PARTITION)!
+    const read = bytesRead().map((bytes, position) => bytes - before[position]! > 500)
+    expect(read).toEqual([0, 1, 2].map(position => members.includes(nodeAt(scene, position).storeId)))
+  })
+
   test('drops no replica while all are damaged, and continues once the keys are overwritten', async () => {
     const scene = await Scene.create()
     const { cluster, client } = scene
