@@ -10,6 +10,7 @@ import { positiveInteger, positiveNumber, runProgram, UsageError } from '../prog
 import { compareBench } from './compare/compare.ts'
 import { WORKLOAD_NAMES } from './compare/workloads.ts'
 import { growthBench } from './large/growth.ts'
+import { MOVE_PARTS, movesBench } from './large/moves.ts'
 import { SCAN_PARTS, scansBench } from './large/scans.ts'
 import { PARTS, ycsbBench } from './large/ycsb.ts'
 import { limitsBench } from './limits/limits.ts'
@@ -235,6 +236,20 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   rebalance: {
     summary: 'how long data takes to move when nodes join (--n KEYS; or --gigabytes PER_NODE, --seconds S, --runs N)',
     run: rebalance
+  },
+  moves: {
+    summary:
+      'two nodes join three, beside other built checkouts (--against DIRECTORY, --only empty|1kb|100b, --n RECORDS_MAX, --runs N)',
+    run: values =>
+      inScratchDirectory(() =>
+        movesBench({
+          against: values.against,
+          parts: choicesOption(values, MOVE_PARTS),
+          recordsMax: integerOption(values, 'n', undefined),
+          runs: integerOption(values, 'runs', undefined),
+          progress
+        })
+      )
   },
   handover: {
     summary: 'memory use while one large partition moves (--n MEBIBYTES)',

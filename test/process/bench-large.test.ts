@@ -1,6 +1,7 @@
 /** Smoke tests of the benchmarks on large data, at a tiny size. They check the rows and their ratios, never a speed. */
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { growthBench } from '../bench/large/growth.ts'
+import { movesBench } from '../bench/large/moves.ts'
 import { keyOf, RECORD_BYTES, VALUE_BYTES } from '../bench/large/records.ts'
 import type { Row } from '../bench/large/report.ts'
 import { ycsbBench } from '../bench/large/ycsb.ts'
@@ -40,6 +41,14 @@ test('rebalance with a size measures the move, its limit, the clients and the di
   expect(move.ratioToLimit).toBeCloseTo(move.mbPerSecond! / move.limitMbPerSecond!, 2)
   expect(find(rows, 'clients').errors).toBe(0)
   expect(rows.filter(({ table }) => table === 'disk').map(({ liveMb }) => liveMb)).toEqual([2.028, 1.217, 0.608])
+})
+
+test('moves measures a join without and with clients, each from the loaded directories', async () => {
+  const rows = await movesBench({ parts: ['100b'], recordsMax: 500, runs: 1, partitions: 8, baselineMs: 200 })
+  expect(rows).toMatchObject([
+    { data: '100b', clients: 0, system: 'this', timeRatio: 1 },
+    { clients: 8, clientRateRatio: expect.any(Number), clientP99Ratio: expect.any(Number), errors: 0 }
+  ])
 })
 
 // The first build of the Go driver takes about a minute.

@@ -5,6 +5,8 @@
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { countUnsettled, type NodeStatus } from '../../../store/admin/status.ts'
+import type { Client } from '../../../store/index.ts'
+import type { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { measureLevelCopy } from '../limits/level-copy.ts'
 import { ratio } from '../samples.ts'
 import { totals } from '../store/rebalance.ts'
@@ -27,14 +29,14 @@ export interface GrowthOptions {
   readonly progress?: (text: string) => void
 }
 
-const JOINERS = 2
+export const JOINERS = 2
 const NODES = REPLICAS + JOINERS
 /** The joiners' share of all replicas, as a multiple of the data set. */
 const MOVED_SHARE = (REPLICAS * JOINERS) / NODES
 const LIMIT_RECORDS_MAX = 300_000
 /** Eight clients that each start an operation at most every 8 ms: a service with about 1,000 operations per second. */
-const CLIENTS = 8
-const CLIENT_INTERVAL_MS = 8
+export const CLIENTS = 8
+export const CLIENT_INTERVAL_MS = 8
 const WARM_UP_MS = 3000
 const BASELINE_MS = 5000
 const POLL_MS = 250
@@ -44,14 +46,18 @@ const MOVE_TIMEOUT_MS = 3_600_000
  * Waits until every partition is on its final nodes. Unlike `ProcessCluster.settled`, it does not wait until the old
  * replicas are deleted.
  */
-async function untilBalanced({ cluster, client }: CoterieSubject): Promise<NodeStatus[]> {
+export async function untilBalanced(
+  cluster: ProcessCluster,
+  client: Pick<Client, 'nodeStatus'>,
+  nodes: readonly number[] = cluster.addresses.map((_, index) => index)
+): Promise<NodeStatus[]> {
   let state: unknown
   for (const deadlineMs = performance.now() + MOVE_TIMEOUT_MS; performance.now() < deadlineMs; ) {
     await delay(POLL_MS)
-    const ended = cluster.addresses.map((_, index) => cluster.node(index)).find(node => node.exited)
+    const ended = nodes.map(index => cluster.node(index)).find(node => node.exited)
     if (ended !== undefined) throw new Error(`a node exited during the rebalance: ${ended.errors}`)
     try {
-      const statuses = await cluster.statuses(client)
+      const statuses = await cluster.statuses(client, nodes)
       if (statuses.every(({ members }) => members === NODES) && countUnsettled(statuses) === 0) return statuses
       state = `${countUnsettled(statuses)} partitions are not settled`
     } catch (error) {
@@ -78,7 +84,7 @@ async function move(subject: CoterieSubject, limitMbPerSecond: number, waitMs: n
     const before = traffic.take()
     const beganMs = performance.now()
     await cluster.grow(JOINERS)
-    const statuses = await untilBalanced(subject)
+    const statuses = await untilBalanced(cluster, client)
     const ms = performance.now() - beganMs
     await traffic.stop()
     const during = traffic.take()
