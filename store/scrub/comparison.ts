@@ -73,9 +73,8 @@ export class Comparison {
    * Makes `run` end without findings or repairs as soon as a replica is damaged, differs or cannot be read. For a
    * comparison that leaves out members, which might settle the doubt.
    */
-  stoppingAtDoubt(): this {
+  stopAtDoubt(): void {
     this.#stopsAtDoubt = true
-    return this
   }
 
   async run(): Promise<ScrubResult> {

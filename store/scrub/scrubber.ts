@@ -174,13 +174,12 @@ export class Scrubber implements ScrubListener {
     })
   }
 
-  onHandover(partition: number, check: HandoverCheck): void {
+  onHandover(partition: number, { ballot, stores, next }: HandoverCheck): void {
     const { host } = this.#components
-    const { ballot } = check
     this.#enqueue(this.#handoverPermits, async () => {
       const { leader } = host.replica(partition)!
       if (leader?.ballot !== ballot) return
-      host.apply(partition, { kind: 'verified', ballot, findings: await this.#verify(partition, leader, check) })
+      host.apply(partition, { kind: 'verified', ballot, findings: await this.#verify(partition, leader, stores, next) })
     })
   }
 
@@ -194,8 +193,17 @@ export class Scrubber implements ScrubListener {
     )
   }
 
-  /** Compares the replicas for a handover, at about the rate that transfers may use. @throws {Cancelled} */
-  async #verify(partition: number, leader: Leader, { stores, next }: HandoverCheck): Promise<Findings | undefined> {
+  /**
+   * Compares the replicas for a handover, at about the rate that transfers may use.
+   * @param next the next group, if the members that it drops may be left out
+   * @throws {Cancelled}
+   */
+  async #verify(
+    partition: number,
+    leader: Leader,
+    stores: readonly StoreId[],
+    next?: readonly StoreId[]
+  ): Promise<Findings | undefined> {
     const { host, environment } = this.#components
     if (this.#unreadable !== undefined)
       return { compared: [], damaged: [], unreadable: [host.self], isDisputed: false, isRepairing: false }
@@ -208,15 +216,12 @@ export class Scrubber implements ScrubListener {
       return this.#sleep(ms)
     }
     const responsive = stores.filter(store => !this.#pages.isSilent(store))
-    const fewest = withoutSpareMembers(responsive, leader, next)
-    if (fewest.length < responsive.length) {
-      const short = this.#comparison(partition, leader, pace, fewest).stoppingAtDoubt()
-      await this.#complete(partition, short)
-      if (short.findings !== undefined) return short.findings
-    }
-    const comparison = this.#comparison(partition, leader, pace, responsive)
+    const fewest = next === undefined ? responsive : withoutSpareMembers(responsive, leader, next)
+    const isShort = fewest.length < responsive.length
+    const comparison = this.#comparison(partition, leader, pace, fewest)
+    if (isShort) comparison.stopAtDoubt()
     await this.#complete(partition, comparison)
-    return comparison.findings
+    return comparison.findings ?? (isShort ? await this.#verify(partition, leader, stores) : undefined)
   }
 
   onRebuilt(partition: number): void {
