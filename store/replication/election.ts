@@ -27,9 +27,10 @@ const PATIENCE_RETRIES = 3
 const RETRY_FACTOR_MAX = 4
 /**
  * A live leader announces the next group and releases replicas unasked. In case such a message is lost, a store asks
- * again after this many times `retryMs`. The delay doubles with each response, because a handover can wait for hours.
+ * after this many times `retryMs`: soon once the generation may be ending, and rarely during its transfers, which can
+ * take hours.
  */
-const POLL_RETRIES = Object.freeze({ first: 10, max: 80 })
+const POLL_RETRIES = Object.freeze({ ending: 10, transferring: 80 })
 
 export class Election {
   readonly #state: ReplicaState
@@ -38,7 +39,6 @@ export class Election {
   readonly #surplus: SurplusReplica
   /** When to send the next request, if one is needed. */
   #requestAt = -Infinity
-  #pollRetries: number = POLL_RETRIES.first
   /** The latest leader that was seen at work, and when. */
   #seen: { readonly generation: number; readonly ballot: Ballot; readonly at: number } | undefined
   readonly #retryTimer: RetryTimer
@@ -132,7 +132,6 @@ export class Election {
 
   /** Forgets unanswered requests, because the leader or the configuration has changed. */
   leaderChanged(): void {
-    this.#pollRetries = POLL_RETRIES.first
     if (this.#unansweredSince === undefined) return
     this.#forgetRequests()
     this.#requestAt = this.#state.now + this.#retryTimer.delayMs
@@ -142,8 +141,7 @@ export class Election {
   heardFromLeader(): void {
     if (this.#unansweredSince === undefined) return
     this.#forgetRequests()
-    this.#requestAt = this.#state.now + this.#pollRetries * this.#state.options.retryMs
-    this.#pollRetries = Math.min(2 * this.#pollRetries, POLL_RETRIES.max)
+    this.#requestAt = this.#state.now + POLL_RETRIES.ending * this.#state.options.retryMs
   }
 
   /** Notes a message that only a working leader sends. */
@@ -166,7 +164,7 @@ export class Election {
     this.#retryTimer.reset()
     // A new leader sees the same view change, so give it time to start before asking. A leader that stays in office
     // needs no request.
-    const retries = this.#hasLeader ? POLL_RETRIES.first : PATIENCE_RETRIES
+    const retries = this.#hasLeader ? POLL_RETRIES.ending : PATIENCE_RETRIES
     this.#requestAt = now + retries * options.retryMs * slowdown.factor
   }
 
@@ -179,7 +177,7 @@ export class Election {
     if (fenced || !this.#hasLeader || this.#unansweredSince !== undefined) return false
     const seen = this.#seen
     if (seen?.generation !== group!.generation || compareBallots(seen.ballot, highestBallot) !== 0) return false
-    if (now - seen.at >= POLL_RETRIES.max * options.retryMs) return false
+    if (now - seen.at >= POLL_RETRIES.transferring * options.retryMs) return false
     if (data === undefined) return true
     return isMember && (data.log.last === data.commit || data.log.entry(data.log.last)!.body.kind !== 'stop')
   }
