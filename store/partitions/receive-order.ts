@@ -7,7 +7,7 @@
  *
  * A window of replicas is *due*, and it advances as they arrive. It grows while they arrive quickly, so that round
  * trips do not slow down a small cluster, and shrinks again when they do not. Partitions may stall for any length of
- * time, so the window also widens whenever most of it stands still.
+ * time, so the window also widens whenever most of it stands still, unless this node is the one that holds it up.
  *
  * Owns one timer, which runs while a sender is waiting.
  */
@@ -25,6 +25,8 @@ const CHECK_MS = 2000
 export interface ReceiveOrderComponents {
   readonly clock: Clock
   readonly hasData: (partition: number) => boolean
+  /** True while this node makes its senders wait for its work limit. */
+  readonly isThrottling: () => boolean
   /** Tells a partition's replica that its deferred transfer is due. */
   readonly onDue: (partition: number) => void
 }
@@ -113,7 +115,8 @@ export class ReceiveOrder {
     this.#active.clear()
     this.#cancelTimer = this.#components.clock.setTimer(CHECK_MS, () => {
       this.#cancelTimer = undefined
-      if (2 * this.#active.size < this.#window) this.#advance(this.#window - this.#active.size)
+      const standsStill = 2 * this.#active.size < this.#window && !this.#components.isThrottling()
+      if (standsStill) this.#advance(this.#window - this.#active.size)
       if (this.#deferred.size > 0) this.#scheduleCheck()
     })
   }

@@ -4,6 +4,9 @@
  * balanced. Among equals they go to the replica that its receiver keeps longest, so that a later joiner catches up with
  * earlier ones before these get replicas that they may lose again (rule S18).
  *
+ * Other transfers may hold their permits for minutes under the work limit. So a repair *borrows* such a permit, and the
+ * other transfers send nothing until every loan is returned.
+ *
  * Pure.
  */
 import type { StoreId } from '../../membership/model/index.ts'
@@ -40,11 +43,12 @@ export interface TransferClaim {
 /** The number of records that a chunk is assumed to have until it has been read. */
 const CHUNK_RECORDS = 1024
 
-const compareClaims = (a: TransferClaim, b: TransferClaim): number => a.liveReplicas - b.liveReplicas || a.rank - b.rank
+const compareClaims = (a: TransferClaim, b: TransferClaim): number =>
+  a.liveReplicas - b.liveReplicas || Number(b.isRepair) - Number(a.isRepair) || a.rank - b.rank
 
 export class TransferSchedule {
   readonly #options: TransferScheduleOptions
-  readonly #running = new Set<object>()
+  readonly #running = new Map<object, TransferClaim>()
   /** In order of arrival. */
   readonly #waiting = new Map<object, TransferClaim>()
   /** The transfers whose next chunk is waiting for the rate limit. */
@@ -100,18 +104,31 @@ export class TransferSchedule {
       return false
     }
     this.#waiting.delete(holder)
-    this.#running.add(holder)
+    this.#running.set(holder, claim)
     return true
   }
 
   /** True if a permit is left once all more urgent holders have theirs. */
   #hasTurn(holder: object, claim: TransferClaim): boolean {
-    let free = this.#options.transfersMax - this.#running.size
+    let free = this.#permitsFor(claim)
     for (const [other, otherClaim] of this.#waiting) {
       if (free <= 0) break
       if (other !== holder && compareClaims(otherClaim, claim) < 0) free--
     }
     return free > 0
+  }
+
+  /** The number of permits that are free, or that a claim may borrow. */
+  #permitsFor({ isRepair, liveReplicas }: TransferClaim): number {
+    let free = this.#options.transfersMax - this.#running.size
+    if (isRepair)
+      for (const held of this.#running.values()) if (!held.isRepair && held.liveReplicas >= liveReplicas) free++
+    return free
+  }
+
+  /** The number of permits that repairs have borrowed. */
+  get #loans(): number {
+    return Math.max(0, this.#running.size - this.#options.transfersMax)
   }
 
   /** Releases a permit, or withdraws the request for one. Returns false if the holder had neither. */
@@ -122,17 +139,18 @@ export class TransferSchedule {
 
   /** The partition that should get a free permit, or undefined if no permit is free or no holder is waiting. */
   next(): number | undefined {
-    if (this.#running.size >= this.#options.transfersMax) return undefined
     let first: TransferClaim | undefined
     for (const claim of this.#waiting.values())
       if (first === undefined || compareClaims(claim, first) < 0) first = claim
-    return first?.partition
+    return first !== undefined && this.#permitsFor(first) > 0 ? first.partition : undefined
   }
 
   /** True if a chunk may be sent without waiting for its turn. */
   isUnthrottled(now: number, isRepair: boolean): boolean {
     const { bytes, work } = this.rate
-    return this.#throttled.size === 0 && bytes.available(now) > 0 && (isRepair || work.available(now) > 0)
+    if (bytes.available(now) <= 0) return false
+    if (isRepair) return ![...this.#throttled.values()].some(claim => claim.isRepair)
+    return this.#throttled.size === 0 && this.#loans === 0 && work.available(now) > 0
   }
 
   get hasThrottled(): boolean {
@@ -148,7 +166,8 @@ export class TransferSchedule {
   takeThrottled(now: number): [holder: object, claim: TransferClaim][] {
     const { chunkBytes } = this.#options
     const { bytes, work } = this.rate
-    let others = Math.ceil(work.available(now) / workOf({ bytes: chunkBytes, records: CHUNK_RECORDS, replicas: 1 }))
+    const chunkWork = workOf({ bytes: chunkBytes, records: CHUNK_RECORDS, replicas: 1 })
+    let others = this.#loans > 0 ? 0 : Math.ceil(work.available(now) / chunkWork)
     const taken = [...this.#throttled]
       .sort(([, a], [, b]) => compareClaims(a, b))
       .filter(([, { isRepair }]) => isRepair || others-- > 0)
@@ -158,6 +177,7 @@ export class TransferSchedule {
   }
 
   status(now: number): TransferStatus {
-    return { running: this.#running.size, waiting: this.waiting, ...this.rate.status(now) }
+    const loans = this.#loans
+    return { running: this.#running.size - loans, waiting: this.waiting + loans, ...this.rate.status(now) }
   }
 }

@@ -6,13 +6,14 @@ import { Simulation } from '../../../../store/testing/world/simulation.ts'
 const range = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, index) => from + index)
 
 /** A node with slots in the partitions from 0 to `slots`, in that order. All their senders have asked. */
-function joiner(slots: number, held: readonly number[] = []) {
+function joiner(slots: number, held: readonly number[] = [], isThrottling = () => false) {
   const simulation = new Simulation({ seed: 1 })
   const told: number[] = []
   const order = new ReceiveOrder(
     {
       clock: simulation.clock,
       hasData: partition => held.includes(partition),
+      isThrottling,
       onDue: partition => void told.push(partition)
     },
     { transfersMax: 16 }
@@ -35,6 +36,16 @@ test('replicas that the node has do not count, and unknown partitions are not de
   const { accepted, order } = joiner(40, [0, 1, 30])
   expect(accepted).toEqual([...range(0, 10), 30])
   expect(order.intakeOf(40).defers()).toBe(false)
+})
+
+test('the window does not widen while the node itself makes the senders wait', async () => {
+  let isThrottling = true
+  const { simulation, told } = joiner(40, [], () => isThrottling)
+  await simulation.runFor(20_000)
+  expect(told).toEqual([])
+  isThrottling = false
+  await simulation.runFor(2000)
+  expect(told).toEqual(range(8, 16))
 })
 
 test('each replica that arrives lets the next one start', async () => {

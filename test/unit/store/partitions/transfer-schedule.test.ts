@@ -22,7 +22,7 @@ describe('permits', () => {
     const places = schedule()
     const holders = [3, 3, 3, 2, 1, 2].map((liveReplicas, partition) => ({ partition, liveReplicas }))
     const ask = ({ partition }: { partition: number }): boolean =>
-      places.acquire(holders[partition]!, claim(partition, holders[partition]!.liveReplicas))
+      places.acquire(holders[partition]!, { ...claim(partition, holders[partition]!.liveReplicas), isRepair: true })
     expect(holders.map(ask)).toEqual([true, true, false, false, false, false])
     const order: number[] = []
     for (const held of [0, 1]) {
@@ -42,10 +42,28 @@ describe('permits', () => {
     expect(places.next()).toBeUndefined()
   })
 
+  test('are lent to repairs, and their holders send nothing meanwhile', () => {
+    const places = schedule()
+    const [moves, repairs] = [
+      [{}, {}],
+      [{}, {}, {}]
+    ] as const
+    for (const move of moves) places.acquire(move, claim(0, 3))
+    expect(places.acquire({}, { ...claim(9, 10), isRepair: true }), 'a full receiver borrows nothing').toBe(false)
+    expect(repairs.map((repair, partition) => places.acquire(repair, claim(partition, 2)))).toEqual([true, true, false])
+    expect(places.status(0)).toMatchObject({ running: 2, waiting: 4 })
+    places.throttle(moves[0], claim(0, 3))
+    expect([places.isUnthrottled(0, true), places.takeThrottled(0)]).toEqual([true, []])
+    places.release(repairs[0])
+    expect(places.next()).toBe(2)
+    for (const repair of repairs) places.release(repair)
+    expect(places.takeThrottled(0)).toHaveLength(1)
+  })
+
   test('are not held up by a withdrawn request', () => {
     const places = schedule(1)
     const [running, urgent, other] = [{}, {}, {}]
-    places.acquire(running, claim(0, 3))
+    places.acquire(running, claim(0, 2))
     places.acquire(urgent, claim(1, 1))
     places.acquire(other, claim(2, 3))
     places.release(running)
