@@ -7,7 +7,8 @@
  */
 import type { Log, Remote } from '../../membership/environment/index.ts'
 import type { NodeChange } from '../protocol/client-messages.ts'
-import type { ClusterChange } from '../protocol/cluster-change.ts'
+import type { Configuration, Member } from '../../membership/model/index.ts'
+import { CHANGE_TAG, type ClusterChange, decodeProposal } from '../protocol/cluster-change.ts'
 import { count, list } from '../../membership/base/index.ts'
 
 /** The caller of a method that was called directly on the node. */
@@ -35,6 +36,14 @@ const CHANGES: Readonly<Record<ClusterChange['kind'], string>> = Object.freeze({
   resumeRebalance: 'resume rebalancing',
   transferRate: 'change the transfer rate'
 })
+
+/** Describes the cluster change that a member proposes with this configuration, such as `asked to pause rebalancing`. */
+export function describeProposal({ id, metadata }: Member, previous: Configuration | undefined): string | undefined {
+  const tag = metadata.tags[CHANGE_TAG]
+  const isNew = tag !== previous?.members.find(member => member.id === id)?.metadata.tags[CHANGE_TAG]
+  const proposal = isNew ? decodeProposal(tag) : undefined
+  return proposal && `asked to ${CHANGES[proposal.change.kind]}`
+}
 
 export function logChange(log: Log, caller: string, { leave, update, force, drain, configure }: NodeChange): void {
   // A program does not need a warning about its own calls.

@@ -7,6 +7,8 @@
  * Owns one timer, which runs while there is an announcement.
  */
 import type { CancelTimer, Clock, Log } from '../../membership/environment/index.ts'
+import type { StoreId } from '../../membership/model/index.ts'
+import type { Placement } from '../../ring/index.ts'
 import type { Announcement } from '../protocol/announcement.ts'
 import type { ClusterChange } from '../protocol/cluster-change.ts'
 
@@ -17,6 +19,17 @@ const TURN_MS = 2000
 export interface AnnouncementStatus extends Announcement {
   /** The time until the timeout, as counted by this node. */
   readonly leftMs: number
+  /** By store ID, the weights that take effect when the announcement ends. Only changed weights are listed. */
+  readonly heldWeights: Readonly<Record<string, number>>
+}
+
+/** The weights that an announcement holds back for the stores of a placement, according to the newest status. */
+export function heldWeightsIn(
+  statuses: readonly { readonly epoch: number; readonly announcement?: AnnouncementStatus }[],
+  { stores }: Placement
+): Map<StoreId, number> {
+  const weights = [...statuses].sort((a, b) => b.epoch - a.epoch)[0]?.announcement?.heldWeights ?? {}
+  return new Map(stores.flatMap(store => (Object.hasOwn(weights, store) ? [[store, weights[store]!]] : [])))
 }
 
 export interface AnnouncementTimerComponents {
@@ -35,7 +48,7 @@ export class AnnouncementTimer {
     this.#components = components
   }
 
-  get status(): AnnouncementStatus | undefined {
+  get status(): Omit<AnnouncementStatus, 'heldWeights'> | undefined {
     if (this.#current === undefined) return undefined
     const { announcement, endsAt } = this.#current
     return { ...announcement, leftMs: Math.max(0, Math.round(endsAt - this.#components.clock.now())) }

@@ -69,8 +69,11 @@ function drainBlocker(
   const announced = Math.max(0, (controls.announcement?.nodes ?? 0) - members.length)
   const others = announced + members.filter(({ storeId, metadata }) => storeId !== self && metadata.weight > 0).length
   if (others >= placement.replicas) return undefined
-  return `only ${others} other nodes in the cluster can take data, too few for ${placement.replicas} replicas; add a node, or start one that is missing`
+  return tooFewHolders(others, placement.replicas)
 }
+
+export const tooFewHolders = (others: number, replicas: number): string =>
+  `only ${count(others, 'other node')} in the cluster can take data, too few for ${count(replicas, 'replica')}; add a node, or start one that is missing`
 
 /** The partitions that would lose their majority without this store. */
 function partitionsNeeding(placement: Placement, self: StoreId): PartitionIndex[] {

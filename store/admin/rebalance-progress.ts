@@ -3,7 +3,7 @@
  * are waiting for, their rate, the estimated time to completion, and whether they are stalled.
  *
  * Progress is measured about once a second. The rate covers the last ten measurements, and is reset when the number of
- * handovers grows. Handovers that wait for an absent store to return (grace-period.ts) are not counted, because they
+ * handovers grows or a pause ends. Handovers that wait for an absent store to return (grace-period.ts) are not counted, because they
  * may turn out to be unnecessary. The estimate divides the bytes left to send by the rate. A node knows only the
  * average size of its replicas, and uses that for each. While no bytes flow, the estimate counts handovers instead.
  *
@@ -106,6 +106,8 @@ export interface ProgressStatus {
 interface Measurement {
   readonly at: number
   readonly left: number
+  /** The handovers among `left` that are not paused. */
+  readonly active: number
   readonly sentBytes: number
 }
 
@@ -132,19 +134,20 @@ export class ProgressMeter {
     // A receiver that defers a transfer is busy with those of other leaders.
     if (pending.comparing > 0 || pending.deferred + pending.paused === left) this.#movedAt = now
     this.#sentBytes = sentBytes
-    if (left === 0 || (last !== undefined && left > last.left)) this.#measurements = []
+    const active = left - pending.paused
+    if (active === 0 || (last !== undefined && (left > last.left || active > last.active))) this.#measurements = []
     if (this.#measurements.length === 0 || now - this.#measurements.at(-1)!.at >= MEASURE_MS)
-      this.#measurements.push({ at: now, left, sentBytes })
+      this.#measurements.push({ at: now, left, active, sentBytes })
     if (this.#measurements.length > MEASUREMENTS_MAX) this.#measurements.shift()
     const first = this.#measurements[0]!
     const perMs = now > first.at ? (first.left - left) / (now - first.at) : 0
     const bytesPerMs = now > first.at ? (sentBytes - first.sentBytes) / (now - first.at) : 0
-    const leftMs = bytesLeft > 0 && bytesPerMs > 0 ? bytesLeft / bytesPerMs : left / perMs
+    const leftMs = bytesLeft > 0 && bytesPerMs > 0 ? bytesLeft / bytesPerMs : active / perMs
     const forMs = now - this.#movedAt
     return {
       handoversLeft: left,
       handoversPerSecond: Math.round(perMs * 1_000_000) / 1000,
-      ...(left > 0 && leftMs < Infinity ? { leftMs: Math.round(leftMs) } : {}),
+      ...(active > 0 && leftMs < Infinity ? { leftMs: Math.round(leftMs) } : {}),
       ...(left > 0 && forMs >= STALL_MS
         ? { standsStill: { state: mostCommonState(pending), stores, forMs: Math.round(forMs) } }
         : {})

@@ -1,5 +1,8 @@
 /** Reads and changes the controls of a cluster (../protocol/cluster-change.ts), for the commands that do so. */
 import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
+import { heldWeightsIn } from '../admin/announcement-timer.ts'
+import { tooFewHolders } from '../admin/drain.ts'
+import type { ClusterView } from '../protocol/client-messages.ts'
 import { StoreError } from '../errors.ts'
 import { type AgreedState, decodeAgreedState } from '../protocol/agreed-state.ts'
 import { type ClusterChange, levelRefusal, PLANNED_CHANGE_LEVEL } from '../protocol/cluster-change.ts'
@@ -29,6 +32,33 @@ export async function configure(node: ClusterTarget, change: ClusterChange): Pro
   const refusal = levelRefusal(change, (await fetchState(node)).controls)
   if (refusal !== undefined) throw new StoreError(refusal.code, refusal.message)
   return (await requireStatuses(node, { configure: change }))[0]!
+}
+
+/** Fetches the status of each member. Skips those that do not respond, since changes are often made for a lost node. */
+export async function respondingMembers({ addresses }: ClusterView, target: ClusterTarget): Promise<NodeStatus[]> {
+  const deadlineMs = Math.min(target.deadlineMs, STATUS_TIMEOUT_MS)
+  const answers = await fetchStatuses(Object.values(addresses), { ...target, deadlineMs })
+  return answers.flatMap(answer => ('status' in answer ? [answer.status] : []))
+}
+
+/**
+ * Checks that several nodes can be drained together. Each node knows only the drains that have been agreed, so all of
+ * them would accept.
+ * @param statuses those of the nodes
+ * @throws {StoreError} STORE_TOO_FEW_STORES
+ */
+export async function checkDrains(statuses: readonly NodeStatus[], target: ClusterTarget): Promise<void> {
+  const leaving = new Set(statuses.map(({ storeId }) => storeId))
+  if (leaving.size < 2 || statuses.every(({ partitions }) => partitions.seats === 0)) return
+  const { placement, controls } = await fetchState(target)
+  if (placement === undefined) return
+  const held = heldWeightsIn(statuses, placement)
+  const others =
+    Math.max(0, (controls.announcement?.nodes ?? 0) - placement.stores.length) +
+    placement.stores.filter(store => !leaving.has(store) && (held.get(store) ?? placement.weightOf(store)) > 0).length
+  if (others >= placement.replicas) return
+  const reason = tooFewHolders(others, placement.replicas)
+  throw new StoreError('STORE_TOO_FEW_STORES', `these ${leaving.size} nodes cannot be drained: ${reason}`)
 }
 
 /**

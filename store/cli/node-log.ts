@@ -7,6 +7,7 @@
  */
 import type { CancelTimer, Clock, Log } from '../../membership/environment/index.ts'
 import type { Member, ViewChange } from '../../membership/index.ts'
+import { describeProposal } from '../admin/admin-log.ts'
 import { type Finding, assessHealth } from '../admin/cluster-health.ts'
 import { summarizeReplicas } from '../admin/replica-summary.ts'
 import type { StoreNode } from '../node/node.ts'
@@ -68,9 +69,18 @@ function whatChanged(
     [updated.filter(member => !hadWeight(member) && hasWeight(member)), 'stopped draining'],
     // `coterie force` sends its order as a tag, which should not be reported as a tag change.
     [
-      updated.filter(member => hadWeight(member) === hasWeight(member) && forced + givenUp.length === 0),
+      updated.filter(
+        member =>
+          hadWeight(member) === hasWeight(member) &&
+          forced + givenUp.length === 0 &&
+          describeProposal(member, previous) === undefined
+      ),
       'changed weight, zone or tags'
-    ]
+    ],
+    ...updated.flatMap(member => {
+      const proposal = describeProposal(member, previous)
+      return proposal === undefined ? [] : [[[member], proposal] as const]
+    })
   ]
   const changes = groups
     .filter(([members]) => members.length > 0)

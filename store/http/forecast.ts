@@ -5,6 +5,8 @@
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import { type RosterEntry, strategyOf, whatIf } from '../../ring/index.ts'
+import { heldWeightsIn } from '../admin/announcement-timer.ts'
+import type { NodeStatus } from '../admin/status.ts'
 import { decodeAgreedState } from '../protocol/agreed-state.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { forecastSpace, type NodeSpace } from '../node/space-forecast.ts'
@@ -30,8 +32,14 @@ export interface Forecast {
 /**
  * @param query `join` is a number of nodes; `remove`, `drain` and `double` are member addresses
  * @param nodes the members that responded
+ * @param statuses those of any members, which tell what an announcement holds back
  */
-export function forecast(view: ClusterView, query: URLSearchParams, nodes: readonly NodeSpace[]): Forecast {
+export function forecast(
+  view: ClusterView,
+  query: URLSearchParams,
+  nodes: readonly NodeSpace[],
+  statuses: readonly NodeStatus[] = []
+): Forecast {
   const { placement } = decodeAgreedState(view.state)
   if (placement === undefined)
     throw new HttpError(409, 'NOT_READY', 'Nothing is stored yet, so there is nothing to move.')
@@ -62,7 +70,10 @@ export function forecast(view: ClusterView, query: URLSearchParams, nodes: reado
     ),
     remove: named('remove'),
     drain: named('drain'),
-    weights: new Map(named('double').map(store => [store, Math.min(1000, 2 * placement.weightOf(store))]))
+    weights: new Map([
+      ...heldWeightsIn(statuses, placement),
+      ...named('double').map(store => [store, Math.min(1000, 2 * placement.weightOf(store))] as const)
+    ])
   }
   const strategy = strategyOf(placement)
   if (strategy === undefined) {

@@ -265,7 +265,8 @@ export class HttpHandler {
         const spaces = nodes.flatMap(({ storeId, copies, status }) =>
           status === undefined ? [] : [{ storeId, replicas: copies, space: status.space }]
         )
-        await this.#send(transfer, JSON_TYPE, jsonBody(forecast(view!, query, spaces)))
+        const statuses = [this.#components.node.status()]
+        await this.#send(transfer, JSON_TYPE, jsonBody(forecast(view!, query, spaces, statuses)))
       }
     ],
     [

@@ -358,6 +358,12 @@ const FAMILIES: readonly Family[] = [
     }
   },
   {
+    name: 'coterie_change_announced',
+    type: 'gauge',
+    help: '1 while joins and drains wait for an announced change of nodes.',
+    read: ({ announcement }) => one(announcement === undefined ? 0 : 1)
+  },
+  {
     name: 'coterie_rebalance_paused',
     type: 'gauge',
     help: '1 while an operator has paused rebalancing.',

@@ -5,6 +5,7 @@
  * Pure: time is an argument.
  */
 import type { ViewChange } from '../../membership/index.ts'
+import { describeProposal } from '../admin/admin-log.ts'
 import { Histogram, type DurationTotals } from '../histogram.ts'
 
 /** Number of view changes that are kept. */
@@ -23,6 +24,8 @@ export interface ViewChangeEntry {
   readonly removed: readonly string[]
   readonly removedCount: number
   readonly updated: readonly string[]
+  /** Present if the only updated member proposed a change of the cluster, such as `asked to pause rebalancing`. */
+  readonly proposal?: string
   readonly learned: ViewChange<unknown>['reason']['learned']
   /** True if one round of votes decided. Undefined if this process did not take part in the decision. */
   readonly fast: boolean | undefined
@@ -70,6 +73,7 @@ export class ViewChangeLog {
     const tookMs = firstAlertAtMs === undefined ? undefined : decidedAtMs - firstAlertAtMs
     const path = reason.learned !== 'decided' ? 'fetched' : fast === true ? 'fast' : 'recovery'
     if (tookMs !== undefined) this.#durations[path].add(tookMs)
+    const proposal = updated.length === 1 ? describeProposal(updated[0]!, previous) : undefined
     this.#entries.unshift({
       epoch: configuration.epoch,
       atMs: wallNow,
@@ -79,6 +83,7 @@ export class ViewChangeLog {
       removed: removed.slice(0, NAMED_MAX).map(({ address }) => address),
       removedCount: removed.length,
       updated: updated.slice(0, NAMED_MAX).map(({ address }) => address),
+      ...(proposal === undefined ? {} : { proposal }),
       learned: reason.learned,
       fast,
       votes: voters.length,

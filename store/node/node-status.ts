@@ -10,6 +10,7 @@ import type { DataDirectory } from './data-directory.ts'
 import { partitionCounts } from './partition-counts.ts'
 import type { RunningNode } from './running-node.ts'
 import { TransactionMeter } from './transaction-status.ts'
+import { heldWeightsOf } from '../protocol/announcement.ts'
 import { isRestoring } from '../protocol/restore-state.ts'
 
 export interface StatusSources extends Pick<NodeStatus, 'storeId' | 'address' | 'state' | 'levels'> {
@@ -43,7 +44,9 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     ...(self === undefined ? {} : { role: roleOf(self) }),
     uptimeMs: running === undefined ? 0 : Math.round(clock.now() - running.startedAt),
     ...(isRestoring(view?.state.controls.restore) ? { restoring: true } : {}),
-    ...(announcement === undefined ? {} : { announcement }),
+    ...(announcement === undefined
+      ? {}
+      : { announcement: { ...announcement, heldWeights: heldWeightsOf(placement!, view!.configuration) } }),
     ...(view?.state.controls.isRebalancePaused === true ? { rebalancePaused: true } : {}),
     membership: membership?.status ?? 'idle',
     ...(waitsFor === undefined ? {} : { waitsFor }),

@@ -44,6 +44,13 @@ const { decode: checkChange } = wire.codec(
   problem => new StoreError('STORE_INVALID_OPTIONS', `invalid cluster change: ${problem}`)
 )
 
+/** The changes whose fields may be absent, so that a misspelled field would change their meaning. */
+const STRICT_FIELDS: Partial<Record<ClusterChange['kind'], readonly string[]>> = Object.freeze({
+  announce: ['nodes', 'leaving', 'timeoutMs'],
+  endAnnouncement: ['epoch'],
+  transferRate: ['bytesPerSecond']
+})
+
 const { decode: checkOrder } = wire.codec(
   ForceOrder,
   problem => new StoreError('STORE_INVALID_OPTIONS', `invalid order: ${problem}`)
@@ -290,6 +297,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    */
   async configure(change: ClusterChange): Promise<void> {
     const configure = checkChange(change)
+    const fields = STRICT_FIELDS[configure.kind]
+    if (fields !== undefined) refuseUnknownNames(change, ['kind', ...fields], 'field')
     const running = this.#requireMember()
     logChange(this.#environment.log, THIS_PROCESS, { configure })
     await running.configure(configure)

@@ -40,6 +40,14 @@ export const waitingStores = (placement: Placement, { members }: Configuration):
     .filter(({ storeId, metadata }) => metadata.weight > 0 && placement.weightOf(storeId) === 0)
     .map(({ storeId }) => storeId)
 
+/** By store ID, the members' weights that the placement does not show yet. */
+export const heldWeightsOf = (placement: Placement, { members }: Configuration): Record<string, number> =>
+  Object.fromEntries(
+    members.flatMap(({ storeId, metadata: { weight } }) =>
+      weight === placement.weightOf(storeId) ? [] : [[storeId, weight]]
+    )
+  )
+
 /** Returns the configuration with the weights of an earlier placement. */
 export function withWeightsOf({ data }: PlacementTable, configuration: Configuration): Configuration {
   const weights = new Map(data.records.map(({ store, weight }) => [store, weight]))

@@ -185,7 +185,7 @@ const proposals = wire.codec(Proposal, problem => new SyntaxError(problem))
 export const encodeProposal = (proposal: Proposal): string => JSON.stringify(proposals.encode(proposal))
 
 /** Returns undefined for an absent or invalid tag, because all processes must get the same result from any tags. */
-function decodeProposal(text: string | undefined): Proposal | undefined {
+export function decodeProposal(text: string | undefined): Proposal | undefined {
   if (text === undefined) return undefined
   try {
     return proposals.decode(JSON.parse(text))

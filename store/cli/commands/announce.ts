@@ -2,7 +2,7 @@
 import { announcedChange } from '../../admin/findings.ts'
 import { ANNOUNCEMENT_LIMITS } from '../../protocol/announcement.ts'
 import type { ClusterChange } from '../../protocol/cluster-change.ts'
-import { configure, oneNodeOf } from '../cluster-controls.ts'
+import { configure, fetchState, oneNodeOf } from '../cluster-controls.ts'
 import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
 import { parseTarget } from '../connection.ts'
 import { jsonLine } from '../text.ts'
@@ -44,19 +44,24 @@ export const announceCommand: CliCommand = {
       type: 'string',
       value: 'duration',
       time: 'seconds',
-      help: 'rebalance after this time at the latest, with the nodes that are there (default 10m)'
+      help: 'rebalance after this time at the latest, with the nodes that are there (1s to 24h, default 10m)'
     },
     end: { type: 'boolean', help: 'stop waiting, and rebalance now' }
   },
   examples: ['coterie announce --nodes 9', 'coterie announce --nodes 7 --leaving 2', 'coterie announce --end'],
   async run(given, terminal) {
     const change = changeOf(given)
-    const status = await configure(await oneNodeOf(parseTarget(given, terminal)), change)
+    const node = await oneNodeOf(parseTarget(given, terminal))
+    const wasAnnounced = (await fetchState(node)).controls.announcement !== undefined
+    const status = await configure(node, change)
     const { announcement = null, epoch, members } = status
     if (given.flag('json')) terminal.out(jsonLine({ ok: true, announcement, epoch, members }))
     else if (announcement !== null) terminal.out(announcedChange([status])[0]!.message)
-    else if (change.kind === 'announce') terminal.out(`Nothing to wait for: the cluster already has ${members} nodes`)
-    else terminal.out('No change is announced')
+    else {
+      if (change.kind === 'announce') terminal.out(`Nothing to wait for: the cluster already has ${members} nodes`)
+      if (wasAnnounced) terminal.out('The announcement has ended, and the changes that it held back take effect')
+      else if (change.kind !== 'announce') terminal.out('No change is announced')
+    }
     return EXIT.ok
   }
 }

@@ -6,7 +6,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { StoreError } from '../../errors.ts'
 import type { NodeStatus } from '../../admin/status.ts'
-import { announceDrains } from '../cluster-controls.ts'
+import { announceDrains, checkDrains } from '../cluster-controls.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../command.ts'
 import { requireStatuses, parseTarget, withClient } from '../connection.ts'
 import { StallWatch } from '../stall-watch.ts'
@@ -32,7 +32,11 @@ export const drainCommand: CliCommand = {
   async run(given, terminal) {
     const target = parseTarget(given, terminal)
     const json = given.flag('json')
-    if (!given.flag('undo')) await announceDrains(target, json ? undefined : terminal)
+    if (!given.flag('undo')) {
+      // If one of several nodes does not respond, none starts to drain.
+      if (target.nodes.length > 1) await checkDrains(await requireStatuses(target), target)
+      await announceDrains(target, json ? undefined : terminal)
+    }
     let statuses = await requireStatuses(target, { drain: !given.flag('undo') })
     let lastProgress = ''
     let stalls: StallWatch | undefined

@@ -10,7 +10,7 @@ import type { ClusterView } from '../../protocol/client-messages.ts'
 import { StoreError, STORE_ERROR_CODES, type StoreErrorCode } from '../../errors.ts'
 import { countUnsettled, type NodeStatus } from '../../admin/status.ts'
 import { count } from '../../../membership/base/index.ts'
-import { announceDrains } from '../cluster-controls.ts'
+import { announceDrains, checkDrains } from '../cluster-controls.ts'
 import { CLIENT_OPTIONS, codeOf, type CliCommand, EXIT } from '../command.ts'
 import { requireStatuses, fetchStatuses, parseTarget, type ClusterTarget, withClient } from '../connection.ts'
 import { StallWatch } from '../stall-watch.ts'
@@ -85,7 +85,11 @@ export const leaveCommand: CliCommand = {
     const json = given.flag('json')
     const view = await withClient(target, client => Promise.resolve(client.view!))
     const members = view.addresses
-    const loss = leaveWarning(view, new Set((await requireStatuses(target)).map(({ storeId }) => storeId)))
+    const named = await requireStatuses(target)
+    // Without an announcement, nodes may leave although too few remain.
+    if (!given.flag('now') && named.some(({ announcement }) => announcement !== undefined))
+      await checkDrains(named, target)
+    const loss = leaveWarning(view, new Set(named.map(({ storeId }) => storeId)))
     if (loss !== undefined && !json) {
       terminal.error(`warning: ${loss}`)
       const nodes = target.nodes.map(node => `--node ${node}`).join(' ')

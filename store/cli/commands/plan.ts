@@ -8,11 +8,13 @@ import { type RosterEntry, strategyOf, WEIGHT_MAX, whatIf } from '../../../ring/
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { StoreError } from '../../errors.ts'
-import { STATUS_TIMEOUT_MS } from '../../admin/cluster-report.ts'
-import { forecastSpace, type NodeSpace } from '../../node/space-forecast.ts'
+import { heldWeightsIn } from '../../admin/announcement-timer.ts'
+import { tooFewHolders } from '../../admin/drain.ts'
+import { forecastSpace } from '../../node/space-forecast.ts'
 import { binarySize, count } from '../../../membership/base/index.ts'
 import { withAdvice, type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
-import { fetchStatuses, parseTarget, type ClusterTarget, withClient } from '../connection.ts'
+import { respondingMembers } from '../cluster-controls.ts'
+import { parseTarget, withClient } from '../connection.ts'
 import { SPACE_HEAD, spaceCells } from '../space-columns.ts'
 import { table } from '../table.ts'
 import { jsonLine } from '../text.ts'
@@ -67,17 +69,6 @@ function joiners(given: Arguments): RosterEntry[] {
   )
 }
 
-/** Fetches the members' disk usage. Skips unresponsive members, because plans are often made for a lost node. */
-async function fetchSpace({ addresses }: ClusterView, target: ClusterTarget): Promise<NodeSpace[]> {
-  const answers = await fetchStatuses(Object.values(addresses), {
-    ...target,
-    deadlineMs: Math.min(target.deadlineMs, STATUS_TIMEOUT_MS)
-  })
-  return answers
-    .flatMap(answer => ('error' in answer ? [] : [answer.status]))
-    .map(({ storeId, partitions, space }) => ({ storeId, replicas: partitions.seats, space }))
-}
-
 export const planCommand: CliCommand = {
   name: 'plan',
   usage: '',
@@ -121,7 +112,7 @@ export const planCommand: CliCommand = {
     const view = await withClient(parseTarget(given, terminal), async client => client.view!)
     const { placement } = decodeAgreedState(view.state)
     if (placement === undefined) throw new StoreError('NOT_READY', 'no partitions are assigned yet')
-    const change = { join, remove: storesOf(given, 'remove', view), drain: storesOf(given, 'drain', view), replicas }
+    const [remove, drain] = [storesOf(given, 'remove', view), storesOf(given, 'drain', view)]
     const strategy = strategyOf(placement)
     if (strategy === undefined) {
       throw withAdvice(
@@ -132,8 +123,11 @@ export const planCommand: CliCommand = {
         'call whatIf from coterie/ring in a program that includes this strategy'
       )
     }
+    const statuses = await respondingMembers(view, parseTarget(given, terminal))
+    const weights = heldWeightsIn(statuses, placement)
+    const change = { join, remove, drain, weights, replicas }
     const { after: next, plan, load, fewestLiveReplicas, withoutMajority } = whatIf(placement, change, { strategy })
-    const nodes = await fetchSpace(view, parseTarget(given, terminal))
+    const nodes = statuses.map(({ storeId, partitions, space }) => ({ storeId, replicas: partitions.seats, space }))
     const { bytes, incomingBytes, shortages } = forecastSpace(plan.moves, nodes)
     const stores = load.map(({ store, replicas: after, leaders }) => ({
       storeId: store,
@@ -177,6 +171,11 @@ export const planCommand: CliCommand = {
       const warning = shortageWarning(next)
       if (warning !== undefined) terminal.out(warning)
     }
+    if (weights.size > 0)
+      terminal.out(`this includes ${count(weights.size, 'change')} that the announcement holds back`)
+    const holders = next.stores.filter(store => next.weightOf(store) > 0).length
+    if (drain.length > 0 && holders < next.replicas)
+      terminal.out(`warning: the drain would be refused: ${tooFewHolders(holders, next.replicas)}`)
     if (bytes !== undefined) terminal.out(`about ${binarySize(bytes)} of live data would move`)
     for (const { storeId, neededBytes, roomBytes } of shortages) {
       terminal.out(

@@ -12,13 +12,14 @@ export function whatChanged({
   removed,
   removedCount,
   updated,
+  proposal = 'changed',
   members,
   learned
 }: ViewChangeEntry): string {
   const parts = [
     joinedCount === 0 ? '' : joinedCount === 1 ? `${joined[0]!} joined` : `${joinedCount} nodes joined`,
     removedCount === 0 ? '' : removedCount === 1 ? `${removed[0]!} was removed` : `${removedCount} nodes were removed`,
-    updated.length === 0 ? '' : `${list(updated, 3)} changed`
+    updated.length === 0 ? '' : `${list(updated, 3)} ${proposal}`
   ].filter(part => part !== '')
   if (parts.length > 0) return parts.join(', ')
   return learned === 'founded'

@@ -201,9 +201,9 @@ export class TransferSender implements Sender {
     return this.#complete ? this.#position : -1
   }
 
-  /** Estimates the bytes that are left to send, given the size of a replica. */
+  /** Estimates the bytes that are left to send, given the size of a replica. A paused transfer has none. */
   bytesLeft(replicaBytes: number): number {
-    return this.#complete ? 0 : Math.max(0, replicaBytes - this.#sentBytes)
+    return this.#complete || this.#isPaused ? 0 : Math.max(0, replicaBytes - this.#sentBytes)
   }
 
   /** True if the receiver's replica is a snapshot from this sender, and has no data of any other origin. */

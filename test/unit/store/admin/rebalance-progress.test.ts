@@ -125,3 +125,13 @@ test('the reporter measures every second during handovers, and rarely when idle 
   await simulation.runFor(10_000)
   expect(measuredMs).toHaveLength(7)
 })
+
+test('the time of a pause does not count towards the rate, nor do paused handovers towards the time left', () => {
+  const meter = new ProgressMeter()
+  for (let second = 0; second < 9; second++) meter.measure(1000 * second, waiting({ paused: 50 }), 0)
+  meter.measure(9000, waiting({ copying: 50 }), 0, 5000)
+  expect(meter.measure(10_000, waiting({ copying: 40 }), 1000, 4000).leftMs).toBe(4000)
+  const repairs = new ProgressMeter()
+  repairs.measure(0, waiting({ paused: 50, copying: 4 }), 0)
+  expect(repairs.measure(1000, waiting({ paused: 50, copying: 2 }), 0).leftMs).toBe(1000)
+})

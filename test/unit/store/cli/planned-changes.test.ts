@@ -5,6 +5,7 @@ import type { Database } from '../../../../membership/environment/environment.ts
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { parseRate } from '../../../../store/cli/commands/rebalance.ts'
 import { run } from '../../../../store/cli/run.ts'
+import { ViewChangeLog } from '../../../../store/http/view-change-log.ts'
 import { type CoterieNode, type NodeOptions, startNode } from '../../../../store/index.ts'
 
 const PARTITIONS = 16
@@ -55,6 +56,53 @@ test('a drain that is refused leaves no announcement behind', async () => {
   expect(nodes.map(node => node.membership.state.controls.revision)).toEqual([0, 0, 0])
 })
 
+test.each([['drain'], ['drain', '--no-wait']])('%s %s of too many nodes drains none', async (...command) => {
+  const { nodes, coterie } = await formed(4)
+  const pair = nodes.slice(2).map(({ address }) => address)
+  expect((await coterie('plan', ...pair.flatMap(node => ['--drain', node]))).text).toContain('drain would be refused')
+  const { code, text } = await coterie(...command, ...pair.flatMap(node => ['--node', node]))
+  expect([code, text]).toEqual([1, expect.stringContaining('these 2 nodes cannot be drained: only 2 other nodes')])
+  expect(nodes.map(node => node.status().drain!.state)).toEqual(['none', 'none', 'none', 'none'])
+})
+
+test('a drain of several nodes does not start while one of them does not respond', async () => {
+  const { nodes, coterie } = await formed(5)
+  const pair = nodes.slice(3).flatMap(({ address }) => ['--node', address])
+  await nodes[4]!.close()
+  expect((await coterie('drain', ...pair, '--deadline', '1s')).code).toBe(1)
+  expect(nodes[3]!.status().drain!.state).toBe('none')
+})
+
+test('plan includes the joins that an announcement holds back', async () => {
+  const { join, coterie, rebalances } = await formed(3)
+  await coterie('announce', '--nodes', '5')
+  await join()
+  await expect.poll(async () => (await coterie('plan', '--join', '1')).text).toContain('includes 1 change')
+  const { moves } = JSON.parse((await coterie('plan', '--join', '1', '--json')).text)
+  await join()
+  await expect.poll(() => rebalances).toEqual([moves])
+})
+
+test('a misspelled rate is refused instead of removing the limit', async () => {
+  const node = (await formed(3)).nodes[0]!
+  await node.configure({ kind: 'transferRate', bytesPerSecond: 1e6 })
+  await expect(node.configure({ kind: 'transferRate', rate: 2e6 } as never)).rejects.toMatchObject({
+    code: 'STORE_INVALID_OPTIONS'
+  })
+  expect(node.membership.state.controls.transferRate).toBe(1e6)
+})
+
+test('a view change names the setting that it changes', async () => {
+  const node = (await formed(3)).nodes[0]!
+  const log = new ViewChangeLog()
+  node.on('view-change', change => log.add(0, change))
+  await node.configure({ kind: 'pauseRebalance' })
+  await node.update({ weight: 2 })
+  await expect
+    .poll(() => log.entries.map(({ proposal }) => proposal))
+    .toEqual([undefined, 'asked to pause rebalancing'])
+})
+
 test('status reports an announcement, and the cluster is not balanced until it has ended', async () => {
   const { join, coterie, rebalances } = await formed(3)
   expect((await coterie('announce', '--nodes', '3')).text).toMatch(/^Nothing to wait for/)
@@ -64,6 +112,7 @@ test('status reports an announcement, and the cluster is not balanced until it h
   await expect.poll(async () => (await coterie('status')).text).toContain('until the cluster has 5 nodes (now 4)')
   expect((await coterie('status', '--wait', 'balanced', '--deadline', '1s')).code).toBe(1)
   expect(rebalances).toEqual([])
+  expect((await coterie('announce', '--end')).text).toMatch(/^The announcement has ended/)
   expect(await coterie('announce', '--end')).toEqual({ code: 0, text: 'No change is announced' })
   expect((await coterie('status', '--wait', 'balanced')).code).toBe(0)
   expect(rebalances).toEqual([12])
