@@ -15,7 +15,7 @@ afterEach(() => {
   vi.restoreAllMocks()
 })
 
-/** The only regular ticks of a parked leader follow the polls of its two followers, which come every 3 s. */
+/** A parked leader gets ticks only after a message. */
 const TICKS_PER_SECOND_MAX = 1
 
 test('after a crash, handovers sleep through the grace period and in the queue, and still use the whole rate', async () => {
@@ -41,13 +41,14 @@ test('after a crash, handovers sleep through the grace period and in the queue, 
   await simulation.runFor(10_000)
 
   const ticks = { grace: 0, place: 0 }
-  let graceEndsAt = Infinity
+  const graceLeftMs = [...cluster.nodes.values()].map(node => node.status().transfers.graceLeftMs ?? Infinity)
+  const graceEndsAt = simulation.nowMs + Math.min(...graceLeftMs)
+  expect(graceEndsAt).toBeLessThan(simulation.nowMs + GRACE_MS)
   let firstQuestionAt = Infinity
   const { apply } = Replica.prototype
   vi.spyOn(Replica.prototype, 'apply').mockImplementation(function (this: Replica, now, input) {
     const waits = input.kind === 'tick' ? this.leader?.handover.waitsFor(now) : undefined
     if (waits?.state === 'grace' || waits?.state === 'place') ticks[waits.state]++
-    if (waits?.until !== undefined) graceEndsAt = Math.min(graceEndsAt, simulation.nowMs + waits.until - now)
     const effects = apply.call(this, now, input)
     if (effects.some(effect => effect.kind === 'send' && effect.message.kind === 'transferStart'))
       firstQuestionAt = Math.min(firstQuestionAt, simulation.nowMs)
