@@ -42,6 +42,8 @@ const RESPONSE_TICKS_MAX = 32
  * have switched while its move is delayed. Abandoning the attempt would then close the connection.
  */
 const MOVE_TICKS = 120
+/** Maximum number of the peer's attempts that one connection keeps. */
+const OFFERS_MAX = 8
 /** After waiting this many ticks for a move, this side starts its own attempt too. */
 const OWN_ATTEMPT_TICKS = 12
 
@@ -70,8 +72,12 @@ export class Migrations {
   readonly #byKey = new Map<string, Connection>()
   /** The attempts that this side dialled, by the connection that they migrate. */
   readonly #dialled = new Map<Connection, MigrationAttempt>()
-  /** The attempts that the peer dialled and this side accepted, by the connection that they migrate. */
-  readonly #offered = new Map<Connection, MigrationAttempt>()
+  /**
+   * The attempts that the peer dialled and this side accepted, oldest first, by the connection that they migrate. The
+   * newest need not be the one that the peer uses: the hello of an attempt that it has abandoned may arrive last.
+   * Invariant: no list is empty.
+   */
+  readonly #offered = new Map<Connection, readonly MigrationAttempt[]>()
   /** The timeout of the next attempt in ticks, for connections whose last attempt got no response. */
   readonly #responseTicks = new WeakMap<Connection, number>()
   /**
@@ -95,7 +101,10 @@ export class Migrations {
       ? connection.hello?.address
       : (connection.dialled ?? connection.hello?.address)
     if (to === undefined || connection.key === undefined || this.#dialled.size >= ATTEMPTS_MAX) return
-    if (this.#dialled.has(connection) || (this.#offered.get(connection)?.ticks ?? 0) > MOVE_TICKS - OWN_ATTEMPT_TICKS)
+    if (
+      this.#dialled.has(connection) ||
+      (this.#offered.get(connection)?.at(-1)!.ticks ?? 0) > MOVE_TICKS - OWN_ATTEMPT_TICKS
+    )
       return
     const ticks = this.#responseTicks.get(connection) ?? RESPONSE_TICKS
     this.#dialled.set(connection, { carrier: this.#host.dial(connection, to), ticks })
@@ -117,7 +126,7 @@ export class Migrations {
       )
       attempt.carrier.terminate()
     }
-    for (const attempt of this.#offered.values()) if (--attempt.ticks <= 0) attempt.carrier.terminate()
+    for (const attempt of [...this.#offered.values()].flat()) if (--attempt.ticks <= 0) attempt.carrier.terminate()
   }
 
   /** Aborts this side's attempt, because the old WebSocket works again. */
@@ -158,8 +167,18 @@ export class Migrations {
     this.#dialled.delete(connection)
     this.#responseTicks.delete(connection)
     this.#host.forget(attempt)
-    this.#offered.get(connection)?.carrier.terminate()
+    this.#endOffers(connection)
+  }
+
+  #setOffers(connection: Connection, offers: readonly MigrationAttempt[]): void {
+    if (offers.length === 0) this.#offered.delete(connection)
+    else this.#offered.set(connection, offers)
+  }
+
+  #endOffers(connection: Connection): void {
+    const offers = this.#offered.get(connection) ?? []
     this.#offered.delete(connection)
+    for (const { carrier } of offers) carrier.terminate()
   }
 
   /** Handles an attempt that the peer dialled. This side may have closed the connection already. */
@@ -181,12 +200,12 @@ export class Migrations {
       attempt.terminate()
       return
     }
-    const previous = this.#offered.get(connection)
+    const offers = [...(this.#offered.get(connection) ?? []), { carrier: attempt, ticks: MOVE_TICKS }]
     attempt.migrates = connection
-    this.#offered.set(connection, { carrier: attempt, ticks: MOVE_TICKS })
+    this.#offered.set(connection, offers.slice(-OFFERS_MAX))
     this.#dialled.delete(connection)
     own?.carrier.terminate()
-    previous?.carrier.terminate()
+    if (offers.length > OFFERS_MAX) offers[0]!.carrier.terminate()
     attempt.sendHello()
   }
 
@@ -196,10 +215,14 @@ export class Migrations {
    */
   onMove(attempt: Connection, move: MoveFrame): void {
     const connection = attempt.migrates!
-    if (this.#offered.get(connection)?.carrier !== attempt || !connection.isOpen) return attempt.terminate()
+    const offers = this.#offered.get(connection) ?? []
+    const position = offers.findIndex(({ carrier }) => carrier === attempt)
+    if (position < 0 || !connection.isOpen) return attempt.terminate()
     connection.receiveMove(attempt, move)
     this.#host.forget(attempt)
-    this.#offered.delete(connection)
+    // The peer has one attempt at a time, so it is done with the earlier ones. It may already have moved to a later one.
+    this.#setOffers(connection, offers.slice(position + 1))
+    for (const { carrier } of offers.slice(0, position)) carrier.terminate()
     this.#responseTicks.delete(connection)
     this.#dialled.get(connection)?.carrier.terminate()
     this.#dialled.delete(connection)
@@ -209,16 +232,17 @@ export class Migrations {
   onEnd(connection: Connection): void {
     const { migrates, key } = connection
     if (migrates !== undefined) {
-      for (const attempts of [this.#dialled, this.#offered]) {
-        if (attempts.get(migrates)?.carrier !== connection) continue
-        attempts.delete(migrates)
-        if (!this.mayMove(migrates)) migrates.closeIfDetached()
-      }
+      const offers = this.#offered.get(migrates) ?? []
+      const others = offers.filter(({ carrier }) => carrier !== connection)
+      if (this.#dialled.get(migrates)?.carrier === connection) this.#dialled.delete(migrates)
+      else if (others.length < offers.length) this.#setOffers(migrates, others)
+      else return
+      if (!this.mayMove(migrates)) migrates.closeIfDetached()
       return
     }
     if (key !== undefined && this.#byKey.get(key) === connection) this.#byKey.delete(key)
     this.#responseTicks.delete(connection)
     this.#dialled.get(connection)?.carrier.terminate()
-    this.#offered.get(connection)?.carrier.terminate()
+    this.#endOffers(connection)
   }
 }

@@ -108,6 +108,29 @@ test('delivers a frame once if it arrives on the old WebSocket after the offer, 
   expect(self.links).toEqual(['opened'])
 })
 
+test.each([
+  ['the hello of an abandoned attempt arrives late', [1], 1],
+  ['the peer has moved twice', [1, 2], 2],
+  ['the second of two moves arrives first', [2], 2]
+])('keeps the connection if %s', async (_, moves, last) => {
+  const { self, peer } = await accepted()
+  for (const index of [1, 2]) {
+    await peer.dial(self.port, { address: undefined, run: RUN, connection: KEY, received: 0 })
+    await peer.socket(index)
+  }
+  for (const [count, index] of moves.entries()) {
+    const socket = await peer.socket(index)
+    socket.move({ received: 0, from: 0 })
+    socket.send(...[0, 1].slice(0, count + 1))
+    await until(() => self.messages.length > count || socket.closed)
+  }
+  expect(self.messages).toEqual([0, 1].slice(0, moves.length))
+  const other = await peer.socket(3 - last)
+  if (last === 1) other.end()
+  await until(() => other.closed)
+  expect([(await peer.socket(last)).closed, self.links]).toEqual([false, ['opened']])
+})
+
 test('aborts an attempt when the old WebSocket recovers, and keeps using that WebSocket', async () => {
   const { self, peer, address, first } = await dialled()
   await self.clock.advance(STALL_MS)

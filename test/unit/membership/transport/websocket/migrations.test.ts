@@ -258,8 +258,11 @@ describe('a stalled connection', () => {
               .map(({ stream, number }) => `${name} ${channel} ${stream} ${number}`)
           )
         )
-      await until(() => arrived().length >= expected.length)
+      const failures = (): LinkEvent[] =>
+        [a, b, user].flatMap(({ links }) => links).filter(({ kind }) => kind !== 'opened')
+      await until(() => arrived().length >= expected.length || failures().length > 0)
       await delay(50)
+      expect(failures(), `seed ${seed}`).toEqual([])
       const order = arrived()
       expect([...order].sort(), `seed ${seed}`).toEqual(expected)
       for (const key of sent.keys()) {
@@ -268,10 +271,6 @@ describe('a stalled connection', () => {
           `seed ${seed}`
         ).toEqual(numbers(sent.get(key)!).map(number => `${key} ${number}`))
       }
-      expect(
-        [a, b, user].flatMap(({ links }) => links).filter(event => event.kind !== 'opened'),
-        `seed ${seed}`
-      ).toEqual([])
       migrations += a.relay.accepted + b.relay.accepted - user.links.length - 1
       for (const resource of open.splice(0)) await resource.close()
     }
