@@ -8,7 +8,7 @@
  * Pure.
  */
 import type { PartitionIndex, Placement } from '../../ring/index.ts'
-import { burstOf } from '../admin/burst.ts'
+import { burstOf, type BurstStatus } from '../admin/burst.ts'
 import { movementOf } from '../admin/movement.ts'
 import type { PartitionState } from '../admin/partition-states.ts'
 import type { NodeStatus } from '../admin/status.ts'
@@ -90,7 +90,9 @@ export function rebalanceOf(
     superseded: sum(({ superseded }) => superseded),
     duplicates: sum(({ duplicates }) => duplicates),
     bytes: sum(({ bytes }) => bytes),
-    ...(burst !== undefined && burst.since <= epoch && epoch <= burst.epoch ? burst : {}),
+    ...(burst !== undefined && burst.since <= epoch && epoch <= burst.epoch
+      ? withSilent(burst, all, doneAtSilent)
+      : {}),
     underWay: total(({ running }) => running),
     waiting: total(({ waiting }) => waiting),
     bytesPerSecond: total(({ bytesPerSecond }) => bytesPerSecond),
@@ -99,6 +101,17 @@ export function rebalanceOf(
       ? {}
       : { standsStill: { reason: still.state, stores: still.stores.map(nameOf), forMs: still.forMs } })
   }
+}
+
+/** Adds the finished moves of the members that have no status to the counts of a burst. */
+function withSilent(
+  burst: Required<BurstStatus>,
+  stats: readonly RebalanceEntry[],
+  doneAtSilent: (epoch: number) => number
+): Required<BurstStatus> {
+  const epochs = new Set(stats.flatMap(({ epoch }) => (epoch >= burst.since ? [epoch] : [])))
+  const uncounted = [...epochs].reduce((sum, epoch) => sum + doneAtSilent(epoch), 0)
+  return { ...burst, planned: burst.planned + uncounted, done: burst.done + uncounted }
 }
 
 /** Counts the replica slots that `stores` got in `epoch`, and that the partition's latest group has filled. */
@@ -122,8 +135,13 @@ export function movesDoneAt(
 /** Returns `now`, with no count below the count that `before` had for the same rebalance. */
 export function keepProgress(before: RebalanceOverview | undefined, now: RebalanceOverview): RebalanceOverview {
   if (before?.epoch !== now.epoch) return now
-  const most = (field: 'done' | 'superseded' | 'duplicates' | 'bytes'): number => Math.max(before[field], now[field])
-  const done = Math.min(now.planned, most('done'))
-  const superseded = Math.min(now.planned - done, most('superseded'))
-  return { ...now, done, superseded, duplicates: most('duplicates'), bytes: most('bytes') }
+  const most = (field: 'planned' | 'done' | 'superseded' | 'duplicates' | 'bytes' | 'movedOn'): number =>
+    Math.max(before[field] ?? 0, now[field] ?? 0)
+  // The plan of a burst is a sum over the nodes too, and only some of them may know how early it began.
+  const { since, lowerBound } = (before.since ?? Infinity) < (now.since ?? Infinity) ? before : now
+  const burst = since === undefined ? {} : { since, lowerBound, planned: most('planned'), movedOn: most('movedOn') }
+  const planned = burst.planned ?? now.planned
+  const done = Math.min(planned, most('done'))
+  const superseded = Math.min(planned - done, most('superseded'))
+  return { ...now, ...burst, done, superseded, duplicates: most('duplicates'), bytes: most('bytes') }
 }

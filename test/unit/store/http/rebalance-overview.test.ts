@@ -70,3 +70,15 @@ test('never lowers the counts of a rebalance, and starts again with the next', (
   expect(keepProgress(finished, shown(2, [stats(2, joined)])!)).toEqual(finished)
   expect(keepProgress(finished, shown(3, [stats(3, joined)])!)).toMatchObject({ epoch: 3, done: 0, bytes: 0 })
 })
+
+test('a burst keeps its size when the nodes that received replicas stop responding', () => {
+  const counts = { planned: 0, done: 0, superseded: 0, duplicates: 0, bytes: 0, movedOn: 0 }
+  const burst = { ...counts, since: 2, epoch: 3, lowerBound: 10 }
+  const node = (rebalances: RebalanceStatus[]) => ({ rebalances, transfers: NO_TRANSFERS, missing: [], burst })
+  const founder = node([stats(2, { moves: 4 }), stats(3, { moves: 6 })])
+  const joiner = node([stats(2, { moves: 4, planned: 4, done: 4 }), stats(3, { moves: 6, planned: 6, done: 6 })])
+  const finished = rebalanceOf(3, [founder, joiner], {})!
+  expect(finished).toMatchObject({ since: 2, planned: 10, done: 10 })
+  expect(rebalanceOf(3, [founder], {}, epoch => (epoch === 2 ? 4 : 6))).toEqual(finished)
+  expect(keepProgress(finished, rebalanceOf(3, [founder], {})!)).toEqual(finished)
+})
