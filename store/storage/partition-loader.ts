@@ -128,17 +128,25 @@ export interface ReplicaRecords {
 }
 
 const KINDS = Object.freeze({ log: ranges.logs, data: ranges.data, expiry: ranges.expiries })
+/** Each read opens an iterator, so it takes many keys while replicas are small, and otherwise skips to the next one. */
+const KEYS_PER_READ = Object.freeze({ few: 16, many: 256 })
 
 /** Yields each kind of record that each replica has on disk, whether or not the replica is current. */
 export async function* replicaRecordsIn(database: Database): AsyncGenerator<ReplicaRecords> {
   for (const kind of ['log', 'data', 'expiry'] as const) {
     const { gte, lt } = KINDS[kind]
-    for (let from = gte; ; ) {
-      const [key] = await database.keys<Uint8Array>({ gte: from, lt, limit: 1, keyEncoding: 'view' }).all()
-      if (key === undefined) break
-      const { partition, dataId } = replicaOf(key)
-      yield { kind, partition, dataId }
-      from = replicaRange(kind, partition, dataId).lt
+    for (let from = gte, limit: number = KEYS_PER_READ.few; ; ) {
+      const keys = await database.keys<Uint8Array>({ gte: from, lt, limit, keyEncoding: 'view' }).all()
+      if (keys.length === 0) break
+      let replicas = 0
+      for (const key of keys) {
+        if (Buffer.compare(key, from) < 0) continue
+        const { partition, dataId } = replicaOf(key)
+        yield { kind, partition, dataId }
+        from = replicaRange(kind, partition, dataId).lt
+        replicas++
+      }
+      limit = replicas > 1 ? KEYS_PER_READ.many : KEYS_PER_READ.few
     }
   }
 }
