@@ -30,7 +30,7 @@ const RETRY_FACTOR_MAX = 4
  * after this many times `retryMs`: soon once the generation may be ending, and rarely during its transfers, which can
  * take hours.
  */
-const POLL_RETRIES = Object.freeze({ ending: 10, transferring: 80 })
+const POLL_RETRIES = Object.freeze({ ending: 10, transferring: 30 })
 
 export class Election {
   readonly #state: ReplicaState

@@ -629,7 +629,7 @@ describe('release (S5, S6)', () => {
     net.lost = of('chunk')
     const asked = net.sent.length
     net.view(2, 'ABCD', 'ABD')
-    net.pass(7000)
+    net.pass(2500)
     expect(net.replica('A').group!.generation).toBe(0)
     expect(net.sent.slice(asked).filter(of('transferLeader'))).toEqual([])
   })

@@ -48,7 +48,7 @@ test('a member that stands in for a full store is released once that store has j
   net.pass(1000)
   expect([groupAt(net, 'A'), groupAt(net, 'B')]).toEqual(['ADF', 'ADB'])
   net.lost = () => false
-  net.pass(9000)
+  net.pass(3000)
   expect([net.replica('B').data, net.data('F'), net.faults]).toEqual([undefined, { key: 'value' }, []])
 })
 
