@@ -3,9 +3,10 @@
  * are waiting for, their rate, the estimated time to completion, and whether they are stalled.
  *
  * Progress is measured about once a second. The rate covers the last ten measurements, and is reset when the number of
- * handovers grows or a pause ends. Handovers that wait for an absent store to return (grace-period.ts) are not counted, because they
- * may turn out to be unnecessary. The estimate divides the bytes left to send by the rate. A node knows only the
- * average size of its replicas, and uses that for each. While no bytes flow, the estimate counts handovers instead.
+ * handovers grows or a pause ends. Handovers that wait for an absent store to return (grace-period.ts) are not
+ * counted, because they may turn out to be unnecessary. The estimate divides the bytes left to send by the rate. A node
+ * knows only the average size of its replicas, and uses that for each. While no bytes flow, the estimate counts
+ * handovers instead.
  *
  * Owns the timer of `ProgressReporter`, from its first `start` to its `stop`.
  */

@@ -33,8 +33,8 @@ export const drainCommand: CliCommand = {
     const target = parseTarget(given, terminal)
     const json = given.flag('json')
     if (!given.flag('undo')) {
-      // If one of several nodes does not respond, none starts to drain.
-      if (target.nodes.length > 1) await checkDrains(await requireStatuses(target), target)
+      // A command that is bound to fail starts no drain. With --no-wait, the caller may still add nodes.
+      if (target.nodes.length > 1 && !given.flag('no-wait')) await checkDrains(await requireStatuses(target), target)
       await announceDrains(target, json ? undefined : terminal)
     }
     let statuses = await requireStatuses(target, { drain: !given.flag('undo') })

@@ -56,11 +56,11 @@ test('a drain that is refused leaves no announcement behind', async () => {
   expect(nodes.map(node => node.membership.state.controls.revision)).toEqual([0, 0, 0])
 })
 
-test.each([['drain'], ['drain', '--no-wait']])('%s %s of too many nodes drains none', async (...command) => {
+test('a drain of too many nodes drains none', async () => {
   const { nodes, coterie } = await formed(4)
   const pair = nodes.slice(2).map(({ address }) => address)
   expect((await coterie('plan', ...pair.flatMap(node => ['--drain', node]))).text).toContain('drain would be refused')
-  const { code, text } = await coterie(...command, ...pair.flatMap(node => ['--node', node]))
+  const { code, text } = await coterie('drain', ...pair.flatMap(node => ['--node', node]))
   expect([code, text]).toEqual([1, expect.stringContaining('these 2 nodes cannot be drained: only 2 other nodes')])
   expect(nodes.map(node => node.status().drain!.state)).toEqual(['none', 'none', 'none', 'none'])
 })
