@@ -90,6 +90,12 @@ export const STORE_ERROR_CODES = Object.freeze([
   'TRANSACTION_TOO_LARGE',
   /** A `tx` was used after its function had ended, or the function returned while it was still using `tx`. */
   'TRANSACTION_CLOSED',
+  /** A fenced write had no effect, because its lock or leadership has been released or has expired. */
+  'LOCK_LOST',
+  /** A job's transaction had no effect, because the job has been completed or has passed to another worker. */
+  'JOB_LOST',
+  /** The cluster has ended the client's session and deletes its ephemeral keys, because the heartbeats had stopped. */
+  'EPHEMERAL_KEYS_LOST',
   /** A service call failed on the partition's owner, or the owner was lost before it responded. */
   'SERVICE_CALL_FAILED',
   /** The command threw an error, which is the `cause`, or timed out. It had no effect. */

@@ -49,18 +49,24 @@ export type {
   Command,
   CommandEncoding,
   CommandPutOptions,
+  CommandRangeOptions,
   CommandReadOptions,
   Commands,
   CommandStore
 } from './commands/command.ts'
-export { type Lock, type LockOptions, type OnceOptions, type JobContext, type Turn } from './client/coordination.ts'
+export type { Lock } from './client/lock-types.ts'
+export { type LockOptions, type OnceOptions, type JobContext, type Turn } from './client/coordination.ts'
 export type {
   AnySublevel,
   Transaction,
   TransactionCallOptions,
   TransactionIterator,
+  TransactionOptions,
   TransactionRangeOptions
 } from './client/transactions/transaction.ts'
+export type { JobOptions } from './client/queue/job-options.ts'
+export type { Queue } from './client/queue/queue.ts'
+export type { AddOptions, Job, JobInfo, JobState, QueueCounts, WorkOptions } from './client/queue/types.ts'
 export type { Snapshot, SnapshotOptions } from './client/snapshot/snapshot.ts'
 export { type VersionedEntry } from './client/versions.ts'
 export {
@@ -72,6 +78,7 @@ export {
   type Consistency,
   type DelConditions,
   type CountOptions,
+  type FenceOptions,
   type IncrementOptions,
   type PageOptions,
   type TouchOptions,

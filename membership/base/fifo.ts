@@ -8,6 +8,10 @@ export class Fifo<T> {
   #items: (T | undefined)[] = []
   #head = 0
 
+  get size(): number {
+    return this.#items.length - this.#head
+  }
+
   peek(): T | undefined {
     return this.#items[this.#head]
   }

@@ -2,16 +2,19 @@
  * The rights of one principal, and the checks of keys, ranges, commands and roles against them. authorize.ts decides
  * which checks a request needs.
  *
- * The record of a lock, an election, a job or a service is judged by its name, not by its internal key. So the prefix
- * `billing/` covers the lock `billing/close`, and the prefix `coterie.` covers no lock at all.
+ * The record of a lock, an election, a job, a service or a queue is judged by its name, not by its internal key. So the prefix
+ * `billing/` covers the lock `billing/close`, and the prefix `coterie.` covers no lock at all. Anyone who may write some
+ * key may use the records of a session, which are protected by its secret number.
  *
  * Pure.
  */
 import type { AnonymousAccess, Principal } from '../../membership/environment/index.ts'
 import { hasNodeRights } from '../../membership/transport/index.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
-import { compareKeys, type KeyRange, prefixEnd } from '../protocol/key-range.ts'
+import { isSessionKey } from '../protocol/ephemeral-records.ts'
+import { commonPrefix, compareKeys, type KeyRange, prefixEnd } from '../protocol/key-range.ts'
 import { lockOfGroup } from '../protocol/lock-records.ts'
+import { NAMES_PREFIX, newsPath, queueOfKey } from '../protocol/queue-records.ts'
 import type { EncodedPermissions } from './permissions.ts'
 
 export type KeyAccess = 'read' | 'write'
@@ -42,6 +45,7 @@ const ROLE_ACTIONS: Readonly<Record<AccessRole, string>> = Object.freeze({
 
 /** Finds the name in an internal key (../protocol/internal-keys.ts). The records of transactions have none. */
 const RECORD_NAME = /^coterie\.\w+\/\{([^{}]+)\}|^\{coterie\.service\.([^{}]+)\}/
+const QUEUE_NAMES = Buffer.from(NAMES_PREFIX)
 const NO_BYTES = new Uint8Array(0)
 
 const textsOf = (list: unknown): string[] =>
@@ -104,10 +108,25 @@ export class Grants {
 
   key(access: KeyAccess, key: Uint8Array): MissingPermission | undefined {
     const isRecord = isInternalKey(key)
-    const name = isRecord ? nameOfRecord(key) : key
+    if (isRecord && isSessionKey(key))
+      return this.#prefixes.write.length > 0 ? undefined : { permission: 'write', action: 'write ephemeral keys' }
+    const queue = isRecord ? queueOfKey(key) : undefined
+    const name = queue ?? (isRecord ? nameOfRecord(key) : key)
     if (hasPrefix(name, this.#prefixes[access])) return undefined
-    const subject = isRecord ? 'the lock, election, job or service' : 'the key'
+    const subject = queue !== undefined ? 'the queue' : isRecord ? 'the lock, election, job or service' : 'the key'
     return { permission: access, action: `${access} ${subject} ${quote(name)}` }
+  }
+
+  /**
+   * Checks a scan of listed records. It must stay within one queue, or within the names of all queues. Only nodes may
+   * list sessions.
+   */
+  records({ from, to }: KeyRange): MissingPermission | undefined {
+    const prefix = commonPrefix({ from, to })
+    if (queueOfKey(prefix) !== undefined) return this.key('read', prefix)
+    if (hasPrefix(prefix, [QUEUE_NAMES]) && (this.#roles.monitor || hasPrefix(NO_BYTES, this.#prefixes.read)))
+      return undefined
+    return this.role(hasPrefix(prefix, [QUEUE_NAMES]) ? 'monitor' : 'node')
   }
 
   /** A range must lie within one granted prefix. It is never trimmed, because a partial result would look complete. */
@@ -121,8 +140,9 @@ export class Grants {
     return { permission: access, action: `${access} ${range}, which must lie within one granted prefix` }
   }
 
-  /** Checks a watch or a listing. A waiter for a lock watches its wake keys. */
+  /** Checks a watch or a listing. A waiter for a lock watches its wake keys, and a worker its queue. */
   prefix(prefix: Uint8Array): MissingPermission | undefined {
+    if (newsPath(prefix) !== undefined) return this.key('read', prefix)
     const lock = lockOfGroup(prefix)
     if (lock !== undefined) return this.key('read', lock)
     if (hasPrefix(prefix, this.#prefixes.read)) return undefined

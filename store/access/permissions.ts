@@ -29,7 +29,8 @@ export interface TokenOptions {
    */
   readonly read?: readonly (string | Uint8Array)[] | undefined
   /**
-   * The prefixes of the keys that the holder may write and read, and of the names of its locks, elections and jobs.
+   * The prefixes of the keys that the holder may write and read, and of the names of its locks, elections, jobs and
+   * queues.
    * @default []
    */
   readonly write?: readonly (string | Uint8Array)[] | undefined

@@ -133,7 +133,9 @@ export class RestoreWriter {
     const { manifest, keepTtl } = this.#source
     const ageMs = keepTtl ? 0 : Math.max(0, Math.floor(this.#client.clock.wallNow() - manifest.takenAt))
     const ttlMs = Math.min(WIRE_LIMITS.ttlMsMax, Math.max(1, expires - time)) - ageMs
-    if (ttlMs > 0) return { kind: 'put', key, value, ttlMs }
+    // The clock of a queue is a TTL, and `keepTtl` prevents it from being rounded.
+    if (ttlMs > 0)
+      return isInternal ? { kind: 'put', key, value, ttlMs, keepTtl: true } : { kind: 'put', key, value, ttlMs }
     this.counts.expired++
     return undefined
   }

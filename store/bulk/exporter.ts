@@ -12,9 +12,10 @@ import { type FetchOptions, PageFetcher, type Pages, type ScanComponents } from 
 import type { Runner } from '../client/runner.ts'
 import { MergedScan, type ScanItem } from '../client/scan.ts'
 import type { PinSet } from '../client/snapshot/pin-set.ts'
-import { SnapshotPages, tagOfRange } from '../client/snapshot/reads.ts'
+import { SnapshotPages } from '../client/snapshot/reads.ts'
 import { takeSnapshot } from '../client/snapshot/take.ts'
 import { StoreError } from '../errors.ts'
+import { tagOfRange } from '../protocol/key-range.ts'
 
 const ITEMS_AT_ONCE = 1000
 /** After losing this many snapshots, an export continues without one. */
@@ -107,7 +108,7 @@ export class Exporter {
   }
 
   async *#read(pages: Pages): AsyncGenerator<ScanItem[], void> {
-    const scan = new MergedScan(pages, { reverse: false, values: true, ttls: true, limit: Infinity })
+    const scan = new MergedScan(pages, { reverse: false, values: true, ttls: true, only: 'lasting', limit: Infinity })
     for (let items = await scan.take(ITEMS_AT_ONCE); items.length > 0; items = await scan.take(ITEMS_AT_ONCE)) {
       this.#last = items.at(-1)![0]
       yield items

@@ -1,9 +1,9 @@
 /**
  * Writes the batches of a client, once their keys and values are bytes.
  *
- * A batch within one partition is a plain write. A batch across partitions, or with checks, is a transaction without
- * reads. With `atomic: false`, or if it is too large for a transaction, it is one plain write per partition, and
- * the writes to a node share a `load` request (../protocol/bundles.ts).
+ * A batch within one partition is a plain write. A batch across partitions, or with checks, a lock or an ephemeral
+ * key, is a transaction without reads. With `atomic: false`, or if it is too large for a transaction, it is one plain
+ * write per partition, and the writes to a node share a `load` request (../protocol/bundles.ts).
  *
  * Owns the queue of atomic batches.
  */
@@ -16,14 +16,31 @@ import { WIRE_LIMITS } from '../protocol/wire-limits.ts'
 import type { WarnOnce } from '../warnings.ts'
 import { CHECKS, mergeChecks, type WithChecks } from './batch-checks.ts'
 import { BatchQueue } from './batch-queue.ts'
+import type { EphemeralKeys } from './ephemeral-keys.ts'
+import { fencesOf } from './fence.ts'
 import type { IgnoredOptions } from './ignored-options.ts'
-import { type BatchOptions, CLIENT_LIMITS, type FilledSessionOptions, refuseMisspelt } from './options.ts'
+import {
+  type BatchOptions,
+  type CallOptions,
+  CLIENT_LIMITS,
+  type FilledSessionOptions,
+  refuseMisspelt
+} from './options.ts'
 import { type BatchEntry, type ByteWriteOptions, checkStep, operationOf } from './requests.ts'
 import type { Runner } from './runner.ts'
 import { commit, sizeProblem, startTime } from './transactions/commit.ts'
+import { commitGuarded, isGuarded } from './transactions/guarded-commit.ts'
 import { VERSIONS } from './versions.ts'
 
 export type ByteBatchOptions = ByteWriteOptions & BatchOptions & WithChecks
+
+/** The parts of an open client that a write needs. */
+export interface Writer {
+  readonly runner: Runner
+  readonly ephemeral: EphemeralKeys
+}
+
+type Send = (startedAt: number, options: CallOptions) => Promise<Map<number, number> | undefined>
 
 export class Batches {
   readonly #clock: Clock
@@ -39,7 +56,11 @@ export class Batches {
   }
 
   /** @throws {StoreError} as `Client.batch` */
-  async write(runner: Runner, entries: readonly BatchEntry[], options?: ByteBatchOptions): Promise<void> {
+  async write(
+    { runner, ephemeral }: Writer,
+    entries: readonly BatchEntry[],
+    options?: ByteBatchOptions
+  ): Promise<void> {
     const { unknown } = this.#ignored
     refuseMisspelt(options, unknown)
     this.#ignored.hookOperations(entries, options)
@@ -51,6 +72,17 @@ export class Batches {
     const steps = checks.length === 0 ? operations : mergeChecks(operations, checks)
     for (const step of steps) checkStep(step, options)
     const parts = splitTransaction(steps, runner.router.partitions)
+    const fences = fencesOf([options, ...entries], unknown)
+    if (isGuarded(operations, fences)) {
+      if (atomic === false) optionChecks.fail('a batch with a lock or with ephemeral keys cannot have atomic: false')
+      return await this.#writeAtomically(runner, steps, parts, options, (startedAt, call) => {
+        const remainingMs = runner.countdown(call)
+        return commitGuarded(runner, ephemeral, { steps, fences, startedAt }, () => ({
+          ...call,
+          deadlineMs: remainingMs()
+        }))
+      })
+    }
     if (parts.length <= 1 && checks.length === 0) return await writeParts(runner, parts, options)
 
     const isConditional = checks.length > 0 || operations.some(({ ifVersion }) => ifVersion !== undefined)
@@ -59,7 +91,10 @@ export class Batches {
       return await writeParts(runner, parts, options)
     }
     const problem = sizeProblem(steps)
-    if (problem === undefined) return await this.#writeAtomically(runner, steps, parts, options)
+    if (problem === undefined)
+      return await this.#writeAtomically(runner, steps, parts, options, (startedAt, call) =>
+        commit(runner, { steps, parts, startedAt }, call)
+      )
     if (atomic === true || isConditional)
       throw new StoreError('TRANSACTION_TOO_LARGE', `the batch is too large to be atomic: ${problem}`)
     this.#warn(
@@ -74,12 +109,13 @@ export class Batches {
     runner: Runner,
     steps: readonly TransactionStep[],
     parts: readonly TransactionPart[],
-    options: ByteBatchOptions | undefined
+    options: ByteBatchOptions | undefined,
+    send: Send
   ): Promise<void> {
     const startedAt = startTime(this.#clock)
     const keys = steps.map(({ key }) => key)
     const logIndexes = await runner.order.run(keys, options, since =>
-      this.#queue.run(parts.length, since, options, call => commit(runner, { steps, parts, startedAt }, call))
+      this.#queue.run(parts.length, since, options, call => send(startedAt, call))
     )
     const versions = options?.[VERSIONS]
     if (versions === undefined) return

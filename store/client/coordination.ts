@@ -30,26 +30,6 @@ export interface LockOptions {
   readonly value?: string | undefined
 }
 
-/** A distributed lock, as returned by `lock` and `elect`. It is held until its `signal` is aborted. */
-export interface Lock {
-  /**
-   * A fencing token, which increases each time the lock is acquired. A resource that remembers the highest token it has
-   * seen can reject earlier holders.
-   */
-  readonly token: number
-  /**
-   * Aborted when the lock is released or may have been lost. Reading `aborted` checks the clock, so it is accurate even
-   * right after the process was suspended. If an error has ended the lock, it is the `cause` of the signal's reason.
-   */
-  readonly signal: AbortSignal
-  /**
-   * Releases the lock.
-   * @throws {StoreError} if no node responds. The lock then expires after its `ttlMs`.
-   */
-  release(): Promise<void>
-  [Symbol.asyncDispose](): Promise<void>
-}
-
 export interface OnceOptions {
   /** Stops the schedule. `oncePer` waits for a running job before it returns. */
   readonly signal?: AbortSignal | null | undefined
@@ -80,6 +60,7 @@ export interface CoordinationComponents {
   /** Returns the reason why the client cannot use any node now, unless that is only an outage. */
   readonly rejection: () => StoreError | undefined
   readonly warn: (message: string) => void
+  readonly clusterId: string | undefined
   /** Aborted when the client closes. */
   readonly closing: AbortSignal
   /** The client's options of the same names. */

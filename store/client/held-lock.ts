@@ -5,15 +5,20 @@
  * request. The holder counts only nine tenths of it, starting before it sends the request. So the holder's lease
  * expires first, provided that the two clocks run at about the same rate.
  *
+ * Fenced writes do not rely on that. They check the version of the record, which each renewal changes.
+ *
  * Owns two timers, and listeners on the signals that release the lock.
  */
 import { type Clock, delay } from '../../membership/environment/index.ts'
 import { whenAborted } from '../../membership/base/index.ts'
 import { StoreError } from '../errors.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
-import type { LockInput } from '../protocol/lock-records.ts'
+import { decodeLock, isHeld, type LockInput } from '../protocol/lock-records.ts'
 import { wasAborted, watchfulSignal } from '../watchful-signal.ts'
-import { type CoordinationComponents, isTransient, type Lock, RETRY_MS } from './coordination.ts'
+import { type CoordinationComponents, isTransient, RETRY_MS } from './coordination.ts'
+import { FENCE, type Fence } from './fence.ts'
+import type { Lock } from './lock-types.ts'
+import { readRecord } from './records.ts'
 
 const LEASE_FRACTION = 0.9
 const NOT_RENEWED = 'the lock was not renewed in time'
@@ -45,6 +50,11 @@ export function abandon(components: CoordinationComponents, holder: LockHolder):
   })
 }
 
+const lockLost = (cause: StoreError): StoreError =>
+  new StoreError('LOCK_LOST', `the write had no effect, because its lock is no longer held: ${cause.message}`, {
+    cause
+  })
+
 export interface Grant extends LockHolder {
   readonly ttlMs: number
   readonly token: number
@@ -60,6 +70,8 @@ export class HeldLock implements Lock {
   readonly #ending = new AbortController()
   readonly #unlisten: readonly (() => void)[]
   #leftMs: () => number
+  /** The latest known version of the record, in which this caller was the holder. */
+  #version: number
   #timers: readonly (() => void)[] = []
 
   /** @param signals release the lock when aborted. None may be aborted yet. */
@@ -67,7 +79,7 @@ export class HeldLock implements Lock {
     this.#components = components
     this.#grant = grant
     this.#leftMs = grant.leftMs
-    this.token = grant.token
+    this.token = this.#version = grant.token
     this.signal = watchfulSignal(this.#ending.signal, () => {
       if (this.#leftMs() <= 0) this.#abandon(NOT_RENEWED, components.rejection())
     })
@@ -76,6 +88,28 @@ export class HeldLock implements Lock {
       components.onLockout(error => this.#fail(error))
     ]
     this.#hold(grant.leftMs)
+  }
+
+  get [FENCE](): Fence {
+    return this.#fence
+  }
+
+  readonly #fence: Fence = {
+    check: ({ router }) => {
+      if (router.view?.clusterId !== this.#components.clusterId)
+        throw new StoreError('STORE_INVALID_OPTIONS', 'the lock belongs to another cluster')
+      if (this.signal.aborted) throw lockLost(this.signal.reason as StoreError)
+      return { kind: 'check', key: Buffer.from(this.#grant.key), ifVersion: this.#version }
+    },
+    refresh: async (runner, { key, ifVersion }, options) => {
+      if (this.#version > ifVersion) return true
+      const { value, version } = await readRecord(runner, key, options)
+      const record = decodeLock(value?.toString())
+      if (isHeld(record) && record.holder === this.#grant.holder) this.#version = Math.max(this.#version, version)
+      else if (!wasAborted(this.signal)) this.#end('the lock has expired')
+      // The next check reports a lost lock.
+      return this.#version !== ifVersion || wasAborted(this.signal)
+    }
   }
 
   #hold(leftMs: () => number): void {
@@ -99,13 +133,18 @@ export class HeldLock implements Lock {
     const leftMs = startLease(clock, ttlMs)
     try {
       const deadlineMs = Math.max(1, Math.floor(this.#leftMs()))
-      const { value } = await run<boolean>(`${BUILT_IN}lock`, { key, holder, act: 'renew' } satisfies LockInput, {
-        tag: key,
-        deadlineMs
-      })
+      const { value, version } = await run<boolean>(
+        `${BUILT_IN}lock`,
+        { key, holder, act: 'renew' } satisfies LockInput,
+        {
+          tag: key,
+          deadlineMs
+        }
+      )
       if (wasAborted(this.signal)) return
-      if (value) this.#hold(leftMs)
-      else this.#end('another client holds the lock')
+      if (!value) return this.#end('another client holds the lock')
+      this.#version = Math.max(this.#version, version)
+      this.#hold(leftMs)
     } catch (error) {
       if (!(error instanceof StoreError)) throw error
       if (!isTransient(error) || this.#leftMs() <= RETRY_MS) return this.#fail(error)

@@ -13,9 +13,23 @@ export const IGNORED_OPTIONS = Symbol('ignoredOptions')
 /** The option in which a sublevel passes on the TTL and the condition of a batch, which its parent must not apply. */
 export const BATCH_DEFAULTS = Symbol('batchDefaults')
 
-const KNOWN_NAMES = Object.freeze([...WRITE_NAMES, ...CALL_NAMES, 'atomic', 'keyEncoding', 'valueEncoding', 'sublevel'])
+const KNOWN_NAMES = Object.freeze([
+  ...WRITE_NAMES,
+  ...CALL_NAMES,
+  'atomic',
+  'lock',
+  'keyEncoding',
+  'valueEncoding',
+  'sublevel'
+])
 /** Maximum number of unknown names that are remembered. Further ones are not examined. */
 const NAMES_MAX = 1000
+
+/** Options that hooks were free to use in earlier releases. Values of other types are still left to them. */
+const NEWER_OPTIONS: ReadonlyMap<string, string> = new Map([
+  ['lock', 'the write is fenced only if it is the object that db.lock() or db.elect() has returned'],
+  ['ephemeral', 'the key is ephemeral only if it is true']
+])
 
 const TTL = 'use ttlMs, the time to live in milliseconds'
 const VERSION = 'use ifVersion, with the version from getEntry'
@@ -42,6 +56,9 @@ export class IgnoredOptions {
 
   /** Examines an option that the client does not know. */
   readonly unknown = (name: string, value: unknown): void => {
+    const meaning = value == null ? undefined : NEWER_OPTIONS.get(name)
+    if (meaning !== undefined)
+      return this.#warn(`option ${name}`, `the option '${name}' of a write is ignored: ${meaning}`)
     if (value == null || this.#seen.has(name) || this.#seen.size >= NAMES_MAX || KNOWN_NAMES.includes(name)) return
     // `NX: false` and `overwrite: true` ask for what a put does anyway.
     if (name === 'overwrite' ? value === true : value === false && /^(?:nx|xx)$/i.test(name)) return

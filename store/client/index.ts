@@ -16,14 +16,19 @@ export {
   type CommandResult,
   type RunOptions
 } from './commands.ts'
-export { type Lock, type LockOptions, type OnceOptions, type JobContext, type Turn } from './coordination.ts'
+export type { Lock } from './lock-types.ts'
+export { type LockOptions, type OnceOptions, type JobContext, type Turn } from './coordination.ts'
 export type {
   AnySublevel,
   Transaction,
   TransactionCallOptions,
   TransactionIterator,
+  TransactionOptions,
   TransactionRangeOptions
 } from './transactions/transaction.ts'
+export type { JobOptions } from './queue/job-options.ts'
+export type { Queue } from './queue/queue.ts'
+export type { AddOptions, Job, JobInfo, JobState, QueueCounts, WorkOptions } from './queue/types.ts'
 export type { Snapshot, SnapshotOptions } from './snapshot/snapshot.ts'
 export { type VersionedEntry } from './versions.ts'
 export {
@@ -35,6 +40,7 @@ export {
   type Consistency,
   type DelConditions,
   type CountOptions,
+  type FenceOptions,
   type IncrementOptions,
   type PageOptions,
   type TouchOptions,

@@ -14,11 +14,11 @@ import {
   type CoordinationComponents,
   coordinationKey,
   isTransient,
-  type Lock,
   type LockOptions,
   RETRY_MS
 } from './coordination.ts'
 import { abandon, type Grant, HeldLock, startLease } from './held-lock.ts'
+import type { Lock } from './lock-types.ts'
 import type { CallOptions } from './options.ts'
 import { WaiterGroup, type WaiterGroups } from './waiter-group.ts'
 

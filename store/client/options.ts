@@ -17,6 +17,7 @@ import { seedsProblem, type Seeds } from '../../membership/environment/index.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { optionChecks, refuseUnknownNames } from '../checks.ts'
 import { StoreError } from '../errors.ts'
+import type { Lock } from './lock-types.ts'
 import type { Holding, TypedBy, WithKeyEncoding, WithValueEncoding } from './typing.ts'
 
 /** The options that every operation accepts. */
@@ -52,8 +53,17 @@ export interface ReadOptions extends CallOptions {
   readonly consistency?: Consistency | undefined
 }
 
-/** The condition of a deletion. */
-export interface DelConditions {
+/** The option of a fenced write. */
+export interface FenceOptions {
+  /**
+   * A lock or a leadership. The write takes effect only while it is still held, whatever the clocks and pauses.
+   * Otherwise it fails with LOCK_LOST.
+   */
+  readonly lock?: Lock | undefined
+}
+
+/** The conditions of a deletion. */
+export interface DelConditions extends FenceOptions {
   /**
    * Applies the operation only if the key has this version, as returned by `getEntry` or `putEntry`. Otherwise it fails
    * with CONDITION_FAILED.
@@ -61,7 +71,7 @@ export interface DelConditions {
   readonly ifVersion?: number | undefined
 }
 
-/** The conditions of a put. Set at most one. */
+/** The conditions of a put. Set at most one of `ifVersion` and `ifAbsent`. */
 export interface PutConditions extends DelConditions {
   /**
    * Writes only if the key does not exist. Otherwise the operation fails with CONDITION_FAILED.
@@ -84,6 +94,12 @@ export interface PutOptions extends PutConditions {
    * key. A key whose TTL has run out counts as absent. @default false
    */
   readonly keepTtl?: boolean | undefined
+  /**
+   * Ties the key to this client. It is deleted when the client closes, or about 10 seconds after the client dies, unless
+   * it has been written again. It cannot have a TTL. Needs cluster level 2.
+   * @default false
+   */
+  readonly ephemeral?: boolean | undefined
 }
 
 /** Options of a batch as a whole. */
@@ -378,7 +394,8 @@ export const WRITE_NAMES: ReadonlySet<string> = new Set([
   'ifVersion',
   'ifAbsent',
   'ttlMs',
-  'keepTtl'
+  'keepTtl',
+  'ephemeral'
 ] satisfies (keyof PutOptions)[])
 
 /** Receives each option of a write that is not a condition or a TTL. */
@@ -394,7 +411,7 @@ export function refuseMisspelt(options: object | undefined, onUnknown?: UnknownO
     // Tested first because this runs for every property of every operation in a batch.
     if (name === 'type' || name === 'key' || name === 'value' || name === 'keyEncoding' || name === 'valueEncoding')
       continue
-    if (WRITE_NAMES.has(name)) continue
+    if (WRITE_NAMES.has(name) || name === 'lock') continue
     if (/^(?:if|ttl|keep.?ttl)/i.test(name))
       fail(`unknown option '${name}': a write has ifVersion, ifAbsent, keepTtl, and ttlMs, which is in milliseconds`)
     onUnknown?.(name, (options as Record<string, unknown>)[name])

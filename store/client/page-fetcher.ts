@@ -8,11 +8,10 @@
  */
 import { JointSignal } from '../../membership/base/index.ts'
 import { StoreError } from '../errors.ts'
-import { isEmpty, type KeyRange } from '../protocol/key-range.ts'
+import { isEmpty, type KeyRange, type RangeBounds, rangeOf } from '../protocol/key-range.ts'
 import { NOT_COVERED, type Page, type ScanSpec } from '../protocol/scan-messages.ts'
 import type { Call, SuccessResponse } from './call.ts'
 import { callDeadlineMs, type CallOptions } from './options.ts'
-import { type RangeBounds, rangeOf } from './range.ts'
 import type { Runner } from './runner.ts'
 import { callSignal } from '../checks.ts'
 

@@ -1,23 +1,11 @@
 /**
- * Turns the range options of iterators, `count` and `clear` into a range of stored keys.
+ * Validates the range options of iterators, `count` and `clear`, and converts their keys to stored keys.
  *
  * Pure.
  */
 import { optionChecks, refuseUnknownNames } from '../checks.ts'
-import { StoreError } from '../errors.ts'
-import { compareKeys, isBelow, type KeyRange, prefixEnd, successor } from '../protocol/key-range.ts'
-import { WIRE_LIMITS } from '../protocol/wire-limits.ts'
+import { FENCE } from './fence.ts'
 import { type CountOptions, refuseMisspeltRange } from './options.ts'
-
-/** The bounds and the prefix of a range, as stored keys. */
-export interface RangeBounds {
-  readonly gt?: Uint8Array | undefined
-  readonly gte?: Uint8Array | undefined
-  readonly lt?: Uint8Array | undefined
-  readonly lte?: Uint8Array | undefined
-  /** abstract-level passes `prefix` on without encoding it, so `withEncodedPrefix` adds this. */
-  readonly encodedPrefix?: Uint8Array | undefined
-}
 
 /** A client or a sublevel. */
 export interface KeyEncoder {
@@ -26,28 +14,6 @@ export interface KeyEncoder {
 }
 
 const NO_BYTES = new Uint8Array(0)
-
-/** @throws {StoreError} STORE_INVALID_KEY for a bound that is longer than any key */
-function checked(bound: Uint8Array): Uint8Array {
-  if (bound.length <= WIRE_LIMITS.keyBytesMax) return bound
-  throw new StoreError(
-    'STORE_INVALID_KEY',
-    `a bound of a range has at most ${WIRE_LIMITS.keyBytesMax} bytes, but this one has ${bound.length}`
-  )
-}
-
-/**
- * The keys that are within the bounds and start with the prefix. An inclusive bound takes precedence over an exclusive
- * one, as in LevelDB.
- *
- * @throws {StoreError} STORE_INVALID_KEY
- */
-export function rangeOf({ gt, gte, lt, lte, encodedPrefix: prefix = NO_BYTES }: RangeBounds): KeyRange {
-  const from = gte !== undefined ? checked(gte) : gt !== undefined ? successor(checked(gt)) : NO_BYTES
-  const to = lte !== undefined ? successor(checked(lte)) : lt !== undefined ? checked(lt) : null
-  const end = prefixEnd(checked(prefix))
-  return { from: compareKeys(prefix, from) > 0 ? prefix : from, to: end !== null && isBelow(end, to) ? end : to }
-}
 
 /**
  * Encodes a key and prepends the prefix of the sublevel, if `db` is one.
@@ -89,6 +55,8 @@ export function withEncodedPrefix<Options extends object>(db: KeyEncoder, option
 export function clearOptions<Options extends object>(db: KeyEncoder, options: Options | undefined): Options {
   if (options != null && Object.hasOwn(options, 'prefix') && (options as { prefix?: unknown }).prefix === undefined)
     optionChecks.fail('prefix is undefined: leave it out to clear keys with any prefix')
+  if ((options as { lock?: Record<symbol, unknown> } | undefined)?.lock?.[FENCE] !== undefined)
+    optionChecks.fail('clear cannot be fenced by a lock: delete the keys in batches instead')
   refuseMisspeltRange(options)
   // Other options stay as they are, because the `clear` event reports them.
   return options != null && 'prefix' in options ? withEncodedPrefix(db, options) : options!

@@ -4,6 +4,7 @@
  */
 import { type Operation, operationBytes, type TransactionStep, WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { isInternalKey, checkNotInternalKey } from '../protocol/internal-keys.ts'
+import { optionChecks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import type { CallPayload, SuccessResponse } from './call.ts'
 import {
@@ -96,13 +97,21 @@ const isPlain = (options: PutOptions | undefined): boolean =>
   options?.ifVersion === undefined &&
   options?.ifAbsent === undefined &&
   options?.ttlMs === undefined &&
-  options?.keepTtl === undefined
+  options?.keepTtl === undefined &&
+  options?.ephemeral === undefined
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS for a wrong condition or time to live */
 export function putOf(key: Bytes, value: Bytes, options?: PutOptions, onUnknown?: UnknownOptionListener): Operation {
   refuseMisspelt(options, onUnknown)
   if (isPlain(options)) return { kind: 'put', key, value }
-  return { kind: 'put', key, value, ...conditionOf('put', options), ...ttlOf('put', options) }
+  const put = { kind: 'put', key, value, ...conditionOf('put', options), ...ttlOf('put', options) } as const
+  const { ephemeral = false } = options!
+  if (typeof ephemeral !== 'boolean') onUnknown?.('ephemeral', ephemeral)
+  if (ephemeral !== true) return put
+  if ((put.ttlMs ?? put.keepTtl) !== undefined)
+    optionChecks.fail('an ephemeral key lives as long as its client: leave out ttlMs and keepTtl')
+  // The commit fills in the session.
+  return { ...put, session: 0 }
 }
 
 /** @throws as `putOf` */

@@ -39,7 +39,7 @@ export const pageBytes = (sources: number): number =>
 /** `ttlMs` is present if TTLs were requested and the key expires. It is the remaining TTL when the page was read. */
 export type ScanItem = [key: Buffer, value: Buffer | undefined, ttlMs?: number]
 
-export interface MergedScanOptions extends Pick<ScanSpec, 'reverse' | 'ttls' | 'clears'> {
+export interface MergedScanOptions extends Pick<ScanSpec, 'reverse' | 'ttls' | 'only' | 'clears'> {
   readonly values: boolean
   /** The number of items that the caller will take at most, or Infinity. It only decides how much is read ahead. */
   readonly limit: number
@@ -197,7 +197,7 @@ export class MergedScan {
   }
 
   #requestFor({ partitions, unread: { from, to }, nextBytes }: Source, keys: number, bytesMax: number): FetchRequest {
-    const { reverse, values, ttls } = this.#options
+    const { reverse, values, ttls, only } = this.#options
     // The number of these keys that a node has is binomially distributed. Three standard deviations above the mean make
     // a second round rare.
     const share = this.#pages.shareHeld(partitions)
@@ -213,6 +213,7 @@ export class MergedScan {
       limit,
       bytesMax: Math.max(bytesMax, nextBytes),
       ...(ttls === undefined ? {} : { ttls }),
+      ...(only === undefined ? {} : { only }),
       ...(clears === undefined ? {} : { clears })
     }
   }

@@ -53,7 +53,7 @@ import type {
 import { clearOptions, encodeCountOptions, storedKey, withEncodedPrefix } from './range.ts'
 import { type Snapshot, type SnapshotOptions, snapshotOptions } from './snapshot/snapshot.ts'
 import { TransactionRun } from './transactions/run.ts'
-import type { AnySublevel, Transaction } from './transactions/transaction.ts'
+import type { AnySublevel, Transaction, TransactionOptions } from './transactions/transaction.ts'
 import { lengthOf, readEntries, readEntry, type VersionedEntry, writeEntries } from './versions.ts'
 import type { SyncEvent, SyncWatchOptions, WatchOptions } from './watch/events.ts'
 import type { Watcher } from './watch/watcher.ts'
@@ -219,7 +219,7 @@ export interface SublevelMethods<K, V> {
    * Like the client's `transaction`, with a `tx` for this sublevel.
    * @throws as `Client.transaction`
    */
-  transaction<T>(body: (tx: Transaction<K, V>) => T | Promise<T>, options?: CallOptions): Promise<T>
+  transaction<T>(body: (tx: Transaction<K, V>) => T | Promise<T>, options?: TransactionOptions): Promise<T>
   /**
    * Like the client's `snapshot`. Closing the sublevel closes the snapshot.
    * @throws as `Client.snapshot`
@@ -487,7 +487,7 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
     return batchWithChecks(this, operations, options ?? undefined, batch) as ReturnType<typeof batch>
   }
 
-  async transaction<T>(body: (tx: Transaction<K, V>) => T | Promise<T>, options?: CallOptions): Promise<T> {
+  async transaction<T>(body: (tx: Transaction<K, V>) => T | Promise<T>, options?: TransactionOptions): Promise<T> {
     const client = this.db as unknown as Pick<SublevelMethods<unknown, unknown>, 'transaction'>
     // The client rejects anything but a function.
     return await client.transaction(

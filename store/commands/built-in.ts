@@ -1,12 +1,14 @@
 /**
- * The commands that every node has: `increment`, `touch`, `lock` and `claim`. Clients call them through dedicated
- * methods.
+ * The commands that every node has: `increment`, `touch`, `lock`, `claim` and `queue`. Clients call them through
+ * dedicated methods.
  */
 import { StoreError } from '../errors.ts'
 import { BUILT_IN, type IncrementInput, type TouchInput } from '../protocol/built-in-inputs.ts'
+import { QUEUE_COMMAND } from '../protocol/queue-records.ts'
 import { claim } from './claim.ts'
-import type { Commands, CommandStore } from './command.ts'
+import type { BuiltInStore, Commands, CommandStore } from './command.ts'
 import { lock } from './lock.ts'
+import { queue } from './queue/queue.ts'
 
 const ttlOf = ({ ttlMs }: { readonly ttlMs?: number | null }): { ttlMs?: number } => (ttlMs == null ? {} : { ttlMs })
 
@@ -35,7 +37,8 @@ const COMMANDS: Commands = Object.freeze({
   [`${BUILT_IN}increment`]: increment,
   [`${BUILT_IN}touch`]: touch,
   [`${BUILT_IN}lock`]: lock,
-  [`${BUILT_IN}claim`]: claim
+  [`${BUILT_IN}claim`]: claim,
+  [QUEUE_COMMAND]: (store, input) => queue(store as BuiltInStore, input)
 })
 
 /** Adds the built-in commands to the user's commands. */

@@ -36,6 +36,35 @@ export interface CommandPutOptions extends CommandReadOptions {
   readonly keepTtl?: boolean | undefined
 }
 
+/** The options of `getRange` in a command. The prefix, or the common start of the bounds, must include the `{tag}`. */
+export interface CommandRangeOptions extends CommandReadOptions {
+  /** Selects the keys that start with this prefix. */
+  readonly prefix?: string | Uint8Array | undefined
+  /** Selects the keys greater than this. */
+  readonly gt?: string | Uint8Array | undefined
+  /** Selects the keys greater than or equal to this. It takes precedence over `gt`. */
+  readonly gte?: string | Uint8Array | undefined
+  /** Selects the keys less than this. */
+  readonly lt?: string | Uint8Array | undefined
+  /** Selects the keys less than or equal to this. It takes precedence over `lt`. */
+  readonly lte?: string | Uint8Array | undefined
+  /**
+   * Starts at the last key.
+   * @default false
+   */
+  readonly reverse?: boolean | undefined
+  /**
+   * The maximum number of entries. Writes beyond the last returned key are no conflict. -1 means no limit.
+   * @default Infinity
+   */
+  readonly limit?: number | undefined
+  /**
+   * How the returned keys are decoded.
+   * @default 'utf8'
+   */
+  readonly keyEncoding?: Exclude<CommandEncoding, 'json'> | undefined
+}
+
 /** Fixes the encoding, which determines the type of the values. */
 interface ReadAs<Encoding extends CommandEncoding> extends CommandReadOptions {
   readonly valueEncoding: Encoding
@@ -67,6 +96,16 @@ export interface CommandStore {
   getMany<V = Buffer>(keys: readonly (string | Uint8Array)[], options: ReadAs<'buffer'>): Promise<(V | undefined)[]>
   getMany<V = string>(keys: readonly (string | Uint8Array)[], options?: CommandReadOptions): Promise<(V | undefined)[]>
   /**
+   * Reads the entries of a range in key order, including the command's own writes. The command runs again if a key in
+   * the range is created, changed or deleted before it commits.
+   * @throws {StoreError} STORE_INVALID_KEY if the range is not within one tag of the command's partition, or has too
+   * many keys; STORE_INVALID_VALUE if it has too many bytes; STORE_INVALID_OPTIONS
+   */
+  getRange<V = Json, K = string>(options: CommandRangeOptions & ReadAs<'json'>): Promise<[K, V][]>
+  getRange<V = Uint8Array, K = string>(options: CommandRangeOptions & ReadAs<'view'>): Promise<[K, V][]>
+  getRange<V = Buffer, K = string>(options: CommandRangeOptions & ReadAs<'buffer'>): Promise<[K, V][]>
+  getRange<V = string, K = string>(options: CommandRangeOptions): Promise<[K, V][]>
+  /**
    * Writes a key. The write is buffered, and is committed when the command returns.
    * @throws {StoreError} STORE_INVALID_KEY, STORE_INVALID_VALUE or STORE_INVALID_OPTIONS
    */
@@ -81,6 +120,14 @@ export interface CommandStore {
    * partition. Anything that the command does with the store after that has no effect.
    */
   readonly signal: AbortSignal
+}
+
+/** What the built-in commands get in addition. */
+export interface BuiltInStore extends CommandStore {
+  readonly tag: Uint8Array
+  readonly wallNow: () => number
+  /** The remaining TTL of a key when it was read, or 0 if it had none. The command must have read the key. */
+  readonly ttlOf: (key: string) => number
 }
 
 /**

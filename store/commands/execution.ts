@@ -15,7 +15,7 @@ import { StoreError } from '../errors.ts'
 import { encodeFailure, encodeResult } from '../protocol/command-outcome.ts'
 import { decodeUserValue } from '../protocol/user-values.ts'
 import type { WarnOnce } from '../warnings.ts'
-import type { Command, CommandStore } from './command.ts'
+import type { BuiltInStore, Command, CommandStore } from './command.ts'
 import { attribute, contained, uncontained, withWatchdog } from './containment.ts'
 import type { CommandRun } from './run.ts'
 
@@ -84,12 +84,13 @@ export class Execution {
     })
   }
 
-  start(command: Command, input: Uint8Array): void {
-    const { run, warn } = this.#components
-    const { timeoutMs, hasWatchdog } = this.#options
+  start(command: Command, input: Uint8Array, tag: Uint8Array): void {
+    const { run, clock, warn } = this.#components
+    const { timeoutMs, isUserCode, hasWatchdog } = this.#options
     const store: CommandStore = {
       get: ((key, options) => this.#read(() => run.get(key, options))) as CommandRun['get'],
       getMany: ((keys, options) => this.#read(() => run.getMany(keys, options))) as CommandRun['getMany'],
+      getRange: (options => this.#read(() => run.getRange(options))) as CommandRun['getRange'],
       put: (key, value, options) => {
         this.#write('put', () => {
           run.put(key, value, options)
@@ -101,6 +102,14 @@ export class Execution {
         })
       },
       signal: this.#ending.signal
+    }
+    if (!isUserCode) {
+      const more: Omit<BuiltInStore, keyof CommandStore> = {
+        tag,
+        wallNow: () => clock.wallNow(),
+        ttlOf: key => run.ttlOf(key)
+      }
+      Object.assign(store, more)
     }
     const call = async (): Promise<Uint8Array> =>
       encodeResult(await command(store, decodeUserValue(input) as never), warn)

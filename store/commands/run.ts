@@ -2,6 +2,7 @@
  * The read set and write set of one run of a command.
  *
  * Each key is read from the replica only once, so reads are repeatable. Writes are buffered until the command returns.
+ * A range is read each time, and is checked at the commit up to the last key that was returned.
  * Values are copied, because the log's buffers must not be modified.
  */
 import { partitionOf } from '../../ring/index.ts'
@@ -12,8 +13,27 @@ import { type Ballot, compareBallots, NO_BALLOT } from '../log/entries.ts'
 import type { CommandReadResult } from '../replication/protocol/effects.ts'
 import { type Operation, operationBytes, WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { checkNotInternalKey } from '../protocol/internal-keys.ts'
+import { clampRange } from '../protocol/key-limit.ts'
+import {
+  after,
+  compareKeys,
+  isEmpty,
+  isWithin,
+  type KeyRange,
+  rangeOf,
+  rest,
+  tagOfRange,
+  upTo
+} from '../protocol/key-range.ts'
+import { entriesOf, PAGE_BYTES_MAX, type PageSpec } from '../protocol/scan-messages.ts'
 import type { CommandResult } from '../replication/state/host.ts'
-import type { CommandEncoding, CommandPutOptions, CommandReadOptions, CommandStore } from './command.ts'
+import type {
+  CommandEncoding,
+  CommandPutOptions,
+  CommandRangeOptions,
+  CommandReadOptions,
+  CommandStore
+} from './command.ts'
 
 export interface CommandScope {
   readonly partition: number
@@ -22,22 +42,34 @@ export interface CommandScope {
   readonly keyBytesMax: number
 }
 
+type ReadFromReplica = (keys: readonly Uint8Array[], range?: PageSpec) => Promise<CommandReadResult>
+type RangeCheck = NonNullable<CommandResult['ranges']>[number]
+type RangeEntry = readonly [key: Uint8Array, value: Uint8Array]
+
 /** A value that the command has read. Its writes commit only if the key still has this version. */
 interface ReadValue {
   readonly key: Uint8Array
   readonly value: Uint8Array | null
   readonly version: number
+  readonly ttlMs: number
 }
 
+const RANGE_BYTES_MAX = 16 * 1024 * 1024
+
 const NAMES = Object.freeze(['valueEncoding', 'ttlMs', 'keepTtl'])
+const BOUND_NAMES = Object.freeze(['prefix', 'gt', 'gte', 'lt', 'lte'] as const)
+const RANGE_NAMES = Object.freeze([...BOUND_NAMES, 'reverse', 'limit', 'keyEncoding', 'valueEncoding'])
 const ENCODINGS: readonly unknown[] = Object.freeze(['utf8', 'json', 'view', 'buffer'])
 
 export class CommandRun implements Omit<CommandStore, 'signal'> {
   readonly #scope: CommandScope
-  readonly #readKeys: (keys: readonly Uint8Array[]) => Promise<CommandReadResult>
+  readonly #readKeys: ReadFromReplica
   readonly #hasInternalKeys: boolean
   readonly #reads = new Map<string, ReadValue>()
   readonly #writes = new Map<string, Operation>()
+  #ranges: RangeCheck[] = []
+  /** The keys and bytes that ranges have returned. A range without keys counts as one. */
+  readonly #ranged = { keys: 0, bytes: 0 }
   /** The total size of the writes. */
   #bytes = 0
   #ballot: Ballot | undefined
@@ -45,14 +77,10 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
   #spansLeaders = false
 
   /**
-   * @param hasInternalKeys true for the lock and job commands, which alone may use internal keys
+   * @param hasInternalKeys true for the commands of locks, jobs and queues, which alone may use internal keys
    * @param readKeys reads from the replica; rejects if this node cannot continue the command
    */
-  constructor(
-    scope: CommandScope,
-    hasInternalKeys: boolean,
-    readKeys: (keys: readonly Uint8Array[]) => Promise<CommandReadResult>
-  ) {
+  constructor(scope: CommandScope, hasInternalKeys: boolean, readKeys: ReadFromReplica) {
     this.#scope = scope
     this.#hasInternalKeys = hasInternalKeys
     this.#readKeys = readKeys
@@ -61,6 +89,7 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
   /** Clears the read set, for a failure that does not depend on the values that were read. */
   forget(): void {
     this.#reads.clear()
+    this.#ranges = []
     this.#spansLeaders = false
   }
 
@@ -75,7 +104,12 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
   result(outcome: Uint8Array): CommandResult | undefined {
     if (this.#spansLeaders) return undefined
     const reads = [...this.#reads.values()].map(({ key, version }) => ({ key, ifVersion: version }))
-    return { ballot: this.#ballot ?? NO_BALLOT, reads, outcome }
+    return {
+      ballot: this.#ballot ?? NO_BALLOT,
+      reads,
+      outcome,
+      ...(this.#ranges.length > 0 && { ranges: this.#ranges })
+    }
   }
 
   async get<V = string>(key: string | Uint8Array, options?: CommandReadOptions): Promise<V | undefined> {
@@ -106,14 +140,94 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
 
   async #read(keys: readonly Uint8Array[]): Promise<void> {
     this.#checkCount(keys.length)
-    const { ballot, values, versions } = await this.#readKeys(keys)
-    this.#ballot ??= ballot
-    if (compareBallots(ballot, this.#ballot) !== 0) this.#spansLeaders = true
+    const { values, versions, ttlsMs } = await this.#fetch(keys)
     keys.forEach((key, index) => {
       const name = keyText(key)
       // A concurrent read of the same key may have finished first.
-      if (!this.#reads.has(name)) this.#reads.set(name, { key, value: values[index]!, version: versions[index]! })
+      if (!this.#reads.has(name))
+        this.#reads.set(name, { key, value: values[index]!, version: versions[index]!, ttlMs: ttlsMs?.[index] ?? 0 })
     })
+  }
+
+  async #fetch(keys: readonly Uint8Array[], range?: PageSpec): Promise<CommandReadResult> {
+    const result = await this.#readKeys(keys, range)
+    this.#ballot ??= result.ballot
+    if (compareBallots(result.ballot, this.#ballot) !== 0) this.#spansLeaders = true
+    return result
+  }
+
+  ttlOf(key: string): number {
+    return this.#reads.get(keyText(Buffer.from(key)))!.ttlMs
+  }
+
+  async getRange<V = string, K = string>(options: CommandRangeOptions): Promise<[K, V][]> {
+    refuseUnknownNames(options ?? null, RANGE_NAMES)
+    const valueEncoding = this.#encoding({ valueEncoding: options.valueEncoding })
+    const { keyEncoding = 'utf8', limit: given = Infinity } = options
+    if (!['utf8', 'view', 'buffer'].includes(keyEncoding))
+      optionChecks.fail(`keyEncoding must be one of utf8, view, buffer, not ${String(keyEncoding)}`)
+    const limit =
+      given === -1 || given === Infinity ? Infinity : optionChecks.integer(given, 'limit', 0, Number.MAX_SAFE_INTEGER)
+    const reverse = optionChecks.boolean(options.reverse ?? false, 'reverse')
+    const entries: RangeEntry[] = []
+    let range: KeyRange | undefined = this.#range(options)
+    while (range !== undefined && !isEmpty(range) && entries.length < limit)
+      range = await this.#readPage(range, reverse, limit - entries.length, entries)
+    return entries.map(([key, value]) => [decode(key, keyEncoding) as K, decode(value, valueEncoding) as V])
+  }
+
+  #range(options: CommandRangeOptions): KeyRange {
+    const [encodedPrefix, gt, gte, lt, lte] = BOUND_NAMES.map(name =>
+      options[name] === undefined ? undefined : bytesOf(options[name])
+    )
+    const range = rangeOf({ encodedPrefix, gt, gte, lt, lte })
+    if (isEmpty(range)) return range
+    const { partition, partitions, keyBytesMax } = this.#scope
+    if (tagOfRange(range) !== undefined && partitionOf(range.from, partitions) === partition)
+      return clampRange(range, keyBytesMax)
+    throw new StoreError(
+      'STORE_INVALID_KEY',
+      "a range in a command must stay within the command's {tag}, such as { prefix: 'orders/{ada}/' }"
+    )
+  }
+
+  /** Adds up to `limit` entries from the start of a range to `entries`. @returns the rest of the range */
+  async #readPage(
+    range: KeyRange,
+    reverse: boolean,
+    limit: number,
+    entries: RangeEntry[]
+  ): Promise<KeyRange | undefined> {
+    const spec: PageSpec = {
+      ...range,
+      reverse,
+      returns: 'entries',
+      limit: Math.min(limit, WIRE_LIMITS.scanItemsMax),
+      bytesMax: PAGE_BYTES_MAX,
+      ...(this.#hasInternalKeys && { only: 'records' })
+    }
+    const page = (await this.#fetch([], spec)).page!
+    const covered = upTo(range, reverse, page.next)
+    const found = new Map<string, RangeEntry>(entriesOf(page).map(entry => [keyText(entry[0]), entry]))
+    for (const [name, write] of this.#writes) {
+      if (write.kind === 'del') found.delete(name)
+      else if (isWithin(write.key, covered)) found.set(name, [write.key, write.value])
+    }
+    const taken = [...found.values()]
+      .sort(([a], [b]) => (reverse ? compareKeys(b, a) : compareKeys(a, b)))
+      .slice(0, limit)
+    const { from, to } = taken.length < limit ? covered : upTo(range, reverse, after(taken.at(-1)![0], reverse))
+    this.#ranges.push({ kind: 'checkRange', key: from, to, since: page.since })
+    this.#ranged.keys += Math.max(1, taken.length)
+    this.#ranged.bytes += page.bytes.length
+    this.#checkCount(0)
+    if (this.#ranged.bytes > RANGE_BYTES_MAX)
+      throw new StoreError(
+        'STORE_INVALID_VALUE',
+        `a command reads at most ${RANGE_BYTES_MAX} bytes from ranges: set a limit`
+      )
+    entries.push(...taken)
+    return page.next === null ? undefined : rest(range, reverse, page.next)
   }
 
   put(key: string | Uint8Array, value: unknown, options?: CommandPutOptions): void {
@@ -147,18 +261,13 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
   }
 
   #checkCount(more: number): void {
-    if (this.#reads.size + this.#writes.size + more <= WIRE_LIMITS.commandKeysMax) return
+    if (this.#reads.size + this.#writes.size + this.#ranged.keys + more <= WIRE_LIMITS.commandKeysMax) return
     throw new StoreError('STORE_INVALID_KEY', `a command reads and writes at most ${WIRE_LIMITS.commandKeysMax} keys`)
   }
 
   /** Validates a key, and returns a copy of its bytes. */
   #key(given: unknown): Uint8Array {
-    if (typeof given !== 'string' && !(given instanceof Uint8Array))
-      throw new StoreError(
-        'STORE_INVALID_KEY',
-        `a key is a string or bytes, not ${given === null ? 'null' : typeof given}`
-      )
-    const key = typeof given === 'string' ? new Uint8Array(Buffer.from(given)) : new Uint8Array(given)
+    const key = bytesOf(given)
     const { partition, partitions, keyBytesMax } = this.#scope
     if (key.length > keyBytesMax)
       throw new StoreError('STORE_INVALID_KEY', `a key has at most ${keyBytesMax} bytes, this one ${key.length}`)
@@ -177,6 +286,13 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
       ? encoding
       : optionChecks.fail(`valueEncoding must be one of ${ENCODINGS.join(', ')}, not ${String(encoding)}`)
   }
+}
+
+/** Returns a copy of the bytes of a key or a bound. */
+function bytesOf(given: unknown): Uint8Array {
+  if (typeof given === 'string') return new Uint8Array(Buffer.from(given))
+  if (given instanceof Uint8Array) return new Uint8Array(given)
+  throw new StoreError('STORE_INVALID_KEY', `a key is a string or bytes, not ${given === null ? 'null' : typeof given}`)
 }
 
 function decode(value: Uint8Array, encoding: CommandEncoding): unknown {

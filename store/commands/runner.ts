@@ -25,6 +25,8 @@ import { operationName } from '../log/entries.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import type { ClientRequest, OperationId } from '../protocol/client-messages.ts'
 import { describeThrown } from '../protocol/command-outcome.ts'
+import { QUEUE_COMMAND } from '../protocol/queue-records.ts'
+import type { PageSpec } from '../protocol/scan-messages.ts'
 import type { CommandResult, Request } from '../replication/state/host.ts'
 import { createWarnOnce, type WarnOnce } from '../warnings.ts'
 import type { Command, Commands } from './command.ts'
@@ -56,7 +58,7 @@ export interface CommandRunnerOptions {
 }
 
 /** The commands that may use internal keys. */
-const INTERNAL_COMMANDS: readonly string[] = Object.freeze([`${BUILT_IN}lock`, `${BUILT_IN}claim`])
+const INTERNAL_COMMANDS: readonly string[] = Object.freeze([`${BUILT_IN}lock`, `${BUILT_IN}claim`, QUEUE_COMMAND])
 /** How long a conflicting command is rerun, from its first run or from the client's latest retry. */
 const RERUN_MS = 500
 /** No further command starts in a turn of the event loop after this many, or after this much time. */
@@ -70,6 +72,7 @@ interface Job {
   readonly name: string
   readonly id: OperationId
   readonly command: string
+  readonly tag: Uint8Array
   readonly input: Uint8Array
   readonly scope: CommandScope
   readonly lane: Lane
@@ -180,6 +183,7 @@ export class CommandRunner {
       name,
       id,
       command,
+      tag,
       input,
       scope,
       lane,
@@ -280,9 +284,9 @@ export class CommandRunner {
    * @throws {Interruption} as soon as a read of the function is interrupted
    */
   async #execute(job: Job, command: Command): Promise<Outcome & { readonly run: CommandRun }> {
-    const run = new CommandRun(job.scope, INTERNAL_COMMANDS.includes(job.command), async keys => {
+    const run = new CommandRun(job.scope, INTERNAL_COMMANDS.includes(job.command), async (keys, range) => {
       try {
-        return await uncontained(() => this.#read(job, keys))
+        return await uncontained(() => this.#read(job, keys, range))
       } catch (error) {
         execution.interrupt(error as Interruption)
         throw error
@@ -304,7 +308,7 @@ export class CommandRunner {
     )
     this.#executions.add(execution)
     try {
-      execution.start(command, job.input)
+      execution.start(command, job.input, job.tag)
       const { outcome, failed } = await execution.outcome
       return { run, outcome, failed }
     } finally {
@@ -339,7 +343,7 @@ export class CommandRunner {
   }
 
   /** @throws {Interruption} if the command already has a result, or if this node does not lead the partition */
-  #read({ scope, id }: Job, keys: readonly Uint8Array[]): Promise<CommandReadResult> {
+  #read({ scope, id }: Job, keys: readonly Uint8Array[], range?: PageSpec): Promise<CommandReadResult> {
     return new Promise((resolve, reject) => {
       const ticket = --this.#lastTicket
       this.#replicaRequests.set(ticket, {
@@ -348,7 +352,7 @@ export class CommandRunner {
           reject(new Interruption(response))
         }
       })
-      this.#components.apply(scope.partition, { kind: 'commandRead', ticket, id, keys })
+      this.#components.apply(scope.partition, { kind: 'commandRead', ticket, id, keys, ...(range && { range }) })
     })
   }
 

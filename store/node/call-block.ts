@@ -12,7 +12,7 @@
  *     packed     <length:4> <any other response, as MessagePack>
  *
  *     call       <partition:2> [<store to relay to> <wait ms:4>] <attempt>
- *     step       <tag:1> <key> [<ifVersion:8>] [<since:8>] [<ttlMs:8>] [<value length:4> <value>] [<to>]
+ *     step       <tag:1> <key> [<ifVersion:8>] [<since:8>] [<ttlMs:8>] [<session:8>] [<value length:4> <value>] [<to>]
  *
  * The low bits of a tag are the kind, and its other bits are flags or mark the optional fields. Keys and strings start
  * with their length in two bytes. Integers are big-endian.
@@ -63,6 +63,8 @@ const OPERATION = 64
 const INEXACT = 128
 
 const STEP = Object.freeze({ put: 0, del: 1, check: 2, checkRange: 3 })
+const STEP_KIND_BITS = 3
+const SESSION = 4
 const IF_VERSION = 8
 const SINCE = 16
 const TTL = 32
@@ -122,14 +124,15 @@ export class CallBlockWriter {
   }
 
   #step(step: TransactionStep): void {
-    const { key, ifVersion, since, ttlMs, keepTtl, value, to }: StepFields = step
+    const { key, ifVersion, since, ttlMs, keepTtl, session, value, to }: StepFields = step
     const flags =
       bit(IF_VERSION, ifVersion) | bit(SINCE, since) | bit(TTL, ttlMs) | bit(KEEP_TTL, keepTtl) | bit(TO, to)
-    this.#tag(STEP[step.kind] | flags)
+    this.#tag(STEP[step.kind] | bit(SESSION, session) | flags)
     this.#bytes(2, key)
     if (ifVersion !== undefined) this.#integer(8, ifVersion)
     if (since !== undefined) this.#integer(8, since)
     if (ttlMs !== undefined) this.#integer(8, ttlMs)
+    if (session !== undefined) this.#integer(8, session)
     if (value !== undefined) this.#bytes(4, value)
     if (to != null) this.#bytes(2, to)
   }
@@ -166,6 +169,7 @@ interface StepFields {
   since?: number
   ttlMs?: number
   keepTtl?: true
+  session?: number
   value?: Uint8Array
   to?: Uint8Array | null
 }
@@ -261,11 +265,12 @@ class ItemReader {
 
   #step(): StepFields {
     const tag = this.#tag()
-    const kind = tag & KIND_BITS
+    const kind = tag & STEP_KIND_BITS
     const step: StepFields = { kind: STEP_KINDS[kind], key: this.#bytes(2) }
     if (tag & IF_VERSION) step.ifVersion = this.#integer(8)
     if (tag & SINCE) step.since = this.#integer(8)
     if (tag & TTL) step.ttlMs = this.#integer(8)
+    if (tag & SESSION) step.session = this.#integer(8)
     if (tag & KEEP_TTL) step.keepTtl = true
     if (kind === STEP.put) step.value = this.#bytes(4)
     if (kind === STEP.checkRange) step.to = tag & TO ? this.#bytes(2) : null

@@ -136,6 +136,7 @@ export class RunningNode {
         },
         replicaChanged: partition => {
           clients?.watches.replicaChanged(partition)
+          clients?.reaper.replicaChanged(partition)
         },
         needsEpoch: after => {
           ServiceTags.of(node!.membership).setLater(EPOCH_TAG, String(after))

@@ -20,7 +20,7 @@ import { ReadCost } from '../storage/read-cost.ts'
 import { isTransient, retryTransient } from '../storage/disk-errors.ts'
 
 export type DiskEffect = Effect & {
-  kind: 'readKeys' | 'readSnapshot' | 'readLog' | 'readExpiryIndex' | 'trimExpiryIndex'
+  kind: 'readKeys' | 'readSnapshot' | 'readLog' | 'readPage' | 'readExpiryIndex' | 'trimExpiryIndex'
 }
 
 export interface DiskTasksHost {
@@ -169,6 +169,14 @@ export class DiskTasks {
           token,
           entries: await this.#reader.entries(partition, dataId, effect)
         })
+        return
+      }
+      case 'readPage': {
+        const { token, range, changes } = effect
+        const dataIds: number[] = []
+        dataIds[partition] = dataId
+        const source = { partitions: [partition], dataIds, unapplied: [{ partition, changes }], remainingMs: () => 0 }
+        this.#host.found(partition, { kind: 'pageRead', token, page: await this.#reader.pages.read(range, source) })
         return
       }
       case 'readExpiryIndex': {

@@ -22,13 +22,13 @@
 import { type CancelTimer, type Clock, inMicrotask } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { DeadlineQueue } from '../../membership/base/index.ts'
-import { NOT_COVERED, type ScanSpec } from '../protocol/scan-messages.ts'
+import { NOT_COVERED, type PageContents, type ScanSpec } from '../protocol/scan-messages.ts'
 import type { Leader } from '../replication/leader/leader.ts'
 import { Access, STUCK_MS } from '../replication/leader/transactions/locks.ts'
 import type { ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { Leases } from '../replication/state/leases.ts'
-import type { PageContents, PageSource } from '../storage/page-reader.ts'
+import type { PageSource } from '../storage/page-reader.ts'
 
 /** Maximum number of pages being read. It leaves one of libuv's four threads free for gets and for the log. */
 export const PAGES_AT_ONCE_MAX = 3

@@ -14,6 +14,7 @@
  */
 import { createHash } from 'node:crypto'
 import { h32Raw, wire } from '../../membership/base/index.ts'
+import { isEphemeral } from './ephemeral-records.ts'
 import { isInternalKey } from './internal-keys.ts'
 import { WIRE_LIMITS } from './wire-limits.ts'
 
@@ -55,18 +56,21 @@ export const DIGEST_BYTES = 16
 
 export const fingerprintOf = (key: Uint8Array): number => h32Raw(key) >>> (32 - 8 * FINGERPRINT_BYTES)
 
-/** The internal keys that belong in a backup: the last claims of `oncePer` jobs, and the saved states of services. */
-const KEPT_INTERNAL_KEY = /^coterie\.once\/|^\{coterie\.service\.[^}]+\}(?:partitions|owner\/|state\/)/
+/** The internal keys that belong in a backup: the last claims of `oncePer` jobs, the states of services, and queues. */
+const KEPT_INTERNAL_KEY = /^coterie\.once\/|^\{coterie\.service\.[^}]+\}(?:partitions|owner\/|state\/|session\/queue\/)/
 
-/** False for the records of locks, elections and transactions, which mean nothing to another cluster (rule B10). */
-const isBackedUp = (key: Uint8Array): boolean =>
-  !isInternalKey(key) || KEPT_INTERNAL_KEY.test(Buffer.from(key).toString('latin1'))
+/**
+ * False for ephemeral keys and for the records of locks, elections and transactions, which mean nothing to another
+ * cluster (rule B10).
+ */
+const isBackedUp = ({ key, expires }: BackupItem): boolean =>
+  isInternalKey(key) ? KEPT_INTERNAL_KEY.test(Buffer.from(key).toString('latin1')) : !isEphemeral(expires)
 
 /** @param items all items of a key range, in key order, including internal keys */
 export function encodeBackupPage(items: readonly BackupItem[], { since, fingerprints }: BackupFilter): BackupPage {
   const sent: BackupItem[] = []
   const omitted: BackupItem[] = []
-  for (const item of items) if (isBackedUp(item.key)) (since === 0 || item.version > since ? sent : omitted).push(item)
+  for (const item of items) if (isBackedUp(item)) (since === 0 || item.version > since ? sent : omitted).push(item)
   const printed = fingerprints ? omitted : []
   const prints = Buffer.allocUnsafe(printed.length * FINGERPRINT_BYTES)
   printed.forEach(({ key }, index) =>

@@ -1,5 +1,6 @@
 /**
- * The keys under which the store keeps its own records for locks, elections, `oncePer` jobs, transactions and services.
+ * The keys under which the store keeps its own records for locks, elections, `oncePer` jobs, transactions, services,
+ * queues and ephemeral keys.
  *
  * They share the key space with user data, so that replication, TTLs and versions work for them as for any key. Leaders
  * leave them out of scans and watches, which also keeps them out of `clear` and exports. Clients read them as absent
@@ -45,6 +46,25 @@ export function isInternalKey(key: Uint8Array): boolean {
   for (let index = 0; index < PREFIX.length; index++) if (key[start + index] !== PREFIX[index]) return false
   return INTERNAL_KEY.test(Buffer.from(key.buffer, key.byteOffset, key.length).toString('latin1'))
 }
+
+/**
+ * The prefix of a set of listed records, which are the records of queues and ephemeral keys. Unlike other internal
+ * keys, they can be read by range. They use the names of the services' former sessions, because those are the only
+ * names with free text that no release has let a client write.
+ * @param tag up to 64 letters, digits and `_.-`
+ * @param path text without braces, as is everything after it
+ */
+export const listedPrefix = (tag: string, path: string): string => `{coterie.service.${tag}}session/${path}`
+
+const LISTED_KEY = /^\{coterie\.service\.[^}]+\}session\/((?:queue|ephemeral)\/.*)$/s
+
+/** Returns what follows `session/` in the key of a listed record, with one character per byte. */
+export function listedPath(key: Uint8Array): string | undefined {
+  if (key[0] !== OPEN_BRACE || !isInternalKey(key)) return undefined
+  return LISTED_KEY.exec(Buffer.from(key.buffer, key.byteOffset, key.length).toString('latin1'))?.[1]
+}
+
+export const isListedKey = (key: Uint8Array): boolean => listedPath(key) !== undefined
 
 /** @throws {StoreError} STORE_INVALID_KEY */
 export function checkNotInternalKey(key: Uint8Array): void {

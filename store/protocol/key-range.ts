@@ -7,6 +7,9 @@
  *
  * Pure.
  */
+import { routingKey } from '../../ring/index.ts'
+import { StoreError } from '../errors.ts'
+import { WIRE_LIMITS } from './wire-limits.ts'
 
 /** The keys k with `from <= k < to`. An empty `from` begins at the first key; a `to` of null has no end. */
 export interface KeyRange {
@@ -79,6 +82,45 @@ export function commonPrefix({ from, to }: KeyRange): Uint8Array {
   const last = to.length - 1
   const touches = length === last && from.length > last && from[last] === to[last]! - 1
   return from.subarray(0, touches ? length + 1 : length)
+}
+
+/** The tag that all keys of a range have, if its bounds fix one. */
+export function tagOfRange(range: KeyRange): Uint8Array | undefined {
+  const prefix = commonPrefix(range)
+  const tag = routingKey(prefix)
+  return tag.length < prefix.length ? tag : undefined
+}
+
+/** The bounds and the prefix of a range, as stored keys. */
+export interface RangeBounds {
+  readonly gt?: Uint8Array | undefined
+  readonly gte?: Uint8Array | undefined
+  readonly lt?: Uint8Array | undefined
+  readonly lte?: Uint8Array | undefined
+  /** abstract-level passes `prefix` on without encoding it, so the client adds this. */
+  readonly encodedPrefix?: Uint8Array | undefined
+}
+
+/** @throws {StoreError} STORE_INVALID_KEY for a bound that is longer than any key */
+function checked(bound: Uint8Array): Uint8Array {
+  if (bound.length <= WIRE_LIMITS.keyBytesMax) return bound
+  throw new StoreError(
+    'STORE_INVALID_KEY',
+    `a bound of a range has at most ${WIRE_LIMITS.keyBytesMax} bytes, but this one has ${bound.length}`
+  )
+}
+
+/**
+ * The keys that are within the bounds and start with the prefix. An inclusive bound takes precedence over an exclusive
+ * one, as in LevelDB.
+ *
+ * @throws {StoreError} STORE_INVALID_KEY
+ */
+export function rangeOf({ gt, gte, lt, lte, encodedPrefix: prefix = EVERYTHING.from }: RangeBounds): KeyRange {
+  const from = gte !== undefined ? checked(gte) : gt !== undefined ? successor(checked(gt)) : EVERYTHING.from
+  const to = lte !== undefined ? successor(checked(lte)) : lt !== undefined ? checked(lt) : null
+  const end = prefixEnd(checked(prefix))
+  return { from: compareKeys(prefix, from) > 0 ? prefix : from, to: end !== null && isBelow(end, to) ? end : to }
 }
 
 /** V8 stores typed arrays up to this size on the heap. Accessing their `buffer` moves them off it, which is slow. */

@@ -12,7 +12,7 @@ const { boolean, bytes, flag, integer, list, natural, nullable, object, oneOf, o
 
 const PARTITIONS_MAX = 65_536
 /** Maximum bytes of a page: the largest key with the largest value. */
-const PAGE_BYTES_MAX = WIRE_LIMITS.keyBytesMax + WIRE_LIMITS.valueBytesMax
+export const PAGE_BYTES_MAX: number = WIRE_LIMITS.keyBytesMax + WIRE_LIMITS.valueBytesMax
 
 /** In `Page.logIndexes`, marks a partition that the page does not cover. */
 export const NOT_COVERED = -1
@@ -45,6 +45,11 @@ export const ScanSpec = refine(
     bytesMax: natural(PAGE_BYTES_MAX),
     /** Includes the remaining TTL of each entry. */
     ttls: flag,
+    /**
+     * With `records`, the page has only listed records (internal-keys.ts) instead of the user's keys, and needs a single
+     * partition. With `lasting`, a page of entries leaves out ephemeral keys. Neither exists below level 2.
+     */
+    only: optional(oneOf(['records', 'lasting'])),
     /** Set on the first request of a `clear`, so that one node can log it. A clear is only scans and deletes. */
     clears: optional(oneOf(['all', 'range']))
   }),
@@ -70,6 +75,19 @@ export const Page = object({
   nextBytes: optional(natural(PAGE_BYTES_MAX))
 })
 export type Page = wire.Infer<typeof Page>
+
+/** A request and a page without the partitions that they cover. */
+export type PageSpec = Omit<ScanSpec, 'partitions'>
+export type PageContents = Omit<Page, 'logIndexes'>
+
+/** The keys and values of a page of entries, as views of its bytes. */
+export function entriesOf({ bytes, lengths }: PageContents): [key: Buffer, value: Buffer][] {
+  const all = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
+  const entries: [Buffer, Buffer][] = []
+  for (let index = 0, at = 0; index < lengths.length; index += 2)
+    entries.push([all.subarray(at, (at += lengths[index]!)), all.subarray(at, (at += lengths[index + 1]!))])
+  return entries
+}
 
 /** The number of `Page.lengths` per item. */
 export const LENGTHS_PER_ITEM = Object.freeze({ entries: 2, keys: 1, count: 0 })

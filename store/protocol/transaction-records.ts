@@ -13,6 +13,7 @@
  *                                  [1, key]                               delete
  *                                  [2, key]                               check of a key
  *                                  [3, from, to]                          check of a range
+ *                                  [4, key, value, session]               put of an ephemeral key, from level 2
  *
  * Values are MessagePack. Conditions are not stored: they held when the part was prepared, and its locks keep them
  * true.
@@ -58,6 +59,7 @@ type StoredStep =
   | readonly [0, Uint8Array, Uint8Array, number, boolean]
   | readonly [1 | 2, Uint8Array]
   | readonly [3, Uint8Array, Uint8Array | null]
+  | readonly [4, Uint8Array, Uint8Array, number]
 type StoredRecord =
   readonly [0, string, number, number, readonly StoredStep[]] | readonly [1, string, string, readonly number[]]
 
@@ -116,6 +118,7 @@ export function decodeRecord(bytes: Uint8Array): TransactionRecord {
 function storedStep(step: TransactionStep): StoredStep {
   switch (step.kind) {
     case 'put':
+      if (step.session !== undefined) return [4, step.key, step.value, step.session]
       return [0, step.key, step.value, step.ttlMs ?? 0, step.keepTtl === true]
     case 'del':
       return [1, step.key]
@@ -138,5 +141,7 @@ function loadedStep(step: StoredStep): TransactionStep {
       return { kind: 'check', key: step[1], ifVersion: 0 }
     case 3:
       return { kind: 'checkRange', key: step[1], to: step[2], since: 0 }
+    case 4:
+      return { kind: 'put', key: step[1], value: step[2], session: step[3] }
   }
 }

@@ -6,6 +6,7 @@
  */
 import type { Database } from '../../membership/environment/index.ts'
 import { write32, write48 } from '../log/big-endian.ts'
+import { isExpiring } from '../protocol/ephemeral-records.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
 import { FINGERPRINT_BYTES } from '../protocol/scrub-messages.ts'
 import { type DatabaseRecord, type KeyBounds, pagesOf } from './batches.ts'
@@ -136,7 +137,7 @@ export class Inspector {
     }
     const expiryRecords = await this.#read(
       items.flatMap(({ key, stored: { expires } }) =>
-        expires === undefined ? [] : [expiryKey(partition, dataId, expires, key)]
+        isExpiring(expires) ? [expiryKey(partition, dataId, expires, key)] : []
       )
     )
     const fingerprints = Buffer.allocUnsafe(FINGERPRINT_BYTES * items.length)
@@ -145,7 +146,7 @@ export class Inspector {
     for (const { key, stored } of items) {
       const { value, seq, expires } = stored
       // A value whose record is missing from the expiry index would never expire while this replica leads.
-      const expiryRecord = expires === undefined ? undefined : expiryRecords[expiring++]
+      const expiryRecord = isExpiring(expires) ? expiryRecords[expiring++] : undefined
       let end = write48(content, write48(content, 0, seq), expires === undefined ? 0 : expires + 1)
       end = write32(content, end, isPointer(value) ? value.checksum : checksumOf(value))
       write32(content, end, expiryRecord === undefined ? 0 : checksumOf(expiryRecord.subarray(0, 6)))

@@ -13,6 +13,7 @@ import type { EntryBody } from '../log/entries.ts'
 import { BlockCursor, NOT_LOGGED } from '../log/entry-block.ts'
 import type { DurableState, StoreWrite } from '../log/store-writes.ts'
 import { storedForm } from '../log/entry-summary.ts'
+import { isExpiring } from '../protocol/ephemeral-records.ts'
 import { BLOCK_LEVEL, FIRST_LEVEL } from '../protocol/levels.ts'
 import { itemsOf } from './applied-items.ts'
 import { FrameBuilder } from './frames.ts'
@@ -208,7 +209,7 @@ export class Journal {
     }
     const key = dataKey(partition, dataId, userKey)
     frame.change(key, stored === null ? null : encodeValue(key, seq, stored, expires))
-    if (expires === undefined) return
+    if (!isExpiring(expires)) return
     const expiring = expiryKey(partition, dataId, expires, userKey)
     frame.change(expiring, encodeExpiring(expiring, seq))
   }

@@ -11,6 +11,7 @@
  */
 import { read16, read32, write32 } from '../log/big-endian.ts'
 import { asBuffer, ByteWriter } from '../log/byte-writer.ts'
+import { isExpiring } from '../protocol/ephemeral-records.ts'
 import type { DatabaseChange } from './batches.ts'
 import { CHECKSUM_BYTES, writeChecksum } from './checksum.ts'
 import {
@@ -103,7 +104,7 @@ export class Memtable {
     const userKey = Buffer.from(name, 'latin1')
     // Readers would ignore the index record of the replaced value, so the database need not get it.
     if (expiredBefore !== undefined) this.#forget(expiryKey(partition, dataId, expiredBefore, userKey))
-    if (expires === undefined) return
+    if (!isExpiring(expires)) return
     const expiring = expiryKey(partition, dataId, expires, userKey)
     this.set(expiring, encodeExpiring(expiring, seq))
   }

@@ -12,9 +12,10 @@
  */
 import type { Clock } from '../../membership/environment/index.ts'
 import { copyBytes } from '../log/byte-writer.ts'
-import { isInternalKey } from '../protocol/internal-keys.ts'
+import { isEphemeral } from '../protocol/ephemeral-records.ts'
+import { isInternalKey, isListedKey } from '../protocol/internal-keys.ts'
 import { after, before, compareKeys, isEmpty, isWithin, type KeyRange, rest, upTo } from '../protocol/key-range.ts'
-import type { Page, ScanSpec } from '../protocol/scan-messages.ts'
+import type { Page, PageContents, PageSpec } from '../protocol/scan-messages.ts'
 import type { DatabaseRecord, KeyBounds, ReadBounds } from './batches.ts'
 import { damaged } from './checksum.ts'
 import { decodeIndexRecord, recordBytesMax } from './key-index.ts'
@@ -68,9 +69,7 @@ export interface PageSource {
   readonly remainingMs: (partition: number, expires: number) => number
 }
 
-export type PageRequest = Omit<ScanSpec, 'partitions'>
 type MemtableView = Pick<StoreIndex, 'readStable' | 'isBuffering' | 'bufferedChanges'>
-export type PageContents = Omit<Page, 'logIndexes'>
 
 /** A key of a covered replica. `stored` is null for a deletion, and undefined until the data record has been read. */
 interface Candidate {
@@ -115,7 +114,7 @@ export class PageReader {
    *
    * @throws {StoreError} STORE_DIRECTORY_DAMAGED
    */
-  read(scan: PageRequest, source: PageSource): Promise<PageContents> {
+  read(scan: PageSpec, source: PageSource): Promise<PageContents> {
     return this.#segments.protect(async () => {
       const selection = await this.#index.readStable(async () => {
         const found = await this.#findKeys(scan, source, this.#captureChanges(source))
@@ -151,12 +150,9 @@ export class PageReader {
   }
 
   /** Finds the first keys of the range that exist in the covered replicas. */
-  async #findKeys(
-    scan: PageRequest,
-    source: PageSource,
-    changesIn: (range: KeyRange) => Candidate[]
-  ): Promise<Selection> {
+  async #findKeys(scan: PageSpec, source: PageSource, changesIn: (range: KeyRange) => Candidate[]): Promise<Selection> {
     const { reverse, limit } = scan
+    const isHidden = scan.only === 'records' ? (key: Uint8Array) => !isListedKey(key) : isInternalKey
     const items: Candidate[] = []
     let examined = 0
     let allowed = limit
@@ -169,7 +165,7 @@ export class PageReader {
       const changes = changesIn(upTo(range, reverse, step.next))
       examined += step.examined
       for (const candidate of overlay(step.candidates, changes, reverse)) {
-        if (candidate.stored === null || isInternalKey(candidate.key)) allowed += EXTRA_PER_DEAD_KEY
+        if (candidate.stored === null || isHidden(candidate.key)) allowed += EXTRA_PER_DEAD_KEY
         else items.push(candidate)
       }
       if (items.length > limit && scan.returns !== 'count')
@@ -181,7 +177,7 @@ export class PageReader {
   }
 
   async #stepThroughIndex(
-    { reverse }: PageRequest,
+    { reverse }: PageSpec,
     { dataIds }: PageSource,
     range: KeyRange,
     limit: number
@@ -202,7 +198,7 @@ export class PageReader {
     return { candidates, examined: count, next, isFull: isCut }
   }
 
-  async #stepThroughData(scan: PageRequest, source: PageSource, range: KeyRange, limit: number): Promise<Step> {
+  async #stepThroughData(scan: PageSpec, source: PageSource, range: KeyRange, limit: number): Promise<Step> {
     const { reverse } = scan
     const partition = source.partitions[0]!
     const dataId = source.dataIds[partition]!
@@ -246,7 +242,7 @@ export class PageReader {
   /**
    * Reads the data records of the keys if values are wanted, and ends the page before the first item that does not fit.
    */
-  async #fillPage(scan: PageRequest, source: PageSource, found: Selection): Promise<Selection> {
+  async #fillPage(scan: PageSpec, source: PageSource, found: Selection): Promise<Selection> {
     const { items } = found
     const hasValues = scan.returns === 'entries'
     let bytes = 0
@@ -298,7 +294,8 @@ export class PageReader {
   }
 
   /** Copies the items into one buffer. Large values are read into it straight from their segments. */
-  async #pack(scan: PageRequest, source: PageSource, { items, ...end }: Selection): Promise<PageContents> {
+  async #pack(scan: PageSpec, source: PageSource, { items: all, ...end }: Selection): Promise<PageContents> {
+    const items = scan.only === 'lasting' ? all.filter(({ stored }) => !isEphemeral(stored?.expires)) : all
     const hasValues = scan.returns === 'entries'
     const packed = scan.returns === 'count' ? [] : items
     const lengths: number[] = []

@@ -11,6 +11,7 @@
 import type { AbstractSnapshot } from 'abstract-level'
 import type { Clock, Database } from '../../membership/environment/index.ts'
 import { compareKeys, isWithin, keyText } from '../protocol/key-range.ts'
+import type { PageContents, PageSpec } from '../protocol/scan-messages.ts'
 import type { DatabaseChange } from './batches.ts'
 import { KEYS_PER_REQUEST_MAX } from './key-reader.ts'
 import {
@@ -23,7 +24,7 @@ import {
   replicaRange,
   userKeyOf
 } from './layout.ts'
-import { type PageChange, type PageContents, PageReader, type PageRequest, type PageSource } from './page-reader.ts'
+import { type PageChange, PageReader, type PageSource } from './page-reader.ts'
 import { type RecordSource, recordsOf } from './record-source.ts'
 import type { LoadedValue, SegmentReader } from './segment-reader.ts'
 import type { StoreIndex } from './store-index.ts'
@@ -189,11 +190,7 @@ export class Pin {
   }
 
   /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
-  page(
-    scan: PageRequest,
-    partitions: readonly number[],
-    remainingMs: PageSource['remainingMs']
-  ): Promise<PageContents> {
+  page(scan: PageSpec, partitions: readonly number[], remainingMs: PageSource['remainingMs']): Promise<PageContents> {
     const dataIds: (number | undefined)[] = []
     const unapplied: PageSource['unapplied'][number][] = []
     for (const partition of partitions) {

@@ -9,10 +9,9 @@ import { routingKey } from '../../../ring/index.ts'
 import { callSignal, optionChecks } from '../../checks.ts'
 import { StoreError } from '../../errors.ts'
 import { isInternalKey } from '../../protocol/internal-keys.ts'
-import { commonPrefix, compareKeys, isEmpty, type KeyRange } from '../../protocol/key-range.ts'
+import { commonPrefix, compareKeys, isEmpty, type KeyRange, rangeOf, tagOfRange } from '../../protocol/key-range.ts'
 import { callConsistency, callDeadlineMs, type CallOptions, CLIENT_LIMITS } from '../options.ts'
 import type { FetchedPage, FetchOptions, FetchRequest, Pages, PartitionGroup } from '../page-fetcher.ts'
-import { rangeOf } from '../range.ts'
 import { asBuffer, type ByteReadOptions, checkKey, KEYS_ONLY } from '../requests.ts'
 import type { Runner } from '../runner.ts'
 import { TTLS, VERSIONS } from '../versions.ts'
@@ -90,13 +89,6 @@ export async function readFromSnapshot(
     })
   )
   return values
-}
-
-/** The tag that all keys of a range have, if its bounds fix one. */
-export function tagOfRange(range: KeyRange): Uint8Array | undefined {
-  const prefix = commonPrefix(range)
-  const tag = routingKey(prefix)
-  return tag.length < prefix.length ? tag : undefined
 }
 
 /** The pages of a range in a snapshot. Unlike other scans, they are not aborted when the client starts to close. */

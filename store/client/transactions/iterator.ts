@@ -8,22 +8,21 @@
  * Owns nothing: the runner makes the calls.
  */
 import { AbstractIterator } from '#abstract-level'
-import { routingKey } from '../../../ring/index.ts'
 import { StoreError } from '../../errors.ts'
 import {
-  commonPrefix,
   compareKeys,
   isEmpty,
   isWithin,
   type KeyRange,
   keyText,
+  rangeOf,
   rest,
   successor,
+  tagOfRange,
   upTo
 } from '../../protocol/key-range.ts'
 import type { Page } from '../../protocol/scan-messages.ts'
 import type { IteratorOptions } from '../iterator.ts'
-import { rangeOf } from '../range.ts'
 import type { ConsumedRange, KnownKey } from './read-set.ts'
 import type { TransactionRun } from './run.ts'
 
@@ -61,8 +60,7 @@ export class RunIterator<Database, K, V> extends AbstractIterator<Database, K, V
   /** Not called by the constructor, because abstract-level cannot close an iterator whose constructor threw. */
   #range(): KeyRange {
     const range = rangeOf(this.#options)
-    const prefix = commonPrefix(range)
-    if (isEmpty(range) || routingKey(prefix) !== prefix) return range
+    if (isEmpty(range) || tagOfRange(range) !== undefined) return range
     throw new StoreError(
       'STORE_INVALID_OPTIONS',
       "an iterator in a transaction must stay within one {tag}, such as { prefix: 'orders/{ada}/' }"

@@ -16,14 +16,19 @@ import { count, whenAborted } from '../../../membership/base/index.ts'
 import type { Clock } from '../../../membership/environment/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../../checks.ts'
 import { StoreError } from '../../errors.ts'
+import type { Operation } from '../../protocol/client-messages.ts'
 import { AGE_RANKS, ageOf, splitTransaction } from '../../protocol/transaction-parts.ts'
+import type { EphemeralKeys } from '../ephemeral-keys.ts'
+import { type Fence, fencesOf } from '../fence.ts'
 import { CALL_NAMES, callDeadlineMs, type CallOptions } from '../options.ts'
+import type { Producer } from '../queue/producer.ts'
 import type { Runner } from '../runner.ts'
 import { CallTracker } from './call-tracker.ts'
 import { areCurrent, commit, sizeProblem, startTime } from './commit.ts'
+import { commitGuarded, isGuarded } from './guarded-commit.ts'
 import { Reserver } from './reserver.ts'
 import { TransactionRun } from './run.ts'
-import { type Level, TransactionHandle } from './transaction.ts'
+import { type Level, TransactionHandle, type TransactionOptions } from './transaction.ts'
 
 /**
  * A function is interrupted this long after the deadline. A pending read fails first, and its error names the cause.
@@ -33,6 +38,8 @@ const INTERRUPT_AFTER_MS = 20
 export interface TransactionComponents {
   readonly client: Level
   readonly runner: Runner
+  readonly ephemeral: EphemeralKeys
+  readonly producer: Producer
   readonly clock: Clock
   /** Aborted when the client starts to close. */
   readonly closing: AbortSignal
@@ -42,6 +49,14 @@ export interface TransactionComponents {
   /** Differs among the client's transactions, and probably from the numbers of other clients. */
   readonly number: number
 }
+
+/** What `job.transaction` adds to each run. */
+export interface Companion {
+  readonly fence: Fence
+  readonly writes: readonly Operation[]
+}
+
+const TRANSACTION_NAMES = Object.freeze([...CALL_NAMES, 'lock'])
 
 type Body<T> = (tx: TransactionHandle) => T | Promise<T>
 type Outcome<T> = { readonly value: T } | { readonly error: unknown }
@@ -53,12 +68,21 @@ export class RetryLoop<T> {
   readonly #deadline: number
   readonly #startedAt: number
   readonly #rank: number
+  readonly #fences: ReadonlySet<Fence>
+  readonly #companion: Companion | undefined
   #conflicts = 0
 
   /** @throws {StoreError} STORE_INVALID_OPTIONS */
-  constructor(components: TransactionComponents, body: Body<T>, options: CallOptions | undefined) {
+  constructor(
+    components: TransactionComponents,
+    body: Body<T>,
+    options: TransactionOptions | undefined,
+    companion?: Companion
+  ) {
     optionChecks.callable(body, 'the first argument of transaction', 'reads and writes through its argument')
-    refuseUnknownNames(options ?? undefined, CALL_NAMES)
+    refuseUnknownNames(options ?? undefined, TRANSACTION_NAMES)
+    this.#fences = fencesOf([options ?? undefined])
+    this.#companion = companion
     this.#components = components
     this.#body = body
     this.#signal = callSignal(options)
@@ -77,7 +101,7 @@ export class RetryLoop<T> {
     try {
       for (;;) {
         const startedAt = clock.now()
-        run = new TransactionRun(runner, options)
+        run = this.#newRun(options)
         outcome = await this.#settle(run, await this.#execute(run))
         if (outcome !== undefined) break
         this.#conflicts++
@@ -89,8 +113,21 @@ export class RetryLoop<T> {
       reserver.release()
     }
     if ('error' in outcome) throw outcome.error
-    run.emitWriteEvents()
+    run.committed()
     return outcome.value
+  }
+
+  #newRun(options: () => CallOptions): TransactionRun {
+    const { runner } = this.#components
+    const run = new TransactionRun(runner, options)
+    for (const fence of this.#fences) run.fences.add(fence)
+    if (this.#companion !== undefined) {
+      run.fences.add(this.#companion.fence)
+      run.writeRecords(this.#companion.writes)
+    }
+    // The function need not run if a fence is known to be lost.
+    for (const fence of run.fences) fence.check(runner)
+    return run
   }
 
   /** @throws {StoreError} if the transaction must end now */
@@ -121,7 +158,7 @@ export class RetryLoop<T> {
 
   /** Runs the function once. Rejects without waiting for the function if the transaction must end. */
   #execute(run: TransactionRun): Promise<Outcome<T>> {
-    const { client, clock, closing, warn } = this.#components
+    const { client, clock, closing, warn, producer } = this.#components
     const calls = new CallTracker(warn)
     return new Promise((resolve, reject) => {
       const reason = this.#reasonToStop()
@@ -141,7 +178,7 @@ export class RetryLoop<T> {
       ]
       const call = async (): Promise<void> => {
         try {
-          const value = await this.#body(new TransactionHandle({ client, run, calls }))
+          const value = await this.#body(new TransactionHandle({ client, run, calls, producer }))
           await calls.finish()
           resolve({ value })
         } catch (error) {
@@ -155,13 +192,13 @@ export class RetryLoop<T> {
 
   /** Commits or validates a run. @returns the outcome of the transaction, or undefined after a conflict */
   async #settle(run: TransactionRun, outcome: Outcome<T>): Promise<Outcome<T> | undefined> {
-    const { runner } = this.#components
+    const { runner, ephemeral } = this.#components
     if ('error' in outcome && isInterruption(outcome.error)) throw outcome.error
     const checks = run.reads.checks()
     const ifCurrent = async (result: Outcome<T>): Promise<Outcome<T> | undefined> =>
       (await areCurrent(runner, checks, this.#callOptions())) ? result : undefined
     const writes = 'error' in outcome ? [] : run.writes()
-    if (writes.length === 0) return await ifCurrent(outcome)
+    if (writes.length === 0 && ('error' in outcome || run.fences.size === 0)) return await ifCurrent(outcome)
 
     const steps = [...checks, ...writes, ...run.conditions]
     const problem = sizeProblem(steps)
@@ -170,8 +207,15 @@ export class RetryLoop<T> {
         error: new StoreError('TRANSACTION_TOO_LARGE', `the transaction is too large: ${problem}`)
       })
     try {
-      const parts = splitTransaction(steps, runner.router.partitions)
-      await commit(runner, { steps, parts, startedAt: this.#startedAt, rank: this.#rank }, this.#callOptions())
+      const [startedAt, rank, { fences }] = [this.#startedAt, this.#rank, run]
+      if (isGuarded(writes, fences))
+        await commitGuarded(runner, ephemeral, { steps, fences, startedAt, rank }, () => this.#callOptions())
+      else
+        await commit(
+          runner,
+          { steps, parts: splitTransaction(steps, runner.router.partitions), startedAt, rank },
+          this.#callOptions()
+        )
       return outcome
     } catch (error) {
       if (!(error instanceof StoreError) || error.code !== 'CONDITION_FAILED') throw error

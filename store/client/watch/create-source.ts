@@ -1,5 +1,5 @@
 /**
- * Creates the sources of watches and the feeds of lock waiters, with defaults for their options.
+ * Creates the sources of watches and the feeds of lock waiters and workers, with defaults for their options.
  *
  * Owns nothing.
  */
@@ -14,6 +14,7 @@ import { type ReadRange, SyncSource } from './sync-source.ts'
 
 const WINDOW_BYTES = 4 * 1024 * 1024
 const LOCK_WINDOW_BYTES = 64 * 1024
+const QUEUE_WINDOW_BYTES = 1024 * 1024
 
 function scopeOf({ components: { router } }: WatchLinks, prefix: Uint8Array): WatchScope {
   if (router.view === undefined) throw new StoreError('STORE_CLOSED', 'the client is not open yet')
@@ -25,6 +26,19 @@ function scopeOf({ components: { router } }: WatchLinks, prefix: Uint8Array): Wa
 export function startLockFeed(links: WatchLinks, prefix: Uint8Array, after: number, wake: () => void): ChangeFeed {
   const options = { scope: scopeOf(links, prefix), heartbeatMs: HEARTBEAT_MS, windowBytes: LOCK_WINDOW_BYTES, wake }
   const feed = new ChangeFeed(links, options, { positions: Float64Array.of(after), skips: new Map() })
+  feed.start()
+  return feed
+}
+
+/** Starts a feed of a queue's news in the partitions of its shards, from now on. */
+export function startQueueFeed(
+  links: WatchLinks,
+  prefix: Uint8Array,
+  shards: readonly number[],
+  wake: () => void
+): ChangeFeed {
+  const scope = { ...scopeOf(links, prefix), partitions: [...new Set(shards)].sort((a, b) => a - b) }
+  const feed = new ChangeFeed(links, { scope, heartbeatMs: HEARTBEAT_MS, windowBytes: QUEUE_WINDOW_BYTES, wake })
   feed.start()
   return feed
 }

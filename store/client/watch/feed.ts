@@ -56,7 +56,8 @@ export class ChangeFeed implements SubscriptionsOwner {
   readonly #links: WatchLinks
   readonly #options: FeedOptions
   readonly #subscriptions: Subscriptions
-  readonly #firstPartition: number
+  /** The index of a partition in the scope. */
+  readonly #indexOf: (partition: number) => number
   /** By index in the scope: the position up to which segments have arrived, or FROM_NOW before the first. */
   readonly #received: Float64Array
   readonly #progress: WatchProgress
@@ -82,7 +83,9 @@ export class ChangeFeed implements SubscriptionsOwner {
     const start = place ?? { positions: new Float64Array(partitions.length).fill(FROM_NOW), skips: new Map() }
     this.#links = links
     this.#options = options
-    this.#firstPartition = partitions[0]!
+    const first = partitions[0]!
+    const isContiguous = partitions.at(-1)! - first === partitions.length - 1
+    this.#indexOf = isContiguous ? partition => partition - first : partition => partitions.indexOf(partition)
     this.#received = Float64Array.from(start.positions)
     this.#progress = new WatchProgress(options.scope, start)
     this.#unconfirmed = new Set(partitions)
@@ -214,7 +217,7 @@ export class ChangeFeed implements SubscriptionsOwner {
   // Called by the subscriptions
 
   positionOf(partition: number): number {
-    return this.#received[partition - this.#firstPartition]!
+    return this.#received[this.#indexOf(partition)]!
   }
 
   hasRoom(): boolean {
@@ -253,7 +256,7 @@ export class ChangeFeed implements SubscriptionsOwner {
       if (!stream.partitions.has(partition) || after !== this.positionOf(partition)) return false
       if (upTo < 0 || end > bytes.length || (after === FROM_NOW && end > start)) return false
       if (!areEntriesValid(bytes, start, end, after, upTo)) return false
-      const index = partition - this.#firstPartition
+      const index = this.#indexOf(partition)
       this.#received[index] = upTo
       this.#unconfirmed.delete(partition)
       this.#subscriptions.accepted(partition)

@@ -6,35 +6,62 @@
  * entry commits, after every entry that it depends on (rule S10). No leadership check is needed, because a deposed
  * leader commits nothing.
  *
- * A key may change while it is read from disk. That is detected when the command finishes, like any other conflict.
+ * A key or a range may change while it is read from disk. That is detected when the command finishes, like any other conflict.
  *
  * Pure.
  */
 import type { CommandReadResult, EffectQueue } from '../protocol/effects.ts'
 import type { StoredValues } from '../../log/item-block.ts'
+import type { PageContents, PageSpec } from '../../protocol/scan-messages.ts'
 import type { CommandReadRequest } from '../state/host.ts'
-import type { Term } from '../state/term.ts'
+import type { LeaderModule, Term } from '../state/term.ts'
 import type { Conditions } from './conditions.ts'
+import type { Expiry } from './expiry.ts'
 
-export class CommandReads {
+export class CommandReads implements LeaderModule {
   readonly #term: Term
   readonly #out: EffectQueue
   readonly #conditions: Conditions
+  readonly #expiry: Expiry
+  readonly #pageReads = new Map<number, (page: PageContents) => void>()
 
-  constructor(term: Term, out: EffectQueue, conditions: Conditions) {
+  constructor(term: Term, out: EffectQueue, conditions: Conditions, expiry: Expiry) {
+    this.#expiry = expiry
     this.#term = term
     this.#out = out
     this.#conditions = conditions
   }
 
-  /** Delivers the values to the command, then calls `then`. `Conditions.clear` drops the read. */
+  /** Delivers the values to the command, then calls `then`. Clearing the modules drops the read. */
   read(request: CommandReadRequest, then: () => void): void {
+    if (request.range !== undefined) return this.#readPage(request, request.range, then)
     const missing = request.keys.filter(key => this.#conditions.latest(key) === undefined)
     const respond = (found: StoredValues): void => {
       this.#respond(request, new Map(missing.map((key, index) => [key, found[index]!])), then)
     }
     if (missing.length > 0) this.#conditions.read(missing, respond)
     else respond([])
+  }
+
+  #readPage({ ticket }: CommandReadRequest, range: PageSpec, then: () => void): void {
+    const { ballot, data } = this.#term
+    const [token, since] = [this.#out.token(), data.log.last]
+    this.#pageReads.set(token, page => {
+      const commandReadResult = { ballot, values: [], versions: [], page: { ...page, since } }
+      this.#out.push({ kind: 'commandReadResult', ticket, commandReadResult })
+      then()
+    })
+    this.#out.push({ kind: 'readPage', token, dataId: data.id, range, changes: this.#conditions.changesWithin(range) })
+  }
+
+  pageRead(token: number, page: PageContents): void {
+    const respond = this.#pageReads.get(token)
+    this.#pageReads.delete(token)
+    respond?.(page)
+  }
+
+  clear(): void {
+    this.#pageReads.clear()
   }
 
   /** @param found the values read from disk */
@@ -50,7 +77,10 @@ export class CommandReads {
     const commandReadResult: CommandReadResult = {
       ballot: this.#term.ballot,
       values: items.map(item => item?.value ?? null),
-      versions: items.map(item => item?.seq ?? 0)
+      versions: items.map(item => item?.seq ?? 0),
+      ...(items.some(item => item?.expires !== undefined) && {
+        ttlsMs: items.map(item => (item?.expires === undefined ? 0 : this.#expiry.remainingMs(item.expires)))
+      })
     }
     this.#out.push({ kind: 'commandReadResult', ticket, commandReadResult })
     then()

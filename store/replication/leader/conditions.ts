@@ -16,6 +16,8 @@
  */
 import type { FailedCondition } from '../../errors.ts'
 import { keyText } from '../../log/keys.ts'
+import type { UnappliedChange } from '../../log/unapplied-changes.ts'
+import { isWithin, type KeyRange } from '../../protocol/key-range.ts'
 import type { EffectQueue } from '../protocol/effects.ts'
 import type { StoredValues } from '../../log/item-block.ts'
 import type { EntryChange, Entry, EntryBody } from '../../log/entries.ts'
@@ -27,8 +29,15 @@ const CACHED_MAX = 1000
 /** Maximum number of versions that clients' reads may add to the cache after the last condition. */
 const CREDIT_MAX = 8
 
-/** A key that may have a condition, or keep its TTL. */
-type Conditional = Pick<Operation, 'key' | 'ifVersion'> & { readonly keepTtl?: true }
+/** A key that may have a condition, keep its TTL, or be deleted only if it is tied to a session. */
+type Conditional = Pick<Operation, 'key' | 'ifVersion' | 'session'> & {
+  readonly kind?: string
+  readonly keepTtl?: true
+}
+
+/** True if the effect of an operation depends on the state of its key. */
+export const needsState = ({ kind, ifVersion, keepTtl, session }: Conditional): boolean =>
+  (ifVersion ?? keepTtl) !== undefined || (session !== undefined && kind === 'del')
 
 /** A key whose version is being read. Invariant: `readers >= 1`. */
 interface Reading {
@@ -88,6 +97,16 @@ export class Conditions implements LeaderModule {
     return pending.value === null ? null : itemOf(pending.value, pending.seq, pending.expires)
   }
 
+  /** Returns the changes in a range that the disk may lack, committed or not, from oldest to newest. */
+  changesWithin(range: KeyRange): UnappliedChange[] {
+    this.#index()
+    const { data } = this.#term
+    const changes = data.changesWithin(range)
+    for (const { seq, change } of this.#uncommitted.values())
+      if (seq > data.commit && isWithin(change.key, range)) changes.push({ value: null, ...change, seq })
+    return changes
+  }
+
   #index(): void {
     const { data } = this.#term
     for (let seq = Math.max(this.#indexed, data.commit) + 1; seq <= data.log.last; seq++) {
@@ -115,7 +134,7 @@ export class Conditions implements LeaderModule {
   /** Returns the keys that must be read before conditions can be evaluated and TTLs can be kept. */
   unknown(operations: readonly Conditional[]): Uint8Array[] {
     return operations
-      .filter(({ key, ifVersion, keepTtl }) => (ifVersion ?? keepTtl) !== undefined && this.#version(key) === undefined)
+      .filter(operation => needsState(operation) && this.#version(operation.key) === undefined)
       .map(({ key }) => key)
   }
 

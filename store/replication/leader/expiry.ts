@@ -24,6 +24,7 @@ import { keyText } from '../../log/keys.ts'
 import type { EffectQueue, ExpiryRecord } from '../protocol/effects.ts'
 import { type EntryChange, CHANGED_KEYS_BYTES_MAX, ownOperation } from '../../log/entries.ts'
 import { type Operation, WIRE_LIMITS } from '../../protocol/client-messages.ts'
+import { ephemeralExpiry, isEphemeral } from '../../protocol/ephemeral-records.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
 import type { Conditions, KeyState } from './conditions.ts'
@@ -129,9 +130,10 @@ export class Expiry implements LeaderModule {
     const changeOf = (operation: Operation): EntryChange => {
       const { key } = operation
       if (operation.kind === 'del') return { kind: 'del', key }
-      const { value, ttlMs, keepTtl } = operation
+      const { value, ttlMs, keepTtl, session } = operation
+      if (session !== undefined) return { kind: 'put', key, value, expires: ephemeralExpiry(session) }
       const before = keepTtl === true ? (written!.get(keyText(key)) ?? this.#conditions.stateOf(key)!) : undefined
-      const kept = before !== undefined && before.version > 0 ? before : undefined
+      const kept = before !== undefined && before.version > 0 && !isEphemeral(before.expires) ? before : undefined
       if ((kept === undefined ? ttlMs : kept.expires) === undefined) return { kind: 'put', key, value }
       time ??= this.takeTime()
       // A kept TTL leaves only one record in the index, so it needs no rounding.
@@ -292,9 +294,12 @@ const deletionOf = ({ key, seq }: ExpiryRecord): Operation => ({ kind: 'del', ke
 
 const keepsTtl = (operation: Operation): boolean => operation.kind === 'put' && operation.keepTtl === true
 
-/** The remaining TTL at the partition's time `time`. It is at least 1 ms: a value exists until an entry removes it. */
+/**
+ * The remaining TTL at the partition's time `time`. It is at least 1 ms: a value exists until an entry removes it. An
+ * ephemeral key has no TTL, and gets 0.
+ */
 export const remainingMs = (expires: number, time: number): number =>
-  Math.max(1, Math.min(WIRE_LIMITS.ttlMsMax, expires - time))
+  isEphemeral(expires) ? 0 : Math.max(1, Math.min(WIRE_LIMITS.ttlMsMax, expires - time))
 
 /** The partition's time at which a value expires that is logged at `time`. */
 export function expiryOf(time: number, ttlMs: number): number {

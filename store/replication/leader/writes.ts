@@ -24,6 +24,7 @@ import type { LeaderModule, Term } from '../state/term.ts'
 import type { Conditions } from './conditions.ts'
 import type { Expiry } from './expiry.ts'
 import type { CommandReads } from './command-reads.ts'
+import { changedSinceRead } from './stale-reads.ts'
 import { cancelled, conditionFailed } from '../state/rejections.ts'
 import { Access, type LockTable, plainClaim } from './transactions/locks.ts'
 import type { Transactions } from './transactions/transactions.ts'
@@ -200,7 +201,8 @@ export class Writes implements LeaderModule {
 
   /** Holds a write back while a transaction locks a key that it writes, or writes a key that its command read. */
   #waitsForLocks(request: ReplicaWriteRequest): boolean {
-    const access = Access.of(request.operations).read(request.command?.reads.map(({ key }) => key) ?? [])
+    const { reads = [], ranges = [] } = request.command ?? {}
+    const access = Access.of([...request.operations, ...ranges]).read(reads.map(({ key }) => key))
     if (!this.#locks.blocks(access)) return false
     this.#reading.add(request)
     this.#locks.wait(plainClaim(access), timeout => {
@@ -225,11 +227,14 @@ export class Writes implements LeaderModule {
     this.respondOnCommit(this.#conditions.append({ kind: 'write', id, ...changes }).seq, request)
   }
 
-  /** Logs a command's changes and result, unless a key that it read has changed. */
-  #logCommand(request: ReplicaWriteRequest, { ballot, reads, outcome }: CommandResult): void {
+  /** Logs a command's changes and result, unless a key or a range that it read has changed. */
+  #logCommand(request: ReplicaWriteRequest, { ballot, reads, ranges = [], outcome }: CommandResult): void {
     const { ticket, id, operations } = request
-    const isOfThisTerm = reads.length === 0 || compareBallots(ballot, this.#term.ballot) === 0
-    if (isOfThisTerm && this.#conditions.failed(reads) === undefined) {
+    const isOfThisTerm = reads.length + ranges.length === 0 || compareBallots(ballot, this.#term.ballot) === 0
+    if (
+      isOfThisTerm &&
+      (this.#conditions.failed(reads) ?? changedSinceRead(this.#term.data.log, ranges)) === undefined
+    ) {
       if (!this.#admit(ticket, operations)) return
       this.respondOnCommit(
         this.#conditions.append({ kind: 'write', id, ...this.#expiry.changes(operations), outcome }).seq,

@@ -8,9 +8,11 @@
  * Pure.
  */
 import type { StoreId } from '../../../membership/model/index.ts'
+import type { UnappliedChange } from '../../log/unapplied-changes.ts'
 import type { NodeResponse, TwoPhaseMessage } from '../../protocol/client-messages.ts'
 import type { Ballot, Entry } from '../../log/entries.ts'
 import type { DedupRecords } from '../../log/entry-summary.ts'
+import type { PageContents, PageSpec } from '../../protocol/scan-messages.ts'
 import type { GroupMessage } from './messages.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
 import type { BlockCount } from './open-block.ts'
@@ -83,6 +85,10 @@ export interface CommandReadResult {
   readonly values: readonly (Uint8Array | null)[]
   /** 0 for a key without a value. */
   readonly versions: readonly number[]
+  /** The remaining TTL of each key, or 0 if it has none. Absent if no key has one. */
+  readonly ttlsMs?: readonly number[]
+  /** For a range: its first page, as of the log index `since`. */
+  readonly page?: PageContents & { readonly since: number }
 }
 
 export type Effect =
@@ -119,6 +125,14 @@ export type Effect =
       readonly dataId: number
       readonly after: ExpiryRecord | null
       readonly limit: number
+    }
+  /** Reads a page of a range with `changes` applied to it, and returns a `pageRead` input. */
+  | {
+      readonly kind: 'readPage'
+      readonly token: number
+      readonly dataId: number
+      readonly range: PageSpec
+      readonly changes: readonly UnappliedChange[]
     }
   /** Reads log entries, and returns a `logRead` input. Compacted entries are left out. */
   | ({ readonly kind: 'readLog'; readonly token: number; readonly dataId: number } & EntriesSpec)

@@ -15,6 +15,7 @@ import type { StoreId } from '../../../membership/model/index.ts'
 import type { EntryChange } from '../../log/entries.ts'
 import { isInternalKey } from '../../protocol/internal-keys.ts'
 import { binarySize, list } from '../../../membership/base/index.ts'
+import { isJobValueKey } from '../../protocol/queue-records.ts'
 
 /** Writes to a store with at least this much headroom are not limited by other stores. */
 export const AMPLE_HEADROOM_BYTES = 256 * 2 ** 20
@@ -42,12 +43,12 @@ const SHARE_EXPIRY_MS = 3000
 const COORDINATION_VALUE_BYTES_MAX = 64 * 1024
 
 /**
- * True for a put, except the small puts that renew locks and services. Their holders must not stop because a disk is
- * filling up.
+ * True for a put, except the small puts that renew locks and services, and those that move jobs through a queue. They
+ * must not stop because a disk is filling up.
  */
 export function isNewData(change: EntryChange): boolean {
   if (change.kind !== 'put') return false
-  return change.value.length > COORDINATION_VALUE_BYTES_MAX || !isInternalKey(change.key)
+  return change.value.length > COORDINATION_VALUE_BYTES_MAX || !isInternalKey(change.key) || isJobValueKey(change.key)
 }
 
 export interface QuotaRejection {

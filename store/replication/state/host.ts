@@ -4,6 +4,7 @@
  * Pure: types.
  */
 import type { StoreId } from '../../../membership/model/index.ts'
+import type { PageContents, PageSpec } from '../../protocol/scan-messages.ts'
 import type { Chunk, ExpiryRecord, Findings, ReplicaResponse, Ticket } from '../protocol/effects.ts'
 import type { StoredValues } from '../../log/item-block.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
@@ -21,6 +22,8 @@ import type { TransactionPart } from '../../protocol/transaction-parts.ts'
 export interface CommandResult {
   readonly ballot: Ballot
   readonly reads: readonly { readonly key: Uint8Array; readonly ifVersion: number }[]
+  /** The ranges that it read. Absent if there are none. */
+  readonly ranges?: readonly (TransactionStep & { readonly kind: 'checkRange' })[]
   readonly outcome: Uint8Array
 }
 
@@ -40,6 +43,8 @@ export type Request =
       readonly ticket: Ticket
       readonly id: OperationId
       readonly keys: readonly Uint8Array[]
+      /** Reads a page of this range instead of `keys`. */
+      readonly range?: PageSpec
     }
   /**
    * With `after`, any replica whose commit index has reached it may serve the read. Without it, the read is
@@ -86,6 +91,7 @@ export type ReplicaInput =
   /** `chunk` is undefined if one of its items does not match its checksum. */
   | { readonly kind: 'snapshotRead'; readonly token: number; readonly chunk: Chunk | undefined }
   | { readonly kind: 'expiryIndexRead'; readonly token: number; readonly records: readonly ExpiryRecord[] }
+  | { readonly kind: 'pageRead'; readonly token: number; readonly page: PageContents }
   | { readonly kind: 'logRead'; readonly token: number; readonly entries: readonly Entry[] }
   | { readonly kind: 'called'; readonly token: number; readonly response: ReplicaResponse }
   /** Scrubbing has found the items of this data to be wrong. */

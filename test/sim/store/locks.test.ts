@@ -6,7 +6,8 @@
  */
 import { expect, test } from 'vitest'
 import type { Client } from '../../../store/client/client.ts'
-import type { Lock, LockOptions } from '../../../store/client/coordination.ts'
+import type { LockOptions } from '../../../store/client/coordination.ts'
+import type { Lock } from '../../../store/client/lock-types.ts'
 import { StoreError } from '../../../store/errors.ts'
 import { seedsToRun } from '../../effort.ts'
 import type { SimulatedHost } from '../../../store/testing/world/host.ts'

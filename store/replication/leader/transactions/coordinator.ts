@@ -196,9 +196,9 @@ export class Coordinator implements LeaderModule {
 
   /** Logs the commit point: the home's own writes, and the decision if there are participants. */
   #commit(transaction: Transaction, attempt: Attempt): void {
-    const { state, term, records } = this.#context
+    const { state, term, gate, records } = this.#context
     const { id, local } = transaction.requests[0]
-    const operations = local.steps.filter(isWrite)
+    const operations = gate.effective(local.steps).filter(isWrite)
     const rejection = state.quotas.admit(term.group.members, operations)
     if (rejection !== undefined)
       return this.#reject(transaction, { kind: 'error', ...rejection, definite: true, epoch: term.view.epoch })

@@ -9,12 +9,10 @@
  * Pure.
  */
 import type { FailedCondition } from '../../../errors.ts'
-import { changedKeysOf } from '../../../log/entries.ts'
-import { keyText } from '../../../log/keys.ts'
 import { isWrite, type TransactionStep } from '../../../protocol/client-messages.ts'
-import { isInternalKey } from '../../../protocol/internal-keys.ts'
-import { isWithin } from '../../../protocol/key-range.ts'
-import type { Conditions } from '../conditions.ts'
+import { ephemeralExpiry } from '../../../protocol/ephemeral-records.ts'
+import { type Conditions, needsState } from '../conditions.ts'
+import { changedSinceRead } from '../stale-reads.ts'
 import type { Expiry } from '../expiry.ts'
 import type { Term } from '../../state/term.ts'
 import type { Claim, LockTable } from './locks.ts'
@@ -73,7 +71,7 @@ export class Gate {
       }
       if (!this.hasVersions(entrant.steps, attempt)) return
       this.#expiry.removeExpired(entrant.steps.filter(isWrite))
-      const failed = this.#conditions.failed(entrant.steps) ?? this.#changedSinceRead(entrant.steps)
+      const failed = this.#conditions.failed(entrant.steps) ?? changedSinceRead(this.#term.data.log, entrant.steps)
       then(failed === undefined ? { kind: 'granted' } : { kind: 'failed', failed })
     }
     attempt()
@@ -87,7 +85,6 @@ export class Gate {
   hasVersions(steps: readonly TransactionStep[], retry: () => void): boolean {
     if (this.#conditions.unknown(steps).length === 0) return true
     // Reads the known keys too, which keeps their versions in memory until the disk has responded.
-    const needsState = (step: TransactionStep): boolean => 'ifVersion' in step || 'keepTtl' in step
     this.#conditions.read(
       steps.filter(needsState).map(({ key }) => key),
       retry
@@ -95,32 +92,14 @@ export class Gate {
     return false
   }
 
-  /** Finds a step whose key or range an entry has touched since it was read, or for which the log cannot tell. */
-  #changedSinceRead(steps: readonly TransactionStep[]): FailedCondition | undefined {
-    if (!steps.some(step => 'since' in step)) return undefined
-    const { log } = this.#term.data
-    const reads = steps.flatMap((step, operation) =>
-      'since' in step && step.since !== log.last ? [{ step, operation, since: step.since! }] : []
-    )
-    if (reads.length === 0) return undefined
-    const oldest = reads.reduce((min, { since }) => Math.min(min, since), Infinity)
-    /** By key, its last change. The changes are complete for the entries after `knownAfter`. */
-    const changes = new Map<string, { readonly key: Uint8Array; readonly seq: number }>()
-    let knownAfter = log.last
-    for (; knownAfter > oldest; knownAfter--) {
-      const entry = log.entry(knownAfter)
-      const changed = entry === undefined ? undefined : changedKeysOf(entry)
-      if (changed === undefined) break
-      for (const key of changed.keys)
-        if (!isInternalKey(key) && !changes.has(keyText(key))) changes.set(keyText(key), { key, seq: knownAfter })
-    }
-    const latestFirst = [...changes.values()]
-    const stale = reads.find(({ step, since }) => {
-      if (since < knownAfter || since > log.last) return true
-      if (step.kind !== 'checkRange') return (changes.get(keyText(step.key))?.seq ?? 0) > since
-      const range = { from: step.key, to: step.to }
-      return latestFirst.some(({ key, seq }) => seq > since && isWithin(key, range))
-    })
-    return stale === undefined ? undefined : { operation: stale.operation, version: 0 }
+  /**
+   * Drops the deletes whose keys are not tied to their session. Call it when the steps have just been granted.
+   */
+  effective(steps: readonly TransactionStep[]): readonly TransactionStep[] {
+    const isVoid = (step: TransactionStep): boolean =>
+      step.kind === 'del' &&
+      step.session !== undefined &&
+      this.#conditions.stateOf(step.key)!.expires !== ephemeralExpiry(step.session)
+    return steps.some(isVoid) ? steps.filter(step => !isVoid(step)) : steps
   }
 }

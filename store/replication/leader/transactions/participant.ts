@@ -102,7 +102,7 @@ export class Participant implements LeaderModule {
   }
 
   #onVerdict(request: TwoPhaseRequest, message: Message<'prepare'>, access: Access, verdict: Verdict): void {
-    const { state, term, records, commits } = this.#context
+    const { state, term, gate, records, commits } = this.#context
     if (verdict.kind === 'paused') return this.#postpone(request)
     if (verdict.kind === 'failed') {
       // The failure may rest on uncommitted entries, or on the stale log of a deposed leader.
@@ -111,7 +111,8 @@ export class Participant implements LeaderModule {
     }
     const slot = records.freeSlot()
     if (verdict.kind === 'backOff' || slot === undefined) return this.#reject(request, 'TRANSACTION_CONFLICT')
-    const { attempt, home, age, steps } = message
+    const { attempt, home, age } = message
+    const steps = gate.effective(message.steps)
     // The writes are logged twice, and the finish cannot be refused.
     const writes = steps.filter(isWrite)
     const rejection = state.quotas.admit(term.group.members, [...writes, ...writes])

@@ -54,6 +54,7 @@ function nodes(): Nodes {
     clock,
     asked,
     components: {
+      clusterId: 'cluster',
       clock,
       random: new SeededRandom(1),
       run,

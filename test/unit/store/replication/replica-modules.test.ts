@@ -159,14 +159,15 @@ describe('the writes of a leader', () => {
     const conditions = new Conditions(term, out)
     const locks = new LockTable(state)
     locks.markLoaded()
+    const expiry = new Expiry(state, term, out, conditions, locks)
     const writes = new Writes({
       state,
       term,
       out,
       locks,
       conditions,
-      expiry: new Expiry(state, term, out, conditions, locks),
-      commandReads: new CommandReads(term, out, conditions),
+      expiry,
+      commandReads: new CommandReads(term, out, conditions, expiry),
       transactions: { begin: expect.unreachable as never, respond: expect.unreachable as never }
     })
     const request = { kind: 'write', id: { client: 'c', number: 1, base: 0 }, operations: [put('x', '1')] } as const

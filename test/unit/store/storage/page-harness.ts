@@ -5,12 +5,13 @@ import { LENGTHS_PER_ITEM, type Page } from '../../../../store/protocol/scan-mes
 import type { StorageEngine } from '../../../../store/storage/engine.ts'
 import { decodeIndexRecord, sizeClassOf } from '../../../../store/storage/key-index.ts'
 import { replicaOf, isDataKey, isIndexKey, userKeyOf, userKeyOfIndex } from '../../../../store/storage/layout.ts'
-import type { PageContents, PageRequest, PageSource } from '../../../../store/storage/page-reader.ts'
+import type { PageContents, PageSpec } from '../../../../store/protocol/scan-messages.ts'
+import type { PageSource } from '../../../../store/storage/page-reader.ts'
 
 /** The items of a page, each as `[key]` or `[key, value]`. */
 export function unpackPage(
   { bytes, lengths }: Pick<Page, 'bytes' | 'lengths'>,
-  returns: PageRequest['returns']
+  returns: PageSpec['returns']
 ): Buffer[][] {
   const items: Buffer[][] = []
   let at = 0
@@ -21,13 +22,13 @@ export function unpackPage(
   return items
 }
 
-const DEFAULTS: PageRequest = { ...EVERYTHING, reverse: false, returns: 'entries', limit: 100, bytesMax: 2 ** 20 }
+const DEFAULTS: PageSpec = { ...EVERYTHING, reverse: false, returns: 'entries', limit: 100, bytesMax: 2 ** 20 }
 
 /** @param replicas the data ID of each covered partition */
 export function readPage(
   engine: StorageEngine,
   replicas: ReadonlyMap<number, number>,
-  request: Partial<PageRequest> = {},
+  request: Partial<PageSpec> = {},
   unapplied: PageSource['unapplied'] = []
 ): Promise<PageContents> {
   const dataIds: number[] = []
@@ -45,7 +46,7 @@ export function readPage(
 export async function readRange(
   engine: StorageEngine,
   replicas: ReadonlyMap<number, number>,
-  request: Partial<PageRequest> = {},
+  request: Partial<PageSpec> = {},
   unapplied: PageSource['unapplied'] = []
 ): Promise<Buffer[][]> {
   const first = { ...DEFAULTS, ...request }

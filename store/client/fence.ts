@@ -1,0 +1,56 @@
+/**
+ * A fence is a check of an internal record that is added to a commit, so that the writes take effect only while their
+ * author still holds a lock, a job or a session. The check is an ordinary step of the transaction. It therefore
+ * involves no clock, and the record cannot change between the check and the commit (rule X2).
+ */
+import { optionChecks } from '../checks.ts'
+import type { TransactionStep } from '../protocol/client-messages.ts'
+import type { CallOptions, FenceOptions, UnknownOptionListener } from './options.ts'
+import type { Runner } from './runner.ts'
+
+export type FenceCheck = TransactionStep & { readonly kind: 'check' }
+
+export interface Fence {
+  /** @throws {StoreError} if the fence is known to be lost */
+  check(runner: Runner): FenceCheck
+  /**
+   * Finds out why a check has failed.
+   * @returns true if the commit should be repeated, and false if the record is unchanged
+   * @throws {StoreError} if the fence is lost
+   */
+  refresh(runner: Runner, failed: FenceCheck, options: CallOptions): Promise<boolean>
+}
+
+/** The property under which a held lock has its fence. Locks may come from another copy of this package. */
+export const FENCE = Symbol.for('coterie.fence')
+
+/**
+ * Returns the fence of the option `lock`. An unknown option may be meant for a hook, so a value that has nothing to do
+ * with a lock is only reported.
+ * @throws {StoreError} STORE_INVALID_OPTIONS
+ */
+function fenceOf(lock: unknown, onUnknown?: UnknownOptionListener): Fence | undefined {
+  if (lock == null) return undefined
+  const { [FENCE]: fence, token, signal } = lock as { [FENCE]?: Fence; token?: unknown; signal?: unknown }
+  if (fence !== undefined) return fence
+  if (lock instanceof Promise) return optionChecks.fail('the option lock is a promise: await db.lock() first')
+  if (onUnknown === undefined || (typeof token === 'number' && signal !== undefined))
+    return optionChecks.fail('the option lock must be the object that db.lock() or db.elect() has returned')
+  onUnknown('lock', lock)
+  return undefined
+}
+
+const NO_FENCES: ReadonlySet<Fence> = new Set()
+
+/** Returns the fences in the options of a call and of its operations. @throws as `fenceOf` */
+export function fencesOf(
+  all: readonly (FenceOptions | undefined)[],
+  onUnknown?: UnknownOptionListener
+): ReadonlySet<Fence> {
+  let fences: Set<Fence> | undefined
+  for (const options of all) {
+    const fence = fenceOf(options?.lock, onUnknown)
+    if (fence !== undefined) (fences ??= new Set()).add(fence)
+  }
+  return fences ?? NO_FENCES
+}

@@ -1,0 +1,155 @@
+/**
+ * Reads queues without changing them: their names, the state of a shard, counts and jobs. Nothing here is logged, and
+ * the permission to read is enough.
+ */
+import { type KeyRange, prefixEnd } from '../../protocol/key-range.ts'
+import {
+  emptyHead,
+  type Head,
+  inboxId,
+  type InboxItem,
+  type JobRecord,
+  type ListItem,
+  type ListName,
+  NAMES_PREFIX,
+  PATHS,
+  queueOfKey,
+  sortable
+} from '../../protocol/queue-records.ts'
+import { entriesOf } from '../../protocol/scan-messages.ts'
+import { decodeUserValue } from '../../protocol/user-values.ts'
+import type { CallOptions } from '../options.ts'
+import { recordPages } from '../records.ts'
+import { INTERNAL, readMany } from '../requests.ts'
+import type { Runner } from '../runner.ts'
+import type { JobInfo, QueueCounts } from './types.ts'
+
+const PAGE_RECORDS = 1024
+/** A listing holds the values of this many jobs at a time. */
+const LISTED_JOBS = 32
+
+const parse = <Value>(bytes: Buffer): Value => JSON.parse(bytes.toString()) as Value
+
+const rangeOf = (prefix: string, from = ''): KeyRange => ({
+  from: Buffer.from(prefix + from),
+  to: prefixEnd(Buffer.from(prefix))
+})
+
+export async function queueNames(runner: Runner, options: CallOptions | undefined): Promise<string[]> {
+  const names: string[] = []
+  for await (const page of recordPages(
+    runner,
+    rangeOf(NAMES_PREFIX),
+    { returns: 'entries', limit: PAGE_RECORDS },
+    options
+  ))
+    for (const [key] of entriesOf(page)) names.push(queueOfKey(key)?.toString() ?? '')
+  return names.filter(name => name !== '')
+}
+
+export interface ShardState {
+  readonly head: Head
+  /** The shard time. */
+  readonly now: number
+  /** The log index at which the head was read. */
+  readonly version: number
+  readonly inbox: readonly (readonly [id: string, item: InboxItem])[]
+}
+
+/** Reads the records of one shard. */
+export class ShardReader {
+  readonly #runner: Runner
+  readonly #prefix: string
+  readonly #options: CallOptions | undefined
+
+  constructor(runner: Runner, prefix: string, options?: CallOptions) {
+    this.#runner = runner
+    this.#prefix = prefix
+    this.#options = options
+  }
+
+  /** @param inboxMax stops reading the inbox once it has this many jobs */
+  async state(inboxMax = Infinity): Promise<ShardState> {
+    let [head, leftMs, version] = [emptyHead(), 0, -1]
+    const inbox: [string, InboxItem][] = []
+    for await (const page of this.#pages(rangeOf(this.#prefix + PATHS.state), 'entries', PAGE_RECORDS)) {
+      if (version < 0) version = page.logIndexes[0]!
+      for (const [index, [key, value]] of entriesOf(page).entries()) {
+        const path = key.toString().slice(this.#prefix.length)
+        const id = inboxId(path)
+        if (id !== undefined) inbox.push([id, parse(value)])
+        else if (path === PATHS.head) head = parse(value)
+        else if (path === PATHS.clock(head.clockEnd)) leftMs = page.ttlsMs![index]!
+      }
+      if (inbox.length >= inboxMax) break
+    }
+    return { head, now: head.clockEnd - leftMs, version, inbox }
+  }
+
+  /** Jobs that are due or in the inbox count as what the next command will make them. */
+  async counts(): Promise<QueueCounts> {
+    const { head, now, inbox } = await this.state()
+    const wallNow = this.#runner.clock.wallNow()
+    const ready = inbox.filter(([, [delayMs]]) => delayMs === 0)
+    let since = ready.reduce((min, [, [, time]]) => Math.min(min, time), wallNow)
+    if (head.waiting > 0) since = Math.min(since, (await this.#first('waiting', head.first))?.item[1] ?? since)
+    let due = 0
+    const from = head.earliest.delayed
+    if (from !== null && from <= now) {
+      const list = `${this.#prefix}delayed/`
+      const range = { from: Buffer.from(list + sortable(from)), to: Buffer.from(list + sortable(now + 1)) }
+      for await (const { count } of this.#pages(range, 'count', 10_000)) due = Math.min(head.delayed, due + count)
+      if (due > 0) since = Math.min(since, wallNow - now + ((await this.#first('delayed', from))?.number ?? now))
+    }
+    return {
+      waiting: head.waiting + due + ready.length,
+      delayed: head.delayed - due + inbox.length - ready.length,
+      running: head.running,
+      dead: head.dead,
+      oldestAgeMs: Math.floor(wallNow - since)
+    }
+  }
+
+  /** Returns the first item of a list from a position or time on, with the number in its key. */
+  async #first(list: ListName, from: number): Promise<{ number: number; item: ListItem } | undefined> {
+    const prefix = `${this.#prefix}${list}/`
+    for await (const page of this.#pages(rangeOf(prefix, sortable(from)), 'entries', 1))
+      for (const [key, value] of entriesOf(page))
+        return { number: Number.parseInt(key.toString().slice(prefix.length), 16), item: parse(value) }
+    return undefined
+  }
+
+  /** Returns the jobs in the order of their list. Those in the inbox come last. */
+  async *list(list: ListName): AsyncGenerator<JobInfo, void> {
+    const read = async (ids: readonly string[]): Promise<JobInfo[]> =>
+      (await this.jobs(ids)).flatMap(job => (job?.state === list ? [job] : []))
+    for await (const page of this.#pages(rangeOf(`${this.#prefix}${list}/`), 'entries', LISTED_JOBS))
+      yield* await read(entriesOf(page).map(([, item]) => parse<ListItem>(item)[0]))
+    if (list === 'dead') return
+    for (const [id] of (await this.state()).inbox) yield* await read([id])
+  }
+
+  async jobs(ids: readonly string[]): Promise<(JobInfo | undefined)[]> {
+    const found = await this.#read(ids.flatMap(id => [PATHS.job(id), PATHS.value(id)]))
+    return ids.map((id, index) => {
+      const [record, value] = [found[2 * index], found[2 * index + 1]]
+      if (record === undefined || value === undefined) return undefined
+      const { state: stored, delayMs, attempt, attempts, error } = parse<JobRecord>(record)
+      const state = stored !== 'new' ? stored : delayMs > 0 ? 'delayed' : 'waiting'
+      return { id, value: decodeUserValue(value), state, attempt, attempts, ...(error && { error }) }
+    })
+  }
+
+  values(ids: readonly string[]): Promise<(Buffer | undefined)[]> {
+    return this.#read(ids.map(PATHS.value))
+  }
+
+  #read(paths: readonly string[]): Promise<(Buffer | undefined)[]> {
+    const keys = paths.map(path => Buffer.from(this.#prefix + path))
+    return readMany(this.#runner, keys, { ...this.#options, [INTERNAL]: true })
+  }
+
+  #pages(range: KeyRange, returns: 'entries' | 'count', limit: number): ReturnType<typeof recordPages> {
+    return recordPages(this.#runner, range, { returns, limit }, this.#options)
+  }
+}

@@ -1,0 +1,87 @@
+/**
+ * Watches the shards of a queue for a worker, so that an idle worker need not poll. A shard writes its record `due`
+ * only when it gets its first waiting job, loses its last, or has a new earliest timer. A backlog therefore causes no
+ * traffic here.
+ *
+ * Owns the feed, and the timer that replaces it after a failure.
+ */
+import type { CancelTimer } from '../../../membership/environment/index.ts'
+import { StoreError } from '../../errors.ts'
+import { type Due, inboxId, newsPrefix, PATHS } from '../../protocol/queue-records.ts'
+import { FROM_NOW } from '../../protocol/watch-messages.ts'
+import { isTransient, RETRY_MS } from '../coordination.ts'
+import type { Runner } from '../runner.ts'
+import { startQueueFeed } from '../watch/create-source.ts'
+import type { ChangeFeed } from '../watch/feed.ts'
+import type { ShardLink } from './shard-link.ts'
+
+export interface NewsOwner {
+  /** The time at which the worker should act on news that arrives now. */
+  readonly actAt: () => number
+  readonly changed: () => void
+  readonly failed: (error: unknown) => void
+}
+
+export class QueueNews {
+  readonly #runner: Runner
+  readonly #queue: string
+  readonly #owner: NewsOwner
+  /** By prefix. */
+  readonly #shards: ReadonlyMap<string, { readonly link: ShardLink; readonly partition: number }>
+  #feed: ChangeFeed | undefined
+  #cancelRestart: CancelTimer | undefined
+
+  constructor(runner: Runner, queue: string, links: readonly ShardLink[], owner: NewsOwner) {
+    this.#runner = runner
+    this.#queue = queue
+    this.#owner = owner
+    this.#shards = new Map(
+      links.map(link => [link.prefix, { link, partition: runner.router.partitionOf(Buffer.from(link.prefix)) }])
+    )
+  }
+
+  start(): void {
+    const partitions = [...this.#shards.values()].map(({ partition }) => partition)
+    this.#feed = startQueueFeed(this.#runner.watches, Buffer.from(newsPrefix(this.#queue)), partitions, () =>
+      this.#owner.changed()
+    )
+  }
+
+  /** True if no later change of the shard can be missed. */
+  covers(link: ShardLink): boolean {
+    return (this.#feed?.positionOf(this.#shards.get(link.prefix)!.partition) ?? FROM_NOW) !== FROM_NOW
+  }
+
+  /** Passes the news that have arrived to the links. */
+  deliver(): void {
+    const feed = this.#feed
+    if (feed?.hasNext !== true) return
+    const actAt = this.#owner.actAt()
+    try {
+      for (let change = feed.peek(); change !== undefined; change = feed.peek()) {
+        feed.consume()
+        const key = change.key.toString()
+        const split = key.indexOf('\0') + 1
+        const [link, path] = [this.#shards.get(key.slice(0, split))?.link, key.slice(split)]
+        const id = inboxId(path)
+        if (id !== undefined && change.value === null) link?.inbox.delete(id)
+        else if (id !== undefined) link?.addToInbox(id, actAt)
+        else if (path === PATHS.due && change.value !== null)
+          link?.learn(JSON.parse(change.value.toString()) as Due, change.seq, actAt)
+      }
+    } catch (error) {
+      this.stop()
+      // The log no longer has the position, or has lost its end.
+      const isGap = error instanceof StoreError && ['WATCH_TOO_OLD', 'STORE_INVALID_OPTIONS'].includes(error.code)
+      if (!isGap && !isTransient(error)) return this.#owner.failed(error)
+      for (const { link } of this.#shards.values()) link.mustRead = true
+      this.#cancelRestart = this.#runner.setTimer(RETRY_MS, () => this.start())
+    }
+  }
+
+  stop(): void {
+    this.#cancelRestart?.()
+    this.#feed?.discard()
+    this.#feed = undefined
+  }
+}

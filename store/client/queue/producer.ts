@@ -1,0 +1,182 @@
+/**
+ * Adds the jobs of a client to their shards, directly or in a transaction.
+ *
+ * Each shard has at most one command in flight, and the calls that arrive meanwhile share the next one. So jobs reach a
+ * shard in the order of their calls, and a bulk load takes few log entries.
+ *
+ * A transaction cannot run a command. It writes the job and a record in the shard's inbox, and its client then asks the
+ * shard to take the job from there. Workers watch the inbox too, in case that client dies.
+ *
+ * Owns the calls that wait for their shards.
+ */
+import { Fifo } from '../../../membership/base/index.ts'
+import { inMicrotask } from '../../../membership/environment/index.ts'
+import { refuseUnknownNames } from '../../checks.ts'
+import { StoreError } from '../../errors.ts'
+import type { Operation } from '../../protocol/client-messages.ts'
+import {
+  type InboxItem,
+  type JobRecord,
+  nameKey,
+  type NewJob,
+  PATHS,
+  QUEUE_COMMAND,
+  QUEUE_LIMITS,
+  type QueueInput,
+  type QueueResult,
+  shardOfJob,
+  shardPrefix
+} from '../../protocol/queue-records.ts'
+import type { WarnOnce } from '../../warnings.ts'
+import { runCommand } from '../commands.ts'
+import { CALL_NAMES, callDeadlineMs, type CallOptions } from '../options.ts'
+import { awaitShared, requireLevel, writeRecords } from '../records.ts'
+import type { Runner } from '../runner.ts'
+import type { TransactionRun } from '../transactions/run.ts'
+import { checkQueueName, JOB_NAMES, type JobOptions, newJob } from './job-options.ts'
+
+const ADD_NAMES = Object.freeze([...JOB_NAMES, ...CALL_NAMES])
+const BATCH_BYTES_MAX = 1024 * 1024
+/** A million calls for one queue, like the client's other requests. */
+const WAITING_MAX = 65_536
+const REGISTRATIONS_MAX = 10_000
+
+/** A job to add, or the ID of a job to take from the inbox. */
+interface Call {
+  readonly job: NewJob | string
+  readonly deadlineMs: number
+  readonly resolve: (isAdded: boolean) => void
+  readonly reject: (error: unknown) => void
+  state: 'waiting' | 'sent' | 'cancelled'
+}
+
+export class Producer {
+  readonly #runner: Runner
+  readonly #warn: WarnOnce
+  /** By shard prefix. Invariant: a shard is here exactly while `#drain` runs for it. */
+  readonly #waiting = new Map<string, Fifo<Call>>()
+  readonly #registrations = new Map<string, Promise<unknown>>()
+
+  constructor(runner: Runner, warn: WarnOnce) {
+    this.#runner = runner
+    this.#warn = warn
+  }
+
+  /** Records the name of a queue for listings, once per client. @throws {StoreError} always a definite error */
+  register(queue: string): Promise<unknown> {
+    const known = this.#registrations.get(queue)
+    if (known !== undefined) return known
+    const name: Operation = { kind: 'put', key: Buffer.from(nameKey(queue)), value: new Uint8Array(0) }
+    const registration = requireLevel(this.#runner, 'a queue')
+      .then(() => writeRecords(this.#runner, [name]))
+      .catch((cause: StoreError) => {
+        this.#registrations.delete(queue)
+        throw definite(cause)
+      })
+    if (this.#registrations.size >= REGISTRATIONS_MAX) this.#registrations.clear()
+    this.#registrations.set(queue, registration)
+    return registration
+  }
+
+  /** @throws as `Queue.add` */
+  async add(
+    queue: string,
+    value: unknown,
+    options?: JobOptions & CallOptions
+  ): Promise<{ id: string; isAdded: boolean }> {
+    refuseUnknownNames(options ?? undefined, ADD_NAMES)
+    const job = newJob(value, options, this.#runner.random, this.#warn)
+    const deadlineMs = callDeadlineMs(options, 0)
+    let call!: Call
+    const sent = new Promise<boolean>((resolve, reject) => {
+      call = { job, deadlineMs, resolve, reject, state: 'waiting' }
+    })
+    const cancel = (): boolean => call.state === 'waiting' && (call.state = 'cancelled') === 'cancelled'
+    const result = awaitShared(this.#runner, sent, options, cancel)
+    this.#submit(queue, job.id, call)
+    // An invalid signal fails the call before it is sent.
+    return { id: job.id, isAdded: await result.finally(cancel) }
+  }
+
+  /** Adds a job to the writes of a transaction. @returns its ID */
+  async enqueue(run: TransactionRun, queue: string, value: unknown, options?: JobOptions): Promise<string> {
+    checkQueueName(queue)
+    refuseUnknownNames(options ?? undefined, JOB_NAMES)
+    const { id, value: bytes, ...settings } = newJob(value, options, this.#runner.random, this.#warn)
+    const prefix = shardPrefix(queue, shardOfJob(id))
+    const jobKey = Buffer.from(prefix + PATHS.job(id))
+    await run.inOrder(async () => {
+      await this.register(queue)
+      if (options?.id !== undefined && (await run.read([jobKey], true))[0] !== undefined) return
+      const record: JobRecord = { ...settings, state: 'new', attempt: 0 }
+      const item: InboxItem = [settings.delayMs, Math.floor(this.#runner.clock.wallNow())]
+      run.writeRecords([
+        { kind: 'put', key: jobKey, value: Buffer.from(JSON.stringify(record)) },
+        { kind: 'put', key: Buffer.from(prefix + PATHS.value(id)), value: bytes },
+        { kind: 'put', key: Buffer.from(prefix + PATHS.inbox(id)), value: Buffer.from(JSON.stringify(item)) }
+      ])
+      // If this call fails, the job stays in the inbox until a worker takes it from there.
+      const ignore = (): void => {}
+      run.afterCommit(() =>
+        this.#submit(queue, id, { job: id, deadlineMs: 0, resolve: ignore, reject: ignore, state: 'waiting' })
+      )
+    })
+    return id
+  }
+
+  #submit(queue: string, id: string, call: Call): void {
+    const prefix = shardPrefix(queue, shardOfJob(id))
+    let waiting = this.#waiting.get(prefix)
+    if (waiting === undefined) {
+      this.#waiting.set(prefix, (waiting = new Fifo<Call>()))
+      inMicrotask(() => void this.#drain(queue, prefix, waiting!))
+    }
+    if (waiting.size < WAITING_MAX) waiting.push(call)
+    else
+      call.reject(
+        new StoreError('STORE_OVERLOADED', 'too many jobs are waiting to be added: await some before adding more')
+      )
+  }
+
+  async #drain(queue: string, prefix: string, waiting: Fifo<Call>): Promise<void> {
+    while (waiting.size > 0) {
+      let calls: Call[] = []
+      try {
+        await this.register(queue)
+        calls = takeBatch(waiting)
+        if (calls.length > 0) await this.#send(prefix, calls)
+      } catch (error) {
+        for (const call of calls) call.reject(error)
+        // The others would each wait for the same failure in turn.
+        const failure = error instanceof StoreError ? definite(error) : error
+        for (let call = waiting.shift(); call !== undefined; call = waiting.shift()) call.reject(failure)
+      }
+    }
+    this.#waiting.delete(prefix)
+  }
+
+  async #send(prefix: string, calls: readonly Call[]): Promise<void> {
+    const adding = calls.filter(({ job }) => typeof job !== 'string')
+    const inbox = calls.flatMap(({ job }) => (typeof job === 'string' ? [job] : []))
+    const input: QueueInput = { add: adding.map(({ job }) => job as NewJob), ...(inbox.length > 0 && { inbox }) }
+    const deadlineMs = Math.max(this.#runner.countdown(undefined)(), ...calls.map(call => call.deadlineMs))
+    const { value } = await runCommand(this.#runner, QUEUE_COMMAND, input, { tag: prefix, deadlineMs })
+    adding.forEach((call, index) => call.resolve((value as QueueResult).done[index]!))
+  }
+}
+
+function takeBatch(waiting: Fifo<Call>): Call[] {
+  const calls: Call[] = []
+  for (let bytes = 0; waiting.size > 0 && calls.length < QUEUE_LIMITS.batchMax && bytes < BATCH_BYTES_MAX; ) {
+    const call = waiting.shift()!
+    if (call.state === 'cancelled') continue
+    call.state = 'sent'
+    calls.push(call)
+    if (typeof call.job !== 'string') bytes += call.job.value.length
+  }
+  return calls
+}
+
+/** The same error, for a call that was not sent. */
+const definite = (cause: StoreError): StoreError =>
+  cause.definite ? cause : new StoreError(cause.code, cause.message, { cause, waitingFor: cause.waitingFor })

@@ -1,0 +1,158 @@
+/** The handle of a durable queue. It has no state of its own, so any number of handles may share a name. */
+import { optionChecks, refuseUnknownNames } from '../../checks.ts'
+import {
+  QUEUE_COMMAND,
+  type QueueInput,
+  type QueueResult,
+  shardOfJob,
+  shardPrefix,
+  SHARDS
+} from '../../protocol/queue-records.ts'
+import { CALL_NAMES, type CallOptions } from '../options.ts'
+import { requireLevel } from '../records.ts'
+import { ShardReader } from './inspect.ts'
+import { checkJobId, checkQueueName } from './job-options.ts'
+import type { AddOptions, Job, JobInfo, QueueCounts, WorkOptions } from './types.ts'
+import { type QueueComponents, Worker } from './worker.ts'
+
+/** The method that adds a job and tells whether it was new, for the HTTP API and the CLI. */
+export const ADD_JOB = Symbol('addJob')
+
+const LISTS = Object.freeze(['waiting', 'delayed', 'dead'] as const)
+
+/**
+ * A durable queue of jobs with values of type `T`, as returned by `Client.queue`. `K` and `V` are the types of the
+ * client's keys and values. All methods need cluster level 2, and fail with STORE_UPGRADE_REQUIRED below it.
+ */
+export class Queue<T = unknown, K = string, V = string> {
+  /** The name of the queue. */
+  readonly name: string
+  /** Returns a promise only while the client is opening. */
+  readonly #open: () => QueueComponents | Promise<QueueComponents>
+
+  /** @internal */
+  constructor(name: string, open: () => QueueComponents | Promise<QueueComponents>) {
+    this.name = checkQueueName(name)
+    this.#open = open
+  }
+
+  /**
+   * Adds a job, and resolves once a quorum has it. The value may be anything that a command's input may be, up to 4
+   * MiB.
+   * @returns the ID of the job, also if a job with that ID existed already
+   * @throws {StoreError} as `Client.put`
+   */
+  async add(value: T, options?: AddOptions): Promise<string> {
+    return (await this[ADD_JOB](value, options)).id
+  }
+
+  /** @internal */
+  async [ADD_JOB](value: T, options?: AddOptions): Promise<{ id: string; isAdded: boolean }> {
+    const opened = this.#open()
+    // The value is encoded before the call returns, unless the client is still opening.
+    return await (opened instanceof Promise ? await opened : opened).producer.add(this.name, value, options)
+  }
+
+  /**
+   * Runs a handler for each job, until the signal is aborted. A job completes when its handler returns, and is retried
+   * if the handler throws. The worker continues through outages.
+   * @returns once the signal has been aborted and all running handlers have finished
+   * @throws {StoreError} STORE_CLOSED if the client is closed first; STORE_INVALID_OPTIONS; STORE_FORBIDDEN; as
+   * `Client.lock` if the nodes keep rejecting the client
+   * @throws the error that `onError` threw
+   */
+  async work(handler: (job: Job<T, K, V>) => unknown, options?: WorkOptions<T>): Promise<void> {
+    optionChecks.callable(handler, 'the first argument of work', 'handles a job')
+    await new Worker(
+      await this.#open(),
+      this.name,
+      handler as unknown as (job: Job) => unknown,
+      options as WorkOptions
+    ).run()
+  }
+
+  /**
+   * Counts the jobs in each state. The cost does not grow with the backlog.
+   * @throws {StoreError} as `Client.get`
+   */
+  async counts(options?: CallOptions): Promise<QueueCounts> {
+    const shards = await Promise.all((await this.#readers(options)).map(reader => reader.counts()))
+    return shards.reduce((sum, shard) => ({
+      waiting: sum.waiting + shard.waiting,
+      delayed: sum.delayed + shard.delayed,
+      running: sum.running + shard.running,
+      dead: sum.dead + shard.dead,
+      oldestAgeMs: Math.max(sum.oldestAgeMs, shard.oldestAgeMs)
+    }))
+  }
+
+  /**
+   * Looks up a job. Completed jobs no longer exist.
+   * @throws {StoreError} as `Client.get`
+   */
+  async get(id: string, options?: CallOptions): Promise<JobInfo<T> | undefined> {
+    const shard = shardOfJob(checkJobId(id))
+    const [job] = await (await this.#readers(options))[shard]!.jobs([id])
+    return job as JobInfo<T> | undefined
+  }
+
+  /**
+   * Lists the jobs in a state, in no particular order. Use `'dead'` for the dead letters. A job that changes its state
+   * meanwhile may be missed or repeated.
+   * @param options apply to each page
+   * @throws {StoreError} as `Client.get`
+   */
+  async *jobs(state: 'waiting' | 'delayed' | 'dead', options?: CallOptions): AsyncGenerator<JobInfo<T>, void> {
+    if (!LISTS.includes(state)) optionChecks.fail(`the state to list must be one of ${LISTS.join(', ')}`)
+    for (const reader of await this.#readers(options)) yield* reader.list(state) as AsyncGenerator<JobInfo<T>, void>
+  }
+
+  /**
+   * Deletes a job that is waiting or delayed.
+   * @returns false if the job is running or dead, or does not exist
+   * @throws {StoreError} as `Client.put`
+   */
+  cancel(id: string, options?: CallOptions): Promise<boolean> {
+    return this.#change('cancel', id, options)
+  }
+
+  /**
+   * Makes a dead letter a waiting job again, with all its attempts.
+   * @returns false if there is no such dead letter
+   * @throws {StoreError} as `Client.put`
+   */
+  retry(id: string, options?: CallOptions): Promise<boolean> {
+    return this.#change('retry', id, options)
+  }
+
+  /**
+   * Deletes a dead letter.
+   * @returns false if there is no such dead letter
+   * @throws {StoreError} as `Client.put`
+   */
+  delete(id: string, options?: CallOptions): Promise<boolean> {
+    return this.#change('delete', id, options)
+  }
+
+  async #change(act: 'cancel' | 'retry' | 'delete', id: string, options: CallOptions | undefined): Promise<boolean> {
+    const tag = shardPrefix(this.name, shardOfJob(checkJobId(id)))
+    const { run } = await this.#checked(options)
+    const { value } = await run<QueueResult>(QUEUE_COMMAND, { change: { act, id } } satisfies QueueInput, {
+      ...options,
+      tag
+    })
+    return value.done[0]!
+  }
+
+  async #readers(options: CallOptions | undefined): Promise<ShardReader[]> {
+    const { runner } = await this.#checked(options)
+    return Array.from({ length: SHARDS }, (_, shard) => new ShardReader(runner, shardPrefix(this.name, shard), options))
+  }
+
+  async #checked(options: CallOptions | undefined): Promise<QueueComponents> {
+    refuseUnknownNames(options ?? undefined, CALL_NAMES)
+    const components = await this.#open()
+    await requireLevel(components.runner, 'a queue', options)
+    return components
+  }
+}

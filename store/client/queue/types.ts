@@ -1,0 +1,84 @@
+/** The public types of queues. */
+import type { CallOptions } from '../options.ts'
+import type { Transaction, TransactionOptions } from '../transactions/transaction.ts'
+import type { JobOptions } from './job-options.ts'
+
+/** The options of {@link Queue.add}. */
+export interface AddOptions extends JobOptions, CallOptions {}
+
+/** The options of {@link Queue.work}. */
+export interface WorkOptions<T = unknown> {
+  /**
+   * How many handlers run at once, from 1 to 4,096.
+   * @default 1
+   */
+  readonly concurrency?: number | undefined
+  /** Stops the worker. Running handlers finish, and the jobs that have not started are handed back. */
+  readonly signal?: AbortSignal | null | undefined
+  /**
+   * How long the jobs of a dead worker wait before they are delivered again, in milliseconds, from 100 to 3,600,000. A
+   * live worker renews its lease, but loses its jobs if it blocks the event loop for more than half of this time.
+   * @default 10000
+   */
+  readonly leaseMs?: number | undefined
+  /**
+   * Called with the error of each failed attempt.
+   * @default a warning for the first error only
+   */
+  readonly onError?: ((error: unknown, job: Pick<Job<T>, 'id' | 'value' | 'attempt'>) => void) | undefined
+}
+
+/** One delivery of a job to a handler. `K` and `V` are the types of the client's keys and values. */
+export interface Job<T = unknown, K = string, V = string> {
+  /** The ID that the job was added with, or that `add` generated. */
+  readonly id: string
+  /** The value that the job was added with. */
+  readonly value: T
+  /** The number of this attempt, starting at 1. */
+  readonly attempt: number
+  /** Aborted when the worker may have lost the job, before another worker can get it, and when the client closes. */
+  readonly signal: AbortSignal
+  /**
+   * Like `Client.transaction`, but completes the job in the same commit. The writes therefore happen exactly once,
+   * however often the job is delivered. A job has at most one such commit.
+   * @throws {StoreError} JOB_LOST if the job is complete or has passed to another worker; otherwise as
+   * `Client.transaction`
+   */
+  transaction<Result>(
+    body: (tx: Transaction<K, V>) => Result | Promise<Result>,
+    options?: TransactionOptions
+  ): Promise<Result>
+}
+
+/** `delayed` includes the jobs that wait for a retry, and `dead` jobs have failed their last attempt. */
+export type JobState = 'waiting' | 'delayed' | 'running' | 'dead'
+
+/** A stored job, as returned by {@link Queue.get} and {@link Queue.jobs}. */
+export interface JobInfo<T = unknown> {
+  /** The ID of the job. */
+  readonly id: string
+  /** The value that the job was added with. */
+  readonly value: T
+  /** A delayed job that is due changes its state when a worker next looks for jobs. */
+  readonly state: JobState
+  /** The number of attempts that have started. */
+  readonly attempt: number
+  /** The maximum number of attempts. */
+  readonly attempts: number
+  /** The error of the last failed attempt. Its `code` is `WORKER_LOST` if the worker's lease expired. */
+  readonly error?: { readonly name: string; readonly message: string; readonly code?: string }
+}
+
+/** The result of {@link Queue.counts}. */
+export interface QueueCounts {
+  /** The jobs that are due. */
+  readonly waiting: number
+  /** The jobs that wait for their delay, or for a retry. */
+  readonly delayed: number
+  /** The jobs that workers hold. Those of a dead worker count until another worker takes them back. */
+  readonly running: number
+  /** The dead letters. */
+  readonly dead: number
+  /** How long the oldest waiting job has been due, in milliseconds by the wall clock. 0 if no job is waiting. */
+  readonly oldestAgeMs: number
+}

@@ -1,0 +1,398 @@
+/**
+ * One call of `Queue.work`. It claims jobs for its free slots, runs their handlers, and reports the outcomes.
+ *
+ * Every event only changes the state and schedules `#step`, which decides what to send and what to start. The worker
+ * holds one lease per shard. As with a lock, it counts a lease from before the request, and only nine tenths of it, so
+ * the signal of a job is aborted before the shard gives the job to another worker.
+ *
+ * Owns one timer, the watch of the queue, and the listeners on its signals.
+ */
+import { backoff, jitter, whenAborted } from '../../../membership/base/index.ts'
+import { type CancelTimer, delay, inMicrotask } from '../../../membership/environment/index.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../../checks.ts'
+import { StoreError } from '../../errors.ts'
+import { describeThrown } from '../../protocol/command-outcome.ts'
+import { LOCK_TTL_MS_MAX } from '../../protocol/lock-records.ts'
+import {
+  dueOf,
+  QUEUE_COMMAND,
+  QUEUE_LIMITS,
+  type QueueResult,
+  shardPrefix,
+  SHARDS
+} from '../../protocol/queue-records.ts'
+import { decodeUserValue } from '../../protocol/user-values.ts'
+import { type CoordinationComponents, isTransient, RETRY_MS } from '../coordination.ts'
+import { startLease } from '../held-lock.ts'
+import type { Runner } from '../runner.ts'
+import { ShardReader } from './inspect.ts'
+import { QueueNews } from './news.ts'
+import type { Producer } from './producer.ts'
+import { LEASE_LOST, RunningJob, type Transact } from './running-job.ts'
+import { INBOX_MAX, ShardLink } from './shard-link.ts'
+import type { Job, WorkOptions } from './types.ts'
+
+export interface QueueComponents extends CoordinationComponents {
+  readonly runner: Runner
+  readonly producer: Producer
+  readonly transact: Transact
+}
+
+const WORK_NAMES = Object.freeze(['concurrency', 'signal', 'leaseMs', 'onError'])
+const LEASE_MS = 10_000
+/** A worker prefers one shard for this long, so that a single round reports its last jobs and claims the next. */
+const TURN_MS = 100
+/**
+ * All idle workers hear of a new job. Each that claims in vain doubles the time that it waits after the next news, so
+ * that one claim per job is usual however many workers there are.
+ */
+const PATIENCE_MS = Object.freeze({ first: 8, max: 250 })
+const RETRY_MS_MAX = 2000
+const TIMER_MS_MAX = 2 ** 31 - 1
+
+export class Worker {
+  readonly #components: QueueComponents
+  readonly #queue: string
+  readonly #handler: (job: Job) => unknown
+  readonly #concurrency: number
+  readonly #leaseMs: number
+  readonly #signal: AbortSignal | undefined
+  readonly #onError: NonNullable<WorkOptions['onError']>
+  readonly #id: string
+  readonly #links: ShardLink[]
+  readonly #news: QueueNews
+  /** The jobs that have been claimed and have not started. */
+  readonly #unstarted = new Map<RunningJob, ShardLink>()
+  /** The slots that claims in flight and held jobs take up. */
+  #usedSlots = 0
+  /** The job that must run alone, from its claim until its end. */
+  #alone: RunningJob | undefined
+  #patienceMs = 0
+  /** Aborted when the worker stops claiming. */
+  readonly #stopping = new AbortController()
+  #failure: { readonly error: unknown } | undefined
+  /** True if no further request can succeed. */
+  #isCutOff = false
+  #hasWarned = false
+  #isScheduled = false
+  #timer: { readonly at: number; readonly cancel: CancelTimer } | undefined
+  #finish = (): void => {}
+
+  /** @throws {StoreError} STORE_INVALID_OPTIONS */
+  constructor(components: QueueComponents, queue: string, handler: (job: Job) => unknown, options?: WorkOptions) {
+    refuseUnknownNames(options ?? undefined, WORK_NAMES)
+    const { concurrency = 1, leaseMs = LEASE_MS, onError } = options ?? {}
+    const { clock, random, runner } = components
+    this.#components = components
+    this.#queue = queue
+    this.#handler = handler
+    this.#concurrency = optionChecks.integer(concurrency, 'concurrency', 1, SHARDS * QUEUE_LIMITS.batchMax)
+    this.#leaseMs = optionChecks.integer(leaseMs, 'leaseMs', 100, LOCK_TTL_MS_MAX)
+    this.#signal = callSignal(options)
+    if (onError !== undefined) optionChecks.callable(onError, 'onError', 'receives the error of an attempt')
+    this.#onError = onError ?? ((error, { id }) => this.#warnOnce(error, id))
+    this.#id = random.id().slice(0, 16)
+    // Workers start at different shards.
+    const first = Math.floor(random.next() * SHARDS)
+    this.#links = Array.from(
+      { length: SHARDS },
+      (_, index) => new ShardLink(shardPrefix(queue, (first + index) % SHARDS))
+    )
+    this.#news = new QueueNews(runner, queue, this.#links, {
+      actAt: () => clock.now() + this.#patience(),
+      changed: () => this.#schedule(),
+      failed: error => this.#cutOff(error)
+    })
+  }
+
+  /** @throws as `Queue.work` */
+  async run(): Promise<void> {
+    const { closing, onLockout } = this.#components
+    if (this.#signal?.aborted === true) return
+    if (closing.aborted) throw new StoreError('STORE_CLOSED', 'the client was closed')
+    const finished = new Promise<void>(resolve => (this.#finish = resolve))
+    const cleanups = [whenAborted(closing, () => this.#close()), onLockout(error => this.#cutOff(error))]
+    if (this.#signal !== undefined) cleanups.push(whenAborted(this.#signal, () => this.#stop()))
+    this.#start().catch((error: unknown) => this.#cutOff(error))
+    await finished
+    this.#timer?.cancel()
+    for (const cleanup of cleanups) cleanup()
+    if (this.#failure !== undefined) throw this.#failure.error
+  }
+
+  async #start(): Promise<void> {
+    const { clock, producer } = this.#components
+    const { signal } = this.#stopping
+    while (!signal.aborted) {
+      try {
+        await producer.register(this.#queue)
+        if (!signal.aborted) this.#news.start()
+        return
+      } catch (error) {
+        if (!isTransient(error) && (error as StoreError).code !== 'STORE_NO_SEED') throw error
+        await delay(clock, RETRY_MS, signal)
+      }
+    }
+  }
+
+  // Stopping
+
+  /** Stops claiming. Handlers finish, and their outcomes are reported. */
+  #stop(): void {
+    this.#stopping.abort()
+    this.#news.stop()
+    for (const [job, link] of this.#unstarted) this.#handBack(job, link)
+    this.#schedule()
+  }
+
+  /** A closing client waits only for the requests that have started, so the last reports are sent at once. */
+  #close(): void {
+    this.#stop()
+    for (const link of this.#links) if (!this.#isCutOff && (link.hasReport || link.isBusy)) void this.#round(link, 0)
+    this.#cutOff(new StoreError('STORE_CLOSED', 'the client was closed'))
+  }
+
+  #cutOff(error: unknown): void {
+    // Closing the client is no error if the caller has stopped the worker too.
+    const isExpected = this.#signal?.aborted === true && this.#components.closing.aborted
+    if (!isExpected) this.#failure ??= { error }
+    this.#isCutOff = true
+    this.#stop()
+    for (const { held } of this.#links)
+      for (const job of held.values()) job.abort(`the worker has stopped: ${describeThrown(error).message}`, error)
+  }
+
+  // Deciding
+
+  #schedule(): void {
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    const step = (): void => {
+      this.#isScheduled = false
+      this.#step()
+    }
+    // The handlers that end in one turn share a round.
+    const { clock } = this.#components
+    if (clock.afterTurn === undefined) inMicrotask(step)
+    else clock.afterTurn(step)
+  }
+
+  #step(): void {
+    const now = this.#components.clock.now()
+    this.#news.deliver()
+    for (const link of this.#links) {
+      if (link.held.size > 0 && link.leftMs() <= 0) for (const job of link.held.values()) job.abort(LEASE_LOST)
+    }
+    this.#startJobs()
+    if (
+      this.#stopping.signal.aborted &&
+      this.#usedSlots === 0 &&
+      this.#links.every(link => this.#isSettled(link, now))
+    ) {
+      this.#isCutOff = true
+      return this.#finish()
+    }
+    if (this.#isCutOff) return
+    const rank = ({ turnAt }: ShardLink): number => (now - turnAt < TURN_MS ? -Number.MAX_VALUE : Math.max(turnAt, -1))
+    const links = this.#links.filter(link => !link.isBusy && now >= link.retryAt)
+    for (const link of links.sort((a, b) => rank(a) - rank(b))) this.#serve(link, now)
+    this.#setTimer(now)
+  }
+
+  /** An outcome that cannot be reported within a lease is given up. Its job is delivered again. */
+  #isSettled(link: ShardLink, now: number): boolean {
+    return this.#isCutOff || now - link.failingSince >= this.#leaseMs || (!link.isBusy && !link.hasReport)
+  }
+
+  get #freeSlots(): number {
+    return this.#stopping.signal.aborted || this.#alone !== undefined ? 0 : this.#concurrency - this.#usedSlots
+  }
+
+  #serve(link: ShardLink, now: number): void {
+    const expected = Math.max(1, link.waiting + link.inbox.size)
+    const limit = now >= link.claimAt ? Math.min(this.#freeSlots, expected, QUEUE_LIMITS.claimMax) : 0
+    if (limit > 0 && now - link.turnAt >= TURN_MS) link.turnAt = now
+    const mustRead = link.mustRead && link.inbox.size === 0 && this.#news.covers(link)
+    // A busy shard must still be read, but not at the expense of a lease.
+    if (mustRead && (link.held.size === 0 || now < link.renewAt)) void this.#read(link)
+    else if (limit > 0 || now >= link.reportAt) void this.#round(link, limit)
+  }
+
+  #setTimer(now: number): void {
+    let at = Infinity
+    for (const link of this.#links) {
+      const leftMs = link.held.size > 0 ? link.leftMs() : 0
+      if (leftMs > 0) at = Math.min(at, now + leftMs)
+      if (link.isBusy) continue
+      const dueAt = Math.min(link.reportAt, this.#freeSlots > 0 ? link.claimAt : Infinity)
+      at = Math.min(at, link.retryAt > now ? link.retryAt : dueAt)
+    }
+    // A timer that fires too early does no harm, and is cheaper than a new timer for each job.
+    if (at >= (this.#timer?.at ?? Infinity)) return
+    this.#timer?.cancel()
+    const cancel = this.#components.clock.setTimer(Math.min(TIMER_MS_MAX, Math.max(1, Math.ceil(at - now))), () => {
+      this.#timer = undefined
+      this.#schedule()
+    })
+    this.#timer = { at, cancel }
+  }
+
+  #patience(): number {
+    return this.#patienceMs === 0 ? 0 : this.#patienceMs * jitter(this.#components.random.next(), 0.5)
+  }
+
+  // Requests
+
+  /** Runs the requests for a shard, and handles their errors. */
+  async #request(link: ShardLink, request: (deadlineMs: number) => Promise<void>): Promise<void> {
+    const { clock, random, attemptTimeoutMs, deadlineMs } = this.#components
+    link.isBusy = true
+    try {
+      // A claim takes up slots while it waits, so an unavailable shard must not hold it for long.
+      await request(Math.min(deadlineMs, 3 * attemptTimeoutMs))
+      link.failures = 0
+      link.failingSince = Infinity
+    } catch (error) {
+      const now = clock.now()
+      link.failingSince = Math.min(link.failingSince, now)
+      const isUrgent = link.held.size > 0 || link.finished.size > 0
+      link.retryAt =
+        now + backoff(link.failures++, RETRY_MS, isUrgent ? RETRY_MS : RETRY_MS_MAX, jitter(random.next(), 0.75))
+      if (!isTransient(error) && !this.#isCutOff) this.#cutOff(error)
+    }
+    link.isBusy = false
+    this.#schedule()
+  }
+
+  #read(link: ShardLink): Promise<void> {
+    const { clock, runner } = this.#components
+    return this.#request(link, async deadlineMs => {
+      link.mustRead = false
+      link.forgetVersion()
+      try {
+        const { head, now, version, inbox } = await new ShardReader(runner, link.prefix, { deadlineMs }).state(
+          INBOX_MAX + 1
+        )
+        link.learn(dueOf(head, now), version, clock.now())
+        for (const [id] of inbox) link.addToInbox(id, 0)
+      } catch (error) {
+        link.mustRead = true
+        throw error
+      }
+    })
+  }
+
+  #round(link: ShardLink, limit: number): Promise<void> {
+    const { clock, run } = this.#components
+    return this.#request(link, async deadlineMs => {
+      const wasHandingBack = link.mustHandBack
+      const expectsJobs = limit > 0 && link.waiting + link.inbox.size > 0
+      const input = link.nextRound(this.#id, this.#leaseMs, limit)
+      const [sentAt, leftMs] = [clock.now(), startLease(clock, this.#leaseMs)]
+      this.#usedSlots += limit
+      const { value, version } = await run<QueueResult>(QUEUE_COMMAND, input, { tag: link.prefix, deadlineMs })
+        .catch((error: StoreError) => {
+          link.mustHandBack ||= wasHandingBack || (limit > 0 && !error.definite)
+          for (const id of input.inbox ?? []) link.addToInbox(id, 0)
+          throw error
+        })
+        .finally(() => (this.#usedSlots -= limit))
+      for (const [token] of input.work.finished) link.finished.delete(token)
+      for (const token of value.lost) link.held.get(token)?.abort('the job has passed to another worker')
+      link.leftMs = leftMs
+      link.renewAt = sentAt + this.#leaseMs / 3
+      if (value.deliveries.length > 0) this.#patienceMs = 0
+      else if (expectsJobs) this.#patienceMs = Math.min(PATIENCE_MS.max, 2 * this.#patienceMs || PATIENCE_MS.first)
+      link.learn(value.due, version, clock.now() + (value.due.inMs === 0 ? 0 : this.#patience()))
+      const jobs = value.deliveries.map(
+        delivery => new RunningJob(link.prefix, delivery, version, () => link.leftMs() > 0)
+      )
+      if (jobs.length > 0) await this.#accept(link, jobs, deadlineMs)
+    })
+  }
+
+  /** Reads the values of claimed jobs. They are not part of the claim's result, because the log would store them. */
+  async #accept(link: ShardLink, claimed: readonly RunningJob[], deadlineMs: number): Promise<void> {
+    for (const job of claimed) {
+      link.held.set(job.token, job)
+      this.#unstarted.set(job, link)
+      this.#usedSlots++
+      if (job.isAlone) this.#alone ??= job
+    }
+    // A crash would count against every job that the worker holds.
+    for (const [job, from] of this.#unstarted)
+      if (this.#stopping.signal.aborted || (this.#alone ?? job) !== job) this.#handBack(job, from)
+    const jobs = claimed.filter(job => this.#unstarted.has(job))
+    let values: (Buffer | undefined)[] = []
+    try {
+      values = await new ShardReader(this.#components.runner, link.prefix, { deadlineMs }).values(
+        jobs.map(({ id }) => id)
+      )
+    } finally {
+      for (const [index, job] of jobs.entries())
+        if ((job.value = values[index]) === undefined) this.#handBack(job, link)
+    }
+    this.#startJobs()
+  }
+
+  // Jobs
+
+  #handBack(job: RunningJob, link: ShardLink): void {
+    if (!this.#unstarted.delete(job)) return
+    link.handBack(job)
+    this.#release(job)
+  }
+
+  #release(job: RunningJob): void {
+    this.#usedSlots--
+    if (this.#alone === job) this.#alone = undefined
+    this.#schedule()
+  }
+
+  #startJobs(): void {
+    for (const [job, link] of this.#unstarted) {
+      if (job.value === undefined) continue
+      if (job.isAborted) this.#handBack(job, link)
+      else if (!job.isAlone || this.#isClear()) void this.#run(job, link)
+    }
+  }
+
+  /** True if a crash now would affect only the job that runs alone. */
+  #isClear(): boolean {
+    return this.#usedSlots === 1 && this.#links.every(link => link.failures > 0 || (!link.hasReport && !link.isBusy))
+  }
+
+  async #run(job: RunningJob, link: ShardLink): Promise<void> {
+    const { id, attempt, token } = job
+    this.#unstarted.delete(job)
+    let value: unknown
+    try {
+      value = decodeUserValue(job.value!)
+      await job.run(this.#handler, value, this.#components.transact)
+      link.finished.set(token, null)
+    } catch (error) {
+      link.finished.set(token, describeThrown(error))
+      void this.#report(error, { id, value, attempt })
+    }
+    link.held.delete(token)
+    this.#release(job)
+  }
+
+  async #report(error: unknown, job: Pick<Job, 'id' | 'value' | 'attempt'>): Promise<void> {
+    try {
+      await (this.#onError(error, job) as unknown)
+    } catch (thrown) {
+      this.#failure ??= { error: thrown }
+      this.#stop()
+    }
+  }
+
+  #warnOnce(error: unknown, id: string): void {
+    if (this.#hasWarned) return
+    this.#hasWarned = true
+    this.#components.warn(
+      `the job ${JSON.stringify(id)} of the queue '${this.#queue}' failed: ${JSON.stringify(describeThrown(error).message)}. ` +
+        'Pass onError to work() to see further failures'
+    )
+  }
+}

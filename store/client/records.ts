@@ -1,0 +1,94 @@
+/** What queues and ephemeral keys share: the check of the cluster's level, and access to their listed records. */
+import { whenAborted } from '../../membership/base/index.ts'
+import { callSignal } from '../checks.ts'
+import { StoreError } from '../errors.ts'
+import { type Operation, stepsBytes } from '../protocol/client-messages.ts'
+import type { KeyRange } from '../protocol/key-range.ts'
+import { featureRefusal, RECORDS_LEVEL } from '../protocol/levels.ts'
+import { type Page, PAGE_BYTES_MAX, type ScanSpec } from '../protocol/scan-messages.ts'
+import { callDeadlineMs, type CallOptions } from './options.ts'
+import { INTERNAL, readOne } from './requests.ts'
+import type { Runner } from './runner.ts'
+import { VERSIONS } from './versions.ts'
+
+/** @throws {StoreError} STORE_UPGRADE_REQUIRED; the errors of `Client.refresh` */
+export async function requireLevel(runner: Runner, feature: string, options?: CallOptions): Promise<void> {
+  if (runner.router.level >= RECORDS_LEVEL) return
+  await runner.refresh(runner.countdown(options)())
+  const refusal = featureRefusal({ level: runner.router.level }, RECORDS_LEVEL, feature)
+  if (refusal !== undefined) throw new StoreError(refusal.code, refusal.message)
+}
+
+/** Reads an internal key. Its version is 0 if it does not exist. */
+export async function readRecord(
+  runner: Runner,
+  key: Uint8Array,
+  options?: CallOptions
+): Promise<{ readonly value: Buffer | undefined; readonly version: number }> {
+  const versions: number[] = []
+  const value = await readOne(runner, key, { ...options, [INTERNAL]: true, [VERSIONS]: versions })
+  return { value, version: versions[0]! }
+}
+
+/** Writes internal keys of one partition. @returns their version */
+export async function writeRecords(runner: Runner, operations: Operation[], options?: CallOptions): Promise<number> {
+  const partition = runner.router.partitionOf(operations[0]!.key)
+  const response = await runner.perform({ kind: 'write', operations }, partition, stepsBytes(operations), options)
+  if (response.kind !== 'written') throw new Error(`invariant: a write was settled by '${response.kind}'`)
+  return response.seq
+}
+
+/** Reads a range of listed records within one tag. The options apply to each page. */
+export async function* recordPages(
+  runner: Runner,
+  { from, to }: KeyRange,
+  { returns, limit }: Pick<ScanSpec, 'returns' | 'limit'>,
+  options?: CallOptions
+): AsyncGenerator<Page, void> {
+  const partition = runner.router.partitionOf(from)
+  const spec = { partitions: [partition], to, reverse: false, returns, limit, bytesMax: PAGE_BYTES_MAX }
+  for (let next: Uint8Array | null = from; next !== null; ) {
+    const scan: ScanSpec = { ...spec, from: next, only: 'records', ...(returns === 'entries' && { ttls: true }) }
+    const response = await runner.perform({ kind: 'scan', scan }, partition, next.length, options)
+    if (response.kind !== 'page') throw new Error(`invariant: a scan was settled by '${response.kind}'`)
+    yield response.page
+    next = response.page.next
+  }
+}
+
+/**
+ * Applies the deadline and the signal of one caller to work that several callers share. The work continues.
+ * @param giveUp returns true if the work certainly has no effect for this caller
+ */
+export async function awaitShared<T>(
+  runner: Runner,
+  work: Promise<T>,
+  options: CallOptions | undefined,
+  giveUp = (): boolean => true
+): Promise<T> {
+  const signal = callSignal(options)
+  const cleanups: (() => void)[] = []
+  try {
+    return await new Promise<T>((resolve, reject) => {
+      work.then(resolve, reject)
+      if (options?.deadlineMs !== undefined) {
+        const message = 'the operation did not complete before its deadline'
+        const onDeadline = (): void =>
+          reject(new StoreError('STORE_DEADLINE_EXCEEDED', message, { definite: giveUp() }))
+        cleanups.push(runner.setTimer(callDeadlineMs(options, 0), onDeadline))
+      }
+      if (signal === undefined) return
+      const onAbort = (): void =>
+        reject(
+          new StoreError('STORE_ABORTED', 'the operation was aborted by its signal', {
+            definite: giveUp(),
+            cause: signal.reason
+          })
+        )
+      if (signal.aborted) onAbort()
+      else cleanups.push(whenAborted(signal, onAbort))
+    })
+  } finally {
+    for (const cleanup of cleanups) cleanup()
+  }
+}

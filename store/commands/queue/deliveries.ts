@@ -1,0 +1,131 @@
+/**
+ * Delivers the jobs of a shard to workers, and ends each delivery: by completion, by failure, by handing the job back,
+ * or because the worker's lease has expired.
+ *
+ * Invariant: a running job names one delivery, and the record of that worker lists it. The converse does not hold,
+ * because `job.transaction` deletes a job without a command. A delivery that its job does not name is simply dropped.
+ *
+ * Pure, given the command's store.
+ */
+import { backoff } from '../../../membership/base/index.ts'
+import type { CommandError } from '../../protocol/command-outcome.ts'
+import {
+  type Delivery,
+  type JobRecord,
+  type ListItem,
+  PATHS,
+  QUEUE_LIMITS,
+  type QueueResult,
+  WORKER_LOST,
+  type WorkRound
+} from '../../protocol/queue-records.ts'
+import type { Shard } from './shard.ts'
+
+/** It exists only while the worker has jobs of the shard. */
+interface WorkerRecord {
+  readonly round: number
+  /** The end of the lease. */
+  readonly until: number
+  /** The path of its item in the list of leases. Renewals do not move it, so it may be due before `until`. */
+  readonly item: string
+  /** By token. */
+  readonly jobs: Record<string, ListItem>
+}
+
+/** With this many workers, a command stays within its limit of keys even if each has `batchMax` jobs. */
+const EXPIRED_WORKERS_MAX = 4
+
+const LEASE_EXPIRED: CommandError = Object.freeze({
+  name: 'Error',
+  message: 'the worker stopped renewing its lease: it crashed, blocked its event loop or lost its connection',
+  code: WORKER_LOST
+})
+
+/** How a delivery ends: null completes the job, an error fails the attempt, and undefined hands the job back. */
+type Ending = CommandError | null | undefined
+
+async function end(
+  shard: Shard,
+  worker: string,
+  deliveries: readonly (readonly [token: string, item: ListItem])[],
+  endingOf: (token: string) => Ending
+): Promise<void> {
+  const jobs = await shard.jobs(deliveries.map(([, [id]]) => id))
+  for (const [index, [token, [id, since]]] of deliveries.entries()) {
+    shard.head.running--
+    const job = jobs[index]
+    if (job?.delivery !== `${worker}/${token}`) continue
+    const error = endingOf(token)
+    if (error === null) shard.deleteJob(id)
+    else if (error === undefined) shard.handBack(id, { ...job, attempt: job.attempt - 1 }, since)
+    else if (job.attempt >= job.attempts) shard.bury(id, { ...job, error })
+    // An expired lease has been delay enough.
+    else shard.schedule(id, { ...job, error }, error === LEASE_EXPIRED ? 0 : backoffOf(job))
+  }
+}
+
+const backoffOf = ({ attempt, backoffMs }: JobRecord): number =>
+  backoff(attempt - 1, backoffMs, Math.max(backoffMs, QUEUE_LIMITS.backoffMsMax))
+
+/** Fails the attempts of the workers whose leases have expired. @param caller the worker whose round this is */
+export async function endExpiredLeases(shard: Shard, caller: string | undefined): Promise<void> {
+  const workers = (await shard.takeDue<string>('lease', EXPIRED_WORKERS_MAX)).map(([, worker]) => worker)
+  const records = await shard.read<WorkerRecord>(workers.map(PATHS.worker))
+  for (const [index, worker] of workers.entries()) {
+    const record = records[index]!
+    shard.del(record.item)
+    if (record.until > shard.now || worker === caller) {
+      const item = shard.timer('lease', Math.max(record.until, shard.after(0)))
+      shard.put(item, worker)
+      shard.put(PATHS.worker(worker), { ...record, item } satisfies WorkerRecord)
+    } else {
+      shard.del(PATHS.worker(worker))
+      await end(shard, worker, Object.entries(record.jobs), () => LEASE_EXPIRED)
+    }
+  }
+}
+
+/** Applies one round of a worker. */
+export async function work(shard: Shard, input: WorkRound): Promise<Pick<QueueResult, 'deliveries' | 'lost'>> {
+  const { worker, round, leaseMs, limit } = input
+  const [record] = await shard.read<WorkerRecord>([PATHS.worker(worker)])
+  // The worker has given up on this round. Applying it could hand back jobs that are running.
+  if (record !== undefined && record.round >= round) return { deliveries: [], lost: [] }
+  const [held, finished] = [new Set(input.held), new Map(input.finished)]
+  const before = Object.entries(record?.jobs ?? {})
+  const jobs = Object.fromEntries(before.filter(([token]) => held.has(token)))
+  const lost = input.held.filter(token => !Object.hasOwn(jobs, token))
+  await end(
+    shard,
+    worker,
+    before.filter(([token]) => !held.has(token)),
+    token => finished.get(token)
+  )
+
+  const items = await shard.firstWaiting(Math.min(limit, QUEUE_LIMITS.claimMax, QUEUE_LIMITS.batchMax - held.size))
+  const deliveries = (await shard.jobs(items.map(([id]) => id))).map((waiting, index): Delivery => {
+    const [job, item, token] = [waiting!, items[index]!, `${round}-${index}`]
+    const attempt = job.attempt + 1
+    shard.shift(job)
+    shard.head.running++
+    shard.put(PATHS.job(item[0]), {
+      ...job,
+      state: 'running',
+      attempt,
+      delivery: `${worker}/${token}`
+    } satisfies JobRecord)
+    jobs[token] = item
+    return [token, item[0], attempt, attempt >= job.attempts && job.error?.code === WORKER_LOST]
+  })
+
+  if (Object.keys(jobs).length > 0) {
+    const until = shard.after(leaseMs)
+    const item = record?.item ?? shard.timer('lease', until)
+    if (record === undefined) shard.put(item, worker)
+    shard.put(PATHS.worker(worker), { round, until, item, jobs } satisfies WorkerRecord)
+  } else if (record !== undefined) {
+    shard.del(record.item)
+    shard.del(PATHS.worker(worker))
+  }
+  return { deliveries, lost }
+}

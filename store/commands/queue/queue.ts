@@ -1,0 +1,79 @@
+/**
+ * The command behind queues. Each run works on one shard, and does a bounded amount of work whatever the backlog. The
+ * client side is in ../../client/queue/.
+ *
+ *     new --inbox--> waiting <--due-- delayed
+ *                       |                ^
+ *                     claim            error
+ *                       v                |
+ *     deleted <-done- running -----------+--last attempt--> dead --retry--> waiting
+ *
+ * Pure, given the command's store.
+ */
+import {
+  type InboxItem,
+  type ListItem,
+  type NewJob,
+  PATHS,
+  QUEUE_LIMITS,
+  type QueueInput,
+  type QueueResult
+} from '../../protocol/queue-records.ts'
+import type { BuiltInStore } from '../command.ts'
+import { endExpiredLeases, work } from './deliveries.ts'
+import { Shard } from './shard.ts'
+
+export async function queue(store: BuiltInStore, input: QueueInput): Promise<QueueResult> {
+  const shard = await Shard.open(store)
+  await endExpiredLeases(shard, input.work?.worker)
+  await promoteDue(shard)
+  if (input.inbox !== undefined) await takeFromInbox(shard, input.inbox)
+  const done = input.add === undefined ? [] : await add(shard, input.add)
+  if (input.change !== undefined) done.push(await change(shard, input.change))
+  const { deliveries = [], lost = [] } = input.work === undefined ? {} : await work(shard, input.work)
+  return { done, deliveries, lost, due: shard.save() }
+}
+
+async function promoteDue(shard: Shard): Promise<void> {
+  const due = await shard.takeDue<ListItem>('delayed', QUEUE_LIMITS.batchMax)
+  const jobs = await shard.jobs(due.map(([, [id]]) => id))
+  for (const [index, [time, [id]]] of due.entries()) {
+    shard.unlist(jobs[index]!)
+    shard.schedule(id, jobs[index]!, 0, shard.wallNow - (shard.now - time))
+  }
+}
+
+/** Any client that hears of a job in the inbox names it, so it may have been taken already. */
+async function takeFromInbox(shard: Shard, given: readonly string[]): Promise<void> {
+  const ids = [...new Set(given)]
+  const items = await shard.read<InboxItem>(ids.map(PATHS.inbox))
+  const present = ids.filter((_, index) => items[index] !== undefined)
+  for (const [index, job] of (await shard.jobs(present)).entries()) {
+    shard.del(PATHS.inbox(present[index]!))
+    shard.schedule(present[index]!, job!, job!.delayMs)
+  }
+}
+
+async function add(shard: Shard, added: readonly NewJob[]): Promise<boolean[]> {
+  const jobs = await shard.jobs(added.map(({ id }) => id))
+  const seen = new Set<string>()
+  return added.map(({ id, value, delayMs, attempts, backoffMs }, index) => {
+    if (jobs[index] !== undefined || seen.has(id)) return false
+    seen.add(id)
+    shard.putValue(id, value)
+    shard.schedule(id, { state: 'new', attempt: 0, delayMs, attempts, backoffMs }, delayMs)
+    return true
+  })
+}
+
+async function change(shard: Shard, { act, id }: NonNullable<QueueInput['change']>): Promise<boolean> {
+  await takeFromInbox(shard, [id])
+  const [job] = await shard.jobs([id])
+  if (job === undefined || job.state === 'running' || (job.state === 'dead') === (act === 'cancel')) return false
+  shard.unlist(job)
+  if (act === 'retry') {
+    const { error: _, ...settings } = job
+    shard.schedule(id, { ...settings, attempt: 0 }, 0)
+  } else shard.deleteJob(id)
+  return true
+}

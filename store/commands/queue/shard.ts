@@ -1,0 +1,189 @@
+/**
+ * One shard of a queue during one run of its command: the records, the lists and the clock.
+ *
+ * The clock is a key with a TTL, so it follows the partition's time (../../replication/leader/expiry.ts). It never runs
+ * ahead of real time, whatever the wall clocks say, and continues in a restored backup.
+ *
+ * Pure, given the command's store.
+ */
+import {
+  type Due,
+  dueOf,
+  dueTime,
+  emptyHead,
+  type Head,
+  type JobRecord,
+  type ListItem,
+  type ListName,
+  PATHS,
+  sortable
+} from '../../protocol/queue-records.ts'
+import type { BuiltInStore } from '../command.ts'
+
+const JSON_VALUE = Object.freeze({ valueEncoding: 'json' } as const)
+
+/** A new clock runs this much longer than it is needed, so that it is rarely replaced. */
+const CLOCK_SLACK_MS = 60_000
+
+type TimerList = keyof Head['earliest']
+
+export class Shard {
+  readonly head: Head
+  readonly now: number
+  readonly wallNow: number
+  readonly #store: BuiltInStore
+  readonly #prefix: string
+  readonly #headBefore: string
+  readonly #dueBefore: number | null
+  /** The latest time that the clock must reach. */
+  #neededUntil = 0
+
+  static async open(store: BuiltInStore): Promise<Shard> {
+    const prefix = Buffer.from(store.tag).toString()
+    const head = (await store.get<Head>(prefix + PATHS.head, JSON_VALUE)) ?? emptyHead()
+    const clock = prefix + PATHS.clock(head.clockEnd)
+    const leftMs = head.clockEnd > 0 && (await store.get(clock)) !== undefined ? store.ttlOf(clock) : 0
+    return new Shard(store, prefix, head, head.clockEnd - leftMs)
+  }
+
+  private constructor(store: BuiltInStore, prefix: string, head: Head, now: number) {
+    this.#store = store
+    this.#prefix = prefix
+    this.#headBefore = JSON.stringify(head)
+    this.#dueBefore = dueTime(head)
+    this.head = head
+    this.now = now
+    this.wallNow = Math.floor(store.wallNow())
+  }
+
+  read<Value>(paths: readonly string[]): Promise<(Value | undefined)[]> {
+    return this.#store.getMany<Value>(
+      paths.map(path => this.#prefix + path),
+      JSON_VALUE
+    )
+  }
+
+  jobs(ids: readonly string[]): Promise<(JobRecord | undefined)[]> {
+    return this.read<JobRecord>(ids.map(PATHS.job))
+  }
+
+  /** Reads a list from a lower bound, because the storage engine would step over the deleted items before it. */
+  async #range<Value>(list: string, from: number, limit: number): Promise<[string, Value][]> {
+    const prefix = `${this.#prefix}${list}/`
+    const items = await this.#store.getRange<Value>({ prefix, gte: prefix + sortable(from), limit, ...JSON_VALUE })
+    return items.map(([key, value]) => [key.slice(this.#prefix.length), value])
+  }
+
+  put(path: string, value: unknown): void {
+    this.#store.put(this.#prefix + path, value, JSON_VALUE)
+  }
+
+  del(path: string): void {
+    this.#store.del(this.#prefix + path)
+  }
+
+  putValue(id: string, value: Uint8Array): void {
+    this.#store.put(this.#prefix + PATHS.value(id), value)
+  }
+
+  /** The job must not be in a list. */
+  deleteJob(id: string): void {
+    this.del(PATHS.job(id))
+    this.del(PATHS.value(id))
+  }
+
+  // Lists
+
+  /** Puts a job at the end of the waiting list, or delays it. */
+  schedule(id: string, job: JobRecord, delayMs: number, since = this.wallNow): void {
+    if (delayMs === 0) this.#enter(id, job, 'waiting', `waiting/${sortable(this.head.next++)}`, since)
+    else this.#enter(id, job, 'delayed', this.timer('delayed', this.after(delayMs)), since)
+  }
+
+  /** Returns a running job to its former place in the waiting list. */
+  handBack(id: string, job: JobRecord, since: number): void {
+    this.head.first = Math.min(this.head.first, numberIn(job.item!))
+    this.#enter(id, job, 'waiting', job.item!, since)
+  }
+
+  bury(id: string, job: JobRecord): void {
+    this.#enter(id, job, 'dead', `dead/${sortable(this.head.serial++)}`, this.wallNow)
+  }
+
+  #enter(id: string, { delivery: _, ...job }: JobRecord, state: ListName, item: string, since: number): void {
+    this.head[state]++
+    this.put(item, [id, since] satisfies ListItem)
+    this.put(PATHS.job(id), { ...job, state, item } satisfies JobRecord)
+  }
+
+  /** Takes a job out of its list. */
+  unlist({ state, item }: JobRecord): void {
+    this.head[state as ListName]--
+    this.del(item!)
+  }
+
+  /** The first waiting jobs. Positions are consecutive unless jobs were cancelled, so most claims need no range. */
+  async firstWaiting(limit: number): Promise<ListItem[]> {
+    const { first, waiting } = this.head
+    const paths = Array.from({ length: Math.min(limit, waiting) }, (_, index) => `waiting/${sortable(first + index)}`)
+    const items = await this.read<ListItem>(paths)
+    if (!items.includes(undefined)) return items as ListItem[]
+    return (await this.#range<ListItem>('waiting', first, paths.length)).map(([, item]) => item)
+  }
+
+  /** Takes the first waiting job out of the list. */
+  shift(job: JobRecord): void {
+    this.unlist(job)
+    this.head.first = numberIn(job.item!) + 1
+  }
+
+  // Time
+
+  /** The shard time after a delay. `now` was rounded down, and the clock must run until then. */
+  after(delayMs: number): number {
+    const time = this.now + delayMs + 1
+    this.#neededUntil = Math.max(this.#neededUntil, time)
+    return time
+  }
+
+  /** Returns the path for a new item of a list that is ordered by time. */
+  timer(list: TimerList, due: number): string {
+    this.head.earliest[list] = Math.min(this.head.earliest[list] ?? Infinity, due)
+    return `${list}/${sortable(due)}/${sortable(this.head.serial++)}`
+  }
+
+  /** Returns up to `limit` items that are due, with their times. The caller must remove them from the list. */
+  async takeDue<Value>(list: TimerList, limit: number): Promise<[time: number, value: Value][]> {
+    const from = this.head.earliest[list]
+    if (from === null || from > this.now) return []
+    const items = (await this.#range<Value>(list, from, limit + 1)).map(([path, value]): [number, Value] => [
+      numberIn(path),
+      value
+    ])
+    const due = items.filter(([time]) => time <= this.now).slice(0, limit)
+    this.head.earliest[list] = items[due.length]?.[0] ?? null
+    return due
+  }
+
+  /** Writes the head and the clock, and tells the workers if they should claim at another time than before. */
+  save(): Due {
+    const { head, now } = this
+    if (head.waiting === 0) head.first = head.next
+    if (head.delayed === 0) head.earliest.delayed = null
+    if (head.running === 0) head.earliest.lease = null
+    // A clock stops 1 ms before its end, until its key is removed.
+    if (this.#neededUntil >= head.clockEnd - 1 && this.#neededUntil > 0) {
+      this.del(PATHS.clock(head.clockEnd))
+      head.clockEnd = this.#neededUntil + CLOCK_SLACK_MS
+      // A TTL is exact only with `keepTtl`.
+      this.#store.put(this.#prefix + PATHS.clock(head.clockEnd), '', { ttlMs: head.clockEnd - now, keepTtl: true })
+    }
+    const due = dueOf(head, now)
+    if (dueTime(head) !== this.#dueBefore) this.put(PATHS.due, due)
+    if (JSON.stringify(head) !== this.#headBefore) this.put(PATHS.head, head)
+    return due
+  }
+}
+
+/** The position or the due time in the path of an item. */
+const numberIn = (path: string): number => Number.parseInt(path.split('/')[1]!, 16)

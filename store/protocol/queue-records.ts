@@ -1,0 +1,219 @@
+/**
+ * The records of a queue, and the input and result of the command that changes them. ../docs/internals/queues.md
+ * describes the protocol.
+ *
+ * A queue has `SHARDS` independent shards, each with its own tag. The ID of a job determines its shard. These are the
+ * keys of a shard, after its prefix:
+ *
+ *     h/a                  the head: counts and positions
+ *     h/c/<end>            the clock. Its TTL runs out at the shard time `end`
+ *     h/n/due              when a worker should next claim, written only if that changes
+ *     h/n/inbox/<id>       a job that a transaction has added, and that is in no list yet
+ *     job/<id>             the state of a job
+ *     value/<id>           its value
+ *     waiting/<position>   the lists of jobs. Each item names one job
+ *     delayed/<due>/<serial>
+ *     dead/<serial>
+ *     worker/<id>          the jobs that a worker has claimed
+ *     lease/<due>/<serial> when to look whether a worker's lease has expired
+ *
+ * One scan of `h/` gives the state of the shard, and workers watch `h/n/`. All values except those of jobs are JSON.
+ *
+ * Pure.
+ */
+import { h32Raw } from '../../membership/base/index.ts'
+import { routingKey } from '../../ring/index.ts'
+import { BUILT_IN } from './built-in-inputs.ts'
+import type { CommandError } from './command-outcome.ts'
+import { listedPath, listedPrefix } from './internal-keys.ts'
+
+export const QUEUE_COMMAND = `${BUILT_IN}queue`
+
+/** Part of the format: it determines where each job is stored. */
+export const SHARDS = 16
+
+export const QUEUE_LIMITS = Object.freeze({
+  nameLengthMax: 128,
+  idLengthMax: 200,
+  valueBytesMax: 4 * 1024 * 1024,
+  /** Five years. The clock of a shard is a TTL, and must outlast the delay. */
+  delayMsMax: 5 * 365 * 24 * 3_600_000,
+  attemptsMax: 1_000_000,
+  /** The longest delay before a retry, unless a job's `backoffMs` is longer. */
+  backoffMsMax: 3_600_000,
+  /** The most jobs that one command adds, takes from the inbox or promotes, and that one worker holds in a shard. */
+  batchMax: 256,
+  /** The most jobs in one claim. Their IDs must fit into the result of a command. */
+  claimMax: 32
+})
+
+/** The name of a queue ends with a character that it cannot contain, so no name is a prefix of another's keys. */
+const pathOf = (queue: string): string => `queue/${queue}\0`
+
+/** Every queue that has been used has a record here, for listings. */
+export const NAMES_PREFIX: string = listedPrefix('queues', 'queue/')
+export const nameKey = (queue: string): string => listedPrefix('queues', pathOf(queue))
+/** A watch of this prefix sees the keys under `h/n/` of all shards. */
+export const newsPrefix = (queue: string): string => `${nameKey(queue)}h/n/`
+
+export function newsPath(prefix: Uint8Array): string | undefined {
+  const path = listedPath(prefix)
+  return path?.startsWith('queue/') === true && path.endsWith('\0h/n/') ? path : undefined
+}
+
+/** The name of the queue that a key belongs to. */
+export function queueOfKey(key: Uint8Array): Buffer | undefined {
+  const name = /^queue\/([^\0]+)\0/.exec(listedPath(key) ?? '')?.[1]
+  return name === undefined ? undefined : Buffer.from(name, 'latin1')
+}
+
+export const isJobValueKey = (key: Uint8Array): boolean => listedPath(key)?.includes('\0value/') === true
+
+export const shardOfJob = (id: string): number => h32Raw(Buffer.from(routingKey(id))) % SHARDS
+
+export const shardPrefix = (queue: string, shard: number): string =>
+  listedPrefix(`q${h32Raw(Buffer.from(queue)).toString(36)}-${shard}`, pathOf(queue))
+
+/** Numbers in keys have a fixed width, so that they sort. */
+export const sortable = (number: number): string => number.toString(16).padStart(12, '0')
+
+/** An internal key has no braces after its tag. */
+const escape = (id: string): string => id.replace(/[%{}]/g, encodeURIComponent)
+
+/** The keys of a shard, relative to its prefix. */
+export const PATHS = Object.freeze({
+  state: 'h/',
+  head: 'h/a',
+  clock: (end: number): string => `h/c/${end}`,
+  due: 'h/n/due',
+  inbox: (id: string): string => `h/n/inbox/${escape(id)}`,
+  job: (id: string): string => `job/${escape(id)}`,
+  value: (id: string): string => `value/${escape(id)}`,
+  worker: (id: string): string => `worker/${id}`
+})
+
+/** The ID of a job, if this is the path of its record in the inbox. */
+export function inboxId(path: string): string | undefined {
+  const prefix = PATHS.inbox('')
+  return path.startsWith(prefix) ? path.slice(prefix.length).replace(/%(?:25|7B|7D)/g, decodeURIComponent) : undefined
+}
+
+export type ListName = 'waiting' | 'delayed' | 'dead'
+
+/** Times are shard times: milliseconds by the shard's clock. */
+export interface Head {
+  waiting: number
+  delayed: number
+  /** The number of deliveries in the records of workers. */
+  running: number
+  dead: number
+  /** Invariant: the positions of all waiting jobs are from `first` up to, but not including, `next`. */
+  first: number
+  next: number
+  /** Makes the keys of the other lists unique. */
+  serial: number
+  /** The shard time is `clockEnd` minus the remaining TTL of the clock. It stands still while there is no clock. */
+  clockEnd: number
+  /** No item of the list is due before this time. Null if the list is empty. */
+  readonly earliest: Record<'delayed' | 'lease', number | null>
+}
+
+export const emptyHead = (): Head => ({
+  waiting: 0,
+  delayed: 0,
+  running: 0,
+  dead: 0,
+  first: 0,
+  next: 0,
+  serial: 0,
+  clockEnd: 0,
+  earliest: { delayed: null, lease: null }
+})
+
+/** The shard time from which a claim has something to do: 0 while jobs are waiting, and null if it never has. */
+export function dueTime({ waiting, earliest: { delayed, lease } }: Head): number | null {
+  if (waiting > 0) return 0
+  return delayed === null ? lease : Math.min(delayed, lease ?? Infinity)
+}
+
+/** What a worker needs to know about a shard. It is the value of `h/n/due`, and part of each result. */
+export interface Due {
+  /** Null if the shard has no jobs that could become due. */
+  readonly inMs: number | null
+  readonly waiting: number
+}
+
+export function dueOf(head: Head, now: number): Due {
+  const time = dueTime(head)
+  return { inMs: time === null ? null : Math.max(0, time - now), waiting: head.waiting }
+}
+
+export interface JobSettings {
+  readonly delayMs: number
+  readonly attempts: number
+  readonly backoffMs: number
+}
+
+export interface JobRecord extends JobSettings {
+  /** A `new` job is in the inbox. */
+  readonly state: ListName | 'new' | 'running'
+  /** The number of deliveries so far. */
+  readonly attempt: number
+  /** The path of its item in a list. A running job remembers it, so that it can be handed back. */
+  readonly item?: string
+  /** While running: `<worker>/<token>`. */
+  readonly delivery?: string
+  /** Why the last attempt failed. */
+  readonly error?: CommandError
+}
+
+/** An item of a list. `since` is the wall-clock time at which the job entered it, or became due. */
+export type ListItem = readonly [id: string, since: number]
+
+/** The value of a record in the inbox. */
+export type InboxItem = readonly [delayMs: number, since: number]
+
+/** The `code` of the error of an attempt whose worker stopped renewing its lease. */
+export const WORKER_LOST = 'WORKER_LOST'
+
+export interface NewJob extends JobSettings {
+  readonly id: string
+  readonly value: Uint8Array
+}
+
+/**
+ * One round of a worker. It reports the worker's whole state in the shard, renews the lease, and claims jobs. The shard
+ * takes back any job of the worker that is neither held nor finished.
+ */
+export interface WorkRound {
+  readonly worker: string
+  /** Increases with each round. A round that arrives after a later one is ignored. */
+  readonly round: number
+  readonly leaseMs: number
+  /** A token identifies one delivery to this worker. */
+  readonly held: readonly string[]
+  /** An error of null completes the job. */
+  readonly finished: readonly (readonly [token: string, error: CommandError | null])[]
+  readonly limit: number
+}
+
+/** The tag of the command is the prefix of the shard. Every command also promotes due jobs and ends expired leases. */
+export interface QueueInput {
+  /** The IDs of jobs to take from the inbox. */
+  readonly inbox?: readonly string[]
+  readonly add?: readonly NewJob[]
+  readonly change?: { readonly act: 'cancel' | 'retry' | 'delete'; readonly id: string }
+  readonly work?: WorkRound
+}
+
+/** `alone` is set for the last attempt of a job whose previous attempt may have killed its worker. */
+export type Delivery = readonly [token: string, id: string, attempt: number, alone: boolean]
+
+export interface QueueResult {
+  /** For each added job or the change: whether it had an effect. */
+  readonly done: readonly boolean[]
+  readonly deliveries: readonly Delivery[]
+  /** The held tokens whose jobs the worker no longer has. */
+  readonly lost: readonly string[]
+  readonly due: Due
+}

@@ -1,0 +1,55 @@
+/** A small simulated cluster for the tests of queues, fenced writes and ephemeral keys. */
+import { silentLog } from '../../../../../membership/environment/index.ts'
+import type { Client, Commands, Job, WorkOptions } from '../../../../../store/index.ts'
+import { createTestWorld, type TestWorld } from '../../../../../store/testing/index.ts'
+
+export interface Scene {
+  readonly world: TestWorld
+  readonly db: Client
+  readonly warnings: string[]
+  readonly connect: () => Promise<Client>
+  /** Waits in virtual time until a condition holds. */
+  readonly until: (condition: () => unknown) => Promise<void>
+  /** Starts a worker, and returns a function that stops it. */
+  readonly work: <T>(
+    handler: (job: Job<T>) => unknown,
+    options?: WorkOptions<T>,
+    client?: Client
+  ) => () => Promise<void>
+}
+
+export const range = (count: number): number[] => Array.from({ length: count }, (_, index) => index)
+
+export const never = (): Promise<never> => new Promise(() => {})
+
+/** Workers use the queue `jobs`. */
+export async function inWorld(
+  body: (scene: Scene) => Promise<void>,
+  { nodes = ['a'], commands = {} }: { nodes?: string[]; commands?: Commands } = {}
+): Promise<void> {
+  const world = createTestWorld(1)
+  const warnings: string[] = []
+  const connect = (): Promise<Client> =>
+    world.connect({ log: { ...silentLog, warn: (_, text) => warnings.push(text) } })
+  await world.run(async () => {
+    await world.startCluster(nodes, {}, { commands })
+    const db = await connect()
+    await body({
+      world,
+      db,
+      warnings,
+      connect,
+      until: async condition => {
+        while (!(await condition())) await world.sleep(20)
+      },
+      work: <T>(handler: (job: Job<T>) => unknown, options: WorkOptions<T> = {}, client = db) => {
+        const stop = new AbortController()
+        const working = client.queue<T>('jobs').work(handler, { ...options, signal: stop.signal })
+        return () => {
+          stop.abort()
+          return working
+        }
+      }
+    })
+  })
+}
