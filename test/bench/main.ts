@@ -18,6 +18,7 @@ import { membershipBench } from './membership/bench.ts'
 import { outageBench } from './namespaces/outage.ts'
 import { namespaceBench } from './namespaces/scenarios.ts'
 import { OPERATIONS, peersBench } from './peers/peers.ts'
+import { QUEUE_PARTS, queueBench } from './peers/queue.ts'
 import { TRANSACTION_PARTS, transactionsBench } from './peers/transactions.ts'
 import { placementBench } from './placement.ts'
 import { formationBench } from './processes/formation.ts'
@@ -170,6 +171,20 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
         transactionsBench({
           parts: choicesOption(values, TRANSACTION_PARTS),
           windows: integerOption(values, 'runs', undefined),
+          windowMs: durationOption(values, 'seconds'),
+          progress
+        })
+      )
+  },
+  queue: {
+    summary:
+      'a job queue beside BullMQ, if Redis is installed (--only workers|empty|latency|backlog, --n BACKLOG, --runs N, --seconds S)',
+    run: values =>
+      inScratchDirectory(() =>
+        queueBench({
+          parts: choicesOption(values, QUEUE_PARTS),
+          backlog: integerOption(values, 'n', undefined),
+          runs: integerOption(values, 'runs', undefined),
           windowMs: durationOption(values, 'seconds'),
           progress
         })

@@ -5,6 +5,7 @@ import { compareBench } from '../bench/compare/compare.ts'
 import type { CountRow } from '../bench/compare/counts.ts'
 import type { TimingRow } from '../bench/compare/rows.ts'
 import { peersBench } from '../bench/peers/peers.ts'
+import { queueBench } from '../bench/peers/queue.ts'
 import { enginesBench } from '../bench/store/engines.ts'
 import { failoverBench } from '../bench/store/failover.ts'
 import { idleBench } from '../bench/store/idle.ts'
@@ -47,6 +48,14 @@ describe('benchmarks', () => {
       if (etcd === undefined) expect(ratioToEtcd).toBeUndefined()
       else expect(ratioToEtcd).toBeCloseTo(opsPerSecond / etcd.opsPerSecond, 2)
     }
+  })
+
+  test('queue: has a row for each part, and says that Redis is not replicated', async () => {
+    const rows = await queueBench({ backlog: 1000, runs: 1, windowMs: 200 })
+    const ours = rows.filter(({ system }) => system === 'coterie')
+    expect(ours.map(({ table }) => table)).toEqual(['workers', 'empty', 'latency', 'backlog'])
+    expect(ours[0]!['sixteenWorkersPerSecond']).toBeGreaterThan(0)
+    for (const row of rows) if (row['system'] === 'bullmq') expect(row['promise']).toContain('not replicated')
   })
 
   test.runIf(process.platform === 'linux')('idle: a node uses more memory than an empty process', async () => {
