@@ -12,6 +12,7 @@
 import { read16, read32, write32 } from '../log/big-endian.ts'
 import { asBuffer, ByteWriter } from '../log/byte-writer.ts'
 import { isExpiring } from '../protocol/ephemeral-records.ts'
+import type { KeyRange } from '../protocol/key-range.ts'
 import type { DatabaseChange } from './batches.ts'
 import { CHECKSUM_BYTES, writeChecksum } from './checksum.ts'
 import {
@@ -186,6 +187,18 @@ export class Memtable {
       }
     }
     if (slice.added.length + slice.others.length > 0) yield slice
+  }
+
+  /** Appends the changes to a range of one replica's data to `changes`, and returns that array. */
+  copyRangeTo(changes: DatabaseChange[], partition: number, dataId: number, range: KeyRange): DatabaseChange[] {
+    const id = replicaKey(partition, dataId)
+    const group = this.#groups.get(id)
+    const [from, to] = [mapKeyOf(range.from), range.to === null ? null : mapKeyOf(range.to)]
+    group?.forEach((change, name) => {
+      if (name >= from && (to === null || name < to))
+        changes.push(typeof change === 'number' ? this.#unpack(id, group, name, change) : change)
+    })
+    return changes
   }
 
   /** Appends all changes to `changes`, and returns that array. */

@@ -69,7 +69,7 @@ export interface PageSource {
   readonly remainingMs: (partition: number, expires: number) => number
 }
 
-type MemtableView = Pick<StoreIndex, 'readStable' | 'isBuffering' | 'bufferedChanges'>
+type MemtableView = Pick<StoreIndex, 'readStable' | 'bufferedRange' | 'bufferedChanges'>
 
 /** A key of a covered replica. `stored` is null for a deletion, and undefined until the data record has been read. */
 interface Candidate {
@@ -117,7 +117,7 @@ export class PageReader {
   read(scan: PageSpec, source: PageSource): Promise<PageContents> {
     return this.#segments.protect(async () => {
       const selection = await this.#index.readStable(async () => {
-        const found = await this.#findKeys(scan, source, this.#captureChanges(source))
+        const found = await this.#findKeys(scan, source, this.#captureChanges(scan, source))
         return scan.returns === 'count' ? found : await this.#fillPage(scan, source, found)
       })
       return await this.#pack(scan, source, selection)
@@ -125,9 +125,12 @@ export class PageReader {
   }
 
   /** Captures the changes that the database may lack. The result lists those within a range, from oldest to newest. */
-  #captureChanges({ partitions, dataIds, unapplied }: PageSource): (range: KeyRange) => Candidate[] {
-    const isUpToDate = partitions.length === 1 && !this.#index.isBuffering(partitions[0]!, dataIds[partitions[0]!]!)
-    const buffered = isUpToDate ? [] : this.#index.bufferedChanges()
+  #captureChanges(scan: KeyRange, { partitions, dataIds, unapplied }: PageSource): (range: KeyRange) => Candidate[] {
+    const [first] = partitions
+    const buffered =
+      partitions.length === 1
+        ? this.#index.bufferedRange(first!, dataIds[first!]!, scan)
+        : this.#index.bufferedChanges()
     return range => {
       const changes: Candidate[] = []
       for (const [fullKey, record] of buffered) {

@@ -36,7 +36,7 @@ const SMALL_RECORDS_PER_REQUEST = 256
 /** A pinned database never changes, and the pin supplies the memtable's changes itself. */
 const NO_MEMTABLE: ConstructorParameters<typeof PageReader>[1] = Object.freeze({
   readStable: <Result>(read: () => Promise<Result>) => read(),
-  isBuffering: () => false,
+  bufferedRange: () => [],
   bufferedChanges: () => []
 })
 

@@ -16,6 +16,7 @@ import type { Clock, Database } from '../../membership/environment/index.ts'
 import { EncodedWrite, forEachChange } from '../log/encoded-write.ts'
 import { ItemCursor } from '../log/item-block.ts'
 import { readSummaries } from '../log/entry-summary.ts'
+import type { KeyRange } from '../protocol/key-range.ts'
 import type { BatchChain } from './batch-chain.ts'
 import { type DatabaseChange, nextTurn, SLICE_RECORDS, writeBatch } from './batches.ts'
 import { checksumOf, unlessDamaged } from './checksum.ts'
@@ -273,11 +274,10 @@ export class StoreIndex {
     return this.#frozen?.memtable.hasChangesOf(partition, dataId) === true ? this.#frozen.written : undefined
   }
 
-  /** True if the database may lack changes to the data of a replica. */
-  isBuffering(partition: number, dataId: number): boolean {
-    return (
-      this.#memtable.hasChangesOf(partition, dataId) || this.#frozen?.memtable.hasChangesOf(partition, dataId) === true
-    )
+  /** Like `bufferedChanges`, for a range of one replica's data. */
+  bufferedRange(partition: number, dataId: number, range: KeyRange): DatabaseChange[] {
+    const older = this.#frozen?.memtable.copyRangeTo([], partition, dataId, range) ?? []
+    return this.#memtable.copyRangeTo(older, partition, dataId, range)
   }
 
   /** The changes that the database may not have yet. If a key occurs twice, the later change is the newer one. */
