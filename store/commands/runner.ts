@@ -59,6 +59,8 @@ export interface CommandRunnerOptions {
 
 /** The commands that may use internal keys. */
 const INTERNAL_COMMANDS: readonly string[] = Object.freeze([`${BUILT_IN}lock`, `${BUILT_IN}claim`, QUEUE_COMMAND])
+/** The work of a queue's command is bounded, so a busy node must not fail it with the limit for users' commands. */
+const QUEUE_TIMEOUT_MS = 60_000
 /** How long a conflicting command is rerun, from its first run or from the client's latest retry. */
 const RERUN_MS = 500
 /** No further command starts in a turn of the event loop after this many, or after this much time. */
@@ -301,7 +303,7 @@ export class CommandRunner {
     const execution: Execution = new Execution(
       { run, clock: this.#components.clock, report, warn: isUserCode ? this.#warnerOf(job.command) : undefined },
       {
-        timeoutMs: this.#options.timeoutMs,
+        timeoutMs: job.command === QUEUE_COMMAND ? QUEUE_TIMEOUT_MS : this.#options.timeoutMs,
         isUserCode,
         hasWatchdog: isUserCode && job.isSuspect
       }

@@ -5,17 +5,18 @@
  * A queue has `SHARDS` independent shards, each with its own tag. The ID of a job determines its shard. These are the
  * keys of a shard, after its prefix:
  *
- *     h/a                  the head: counts and positions
- *     h/c/<end>            the clock. Its TTL runs out at the shard time `end`
- *     h/n/due              when a worker should next claim, written only if that changes
- *     h/n/inbox/<id>       a job that a transaction has added, and that is in no list yet
- *     job/<id>             the state of a job
- *     value/<id>           its value
- *     waiting/<position>   the lists of jobs. Each item names one job
+ *     h/a                     the head: counts and positions
+ *     h/c/<end>               the clock. Its TTL runs out at the shard time `end`
+ *     h/n/due                 when a worker should next claim, written only if that changes
+ *     h/n/inbox/<id>          a job that a transaction has added, and that is in no list yet
+ *     h/z                     stops a scan of `h/`, which would otherwise step over the deleted keys after it
+ *     job/<id>                the state of a job
+ *     value/<id>              its value
+ *     waiting/<position>      the lists of jobs. Each item names one job
  *     delayed/<due>/<serial>
  *     dead/<serial>
- *     worker/<id>          the jobs that a worker has claimed
- *     lease/<due>/<serial> when to look whether a worker's lease has expired
+ *     worker/<id>             the jobs that a worker has claimed
+ *     expiry/<due>/<serial>   when to look whether a worker's lease has expired
  *
  * One scan of `h/` gives the state of the shard, and workers watch `h/n/`. All values except those of jobs are JSON.
  *
@@ -83,6 +84,7 @@ const escape = (id: string): string => id.replace(/[%{}]/g, encodeURIComponent)
 /** The keys of a shard, relative to its prefix. */
 export const PATHS = Object.freeze({
   state: 'h/',
+  stateEnd: 'h/z',
   head: 'h/a',
   clock: (end: number): string => `h/c/${end}`,
   due: 'h/n/due',
@@ -115,7 +117,7 @@ export interface Head {
   /** The shard time is `clockEnd` minus the remaining TTL of the clock. It stands still while there is no clock. */
   clockEnd: number
   /** No item of the list is due before this time. Null if the list is empty. */
-  readonly earliest: Record<'delayed' | 'lease', number | null>
+  readonly earliest: Record<'delayed' | 'expiry', number | null>
 }
 
 export const emptyHead = (): Head => ({
@@ -127,13 +129,13 @@ export const emptyHead = (): Head => ({
   next: 0,
   serial: 0,
   clockEnd: 0,
-  earliest: { delayed: null, lease: null }
+  earliest: { delayed: null, expiry: null }
 })
 
 /** The shard time from which a claim has something to do: 0 while jobs are waiting, and null if it never has. */
-export function dueTime({ waiting, earliest: { delayed, lease } }: Head): number | null {
+export function dueTime({ waiting, earliest: { delayed, expiry } }: Head): number | null {
   if (waiting > 0) return 0
-  return delayed === null ? lease : Math.min(delayed, lease ?? Infinity)
+  return delayed === null ? expiry : Math.min(delayed, expiry ?? Infinity)
 }
 
 /** What a worker needs to know about a shard. It is the value of `h/n/due`, and part of each result. */
@@ -179,6 +181,8 @@ export const WORKER_LOST = 'WORKER_LOST'
 export interface NewJob extends JobSettings {
   readonly id: string
   readonly value: Uint8Array
+  /** True for a generated ID, which no other job can have. */
+  readonly isUnique: boolean
 }
 
 /**

@@ -72,7 +72,8 @@ export class ShardReader {
   async state(inboxMax = Infinity): Promise<ShardState> {
     let [head, leftMs, version] = [emptyHead(), 0, -1]
     const inbox: [string, InboxItem][] = []
-    for await (const page of this.#pages(rangeOf(this.#prefix + PATHS.state), 'entries', PAGE_RECORDS)) {
+    const range = { from: Buffer.from(this.#prefix + PATHS.state), to: Buffer.from(this.#prefix + PATHS.stateEnd) }
+    for await (const page of this.#pages(range, 'entries', PAGE_RECORDS)) {
       if (version < 0) version = page.logIndexes[0]!
       for (const [index, [key, value]] of entriesOf(page).entries()) {
         const path = key.toString().slice(this.#prefix.length)

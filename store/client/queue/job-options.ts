@@ -70,6 +70,7 @@ export function newJob(value: unknown, options: JobOptions | undefined, random: 
   }
   return {
     id: options?.id === undefined ? random.id() : checkJobId(options.id),
+    isUnique: options?.id === undefined,
     delayMs: setting('delayMs', 0, delayMsMax),
     attempts: setting('attempts', 1, attemptsMax),
     backoffMs: setting('backoffMs', 0, delayMsMax),

@@ -102,12 +102,12 @@ export class Producer {
   async enqueue(run: TransactionRun, queue: string, value: unknown, options?: JobOptions): Promise<string> {
     checkQueueName(queue)
     refuseUnknownNames(options ?? undefined, JOB_NAMES)
-    const { id, value: bytes, ...settings } = newJob(value, options, this.#runner.random, this.#warn)
+    const { id, isUnique, value: bytes, ...settings } = newJob(value, options, this.#runner.random, this.#warn)
     const prefix = shardPrefix(queue, shardOfJob(id))
     const jobKey = Buffer.from(prefix + PATHS.job(id))
     await run.inOrder(async () => {
       await this.register(queue)
-      if (options?.id !== undefined && (await run.read([jobKey], true))[0] !== undefined) return
+      if (!isUnique && (await run.read([jobKey], true))[0] !== undefined) return
       const record: JobRecord = { ...settings, state: 'new', attempt: 0 }
       const item: InboxItem = [settings.delayMs, Math.floor(this.#runner.clock.wallNow())]
       run.writeRecords([

@@ -69,13 +69,13 @@ const backoffOf = ({ attempt, backoffMs }: JobRecord): number =>
 
 /** Fails the attempts of the workers whose leases have expired. @param caller the worker whose round this is */
 export async function endExpiredLeases(shard: Shard, caller: string | undefined): Promise<void> {
-  const workers = (await shard.takeDue<string>('lease', EXPIRED_WORKERS_MAX)).map(([, worker]) => worker)
+  const workers = (await shard.takeDue<string>('expiry', EXPIRED_WORKERS_MAX)).map(([, worker]) => worker)
   const records = await shard.read<WorkerRecord>(workers.map(PATHS.worker))
   for (const [index, worker] of workers.entries()) {
     const record = records[index]!
     shard.del(record.item)
     if (record.until > shard.now || worker === caller) {
-      const item = shard.timer('lease', Math.max(record.until, shard.after(0)))
+      const item = shard.timer('expiry', Math.max(record.until, shard.after(0)))
       shard.put(item, worker)
       shard.put(PATHS.worker(worker), { ...record, item } satisfies WorkerRecord)
     } else {
@@ -120,7 +120,7 @@ export async function work(shard: Shard, input: WorkRound): Promise<Pick<QueueRe
 
   if (Object.keys(jobs).length > 0) {
     const until = shard.after(leaseMs)
-    const item = record?.item ?? shard.timer('lease', until)
+    const item = record?.item ?? shard.timer('expiry', until)
     if (record === undefined) shard.put(item, worker)
     shard.put(PATHS.worker(worker), { round, until, item, jobs } satisfies WorkerRecord)
   } else if (record !== undefined) {

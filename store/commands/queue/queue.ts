@@ -55,11 +55,12 @@ async function takeFromInbox(shard: Shard, given: readonly string[]): Promise<vo
 }
 
 async function add(shard: Shard, added: readonly NewJob[]): Promise<boolean[]> {
-  const jobs = await shard.jobs(added.map(({ id }) => id))
-  const seen = new Set<string>()
-  return added.map(({ id, value, delayMs, attempts, backoffMs }, index) => {
-    if (jobs[index] !== undefined || seen.has(id)) return false
-    seen.add(id)
+  const given = added.filter(({ isUnique }) => !isUnique).map(({ id }) => id)
+  const jobs = await shard.jobs(given)
+  const existing = new Set(given.filter((_, index) => jobs[index] !== undefined))
+  return added.map(({ id, value, delayMs, attempts, backoffMs }) => {
+    if (existing.has(id)) return false
+    existing.add(id)
     shard.putValue(id, value)
     shard.schedule(id, { state: 'new', attempt: 0, delayMs, attempts, backoffMs }, delayMs)
     return true

@@ -40,7 +40,9 @@ export class Shard {
 
   static async open(store: BuiltInStore): Promise<Shard> {
     const prefix = Buffer.from(store.tag).toString()
-    const head = (await store.get<Head>(prefix + PATHS.head, JSON_VALUE)) ?? emptyHead()
+    const stored = await store.get<Head>(prefix + PATHS.head, JSON_VALUE)
+    if (stored === undefined) store.put(prefix + PATHS.stateEnd, '')
+    const head = stored ?? emptyHead()
     const clock = prefix + PATHS.clock(head.clockEnd)
     const leftMs = head.clockEnd > 0 && (await store.get(clock)) !== undefined ? store.ttlOf(clock) : 0
     return new Shard(store, prefix, head, head.clockEnd - leftMs)
@@ -170,7 +172,7 @@ export class Shard {
     const { head, now } = this
     if (head.waiting === 0) head.first = head.next
     if (head.delayed === 0) head.earliest.delayed = null
-    if (head.running === 0) head.earliest.lease = null
+    if (head.running === 0) head.earliest.expiry = null
     // A clock stops 1 ms before its end, until its key is removed.
     if (this.#neededUntil >= head.clockEnd - 1 && this.#neededUntil > 0) {
       this.del(PATHS.clock(head.clockEnd))
