@@ -8,7 +8,8 @@
  */
 import { StoreError } from '../errors.ts'
 import { WIRE_LIMITS } from '../protocol/wire-limits.ts'
-import { NO_OPERATIONS, notAnOperation, refuseBatch } from './batch.ts'
+import { NO_OPERATIONS, notAnOperation } from './batch.ts'
+import { refuseBody } from './json-body.ts'
 
 const [QUOTE, BACKSLASH, COMMA, OPEN_LIST, CLOSE_LIST, OPEN_OBJECT, CLOSE_OBJECT] = Buffer.from('"\\,[]{}')
 
@@ -51,8 +52,8 @@ export class BatchScanner {
 
   #open(isList: boolean): void {
     const depth = ++this.#depth
-    if (depth > OPERATION) refuseBatch(`${this.#where}: a field cannot be a list or an object. Send JSON as a string.`)
-    if (isList !== (depth === LIST)) refuseBatch(depth === OPERATION ? notAnOperation(this.#where) : NO_OPERATIONS)
+    if (depth > OPERATION) refuseBody(`${this.#where}: a field cannot be a list or an object. Send JSON as a string.`)
+    if (isList !== (depth === LIST)) refuseBody(depth === OPERATION ? notAnOperation(this.#where) : NO_OPERATIONS)
     this.#commas[OPERATION] = 0
   }
 
@@ -60,7 +61,7 @@ export class BatchScanner {
     const { transactionStepsMax } = WIRE_LIMITS
     const items = ++this.#commas[this.#depth]! + 1
     if (this.#depth !== LIST) {
-      if (items > FIELDS_MAX) refuseBatch(this.#depth > BODY ? `${this.#where} has too many fields.` : NO_OPERATIONS)
+      if (items > FIELDS_MAX) refuseBody(this.#depth > BODY ? `${this.#where} has too many fields.` : NO_OPERATIONS)
     } else if (items > transactionStepsMax)
       throw new StoreError('TRANSACTION_TOO_LARGE', `a batch has at most ${transactionStepsMax} operations`)
   }

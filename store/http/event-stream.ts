@@ -7,13 +7,12 @@
  *
  * Owns: the watch source, and the timer for the next ID.
  */
-import { isUtf8 } from 'node:buffer'
-import { StringDecoder } from 'node:string_decoder'
 import { jsonField, whenAborted } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
 import type { SourceEvent, WatchSource, WatchSourceOptions } from '../client/watch/source.ts'
 import { StoreError } from '../errors.ts'
 import type { ByteBudget } from './byte-budget.ts'
+import { objectWithValue } from './json-values.ts'
 import { CHUNK_BYTES, type Transfer } from './transfer.ts'
 
 /** Interval between the heartbeats of an idle stream, so that proxies keep it open. */
@@ -26,11 +25,6 @@ export const CURSOR_CHECK_MS = 5000
 export const RETRY_MS = 1000
 /** The flow control window of a stream. Larger entries need a reservation in the shared budget. */
 const WINDOW_BYTES = 256 * 1024
-/**
- * Values are encoded in slices of this size, since JSON can take six times the space. It is a multiple of 3, so that
- * base64 slices can be concatenated.
- */
-const SLICE_BYTES = 48 * 1024
 
 /** Yields the `data` line of an event in pieces. */
 function* dataLine(event: SourceEvent): Generator<string> {
@@ -39,13 +33,9 @@ function* dataLine(event: SourceEvent): Generator<string> {
   const head = { type: value === null ? 'del' : 'put', ...jsonField('key', event.key) }
   if (value === null)
     return yield `data: ${JSON.stringify({ ...head, reason: expired ? 'expired' : 'deleted', version: seq })}\n`
-  const decoder = isUtf8(value) ? new StringDecoder('utf8') : undefined
-  yield `data: ${JSON.stringify(head).slice(0, -1)},"value":"`
-  for (let offset = 0; offset < value.length; offset += SLICE_BYTES) {
-    const slice = value.subarray(offset, offset + SLICE_BYTES)
-    yield decoder === undefined ? slice.toString('base64') : JSON.stringify(decoder.write(slice)).slice(1, -1)
-  }
-  yield `"${decoder === undefined ? ',"valueEncoding":"base64"' : ''}${seq === undefined ? '' : `,"version":${seq}`}}\n`
+  yield 'data: '
+  yield* objectWithValue(head, value, { version: seq })
+  yield '\n'
 }
 
 export interface EventStreamComponents {

@@ -9,6 +9,8 @@
  * | `/metrics` | Prometheus metrics |
  * | `/kv/<key>` | GET, HEAD, PUT and DELETE for one key (keys.ts) |
  * | `/batch` | POST for a conditional atomic batch (keys.ts, batch.ts) |
+ * | `/scan?prefix=`, `/values?key=` | several keys with their values (entry-lists.ts) |
+ * | `/increment/<key>`, `/run/<command>`, `/enqueue/<queue>` | POST for a counter, a command or a job (calls.ts) |
  * | `/changes?prefix=` | changes as server-sent events (changes.ts) |
  * | `/keys?prefix=`, `/entry?key=` | a page of keys, and one key in detail (key-browser.ts) |
  * | `/hot-keys` | the most requested keys (hot-keys.ts) |
@@ -34,7 +36,9 @@ import { errorResponse, HttpError, JSON_TYPE, jsonBody, respond, respondText, wr
 import { HttpGate, type HttpGateComponents, type RequireAccess } from './access.ts'
 import { ByteBudget, overloaded } from './byte-budget.ts'
 import { ViewChangeLog } from './view-change-log.ts'
+import { type CallRoute, CALLS } from './calls.ts'
 import { ChangeRoutes } from './changes.ts'
+import { ENTRIES_MAX, readValues, scanPage, valueKeysOf } from './entry-lists.ts'
 import { forecast } from './forecast.ts'
 import { liveness, type ProbeResult, ReadinessProbe } from './health.ts'
 import { type HotKeyList, hotKeySource } from './hot-keys.ts'
@@ -73,12 +77,13 @@ const PREFLIGHT_SECONDS = 600
 const READ_METHODS = Object.freeze(['GET', 'HEAD'])
 
 const PATHS =
-  '/, /healthz, /readyz, /status, /metrics, /kv/<key>, /keys, /entry, /hot-keys, /batch, /changes?prefix=<prefix>'
+  '/, /healthz, /readyz, /status, /metrics, /kv/<key>, /keys, /entry, /hot-keys, /batch, /changes?prefix=<prefix>, ' +
+  '/scan, /values, /increment/<key>, /run/<command>, /enqueue/<queue>'
 
 type Handler = (transfer: Transfer, query: URLSearchParams, requireAccess: RequireAccess) => void | Promise<void>
 
 /** The routes that allow only GET and HEAD. */
-type ReadRoute = Exclude<HttpRoute, '/kv/' | '/batch'>
+type ReadRoute = Exclude<HttpRoute, '/kv/' | '/batch' | CallRoute>
 
 interface Resource {
   /** Undefined for a file of the page, which is public. */
@@ -187,6 +192,14 @@ export class HttpHandler {
         methods: ['POST'],
         handle: (transfer, query, requireAccess) => this.#keys.serveBatch(query, transfer, requireAccess)
       }
+    const call = (Object.keys(CALLS) as CallRoute[]).find(start => path.startsWith(start))
+    if (call !== undefined)
+      return {
+        route: call,
+        methods: ['POST'],
+        handle: (transfer, query, requireAccess) =>
+          this.#keys.serveCall(CALLS[call](path.slice(call.length)), query, transfer, requireAccess)
+      }
     const route = path as ReadRoute
     const handle = this.#routes.get(route)
     if (handle !== undefined) return { route, methods: READ_METHODS, handle }
@@ -255,6 +268,22 @@ export class HttpHandler {
         const key = entryKeyOf(query, transfer.request.url)
         requireAccess({ kind: 'httpRead', key })
         await this.#keys.serveEntry(key, transfer)
+      }
+    ],
+    [
+      '/scan',
+      async (transfer, query, requireAccess) => {
+        const keyQuery = keyQueryOf(query, transfer.request.url, ENTRIES_MAX)
+        requireAccess({ kind: 'httpScan', prefix: keyQuery.prefix })
+        await this.#keys.serveEntries(transfer, client => scanPage(client, keyQuery, transfer.signal))
+      }
+    ],
+    [
+      '/values',
+      async (transfer, query, requireAccess) => {
+        const keys = valueKeysOf(query, transfer.request.url)
+        for (const key of keys) requireAccess({ kind: 'httpRead', key })
+        await this.#keys.serveEntries(transfer, client => readValues(client, keys, transfer.signal))
       }
     ],
     [

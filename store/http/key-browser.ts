@@ -60,21 +60,25 @@ const listed = (key: Buffer, { version, ttlMs }: Omit<ListedKey, keyof JsonKey>)
 })
 
 /**
- * Parses the parameters of `/keys`. A cursor omits the prefix, so that the URL stays within the limit on headers, and
- * so that a cursor cannot lead outside the prefix.
+ * Parses the parameters of `/keys` and `/scan`. A cursor omits the prefix, so that the URL stays within the limit on
+ * headers, and so that a cursor cannot lead outside the prefix.
  * @throws {HttpError} 400
  */
-export function keyQueryOf(query: URLSearchParams, url: string | undefined): KeyQuery {
+export function keyQueryOf(query: URLSearchParams, url: string | undefined, limitMax = LIMIT_MAX): KeyQuery {
   requireParameters(query, ['prefix', 'after', 'limit'], { hint: '. Write %26 for an & that is part of the prefix.' })
   const prefix = bytesParameter(url, 'prefix')
   const limit = Number(query.get('limit') ?? LIMIT_DEFAULT)
-  if (!Number.isInteger(limit) || limit < 1 || limit > LIMIT_MAX)
-    throw invalid(`limit must be a number from 1 to ${LIMIT_MAX}.`)
+  if (!Number.isInteger(limit) || limit < 1 || limit > limitMax)
+    throw invalid(`limit must be a number from 1 to ${limitMax}.`)
   const cursor = query.get('after')
   if (cursor === null) return { prefix, limit, after: undefined }
   if (!/^k[\w-]*$/.test(cursor)) throw invalid('after must be the next field of an earlier response.')
   return { prefix, limit, after: Buffer.concat([prefix, Buffer.from(cursor.slice(1), 'base64url')]) }
 }
+
+/** The letter keeps the cursor from being empty when the last key equals the prefix. */
+export const cursorOf = (prefix: Buffer, last: Buffer): string =>
+  `k${last.subarray(prefix.length).toString('base64url')}`
 
 /** Parses the parameter of `/entry`. @throws {HttpError} 400 */
 export function entryKeyOf(query: URLSearchParams, url: string | undefined): Buffer {
@@ -93,8 +97,7 @@ export async function listKeys(client: Client<Buffer, Buffer>, query: KeyQuery, 
   return {
     // A key may have been deleted since the scan.
     keys: entries.flatMap((entry, index) => (entry === undefined ? [] : [listed(keys[index]!, entry)])),
-    // The letter keeps the cursor from being empty when the last key equals the prefix.
-    ...(found.length > limit ? { next: `k${keys.at(-1)!.subarray(prefix.length).toString('base64url')}` } : {})
+    ...(found.length > limit ? { next: cursorOf(prefix, keys.at(-1)!) } : {})
   }
 }
 

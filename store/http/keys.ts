@@ -1,11 +1,12 @@
 /**
  * The `/kv/<key>` route, which reads, writes and deletes one key, and `/batch`, which writes many keys atomically.
- * The responses of the key browser (key-browser.ts) are also sent from here, because they share the download budget.
+ * The key browser (key-browser.ts), lists of entries (entry-lists.ts) and calls (calls.ts) are also served from here,
+ * because they share the budgets.
  *
  * Any node serves any key, using an in-process client to reach the leader. Versions are exposed as ETags
  * (conditions.ts). The key is everything after `/kv/`, including slashes, and is percent-decoded.
  *
- * Owns: the memory budgets for uploads, parsed batches and downloads.
+ * Owns: the memory budgets for uploads, parsed bodies and downloads.
  */
 import type { IncomingMessage } from 'node:http'
 import type { Clock } from '../../membership/environment/index.ts'
@@ -28,10 +29,14 @@ import {
   writeHead
 } from './responses.ts'
 import { ByteBudget, SMALL_BYTES } from './byte-budget.ts'
+import { CallScanner } from './call-scanner.ts'
+import { type Call, parseFields } from './calls.ts'
 import { entityTag, Preconditions, requestedRange } from './conditions.ts'
+import { type EntryList, listJson, sizeOfList } from './entry-lists.ts'
+import { refuseBody } from './json-body.ts'
 import { describeKey, type KeyQuery, listKeys } from './key-browser.ts'
 import { SharedReads } from './shared-reads.ts'
-import type { BodyOptions, Transfer } from './transfer.ts'
+import { type BodyOptions, CHUNK_BYTES, type Transfer } from './transfer.ts'
 
 export const KEY_METHODS = Object.freeze(['GET', 'HEAD', 'PUT', 'DELETE'])
 /** Writes must carry this header as CSRF protection: forms cannot send it, and other origins need a CORS preflight. */
@@ -40,6 +45,8 @@ export const WRITE_HEADER = 'coterie-write'
 const WRITE_ATTEMPTS_MAX = 100
 /** The memory of one operation of a batch in this process, which is both its client and a node. */
 const OPERATION_BYTES = 2048
+/** The same for one JSON value in the body of a call. */
+const JSON_VALUE_BYTES = 512
 
 export type ByteClient = Client<Buffer, Buffer>
 
@@ -221,6 +228,52 @@ export class KeyRoutes {
         await transfer.end(body)
       }
     )
+  }
+
+  /** Serves `GET /scan` and `GET /values`. The JSON is written in chunks, since it can be far larger than the values. */
+  async serveEntries(transfer: Transfer, load: (client: ByteClient) => Promise<EntryList>): Promise<void> {
+    await this.#downloads.withLoaded(
+      transfer,
+      async () => await load(await this.#connect()),
+      sizeOfList,
+      async list => {
+        writeHead(transfer.response, 200, { 'content-type': JSON_TYPE })
+        let text = ''
+        for (const piece of listJson(list)) {
+          text += piece
+          if (text.length < CHUNK_BYTES) continue
+          await transfer.write(text)
+          text = ''
+        }
+        await transfer.end(Buffer.from(text))
+      }
+    )
+  }
+
+  /** Serves a POST to one of `CALLS`. */
+  async serveCall(call: Call, query: URLSearchParams, transfer: Transfer, requireAccess: RequireAccess): Promise<void> {
+    const { request, response, signal } = transfer
+    requireAccess(call.access)
+    if (query.size > 0) refuseBody(`Send the arguments in the body, such as ${call.example}. Encode a ? as %3F.`)
+    requireWriteHeader(request)
+    requireWholeValue(request)
+    if (!new Preconditions(request.headers, 'write').isEmpty) refuseBody('This route takes no conditional headers.')
+    const scanner = new CallScanner()
+    await this.#withUpload(transfer, { what: 'Request bodies', inspect: chunk => scanner.scan(chunk) }, async body => {
+      // This includes room for the result, which cannot be refused once the call has had its effect.
+      const reservation = await this.#operations.reserve(
+        Math.max(SMALL_BYTES, scanner.values * JSON_VALUE_BYTES),
+        transfer
+      )
+      try {
+        const fields = parseFields(body, call)
+        const result = jsonBody(await call.perform(await this.#connect(), fields, signal))
+        writeHead(response, 200, { 'content-type': JSON_TYPE, 'content-length': result.length })
+        await transfer.end(result)
+      } finally {
+        reservation.release()
+      }
+    })
   }
 
   /** Serves `POST /batch`. */

@@ -2,6 +2,7 @@
 import type { ServerResponse } from 'node:http'
 import { unknownNameProblem } from '../../membership/base/index.ts'
 import { StoreError, type StoreErrorCode } from '../errors.ts'
+import { type CommandError, describeThrown } from '../protocol/command-outcome.ts'
 
 /** Sent with every response, so that browsers never sniff, execute or cache a stored value. */
 const HEADERS = Object.freeze({
@@ -18,6 +19,10 @@ const STATUS_OF: Partial<Record<StoreErrorCode, number>> = Object.freeze({
   STORE_INVALID_KEY: 400,
   STORE_INVALID_VALUE: 413,
   TRANSACTION_TOO_LARGE: 413,
+  COMMAND_UNKNOWN: 404,
+  // Not 503, because retries fail until an operator acts.
+  STORE_UPGRADE_REQUIRED: 409,
+  COMMAND_FAILED: 422,
   CONDITION_FAILED: 412,
   WATCH_TOO_OLD: 410,
   STORE_NOT_SUPPORTED: 501,
@@ -132,6 +137,8 @@ export interface ErrorResponse {
     readonly message: string
     readonly definite: boolean
     readonly version?: number
+    /** For COMMAND_FAILED: the error that the command threw. */
+    readonly cause?: CommandError
   }
 }
 
@@ -148,7 +155,12 @@ export function errorResponse(error: unknown): ErrorResponse {
       ...(status === 503 ? { 'retry-after': '1' } : {}),
       ...(version === undefined || version === 0 ? {} : { etag: `"${version}"` })
     }
-    return { status, headers, json: { code, message, definite, ...(version === undefined ? {} : { version }) } }
+    const cause = code === 'COMMAND_FAILED' && error.cause !== undefined ? { cause: describeThrown(error.cause) } : {}
+    return {
+      status,
+      headers,
+      json: { code, message, definite, ...(version === undefined ? {} : { version }), ...cause }
+    }
   }
   const message = 'Internal error. See the log of the node for details.'
   return { status: 500, headers: {}, json: { code: 'INTERNAL', message, definite: false } }

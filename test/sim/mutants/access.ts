@@ -139,6 +139,14 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/access/cluster.test.ts'
   },
   {
+    name: 'an HTTP read of several keys checks its token against the first key only',
+    rule: 'A4',
+    file: 'store/http/handler.ts',
+    find: 'for (const key of keys) requireAccess',
+    replace: 'for (const key of keys.slice(0, 1)) requireAccess',
+    test: 'test/unit/store/access/cluster.test.ts'
+  },
+  {
     name: 'a revoked token is still accepted',
     rule: 'A5',
     file: 'membership/transport/access/authenticator.ts',

@@ -130,7 +130,16 @@ const TABLE: Record<GuardedRequest['kind'], readonly Case[]> = {
   httpAnyKey: [[{}, [...READERS, 'elsewhere']]],
   httpRead: [[{ key }, READERS]],
   httpWrite: [[{ key }, WRITERS]],
-  httpPrefix: [[{ prefix: key }, READERS]]
+  httpPrefix: [[{ prefix: key }, READERS]],
+  httpScan: [
+    [{ prefix: key }, READERS],
+    [{ prefix: bytes('a') }, READERS_OF_ALL],
+    [{ prefix: bytes('coterie.lock/{a/1}.wake/group.') }, READERS_OF_ALL]
+  ],
+  httpRun: [
+    [{ command: 'transfer' }, [...ADMINS, 'run', 'runAll', 'anonymousWrite']],
+    [{ command: 'coterie.increment' }, NODES]
+  ]
 }
 
 test('the table has a row for every kind of request on the wire', () => {

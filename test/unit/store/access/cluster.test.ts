@@ -292,6 +292,20 @@ describe('HTTP', () => {
       ['POST /batch', WRITERS, batch(put)],
       ['POST /batch', READERS, batch({ type: 'check', key: 'a/none', ifAbsent: true })],
       ['POST /batch', ['admin'], batch(put, { type: 'check', key: 'z/none', ifAbsent: true })]
+    ],
+    '/scan': [
+      ['GET /scan?prefix=a/', READERS],
+      ['GET /scan', ['readAll', 'backup', 'admin']]
+    ],
+    '/values': [
+      ['GET /values?key=a/http', READERS],
+      ['GET /values?key=a/http&%6Bey=z/private', ['readAll', 'backup', 'admin']]
+    ],
+    '/increment/': [['POST /increment/a%2Fcount', WRITERS]],
+    '/run/': [['POST /run/other', ['elsewhere', 'admin'], '{"tag":"a/"}']],
+    '/enqueue/': [
+      ['POST /enqueue/a/jobs', WRITERS, '{"value":1}'],
+      ['POST /enqueue/z', ['admin'], '{"value":1}']
     ]
   }
 

@@ -52,6 +52,10 @@ describe('HTTP bodies', () => {
     [401, 'POST /batch', [length(MIB)]],
     [403, 'POST /batch', [length(MIB), MONITOR]],
     [403, 'PUT /kv/b', [length(MIB), WRITER]],
+    [403, 'POST /increment/b', [length(MIB), WRITER]],
+    [403, 'POST /run/b', [length(MIB), WRITER]],
+    [403, 'POST /enqueue/b', [length(MIB), WRITER]],
+    [413, 'POST /enqueue/a/1', [length(8 * MIB + 1), WRITER]],
     [400, `PUT /kv/a/${'k'.repeat(4096)}`, [length(MIB), WRITER]],
     [404, 'POST /nowhere', [CHUNKED]],
     [405, 'POST /healthz', [CHUNKED]],
@@ -128,12 +132,20 @@ describe('RFC 6750, §3', () => {
     return `${response.status} ${CHALLENGE.exec(challenge!)![1] ?? 'without a code'}`
   }
 
-  const PATHS: Record<string, string> = { '/kv/': '/kv/%22%5c%0a%e2%82%ac', '/entry': '/entry?key=k' }
+  const PATHS: Record<string, string> = {
+    '/kv/': '/kv/%22%5c%0a%e2%82%ac',
+    '/entry': '/entry?key=k',
+    '/values': '/values?key=k',
+    '/increment/': '/increment/k',
+    '/run/': '/run/k',
+    '/enqueue/': '/enqueue/k'
+  }
+  const POSTS = ['/batch', '/increment/', '/run/', '/enqueue/']
   const guarded = Object.entries(HTTP_ROUTES).filter(([, permission]) => permission !== 'open')
 
   test.each(guarded)('%s', async (route, permission) => {
     const as = (authorization?: string): Promise<string> =>
-      refusal(PATHS[route] ?? route, authorization ? { authorization } : {}, route === '/batch' ? 'POST' : 'GET')
+      refusal(PATHS[route] ?? route, authorization ? { authorization } : {}, POSTS.includes(route) ? 'POST' : 'GET')
     expect(await as(`bEaReR  ${cluster.token('other', { run: ['x'] })}`)).toBe('403 insufficient_scope')
     expect(await as(`Bearer ${cluster.token('other', { admin: true }, createSecret())}`)).toBe('401 invalid_token')
     expect(await as('Bearer "nonsense"')).toBe('401 invalid_token')
