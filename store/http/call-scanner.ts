@@ -1,7 +1,7 @@
 /**
- * Checks the body of a call (calls.ts) while its JSON arrives. Unlike a batch, it may have any structure, so the scanner
- * counts its values to bound the memory that `JSON.parse` needs. It also refuses integers that `JSON.parse` would round,
- * such as the 64-bit IDs of other languages.
+ * Checks the body of a call (calls.ts) while its JSON arrives. Unlike a batch, it may have any structure, so the
+ * scanner counts its values to bound the memory that `JSON.parse` needs. It also refuses integers that `JSON.parse`
+ * would round, such as the 64-bit IDs of other languages.
  *
  * Pure.
  */

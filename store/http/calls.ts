@@ -32,7 +32,7 @@ export type CallRoute = keyof typeof CALLS
 
 /** An empty body has no fields. @throws {HttpError} 400 */
 export function parseFields(body: Uint8Array, { names, example }: Call): Fields {
-  const fields = body.length === 0 ? {} : parseJson(body, example)
+  const fields = body.length === 0 ? {} : parseJson(body, example, true)
   if (!isObject(fields)) refuseBody(`The body must be a JSON object, such as ${example}.`)
   refuseUnknownFields(fields, names, 'The body')
   return fields

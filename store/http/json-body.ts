@@ -16,11 +16,12 @@ export function refuseBody(message: string): never {
 export const isObject = (value: unknown): value is Fields =>
   typeof value === 'object' && value !== null && !Array.isArray(value)
 
-export function parseJson(body: Uint8Array, example: string): unknown {
+/** @param explains adds the parser's message, which quotes a few characters of the body */
+export function parseJson(body: Uint8Array, example: string, explains = false): unknown {
   try {
     return JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body))
-  } catch {
-    refuseBody(`The body must be JSON in UTF-8, such as ${example}.`)
+  } catch (error) {
+    refuseBody(`The body must be JSON in UTF-8, such as ${example}.${explains ? ` ${(error as Error).message}.` : ''}`)
   }
 }
 

@@ -12,7 +12,7 @@ import { StringDecoder } from 'node:string_decoder'
  */
 const SLICE_BYTES = 48 * 1024
 
-/** Yields a JSON object in pieces: the fields of `head`, which has at least one, the value, and the fields of `tail`. */
+/** Yields a JSON object in pieces: the fields of `head` (at least one), the value, and the fields of `tail`. */
 export function* objectWithValue(head: object, value: Buffer, tail: object): Generator<string> {
   const decoder = isUtf8(value) ? new StringDecoder('utf8') : undefined
   yield `${JSON.stringify(head).slice(0, -1)},"value":"`

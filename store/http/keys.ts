@@ -230,7 +230,7 @@ export class KeyRoutes {
     )
   }
 
-  /** Serves `GET /scan` and `GET /values`. The JSON is written in chunks, since it can be far larger than the values. */
+  /** Serves `GET /scan` and `GET /values`. The JSON is sent in chunks, as it can be far larger than the values. */
   async serveEntries(transfer: Transfer, load: (client: ByteClient) => Promise<EntryList>): Promise<void> {
     await this.#downloads.withLoaded(
       transfer,

@@ -1,9 +1,10 @@
-/** The operations of a batch count against a memory limit, because they take far more room than its JSON. */
+/** Parsed batches and calls count against a memory limit, because they take far more room than their JSON. */
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
 import { WAIT_MS_MAX } from '../../../../store/http/byte-budget.ts'
+import { CALLS } from '../../../../store/http/calls.ts'
 import { type ByteClient, KeyRoutes } from '../../../../store/http/keys.ts'
 import { errorResponse } from '../../../../store/http/responses.ts'
 import { Transfer } from '../../../../store/http/transfer.ts'
@@ -12,24 +13,28 @@ import { eventually } from '../access/cluster.ts'
 
 const MIB = 1024 * 1024
 
-test('a batch is not parsed while the operations of another fill the limit', async () => {
+test.each([
+  ['batch', { operations: new Array(400).fill({ type: 'del', key: 'k' }) }],
+  ['call', { tag: 't', input: new Array(1600).fill(0) }]
+])('a %s is not parsed while another fills the limit', async (kind, json) => {
   const clock = new ManualClock()
   const commits: (() => void)[] = []
-  const client = { batchEntries: () => new Promise(resolve => commits.push(() => resolve([]))) }
+  const commit = (): Promise<unknown> => new Promise(resolve => commits.push(() => resolve([])))
+  const client = { batchEntries: commit, runEntry: commit }
   const routes = new KeyRoutes(
     { connect: async () => client as unknown as ByteClient, clock, closing: new AbortController().signal },
     { uploadBytesMax: MIB, operationBytesMax: MIB, downloadBytesMax: MIB }
   )
   const server = createServer((request, response) => {
     const transfer = new Transfer(request, response, clock)
-    routes
-      .serveBatch(new URLSearchParams(), transfer, () => {})
-      .catch((error: unknown) => transfer.refuse(errorResponse(error)))
+    const given = [new URLSearchParams(), transfer, () => {}] as const
+    const served = kind === 'batch' ? routes.serveBatch(...given) : routes.serveCall(CALLS['/run/']('c'), ...given)
+    served.catch((error: unknown) => transfer.refuse(errorResponse(error)))
   })
   onTestFinished(() => server.close().closeAllConnections())
   await once(server.listen(0, '127.0.0.1'), 'listening')
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/batch`
-  const body = JSON.stringify({ operations: new Array(400).fill({ type: 'del', key: 'k' }) })
+  const body = JSON.stringify(json)
   const statuses: number[] = []
   const post = async (): Promise<number> =>
     statuses.push((await fetch(url, { method: 'POST', headers: { 'coterie-write': '1' }, body })).status)

@@ -166,6 +166,7 @@ describe('/increment, /run and /enqueue', () => {
     [400, '/increment/coterie.lock/{a}', '', 'reserved'],
     [400, '/increment/refused?by=2', '', 'in the body'],
     [400, '/increment/refused', 'by=2', 'must be JSON'],
+    [400, '/increment/refused', '{"by":NaN}', 'NaN'],
     [400, '/increment/refused', '2', 'JSON object'],
     [400, '/increment/refused', { by: '2' }, 'by must be'],
     [400, '/increment/refused', { by: null }, 'by must be'],
