@@ -21,7 +21,7 @@ export interface BackupSummary {
   readonly takenAt: string
   /** The number of partitions of that cluster. */
   readonly partitions: number
-  /** The number of keys, including the records of jobs and saved service states. */
+  /** The number of keys, including the records of queues, `oncePer` jobs and saved service states. */
   readonly keys: number
   /** The size of their keys and values. */
   readonly bytes: number

@@ -136,7 +136,7 @@ export class RestoreWriter {
     // The clock of a queue is a TTL, and `keepTtl` prevents it from being rounded.
     if (ttlMs > 0)
       return isInternal ? { kind: 'put', key, value, ttlMs, keepTtl: true } : { kind: 'put', key, value, ttlMs }
-    this.counts.expired++
+    if (!isInternal) this.counts.expired++
     return undefined
   }
 

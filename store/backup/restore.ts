@@ -7,8 +7,12 @@
  */
 import { optionChecks } from '../checks.ts'
 import type { ClientInternals } from '../client/internals.ts'
+import type { CallOptions } from '../client/options.ts'
+import { recordPages } from '../client/records.ts'
+import type { Runner } from '../client/runner.ts'
 import { StoreError } from '../errors.ts'
 import { isWithin, type KeyRange, prefixEnd } from '../protocol/key-range.ts'
+import { PATHS, shardPrefix, SHARDS } from '../protocol/queue-records.ts'
 import { BASE_MAX, eraAbove, isRestoring, RESTORE_ENDED, type RestoreState } from '../protocol/restore-state.ts'
 import { type BackupSummary, findDamage, summaryOf } from './check.ts'
 import { type BackupDamage, BackupDamagedError } from './damage.ts'
@@ -71,7 +75,7 @@ export interface RestoreResult extends BackupDamage {
   readonly complete: boolean
   /** The backup that was restored. */
   readonly backup: BackupSummary
-  /** The number of keys that were written. */
+  /** The number of keys that were written, including the records of queues, jobs and services. */
   readonly keys: number
   /** The size of their keys and values. */
   readonly bytes: number
@@ -106,9 +110,9 @@ const CHECKPOINT_MS = 15_000
  * With `prefix`, it instead writes a part of the backup into a running cluster, with ordinary writes.
  * @param db a client of the cluster
  * @param directory the directory of the backup
- * @throws {StoreError} STORE_NOT_EMPTY; STORE_CHANGE_REFUSED if another restore is unfinished, if this restore was
- * aborted, or if a service is running; STORE_INVALID_KEY if the cluster's storage engine cannot store a key; the errors
- * of {@link checkBackup} and of `Client.put`
+ * @throws {StoreError} STORE_NOT_EMPTY if the cluster has keys or jobs; STORE_CHANGE_REFUSED if another restore is
+ * unfinished, if this restore was aborted, or if a service is running; STORE_INVALID_KEY if the cluster's storage engine
+ * cannot store a key; the errors of {@link checkBackup} and of `Client.put`
  */
 export async function restore(db: AnyClient, directory: string, options: RestoreOptions = {}): Promise<RestoreResult> {
   checkPath(directory, 'the directory')
@@ -173,6 +177,16 @@ function checkRestoreOptions({
   }
 }
 
+/** Looks for the jobs' own records, because a queue still counts a job as running just after `job.transaction`. */
+async function hasJobs(runner: Runner, queue: string, options: CallOptions): Promise<boolean> {
+  for (let shard = 0; shard < SHARDS; shard++) {
+    const from = Buffer.from(shardPrefix(queue, shard) + PATHS.job(''))
+    const pages = recordPages(runner, { from, to: prefixEnd(from) }, { returns: 'count', limit: 1000 }, options)
+    for await (const { count } of pages) if (count > 0) return true
+  }
+  return false
+}
+
 /** A backup that has not been verified yet. */
 type UnverifiedSource = Omit<RestoreSource, 'skipped'> & { readonly skipDamaged: boolean }
 
@@ -204,7 +218,8 @@ class Restore {
     const control = this.#control
     const { restore: before } = (await control.state()).controls
     // This check protects a cluster that is in use from being closed.
-    if (!isRestoring(before) && (await this.#hasKeys())) throw this.#notEmpty(before)
+    const contents = isRestoring(before) ? undefined : await this.#contents()
+    if (contents !== undefined) throw this.#notEmpty(contents, before)
     const damage = await this.#verify(undefined)
     const id = this.#idWithout(damage)
     if (isRestoring(before) && before.backup !== id && before.backup.split('-')[0] === this.#id) {
@@ -273,9 +288,14 @@ class Restore {
     return damage
   }
 
-  async #hasKeys(): Promise<boolean> {
+  /** Describes the keys or jobs that a restore would discard. Returns undefined if there are none. */
+  async #contents(): Promise<string | undefined> {
     const { deadlineMs, signal } = this.#options
-    return (await this.#db.count({ limit: 1, deadlineMs, signal })) > 0
+    if ((await this.#db.count({ limit: 1, deadlineMs, signal })) > 0) return 'keys'
+    for (const queue of await this.#db.queues({ deadlineMs, signal }))
+      if (await hasJobs(this.#client.runner, queue, { deadlineMs, signal }))
+        return `jobs in the queue ${JSON.stringify(queue)}`
+    return undefined
   }
 
   /**
@@ -284,14 +304,15 @@ class Restore {
    */
   async #confirmEmpty({ number, epoch }: RestoreState): Promise<number> {
     const highest = await this.#control.flush(epoch)
-    if (!(await this.#hasKeys())) return eraAbove(highest)
+    const contents = await this.#contents()
+    if (contents === undefined) return eraAbove(highest)
     await this.#control.change({ kind: 'restoreAbort', number })
-    throw this.#notEmpty(undefined)
+    throw this.#notEmpty(contents, undefined)
   }
 
-  #notEmpty(last: RestoreState | undefined): StoreError {
+  #notEmpty(contents: string, last: RestoreState | undefined): StoreError {
     const isRestored = last?.phase === 'finished' && last.backup === this.#id
     const reason = isRestored ? 'this backup has already been restored into it' : 'a restore needs an empty cluster'
-    return new StoreError('STORE_NOT_EMPTY', `the cluster has keys: ${reason}`)
+    return new StoreError('STORE_NOT_EMPTY', `the cluster has ${contents}: ${reason}`)
   }
 }

@@ -4,7 +4,9 @@
  * Pure.
  */
 import type { StoreErrorCode } from '../errors.ts'
+import { NAMES_PREFIX } from '../protocol/queue-records.ts'
 import { isRestoring, RESTORE_ENDED, RESTORE_UNFINISHED } from '../protocol/restore-state.ts'
+import type { ScanSpec } from '../protocol/scan-messages.ts'
 import type { DataRequest } from './client-relay.ts'
 import type { AgreedView } from './view-handler.ts'
 
@@ -12,6 +14,9 @@ type Rejection = readonly [code: StoreErrorCode, message: string]
 
 export const RESTORING: Rejection = ['STORE_RESTORING', RESTORE_UNFINISHED]
 const BEHIND: Rejection = ['NOT_READY', 'this node has not seen the latest configuration yet']
+
+const isQueueListing = ({ only, from }: ScanSpec): boolean =>
+  only === 'records' && Buffer.from(from).toString().startsWith(NAMES_PREFIX)
 
 /**
  * Returns the reason to reject a request, if there is any.
@@ -32,10 +37,11 @@ export function restoreRejection(
       : ['STORE_CHANGE_REFUSED', RESTORE_ENDED]
   }
   if (!isRestoring(restore)) return undefined
-  // In `checking`, the restore counts the keys, and prepared transactions can end. A later prepare could commit after
-  // the count. Reads must stop already, because a leader that misses the next phase keeps its read lease for a while.
+  // In `checking`, the restore counts the keys and lists the queues, and prepared transactions can end. A later prepare
+  // could commit after the count. Reads must stop already, because a leader that misses the next phase keeps its read
+  // lease for a while.
   const isPartOfCheck =
     (request.kind === 'twoPhase' && request.message.kind !== 'prepare') ||
-    (request.kind === 'scan' && request.scan.returns === 'count')
+    (request.kind === 'scan' && (request.scan.returns === 'count' || isQueueListing(request.scan)))
   return restore.phase === 'checking' && isPartOfCheck ? undefined : RESTORING
 }

@@ -76,9 +76,17 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     name: 'a restore checks for keys only before it closes the cluster',
     rule: 'B7',
     file: 'store/backup/restore.ts',
-    find: 'if (!(await this.#hasKeys())) return eraAbove(highest)',
+    find: 'if (contents === undefined) return eraAbove(highest)',
     replace: 'return eraAbove(highest)',
     test: RESTORE
+  },
+  {
+    name: 'a restore discards the jobs of its target',
+    rule: 'B7',
+    file: 'store/backup/restore.ts',
+    find: 'if (count > 0) return true',
+    replace: 'if (count < 0) return true',
+    test: 'test/unit/store/backup/queues.test.ts'
   },
   {
     name: 'an aborted restore keeps its keys',

@@ -1,0 +1,155 @@
+/** Queues in backups, and in the target of a restore (rules B7, B10 and Q4). */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { beforeAll, describe, expect, onTestFinished, test } from 'vitest'
+import { encodeManifest, readManifest } from '../../../../store/backup/manifest.ts'
+import { INTERNALS } from '../../../../store/client/internals.ts'
+import { ShardReader } from '../../../../store/client/queue/inspect.ts'
+import { backup, type Client, type Job, restore } from '../../../../store/index.ts'
+import { dueOf, shardOfJob, shardPrefix } from '../../../../store/protocol/queue-records.ts'
+import { startTestCluster } from '../../../../store/testing/index.ts'
+import { FIXTURE, scratchPaths } from './scratch.ts'
+
+const newPath = scratchPaths()
+const DAY_MS = 24 * 3_600_000
+const DELAY_MS = 1000 * DAY_MS
+const NOT_EMPTY = { code: 'STORE_NOT_EMPTY', message: expect.stringContaining('jobs in the queue "jobs"') as string }
+
+async function start(partitions = 4): Promise<Client> {
+  const cluster = await startTestCluster({ partitions })
+  onTestFinished(() => cluster.close())
+  return cluster.db
+}
+
+/** Runs a worker until it has handled this many jobs. Returns their values and attempts. */
+async function handle(db: Client, count: number, handler?: (job: Job) => unknown): Promise<string[]> {
+  const [stop, seen] = [new AbortController(), [] as string[]]
+  const counted = (job: Job): unknown => {
+    if (seen.push(`${String(job.value)} ${job.attempt}`) === count) stop.abort()
+    return handler?.(job)
+  }
+  await db.queue('jobs').work(counted, { signal: stop.signal, onError: () => {} })
+  return seen.sort()
+}
+
+/** Each function leaves one job in its state. */
+const STATES = {
+  dead: async (db: Client) => {
+    await db.queue('jobs').add('dead', { id: 'dead', attempts: 1 })
+    await handle(db, 1, () => Promise.reject(new Error('no data')))
+  },
+  running: async (db: Client) => {
+    await db.queue('jobs').add('running', { id: 'running' })
+    await new Promise(started => {
+      const handler = (): Promise<void> => new Promise(() => started(undefined))
+      // The handler never returns, so `work` never settles.
+      void db.queue('jobs').work(handler)
+    })
+  },
+  waiting: (db: Client) => db.queue('jobs').add('waiting', { id: 'waiting' }),
+  delayed: (db: Client) => db.queue('jobs').add('delayed', { id: 'delayed', delayMs: DELAY_MS }),
+  // The client dies after the commit, before it has told the shard.
+  inbox: async (db: Client) => {
+    const { runner } = db[INTERNALS]()
+    const perform = runner.perform.bind(runner)
+    await new Promise<void>((resolve, reject) => {
+      runner.perform = (payload, ...rest) => {
+        if (payload.kind !== 'run') return perform(payload, ...rest)
+        runner.perform = perform
+        resolve()
+        return Promise.reject(new Error('the client has died'))
+      }
+      db.transaction(tx => tx.enqueue('jobs', 'inbox', { id: 'inbox' })).catch(reject)
+    })
+  }
+}
+
+describe('a backup with a job in each state', () => {
+  const directory = newPath()
+
+  beforeAll(async () => {
+    const cluster = await startTestCluster({ partitions: 8 })
+    try {
+      for (const add of Object.values(STATES)) await add(cluster.db)
+      await backup(cluster.db, directory)
+    } finally {
+      await cluster.close()
+    }
+  })
+
+  async function restored(partitions: number, ageMs: number, keepTtl = false): Promise<Client> {
+    const { checksum: _, ...contents } = await readManifest(directory)
+    writeFileSync(join(directory, 'manifest.json'), encodeManifest({ ...contents, takenAt: Date.now() - ageMs }).text)
+    const db = await start(partitions)
+    // The clocks of the shards may have run out, but they are not the user's keys.
+    expect(await restore(db, directory, { keepTtl })).toMatchObject({ expired: 0 })
+    return db
+  }
+
+  const readerOf = (db: Client, id: string): ShardReader =>
+    new ShardReader(db[INTERNALS]().runner, shardPrefix('jobs', shardOfJob(id)))
+
+  test.each([1, 32])('is restored into a cluster with %i partitions', async partitions => {
+    const db = await restored(partitions, DAY_MS)
+    const queue = db.queue('jobs')
+    expect(await db.queues()).toEqual(['jobs'])
+    expect(await db.keys().all()).toEqual([])
+    expect((await readerOf(db, 'inbox').state()).inbox).toHaveLength(1)
+    expect(await queue.counts()).toMatchObject({ waiting: 2, delayed: 1, running: 1, dead: 1 })
+    expect(await queue.get('dead')).toMatchObject({ state: 'dead', error: { message: 'no data' } })
+    await queue.add('again', { id: 'waiting' })
+    expect(await queue.retry('dead')).toBe(true)
+    expect(await handle(db, 4)).toEqual(['dead 1', 'inbox 1', 'running 2', 'waiting 1'])
+    expect(await queue.counts()).toMatchObject({ waiting: 0, delayed: 1, running: 0, dead: 0 })
+  })
+
+  test.each([
+    { keepTtl: false, daysLeft: 600 },
+    { keepTtl: true, daysLeft: 1000 }
+  ])(
+    'has $daysLeft of 1000 days of delay left after 400 days, with keepTtl $keepTtl',
+    async ({ keepTtl, daysLeft }) => {
+      const { head, now } = await readerOf(await restored(2, 400 * DAY_MS, keepTtl), 'delayed').state()
+      expect(dueOf(head, now).inMs! / DAY_MS).toBeCloseTo(daysLeft, 1)
+    }
+  )
+
+  test('delivers a job whose delay has ended since the backup', async () => {
+    expect(await handle(await restored(2, 2 * DELAY_MS), 4)).toContain('delayed 1')
+  })
+
+  test('adds no job when it is restored with a prefix', async () => {
+    const db = await start()
+    expect(await restore(db, directory, { prefix: '' })).toMatchObject({ keys: 0 })
+    expect(await db.queues()).toEqual([])
+  })
+})
+
+describe('a full restore', () => {
+  test.each(Object.entries(STATES))('refuses a cluster with one job: %s', async (id, add) => {
+    const db = await start()
+    await add(db)
+    await expect(restore(db, FIXTURE)).rejects.toMatchObject(NOT_EMPTY)
+    expect(await db.queue('jobs').get(id)).toMatchObject({ value: id })
+  })
+
+  test('keeps a job of a new queue that arrives after the first check', async () => {
+    const db = await start()
+    const queues = db.queues.bind(db)
+    db.queues = async options => {
+      db.queues = queues
+      const names = await queues(options)
+      await STATES.waiting(db)
+      return names
+    }
+    await expect(restore(db, FIXTURE)).rejects.toMatchObject(NOT_EMPTY)
+    expect(await handle(db, 1)).toEqual(['waiting 1'])
+  })
+
+  test('accepts a cluster whose queues are empty again', async () => {
+    const db = await start()
+    await STATES.waiting(db)
+    await handle(db, 1)
+    expect(await restore(db, FIXTURE)).toMatchObject({ complete: true })
+  })
+})
