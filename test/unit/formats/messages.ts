@@ -227,6 +227,22 @@ export const MESSAGES: Readonly<Record<string, Sample>> = {
     callBlock,
     received => decodeCallBlock(received).items
   ),
+  'call block with sessions': message<readonly CallBlockItem[]>(
+    [
+      call({
+        kind: 'prepare',
+        attempt: 'a',
+        home: 15,
+        age: 16,
+        steps: [
+          { ...put, ifVersion: 17, session: 2 ** 45 - 1 },
+          { ...del, session: 18 }
+        ]
+      })
+    ],
+    callBlock,
+    received => decodeCallBlock(received).items
+  ),
 
   // Between replicas
   append: packet({

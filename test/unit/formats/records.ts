@@ -352,6 +352,11 @@ export const RECORDS: Readonly<Record<string, Sample>> = {
 
   // Values of internal keys
   ...named('transaction', TRANSACTIONS, stored => sample(stored, transactions.encodeRecord, transactions.decodeRecord)),
+  'transaction prepared with a session': sample<transactions.TransactionRecord>(
+    { kind: 'prepared', attempt: 'a', home: 1, age: 2, steps: [{ ...put, session: 2 ** 45 - 1 }] },
+    transactions.encodeRecord,
+    transactions.decodeRecord
+  ),
   'transaction slots': computed(() => [
     transactions.SLOT_COUNT_KEY,
     transactions.encodeSlotCount(3),

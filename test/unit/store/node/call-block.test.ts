@@ -9,6 +9,7 @@ import {
   decodeCallBlock
 } from '../../../../store/node/call-block.ts'
 import { type TransactionStep, type TwoPhaseMessage, WIRE_LIMITS } from '../../../../store/protocol/client-messages.ts'
+import { SESSION_MAX } from '../../../../store/protocol/ephemeral-records.ts'
 import type { ReplicaResponse } from '../../../../store/replication/protocol/effects.ts'
 
 const { MAX_SAFE_INTEGER } = Number
@@ -29,6 +30,7 @@ const abort = call({ kind: 'abort', attempt: 'a' })
 const ITEMS: readonly CallBlockItem[] = [
   call(prepare({ kind: 'put', key, value }, { kind: 'put', key: empty, value: empty, ifVersion: 0 })),
   call(prepare({ kind: 'put', key, value, ifVersion: 5, ttlMs: WIRE_LIMITS.ttlMsMax, keepTtl: true })),
+  call(prepare({ kind: 'put', key, value, ifVersion: 0, session: SESSION_MAX }, { kind: 'del', key, session: 1 })),
   call({ ...prepare({ kind: 'del', key }, { kind: 'del', key, ifVersion: 6 }), alone: true }),
   call({
     ...prepare({ kind: 'check', key, ifVersion: 7 }, { kind: 'check', key, ifVersion: 0, since: 0 }),
@@ -95,6 +97,8 @@ test.each<[string, TwoPhaseMessage]>([
   ['a long attempt', { kind: 'abort', attempt: 'a'.repeat(129) }],
   ['a long key', prepare({ kind: 'del', key: new Uint8Array(WIRE_LIMITS.keyBytesMax + 1) })],
   ['a TTL of 0', prepare({ kind: 'put', key, value, ttlMs: 0 })],
+  ['a session of 0', prepare({ kind: 'put', key, value, session: 0 })],
+  ['a session above the limit', prepare({ kind: 'del', key, session: SESSION_MAX + 1 })],
   ['a check without a version', prepare({ kind: 'check', key } as TransactionStep)],
   ['an unsafe log index', { kind: 'finish', attempt: 'a', seq: 2 ** 53 }]
 ])('a call with %s is invalid, and the next call is not', (_, message) => {
