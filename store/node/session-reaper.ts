@@ -4,13 +4,14 @@
  * Only the leader of the sessions' partition works. It looks for such sessions when its term starts, and whenever an
  * entry removes a lease. Every step is a transaction that may be repeated, so a later leader simply starts over.
  *
- * Owns one pass at a time, and the timer that repeats a pass that has failed.
+ * Owns one search at a time, the sessions that are being reaped, and the timer that repeats the search after a failure.
  */
 import { type CancelTimer, type Environment, inMicrotask } from '../../membership/environment/index.ts'
 import { partitionOf } from '../../ring/index.ts'
 import { StoreError } from '../errors.ts'
 import { type Entry, plainEntry } from '../log/entries.ts'
 import type { PartitionHost } from '../partitions/host.ts'
+import type { AgreedState } from '../protocol/agreed-state.ts'
 import { type TransactionStep, WIRE_LIMITS } from '../protocol/client-messages.ts'
 import {
   ENDED,
@@ -36,17 +37,23 @@ export interface SessionReaperComponents {
 
 /** The keys of one page make one transaction per partition, and those run at once. */
 const PAGE_KEYS = 128
-const SESSIONS_AT_ONCE = 4
+const SESSIONS_AT_ONCE = 8
 const RETRY_MS = 500
 
 export class SessionReaper {
   readonly #components: SessionReaperComponents
-  #partitions = 0
+  #cluster: Pick<AgreedState, 'partitions' | 'keyBytesMax'> = { partitions: 0, keyBytesMax: 0 }
   #partition = -1
   /** The term that is being followed, and the commit index up to which its entries have been examined. */
   #seen: { readonly leader: Leader; commit: number } | undefined
-  #state: 'idle' | 'running' | 'stopped' = 'idle'
-  #isDue = false
+  /** The sessions to reap, and whether their state is `ended` already. */
+  readonly #due = new Map<number, boolean>()
+  readonly #reaping = new Set<number>()
+  /** A partition that has failed is skipped for as long as the failure took, so that it does not hold up the others. */
+  readonly #skippedUntil = new Map<number, number>()
+  #isSearching = false
+  #mustSearch = false
+  #isStopped = false
   #cancelRetry: CancelTimer | undefined
   #clientId: string | undefined
   #operations = 0
@@ -55,9 +62,9 @@ export class SessionReaper {
     this.#components = components
   }
 
-  changeView(partitions: number): void {
-    this.#partitions = partitions
-    this.#partition = partitionOf(SESSIONS_PREFIX, partitions)
+  changeView(state: AgreedState): void {
+    this.#cluster = state
+    this.#partition = partitionOf(SESSIONS_PREFIX, state.partitions)
   }
 
   replicaChanged(partition: number): void {
@@ -74,78 +81,114 @@ export class SessionReaper {
   }
 
   stop(): void {
-    this.#state = 'stopped'
+    this.#isStopped = true
     this.#cancelRetry?.()
   }
 
   get #leader(): Leader | undefined {
     const leader = this.#components.host.replica(this.#partition)?.leader
-    return leader?.serving === true && this.#state !== 'stopped' ? leader : undefined
+    return leader?.serving === true && !this.#isStopped ? leader : undefined
   }
 
   #wake(): void {
-    this.#isDue = true
-    if (this.#state !== 'idle') return
-    this.#state = 'running'
-    this.#cancelRetry?.()
-    inMicrotask(() => void this.#run())
+    this.#mustSearch = true
+    if (this.#isSearching) return
+    this.#isSearching = true
+    inMicrotask(() => void this.#searchWhileDue())
   }
 
-  async #run(): Promise<void> {
-    const { clock, log } = this.#components.environment
-    let failure: StoreError | undefined
-    while (this.#isDue && this.#leader !== undefined) {
-      this.#isDue = false
-      failure = await attempt(() => this.#pass())
+  async #searchWhileDue(): Promise<void> {
+    while (this.#mustSearch) {
+      this.#mustSearch = false
+      await this.#attempt(() => this.#search())
+      this.#startReaping()
     }
-    if (this.#state === 'stopped') return
-    this.#state = 'idle'
-    if (failure === undefined || this.#leader === undefined) return
-    log.debug({ error: failure }, 'some ephemeral keys could not be deleted yet; retrying')
-    this.#cancelRetry = clock.setTimer(RETRY_MS, () => this.#wake())
+    this.#isSearching = false
   }
 
-  async #pass(): Promise<void> {
-    const ended: number[] = []
+  /** Runs a step. If the cluster refuses it, the search is repeated later. @returns true if it has succeeded */
+  async #attempt(step: () => Promise<void>): Promise<boolean> {
+    try {
+      await step()
+      return true
+    } catch (error) {
+      if (!(error instanceof StoreError)) throw error
+      this.#components.environment.log.debug({ error }, 'some ephemeral keys could not be deleted yet')
+      this.#retryLater()
+      return false
+    }
+  }
+
+  #retryLater(): void {
+    if (this.#leader === undefined) return
+    this.#cancelRetry ??= this.#components.environment.clock.setTimer(RETRY_MS, () => {
+      this.#cancelRetry = undefined
+      this.#wake()
+    })
+  }
+
+  async #search(): Promise<void> {
     // The lease of a session sorts directly before its state.
     let leased = 0
     for await (const entries of this.#pages(SESSIONS_PREFIX, WIRE_LIMITS.scanItemsMax)) {
-      for (const [key] of entries) {
+      for (const [key, value] of entries) {
         const record = sessionRecordOf(key)
         if (record?.isLease === true) leased = record.session
-        else if (record !== undefined && record.session !== leased) ended.push(record.session)
+        else if (record !== undefined && record.session !== leased) this.#due.set(record.session, value.equals(ENDED))
       }
     }
-    const failures: (StoreError | undefined)[] = []
-    const reapNext = async (): Promise<void> => {
-      while (ended.length > 0) failures.push(await attempt(() => this.#reap(ended.pop()!)))
-    }
-    await Promise.all(Array.from({ length: SESSIONS_AT_ONCE }, reapNext))
-    throwFirst(failures)
   }
 
-  async #reap(session: number): Promise<void> {
+  #startReaping(): void {
+    for (const [session, isEnded] of this.#due) {
+      if (this.#reaping.size >= SESSIONS_AT_ONCE) return
+      if (this.#reaping.has(session)) continue
+      this.#due.delete(session)
+      this.#reaping.add(session)
+      void this.#attempt(() => this.#reap(session, isEnded)).then(isDone => {
+        this.#reaping.delete(session)
+        // After a failure, the session waits for the next search.
+        if (!isDone) this.#due.delete(session)
+        this.#startReaping()
+      })
+    }
+  }
+
+  async #reap(session: number, isEnded: boolean): Promise<void> {
+    const { partitions, keyBytesMax } = this.#cluster
     // From here on, every write of the session fails its check of the state, so the list of keys is complete.
-    await this.#commit([
-      { kind: 'check', key: leaseKey(session), ifVersion: 0 },
-      { kind: 'put', key: stateKey(session), value: ENDED }
-    ])
-    const failures: (StoreError | undefined)[] = []
+    if (!isEnded)
+      await this.#commit([
+        { kind: 'check', key: leaseKey(session), ifVersion: 0 },
+        { kind: 'put', key: stateKey(session), value: ENDED }
+      ])
+    let isComplete = true
     for await (const ties of this.#pages(tiesPrefix(session), PAGE_KEYS)) {
-      // A partition that is unavailable must not keep the keys of the others alive.
       const byPartition = new Map<number, TransactionStep[]>()
       for (const [tie, key] of ties) {
-        const partition = partitionOf(key, this.#partitions)
+        const partition = partitionOf(key, partitions)
         const steps = byPartition.get(partition) ?? []
         byPartition.set(partition, steps)
         steps.push({ kind: 'del', key: tie })
         // Clients write the ties, so a value need not be a valid key.
-        if (key.length <= WIRE_LIMITS.keyBytesMax && !isInternalKey(key)) steps.push({ kind: 'del', key, session })
+        if (key.length <= keyBytesMax && !isInternalKey(key)) steps.push({ kind: 'del', key, session })
       }
-      failures.push(...(await Promise.all([...byPartition.values()].map(steps => attempt(() => this.#commit(steps))))))
+      const results = await Promise.all(
+        [...byPartition].map(([partition, steps]) => this.#deleteKeys(partition, steps))
+      )
+      isComplete &&= !results.includes(false)
     }
-    throwFirst(failures)
+    if (!isComplete) throw new StoreError('PARTITION_UNAVAILABLE', 'a partition with keys of the session has failed')
     await this.#commit([{ kind: 'del', key: stateKey(session) }])
+  }
+
+  async #deleteKeys(partition: number, steps: readonly TransactionStep[]): Promise<boolean> {
+    const { clock } = this.#components.environment
+    const startedAt = clock.now()
+    if (startedAt < (this.#skippedUntil.get(partition) ?? -Infinity)) return false
+    const isDone = await this.#attempt(() => this.#commit(steps))
+    if (!isDone) this.#skippedUntil.set(partition, 2 * clock.now() - startedAt)
+    return isDone
   }
 
   async *#pages(prefix: Uint8Array, limit: number): AsyncGenerator<[Buffer, Buffer][]> {
@@ -170,7 +213,7 @@ export class SessionReaper {
 
   async #commit(steps: readonly TransactionStep[]): Promise<void> {
     const { environment, host } = this.#components
-    const parts = splitTransaction(steps, this.#partitions)
+    const parts = splitTransaction(steps, this.#cluster.partitions)
     const local = parts.find(({ partition }) => partition === this.#partition)!
     const client = (this.#clientId ??= environment.random.id())
     await this.#request((ticket, leader) =>
@@ -202,20 +245,4 @@ function mayEndLease(entry: Entry | undefined): boolean {
   const { body } = plainEntry(entry)
   if (body.kind !== 'write') return false
   return body.operations?.some(({ kind, key }) => kind === 'del' && sessionRecordOf(key)?.isLease === true) ?? true
-}
-
-/** Returns the error with which the cluster has refused a step. */
-async function attempt(step: () => Promise<void>): Promise<StoreError | undefined> {
-  try {
-    await step()
-    return undefined
-  } catch (error) {
-    if (error instanceof StoreError) return error
-    throw error
-  }
-}
-
-function throwFirst(failures: readonly (StoreError | undefined)[]): void {
-  const failure = failures.find(error => error !== undefined)
-  if (failure !== undefined) throw failure
 }

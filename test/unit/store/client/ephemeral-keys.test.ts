@@ -122,3 +122,27 @@ test('an ephemeral key cannot have a TTL', () =>
         code: 'STORE_INVALID_OPTIONS'
       })
   }))
+
+test('keys in an unavailable partition do not delay the deletion of others', () =>
+  inWorld(
+    async ({ world, db, connect, until, holderOf }) => {
+      const [large, small] = [await connect(), await connect()]
+      const keys = range(1000).map(number => `${number}`)
+      await large.batch(
+        keys.map(key => ({ type: 'put', key, value: '' })),
+        EPHEMERAL
+      )
+      const healthy = keys.find(key => holderOf(key) === holderOf(SESSIONS_PREFIX))!
+      await small.put(healthy, '', EPHEMERAL)
+      const lost = NODES.nodes.find(name => name !== holderOf(SESSIONS_PREFIX))!
+      for (const machine of [lost, large]) world.crash(machine)
+      await world.sleep(3000)
+      world.crash(small)
+      await world.sleep(12_000)
+      expect(await db.has(healthy)).toBe(false)
+      await world.startNode(lost)
+      await until(async () => (await records(db)) === 0)
+      expect(await db.count()).toBe(0)
+    },
+    { ...NODES, replicas: 1 }
+  ))

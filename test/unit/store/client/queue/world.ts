@@ -1,5 +1,6 @@
 /** A small simulated cluster for the tests of queues, fenced writes and ephemeral keys. */
 import { silentLog } from '../../../../../membership/environment/index.ts'
+import { partitionOf } from '../../../../../ring/index.ts'
 import type { Client, Commands, Job, WorkOptions } from '../../../../../store/index.ts'
 import { createTestWorld, type TestWorld } from '../../../../../store/testing/index.ts'
 
@@ -7,6 +8,8 @@ export interface Scene {
   readonly world: TestWorld
   readonly db: Client
   readonly warnings: string[]
+  /** The first node that has a key's partition. */
+  readonly holderOf: (key: string | Uint8Array) => string
   readonly connect: () => Promise<Client>
   /** Waits in virtual time until a condition holds. */
   readonly until: (condition: () => unknown) => Promise<void>
@@ -25,19 +28,24 @@ export const never = (): Promise<never> => new Promise(() => {})
 /** Workers use the queue `jobs`. */
 export async function inWorld(
   body: (scene: Scene) => Promise<void>,
-  { nodes = ['a'], commands = {} }: { nodes?: string[]; commands?: Commands } = {}
+  {
+    nodes = ['a'],
+    commands = {},
+    replicas = Math.min(3, nodes.length)
+  }: { nodes?: string[]; commands?: Commands; replicas?: number } = {}
 ): Promise<void> {
   const world = createTestWorld(1)
   const warnings: string[] = []
   const connect = (): Promise<Client> =>
     world.connect({ log: { ...silentLog, warn: (_, text) => warnings.push(text) } })
   await world.run(async () => {
-    await world.startCluster(nodes, {}, { commands })
+    const started = await world.startCluster(nodes, { replicas }, { commands })
     const db = await connect()
     await body({
       world,
       db,
       warnings,
+      holderOf: key => nodes[started.findIndex(node => node.replicas.get(partitionOf(key, 16))?.data !== undefined)]!,
       connect,
       until: async condition => {
         while (!(await condition())) await world.sleep(20)
