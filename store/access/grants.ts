@@ -14,7 +14,7 @@ import { isInternalKey } from '../protocol/internal-keys.ts'
 import { isSessionKey } from '../protocol/ephemeral-records.ts'
 import { commonPrefix, compareKeys, type KeyRange, prefixEnd } from '../protocol/key-range.ts'
 import { lockOfGroup } from '../protocol/lock-records.ts'
-import { NAMES_PREFIX, newsPath, queueOfKey } from '../protocol/queue-records.ts'
+import { NAMES_PREFIX, queueOfKey } from '../protocol/queue-records.ts'
 import type { EncodedPermissions } from './permissions.ts'
 
 export type KeyAccess = 'read' | 'write'
@@ -140,9 +140,8 @@ export class Grants {
     return { permission: access, action: `${access} ${range}, which must lie within one granted prefix` }
   }
 
-  /** Checks a watch or a listing. A waiter for a lock watches its wake keys, and a worker its queue. */
+  /** Checks a watch or a listing. A waiter for a lock watches its wake keys. */
   prefix(prefix: Uint8Array): MissingPermission | undefined {
-    if (newsPath(prefix) !== undefined) return this.key('read', prefix)
     const lock = lockOfGroup(prefix)
     if (lock !== undefined) return this.key('read', lock)
     if (hasPrefix(prefix, this.#prefixes.read)) return undefined

@@ -9,13 +9,13 @@
 import { optionChecks } from '../checks.ts'
 import type { TransactionStep } from '../protocol/client-messages.ts'
 import { ignoredOptionsOf } from './ignored-options.ts'
-import { conditionOf, type PutOptions, refuseMisspelt } from './options.ts'
+import { conditionOf, type FenceOptions, type PutOptions, refuseMisspelt } from './options.ts'
 import { type KeyEncoder, storedKey } from './range.ts'
 
 /** The option that holds the checks of a batch, in their order. */
 export const CHECKS = Symbol('checks')
 
-export interface BatchCheck {
+export interface BatchCheck extends FenceOptions {
   /** The position of the check among the caller's operations. */
   readonly index: number
   readonly step: TransactionStep & { readonly kind: 'check' }
@@ -40,7 +40,7 @@ export function encodeCheck(db: object, check: GivenCheck, index: number): Batch
   refuseMisspelt(check, ignoredOptionsOf(db).unknown)
   const { ifVersion } = conditionOf('put', check)
   if (ifVersion === undefined) return optionChecks.fail('a check needs a condition: ifVersion or ifAbsent')
-  return { index, step: { kind: 'check', key, ifVersion } }
+  return { index, step: { kind: 'check', key, ifVersion }, lock: check.lock }
 }
 
 const isCheck = (operation: unknown): operation is GivenCheck =>

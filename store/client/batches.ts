@@ -17,7 +17,7 @@ import type { WarnOnce } from '../warnings.ts'
 import { CHECKS, mergeChecks, type WithChecks } from './batch-checks.ts'
 import { BatchQueue } from './batch-queue.ts'
 import type { EphemeralKeys } from './ephemeral-keys.ts'
-import { fencesOf } from './fence.ts'
+import type { Fence } from './fence.ts'
 import type { IgnoredOptions } from './ignored-options.ts'
 import {
   type BatchOptions,
@@ -59,6 +59,7 @@ export class Batches {
   async write(
     { runner, ephemeral }: Writer,
     entries: readonly BatchEntry[],
+    fences: ReadonlySet<Fence>,
     options?: ByteBatchOptions
   ): Promise<void> {
     const { unknown } = this.#ignored
@@ -72,7 +73,6 @@ export class Batches {
     const steps = checks.length === 0 ? operations : mergeChecks(operations, checks)
     for (const step of steps) checkStep(step, options)
     const parts = splitTransaction(steps, runner.router.partitions)
-    const fences = fencesOf([options, ...entries], unknown)
     if (isGuarded(operations, fences)) {
       if (atomic === false) optionChecks.fail('a batch with a lock or with ephemeral keys cannot have atomic: false')
       return await this.#writeAtomically(runner, steps, parts, options, (startedAt, call) => {

@@ -54,13 +54,20 @@ export class EphemeralKeys {
 
   /** Returns the current session, and opens one if necessary. */
   async session(options: CallOptions): Promise<EphemeralSession> {
-    if (this.#isClosed) throw new StoreError('STORE_CLOSED', 'the client was closed')
-    if (this.#session !== undefined) return this.#session
-    this.#opening ??= this.#open().finally(() => {
-      this.#opening = undefined
-    })
-    await awaitShared(this.#runner, this.#opening, options)
-    return await this.session(options)
+    const remainingMs = this.#runner.countdown(options)
+    while (!this.#isClosed) {
+      if (this.#session !== undefined) return this.#session
+      this.#opening ??= this.#open().finally(() => {
+        this.#opening = undefined
+      })
+      try {
+        await awaitShared(this.#runner, this.#opening, { ...options, deadlineMs: remainingMs() })
+      } catch (error) {
+        if (!isTransient(error) || remainingMs() <= RETRY_MS) throw error
+        await delay(this.#runner.clock, RETRY_MS)
+      }
+    }
+    throw new StoreError('STORE_CLOSED', 'the client was closed')
   }
 
   async #open(): Promise<EphemeralSession> {

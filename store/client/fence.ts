@@ -24,9 +24,16 @@ export interface Fence {
 /** The property under which a held lock has its fence. Locks may come from another copy of this package. */
 export const FENCE = Symbol.for('coterie.fence')
 
+/** The option with which a sublevel says that it has prewrite hooks. */
+export const HOOKED = Symbol('hooked')
+
+/** abstract-level offers `noop` to its users, but does not declare it. */
+export const hasHooks = ({ hooks }: { readonly hooks: { readonly prewrite: object } }): boolean =>
+  !(hooks.prewrite as { readonly noop: boolean }).noop
+
 /**
- * Returns the fence of the option `lock`. An unknown option may be meant for a hook, so a value that has nothing to do
- * with a lock is only reported.
+ * Returns the fence of the option `lock`.
+ * @param onUnknown given if hooks see the option. They may use it for something else, which is then only reported.
  * @throws {StoreError} STORE_INVALID_OPTIONS
  */
 function fenceOf(lock: unknown, onUnknown?: UnknownOptionListener): Fence | undefined {

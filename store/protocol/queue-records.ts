@@ -132,17 +132,25 @@ export const emptyHead = (): Head => ({
   earliest: { delayed: null, expiry: null }
 })
 
+/** Release 0.2.0 rounds a TTL up when it restores a backup, so the clock may have more than its end left. */
+export const shardTime = ({ clockEnd }: Head, leftMs: number): number => Math.max(0, clockEnd - leftMs)
+
 /** The shard time from which a claim has something to do: 0 while jobs are waiting, and null if it never has. */
 export function dueTime({ waiting, earliest: { delayed, expiry } }: Head): number | null {
   if (waiting > 0) return 0
   return delayed === null ? expiry : Math.min(delayed, expiry ?? Infinity)
 }
 
-/** What a worker needs to know about a shard. It is the value of `h/n/due`, and part of each result. */
+/** What a worker needs to know about a shard. It is part of each result. */
 export interface Due {
   /** Null if the shard has no jobs that could become due. */
   readonly inMs: number | null
   readonly waiting: number
+}
+
+/** The value of `h/n/due`. The wall-clock time shows how late a worker receives it. */
+export interface DueRecord extends Due {
+  readonly writtenAt: number
 }
 
 export function dueOf(head: Head, now: number): Due {
@@ -159,6 +167,8 @@ export interface JobSettings {
 export interface JobRecord extends JobSettings {
   /** A `new` job is in the inbox. */
   readonly state: ListName | 'new' | 'running'
+  /** The size of the value. */
+  readonly bytes: number
   /** The number of deliveries so far. */
   readonly attempt: number
   /** The path of its item in a list. A running job remembers it, so that it can be handed back. */
@@ -201,7 +211,7 @@ export interface WorkRound {
   readonly limit: number
 }
 
-/** The tag of the command is the prefix of the shard. Every command also promotes due jobs and ends expired leases. */
+/** The tag of the command is the prefix of the shard. Every command also promotes the delayed jobs that are due. */
 export interface QueueInput {
   /** The IDs of jobs to take from the inbox. */
   readonly inbox?: readonly string[]

@@ -14,6 +14,7 @@ import {
   NAMES_PREFIX,
   PATHS,
   queueOfKey,
+  shardTime,
   sortable
 } from '../../protocol/queue-records.ts'
 import { entriesOf } from '../../protocol/scan-messages.ts'
@@ -84,7 +85,7 @@ export class ShardReader {
       }
       if (inbox.length >= inboxMax) break
     }
-    return { head, now: head.clockEnd - leftMs, version, inbox }
+    return { head, now: shardTime(head, leftMs), version, inbox }
   }
 
   /** Jobs that are due or in the inbox count as what the next command will make them. */

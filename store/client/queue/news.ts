@@ -7,7 +7,7 @@
  */
 import type { CancelTimer } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../errors.ts'
-import { type Due, inboxId, newsPrefix, PATHS } from '../../protocol/queue-records.ts'
+import { type DueRecord, inboxId, newsPrefix, PATHS } from '../../protocol/queue-records.ts'
 import { FROM_NOW } from '../../protocol/watch-messages.ts'
 import { isTransient, RETRY_MS } from '../coordination.ts'
 import type { Runner } from '../runner.ts'
@@ -66,8 +66,12 @@ export class QueueNews {
         const id = inboxId(path)
         if (id !== undefined && change.value === null) link?.inbox.delete(id)
         else if (id !== undefined) link?.addToInbox(id, actAt)
-        else if (path === PATHS.due && change.value !== null)
-          link?.learn(JSON.parse(change.value.toString()) as Due, change.seq, actAt)
+        else if (path === PATHS.due && change.value !== null) {
+          const { inMs, waiting, writtenAt } = JSON.parse(change.value.toString()) as DueRecord
+          // If the wall clocks differ, the worker only claims too early, and the response corrects it.
+          const ageMs = Math.max(0, this.#runner.clock.wallNow() - writtenAt)
+          link?.learn({ inMs: inMs === null ? null : Math.max(0, inMs - ageMs), waiting }, change.seq, actAt)
+        }
       }
     } catch (error) {
       this.stop()

@@ -10,7 +10,7 @@
  * Owns the calls that wait for their shards.
  */
 import { Fifo } from '../../../membership/base/index.ts'
-import { inMicrotask } from '../../../membership/environment/index.ts'
+import { delay, inMicrotask } from '../../../membership/environment/index.ts'
 import { refuseUnknownNames } from '../../checks.ts'
 import { StoreError } from '../../errors.ts'
 import type { Operation } from '../../protocol/client-messages.ts'
@@ -29,6 +29,7 @@ import {
 } from '../../protocol/queue-records.ts'
 import type { WarnOnce } from '../../warnings.ts'
 import { runCommand } from '../commands.ts'
+import { isTransient, RETRY_MS } from '../coordination.ts'
 import { CALL_NAMES, callDeadlineMs, type CallOptions } from '../options.ts'
 import { awaitShared, requireLevel, writeRecords } from '../records.ts'
 import type { Runner } from '../runner.ts'
@@ -44,6 +45,7 @@ const REGISTRATIONS_MAX = 10_000
 /** A job to add, or the ID of a job to take from the inbox. */
 interface Call {
   readonly job: NewJob | string
+  /** 0 for the client's default, which starts when the call is sent. */
   readonly deadlineMs: number
   readonly resolve: (isAdded: boolean) => void
   readonly reject: (error: unknown) => void
@@ -56,14 +58,19 @@ export class Producer {
   /** By shard prefix. Invariant: a shard is here exactly while `#drain` runs for it. */
   readonly #waiting = new Map<string, Fifo<Call>>()
   readonly #registrations = new Map<string, Promise<unknown>>()
+  /** The epoch of the registrations. A restore replaces the names, and always begins a new epoch. */
+  #epoch: number | undefined
 
   constructor(runner: Runner, warn: WarnOnce) {
     this.#runner = runner
     this.#warn = warn
   }
 
-  /** Records the name of a queue for listings, once per client. @throws {StoreError} always a definite error */
+  /** Records the name of a queue for listings, once per epoch. @throws {StoreError} always a definite error */
   register(queue: string): Promise<unknown> {
+    const epoch = this.#runner.router.view?.epoch
+    if (epoch !== this.#epoch || this.#registrations.size >= REGISTRATIONS_MAX) this.#registrations.clear()
+    this.#epoch = epoch
     const known = this.#registrations.get(queue)
     if (known !== undefined) return known
     const name: Operation = { kind: 'put', key: Buffer.from(nameKey(queue)), value: new Uint8Array(0) }
@@ -73,7 +80,6 @@ export class Producer {
         this.#registrations.delete(queue)
         throw definite(cause)
       })
-    if (this.#registrations.size >= REGISTRATIONS_MAX) this.#registrations.clear()
     this.#registrations.set(queue, registration)
     return registration
   }
@@ -108,7 +114,7 @@ export class Producer {
     await run.inOrder(async () => {
       await this.register(queue)
       if (!isUnique && (await run.read([jobKey], true))[0] !== undefined) return
-      const record: JobRecord = { ...settings, state: 'new', attempt: 0 }
+      const record: JobRecord = { ...settings, state: 'new', attempt: 0, bytes: bytes.length }
       const item: InboxItem = [settings.delayMs, Math.floor(this.#runner.clock.wallNow())]
       run.writeRecords([
         { kind: 'put', key: jobKey, value: Buffer.from(JSON.stringify(record)) },
@@ -147,12 +153,21 @@ export class Producer {
         if (calls.length > 0) await this.#send(prefix, calls)
       } catch (error) {
         for (const call of calls) call.reject(error)
-        // The others would each wait for the same failure in turn.
-        const failure = error instanceof StoreError ? definite(error) : error
-        for (let call = waiting.shift(); call !== undefined; call = waiting.shift()) call.reject(failure)
+        await this.#failWaiting(waiting, error)
       }
     }
     this.#waiting.delete(prefix)
+  }
+
+  /** The waiting calls would each meet the same failure in turn. Those with their own deadline may outlast an outage. */
+  async #failWaiting(waiting: Fifo<Call>, error: unknown): Promise<void> {
+    const failure = error instanceof StoreError ? definite(error) : error
+    for (let left = waiting.size; left > 0; left--) {
+      const call = waiting.shift()!
+      if (call.deadlineMs > 0 && call.state === 'waiting' && isTransient(error)) waiting.push(call)
+      else call.reject(failure)
+    }
+    if (waiting.size > 0) await delay(this.#runner.clock, RETRY_MS)
   }
 
   async #send(prefix: string, calls: readonly Call[]): Promise<void> {

@@ -72,7 +72,7 @@ export class Queue<T = unknown, K = string, V = string> {
   }
 
   /**
-   * Counts the jobs in each state. The cost does not grow with the backlog.
+   * Counts the jobs in each state. It reads no waiting job but the first of each shard.
    * @throws {StoreError} as `Client.get`
    */
   async counts(options?: CallOptions): Promise<QueueCounts> {

@@ -6,7 +6,7 @@
  */
 import { StoreError } from '../../errors.ts'
 import { type Delivery, PATHS } from '../../protocol/queue-records.ts'
-import { watchfulSignal } from '../../watchful-signal.ts'
+import { wasAborted, watchfulSignal } from '../../watchful-signal.ts'
 import type { Fence, FenceCheck } from '../fence.ts'
 import type { CallOptions } from '../options.ts'
 import { readRecord } from '../records.ts'
@@ -87,6 +87,8 @@ export class RunningJob implements Fence {
     try {
       await handler(job)
       if (this.#transactions.size > 0) await Promise.all(this.#transactions)
+      // A handler that has looked at its signal may have returned without doing the work.
+      if (!this.#isOver && this.#ending !== undefined && wasAborted(this.#ending.signal)) throw this.#reason!
     } finally {
       if (this.#transactions.size > 0) await Promise.allSettled(this.#transactions)
       this.#isOver = true

@@ -73,7 +73,7 @@ export class Worker {
   #failure: { readonly error: unknown } | undefined
   /** True if no further request can succeed. */
   #isCutOff = false
-  #hasWarned = false
+  readonly #warned = new Set<string>()
   #isScheduled = false
   #timer: { readonly at: number; readonly cancel: CancelTimer } | undefined
   #finish = (): void => {}
@@ -90,7 +90,7 @@ export class Worker {
     this.#leaseMs = optionChecks.integer(leaseMs, 'leaseMs', 100, LOCK_TTL_MS_MAX)
     this.#signal = callSignal(options)
     if (onError !== undefined) optionChecks.callable(onError, 'onError', 'receives the error of an attempt')
-    this.#onError = onError ?? ((error, { id }) => this.#warnOnce(error, id))
+    this.#onError = onError ?? ((error, { id }) => this.#warnOfError(error, id))
     this.#id = random.id().slice(0, 16)
     // Workers start at different shards.
     const first = Math.floor(random.next() * SHARDS)
@@ -210,12 +210,14 @@ export class Worker {
 
   #serve(link: ShardLink, now: number): void {
     const expected = Math.max(1, link.waiting + link.inbox.size)
-    const limit = now >= link.claimAt ? Math.min(this.#freeSlots, expected, QUEUE_LIMITS.claimMax) : 0
+    const wanted = now >= link.claimAt ? Math.min(this.#freeSlots, expected, QUEUE_LIMITS.claimMax) : 0
+    // A claim takes up slots while it waits, so a shard that has failed must first respond to an empty round.
+    const limit = link.failures === 0 ? wanted : 0
     if (limit > 0 && now - link.turnAt >= TURN_MS) link.turnAt = now
     const mustRead = link.mustRead && link.inbox.size === 0 && this.#news.covers(link)
     // A busy shard must still be read, but not at the expense of a lease.
     if (mustRead && (link.held.size === 0 || now < link.renewAt)) void this.#read(link)
-    else if (limit > 0 || now >= link.reportAt) void this.#round(link, limit)
+    else if (wanted > 0 || now >= link.reportAt) void this.#round(link, limit)
   }
 
   #setTimer(now: number): void {
@@ -248,7 +250,6 @@ export class Worker {
     const { clock, random, attemptTimeoutMs, deadlineMs } = this.#components
     link.isBusy = true
     try {
-      // A claim takes up slots while it waits, so an unavailable shard must not hold it for long.
       await request(Math.min(deadlineMs, 3 * attemptTimeoutMs))
       link.failures = 0
       link.failingSince = Infinity
@@ -352,8 +353,13 @@ export class Worker {
   #startJobs(): void {
     for (const [job, link] of this.#unstarted) {
       if (job.value === undefined) continue
-      if (job.isAborted) this.#handBack(job, link)
-      else if (!job.isAlone || this.#isClear()) void this.#run(job, link)
+      if (job.isAborted) {
+        this.#warnOnce(
+          'lease',
+          `a lease of the queue '${this.#queue}' ran out before its job could start: raise leaseMs if that recurs`
+        )
+        this.#handBack(job, link)
+      } else if (!job.isAlone || this.#isClear()) void this.#run(job, link)
     }
   }
 
@@ -387,10 +393,14 @@ export class Worker {
     }
   }
 
-  #warnOnce(error: unknown, id: string): void {
-    if (this.#hasWarned) return
-    this.#hasWarned = true
-    this.#components.warn(
+  #warnOnce(topic: string, message: string): void {
+    if (!this.#warned.has(topic)) this.#components.warn(message)
+    this.#warned.add(topic)
+  }
+
+  #warnOfError(error: unknown, id: string): void {
+    this.#warnOnce(
+      'error',
       `the job ${JSON.stringify(id)} of the queue '${this.#queue}' failed: ${JSON.stringify(describeThrown(error).message)}. ` +
         'Pass onError to work() to see further failures'
     )

@@ -35,6 +35,9 @@ interface WorkerRecord {
 /** With this many workers, a command stays within its limit of keys even if each has `batchMax` jobs. */
 const EXPIRED_WORKERS_MAX = 4
 
+/** The worker reads the values of a claim before it can renew its lease. */
+const CLAIM_BYTES_MAX = QUEUE_LIMITS.valueBytesMax
+
 const LEASE_EXPIRED: CommandError = Object.freeze({
   name: 'Error',
   message: 'the worker stopped renewing its lease: it crashed, blocked its event loop or lost its connection',
@@ -68,7 +71,7 @@ const backoffOf = ({ attempt, backoffMs }: JobRecord): number =>
   backoff(attempt - 1, backoffMs, Math.max(backoffMs, QUEUE_LIMITS.backoffMsMax))
 
 /** Fails the attempts of the workers whose leases have expired. @param caller the worker whose round this is */
-export async function endExpiredLeases(shard: Shard, caller: string | undefined): Promise<void> {
+export async function endExpiredLeases(shard: Shard, caller: string): Promise<void> {
   const workers = (await shard.takeDue<string>('expiry', EXPIRED_WORKERS_MAX)).map(([, worker]) => worker)
   const records = await shard.read<WorkerRecord>(workers.map(PATHS.worker))
   for (const [index, worker] of workers.entries()) {
@@ -103,7 +106,9 @@ export async function work(shard: Shard, input: WorkRound): Promise<Pick<QueueRe
   )
 
   const items = await shard.firstWaiting(Math.min(limit, QUEUE_LIMITS.claimMax, QUEUE_LIMITS.batchMax - held.size))
-  const deliveries = (await shard.jobs(items.map(([id]) => id))).map((waiting, index): Delivery => {
+  let bytes = 0
+  const claimed = (await shard.jobs(items.map(([id]) => id))).filter(job => (bytes += job!.bytes) <= CLAIM_BYTES_MAX)
+  const deliveries = claimed.map((waiting, index): Delivery => {
     const [job, item, token] = [waiting!, items[index]!, `${round}-${index}`]
     const attempt = job.attempt + 1
     shard.shift(job)

@@ -25,8 +25,9 @@ import { Shard } from './shard.ts'
 
 export async function queue(store: BuiltInStore, input: QueueInput): Promise<QueueResult> {
   const shard = await Shard.open(store)
-  await endExpiredLeases(shard, input.work?.worker)
   await promoteDue(shard)
+  // Only a claim does this. It waits if a dead worker's transaction is in doubt, and other commands need not.
+  if (input.work !== undefined && input.work.limit > 0) await endExpiredLeases(shard, input.work.worker)
   if (input.inbox !== undefined) await takeFromInbox(shard, input.inbox)
   const done = input.add === undefined ? [] : await add(shard, input.add)
   if (input.change !== undefined) done.push(await change(shard, input.change))
@@ -39,7 +40,7 @@ async function promoteDue(shard: Shard): Promise<void> {
   const jobs = await shard.jobs(due.map(([, [id]]) => id))
   for (const [index, [time, [id]]] of due.entries()) {
     shard.unlist(jobs[index]!)
-    shard.schedule(id, jobs[index]!, 0, shard.wallNow - (shard.now - time))
+    shard.append(id, jobs[index]!, shard.wallNow - (shard.now - time))
   }
 }
 
@@ -62,7 +63,7 @@ async function add(shard: Shard, added: readonly NewJob[]): Promise<boolean[]> {
     if (existing.has(id)) return false
     existing.add(id)
     shard.putValue(id, value)
-    shard.schedule(id, { state: 'new', attempt: 0, delayMs, attempts, backoffMs }, delayMs)
+    shard.schedule(id, { state: 'new', attempt: 0, bytes: value.length, delayMs, attempts, backoffMs }, delayMs)
     return true
   })
 }

@@ -8,6 +8,7 @@
  */
 import {
   type Due,
+  type DueRecord,
   dueOf,
   dueTime,
   emptyHead,
@@ -16,6 +17,7 @@ import {
   type ListItem,
   type ListName,
   PATHS,
+  shardTime,
   sortable
 } from '../../protocol/queue-records.ts'
 import type { BuiltInStore } from '../command.ts'
@@ -45,7 +47,7 @@ export class Shard {
     const head = stored ?? emptyHead()
     const clock = prefix + PATHS.clock(head.clockEnd)
     const leftMs = head.clockEnd > 0 && (await store.get(clock)) !== undefined ? store.ttlOf(clock) : 0
-    return new Shard(store, prefix, head, head.clockEnd - leftMs)
+    return new Shard(store, prefix, head, shardTime(head, leftMs))
   }
 
   private constructor(store: BuiltInStore, prefix: string, head: Head, now: number) {
@@ -96,10 +98,16 @@ export class Shard {
 
   // Lists
 
-  /** Puts a job at the end of the waiting list, or delays it. */
-  schedule(id: string, job: JobRecord, delayMs: number, since = this.wallNow): void {
-    if (delayMs === 0) this.#enter(id, job, 'waiting', `waiting/${sortable(this.head.next++)}`, since)
-    else this.#enter(id, job, 'delayed', this.timer('delayed', this.after(delayMs)), since)
+  /** Lists a job that is due after a delay. Even without a delay, it stays behind due jobs that await promotion. */
+  schedule(id: string, job: JobRecord, delayMs: number): void {
+    if (delayMs > 0) this.#enter(id, job, 'delayed', this.timer('delayed', this.after(delayMs)), this.wallNow)
+    else if ((this.head.earliest.delayed ?? Infinity) > this.now) this.append(id, job, this.wallNow)
+    else this.#enter(id, job, 'delayed', this.timer('delayed', this.now), this.wallNow)
+  }
+
+  /** Puts a job at the end of the waiting list. */
+  append(id: string, job: JobRecord, since: number): void {
+    this.#enter(id, job, 'waiting', `waiting/${sortable(this.head.next++)}`, since)
   }
 
   /** Returns a running job to its former place in the waiting list. */
@@ -181,7 +189,7 @@ export class Shard {
       this.#store.put(this.#prefix + PATHS.clock(head.clockEnd), '', { ttlMs: head.clockEnd - now, keepTtl: true })
     }
     const due = dueOf(head, now)
-    if (dueTime(head) !== this.#dueBefore) this.put(PATHS.due, due)
+    if (dueTime(head) !== this.#dueBefore) this.put(PATHS.due, { ...due, writtenAt: this.wallNow } satisfies DueRecord)
     if (JSON.stringify(head) !== this.#headBefore) this.put(PATHS.head, head)
     return due
   }

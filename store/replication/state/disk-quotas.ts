@@ -40,7 +40,7 @@ const SHARES_MAX = 4
 const FULL_EXPIRY_MS = 10_000
 const SHARE_EXPIRY_MS = 3000
 
-const COORDINATION_VALUE_BYTES_MAX = 64 * 1024
+const COORDINATION_VALUE_BYTES_MAX = 256 * 1024
 
 /**
  * True for a put, except the small puts that renew locks and services, and those that move jobs through a queue. They

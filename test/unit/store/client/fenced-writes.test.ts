@@ -14,6 +14,8 @@ const WRITES: Record<string, (db: Client, lock: Lock) => Promise<unknown>> = {
       { lock }
     ),
   'an operation of a batch': (db, lock) => db.batch([{ type: 'put', key: 'key', value: 'new', lock }]),
+  'a check of a batch': (db, lock) =>
+    db.batch([{ type: 'check', key: 'x', ifAbsent: true, lock } as never, { type: 'put', key: 'key', value: 'new' }]),
   'a chained batch': (db, lock) => db.batch().put('key', 'new').write({ lock }),
   'a sublevel': (db, lock) => db.sublevel('s').put('key', 'new', { lock }),
   'a batch of a sublevel': (db, lock) => db.sublevel('s').batch([{ type: 'put', key: 'key', value: 'new' }], { lock }),
@@ -79,6 +81,8 @@ test('a condition keeps its index, and a mistaken lock is refused or reported', 
     const refused = [
       db.put('a', '', { lock: Promise.resolve(lock) as never }),
       db.put('a', '', { lock: { ...lock } }),
+      db.put('a', '', { lock: lock.token as never }),
+      db.batch([operations[0]!], { lock: 'name' as never }),
       db.batch([operations[0]!], { lock, atomic: false }),
       db.clear({ lock } as never),
       db.transaction(() => {}, { lock: 'name' as never })
@@ -86,6 +90,9 @@ test('a condition keeps its index, and a mistaken lock is refused or reported', 
     for (const { reason } of (await Promise.allSettled(refused)) as PromiseRejectedResult[])
       expect(reason).toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
     // Release 0.2.0 left these options to hooks.
-    await db.put('a', '', { lock: 'name' as never, ephemeral: 'yes' as never })
+    const hooked = db.sublevel('hooked')
+    hooked.hooks.prewrite.add(() => {})
+    await hooked.open()
+    await hooked.put('a', '', { lock: 'name' as never, ephemeral: 'yes' as never })
     expect(warnings.sort()).toEqual([expect.stringContaining("'ephemeral'"), expect.stringContaining("'lock'")])
   }))
