@@ -16,7 +16,7 @@ export const EXIT = Object.freeze({
   failed: 1,
   /** The command line is invalid or requests an unsupported feature. Retrying will not help. */
   usage: 2,
-  /** `get` found no value. */
+  /** `get` found no value, or `queue` no such job. */
   absent: 3,
   /** `status --exit-code`: all keys are available, but the cluster needs attention. */
   degraded: 4,
@@ -108,6 +108,8 @@ export interface CliCommand {
   readonly usage: string
   readonly summary: string
   readonly positionals: readonly [minimum: number, maximum: number]
+  /** The values of the first argument that shell completion offers. */
+  readonly choices?: readonly string[]
   readonly options: OptionSpecs
   /** Whether options are also read from environment variables and the `--config` file. @default false */
   readonly configurable?: boolean

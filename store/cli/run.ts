@@ -39,6 +39,7 @@ import { parseTarget } from './connection.ts'
 import { nextStep } from './advice.ts'
 import { ReaderGone } from './output.ts'
 import { planCommand } from './commands/plan.ts'
+import { queueCommand } from './commands/queue.ts'
 import { countCommand, scanCommand, watchCommand } from './commands/range.ts'
 import { announceCommand } from './commands/announce.ts'
 import { rebalanceCommand } from './commands/rebalance.ts'
@@ -83,6 +84,7 @@ export const COMMANDS: readonly CliCommand[] = [
   importCommand,
   exportCommand,
   runCommand,
+  queueCommand,
   planCommand,
   verifyCommand,
   explainCommand,
@@ -107,6 +109,8 @@ const OTHER_NAMES: Readonly<Record<string, string>> = Object.freeze({
   call: 'run',
   exec: 'run',
   invoke: 'run',
+  jobs: 'queue',
+  enqueue: 'queue',
   serve: 'start',
   server: 'start',
   join: 'start',
@@ -134,7 +138,7 @@ function optionRows(options: OptionSpecs): (readonly [string, string])[] {
   ])
 }
 
-const EXIT_HELP = `Exit codes: ${EXIT.ok} success, ${EXIT.failed} failure (CODE: message on standard error), ${EXIT.usage} usage error, ${EXIT.absent} key not found.`
+const EXIT_HELP = `Exit codes: ${EXIT.ok} success, ${EXIT.failed} failure (CODE: message on standard error), ${EXIT.usage} usage error, ${EXIT.absent} key or job not found.`
 
 export function generalHelp(columns?: number): string {
   return [

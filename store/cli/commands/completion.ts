@@ -9,9 +9,6 @@ type Script = (commands: readonly CliCommand[]) => string[]
 
 const optionsOf = ({ options }: CliCommand): [string, OptionSpec][] => Object.entries({ ...options, ...COMMON_OPTIONS })
 
-/** The alternatives of a positional argument such as `<bash|zsh>`; empty for any other usage. */
-const choicesOf = (usage: string): string[] => /^<(\w+(?:\|\w+)+)>$/.exec(usage)?.[1]!.split('|') ?? []
-
 /** The first sentence or clause of a help text. */
 const brief = (help: string): string => help.split(/[.;:] /)[0]!
 
@@ -26,7 +23,7 @@ const bash: Script = commands => [
     const cases: [pattern: string, words: readonly string[]][] = [
       ...options.map(([name, { choices = [] }]): [string, readonly string[]] => [`' --${name} '*`, choices]),
       [`' '*' -'*`, options.map(([name]) => `--${name}`)],
-      [`' ${command.name} '*`, choicesOf(command.usage)]
+      [`' ${command.name} '*`, command.choices ?? []]
     ]
     return cases
       .filter(([, words]) => words.length > 0)
@@ -52,7 +49,7 @@ const fish: Script = commands =>
     const offer = (choices: readonly string[]): string => (choices.length === 0 ? '' : ` -f -a '${choices.join(' ')}'`)
     return [
       `complete -c coterie -f -n __fish_use_subcommand -a ${command.name} -d ${fishQuoted(brief(command.summary))}`,
-      ...(choicesOf(command.usage).length === 0 ? [] : [within + offer(choicesOf(command.usage))]),
+      ...(command.choices === undefined ? [] : [within + offer(command.choices)]),
       ...optionsOf(command).map(
         ([name, { type, choices = [], help }]) =>
           `${within} -l ${name}${type === 'string' ? ' -r' : ''}${offer(choices)} -d ${fishQuoted(brief(help))}`
@@ -68,6 +65,7 @@ export const completionCommand = (commands: () => readonly CliCommand[]): CliCom
   usage: '<bash|zsh|fish>',
   summary: 'print a script that completes commands and options in your shell',
   positionals: [1, 1],
+  choices: [...SCRIPTS.keys()],
   options: {},
   examples: ['source <(coterie completion bash)', 'coterie completion fish | source'],
   run(given, terminal) {

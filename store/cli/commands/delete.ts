@@ -14,23 +14,28 @@ import { parseTarget, withClient } from '../connection.ts'
 import { jsonLine } from '../text.ts'
 import { IF_VERSION } from './data.ts'
 
+/** Asks the user, unless `--yes` is set. @throws {UsageError} without a terminal; {StoreError} STORE_ABORTED */
+export async function confirmDeletion(given: Arguments, { confirm }: Terminal, what: string): Promise<void> {
+  if (given.flag('yes')) return
+  if (confirm === undefined) {
+    throw new UsageError(`this would delete ${what}, and there is no terminal to confirm it`, 'add --yes to delete')
+  }
+  if (!(await confirm(`Delete ${what}? This cannot be undone.`))) {
+    throw withAdvice(new StoreError('STORE_ABORTED', 'nothing was deleted'), 'answer y, or add --yes')
+  }
+}
+
 async function deleteKey(given: Arguments, terminal: Terminal, key: string): Promise<void> {
   await withClient(parseTarget(given, terminal), client => client.del(key, { ifVersion: given.integer('if-version') }))
   if (given.flag('json')) terminal.out(jsonLine({ key, deleted: true }))
 }
 
 async function deletePrefix(given: Arguments, terminal: Terminal, prefix: string): Promise<void> {
-  const confirm = given.flag('yes') ? () => Promise.resolve(true) : terminal.confirm
   const keys = await withClient(parseTarget(given, terminal), async client => {
     const keys = await client.count({ prefix })
     if (keys === 0) return keys
     const what = prefix === '' ? `all ${count(keys, 'key')}` : `${count(keys, 'key')} with the prefix '${prefix}'`
-    if (confirm === undefined) {
-      throw new UsageError(`this would delete ${what}, and there is no terminal to confirm it`, 'add --yes to delete')
-    }
-    if (!(await confirm(`Delete ${what}? This cannot be undone.`))) {
-      throw withAdvice(new StoreError('STORE_ABORTED', 'nothing was deleted'), 'answer y, or add --yes')
-    }
+    await confirmDeletion(given, terminal, what)
     await client.clear({ prefix })
     return keys
   })

@@ -25,6 +25,7 @@ export const rebalanceCommand: CliCommand = {
   usage: '[pause|resume]',
   summary: 'pause or resume rebalancing, or limit its rate',
   positionals: [0, 1],
+  choices: ['pause', 'resume'],
   options: {
     ...CLIENT_OPTIONS,
     rate: {

@@ -176,6 +176,8 @@ describe.skipIf(spawnSync('bash', ['-c', 'true']).status !== 0)('Bash completion
     ['get greeting --st', ['--stale']],
     ['status --wait ', ['available', 'healthy', 'balanced']],
     ['completion z', ['zsh']],
+    ['queue de', ['delayed', 'dead', 'delete']],
+    ['rebalance p', ['pause']],
     ['import da', []]
   ])('completes coterie %s', async (typed, expected) => {
     const { out } = await coterie(['completion', 'bash'])

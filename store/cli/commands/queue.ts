@@ -1,0 +1,242 @@
+/** `coterie queue`: shows queues and their jobs, and adds, retries, deletes or cancels jobs. */
+import { count, decodeText, duration, list, number } from '../../../membership/base/index.ts'
+import type { Client } from '../../client/client.ts'
+import type { JobInfo } from '../../client/queue/types.ts'
+import { decodeAgreedState } from '../../protocol/agreed-state.ts'
+import { RECORDS_LEVEL } from '../../protocol/levels.ts'
+import { QUEUE_LIMITS } from '../../protocol/queue-records.ts'
+import {
+  type Arguments,
+  CLIENT_OPTIONS,
+  type CliCommand,
+  codeOf,
+  EXIT,
+  type OptionSpecs,
+  type Terminal,
+  UsageError,
+  withAdvice
+} from '../command.ts'
+import { parseTarget, withClient } from '../connection.ts'
+import { parseJson, toJson } from '../json-values.ts'
+import { table } from '../table.ts'
+import { jsonLine, printableLine } from '../text.ts'
+import { confirmDeletion } from './delete.ts'
+
+const ADD_EXAMPLE = 'coterie queue add emails \'{"to":"ada@example.com"}\' --delay 10m'
+/** Allows for JSON being larger than its msgpack encoding. */
+const INPUT_BYTES_MAX = 2 * QUEUE_LIMITS.valueBytesMax
+/** A listing shows this much of each value, except with `--json`. */
+const PREVIEW_LENGTH_MAX = 60
+const CONCURRENT_CALLS_MAX = 32
+
+const OPTIONS = {
+  limit: { type: 'string', value: 'n', help: 'waiting, delayed, dead: list at most n jobs' },
+  stdin: { type: 'boolean', help: 'add: read the JSON value from standard input' },
+  id: { type: 'string', value: 'text', help: 'add: do nothing if a job with this ID exists (default: a random ID)' },
+  delay: { type: 'string', value: 'time', time: 'seconds', help: 'add: do not deliver the job before this time is up' },
+  attempts: { type: 'string', value: 'n', help: 'add: deliveries before the job becomes a dead letter (default 5)' },
+  backoff: {
+    type: 'string',
+    value: 'time',
+    time: 'seconds',
+    help: 'add: delay before the second attempt, which doubles with each further one (default 1s)'
+  },
+  all: { type: 'boolean', help: 'retry, delete: every dead letter of the queue' },
+  yes: { type: 'boolean', help: 'delete --all: do not ask; required without a terminal' }
+} as const satisfies OptionSpecs
+
+interface Action {
+  /** The arguments after the action. Those in angle brackets are required. */
+  readonly usage: string
+  readonly options: readonly (keyof typeof OPTIONS)[]
+  /** Returns the exit code. */
+  run(given: Arguments, terminal: Terminal, name: string, argument: string | undefined): Promise<number>
+}
+
+const LISTED = Object.freeze({ waiting: 'waiting jobs', delayed: 'delayed jobs', dead: 'dead letters' })
+
+const CHANGES = Object.freeze({
+  retry: { done: 'retried', noun: 'dead letter' },
+  delete: { done: 'deleted', noun: 'dead letter' },
+  cancel: { done: 'cancelled', noun: 'waiting or delayed job' }
+})
+
+async function mapInBatches<T>(items: readonly string[], call: (item: string) => Promise<T>): Promise<T[]> {
+  const results: T[] = []
+  for (let at = 0; at < items.length; at += CONCURRENT_CALLS_MAX)
+    results.push(...(await Promise.all(items.slice(at, at + CONCURRENT_CALLS_MAX).map(call))))
+  return results
+}
+
+const hasQueueLevel = ({ view }: Client<string, Buffer>): boolean =>
+  decodeAgreedState(view!.state).controls.level >= RECORDS_LEVEL
+
+async function showCounts(given: Arguments, terminal: Terminal, only: string | undefined): Promise<number> {
+  const queues = await withClient(parseTarget(given, terminal), async client => {
+    const names = only === undefined ? await client.queues() : [only]
+    if (names.length === 0 && !given.flag('json'))
+      terminal.out(hasQueueLevel(client) ? 'no queues' : `no queues: they need cluster level ${RECORDS_LEVEL}`)
+    return await mapInBatches(names, async name => ({ name, ...(await client.queue(name).counts()) }))
+  })
+  const rows = queues.map(({ name, waiting, delayed, running, dead, oldestAgeMs }) => [
+    name,
+    ...[waiting, delayed, running, dead].map(number),
+    waiting > 0 ? duration(oldestAgeMs) : '-'
+  ])
+  if (given.flag('json')) terminal.out(jsonLine({ queues }))
+  else if (rows.length > 0)
+    for (const line of table(['QUEUE', 'WAITING', 'DELAYED', 'RUNNING', 'DEAD', 'OLDEST'], rows, terminal.columns))
+      terminal.out(line)
+  return EXIT.ok
+}
+
+const jsonJob = (job: JobInfo): object => ({ ...job, value: toJson(job.value) })
+
+const errorText = ({ error }: JobInfo): string =>
+  error === undefined ? '' : printableLine(`${error.code ?? error.name}: ${error.message}`)
+
+async function showJob(given: Arguments, terminal: Terminal, name: string, id: string): Promise<number> {
+  const job = await withClient(parseTarget(given, terminal), client => client.queue(name).get(id))
+  if (given.flag('json'))
+    terminal.out(jsonLine({ queue: name, id, found: job !== undefined, ...(job && jsonJob(job)) }))
+  else if (job === undefined) terminal.error(printableLine(`no job '${id}' in the queue '${name}'`))
+  else {
+    terminal.out(`state     ${job.state}`)
+    terminal.out(`attempts  ${job.attempt} of ${job.attempts}`)
+    if (job.error !== undefined) terminal.out(`error     ${errorText(job)}`)
+    terminal.out(`value     ${jsonLine(toJson(job.value))}`)
+  }
+  return job === undefined ? EXIT.absent : EXIT.ok
+}
+
+/** The ID, the attempts, the start of the value and the error, separated by tabs. */
+function jobLine(job: JobInfo): string {
+  const value = jsonLine(toJson(job.value))
+  const preview = value.length > PREVIEW_LENGTH_MAX ? `${value.slice(0, PREVIEW_LENGTH_MAX)}…` : value
+  return [printableLine(job.id), `${job.attempt}/${job.attempts}`, preview, errorText(job)].join('\t')
+}
+
+const listing = (state: keyof typeof LISTED): Action => ({
+  usage: '<name>',
+  options: ['limit'],
+  async run(given, terminal, name) {
+    const limit = given.integer('limit') ?? Infinity
+    if (limit < 1) throw new UsageError('--limit must be at least 1', 'omit it to list all jobs')
+    let listed = 0
+    await withClient(parseTarget(given, terminal), async client => {
+      for await (const job of client.queue(name).jobs(state)) {
+        terminal.out(given.flag('json') ? jsonLine(jsonJob(job)) : jobLine(job))
+        await terminal.drained?.()
+        if (++listed === limit) break
+      }
+    })
+    if (given.flag('json')) terminal.out(jsonLine({ count: listed }))
+    else if (listed === 0) terminal.error(printableLine(`no ${LISTED[state]} in the queue '${name}'`))
+    return EXIT.ok
+  }
+})
+
+async function add(given: Arguments, terminal: Terminal, name: string, argument: string | undefined): Promise<number> {
+  if ((argument === undefined) !== given.flag('stdin'))
+    throw new UsageError('pass the value either as an argument or with --stdin', `for example: ${ADD_EXAMPLE}`)
+  const target = parseTarget(given, terminal)
+  const options = {
+    id: given.text('id'),
+    delayMs: given.time('delay'),
+    attempts: given.integer('attempts'),
+    backoffMs: given.time('backoff')
+  }
+  try {
+    const text = argument ?? decodeText(await terminal.input(INPUT_BYTES_MAX))
+    const value = parseJson(text, 'the value of the job', ADD_EXAMPLE)
+    // Loaded lazily, like the client.
+    const queues = await import('../../client/queue/queue.ts')
+    const { id, isAdded } = await withClient(target, client => client.queue(name)[queues.ADD_JOB](value, options))
+    terminal.out(given.flag('json') ? jsonLine({ queue: name, id, added: isAdded }) : printableLine(id))
+    if (!isAdded && !given.flag('json')) terminal.error('a job with this ID exists already, and was not changed')
+    return EXIT.ok
+  } catch (error) {
+    if (codeOf(error) !== 'STORE_INVALID_VALUE') throw error
+    throw withAdvice(error as Error, 'store large data under a key, and put that key in the job')
+  }
+}
+
+const changing = (act: keyof typeof CHANGES, usage: string, options: Action['options']): Action => ({
+  usage,
+  options,
+  async run(given, terminal, name, id) {
+    if ((id === undefined) !== given.flag('all'))
+      throw new UsageError('expected either the ID of a job or --all', 'coterie queue dead <name> lists the IDs')
+    const { done, noun } = CHANGES[act]
+    const changed = await withClient(parseTarget(given, terminal), async client => {
+      const queue = client.queue(name)
+      if (id !== undefined) return Number(await queue[act](id))
+      // List all first. Otherwise jobs that fail again at once would be retried forever.
+      const ids: string[] = []
+      for await (const job of queue.jobs('dead')) ids.push(job.id)
+      if (act === 'delete' && ids.length > 0)
+        await confirmDeletion(given, terminal, printableLine(`${count(ids.length, noun)} of the queue '${name}'`))
+      return (await mapInBatches(ids, each => queue[act](each))).filter(Boolean).length
+    })
+    const isAbsent = id !== undefined && changed === 0
+    if (given.flag('json')) terminal.out(jsonLine({ queue: name, id, count: changed }))
+    else if (isAbsent) terminal.error(printableLine(`no ${noun} '${id}' in the queue '${name}'`))
+    else terminal.out(`${done} ${count(changed, act === 'cancel' ? 'job' : noun)}`)
+    return isAbsent ? EXIT.absent : EXIT.ok
+  }
+})
+
+const ACTIONS: ReadonlyMap<string, Action> = new Map(
+  Object.entries<Action>({
+    show: {
+      usage: '[name] [id]',
+      options: [],
+      run: (given, terminal, name, id) =>
+        id === undefined ? showCounts(given, terminal, given.positionals[1]) : showJob(given, terminal, name, id)
+    },
+    waiting: listing('waiting'),
+    delayed: listing('delayed'),
+    dead: listing('dead'),
+    add: { usage: '<name> [value]', options: ['stdin', 'id', 'delay', 'attempts', 'backoff'], run: add },
+    retry: changing('retry', '<name> [id]', ['all']),
+    delete: changing('delete', '<name> [id]', ['all', 'yes']),
+    cancel: changing('cancel', '<name> <id>', [])
+  })
+)
+
+export const queueCommand: CliCommand = {
+  name: 'queue',
+  usage: '[action ...]',
+  summary: 'show queues, list waiting, delayed or dead jobs, and add, retry, delete or cancel jobs',
+  positionals: [0, 3],
+  choices: [...ACTIONS.keys()],
+  options: { ...CLIENT_OPTIONS, ...OPTIONS },
+  examples: [
+    'coterie queue',
+    'coterie queue show emails',
+    'coterie queue show emails welcome-7',
+    'coterie queue waiting emails --limit 10',
+    'coterie queue delayed emails',
+    'coterie queue dead emails',
+    ADD_EXAMPLE,
+    'coterie queue retry emails welcome-7',
+    'coterie queue delete emails --all',
+    'coterie queue cancel emails welcome-7'
+  ],
+  async run(given, terminal) {
+    const [verb = 'show', ...rest] = given.positionals
+    const action = ACTIONS.get(verb)
+    if (action === undefined)
+      throw new UsageError(
+        `unknown action '${verb}'`,
+        `the actions are ${list([...ACTIONS.keys()], Infinity)}, as in coterie queue show <name>`
+      )
+    const words = action.usage.split(' ')
+    if (rest.length > words.length || rest.length < words.filter(word => word.startsWith('<')).length)
+      throw new UsageError(`expected: coterie queue ${verb} ${action.usage}`)
+    const allowed: readonly string[] = action.options
+    const stray = given.settings.find(({ name }) => Object.hasOwn(OPTIONS, name) && !allowed.includes(name))
+    if (stray !== undefined) throw new UsageError(`--${stray.name} does not apply to coterie queue ${verb}`)
+    return await action.run(given, terminal, rest[0] ?? '', rest[1])
+  }
+}
