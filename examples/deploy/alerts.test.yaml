@@ -334,3 +334,33 @@ tests:
         expr: *firing
         exp_samples:
           - { value: 1, labels: '{alertname="CoterieMixedVersions", severity="warning"}' }
+
+  - name: a job fails its last attempt, and two nodes report it
+    interval: 1m
+    input_series:
+      - series: coterie_queue_jobs{job="coterie", instance="a:7000", queue="emails", state="dead"}
+        values: 0x9 1x40
+      - series: coterie_queue_jobs{job="coterie", instance="b:7000", queue="emails", state="dead"}
+        values: 0x9 1x40
+      - series: coterie_queue_jobs{job="coterie", instance="a:7000", queue="emails", state="waiting"}
+        values: 7x50
+    promql_expr_test:
+      - { eval_time: 14m, expr: *firing }
+      - eval_time: 15m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieQueueDeadLetters", severity="warning"}' }
+
+  - name: the workers of a queue stop
+    interval: 1m
+    input_series:
+      - series: coterie_queue_oldest_job_seconds{job="coterie", instance="a:7000", queue="emails"}
+        values: 0+60x50
+      - series: coterie_queue_oldest_job_seconds{job="coterie", instance="b:7000", queue="emails"}
+        values: 0+60x50
+    promql_expr_test:
+      - { eval_time: 20m, expr: *firing }
+      - eval_time: 21m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieQueueBehind", severity="warning"}' }

@@ -138,6 +138,24 @@ groups:
           summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections.'
           description: Share one client per process, or raise connectionsMax and the limit on open files.
 
+  # Every node reports the whole queue, so these rules take the maximum.
+  - name: coterie-queues
+    rules:
+      - alert: CoterieQueueDeadLetters
+        expr: max by (job, queue) (coterie_queue_jobs{state="dead"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The queue {{ $labels.queue }} has {{ $value }} dead letters.'
+          description: See their errors with coterie queue dead, and then retry or delete them.
+      - alert: CoterieQueueBehind
+        expr: max by (job, queue) (coterie_queue_oldest_job_seconds) > 900
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'A job in the queue {{ $labels.queue }} has waited for {{ $value | humanizeDuration }}.'
+          description: Check that its workers are running, or add workers.
+
   - name: coterie-integrity
     rules:
       - alert: CoterieDamageUnrepaired

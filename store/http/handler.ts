@@ -44,6 +44,7 @@ import { fetchReports } from './members.ts'
 import type { NodeMetrics, Sources } from './metrics.ts'
 import { type Overview, overviewSource } from './overview.ts'
 import { findPageFile } from './page-files.ts'
+import { QueueReporter } from './queue-report.ts'
 import { Transfer } from './transfer.ts'
 
 export interface HttpHandlerComponents {
@@ -99,6 +100,7 @@ export class HttpHandler {
   readonly #changes = new ViewChangeLog()
   readonly #overview: () => Promise<Overview>
   readonly #hotKeys: () => Promise<HotKeyList>
+  readonly #queues: QueueReporter
   readonly #readiness = new ReadinessProbe(async () => (await this.#report()).partitionStates)
   #client: Promise<ByteClient> | undefined
   #metrics: Promise<NodeMetrics> | undefined
@@ -119,10 +121,12 @@ export class HttpHandler {
     )
     this.#streams = new ChangeRoutes({ ...shared, connect: () => this.#connected() }, answerBytesMax * SHARES.changes)
     this.#reportBudget = new ByteBudget(parts.clock, answerBytesMax * SHARES.reports)
+    this.#queues = new QueueReporter({ connect: () => this.#connected(), clock: parts.clock, log: parts.log })
     this.#overview = overviewSource({
       connect: () => this.#connected(),
       clock: parts.clock,
       changes: () => this.#changes.entries,
+      queues: this.#queues,
       ownStatus: () => parts.node.status()
     })
     this.#hotKeys = hotKeySource(() => this.#connected(), parts.clock)
@@ -279,7 +283,8 @@ export class HttpHandler {
           status,
           ready,
           transport: this.#components.transport,
-          changes: this.#changes
+          changes: this.#changes,
+          queues: this.#queues.latest(status.level)
         })
         await this.#send(transfer, metrics.contentType, Buffer.from(text))
       }

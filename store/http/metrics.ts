@@ -1,5 +1,5 @@
 /**
- * A node's Prometheus metrics: partitions, requests, data, disk, connections and process.
+ * A node's Prometheus metrics: partitions, requests, data, disk, connections and process, and the cluster's queues.
  *
  * Values are read at scrape time, so they cost nothing between scrapes.
  *
@@ -10,6 +10,8 @@ import { type WebSocketTransport, formatMetrics } from '../../membership/index.t
 import { BUCKET_BOUNDS_MS, type DurationTotals } from '../histogram.ts'
 import { OPERATION_KINDS } from '../admin/operation-meter.ts'
 import type { NodeStatus } from '../admin/status.ts'
+import type { QueueCounts } from '../client/queue/types.ts'
+import type { QueueReport } from './queue-report.ts'
 import type { ViewChangeLog } from './view-change-log.ts'
 
 /** The inputs of one scrape. */
@@ -19,6 +21,7 @@ export interface Sources {
   readonly ready: boolean
   readonly transport: Pick<WebSocketTransport, 'connections' | 'traffic'>
   readonly changes: Pick<ViewChangeLog, 'durations'>
+  readonly queues: QueueReport | undefined
 }
 
 interface MetricSample {
@@ -47,6 +50,16 @@ const total =
   (field: keyof NodeStatus['rebalanceTotals']) =>
   ({ rebalanceTotals }: NodeStatus): MetricSample[] =>
     one(rebalanceTotals[field])
+
+/** The samples of each queue that could be counted, with its name as a label. */
+const byQueue =
+  (read: (counts: QueueCounts) => MetricSample[]): Family['read'] =>
+  (_status, { queues: report }) =>
+    (report?.queues ?? []).flatMap(({ name, counts }) =>
+      counts === undefined
+        ? []
+        : read(counts).map(({ labels, value }) => ({ labels: { queue: name, ...labels }, value }))
+    )
 
 function histogram(own: Readonly<Record<string, string>>, { buckets, totalMs, count }: DurationTotals): MetricSample[] {
   let below = 0
@@ -227,6 +240,30 @@ const FAMILIES: readonly Family[] = [
     type: 'gauge',
     help: 'Number of the partition that coordinates the transaction with the oldest lock, or -1 if there is no lock.',
     read: ({ transactions }) => one(transactions.oldestLock?.home ?? -1)
+  },
+  {
+    name: 'coterie_queues',
+    type: 'gauge',
+    help:
+      'Queues in the cluster, by state. reported: has metrics. unavailable: could not be counted. omitted: beyond the limit on ' +
+      'reported queues.',
+    read: (_status, { queues: report }) => {
+      if (report === undefined) return []
+      const reported = report.queues.filter(({ counts }) => counts !== undefined).length
+      return by('state', { reported, unavailable: report.queues.length - reported, omitted: report.omitted })
+    }
+  },
+  {
+    name: 'coterie_queue_jobs',
+    type: 'gauge',
+    help: 'Jobs in a queue, by state. Every node reports the whole queue, so aggregate nodes with max, not sum.',
+    read: byQueue(({ waiting, delayed, running, dead }) => by('state', { waiting, delayed, running, dead }))
+  },
+  {
+    name: 'coterie_queue_oldest_job_seconds',
+    type: 'gauge',
+    help: 'Time for which the oldest waiting job of a queue has been due, or 0.',
+    read: byQueue(({ oldestAgeMs }) => one(oldestAgeMs / 1000))
   },
   {
     name: 'coterie_log_memory_bytes',

@@ -25,6 +25,7 @@ import { cached } from './cached.ts'
 import type { ByteClient } from './keys.ts'
 import { fetchReports } from './members.ts'
 import { type DeadNode, deadNodes, type NodeOverview, nodeOverview } from './node-overview.ts'
+import type { QueueReport, QueueReporter } from './queue-report.ts'
 import { keepProgress, movesDoneAt, rebalanceOf, type RebalanceOverview } from './rebalance-overview.ts'
 import { keepPeaks, sumTraffic, type TrafficHistory } from './traffic-history.ts'
 import type { ViewChangeEntry } from './view-change-log.ts'
@@ -78,6 +79,8 @@ export interface Overview {
   readonly traffic: TrafficHistory
   /** The partitions with the most requests in the last one to two minutes, hottest first. */
   readonly hottest: readonly HotPartition[]
+  /** Absent until the queues have been counted, and below cluster level 2. */
+  readonly queues?: QueueReport | undefined
   /** The view changes that this node has seen, newest first. */
   readonly changes: readonly ViewChangeEntry[]
 }
@@ -190,11 +193,13 @@ export interface OverviewComponents {
   readonly connect: () => Promise<ByteClient>
   readonly clock: Clock
   readonly changes: () => readonly ViewChangeEntry[]
+  readonly queues: Pick<QueueReporter, 'latest'>
   readonly ownStatus: () => NodeStatus
 }
 
 /** Returns a function that returns the current overview. Past traffic and finished moves never shrink in it. */
-export function overviewSource({ connect, clock, changes, ownStatus }: OverviewComponents): () => Promise<Overview> {
+export function overviewSource(components: OverviewComponents): () => Promise<Overview> {
+  const { connect, clock, changes, queues, ownStatus } = components
   let traffic: TrafficHistory | undefined
   let rebalance: RebalanceOverview | undefined
   return cached(clock, FRESH_MS, async () => {
@@ -204,7 +209,7 @@ export function overviewSource({ connect, clock, changes, ownStatus }: OverviewC
     const client = await connect()
     const { view } = client
     const report = await reportCluster(view, [], asked => fetchReports(client, asked), clock)
-    const overview = overviewOf(view, report, local())
+    const overview = { ...overviewOf(view, report, local()), queues: queues.latest(status.level) }
     traffic = keepPeaks(traffic, overview.traffic)
     if (overview.rebalance === undefined) return { ...overview, traffic }
     rebalance = keepProgress(rebalance, overview.rebalance)

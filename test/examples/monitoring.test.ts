@@ -4,10 +4,11 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
 import { parse, stringify } from 'yaml'
 import { silentLog } from '../../membership/environment/system.ts'
 import { startNode } from '../../store/start.ts'
+import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { findProgram } from '../programs.ts'
 
 const PROMTOOL = findProgram('promtool')
@@ -50,7 +51,15 @@ const matches = (text: string, pattern: RegExp): string[][] => [...text.matchAll
 beforeAll(async () => {
   const options = { directory: join(folder, 'data'), found: true, partitions: 4, replicas: 1 }
   const node = await startNode(options, { log: silentLog })
-  const text = await (await fetch(`http://${node.address}/metrics`)).text()
+  const db = await node.connect()
+  await db.queue('emails').add('job')
+  await db.close()
+  let text = ''
+  // The first scrape only starts to count the queues.
+  await vi.waitUntil(
+    async () => (text = await (await fetch(`http://${node.address}/metrics`)).text()).includes('queue="emails"'),
+    WAIT_TIMEOUT_MS
+  )
   await node.close()
   for (const [name, labels = ''] of matches(text, /^(\w+)(?:\{(.*)\})? /gm))
     series.set(name!, [...(series.get(name!) ?? []), Object.fromEntries(matches(labels, /(\w+)="([^"]*)"/g))])

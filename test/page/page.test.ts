@@ -179,6 +179,17 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     await page.click('nav a[href="#overview"]')
   })
 
+  test('shows queues only if there are any, with their names as text', async () => {
+    expect(await page.isVisible('#queues')).toBe(false)
+    const name = `<img src=x onerror=alert(1)>"${'long '.repeat(19)}end`
+    await db.queue(name).add('later', { delayMs: 3_600_000 })
+    await expect.poll(() => texts('#queues td'), PATIENCE).toEqual([name, '0', '1', '0', '0', '–'])
+    expect([await page.isVisible('#queues'), await page.locator('#queues img').count()]).toEqual([true, 0])
+    await alter(overview => ({ ...overview, queues: { queues: [{ name: 'emails' }], omitted: 2 } }))
+    await shows('#queues').toMatch(/emails ?unavailable Without 2 more queues\./)
+    await restore()
+  })
+
   test('previews what a change would move, and drops the preview when the form is edited', async () => {
     await page.click('#what-if button')
     await shows('#what-if form + div').toMatch(/^From epoch \d+, \d+ replicas would move.* at least 3 live replicas\.$/)

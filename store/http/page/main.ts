@@ -12,6 +12,7 @@ import { KeyBrowser } from './key-browser.ts'
 import { measured } from './measured.ts'
 import { MemberTable } from './members.ts'
 import { PlacementPanel } from './placement.ts'
+import { queuesPanel } from './queues.ts'
 import { rebalancePanel } from './rebalance.ts'
 import { askForToken, failureNotice } from './sign-in.ts'
 import { summaryPanel } from './summary.ts'
@@ -60,6 +61,8 @@ function show(next: Overview): void {
   render(rebalancePanel(next), element('rebalance'))
   render(hotPartitionsPanel(next, placement.select), element('hot-partitions'))
   render(changesPanel(next), element('changes'))
+  element('queues').hidden = (next.queues?.queues.length ?? 0) === 0
+  render(next.queues && queuesPanel(next.queues), element('queues'))
 }
 
 function showError(message: string): void {
