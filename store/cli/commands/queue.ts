@@ -2,6 +2,7 @@
 import { count, decodeText, duration, list, number } from '../../../membership/base/index.ts'
 import type { Client } from '../../client/client.ts'
 import type { JobInfo } from '../../client/queue/types.ts'
+import { jsonResult } from '../../http/json-values.ts'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import { RECORDS_LEVEL } from '../../protocol/levels.ts'
 import { QUEUE_LIMITS } from '../../protocol/queue-records.ts'
@@ -17,7 +18,7 @@ import {
   withAdvice
 } from '../command.ts'
 import { parseTarget, withClient } from '../connection.ts'
-import { parseJson, toJson } from '../json-values.ts'
+import { parseJson } from '../json-values.ts'
 import { table } from '../table.ts'
 import { jsonLine, printableLine } from '../text.ts'
 import { confirmDeletion } from './delete.ts'
@@ -90,7 +91,7 @@ async function showCounts(given: Arguments, terminal: Terminal, only: string | u
   return EXIT.ok
 }
 
-const jsonJob = (job: JobInfo): object => ({ ...job, value: toJson(job.value) })
+const jsonJob = (job: JobInfo): object => ({ ...job, value: jsonResult(job.value) })
 
 const errorText = ({ error }: JobInfo): string =>
   error === undefined ? '' : printableLine(`${error.code ?? error.name}: ${error.message}`)
@@ -104,14 +105,14 @@ async function showJob(given: Arguments, terminal: Terminal, name: string, id: s
     terminal.out(`state     ${job.state}`)
     terminal.out(`attempts  ${job.attempt} of ${job.attempts}`)
     if (job.error !== undefined) terminal.out(`error     ${errorText(job)}`)
-    terminal.out(`value     ${jsonLine(toJson(job.value))}`)
+    terminal.out(`value     ${jsonLine(jsonResult(job.value))}`)
   }
   return job === undefined ? EXIT.absent : EXIT.ok
 }
 
 /** The ID, the attempts, the start of the value and the error, separated by tabs. */
 function jobLine(job: JobInfo): string {
-  const value = jsonLine(toJson(job.value))
+  const value = jsonLine(jsonResult(job.value))
   const preview = value.length > PREVIEW_LENGTH_MAX ? `${value.slice(0, PREVIEW_LENGTH_MAX)}…` : value
   return [printableLine(job.id), `${job.attempt}/${job.attempts}`, preview, errorText(job)].join('\t')
 }

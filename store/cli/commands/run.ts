@@ -1,9 +1,10 @@
 /** `coterie run`: runs a server-side command and prints its result. */
 import { decodeText } from '../../../membership/base/index.ts'
+import { jsonResult } from '../../http/json-values.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
 import { parseTarget, withClient } from '../connection.ts'
-import { parseJson, toJson } from '../json-values.ts'
+import { parseJson } from '../json-values.ts'
 import { jsonLine } from '../text.ts'
 
 const EXAMPLE = 'coterie run transfer \'{"from":"ada","to":"ben","amount":30}\' --tag bank'
@@ -40,7 +41,7 @@ export const runCommand: CliCommand = {
     const text = given.flag('stdin') ? decodeText(await terminal.input(INPUT_BYTES_MAX)) : argument
     const input = text === undefined ? null : parseJson(text, 'the command input', EXAMPLE)
     const { value, version } = await withClient(target, client => client.runEntry(command, input, { tag }))
-    terminal.out(jsonLine(given.flag('json') ? { command, value: toJson(value), version } : toJson(value)))
+    terminal.out(jsonLine(given.flag('json') ? { command, value: jsonResult(value), version } : jsonResult(value)))
     return EXIT.ok
   }
 }
