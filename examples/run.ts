@@ -4,6 +4,7 @@ const EXAMPLES: Readonly<Record<string, () => Promise<unknown>>> = {
   'alternate-storage': () => import('./alternate-storage.ts'),
   'http-service': () => import('./http-service.ts'),
   'hundred-nodes': () => import('./hundred-nodes/main.ts'),
+  jobs: () => import('./jobs/main.ts'),
   'membership-only': () => import('./membership-only.ts'),
   'observe-rebalance': () => import('./observe-rebalance.ts'),
   'own-data-store': () => import('./own-data-store.ts'),

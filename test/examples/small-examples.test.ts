@@ -44,6 +44,11 @@ const EXAMPLES: Readonly<Record<string, readonly (string | RegExp)[]>> = {
     'd and e have joined',
     /[1-9]\d* orders are paid and indexed; the accounts total 12000, as they did in all [1-9]/
   ],
+  'jobs/main': [
+    /killed (\w) while it was working on order \d+\n[^]*online\/\1 has vanished/,
+    /60 orders have 60 invoices; [1-9]\d* jobs were delivered again/,
+    /ordered for ([1-9]\d*) and were charged \1\n/
+  ],
   'own-data-store': [
     'd has joined: a owns 16',
     /b hangs: a owns \d+, c owns/,
