@@ -88,6 +88,7 @@ test('verifies a cluster of processes, and writes every operation to the history
   expect(code, stderr).toBe(0)
   const report = JSON.parse(stdout.trim().split('\n').at(-1)!) as VerifyReport
   expect(report).toMatchObject({ ok: true, problems: [], duplicates: 0, failedDefinite: 0, failedIndefinite: 0 })
+  expect(report.workers).toBeUndefined()
   // Three replicas of 64 partitions.
   expect(report.copies).toBe(3 * 64)
   expect(report.values).toBeGreaterThan(0)
@@ -136,8 +137,10 @@ test('verifies a cluster under churn', { timeout: 6 * WAIT_TIMEOUT_MS }, async (
     expect(code, stderr).toBe(0)
     report = JSON.parse(stdout.trim().split('\n').at(-1)!) as VerifyReport
     expect(report).toMatchObject({ ok: true, problems: [], duplicates: 0 })
-    if (killsOf(report) > 0) break
+    if (killsOf(report) > 0 && report.workers!.kills > 0) break
   }
+  const { pauses, kills, completed, fenced, ephemeral } = report.workers!
+  expect(Math.min(pauses, kills, completed, fenced, ephemeral), JSON.stringify(report.workers)).toBeGreaterThan(0)
   expect(killsOf(report)).toBeGreaterThan(0)
   expect(report.events.leave).toBeGreaterThan(0)
   expect(report.succeeded).toBeGreaterThan(0)

@@ -21,7 +21,10 @@ export const verifyCommand: CliCommand = {
       time: 'minutes',
       help: 'how long to run, such as 90s or 0.5 (default 1)'
     },
-    churn: { type: 'boolean', help: 'kill, pause, add, remove and permanently lose nodes during the run' },
+    churn: {
+      type: 'boolean',
+      help: 'kill, pause, add, remove and permanently lose nodes, and kill and pause workers, during the run'
+    },
     'upgrade-from': {
       type: 'string',
       value: 'directory',
@@ -90,6 +93,12 @@ export const verifyCommand: CliCommand = {
           .map(([event, count]) => `${event} ${count}`)
           .join(', ')}`
       )
+      if (report.workers !== undefined) {
+        const { pauses, kills, completed, redelivered, fenced, refused, ephemeral } = report.workers
+        terminal.out(
+          `through ${pauses} pauses and ${kills} kills, workers completed ${completed} queued jobs with ${redelivered} redeliveries, made ${fenced} fenced writes and wrote ${ephemeral} ephemeral keys; ${refused} stale writes were refused`
+        )
+      }
       if (report.upgrade !== undefined) {
         const { from, to, restarts } = report.upgrade
         terminal.out(

@@ -11,6 +11,9 @@ export const WAIT_TIMEOUT_MS = 120_000
 
 const clock = createSystemClock()
 
+/** Milliseconds by the machine's monotonic clock. Unlike `Clock.now`, it can be compared between processes. */
+export const machineNow = (): number => Number(process.hrtime.bigint()) / 1e6
+
 export const sleep = (milliseconds: number): Promise<void> =>
   new Promise(resolve => {
     clock.setTimer(milliseconds, resolve)

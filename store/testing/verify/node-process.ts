@@ -1,6 +1,5 @@
 /**
- * Runs a node in a child process with `coterie start`, as an operator would. The process can be killed, paused and
- * resumed.
+ * Child processes that can be killed, paused and resumed. A node runs with `coterie start`, as an operator would run it.
  *
  * Owns: the child process. If the caller does not stop it, it exits when this process does.
  */
@@ -99,30 +98,27 @@ export async function runCli(
   }
 }
 
-export class NodeProcess {
+/** A program that prints its events as lines of JSON. */
+export class Subprocess<Event extends { readonly event: string }> {
+  readonly #name: string
   readonly #child: ChildProcess
   readonly #exit: Promise<Exit>
-  readonly #events: NodeEvent[] = []
+  readonly #events: Event[] = []
   readonly #errors: string[] = []
   #notify: () => void = () => {}
   #exited = false
 
   /**
-   * @param args extra arguments for `coterie start --json`
+   * @param name what error messages call the process
    * @param nodeArgs Node.js options
-   * @param cli the CLI of the release to run
    */
-  constructor(args: readonly string[], nodeArgs: readonly string[] = [], cli = CLI) {
-    const child = (this.#child = launch(
-      [...nodeArgs, '--import', STDIN_CONTROL],
-      ['start', '--json', ...args],
-      NOHUP_ENV,
-      cli
-    ))
+  constructor(name: string, program: string, args: readonly string[], nodeArgs: readonly string[] = []) {
+    this.#name = name
+    const child = (this.#child = launch([...nodeArgs, '--import', STDIN_CONTROL], args, NOHUP_ENV, program))
     // Writing to a process that has just exited fails. The `close` handler below reports the exit.
     child.stdin!.on('error', () => {})
     createInterface({ input: child.stdout! }).on('line', line => {
-      this.#events.push(JSON.parse(line) as NodeEvent)
+      this.#events.push(JSON.parse(line) as Event)
       this.#notify()
     })
     createInterface({ input: child.stderr! }).on('line', line => {
@@ -137,6 +133,9 @@ export class NodeProcess {
     })
   }
 
+  get events(): readonly Event[] {
+    return this.#events
+  }
   get errors(): string {
     return this.#errors.join('\n')
   }
@@ -151,14 +150,15 @@ export class NodeProcess {
    * Waits for the first event of the given kind.
    * @throws {Error} if the process exits first, or on timeout
    */
-  async event(kind: NodeEvent['event'], timeoutMs = WAIT_TIMEOUT_MS): Promise<NodeEvent> {
+  async event(kind: Event['event'], timeoutMs = WAIT_TIMEOUT_MS): Promise<Event> {
     const deadline = clock.now() + timeoutMs
     for (;;) {
       const found = this.#events.find(({ event }) => event === kind)
       if (found !== undefined) return found
-      if (this.#exited) throw new Error(`the node exited before its "${kind}" event:\n${this.errors}`)
+      if (this.#exited) throw new Error(`the ${this.#name} exited before its "${kind}" event:\n${this.errors}`)
       const remainingMs = deadline - clock.now()
-      if (remainingMs <= 0) throw new Error(`the node did not report "${kind}" within ${timeoutMs} ms:\n${this.errors}`)
+      if (remainingMs <= 0)
+        throw new Error(`the ${this.#name} did not report "${kind}" within ${timeoutMs} ms:\n${this.errors}`)
       await new Promise<void>(resolve => {
         const cancel = clock.setTimer(remainingMs, resolve)
         this.#notify = () => {
@@ -206,7 +206,7 @@ export class NodeProcess {
     let cancel = (): void => {}
     const timeout = new Promise<never>((_resolve, reject) => {
       cancel = clock.setTimer(timeoutMs, () => {
-        reject(new Error(`the node did not exit within ${timeoutMs} ms:\n${this.errors}`))
+        reject(new Error(`the ${this.#name} did not exit within ${timeoutMs} ms:\n${this.errors}`))
       })
     })
     try {
@@ -220,5 +220,16 @@ export class NodeProcess {
   async kill(): Promise<void> {
     this.signal('SIGKILL')
     await this.exit()
+  }
+}
+
+export class NodeProcess extends Subprocess<NodeEvent> {
+  /**
+   * @param args extra arguments for `coterie start --json`
+   * @param nodeArgs Node.js options
+   * @param cli the CLI of the release to run
+   */
+  constructor(args: readonly string[], nodeArgs: readonly string[] = [], cli = CLI) {
+    super('node', cli, ['start', '--json', ...args], nodeArgs)
   }
 }

@@ -10,6 +10,7 @@ import type { HistoryOperation } from './history.ts'
 import type { ReplicaComparison } from './replica-comparison.ts'
 import type { CoordinationWorkload } from './coordination-workload.ts'
 import type { UpgradeReport } from './rolling-upgrade.ts'
+import type { WorkersReport } from './worker-workload.ts'
 import type { WorkloadResult } from './workload.ts'
 
 export interface VerifyReport {
@@ -50,6 +51,8 @@ export interface VerifyReport {
   readonly copies: number
   /** Values in the compared replicas. */
   readonly values: number
+  /** Present with `--churn`. */
+  readonly workers?: WorkersReport
   /** Present with `--upgrade-from`. */
   readonly upgrade?: UpgradeReport
 }

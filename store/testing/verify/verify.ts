@@ -7,6 +7,7 @@
  * - Transactions across partitions are strictly serializable (list-append.ts).
  * - Locks, elections, counter values and job periods each go to exactly one client.
  * - No acknowledged write is lost. Values expire after their TTL, and never before.
+ * - With churn, queues, fenced writes and ephemeral keys withstand paused and killed clients (worker-history.ts).
  * - No data is transferred twice.
  * - At the end, all nodes agree on the configuration and placement, every replica is where it belongs, and the replicas
  *   of each partition are byte-identical.
@@ -38,6 +39,7 @@ import { reportOf, type VerifyReport } from './report.ts'
 import { RollingUpgrade, type UpgradeReport } from './rolling-upgrade.ts'
 import { CoordinationWorkload } from './coordination-workload.ts'
 import { checkVersions } from './versions.ts'
+import { WorkerWorkload } from './worker-workload.ts'
 import { runWorkload, type WorkloadResult } from './workload.ts'
 import { workloadKey } from './workload-steps.ts'
 
@@ -53,7 +55,8 @@ export interface VerifyOptions {
    */
   readonly durationMs?: number
   /**
-   * Whether to kill, pause, add, remove and permanently lose nodes during the run.
+   * Whether to kill, pause, add, remove and permanently lose nodes during the run. It also adds worker processes, which
+   * use a queue, a lock and ephemeral keys, and are paused and killed.
    * @default false
    */
   readonly churn?: boolean
@@ -113,6 +116,8 @@ class Verification {
     []
   readonly #problems: string[] = []
   readonly #coordination: CoordinationWorkload
+  /** Undefined without churn, and during an upgrade, whose cluster starts below the level that queues need. */
+  readonly #workers: WorkerWorkload | undefined
 
   constructor(
     options: ResolvedOptions,
@@ -134,9 +139,24 @@ class Verification {
       random: new SeededRandom(options.seed),
       progress: options.progress
     })
+    if (options.churn && options.oldRelease === undefined) {
+      const problem = (sentence: string): void => {
+        this.#problems.push(`workers: ${sentence}`)
+      }
+      const components = { client: clients[0]!, addresses: cluster.addresses, progress: options.progress, problem }
+      this.#workers = new WorkerWorkload(components, options.seed)
+    }
   }
 
   async run(): Promise<VerifyReport> {
+    try {
+      return await this.#run()
+    } finally {
+      await this.#workers?.close()
+    }
+  }
+
+  async #run(): Promise<VerifyReport> {
     const { churn, durationMs, signal, oldRelease } = this.#options
     const endMs = this.#clock.now() + durationMs
     let isUpgrading = oldRelease !== undefined
@@ -146,6 +166,7 @@ class Verification {
       this.#runRounds(() => stopped || isDone()).finally(() => {
         this.#coordination.stop()
       }),
+      this.#workers?.run(() => stopped || isDone()),
       ...this.#clients.map(client => this.#coordinate(client))
     ])
     let upgrade: UpgradeReport | undefined
@@ -244,6 +265,7 @@ class Verification {
     const { seed, progress } = this.#options
     progress('waiting for the cluster to settle, then reading every key again')
     await this.#cluster.settled(this.#clients[0]!, this.#churn.alive)
+    const workers = await this.#workers?.check()
     await this.#coordination.check(this.#clients[0]!).catch((error: unknown) => {
       this.#problems.push(`coordination: ${(error as Error).message}`)
     })
@@ -261,6 +283,8 @@ class Verification {
       const anomaly = checkListAppend(lists.history)
       if (anomaly !== undefined) this.#problems.push(`${prefix}, transactions: ${anomaly.kind}: ${anomaly.description}`)
     }
+    // The clock of a queue is a key with a TTL, which outlasts the last job.
+    if (workers !== undefined) progress('waiting until the last TTLs have expired')
     const statuses = await this.#cluster.idle(this.#clients[0]!, this.#churn.alive)
     progress('stopping all nodes and comparing their data directories')
     await this.#cluster.killAll()
@@ -271,7 +295,7 @@ class Verification {
       this.#options.storage?.factory
     )
     const rounds = this.#rounds.map(({ result }) => result)
-    return reportOf({
+    const report = reportOf({
       seed,
       events: this.#churn.counts,
       rounds,
@@ -281,6 +305,7 @@ class Verification {
       coordination: this.#coordination,
       problems: this.#problems
     })
+    return workers === undefined ? report : { ...report, workers }
   }
 }
 
