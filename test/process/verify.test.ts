@@ -137,7 +137,7 @@ test('verifies a cluster under churn', { timeout: 6 * WAIT_TIMEOUT_MS }, async (
     expect(code, stderr).toBe(0)
     report = JSON.parse(stdout.trim().split('\n').at(-1)!) as VerifyReport
     expect(report).toMatchObject({ ok: true, problems: [], duplicates: 0 })
-    if (killsOf(report) > 0 && report.workers!.kills > 0) break
+    if (killsOf(report) > 0 && report.workers!.pauses > 0) break
   }
   const { pauses, kills, completed, fenced, ephemeral } = report.workers!
   expect(Math.min(pauses, kills, completed, fenced, ephemeral), JSON.stringify(report.workers)).toBeGreaterThan(0)

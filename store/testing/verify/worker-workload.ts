@@ -1,6 +1,6 @@
 /**
  * The workload of `coterie verify --churn` for queues, fenced writes and ephemeral keys. It adds jobs, and in turn
- * pauses and kills the worker process (worker-program.ts) that last got the lock. worker-history.ts has the checks.
+ * kills and pauses the worker process (worker-program.ts) that last got the lock. worker-history.ts has the checks.
  *
  * Owns: the worker processes. `close()` kills them.
  */
@@ -111,7 +111,7 @@ export class WorkerWorkload {
       if (isDone()) return
       const victim = [...this.#alive].reduce((a, b) => (tokenOf(b) > tokenOf(a) ? b : a))
       if (tokenOf(victim) === 0) continue
-      if (this.#faults.pauses === this.#faults.kills) {
+      if (this.#faults.pauses < this.#faults.kills) {
         progress(`pause worker ${this.#workers.indexOf(victim)} and resume it`)
         this.#faults.pauses++
         const ms = PAUSE_MS_MAX * random.next()
