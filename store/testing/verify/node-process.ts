@@ -1,5 +1,5 @@
 /**
- * Child processes that can be killed, paused and resumed. A node runs with `coterie start`, as an operator would run it.
+ * Child processes that can be killed, paused and resumed. A node runs with `coterie start`, as in production.
  *
  * Owns: the child process. If the caller does not stop it, it exits when this process does.
  */
