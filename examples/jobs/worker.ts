@@ -6,7 +6,6 @@
  */
 import { connect, type NodeOptions, startNode } from 'coterie'
 import { createJsonLog } from 'coterie/membership'
-import { once } from 'node:events'
 import { setTimeout as delay } from 'node:timers/promises'
 
 export interface Order {
@@ -29,7 +28,6 @@ process.on('disconnect', () => {
 // Hide the warnings about the crashed node, which are expected here.
 const node = await startNode(JSON.parse(options) as NodeOptions, { log: createJsonLog({ level: 'error' }) })
 process.send!(node.address)
-if (node.status().state !== 'ready') await once(node, 'ready')
 const db = await connect([node.address], { deadlineMs: 60_000 })
 
 // The cluster deletes this key when the process dies. A process that was only paused has to write it again.

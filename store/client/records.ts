@@ -11,12 +11,23 @@ import { INTERNAL, readOne } from './requests.ts'
 import type { Runner } from './runner.ts'
 import { VERSIONS } from './versions.ts'
 
-/** @throws {StoreError} STORE_UPGRADE_REQUIRED; the errors of `Client.refresh` */
+/**
+ * Tests whether the cluster has the level for queues and ephemeral keys. A cluster that is still forming has no level
+ * yet, so this waits for it like any read.
+ */
+export async function hasRecords(runner: Runner, options?: CallOptions): Promise<boolean> {
+  const { router } = runner
+  if (router.level >= RECORDS_LEVEL) return true
+  if (!router.ready) await runner.perform({ kind: 'read', keys: [] }, 0, 0, options)
+  if (router.level < RECORDS_LEVEL) await runner.refresh(runner.countdown(options)())
+  return router.level >= RECORDS_LEVEL
+}
+
+/** @throws {StoreError} STORE_UPGRADE_REQUIRED; the errors of `Client.get` and `Client.refresh` */
 export async function requireLevel(runner: Runner, feature: string, options?: CallOptions): Promise<void> {
-  if (runner.router.level >= RECORDS_LEVEL) return
-  await runner.refresh(runner.countdown(options)())
-  const refusal = featureRefusal({ level: runner.router.level }, RECORDS_LEVEL, feature)
-  if (refusal !== undefined) throw new StoreError(refusal.code, refusal.message)
+  if (await hasRecords(runner, options)) return
+  const { code, message } = featureRefusal({ level: runner.router.level }, RECORDS_LEVEL, feature)!
+  throw new StoreError(code, message)
 }
 
 /** Reads an internal key. Its version is 0 if it does not exist. */

@@ -24,8 +24,8 @@ import type { BuiltInStore } from '../command.ts'
 
 const JSON_VALUE = Object.freeze({ valueEncoding: 'json' } as const)
 
-/** A new clock runs this much longer than it is needed, so that it is rarely replaced. */
-const CLOCK_SLACK_MS = 60_000
+/** A new clock runs this much longer than it is needed, so that few commands replace it. */
+const CLOCK_SLACK_MS = 5000
 
 type TimerList = keyof Head['earliest']
 

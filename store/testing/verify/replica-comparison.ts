@@ -13,6 +13,7 @@
 import { StoreError } from '../../errors.ts'
 import { encodeBody } from '../../log/entry-codec.ts'
 import { changedKeysOf, type Entry, type Group, operationName } from '../../log/entries.ts'
+import { isExpiring } from '../../protocol/ephemeral-records.ts'
 import type { StoredPartition } from '../../storage/partition-loader.ts'
 import { hex, expiryRecord, type StoppedDirectory, type StoredValue } from './stopped-directory.ts'
 
@@ -177,7 +178,7 @@ function checkDataAgainstLog(
 
 function checkExpiryIndex(data: ReadonlyMap<string, StoredValue>, index: ReadonlySet<string>): string | undefined {
   for (const [key, { seq, expires }] of data) {
-    if (expires !== undefined && !index.has(expiryRecord(key, { seq, expires })))
+    if (isExpiring(expires) && !index.has(expiryRecord(key, { seq, expires })))
       return `has ${formatKey(key)} (version ${seq}) expiring at ${expires}, which is missing from its expiry index`
   }
   return undefined

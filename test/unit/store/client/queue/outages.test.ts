@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { restore } from '../../../../../store/index.ts'
-import { startTestCluster } from '../../../../../store/testing/index.ts'
+import { createTestWorld, startTestCluster } from '../../../../../store/testing/index.ts'
 import { inWorld, range } from './world.ts'
 
 test('a handler that returns because its signal is aborted does not complete the job', () =>
@@ -93,4 +93,16 @@ test('a client lists a queue that it has also used before a restore', async () =
   } finally {
     await cluster.close()
   }
+})
+
+test('queues and ephemeral keys wait for a cluster that is still forming', async () => {
+  const world = createTestWorld(1)
+  await world.run(async () => {
+    await world.startNode('a', { expect: 2, replicas: 2 })
+    const db = await world.connect()
+    const calls = [db.queue('jobs').add(1, { id: 'x' }), db.put('key', '', { ephemeral: true }), db.queues()]
+    await world.sleep(1000)
+    await world.startNode('b')
+    expect((await Promise.all(calls))[0]).toBe('x')
+  })
 })
