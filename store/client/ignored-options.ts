@@ -43,6 +43,7 @@ const ADVICE: readonly (readonly [RegExp, string])[] = Object.freeze([
   [/^(?:nx|onlyifnew|onlyifabsent|(?:if)?notexists?|createonly|nooverwrite|overwrite)$/, 'use ifAbsent: true'],
   [/^(?:xx|cas|etag|matchvalue|version|versionstamp|(?:mod)?rev(?:ision)?|prev(?:index|value)|onlyifmatch)$/, VERSION],
   [/^(?:conditions?|checks?|onlyif.*|prevexists?)$/, `use ifAbsent: true, or ${VERSION}`],
+  [/^(?:fence|fencing(?:token)?|leadership)$/, 'use lock, with the result of db.lock() or db.elect()'],
   [/^(?:timeout(?:ms)?|deadline)$/, 'use deadlineMs, the time limit of the call in milliseconds']
 ])
 

@@ -18,7 +18,7 @@ import { VERSIONS } from './versions.ts'
 export async function hasRecords(runner: Runner, options?: CallOptions): Promise<boolean> {
   const { router } = runner
   if (router.level >= RECORDS_LEVEL) return true
-  if (!router.ready) await runner.perform({ kind: 'read', keys: [] }, 0, 0, options)
+  if (!router.ready) await runner.perform({ kind: 'lookup' }, 0, 0, options)
   if (router.level < RECORDS_LEVEL) await runner.refresh(runner.countdown(options)())
   return router.level >= RECORDS_LEVEL
 }

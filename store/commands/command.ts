@@ -98,7 +98,7 @@ export interface CommandStore {
   /**
    * Reads the entries of a range in key order, including the command's own writes. The command runs again if a key in
    * the range is created, changed or deleted before it commits.
-   * @throws {StoreError} STORE_INVALID_KEY if the range is not within one tag of the command's partition, or has too
+   * @throws {StoreError} STORE_INVALID_KEY if the range is not within the command's tag, or has too
    * many keys; STORE_INVALID_VALUE if it has too many bytes; STORE_INVALID_OPTIONS
    */
   getRange<V = Json, K = string>(options: CommandRangeOptions & ReadAs<'json'>): Promise<[K, V][]>

@@ -5,7 +5,7 @@
  * A range is read each time, and is checked at the commit up to the last key that was returned.
  * Values are copied, because the log's buffers must not be modified.
  */
-import { partitionOf } from '../../ring/index.ts'
+import { partitionOf, routingKey } from '../../ring/index.ts'
 import { optionChecks, refuseUnknownNames } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { keyText } from '../log/keys.ts'
@@ -42,6 +42,7 @@ export interface CommandScope {
   readonly keyBytesMax: number
 }
 
+type RunScope = CommandScope & { readonly tag: Uint8Array }
 type ReadFromReplica = (keys: readonly Uint8Array[], range?: PageSpec) => Promise<CommandReadResult>
 type RangeCheck = NonNullable<CommandResult['ranges']>[number]
 type RangeEntry = readonly [key: Uint8Array, value: Uint8Array]
@@ -62,7 +63,7 @@ const RANGE_NAMES = Object.freeze([...BOUND_NAMES, 'reverse', 'limit', 'keyEncod
 const ENCODINGS: readonly unknown[] = Object.freeze(['utf8', 'json', 'view', 'buffer'])
 
 export class CommandRun implements Omit<CommandStore, 'signal'> {
-  readonly #scope: CommandScope
+  readonly #scope: RunScope
   readonly #readKeys: ReadFromReplica
   readonly #hasInternalKeys: boolean
   readonly #reads = new Map<string, ReadValue>()
@@ -80,7 +81,7 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
    * @param hasInternalKeys true for the commands of locks, jobs and queues, which alone may use internal keys
    * @param readKeys reads from the replica; rejects if this node cannot continue the command
    */
-  constructor(scope: CommandScope, hasInternalKeys: boolean, readKeys: ReadFromReplica) {
+  constructor(scope: RunScope, hasInternalKeys: boolean, readKeys: ReadFromReplica) {
     this.#scope = scope
     this.#hasInternalKeys = hasInternalKeys
     this.#readKeys = readKeys
@@ -182,9 +183,9 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
     )
     const range = rangeOf({ encodedPrefix, gt, gte, lt, lte })
     if (isEmpty(range)) return range
-    const { partition, partitions, keyBytesMax } = this.#scope
-    if (tagOfRange(range) !== undefined && partitionOf(range.from, partitions) === partition)
-      return clampRange(range, keyBytesMax)
+    const tag = tagOfRange(range)
+    if (tag !== undefined && compareKeys(tag, routingKey(this.#scope.tag)) === 0)
+      return clampRange(range, this.#scope.keyBytesMax)
     throw new StoreError(
       'STORE_INVALID_KEY',
       "a range in a command must stay within the command's {tag}, such as { prefix: 'orders/{ada}/' }"

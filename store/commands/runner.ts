@@ -286,14 +286,18 @@ export class CommandRunner {
    * @throws {Interruption} as soon as a read of the function is interrupted
    */
   async #execute(job: Job, command: Command): Promise<Outcome & { readonly run: CommandRun }> {
-    const run = new CommandRun(job.scope, INTERNAL_COMMANDS.includes(job.command), async (keys, range) => {
-      try {
-        return await uncontained(() => this.#read(job, keys, range))
-      } catch (error) {
-        execution.interrupt(error as Interruption)
-        throw error
+    const run = new CommandRun(
+      { tag: job.tag, ...job.scope },
+      INTERNAL_COMMANDS.includes(job.command),
+      async (keys, range) => {
+        try {
+          return await uncontained(() => this.#read(job, keys, range))
+        } catch (error) {
+          execution.interrupt(error as Interruption)
+          throw error
+        }
       }
-    })
+    )
     const isUserCode = !job.command.startsWith(BUILT_IN)
     const report = (error: unknown): void => {
       uncontained(() => {

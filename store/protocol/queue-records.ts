@@ -182,6 +182,17 @@ export interface JobRecord extends JobSettings {
 /** An item of a list. `since` is the wall-clock time at which the job entered it, or became due. */
 export type ListItem = readonly [id: string, since: number]
 
+/** It exists only while the worker has jobs of the shard. */
+export interface WorkerRecord {
+  readonly round: number
+  /** The end of the lease. */
+  readonly until: number
+  /** The path of its item in the list of leases. Renewals do not move it, so it may be due before `until`. */
+  readonly item: string
+  /** By token. */
+  readonly jobs: Record<string, ListItem>
+}
+
 /** The value of a record in the inbox. */
 export type InboxItem = readonly [delayMs: number, since: number]
 

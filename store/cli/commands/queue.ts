@@ -31,7 +31,7 @@ const PREVIEW_LENGTH_MAX = 60
 const CONCURRENT_CALLS_MAX = 32
 
 const OPTIONS = {
-  limit: { type: 'string', value: 'n', help: 'waiting, delayed, dead: list at most n jobs' },
+  limit: { type: 'string', value: 'n', help: 'waiting, delayed, running, dead: list at most n jobs' },
   stdin: { type: 'boolean', help: 'add: read the JSON value from standard input' },
   id: { type: 'string', value: 'text', help: 'add: do nothing if a job with this ID exists (default: a random ID)' },
   delay: { type: 'string', value: 'time', time: 'seconds', help: 'add: do not deliver the job before this time is up' },
@@ -54,7 +54,12 @@ interface Action {
   run(given: Arguments, terminal: Terminal, name: string, argument: string | undefined): Promise<number>
 }
 
-const LISTED = Object.freeze({ waiting: 'waiting jobs', delayed: 'delayed jobs', dead: 'dead letters' })
+const LISTED = Object.freeze({
+  waiting: 'waiting jobs',
+  delayed: 'delayed jobs',
+  running: 'running jobs',
+  dead: 'dead letters'
+})
 
 const CHANGES = Object.freeze({
   retry: { done: 'retried', noun: 'dead letter' },
@@ -150,6 +155,12 @@ async function add(given: Arguments, terminal: Terminal, name: string, argument:
   try {
     const text = argument ?? decodeText(await terminal.input(INPUT_BYTES_MAX))
     const value = parseJson(text, 'the value of the job', ADD_EXAMPLE)
+    // Strings are matched too, so that their digits are skipped.
+    const rounded = text
+      .match(/"(?:[^"\\]+|\\.)*"|[\d.e+-]+/gi)
+      ?.find(token => /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token)))
+    if (rounded !== undefined)
+      throw new UsageError(`the integer ${rounded.slice(0, 40)} would be rounded`, 'pass it as a string')
     // Loaded lazily, like the client.
     const queues = await import('../../client/queue/queue.ts')
     const { id, isAdded } = await withClient(target, client => client.queue(name)[queues.ADD_JOB](value, options))
@@ -197,6 +208,7 @@ const ACTIONS: ReadonlyMap<string, Action> = new Map(
     },
     waiting: listing('waiting'),
     delayed: listing('delayed'),
+    running: listing('running'),
     dead: listing('dead'),
     add: { usage: '<name> [value]', options: ['stdin', 'id', 'delay', 'attempts', 'backoff'], run: add },
     retry: changing('retry', '<name> [id]', ['all']),
@@ -208,7 +220,7 @@ const ACTIONS: ReadonlyMap<string, Action> = new Map(
 export const queueCommand: CliCommand = {
   name: 'queue',
   usage: '[action ...]',
-  summary: 'show queues, list waiting, delayed or dead jobs, and add, retry, delete or cancel jobs',
+  summary: 'show queues, and list, add, retry, delete or cancel their jobs',
   positionals: [0, 3],
   choices: [...ACTIONS.keys()],
   options: { ...CLIENT_OPTIONS, ...OPTIONS },
@@ -218,6 +230,7 @@ export const queueCommand: CliCommand = {
     'coterie queue show emails welcome-7',
     'coterie queue waiting emails --limit 10',
     'coterie queue delayed emails',
+    'coterie queue running emails',
     'coterie queue dead emails',
     ADD_EXAMPLE,
     'coterie queue retry emails welcome-7',

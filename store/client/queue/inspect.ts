@@ -15,7 +15,8 @@ import {
   PATHS,
   queueOfKey,
   shardTime,
-  sortable
+  sortable,
+  type WorkerRecord
 } from '../../protocol/queue-records.ts'
 import { entriesOf } from '../../protocol/scan-messages.ts'
 import { decodeUserValue } from '../../protocol/user-values.ts'
@@ -23,7 +24,7 @@ import type { CallOptions } from '../options.ts'
 import { recordPages } from '../records.ts'
 import { INTERNAL, readMany } from '../requests.ts'
 import type { Runner } from '../runner.ts'
-import type { JobInfo, QueueCounts } from './types.ts'
+import type { JobInfo, JobState, QueueCounts } from './types.ts'
 
 const PAGE_RECORDS = 1024
 /** A listing holds the values of this many jobs at a time. */
@@ -122,9 +123,15 @@ export class ShardReader {
   }
 
   /** Returns the jobs in the order of their list. Those in the inbox come last. */
-  async *list(list: ListName): AsyncGenerator<JobInfo, void> {
+  async *list(list: JobState): AsyncGenerator<JobInfo, void> {
     const read = async (ids: readonly string[]): Promise<JobInfo[]> =>
       (await this.jobs(ids)).flatMap(job => (job?.state === list ? [job] : []))
+    if (list === 'running') {
+      for await (const page of this.#pages(rangeOf(this.#prefix + PATHS.worker('')), 'entries', LISTED_JOBS))
+        for (const [, record] of entriesOf(page))
+          for (const [id] of Object.values(parse<WorkerRecord>(record).jobs)) yield* await read([id])
+      return
+    }
     for await (const page of this.#pages(rangeOf(`${this.#prefix}${list}/`), 'entries', LISTED_JOBS))
       yield* await read(entriesOf(page).map(([, item]) => parse<ListItem>(item)[0]))
     if (list === 'dead') return

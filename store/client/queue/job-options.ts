@@ -3,6 +3,7 @@
  *
  * Pure.
  */
+import { describeValue } from '../../../membership/base/index.ts'
 import type { Random } from '../../../membership/environment/index.ts'
 import { optionChecks } from '../../checks.ts'
 import { StoreError } from '../../errors.ts'
@@ -48,7 +49,7 @@ export function checkQueueName(name: unknown): string {
   const { nameLengthMax } = QUEUE_LIMITS
   if (isText(name, nameLengthMax) && !/[{}]/.test(name)) return name
   return optionChecks.fail(
-    `the name of a queue is a string of 1 to ${nameLengthMax} characters, without braces or control characters`
+    `the name of a queue is a string of 1 to ${nameLengthMax} characters, without braces or control characters, not ${describeValue(name)}`
   )
 }
 
@@ -56,7 +57,9 @@ export function checkQueueName(name: unknown): string {
 export function checkJobId(id: unknown): string {
   const { idLengthMax } = QUEUE_LIMITS
   if (isText(id, idLengthMax)) return id
-  return optionChecks.fail(`the ID of a job is a string of 1 to ${idLengthMax} characters, without control characters`)
+  return optionChecks.fail(
+    `the ID of a job is a string of 1 to ${idLengthMax} characters, without control characters, not ${describeValue(id)}`
+  )
 }
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS; STORE_INVALID_VALUE */
@@ -64,16 +67,20 @@ export function newJob(value: unknown, options: JobOptions | undefined, random: 
   const { delayMsMax, attemptsMax, valueBytesMax } = QUEUE_LIMITS
   const setting = (name: keyof typeof JOB_DEFAULTS, min: number, max: number): number =>
     optionChecks.integer(options?.[name] ?? JOB_DEFAULTS[name], name, min, max)
-  if (value instanceof Promise || typeof value === 'function') {
-    const problem = value instanceof Promise ? 'a promise: await it first' : 'a function: pass the handler to work()'
+  const refuse = (problem: string): never => {
     throw new StoreError('STORE_INVALID_VALUE', `the value of the job is ${problem}`)
   }
+  if (value === undefined) refuse('undefined: pass null for a job without data')
+  if (value instanceof Promise) refuse('a promise: await it first')
+  if (typeof value === 'function') refuse('a function: pass the handler to work()')
+  // The other warning is about a change since 0.1.0, which had no jobs.
+  const warnOfConversion: WarnOnce = (topic, message) => topic.startsWith('conversion') && warn(topic, message)
   return {
     id: options?.id === undefined ? random.id() : checkJobId(options.id),
     isUnique: options?.id === undefined,
     delayMs: setting('delayMs', 0, delayMsMax),
     attempts: setting('attempts', 1, attemptsMax),
     backoffMs: setting('backoffMs', 0, delayMsMax),
-    value: encodeUserValue(value ?? null, 'the value of the job', valueBytesMax, warn)
+    value: encodeUserValue(value, 'the value of the job', valueBytesMax, warnOfConversion)
   }
 }

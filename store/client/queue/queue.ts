@@ -1,4 +1,5 @@
 /** The handle of a durable queue. It has no state of its own, so any number of handles may share a name. */
+import { types } from 'node:util'
 import { optionChecks, refuseUnknownNames } from '../../checks.ts'
 import {
   QUEUE_COMMAND,
@@ -12,19 +13,19 @@ import { CALL_NAMES, type CallOptions } from '../options.ts'
 import { requireLevel } from '../records.ts'
 import { ShardReader } from './inspect.ts'
 import { checkJobId, checkQueueName } from './job-options.ts'
-import type { AddOptions, Job, JobInfo, QueueCounts, WorkOptions } from './types.ts'
+import type { AddOptions, AnyType, Job, JobInfo, JobState, QueueCounts, WorkOptions } from './types.ts'
 import { type QueueComponents, Worker } from './worker.ts'
 
 /** The method that adds a job and tells whether it was new, for the HTTP API and the CLI. */
 export const ADD_JOB = Symbol('addJob')
 
-const LISTS = Object.freeze(['waiting', 'delayed', 'dead'] as const)
+const LISTS = Object.freeze(['waiting', 'delayed', 'running', 'dead'] as const)
 
 /**
  * A durable queue of jobs with values of type `T`, as returned by `Client.queue`. `K` and `V` are the types of the
  * client's keys and values. All methods need cluster level 2, and fail with STORE_UPGRADE_REQUIRED below it.
  */
-export class Queue<T = unknown, K = string, V = string> {
+export class Queue<T = unknown, K = AnyType, V = AnyType> {
   /** The name of the queue. */
   readonly name: string
   /** Returns a promise only while the client is opening. */
@@ -42,7 +43,10 @@ export class Queue<T = unknown, K = string, V = string> {
    * @returns the ID of the job, also if a job with that ID existed already
    * @throws {StoreError} as `Client.put`
    */
-  async add(value: T, options?: AddOptions): Promise<string> {
+  add(value: T, options?: AddOptions): Promise<string>
+  async add(value: T, options?: AddOptions, ...rest: unknown[]): Promise<string> {
+    if (rest.length === 1 && typeof rest[0] === 'object')
+      optionChecks.fail('a job has no name: call add(value, options)')
     return (await this[ADD_JOB](value, options)).id
   }
 
@@ -57,12 +61,14 @@ export class Queue<T = unknown, K = string, V = string> {
    * Runs a handler for each job, until the signal is aborted. A job completes when its handler returns, and is retried
    * if the handler throws. The worker continues through outages.
    * @returns once the signal has been aborted and all running handlers have finished
-   * @throws {StoreError} STORE_CLOSED if the client is closed first; STORE_INVALID_OPTIONS; STORE_FORBIDDEN; as
+   * @throws {StoreError} STORE_CLOSED at once if the client is closed first; STORE_INVALID_OPTIONS; STORE_FORBIDDEN; as
    * `Client.lock` if the nodes keep rejecting the client
    * @throws the error that `onError` threw
    */
   async work(handler: (job: Job<T, K, V>) => unknown, options?: WorkOptions<T>): Promise<void> {
     optionChecks.callable(handler, 'the first argument of work', 'handles a job')
+    if (types.isGeneratorFunction(handler))
+      optionChecks.fail('the handler is a generator function, whose body would never run')
     await new Worker(
       await this.#open(),
       this.name,
@@ -102,7 +108,7 @@ export class Queue<T = unknown, K = string, V = string> {
    * @param options apply to each page
    * @throws {StoreError} as `Client.get`
    */
-  async *jobs(state: 'waiting' | 'delayed' | 'dead', options?: CallOptions): AsyncGenerator<JobInfo<T>, void> {
+  async *jobs(state: JobState, options?: CallOptions): AsyncGenerator<JobInfo<T>, void> {
     if (!LISTS.includes(state)) optionChecks.fail(`the state to list must be one of ${LISTS.join(', ')}`)
     for (const reader of await this.#readers(options)) yield* reader.list(state) as AsyncGenerator<JobInfo<T>, void>
   }

@@ -3,6 +3,10 @@ import type { CallOptions } from '../options.ts'
 import type { Transaction, TransactionOptions } from '../transactions/transaction.ts'
 import type { JobOptions } from './job-options.ts'
 
+/** The default for the types of keys and values, so that `Job<T>` and `Queue<T>` fit any client. */
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- both types are invariant
+export type AnyType = any
+
 /** The options of {@link Queue.add}. */
 export interface AddOptions extends JobOptions, CallOptions {}
 
@@ -22,14 +26,14 @@ export interface WorkOptions<T = unknown> {
    */
   readonly leaseMs?: number | undefined
   /**
-   * Called with the error of each failed attempt.
+   * Called with each error that a handler of this worker throws.
    * @default a warning for the first error only
    */
   readonly onError?: ((error: unknown, job: Pick<Job<T>, 'id' | 'value' | 'attempt'>) => void) | undefined
 }
 
 /** One delivery of a job to a handler. `K` and `V` are the types of the client's keys and values. */
-export interface Job<T = unknown, K = string, V = string> {
+export interface Job<T = unknown, K = AnyType, V = AnyType> {
   /** The ID that the job was added with, or that `add` generated. */
   readonly id: string
   /** The value that the job was added with. */

@@ -7,11 +7,12 @@
  *
  * Owns one timer, the watch of the queue, and the listeners on its signals.
  */
+import { inspect } from 'node:util'
 import { backoff, jitter, whenAborted } from '../../../membership/base/index.ts'
 import { type CancelTimer, delay, inMicrotask } from '../../../membership/environment/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../../checks.ts'
 import { StoreError } from '../../errors.ts'
-import { describeThrown } from '../../protocol/command-outcome.ts'
+import { type CommandError, describeThrown } from '../../protocol/command-outcome.ts'
 import { LOCK_TTL_MS_MAX } from '../../protocol/lock-records.ts'
 import {
   dueOf,
@@ -50,6 +51,10 @@ const PATIENCE_MS = Object.freeze({ first: 8, max: 250 })
 const RETRY_MS_MAX = 2000
 const TIMER_MS_MAX = 2 ** 31 - 1
 
+/** Handlers often throw plain objects, such as a response, whose fields are the only clue. */
+const describeFailure = (thrown: unknown): CommandError =>
+  describeThrown(typeof thrown === 'object' && thrown !== null && !('message' in thrown) ? inspect(thrown) : thrown)
+
 export class Worker {
   readonly #components: QueueComponents
   readonly #queue: string
@@ -65,8 +70,11 @@ export class Worker {
   readonly #unstarted = new Map<RunningJob, ShardLink>()
   /** The slots that claims in flight and held jobs take up. */
   #usedSlots = 0
-  /** The job that must run alone, from its claim until its end. */
-  #alone: RunningJob | undefined
+  /**
+   * The job that should run alone. So that a long handler cannot stall the worker, it waits for the others for at most
+   * one lease, and then excludes them for at most one more.
+   */
+  #alone: { readonly job: RunningJob; until: number } | undefined
   #patienceMs = 0
   /** Aborted when the worker stops claiming. */
   readonly #stopping = new AbortController()
@@ -183,16 +191,13 @@ export class Worker {
     for (const link of this.#links) {
       if (link.held.size > 0 && link.leftMs() <= 0) for (const job of link.held.values()) job.abort(LEASE_LOST)
     }
+    if (now >= (this.#alone?.until ?? Infinity)) this.#alone = undefined
     this.#startJobs()
-    if (
-      this.#stopping.signal.aborted &&
-      this.#usedSlots === 0 &&
-      this.#links.every(link => this.#isSettled(link, now))
-    ) {
-      this.#isCutOff = true
-      return this.#finish()
-    }
-    if (this.#isCutOff) return
+    const isDrained =
+      this.#stopping.signal.aborted && this.#usedSlots === 0 && this.#links.every(link => this.#isSettled(link, now))
+    this.#isCutOff ||= isDrained
+    // A worker that is cut off does not wait for its handlers, because their outcomes cannot be reported.
+    if (this.#isCutOff) return this.#finish()
     const rank = ({ turnAt }: ShardLink): number => (now - turnAt < TURN_MS ? -Number.MAX_VALUE : Math.max(turnAt, -1))
     const links = this.#links.filter(link => !link.isBusy && now >= link.retryAt)
     for (const link of links.sort((a, b) => rank(a) - rank(b))) this.#serve(link, now)
@@ -201,7 +206,7 @@ export class Worker {
 
   /** An outcome that cannot be reported within a lease is given up. Its job is delivered again. */
   #isSettled(link: ShardLink, now: number): boolean {
-    return this.#isCutOff || now - link.failingSince >= this.#leaseMs || (!link.isBusy && !link.hasReport)
+    return now - link.failingSince >= this.#leaseMs || (!link.isBusy && !link.hasReport)
   }
 
   get #freeSlots(): number {
@@ -221,7 +226,7 @@ export class Worker {
   }
 
   #setTimer(now: number): void {
-    let at = Infinity
+    let at = this.#alone?.until ?? Infinity
     for (const link of this.#links) {
       const leftMs = link.held.size > 0 ? link.leftMs() : 0
       if (leftMs > 0) at = Math.min(at, now + leftMs)
@@ -318,11 +323,11 @@ export class Worker {
       link.held.set(job.token, job)
       this.#unstarted.set(job, link)
       this.#usedSlots++
-      if (job.isAlone) this.#alone ??= job
+      if (job.isAlone) this.#alone ??= { job, until: this.#components.clock.now() + this.#leaseMs }
     }
     // A crash would count against every job that the worker holds.
     for (const [job, from] of this.#unstarted)
-      if (this.#stopping.signal.aborted || (this.#alone ?? job) !== job) this.#handBack(job, from)
+      if (this.#stopping.signal.aborted || (this.#alone?.job ?? job) !== job) this.#handBack(job, from)
     const jobs = claimed.filter(job => this.#unstarted.has(job))
     let values: (Buffer | undefined)[] = []
     try {
@@ -346,7 +351,7 @@ export class Worker {
 
   #release(job: RunningJob): void {
     this.#usedSlots--
-    if (this.#alone === job) this.#alone = undefined
+    if (this.#alone?.job === job) this.#alone = undefined
     this.#schedule()
   }
 
@@ -359,7 +364,7 @@ export class Worker {
           `a lease of the queue '${this.#queue}' ran out before its job could start: raise leaseMs if that recurs`
         )
         this.#handBack(job, link)
-      } else if (!job.isAlone || this.#isClear()) void this.#run(job, link)
+      } else if (this.#alone?.job !== job || this.#isClear()) void this.#run(job, link)
     }
   }
 
@@ -371,13 +376,14 @@ export class Worker {
   async #run(job: RunningJob, link: ShardLink): Promise<void> {
     const { id, attempt, token } = job
     this.#unstarted.delete(job)
+    if (this.#alone?.job === job) this.#alone.until = this.#components.clock.now() + this.#leaseMs
     let value: unknown
     try {
       value = decodeUserValue(job.value!)
       await job.run(this.#handler, value, this.#components.transact)
       link.finished.set(token, null)
     } catch (error) {
-      link.finished.set(token, describeThrown(error))
+      link.finished.set(token, describeFailure(error))
       void this.#report(error, { id, value, attempt })
     }
     link.held.delete(token)
@@ -401,7 +407,7 @@ export class Worker {
   #warnOfError(error: unknown, id: string): void {
     this.#warnOnce(
       'error',
-      `the job ${JSON.stringify(id)} of the queue '${this.#queue}' failed: ${JSON.stringify(describeThrown(error).message)}. ` +
+      `the job ${JSON.stringify(id)} of the queue '${this.#queue}' failed: ${JSON.stringify(describeFailure(error).message)}. ` +
         'Pass onError to work() to see further failures'
     )
   }

@@ -17,20 +17,10 @@ import {
   QUEUE_LIMITS,
   type QueueResult,
   WORKER_LOST,
+  type WorkerRecord,
   type WorkRound
 } from '../../protocol/queue-records.ts'
 import type { Shard } from './shard.ts'
-
-/** It exists only while the worker has jobs of the shard. */
-interface WorkerRecord {
-  readonly round: number
-  /** The end of the lease. */
-  readonly until: number
-  /** The path of its item in the list of leases. Renewals do not move it, so it may be due before `until`. */
-  readonly item: string
-  /** By token. */
-  readonly jobs: Record<string, ListItem>
-}
 
 /** With this many workers, a command stays within its limit of keys even if each has `batchMax` jobs. */
 const EXPIRED_WORKERS_MAX = 4
@@ -40,7 +30,8 @@ const CLAIM_BYTES_MAX = QUEUE_LIMITS.valueBytesMax
 
 const LEASE_EXPIRED: CommandError = Object.freeze({
   name: 'Error',
-  message: 'the worker stopped renewing its lease: it crashed, blocked its event loop or lost its connection',
+  message:
+    'the worker stopped renewing its lease: it crashed, was closed, blocked its event loop or lost its connection',
   code: WORKER_LOST
 })
 

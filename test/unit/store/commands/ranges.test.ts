@@ -33,7 +33,7 @@ test('a command reads a range of its tag, with its own writes', () =>
       ])
       expect(await keys('overlay', { prefix: '{t}', limit: 3 })).toBe('b,bb,c')
       expect(await keys('overlay', { prefix: '{t}', reverse: true, limit: 2 })).toBe('z,c')
-      for (const options of [{}, { prefix: '{t' }, { gte: '{t}a' }, { prefix: '{u}' }])
+      for (const options of [{}, { prefix: '{t' }, { gte: '{t}a' }, ...range(40).map(tag => ({ prefix: `{${tag}}` }))])
         await expect(db.run('read', options, TAG)).rejects.toMatchObject({ cause: { code: 'STORE_INVALID_KEY' } })
       await expect(db.run('read', { start: '{t}' }, TAG)).rejects.toMatchObject({
         cause: { code: 'STORE_INVALID_OPTIONS' }

@@ -1,12 +1,12 @@
 import { describe, expect, test } from 'vitest'
 import { partitionOf } from '../../../../../ring/index.ts'
-import type { Job, JobInfo, Queue } from '../../../../../store/index.ts'
+import type { Job, JobInfo, JobState, Queue } from '../../../../../store/index.ts'
 import { inWorld, never, range } from './world.ts'
 
 const NONE = { waiting: 0, delayed: 0, running: 0, dead: 0, oldestAgeMs: 0 }
 const code = (expected: string) => ({ code: expected, definite: true })
 
-async function list(queue: Queue, state: 'waiting' | 'delayed' | 'dead'): Promise<JobInfo[]> {
+async function list(queue: Queue, state: JobState): Promise<JobInfo[]> {
   const jobs: JobInfo[] = []
   for await (const job of queue.jobs(state)) jobs.push(job)
   return jobs
@@ -219,6 +219,26 @@ describe('failures', () => {
       expect(await list(queue, 'dead')).toMatchObject([{ id: 'poison', attempt: 3, error: { code: 'WORKER_LOST' } }])
     }))
 
+  test('a handler that never returns neither stalls a last attempt nor keeps a closed worker', () =>
+    inWorld(async ({ world, db, work, connect, until }) => {
+      const queue = db.queue<string>('jobs')
+      const [dying, worker] = [await connect(), await connect()]
+      await queue.add('victim', { attempts: 2 })
+      const started: unknown[] = []
+      work(({ value }) => (started.push(value), never()), {}, dying)
+      await until(() => started.length === 1)
+      world.crash(dying)
+      await queue.add('stuck')
+      const stop = work(({ value }) => (started.push(value), value === 'later' || never()), { concurrency: 8 }, worker)
+      await world.sleep(12_000)
+      await queue.add('later')
+      await until(() => started.length === 4)
+      expect(started).toEqual(['victim', 'stuck', 'victim', 'later'])
+      await until(async () => (await queue.counts()).running === 2)
+      expect((await list(queue, 'running')).map(({ value }) => value).sort()).toEqual(['stuck', 'victim'])
+      await Promise.all([stop(), worker.close()])
+    }))
+
   test('a paused worker cannot commit a job that has passed to another', () =>
     inWorld(async ({ world, db, work, connect, until }) => {
       const paused = await connect()
@@ -382,11 +402,13 @@ test('invalid arguments are refused, and add nothing', () =>
     ]
     for (const given of options)
       await expect(queue.add(1, given as never)).rejects.toMatchObject(code('STORE_INVALID_OPTIONS'))
-    for (const value of [Promise.resolve(), () => {}, Buffer.alloc(5 << 20)])
+    for (const value of [undefined, Promise.resolve(), () => {}, Buffer.alloc(5 << 20)])
       await expect(queue.add(value)).rejects.toMatchObject(code('STORE_INVALID_VALUE'))
     await expect(queue.add(1, { signal: AbortSignal.abort() })).rejects.toMatchObject(code('STORE_ABORTED'))
     await expect(queue.work(() => {}, { concurrency: 0 })).rejects.toMatchObject(code('STORE_INVALID_OPTIONS'))
     await expect(queue.work({} as never)).rejects.toMatchObject(code('STORE_INVALID_OPTIONS'))
+    await expect(queue.work(async function* () {})).rejects.toMatchObject(code('STORE_INVALID_OPTIONS'))
+    await expect(Reflect.apply(queue.add, queue, ['name', {}, { delay: 5 }])).rejects.toThrow('no name')
     await queue.add('valid')
     expect(await queue.counts()).toMatchObject({ waiting: 1, delayed: 0 })
   }))
