@@ -1,5 +1,5 @@
 /**
- * Runs many seeds of the store's two scenarios, on all cores, and prints what happened:
+ * Runs many seeds of the store's three scenarios, on all cores, and prints what happened:
  * `npm run soak -- --seeds 1000`.
  *
  *     --seeds N       how many seeds (100)
@@ -8,7 +8,7 @@
  *     --duration MS   virtual time under faults, per seed (20000)
  *     --workers W     processes (one per core)
  *     --durability D  sync, or os: acknowledges before it syncs, and loses power (sync)
- *     --scenario S    store, transactions, or both (both)
+ *     --scenario S    store, transactions, queues, or all (all)
  *     --json          the result as one JSON line
  */
 import { fork } from 'node:child_process'
@@ -18,6 +18,7 @@ import { parseArgs } from 'node:util'
 import { createSystemClock } from '../../membership/environment/system.ts'
 import type { Durability } from '../../store/replication/protocol/effects.ts'
 import { positiveInteger, runProgram, UsageError } from '../program.ts'
+import { type QueueScenarioResult, runQueueScenario } from './store/queue-scenario.ts'
 import { runStoreScenario, type ScenarioResult } from './store/scenario.ts'
 import { runTransactionScenario, type TransactionScenarioResult } from './store/transaction-scenario.ts'
 
@@ -34,6 +35,11 @@ const SUMMED = [
   'transactions',
   'locks',
   'expired',
+  'completed',
+  'effects',
+  'redelivered',
+  'fencedWrites',
+  'reaped',
   'viewChanges',
   'virtualMs',
   'events'
@@ -42,7 +48,7 @@ const SUMMED = [
 /** A simulation allocates quickly and keeps little, so a large young generation saves most garbage collections. */
 const WORKER_FLAGS = ['--max-semi-space-size=64', ...process.execArgv]
 
-const SCENARIOS = { store: runStoreScenario, transactions: runTransactionScenario }
+const SCENARIOS = { store: runStoreScenario, transactions: runTransactionScenario, queues: runQueueScenario }
 type Scenario = keyof typeof SCENARIOS
 
 /** The mutants give no `scenario` and no `durability`, which means 'store' and 'sync'. */
@@ -53,7 +59,7 @@ interface Order {
   readonly durability?: Durability | undefined
 }
 
-type Result = Partial<ScenarioResult & TransactionScenarioResult>
+type Result = Partial<ScenarioResult & TransactionScenarioResult & QueueScenarioResult>
 type Report = { seed: number; result: Result } | { seed: number; error: string }
 
 async function runOne({ scenario = 'store', seed, durationMs, durability }: Order): Promise<Report> {
@@ -115,16 +121,16 @@ async function main(): Promise<number> {
       duration: { type: 'string', default: '20000' },
       workers: { type: 'string', default: String(availableParallelism()) },
       durability: { type: 'string', default: 'sync' },
-      scenario: { type: 'string', default: 'both' },
+      scenario: { type: 'string', default: 'all' },
       json: { type: 'boolean', default: false }
     }
   })
   const { durability } = values
   if (durability !== 'sync' && durability !== 'os')
     throw new UsageError(`--durability must be sync or os, not '${durability}'`)
-  const scenarios = (Object.keys(SCENARIOS) as Scenario[]).filter(name => [name, 'both'].includes(values.scenario))
+  const scenarios = (Object.keys(SCENARIOS) as Scenario[]).filter(name => [name, 'all'].includes(values.scenario))
   if (scenarios.length === 0)
-    throw new UsageError(`--scenario must be store, transactions or both, not '${values.scenario}'`)
+    throw new UsageError(`--scenario must be store, transactions, queues or all, not '${values.scenario}'`)
   const one = values.seed === undefined ? undefined : positiveInteger('seed', values.seed)
   const first = positiveInteger('first', values.first)
   const seeds =
@@ -135,23 +141,7 @@ async function main(): Promise<number> {
   const workers = positiveInteger('workers', values.workers)
   const clock = createSystemClock()
   const started = clock.now()
-  const sums = {
-    operations: 0,
-    failedDefinite: 0,
-    failedIndefinite: 0,
-    generations: 0,
-    leasedReads: 0,
-    localReads: 0,
-    longMessages: 0,
-    watched: 0,
-    transfers: 0,
-    transactions: 0,
-    locks: 0,
-    expired: 0,
-    viewChanges: 0,
-    virtualMs: 0,
-    events: 0
-  }
+  const sums = Object.fromEntries(SUMMED.map(name => [name, 0])) as Record<(typeof SUMMED)[number], number>
   const totals = { seeds: 0, failed: 0, ...sums }
   const faults: Record<string, number> = {}
   const moves: Record<string, number> = {}

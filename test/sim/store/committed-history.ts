@@ -5,6 +5,7 @@
  * Pure.
  */
 import { type Entry, operationName, OUTCOME_KEPT_BYTES_MAX, timeOf } from '../../../store/log/entries.ts'
+import { isExpiring } from '../../../store/protocol/ephemeral-records.ts'
 
 export const hex = ({ buffer, byteOffset, length }: Uint8Array): string =>
   Buffer.from(buffer, byteOffset, length).toString('hex')
@@ -66,7 +67,7 @@ export class CommittedHistory {
   /** Number of existing values with a TTL. */
   get expiring(): number {
     let count = 0
-    for (const expires of this.#values.values()) if (expires !== undefined) count++
+    for (const expires of this.#values.values()) if (isExpiring(expires)) count++
     return count
   }
 

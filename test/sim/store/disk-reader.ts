@@ -6,6 +6,7 @@
  *
  * Owns: the frames that it has parsed. They are reused for later contents of the same disk.
  */
+import { isExpiring } from '../../../store/protocol/ephemeral-records.ts'
 import type { DurableState } from '../../../store/log/store-writes.ts'
 import type { Entry } from '../../../store/log/entries.ts'
 import { decodeBody } from '../../../store/log/entry-codec.ts'
@@ -136,7 +137,7 @@ export class DiskReader {
     }
     const put = (partition: number, copy: number, { key, value, seq, expires }: Item): void => {
       change(dataKey(partition, copy, key), encodeValue(dataKey(partition, copy, key), seq, value, expires))
-      if (expires === undefined) return
+      if (!isExpiring(expires)) return
       change(expiryKey(partition, copy, expires, key), encodeExpiring(expiryKey(partition, copy, expires, key), seq))
     }
     const logFrom = (partition: number, copy: number, seq: number): LogEnd['entries'] => {

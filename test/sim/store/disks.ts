@@ -7,6 +7,7 @@
 import type { StoreId } from '../../../membership/model/configuration.ts'
 import type { DurableState } from '../../../store/log/store-writes.ts'
 import { type Ballot, compareBallots, type Entry } from '../../../store/log/entries.ts'
+import { isExpiring } from '../../../store/protocol/ephemeral-records.ts'
 import { replicaOf, decodeExpiring, expiryKey, ranges } from '../../../store/storage/layout.ts'
 import { contentOf, contentOfValue, hex } from './committed-history.ts'
 import { DiskReader } from './disk-reader.ts'
@@ -109,7 +110,7 @@ export class StoreDisks {
     const found = new Map<string, string>()
     for (const { key, value, seq, expires } of disk.items(partition, copy)) {
       found.set(hex(key), contentOfValue(seq, value, expires))
-      if (expires === undefined) continue
+      if (!isExpiring(expires)) continue
       const index = expiryKey(partition, copy, expires, key)
       const indexed = disk.get(index)
       if (indexed === undefined || decodeExpiring(index, indexed).seq !== seq) {

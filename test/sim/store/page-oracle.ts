@@ -9,7 +9,8 @@
  */
 import type { Transport } from '../../../membership/environment/index.ts'
 import { decodeRequest, decodeResponse } from '../../../store/protocol/client-codec.ts'
-import { isInternalKey } from '../../../store/protocol/internal-keys.ts'
+import { isEphemeral } from '../../../store/protocol/ephemeral-records.ts'
+import { isInternalKey, isListedKey } from '../../../store/protocol/internal-keys.ts'
 import { isWithin, upTo } from '../../../store/protocol/key-range.ts'
 import { NOT_COVERED, type Page, type ScanSpec } from '../../../store/protocol/scan-messages.ts'
 import { unpackPage } from '../../unit/store/storage/page-harness.ts'
@@ -22,6 +23,13 @@ interface SentScan {
   readonly lastWrites: readonly number[]
   /** The oracle's count of lost entries. If it changes, the history was rewritten and the page cannot be checked. */
   readonly lost: number
+}
+
+/** @param content as `contentOfValue` returns it */
+function isListedBy({ only, returns }: ScanSpec, key: Uint8Array, content: string): boolean {
+  if (only === 'records') return isListedKey(key)
+  if (isInternalKey(key)) return false
+  return only !== 'lasting' || returns !== 'entries' || !isEphemeral(Number(content.split(' until ')[1] ?? 0))
 }
 
 export class PageOracle {
@@ -82,7 +90,7 @@ export class PageOracle {
         return `a page shows partition ${partition} at ${logIndex}, but ${lastWrites[position]} was committed before the request`
       for (const [name, content] of this.#oracle.history(partition).replay(logIndex)) {
         const key = Buffer.from(name, 'hex')
-        if (!isWithin(key, range) || isInternalKey(key)) continue
+        if (!isWithin(key, range) || !isListedBy(scan, key, content)) continue
         expected.push(scan.returns === 'entries' ? `${name} ${content.split(' ')[1]}` : name)
       }
     }

@@ -52,6 +52,8 @@ export class TrueState {
   decisions = 0
   /** Called when a transaction commits, with a key that a participant has yet to write. */
   onDecision: (key: string) => void = () => {}
+  /** Called with each atomic change, before it becomes the latest state. */
+  onCommit: (changes: readonly EntryChange[]) => void = () => {}
 
   constructor(cluster: StoreCluster) {
     this.#cluster = cluster
@@ -131,6 +133,7 @@ export class TrueState {
 
   #apply(changes: readonly EntryChange[]): void {
     if (changes.length === 0) return
+    this.onCommit(changes)
     const state = new Map(this.states.at(-1))
     const values = new Set<string>()
     for (const change of changes) {
