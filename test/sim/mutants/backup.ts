@@ -148,7 +148,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     name: 'a backup includes locks',
     rule: 'B10',
     file: 'store/protocol/backup-page.ts',
-    find: 'if (isBackedUp(item.key))',
+    find: 'if (isBackedUp(item))',
     replace: 'if (true)',
     test: PARTITION
   },

@@ -38,8 +38,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     name: 'a held lock is not renewed',
     rule: 'S10',
     file: 'store/client/held-lock.ts',
-    find: 'if (value) this.#hold(leftMs)',
-    replace: 'if (value) return',
+    find: 'version) this.#hold(leftMs)',
+    replace: 'version)',
     test: 'test/unit/store/client/locks.test.ts'
   },
   {

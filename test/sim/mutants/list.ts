@@ -8,6 +8,7 @@ import type { Mutant } from './mutant.ts'
 import { NODE_MUTANTS } from './node.ts'
 import { ORDER_MUTANTS } from './order.ts'
 import { OVERLOAD_MUTANTS } from './overload.ts'
+import { QUEUE_MUTANTS } from './queues.ts'
 import { RECOVERY_MUTANTS } from './recovery.ts'
 import { REPLICATION_MUTANTS } from './replication.ts'
 import { SCAN_MUTANTS } from './scans.ts'
@@ -29,6 +30,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...NODE_MUTANTS,
   ...ORDER_MUTANTS,
   ...OVERLOAD_MUTANTS,
+  ...QUEUE_MUTANTS,
   ...RECOVERY_MUTANTS,
   ...REPLICATION_MUTANTS,
   ...SCAN_MUTANTS,

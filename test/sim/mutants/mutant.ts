@@ -6,7 +6,7 @@ export interface Mutant {
    * The rule that the mutant breaks: its number in the manual's internals, or a keyword for a rule without a number.
    * 'wire': messages arrive once and in order. 'space': a nearly full disk is not filled further. 'queue': locks are
    * granted in order, at a constant cost. 'health': health and readiness are accurate, and slow nodes do not lead.
-   * 'overload': memory and queued work stay bounded.
+   * 'overload': memory and queued work stay bounded. 'alone': after a crash, a job's last attempt runs alone.
    */
   readonly rule: string
   readonly file: string

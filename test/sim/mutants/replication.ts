@@ -916,14 +916,14 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a command is logged although a key that it read has changed',
     rule: 'S10',
     file: 'store/replication/leader/writes.ts',
-    find: 'if (isOfThisTerm && this.#conditions.failed(reads) === undefined) {',
-    replace: 'if (isOfThisTerm) {'
+    find: 'this.#conditions.failed(reads) ??',
+    replace: ''
   },
   {
     name: 'a command is logged in a later term than its reads',
     rule: 'S3',
     file: 'store/replication/leader/writes.ts',
-    find: 'reads.length === 0 || compareBallots(ballot, this.#term.ballot) === 0',
+    find: 'reads.length + ranges.length === 0 || compareBallots(ballot, this.#term.ballot) === 0',
     replace: 'compareBallots(ballot, ballot) === 0',
     test: 'test/unit/store/commands/entries.test.ts'
   },

@@ -157,7 +157,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   {
     name: 'scan: a clear deletes keys beyond its prefix',
     rule: 'S10',
-    file: 'store/client/range.ts',
+    file: 'store/protocol/key-range.ts',
     find: 'to: end !== null && isBelow(end, to) ? end : to',
     replace: 'to',
     test: 'test/unit/store/client/iterator.test.ts'

@@ -238,8 +238,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: 'storage: the memtable drops the expiry record of a value that keeps its expiry time',
     rule: 'S6',
     file: 'store/storage/memtable.ts',
-    find: 'if (expires === undefined) return',
-    replace: 'if (expires === undefined || expires === expiredBefore) return',
+    find: 'if (!isExpiring(expires)) return',
+    replace: 'if (!isExpiring(expires) || expires === expiredBefore) return',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
   },
   {

@@ -11,6 +11,7 @@ const DECISIONS = `${LEADER}/transactions/decisions.ts`
 const GATE = `${LEADER}/transactions/gate.ts`
 const LOCKS = `${LEADER}/transactions/locks.ts`
 const PARTICIPANT = `${LEADER}/transactions/participant.ts`
+const STALE_READS = `${LEADER}/stale-reads.ts`
 const TRANSACTIONS = `${LEADER}/transactions/transactions.ts`
 const EXCHANGE = 'store/node/call-exchange.ts'
 const PARTITION_CALLS = 'store/node/partition-calls.ts'
@@ -75,7 +76,7 @@ const MUTANTS: readonly Mutant[] = [
     name: '2: the reads of a command ignore locks',
     rule: 'X3',
     file: `${LEADER}/writes.ts`,
-    find: '.read(request.command?.reads.map(({ key }) => key) ?? [])',
+    find: '.read(reads.map(({ key }) => key))',
     replace: ''
   },
   {
@@ -172,14 +173,14 @@ const MUTANTS: readonly Mutant[] = [
   {
     name: '9: an absent key is validated only by its version',
     rule: 'X8',
-    file: GATE,
+    file: STALE_READS,
     find: 'return (changes.get(keyText(step.key))?.seq ?? 0) > since',
     replace: 'return false'
   },
   {
     name: '9: a read counts as current when the log cannot tell',
     rule: 'X8',
-    file: GATE,
+    file: STALE_READS,
     find: 'since < knownAfter ||',
     replace: ''
   },

@@ -1,0 +1,225 @@
+/**
+ * Mutants of queues, fences, ephemeral keys and the ranges of commands. The rules are in
+ * store/docs/internals/queues.md and ephemeral-keys.md.
+ */
+import type { Mutant } from './mutant.ts'
+
+const DELIVERIES = 'store/commands/queue/deliveries.ts'
+const SHARD = 'store/commands/queue/shard.ts'
+const COMMAND = 'store/commands/queue/queue.ts'
+const WORKER = 'store/client/queue/worker.ts'
+const NEWS = 'store/client/queue/news.ts'
+const RETRY_LOOP = 'store/client/transactions/retry-loop.ts'
+const GUARDED = 'store/client/transactions/guarded-commit.ts'
+const HELD_LOCK = 'store/client/held-lock.ts'
+const SESSION = 'store/client/ephemeral-keys.ts'
+const REAPER = 'store/node/session-reaper.ts'
+const LEADER = 'store/replication/leader'
+
+const SIMULATED = 'test/sim/store/queues.test.ts'
+const RACES = 'test/sim/store/queue-races.test.ts'
+const QUEUES = 'test/unit/store/client/queue/queue.test.ts'
+const FENCES = 'test/unit/store/client/fenced-writes.test.ts'
+const EPHEMERAL = 'test/unit/store/client/ephemeral-keys.test.ts'
+const LASTING = 'test/unit/store/bulk/lasting-keys.test.ts'
+const RANGES = 'test/unit/store/commands/ranges.test.ts'
+
+const about =
+  (subject: string) =>
+  (rule: string, name: string, file: string, find: string, replace: string, test: string): Mutant => ({
+    name: `${subject}: ${name}`,
+    rule,
+    file,
+    find,
+    replace,
+    test
+  })
+const [jobs, fence, ephemeral, range] = [about('jobs'), about('fence'), about('ephemeral'), about('command range')]
+
+export const QUEUE_MUTANTS: readonly Mutant[] = [
+  jobs(
+    'Q1',
+    'an outcome ends any delivery of its ID',
+    DELIVERIES,
+    'job?.delivery !== `${worker}/${token}`',
+    'job === undefined',
+    SIMULATED
+  ),
+  jobs('Q1', 'an expired lease completes its jobs', DELIVERIES, '() => LEASE_EXPIRED', '() => null', SIMULATED),
+  jobs(
+    'Q2',
+    'job.transaction does not check the claim',
+    RETRY_LOOP,
+    'run.fences.add(this.#companion.fence)',
+    '',
+    SIMULATED
+  ),
+  jobs(
+    'Q2',
+    'job.transaction does not delete the job',
+    RETRY_LOOP,
+    'run.writeRecords(this.#companion.writes)',
+    '',
+    SIMULATED
+  ),
+  jobs('Q3', 'a late round is applied', DELIVERIES, 'record.round >= round', 'false', RACES),
+  jobs('Q3', 'a job that is handed back loses an attempt', DELIVERIES, 'job.attempt - 1', 'job.attempt', QUEUES),
+  jobs('Q3', 'a claim with an unknown outcome is forgotten', WORKER, '(limit > 0 && !error.definite)', 'false', RACES),
+  jobs('Q4', 'a shard uses the wall clock', SHARD, 'head.clockEnd - leftMs', 'Math.floor(store.wallNow())', RACES),
+  jobs('Q4', 'a delay ends early', SHARD, 'this.after(delayMs)', 'this.after(delayMs >> 1)', SIMULATED),
+  jobs(
+    'Q5',
+    'a lease counts from the response',
+    WORKER,
+    'link.leftMs = leftMs',
+    'link.leftMs = startLease(clock, this.#leaseMs)',
+    RACES
+  ),
+  jobs('Q5', 'a job starts after its lease', WORKER, 'if (job.isAborted)', 'if (false)', RACES),
+  jobs(
+    'Q5',
+    'a lease ends first at the shard',
+    DELIVERIES,
+    'shard.after(leaseMs)',
+    'shard.after(leaseMs >> 2)',
+    SIMULATED
+  ),
+  jobs('Q6', 'a worker ignores the events of the inbox', NEWS, 'link?.addToInbox(id, actAt)', '{}', QUEUES),
+  jobs('Q6', 'a new worker ignores the inbox', WORKER, 'for (const [id] of inbox)', 'for (const [id] of [])', QUEUES),
+  jobs('Q6', 'a job from the inbox loses its delay', COMMAND, 'job!.delayMs', '0', QUEUES),
+  jobs(
+    'Q7',
+    'a new timer causes no event',
+    SHARD,
+    'dueTime(head) !== this.#dueBefore',
+    '(dueTime(head) === 0) !== (this.#dueBefore === 0)',
+    QUEUES
+  ),
+  jobs('Q7', 'a worker reads before it has subscribed', WORKER, '&& this.#news.covers(link)', '', RACES),
+  jobs('Q7', 'a worker does not read after a gap', NEWS, 'link.mustRead = true', '{}', RACES),
+  jobs(
+    'Q7',
+    'an older state replaces a newer one',
+    'store/client/queue/shard-link.ts',
+    'version <= this.#version',
+    'false',
+    RACES
+  ),
+  jobs('alone', 'no last attempt runs alone', DELIVERIES, 'job.error?.code === WORKER_LOST', 'false', QUEUES),
+  jobs('alone', 'a worker claims beside a last attempt', WORKER, 'this.#alone ??= job', '{}', QUEUES),
+  jobs('alone', 'a last attempt starts beside running jobs', WORKER, '!job.isAlone || this.#isClear()', 'true', RACES),
+
+  fence('F1', 'a commit has no checks', GUARDED, '?? given), ...checks]', '?? given)]', FENCES),
+  fence(
+    'F1',
+    "a write adopts the next holder's version",
+    HELD_LOCK,
+    '&& record.holder === this.#grant.holder',
+    '',
+    RACES
+  ),
+  fence(
+    'F1',
+    'a renewal fails a write',
+    HELD_LOCK,
+    'if (this.#version > ifVersion) return true',
+    "if (this.#version > ifVersion) this.#end('the lock has expired')",
+    FENCES
+  ),
+
+  ephemeral(
+    'E1',
+    'an item does not name its session',
+    `${LEADER}/expiry.ts`,
+    ', expires: ephemeralExpiry(session)',
+    '',
+    EPHEMERAL
+  ),
+  ephemeral('E1', 'keepTtl keeps the session', `${LEADER}/expiry.ts`, '&& !isEphemeral(before.expires)', '', EPHEMERAL),
+  ephemeral('E1', 'a backup has the keys', 'store/protocol/backup-page.ts', '!isEphemeral(expires)', 'true', LASTING),
+  ephemeral('E1', 'an export has the keys', 'store/bulk/exporter.ts', "only: 'lasting',", '', LASTING),
+  ephemeral(
+    'E1',
+    'a page of lasting keys has them',
+    'store/storage/page-reader.ts',
+    "scan.only === 'lasting'",
+    'false',
+    LASTING
+  ),
+  ephemeral(
+    'E2',
+    'a put does not check its session',
+    GUARDED,
+    '[...givenFences, session]',
+    '[...givenFences]',
+    EPHEMERAL
+  ),
+  ephemeral('E2', 'a put has no tie', SESSION, ', ...ties]', ']', SIMULATED),
+  ephemeral('E2', 'a heartbeat does not check its session', SESSION, '[this.#check, {', '[{', EPHEMERAL),
+  ephemeral(
+    'E3',
+    'a session is ended despite a heartbeat',
+    REAPER,
+    "{ kind: 'check', key: leaseKey(session), ifVersion: 0 },",
+    '',
+    RACES
+  ),
+  ephemeral(
+    'E3',
+    'the keys of an open session are listed',
+    REAPER,
+    ", { kind: 'put', key: stateKey(session), value: ENDED }",
+    '',
+    SIMULATED
+  ),
+  ephemeral(
+    'E3',
+    'a new leader ignores expired sessions',
+    REAPER,
+    '!== leader) return this.#wake()',
+    '!== leader) return',
+    RACES
+  ),
+  ephemeral(
+    'E4',
+    'a participant deletes a key that was taken over',
+    `${LEADER}/transactions/participant.ts`,
+    'gate.effective(message.steps)',
+    'message.steps',
+    SIMULATED
+  ),
+  ephemeral(
+    'E4',
+    'the home deletes a key that was taken over',
+    `${LEADER}/transactions/coordinator.ts`,
+    'gate.effective(local.steps)',
+    'local.steps',
+    SIMULATED
+  ),
+  ephemeral('E4', 'the ties of live keys are pruned', SESSION, 'tie.version !== versions[index]', 'true', EPHEMERAL),
+
+  range(
+    'S10',
+    'it is not validated',
+    `${LEADER}/writes.ts`,
+    '?? changedSinceRead(this.#term.data.log, ranges)',
+    '',
+    RANGES
+  ),
+  range(
+    'S10',
+    'it lacks uncommitted writes',
+    `${LEADER}/conditions.ts`,
+    'seq > data.commit && isWithin',
+    'false && isWithin',
+    RANGES
+  ),
+  range(
+    'X3',
+    'it ignores locks',
+    `${LEADER}/writes.ts`,
+    '[...request.operations, ...ranges]',
+    'request.operations',
+    'test/unit/store/commands/range-locks.test.ts'
+  )
+]

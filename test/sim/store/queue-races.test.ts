@@ -1,0 +1,202 @@
+/**
+ * Stages the races that the rules of queues, fences and ephemeral keys prevent, and that the random scenario
+ * (queue-scenario.ts) rarely hits.
+ */
+import { describe, expect, test } from 'vitest'
+import type { Client } from '../../../store/client/client.ts'
+import { runCommand } from '../../../store/client/commands.ts'
+import { INTERNALS } from '../../../store/client/internals.ts'
+import { ShardLink } from '../../../store/client/queue/shard-link.ts'
+import {
+  QUEUE_COMMAND,
+  type QueueResult,
+  shardOfJob,
+  shardPrefix,
+  type WorkRound
+} from '../../../store/protocol/queue-records.ts'
+import type { SimulatedHost } from '../../../store/testing/world/host.ts'
+import { addressOf, StoreCluster } from './cluster.ts'
+import { TrueState } from './true-state.ts'
+
+const NODE = addressOf(0)
+
+/** One node with one partition, and the clients `db` and `other`. `host` is the host of `other`. */
+async function staged() {
+  const cluster = new StoreCluster({ seed: 1, size: 1, replicas: 1, partitions: 1, replication: { logEntriesMax: 24 } })
+  const { simulation } = cluster
+  const truth = new TrueState(cluster)
+  simulation.addInvariant(() => truth.update())
+  await cluster.form()
+  const [db, other] = [cluster.client(), cluster.client()]
+  await simulation.settle(Promise.all([db.open(), other.open()]))
+  const host: SimulatedHost = simulation.host(cluster.clientHosts[1]!)
+  /** Each attempt that has started, as `<value>/<attempt>`. */
+  const starts: string[] = []
+  return {
+    cluster,
+    simulation,
+    db,
+    other,
+    host,
+    starts,
+    /** True if the key or the value of a committed item has this text. */
+    has: (text: string): boolean => [...truth.states.at(-1)!].some(item => item.join().includes(text)),
+    /** Stops directly after the event that makes the condition true. */
+    until: async (until: () => boolean): Promise<void> => {
+      const end = await simulation.run({ untilMs: simulation.nowMs + 60_000, until, everyMs: 0 })
+      expect(end, until.toString()).toBe('condition')
+    },
+    work: (client: Client, options = {}): Promise<void> =>
+      client.queue<string>('jobs').work(({ value, attempt }) => starts.push(`${value}/${attempt}`), options)
+  }
+}
+
+describe('queues', () => {
+  test('Q3: a round that arrives after a later one takes back no job', async () => {
+    const { simulation, db } = await staged()
+    const round = async (round: number, limit: number): Promise<QueueResult> => {
+      const work: WorkRound = { worker: 'w', round, limit, leaseMs: 10_000, held: [], finished: [] }
+      const tag = shardPrefix('jobs', shardOfJob('x'))
+      return (await runCommand(db[INTERNALS]().runner, QUEUE_COMMAND, { work }, { tag })).value as QueueResult
+    }
+    await simulation.settle(db.queue('jobs').add('v', { id: 'x' }))
+    expect((await simulation.settle(round(2, 1))).deliveries).toHaveLength(1)
+    await simulation.settle(round(1, 0))
+    expect(await simulation.settle(db.queue('jobs').get('x'))).toMatchObject({ state: 'running' })
+  })
+
+  test('Q3: a worker that stops hands back a claim whose response was lost', async () => {
+    const { simulation, db, other, host, has, until, work } = await staged()
+    const stop = new AbortController()
+    await simulation.settle(db.queue('jobs').add('v', { id: 'x', delayMs: 2000 }))
+    const working = work(other, { signal: stop.signal, leaseMs: 60_000 })
+    await simulation.runFor(1900)
+    simulation.network.faults.block([NODE], [host.name])
+    await until(() => has('"state":"running"'))
+    stop.abort()
+    await simulation.runFor(15_000)
+    simulation.network.faults.heal()
+    await simulation.settle(working)
+    expect(await simulation.settle(db.queue('jobs').get('x'))).toMatchObject({ state: 'waiting', attempt: 0 })
+  })
+
+  test('Q4: a step of the wall clock does not shorten a delay', async () => {
+    const { simulation, db, starts, until, work } = await staged()
+    await simulation.settle(db.queue('jobs').add('later', { id: '{t}1', delayMs: 20_000 }))
+    simulation.host(NODE).setWallClock(600_000)
+    await simulation.settle(db.queue('jobs').add('now', { id: '{t}2' }))
+    void work(db)
+    await simulation.runFor(15_000)
+    expect(starts).toEqual(['now/1'])
+    await until(() => starts.length === 2)
+  })
+
+  test('Q5: a worker that is paused before the response to its claim does not start the job', async () => {
+    const { simulation, db, other, host, starts, has, until, work } = await staged()
+    await simulation.settle(db.queue('jobs').add('v'))
+    void work(other, { leaseMs: 200 })
+    await until(() => has('"state":"running"'))
+    host.pause()
+    void db.queue<string>('jobs').work(({ attempt }) => new Promise(() => starts.push(`v/${attempt}`)))
+    await until(() => starts.length === 1)
+    host.resume()
+    await simulation.runFor(5000)
+    expect(starts).toEqual(['v/2'])
+  })
+
+  test('the last attempt after a crash waits for the running jobs of its worker', async () => {
+    const { simulation, db, other, host, starts, has, until } = await staged()
+    const queue = db.queue<string>('jobs')
+    await simulation.settle(queue.add('suspect', { attempts: 2 }))
+    void other.queue('jobs').work(() => host.crash(), { leaseMs: 1000 })
+    await until(() => !host.running)
+    await simulation.settle(queue.add('bystander'))
+    let finish = (): void => {}
+    const handler = ({ value }: { value: string }): Promise<void> => {
+      starts.push(value)
+      return new Promise(resolve => (finish = resolve))
+    }
+    void queue.work(handler, { concurrency: 2 })
+    await until(() => has('"state":"running","attempt":2'))
+    await simulation.runFor(2000)
+    expect(starts).toEqual(['bystander'])
+    finish()
+    await until(() => starts.length === 2)
+  })
+
+  test('Q7: a worker finds a job that was added while its subscription was delayed', async () => {
+    const { simulation, db, other, host, starts, until, work } = await staged()
+    const { transport } = host.environment
+    const send = transport.send.bind(transport)
+    transport.send = (...args) => {
+      if ((args[2] as { kind?: unknown }).kind === 'watch') simulation.schedule(500, undefined, () => send(...args))
+      else send(...args)
+    }
+    void work(other)
+    await simulation.runFor(200)
+    await simulation.settle(db.queue('jobs').add('v'))
+    await until(() => starts.length === 1)
+  })
+
+  test('Q7: a worker finds a job whose event has left the log', async () => {
+    const { cluster, simulation, db, other, host, starts, until, work } = await staged()
+    void work(other)
+    await simulation.runFor(1000)
+    simulation.network.faults.partition([NODE], [host.name])
+    host.breakLinks()
+    await simulation.settle(db.queue('jobs').add('v'))
+    const { log } = cluster.nodes.get(0)!.replicas.get(0)!.data!
+    for (const added = log.last; log.compactedIndex < added; ) await simulation.settle(db.put('key', 'v'))
+    simulation.network.faults.heal()
+    await until(() => starts.length === 1)
+  })
+
+  test('Q7: the result of a round does not undo a later event', () => {
+    const link = new ShardLink('prefix')
+    link.learn({ inMs: 0, waiting: 1 }, 8, 100)
+    link.learn({ inMs: null, waiting: 0 }, 7, 100)
+    expect(link.claimAt).toBe(100)
+  })
+})
+
+test('F1: a holder whose clocks have both stood still cannot write under the next holder', async () => {
+  const { simulation, db, other, host } = await staged()
+  const lock = await simulation.settle(other.lock('name', { ttlMs: 1000 }))
+  const suspendedAtMs = simulation.nowMs
+  host.suspend()
+  await simulation.settle(db.lock('name'))
+  host.setWallClock(suspendedAtMs - simulation.nowMs)
+  host.resume()
+  expect(lock.signal.aborted).toBe(false)
+  const outcome = await simulation.settle(other.put('key', 'late', { lock }).catch((error: unknown) => error))
+  expect(outcome).toMatchObject({ code: 'LOCK_LOST' })
+  expect(await simulation.settle(db.has('key'))).toBe(false)
+})
+
+describe('ephemeral keys', () => {
+  test('E3: a heartbeat that overtakes the end of its session keeps the keys', async () => {
+    const { simulation, db, other, host, has, until } = await staged()
+    await simulation.settle(other.put('key', 'v', { ephemeral: true }))
+    host.pause()
+    await until(() => !has('/lease'))
+    // The node has to read the list of sessions.
+    const disk = simulation.host(NODE).disk('data')
+    disk.slowness = 500
+    await simulation.runFor(0.1)
+    disk.slowness = 1
+    host.resume()
+    await until(() => has('/lease'))
+    await simulation.runFor(20_000)
+    expect(await simulation.settle(db.has('key'))).toBe(true)
+  })
+
+  test('E3: the next leader ends a session whose lease expired under the last', async () => {
+    const { cluster, simulation, other, host, has, until } = await staged()
+    await simulation.settle(other.put('presence', 'v', { ephemeral: true }))
+    host.crash()
+    await until(() => !has('/lease'))
+    cluster.crash(0)
+    cluster.start(0)
+    await until(() => !has('presence') && !has('/state'))
+  })
+})
