@@ -9,6 +9,8 @@
  * | `/metrics` | Prometheus metrics |
  * | `/kv/<key>` | GET, HEAD, PUT and DELETE for one key (keys.ts) |
  * | `/batch` | POST for a conditional atomic batch (keys.ts, batch.ts) |
+ * | `/scan?prefix=`, `/values?key=` | several keys with their values (entry-lists.ts) |
+ * | `/increment/<key>`, `/run/<command>`, `/enqueue/<queue>` | POST for a counter, a command or a job (calls.ts) |
  * | `/changes?prefix=` | changes as server-sent events (changes.ts) |
  * | `/keys?prefix=`, `/entry?key=` | a page of keys, and one key in detail (key-browser.ts) |
  * | `/hot-keys` | the most requested keys (hot-keys.ts) |
@@ -34,7 +36,9 @@ import { errorResponse, HttpError, JSON_TYPE, jsonBody, respond, respondText, wr
 import { HttpGate, type HttpGateComponents, type RequireAccess } from './access.ts'
 import { ByteBudget, overloaded } from './byte-budget.ts'
 import { ViewChangeLog } from './view-change-log.ts'
+import { type CallRoute, CALLS } from './calls.ts'
 import { ChangeRoutes } from './changes.ts'
+import { ENTRIES_MAX, readValues, scanPage, valueKeysOf } from './entry-lists.ts'
 import { forecast } from './forecast.ts'
 import { liveness, type ProbeResult, ReadinessProbe } from './health.ts'
 import { type HotKeyList, hotKeySource } from './hot-keys.ts'
@@ -44,6 +48,7 @@ import { fetchReports } from './members.ts'
 import type { NodeMetrics, Sources } from './metrics.ts'
 import { type Overview, overviewSource } from './overview.ts'
 import { findPageFile } from './page-files.ts'
+import { QueueReporter } from './queue-report.ts'
 import { Transfer } from './transfer.ts'
 
 export interface HttpHandlerComponents {
@@ -73,12 +78,13 @@ const PREFLIGHT_SECONDS = 600
 const READ_METHODS = Object.freeze(['GET', 'HEAD'])
 
 const PATHS =
-  '/, /healthz, /readyz, /status, /metrics, /kv/<key>, /keys, /entry, /hot-keys, /batch, /changes?prefix=<prefix>'
+  '/, /healthz, /readyz, /status, /metrics, /kv/<key>, /keys, /entry, /hot-keys, /batch, /changes?prefix=<prefix>, ' +
+  '/scan, /values, /increment/<key>, /run/<command>, /enqueue/<queue>'
 
 type Handler = (transfer: Transfer, query: URLSearchParams, requireAccess: RequireAccess) => void | Promise<void>
 
 /** The routes that allow only GET and HEAD. */
-type ReadRoute = Exclude<HttpRoute, '/kv/' | '/batch'>
+type ReadRoute = Exclude<HttpRoute, '/kv/' | '/batch' | CallRoute>
 
 interface Resource {
   /** Undefined for a file of the page, which is public. */
@@ -99,6 +105,7 @@ export class HttpHandler {
   readonly #changes = new ViewChangeLog()
   readonly #overview: () => Promise<Overview>
   readonly #hotKeys: () => Promise<HotKeyList>
+  readonly #queues: QueueReporter
   readonly #readiness = new ReadinessProbe(async () => (await this.#report()).partitionStates)
   #client: Promise<ByteClient> | undefined
   #metrics: Promise<NodeMetrics> | undefined
@@ -119,10 +126,12 @@ export class HttpHandler {
     )
     this.#streams = new ChangeRoutes({ ...shared, connect: () => this.#connected() }, answerBytesMax * SHARES.changes)
     this.#reportBudget = new ByteBudget(parts.clock, answerBytesMax * SHARES.reports)
+    this.#queues = new QueueReporter({ connect: () => this.#connected(), clock: parts.clock, log: parts.log })
     this.#overview = overviewSource({
       connect: () => this.#connected(),
       clock: parts.clock,
       changes: () => this.#changes.entries,
+      queues: this.#queues,
       ownStatus: () => parts.node.status()
     })
     this.#hotKeys = hotKeySource(() => this.#connected(), parts.clock)
@@ -186,6 +195,14 @@ export class HttpHandler {
         route: path,
         methods: ['POST'],
         handle: (transfer, query, requireAccess) => this.#keys.serveBatch(query, transfer, requireAccess)
+      }
+    const call = (Object.keys(CALLS) as CallRoute[]).find(start => path.startsWith(start))
+    if (call !== undefined)
+      return {
+        route: call,
+        methods: ['POST'],
+        handle: (transfer, query, requireAccess) =>
+          this.#keys.serveCall(CALLS[call](path.slice(call.length)), query, transfer, requireAccess)
       }
     const route = path as ReadRoute
     const handle = this.#routes.get(route)
@@ -258,6 +275,22 @@ export class HttpHandler {
       }
     ],
     [
+      '/scan',
+      async (transfer, query, requireAccess) => {
+        const keyQuery = keyQueryOf(query, transfer.request.url, ENTRIES_MAX)
+        requireAccess({ kind: 'httpScan', prefix: keyQuery.prefix })
+        await this.#keys.serveEntries(transfer, client => scanPage(client, keyQuery, transfer.signal))
+      }
+    ],
+    [
+      '/values',
+      async (transfer, query, requireAccess) => {
+        const keys = valueKeysOf(query, transfer.request.url)
+        for (const key of keys) requireAccess({ kind: 'httpRead', key })
+        await this.#keys.serveEntries(transfer, client => readValues(client, keys, transfer.signal))
+      }
+    ],
+    [
       '/forecast',
       async (transfer, query) => {
         const { view } = await this.#connected()
@@ -279,7 +312,8 @@ export class HttpHandler {
           status,
           ready,
           transport: this.#components.transport,
-          changes: this.#changes
+          changes: this.#changes,
+          queues: this.#queues.latest(status.level)
         })
         await this.#send(transfer, metrics.contentType, Buffer.from(text))
       }

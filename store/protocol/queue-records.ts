@@ -5,17 +5,18 @@
  * A queue has `SHARDS` independent shards, each with its own tag. The ID of a job determines its shard. These are the
  * keys of a shard, after its prefix:
  *
- *     h/a                  the head: counts and positions
- *     h/c/<end>            the clock. Its TTL runs out at the shard time `end`
- *     h/n/due              when a worker should next claim, written only if that changes
- *     h/n/inbox/<id>       a job that a transaction has added, and that is in no list yet
- *     job/<id>             the state of a job
- *     value/<id>           its value
- *     waiting/<position>   the lists of jobs. Each item names one job
+ *     h/a                     the head: counts and positions
+ *     h/c/<end>               the clock. Its TTL runs out at the shard time `end`
+ *     h/n/due                 when a worker should next claim, written only if that changes
+ *     h/n/inbox/<id>          a job that a transaction has added, and that is in no list yet
+ *     h/z                     stops a scan of `h/`, which would otherwise step over the deleted keys after it
+ *     job/<id>                the state of a job
+ *     value/<id>              its value
+ *     waiting/<position>      the lists of jobs. Each item names one job
  *     delayed/<due>/<serial>
  *     dead/<serial>
- *     worker/<id>          the jobs that a worker has claimed
- *     lease/<due>/<serial> when to look whether a worker's lease has expired
+ *     worker/<id>             the jobs that a worker has claimed
+ *     expiry/<due>/<serial>   when to look whether a worker's lease has expired
  *
  * One scan of `h/` gives the state of the shard, and workers watch `h/n/`. All values except those of jobs are JSON.
  *
@@ -83,6 +84,7 @@ const escape = (id: string): string => id.replace(/[%{}]/g, encodeURIComponent)
 /** The keys of a shard, relative to its prefix. */
 export const PATHS = Object.freeze({
   state: 'h/',
+  stateEnd: 'h/z',
   head: 'h/a',
   clock: (end: number): string => `h/c/${end}`,
   due: 'h/n/due',
@@ -115,7 +117,7 @@ export interface Head {
   /** The shard time is `clockEnd` minus the remaining TTL of the clock. It stands still while there is no clock. */
   clockEnd: number
   /** No item of the list is due before this time. Null if the list is empty. */
-  readonly earliest: Record<'delayed' | 'lease', number | null>
+  readonly earliest: Record<'delayed' | 'expiry', number | null>
 }
 
 export const emptyHead = (): Head => ({
@@ -127,20 +129,28 @@ export const emptyHead = (): Head => ({
   next: 0,
   serial: 0,
   clockEnd: 0,
-  earliest: { delayed: null, lease: null }
+  earliest: { delayed: null, expiry: null }
 })
 
+/** Release 0.2.0 rounds a TTL up when it restores a backup, so the clock may have more than its end left. */
+export const shardTime = ({ clockEnd }: Head, leftMs: number): number => Math.max(0, clockEnd - leftMs)
+
 /** The shard time from which a claim has something to do: 0 while jobs are waiting, and null if it never has. */
-export function dueTime({ waiting, earliest: { delayed, lease } }: Head): number | null {
+export function dueTime({ waiting, earliest: { delayed, expiry } }: Head): number | null {
   if (waiting > 0) return 0
-  return delayed === null ? lease : Math.min(delayed, lease ?? Infinity)
+  return delayed === null ? expiry : Math.min(delayed, expiry ?? Infinity)
 }
 
-/** What a worker needs to know about a shard. It is the value of `h/n/due`, and part of each result. */
+/** What a worker needs to know about a shard. It is part of each result. */
 export interface Due {
   /** Null if the shard has no jobs that could become due. */
   readonly inMs: number | null
   readonly waiting: number
+}
+
+/** The value of `h/n/due`. The wall-clock time shows how late a worker receives it. */
+export interface DueRecord extends Due {
+  readonly writtenAt: number
 }
 
 export function dueOf(head: Head, now: number): Due {
@@ -157,6 +167,8 @@ export interface JobSettings {
 export interface JobRecord extends JobSettings {
   /** A `new` job is in the inbox. */
   readonly state: ListName | 'new' | 'running'
+  /** The size of the value. */
+  readonly bytes: number
   /** The number of deliveries so far. */
   readonly attempt: number
   /** The path of its item in a list. A running job remembers it, so that it can be handed back. */
@@ -179,6 +191,8 @@ export const WORKER_LOST = 'WORKER_LOST'
 export interface NewJob extends JobSettings {
   readonly id: string
   readonly value: Uint8Array
+  /** True for a generated ID, which no other job can have. */
+  readonly isUnique: boolean
 }
 
 /**
@@ -197,7 +211,7 @@ export interface WorkRound {
   readonly limit: number
 }
 
-/** The tag of the command is the prefix of the shard. Every command also promotes due jobs and ends expired leases. */
+/** The tag of the command is the prefix of the shard. Every command also promotes the delayed jobs that are due. */
 export interface QueueInput {
   /** The IDs of jobs to take from the inbox. */
   readonly inbox?: readonly string[]

@@ -14,6 +14,7 @@ import {
   NAMES_PREFIX,
   PATHS,
   queueOfKey,
+  shardTime,
   sortable
 } from '../../protocol/queue-records.ts'
 import { entriesOf } from '../../protocol/scan-messages.ts'
@@ -72,7 +73,8 @@ export class ShardReader {
   async state(inboxMax = Infinity): Promise<ShardState> {
     let [head, leftMs, version] = [emptyHead(), 0, -1]
     const inbox: [string, InboxItem][] = []
-    for await (const page of this.#pages(rangeOf(this.#prefix + PATHS.state), 'entries', PAGE_RECORDS)) {
+    const range = { from: Buffer.from(this.#prefix + PATHS.state), to: Buffer.from(this.#prefix + PATHS.stateEnd) }
+    for await (const page of this.#pages(range, 'entries', PAGE_RECORDS)) {
       if (version < 0) version = page.logIndexes[0]!
       for (const [index, [key, value]] of entriesOf(page).entries()) {
         const path = key.toString().slice(this.#prefix.length)
@@ -83,7 +85,7 @@ export class ShardReader {
       }
       if (inbox.length >= inboxMax) break
     }
-    return { head, now: head.clockEnd - leftMs, version, inbox }
+    return { head, now: shardTime(head, leftMs), version, inbox }
   }
 
   /** Jobs that are due or in the inbox count as what the next command will make them. */
