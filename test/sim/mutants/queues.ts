@@ -21,7 +21,7 @@ const RACES = 'test/sim/store/queue-races.test.ts'
 const QUEUES = 'test/unit/store/client/queue/queue.test.ts'
 const FENCES = 'test/unit/store/client/fenced-writes.test.ts'
 const EPHEMERAL = 'test/unit/store/client/ephemeral-keys.test.ts'
-const LASTING = 'test/unit/store/bulk/lasting-keys.test.ts'
+const LASTING = 'test/unit/store/backup/ephemeral-keys.test.ts'
 const RANGES = 'test/unit/store/commands/ranges.test.ts'
 
 const about =
@@ -65,7 +65,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs('Q3', 'a late round is applied', DELIVERIES, 'record.round >= round', 'false', RACES),
   jobs('Q3', 'a job that is handed back loses an attempt', DELIVERIES, 'job.attempt - 1', 'job.attempt', QUEUES),
   jobs('Q3', 'a claim with an unknown outcome is forgotten', WORKER, '(limit > 0 && !error.definite)', 'false', RACES),
-  jobs('Q4', 'a shard uses the wall clock', SHARD, 'head.clockEnd - leftMs', 'Math.floor(store.wallNow())', RACES),
+  jobs('Q4', 'a shard uses the wall clock', SHARD, 'shardTime(head, leftMs)', 'Math.floor(store.wallNow())', RACES),
   jobs('Q4', 'a delay ends early', SHARD, 'this.after(delayMs)', 'this.after(delayMs >> 1)', SIMULATED),
   jobs(
     'Q5',
@@ -106,7 +106,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     RACES
   ),
   jobs('alone', 'no last attempt runs alone', DELIVERIES, 'job.error?.code === WORKER_LOST', 'false', QUEUES),
-  jobs('alone', 'a worker claims beside a last attempt', WORKER, 'this.#alone ??= job', '{}', QUEUES),
+  jobs('alone', 'a worker holds other jobs beside a last attempt', WORKER, 'this.#alone ??= job', '{}', QUEUES),
   jobs('alone', 'a last attempt starts beside running jobs', WORKER, '!job.isAlone || this.#isClear()', 'true', RACES),
 
   fence('F1', 'a commit has no checks', GUARDED, '?? given), ...checks]', '?? given)]', FENCES),
@@ -146,14 +146,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'false',
     LASTING
   ),
-  ephemeral(
-    'E2',
-    'a put does not check its session',
-    GUARDED,
-    '[...givenFences, session]',
-    '[...givenFences]',
-    EPHEMERAL
-  ),
+  ephemeral('E2', 'a put does not check its session', GUARDED, '[...givenFences, session]', '[...givenFences]', RACES),
   ephemeral('E2', 'a put has no tie', SESSION, ', ...ties]', ']', SIMULATED),
   ephemeral('E2', 'a heartbeat does not check its session', SESSION, '[this.#check, {', '[{', EPHEMERAL),
   ephemeral(

@@ -19,7 +19,7 @@ const QUEUE = 'jobs'
 const KINDS = ['plain', 'plain', 'transaction', 'transaction', 'transaction', 'flaky', 'poison'] as const
 const SHARED_IDS = ['{a}1', '{a}2', 'b', 'c']
 /** The records that an empty shard keeps, and the name of the queue. */
-const LASTING_RECORD = /\0(?:h\/a|h\/c\/\d+|h\/n\/due)?$/
+const LASTING_RECORD = /\0(?:h\/[az]|h\/c\/\d+|h\/n\/due)?$/
 
 interface TrackedJob {
   readonly number: number

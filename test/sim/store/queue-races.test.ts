@@ -129,7 +129,7 @@ describe('queues', () => {
     const { transport } = host.environment
     const send = transport.send.bind(transport)
     transport.send = (...args) => {
-      if ((args[2] as { kind?: unknown }).kind === 'watch') simulation.schedule(500, undefined, () => send(...args))
+      if ((args[2] as { kind?: unknown }).kind === 'watchOpen') simulation.schedule(500, undefined, () => send(...args))
       else send(...args)
     }
     void work(other)
@@ -174,6 +174,17 @@ test('F1: a holder whose clocks have both stood still cannot write under the nex
 })
 
 describe('ephemeral keys', () => {
+  test('E2: a put that arrives after the end of its session is repeated in a new one', async () => {
+    const { simulation, db, other, host, has, until } = await staged()
+    await simulation.settle(other.put('first', 'v', { ephemeral: true }))
+    host.suspend()
+    await until(() => !has('/state'))
+    host.resume()
+    await simulation.settle(other.put('late', 'v', { ephemeral: true }))
+    await simulation.settle(other.close())
+    expect(await simulation.settle(db.keys().all())).toEqual([])
+  })
+
   test('E3: a heartbeat that overtakes the end of its session keeps the keys', async () => {
     const { simulation, db, other, host, has, until } = await staged()
     await simulation.settle(other.put('key', 'v', { ephemeral: true }))
