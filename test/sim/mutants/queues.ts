@@ -52,7 +52,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     RETRY_LOOP,
     'run.fences.add(this.#companion.fence)',
     '',
-    SIMULATED
+    QUEUES
   ),
   jobs(
     'Q2',

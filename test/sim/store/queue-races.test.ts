@@ -20,9 +20,9 @@ import { TrueState } from './true-state.ts'
 
 const NODE = addressOf(0)
 
-/** One node with one partition, and the clients `db` and `other`. `host` is the host of `other`. */
-async function staged() {
-  const cluster = new StoreCluster({ seed: 1, size: 1, replicas: 1, partitions: 1, replication: { logEntriesMax: 24 } })
+/** Nodes with one partition each, and the clients `db` and `other`. `host` is the host of `other`. */
+async function staged(size = 1) {
+  const cluster = new StoreCluster({ seed: 1, size, replicas: 1, partitions: size, replication: { logEntriesMax: 24 } })
   const { simulation } = cluster
   const truth = new TrueState(cluster)
   simulation.addInvariant(() => truth.update())
@@ -124,18 +124,19 @@ describe('queues', () => {
     await until(() => starts.length === 2)
   })
 
-  test('Q7: a worker finds a job that was added while its subscription was delayed', async () => {
-    const { simulation, db, other, host, starts, until, work } = await staged()
+  test('Q7: a worker finds the jobs that were added while its subscription to one node was delayed', async () => {
+    const { simulation, db, other, host, starts, until, work } = await staged(2)
     const { transport } = host.environment
     const send = transport.send.bind(transport)
     transport.send = (...args) => {
-      if ((args[2] as { kind?: unknown }).kind === 'watchOpen') simulation.schedule(500, undefined, () => send(...args))
+      const isDelayed = args[0] === NODE && (args[2] as { kind?: unknown }).kind === 'watchOpen'
+      if (isDelayed) simulation.schedule(500, undefined, () => send(...args))
       else send(...args)
     }
     void work(other)
     await simulation.runFor(200)
-    await simulation.settle(db.queue('jobs').add('v'))
-    await until(() => starts.length === 1)
+    await simulation.settle(Promise.all(Array.from({ length: 20 }, () => db.queue('jobs').add('v'))))
+    await until(() => starts.length === 20)
   })
 
   test('Q7: a worker finds a job whose event has left the log', async () => {
@@ -181,7 +182,8 @@ describe('ephemeral keys', () => {
     await until(() => !has('/state'))
     host.resume()
     await simulation.settle(other.put('late', 'v', { ephemeral: true }))
-    await simulation.settle(other.close())
+    host.crash()
+    await until(() => !has('/state'))
     expect(await simulation.settle(db.keys().all())).toEqual([])
   })
 
