@@ -57,10 +57,7 @@ export const nameKey = (queue: string): string => listedPrefix('queues', pathOf(
 /** A watch of this prefix sees the keys under `h/n/` of all shards. */
 export const newsPrefix = (queue: string): string => `${nameKey(queue)}h/n/`
 
-export function newsPath(prefix: Uint8Array): string | undefined {
-  const path = listedPath(prefix)
-  return path?.startsWith('queue/') === true && path.endsWith('\0h/n/') ? path : undefined
-}
+export const isNewsPrefix = (prefix: Uint8Array): boolean => /^queue\/[^\0]+\0h\/n\/$/.test(listedPath(prefix) ?? '')
 
 /** The name of the queue that a key belongs to. */
 export function queueOfKey(key: Uint8Array): Buffer | undefined {
@@ -219,7 +216,10 @@ export interface WorkRound {
   readonly held: readonly string[]
   /** An error of null completes the job. */
   readonly finished: readonly (readonly [token: string, error: CommandError | null])[]
+  /** The number of jobs that the worker can start at once. */
   readonly limit: number
+  /** The number of further jobs. None may be on its last attempt, which a crash would use up before it has started. */
+  readonly ahead: number
 }
 
 /** The tag of the command is the prefix of the shard. Every command also promotes the delayed jobs that are due. */

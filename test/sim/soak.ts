@@ -8,7 +8,7 @@
  *     --duration MS   virtual time under faults, per seed (20000)
  *     --workers W     processes (one per core)
  *     --durability D  sync, or os: acknowledges before it syncs, and loses power (sync)
- *     --scenario S    store, transactions, queues, or all (all)
+ *     --scenario S    store, transactions, both of those, queues, or all (all)
  *     --json          the result as one JSON line
  */
 import { fork } from 'node:child_process'
@@ -128,7 +128,9 @@ async function main(): Promise<number> {
   const { durability } = values
   if (durability !== 'sync' && durability !== 'os')
     throw new UsageError(`--durability must be sync or os, not '${durability}'`)
-  const scenarios = (Object.keys(SCENARIOS) as Scenario[]).filter(name => [name, 'all'].includes(values.scenario))
+  const scenarios = (Object.keys(SCENARIOS) as Scenario[]).filter(name =>
+    [name, 'all', ...(name === 'queues' ? [] : ['both'])].includes(values.scenario)
+  )
   if (scenarios.length === 0)
     throw new UsageError(`--scenario must be store, transactions, queues or all, not '${values.scenario}'`)
   const one = values.seed === undefined ? undefined : positiveInteger('seed', values.seed)

@@ -13,6 +13,8 @@ import type { RunningJob } from './running-job.ts'
 /** A worker remembers this many jobs of an inbox, and then reads the inbox again. */
 export const INBOX_MAX = 1024
 
+export type Claim = Pick<WorkRound, 'limit' | 'ahead'>
+
 export class ShardLink {
   readonly prefix: string
   /** By token. */
@@ -39,6 +41,7 @@ export class ShardLink {
   waiting = 0
   #dueAt = Infinity
   #inboxAt = Infinity
+  #finishedAt = 0
   #version = -1
   #round = 0
 
@@ -56,9 +59,22 @@ export class ShardLink {
     return this.finished.size > 0 || this.mustHandBack
   }
 
-  /** When a round is needed even if the worker has no free slot. */
-  get reportAt(): number {
-    return this.hasReport ? 0 : this.held.size > 0 ? this.renewAt : Infinity
+  /**
+   * When a round is needed even if the worker claims nothing.
+   * @param delayMs how long an outcome may wait for the next claim
+   */
+  reportAt(delayMs: number): number {
+    if (this.mustHandBack) return 0
+    return Math.min(
+      this.finished.size > 0 ? this.#finishedAt + delayMs : Infinity,
+      this.held.size + this.finished.size > 0 ? this.renewAt : Infinity
+    )
+  }
+
+  finish(job: RunningJob, error: CommandError | null, now: number): void {
+    if (this.finished.size === 0) this.#finishedAt = now
+    this.held.delete(job.token)
+    this.finished.set(job.token, error)
   }
 
   /**
@@ -90,13 +106,13 @@ export class ShardLink {
   }
 
   /** Returns the input of the next round. */
-  nextRound(worker: string, leaseMs: number, limit: number): QueueInput & { readonly work: WorkRound } {
-    const inbox = limit > 0 ? [...this.inbox].slice(0, QUEUE_LIMITS.batchMax) : []
+  nextRound(worker: string, leaseMs: number, { limit, ahead }: Claim): QueueInput & { readonly work: WorkRound } {
+    const inbox = limit + ahead > 0 ? [...this.inbox].slice(0, QUEUE_LIMITS.batchMax) : []
     for (const id of inbox) this.inbox.delete(id)
     this.mustHandBack = false
     const [held, finished] = [[...this.held.keys()], [...this.finished]]
     return {
-      work: { worker, round: ++this.#round, leaseMs, held, finished, limit },
+      work: { worker, round: ++this.#round, leaseMs, held, finished, limit, ahead },
       ...(inbox.length > 0 && { inbox })
     }
   }

@@ -27,10 +27,11 @@ import { type CoordinationComponents, isTransient, RETRY_MS } from '../coordinat
 import { startLease } from '../held-lock.ts'
 import type { Runner } from '../runner.ts'
 import { ShardReader } from './inspect.ts'
+import { Lookahead, LOOKAHEAD_MS } from './lookahead.ts'
 import { QueueNews } from './news.ts'
 import type { Producer } from './producer.ts'
 import { LEASE_LOST, RunningJob, type Transact } from './running-job.ts'
-import { INBOX_MAX, ShardLink } from './shard-link.ts'
+import { type Claim, INBOX_MAX, ShardLink } from './shard-link.ts'
 import type { Job, WorkOptions } from './types.ts'
 
 export interface QueueComponents extends CoordinationComponents {
@@ -42,7 +43,10 @@ export interface QueueComponents extends CoordinationComponents {
 const WORK_NAMES = Object.freeze(['concurrency', 'signal', 'leaseMs', 'onError'])
 const LEASE_MS = 10_000
 /** A worker prefers one shard for this long, so that a single round reports its last jobs and claims the next. */
-const TURN_MS = 100
+const TURN_MS = 2 * LOOKAHEAD_MS
+/** Jobs that were claimed ahead are handed back if no handler has started for this long. */
+const STALL_MS = 2 * LOOKAHEAD_MS
+const NO_CLAIM: Claim = Object.freeze({ limit: 0, ahead: 0 })
 /**
  * All idle workers hear of a new job. Each that claims in vain doubles the time that it waits after the next news, so
  * that one claim per job is usual however many workers there are.
@@ -66,10 +70,13 @@ export class Worker {
   readonly #id: string
   readonly #links: ShardLink[]
   readonly #news: QueueNews
+  readonly #lookahead: Lookahead
   /** The jobs that have been claimed and have not started. */
   readonly #unstarted = new Map<RunningJob, ShardLink>()
   /** The slots that claims in flight and held jobs take up. */
   #usedSlots = 0
+  #running = 0
+  #lastStartAt = 0
   /**
    * The job that should run alone. So that a long handler cannot stall the worker, it waits for the others for at most
    * one lease, and then excludes them for at most one more.
@@ -96,6 +103,7 @@ export class Worker {
     this.#handler = handler
     this.#concurrency = optionChecks.integer(concurrency, 'concurrency', 1, SHARDS * QUEUE_LIMITS.batchMax)
     this.#leaseMs = optionChecks.integer(leaseMs, 'leaseMs', 100, LOCK_TTL_MS_MAX)
+    this.#lookahead = new Lookahead(this.#concurrency)
     this.#signal = callSignal(options)
     if (onError !== undefined) optionChecks.callable(onError, 'onError', 'receives the error of an attempt')
     this.#onError = onError ?? ((error, { id }) => this.#warnOfError(error, id))
@@ -156,7 +164,8 @@ export class Worker {
   /** A closing client waits only for the requests that have started, so the last reports are sent at once. */
   #close(): void {
     this.#stop()
-    for (const link of this.#links) if (!this.#isCutOff && (link.hasReport || link.isBusy)) void this.#round(link, 0)
+    for (const link of this.#links)
+      if (!this.#isCutOff && (link.hasReport || link.isBusy)) void this.#round(link, NO_CLAIM)
     this.#cutOff(new StoreError('STORE_CLOSED', 'the client was closed'))
   }
 
@@ -193,6 +202,10 @@ export class Worker {
     }
     if (now >= (this.#alone?.until ?? Infinity)) this.#alone = undefined
     this.#startJobs()
+    if (now >= this.#stalledAt) {
+      this.#lookahead.pause(now)
+      for (const [job, link] of this.#unstarted) this.#handBack(job, link)
+    }
     const isDrained =
       this.#stopping.signal.aborted && this.#usedSlots === 0 && this.#links.every(link => this.#isSettled(link, now))
     this.#isCutOff ||= isDrained
@@ -209,29 +222,49 @@ export class Worker {
     return now - link.failingSince >= this.#leaseMs || (!link.isBusy && !link.hasReport)
   }
 
-  get #freeSlots(): number {
-    return this.#stopping.signal.aborted || this.#alone !== undefined ? 0 : this.#concurrency - this.#usedSlots
+  get #stalledAt(): number {
+    return this.#unstarted.size > 0 && this.#running >= this.#concurrency ? this.#lastStartAt + STALL_MS : Infinity
+  }
+
+  /** How many more jobs the worker wants. */
+  #wanted(now: number): Claim {
+    if (this.#stopping.signal.aborted || this.#alone !== undefined) return NO_CLAIM
+    return {
+      limit: Math.max(0, this.#concurrency - this.#usedSlots),
+      ahead: this.#lookahead.jobs(this.#usedSlots, now)
+    }
+  }
+
+  /** While there are more jobs to start, outcomes wait for the next claim. */
+  #reportAt(link: ShardLink): number {
+    return link.reportAt(this.#unstarted.size > 0 && this.#alone === undefined ? LOOKAHEAD_MS : 0)
   }
 
   #serve(link: ShardLink, now: number): void {
-    const expected = Math.max(1, link.waiting + link.inbox.size)
-    const wanted = now >= link.claimAt ? Math.min(this.#freeSlots, expected, QUEUE_LIMITS.claimMax) : 0
+    const wanted = now >= link.claimAt ? this.#wanted(now) : NO_CLAIM
+    const jobs = Math.min(
+      wanted.limit + wanted.ahead,
+      Math.max(1, link.waiting + link.inbox.size),
+      QUEUE_LIMITS.claimMax
+    )
+    const limit = Math.min(jobs, wanted.limit)
     // A claim takes up slots while it waits, so a shard that has failed must first respond to an empty round.
-    const limit = link.failures === 0 ? wanted : 0
-    if (limit > 0 && now - link.turnAt >= TURN_MS) link.turnAt = now
+    const claim = link.failures === 0 ? { limit, ahead: jobs - limit } : NO_CLAIM
+    if (jobs > 0 && now - link.turnAt >= TURN_MS) link.turnAt = now
     const mustRead = link.mustRead && link.inbox.size === 0 && this.#news.covers(link)
     // A busy shard must still be read, but not at the expense of a lease.
     if (mustRead && (link.held.size === 0 || now < link.renewAt)) void this.#read(link)
-    else if (wanted > 0 || now >= link.reportAt) void this.#round(link, limit)
+    else if (jobs > 0 || now >= this.#reportAt(link)) void this.#round(link, claim)
   }
 
   #setTimer(now: number): void {
-    let at = this.#alone?.until ?? Infinity
+    const { limit, ahead } = this.#wanted(now)
+    let at = Math.min(this.#alone?.until ?? Infinity, this.#stalledAt)
     for (const link of this.#links) {
       const leftMs = link.held.size > 0 ? link.leftMs() : 0
       if (leftMs > 0) at = Math.min(at, now + leftMs)
       if (link.isBusy) continue
-      const dueAt = Math.min(link.reportAt, this.#freeSlots > 0 ? link.claimAt : Infinity)
+      const dueAt = Math.min(this.#reportAt(link), limit + ahead > 0 ? link.claimAt : Infinity)
       at = Math.min(at, link.retryAt > now ? link.retryAt : dueAt)
     }
     // A timer that fires too early does no harm, and is cheaper than a new timer for each job.
@@ -288,12 +321,13 @@ export class Worker {
     })
   }
 
-  #round(link: ShardLink, limit: number): Promise<void> {
+  #round(link: ShardLink, claim: Claim): Promise<void> {
+    const limit = claim.limit + claim.ahead
     const { clock, run } = this.#components
     return this.#request(link, async deadlineMs => {
       const wasHandingBack = link.mustHandBack
       const expectsJobs = limit > 0 && link.waiting + link.inbox.size > 0
-      const input = link.nextRound(this.#id, this.#leaseMs, limit)
+      const input = link.nextRound(this.#id, this.#leaseMs, claim)
       const [sentAt, leftMs] = [clock.now(), startLease(clock, this.#leaseMs)]
       this.#usedSlots += limit
       const { value, version } = await run<QueueResult>(QUEUE_COMMAND, input, { tag: link.prefix, deadlineMs })
@@ -308,6 +342,7 @@ export class Worker {
       link.leftMs = leftMs
       link.renewAt = sentAt + this.#leaseMs / 3
       if (value.deliveries.length > 0) this.#patienceMs = 0
+      else if (claim.limit === 0 && claim.ahead > 0 && value.due.waiting > 0) this.#lookahead.pause(clock.now())
       else if (expectsJobs) this.#patienceMs = Math.min(PATIENCE_MS.max, 2 * this.#patienceMs || PATIENCE_MS.first)
       link.learn(value.due, version, clock.now() + (value.due.inMs === 0 ? 0 : this.#patience()))
       const jobs = value.deliveries.map(
@@ -325,6 +360,8 @@ export class Worker {
       this.#usedSlots++
       if (job.isAlone) this.#alone ??= { job, until: this.#components.clock.now() + this.#leaseMs }
     }
+    // These jobs must not overtake those that were given up meanwhile.
+    if (link.mustHandBack) for (const job of claimed) this.#handBack(job, link)
     // A crash would count against every job that the worker holds.
     for (const [job, from] of this.#unstarted)
       if (this.#stopping.signal.aborted || (this.#alone?.job ?? job) !== job) this.#handBack(job, from)
@@ -357,6 +394,7 @@ export class Worker {
 
   #startJobs(): void {
     for (const [job, link] of this.#unstarted) {
+      if (this.#running >= this.#concurrency) return
       if (job.value === undefined) continue
       if (job.isAborted) {
         this.#warnOnce(
@@ -374,19 +412,22 @@ export class Worker {
   }
 
   async #run(job: RunningJob, link: ShardLink): Promise<void> {
-    const { id, attempt, token } = job
+    const { clock, transact } = this.#components
+    const startedAt = (this.#lastStartAt = clock.now())
     this.#unstarted.delete(job)
-    if (this.#alone?.job === job) this.#alone.until = this.#components.clock.now() + this.#leaseMs
-    let value: unknown
+    this.#running++
+    if (this.#alone?.job === job) this.#alone.until = startedAt + this.#leaseMs
+    let [value, failure]: [unknown, CommandError | null] = [undefined, null]
     try {
       value = decodeUserValue(job.value!)
-      await job.run(this.#handler, value, this.#components.transact)
-      link.finished.set(token, null)
+      await job.run(this.#handler, value, transact)
     } catch (error) {
-      link.finished.set(token, describeFailure(error))
-      void this.#report(error, { id, value, attempt })
+      failure = describeFailure(error)
+      void this.#report(error, { id: job.id, value, attempt: job.attempt })
     }
-    link.held.delete(token)
+    this.#running--
+    this.#lookahead.record(clock.now() - startedAt)
+    link.finish(job, failure, clock.now())
     this.#release(job)
   }
 

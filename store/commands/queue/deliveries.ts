@@ -81,7 +81,7 @@ export async function endExpiredLeases(shard: Shard, caller: string): Promise<vo
 
 /** Applies one round of a worker. */
 export async function work(shard: Shard, input: WorkRound): Promise<Pick<QueueResult, 'deliveries' | 'lost'>> {
-  const { worker, round, leaseMs, limit } = input
+  const { worker, round, leaseMs, limit, ahead } = input
   const [record] = await shard.read<WorkerRecord>([PATHS.worker(worker)])
   // The worker has given up on this round. Applying it could hand back jobs that are running.
   if (record !== undefined && record.round >= round) return { deliveries: [], lost: [] }
@@ -96,9 +96,15 @@ export async function work(shard: Shard, input: WorkRound): Promise<Pick<QueueRe
     token => finished.get(token)
   )
 
-  const items = await shard.firstWaiting(Math.min(limit, QUEUE_LIMITS.claimMax, QUEUE_LIMITS.batchMax - held.size))
+  const items = await shard.firstWaiting(
+    Math.min(limit + ahead, QUEUE_LIMITS.claimMax, QUEUE_LIMITS.batchMax - held.size)
+  )
+  const first = await shard.jobs(items.map(([id]) => id))
   let bytes = 0
-  const claimed = (await shard.jobs(items.map(([id]) => id))).filter(job => (bytes += job!.bytes) <= CLAIM_BYTES_MAX)
+  const excess = first.findIndex(
+    (job, index) => (bytes += job!.bytes) > CLAIM_BYTES_MAX || (index >= limit && job!.attempt + 1 >= job!.attempts)
+  )
+  const claimed = excess < 0 ? first : first.slice(0, excess)
   const deliveries = claimed.map((waiting, index): Delivery => {
     const [job, item, token] = [waiting!, items[index]!, `${round}-${index}`]
     const attempt = job.attempt + 1

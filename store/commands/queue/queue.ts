@@ -27,7 +27,8 @@ export async function queue(store: BuiltInStore, input: QueueInput): Promise<Que
   const shard = await Shard.open(store)
   await promoteDue(shard)
   // Only a claim does this. It waits if a dead worker's transaction is in doubt, and other commands need not.
-  if (input.work !== undefined && input.work.limit > 0) await endExpiredLeases(shard, input.work.worker)
+  if (input.work !== undefined && input.work.limit + input.work.ahead > 0)
+    await endExpiredLeases(shard, input.work.worker)
   if (input.inbox !== undefined) await takeFromInbox(shard, input.inbox)
   const done = input.add === undefined ? [] : await add(shard, input.add)
   if (input.change !== undefined) done.push(await change(shard, input.change))

@@ -6,33 +6,38 @@
  */
 import { changedKeysOf, type Entry, plainEntry } from '../../log/entries.ts'
 import { keyText } from '../../log/keys.ts'
-import { isInternalKey, listedPath } from '../../protocol/internal-keys.ts'
+import { isInternalKey, isListedKey } from '../../protocol/internal-keys.ts'
 import { lockOfGroup } from '../../protocol/lock-records.ts'
 import { type KeyChange, packEntry } from '../../protocol/packed-changes.ts'
-import { newsPath } from '../../protocol/queue-records.ts'
+import { isNewsPrefix } from '../../protocol/queue-records.ts'
 
 /** Matches the keys with a prefix. Internal keys are hidden, except from a client that waits for a lock or for jobs. */
 export class KeyFilter {
   readonly #prefix: Uint8Array
   /** The key of the lock, if the prefix is that of its wake keys. Such a watch also sees the lock expire. */
   readonly #lock: Uint8Array | undefined
-  /** Set if the prefix is the `newsPrefix` of a queue. Such a watch sees that path in every shard. */
-  readonly #news: string | undefined
+  /** If the prefix is the `newsPrefix` of a queue, its part from the end of the tag. That matches in every shard. */
+  readonly #news: Uint8Array | undefined
 
   constructor(prefix: Uint8Array) {
     // A copy, because the prefix may be a view of a much larger frame.
     this.#prefix = new Uint8Array(prefix)
     this.#lock = lockOfGroup(this.#prefix)
-    this.#news = newsPath(this.#prefix)
+    if (isNewsPrefix(prefix)) this.#news = this.#prefix.subarray(prefix.indexOf(CLOSE_BRACE))
   }
 
   matches(key: Uint8Array, hasExpired: boolean): boolean {
-    if (this.#news !== undefined) return listedPath(key)?.startsWith(this.#news) === true
-    const prefix = this.#prefix
+    if (this.#news !== undefined) return hasAt(key, key.indexOf(CLOSE_BRACE), this.#news) && isListedKey(key)
     if (this.#lock !== undefined && hasExpired && Buffer.compare(key, this.#lock) === 0) return true
-    for (let index = prefix.length - 1; index >= 0; index--) if (key[index] !== prefix[index]) return false
-    return this.#lock !== undefined || !isInternalKey(key)
+    return hasAt(key, 0, this.#prefix) && (this.#lock !== undefined || !isInternalKey(key))
   }
+}
+
+const CLOSE_BRACE = 0x7d
+
+function hasAt(key: Uint8Array, start: number, part: Uint8Array): boolean {
+  for (let index = part.length - 1; index >= 0; index--) if (key[start + index] !== part[index]) return false
+  return true
 }
 
 /** The entry changed watched keys, or may have, and the log no longer has the values. */
