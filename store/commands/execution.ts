@@ -50,6 +50,9 @@ export interface Outcome {
  */
 const REJECTED_READS_MAX = 100
 
+const runIsOver = (): StoreError => new StoreError('STORE_ABORTED', 'this run of the command is over')
+const BUILT_IN_IS_OVER = runIsOver()
+
 const never = (): Promise<never> => new Promise(() => {})
 
 export class Execution {
@@ -223,8 +226,10 @@ export class Execution {
   }
 
   /** Returns false if the execution had already ended. */
-  #end(reason: Error = new StoreError('STORE_ABORTED', 'this run of the command is over')): boolean {
+  #end(given?: Error): boolean {
     if (this.#isEnded) return false
+    // Capturing a stack would be a large part of a built-in command's cost.
+    const reason = given ?? (this.#options.isUserCode ? runIsOver() : BUILT_IN_IS_OVER)
     this.#isEnded = true
     this.#cancelTimeout()
     this.#cancelDrain?.()

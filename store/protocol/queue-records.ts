@@ -231,8 +231,11 @@ export interface QueueInput {
   readonly work?: WorkRound
 }
 
-/** `alone` is set for the last attempt of a job whose previous attempt may have killed its worker. */
-export type Delivery = readonly [token: string, id: string, attempt: number, alone: boolean]
+/**
+ * `alone` is set for the last attempt of a job whose previous attempt may have killed its worker. Only a small claim
+ * includes the values, because the log stores the result. Otherwise the worker reads them.
+ */
+export type Delivery = readonly [token: string, id: string, attempt: number, alone: boolean, value: Uint8Array | null]
 
 export interface QueueResult {
   /** For each added job or the change: whether it had an effect. */

@@ -30,7 +30,7 @@ export class RunningJob implements Fence {
   /** True if no other handler of the worker may run at the same time. */
   readonly isAlone: boolean
   /** Undefined until it has been read. */
-  value: Buffer | undefined
+  value: Uint8Array | undefined
   readonly #prefix: string
   readonly #version: number
   readonly #hasLease: () => boolean
@@ -41,12 +41,18 @@ export class RunningJob implements Fence {
   #isOver = false
 
   /** @param version the version of the claim */
-  constructor(prefix: string, [token, id, attempt, isAlone]: Delivery, version: number, hasLease: () => boolean) {
+  constructor(
+    prefix: string,
+    [token, id, attempt, isAlone, value]: Delivery,
+    version: number,
+    hasLease: () => boolean
+  ) {
     this.#prefix = prefix
     this.token = token
     this.id = id
     this.attempt = attempt
     this.isAlone = isAlone
+    this.value = value ?? undefined
     this.#version = version
     this.#hasLease = hasLease
   }

@@ -352,7 +352,7 @@ export class Worker {
     })
   }
 
-  /** Reads the values of claimed jobs. They are not part of the claim's result, because the log would store them. */
+  /** Takes the jobs of a claim, and reads the values that it lacks. */
   async #accept(link: ShardLink, claimed: readonly RunningJob[], deadlineMs: number): Promise<void> {
     for (const job of claimed) {
       link.held.set(job.token, job)
@@ -365,7 +365,7 @@ export class Worker {
     // A crash would count against every job that the worker holds.
     for (const [job, from] of this.#unstarted)
       if (this.#stopping.signal.aborted || (this.#alone?.job ?? job) !== job) this.#handBack(job, from)
-    const jobs = claimed.filter(job => this.#unstarted.has(job))
+    const jobs = claimed.filter(job => this.#unstarted.has(job) && job.value === undefined)
     let values: (Buffer | undefined)[] = []
     try {
       values = await new ShardReader(this.#components.runner, link.prefix, { deadlineMs }).values(

@@ -28,6 +28,9 @@ const EXPIRED_WORKERS_MAX = 4
 /** The worker reads the values of a claim before it can renew its lease. */
 const CLAIM_BYTES_MAX = QUEUE_LIMITS.valueBytesMax
 
+/** Up to this size, a claim includes the values. That saves an idle worker a round trip. */
+const INLINE = Object.freeze({ jobs: 4, bytes: 2048 })
+
 const LEASE_EXPIRED: CommandError = Object.freeze({
   name: 'Error',
   message:
@@ -105,6 +108,8 @@ export async function work(shard: Shard, input: WorkRound): Promise<Pick<QueueRe
     (job, index) => (bytes += job!.bytes) > CLAIM_BYTES_MAX || (index >= limit && job!.attempt + 1 >= job!.attempts)
   )
   const claimed = excess < 0 ? first : first.slice(0, excess)
+  const isSmall = claimed.length <= INLINE.jobs && claimed.every(job => job!.bytes <= INLINE.bytes)
+  const values = isSmall ? await shard.values(claimed.map((_, index) => items[index]![0])) : []
   const deliveries = claimed.map((waiting, index): Delivery => {
     const [job, item, token] = [waiting!, items[index]!, `${round}-${index}`]
     const attempt = job.attempt + 1
@@ -117,7 +122,7 @@ export async function work(shard: Shard, input: WorkRound): Promise<Pick<QueueRe
       delivery: `${worker}/${token}`
     } satisfies JobRecord)
     jobs[token] = item
-    return [token, item[0], attempt, attempt >= job.attempts && job.error?.code === WORKER_LOST]
+    return [token, item[0], attempt, attempt >= job.attempts && job.error?.code === WORKER_LOST, values[index] ?? null]
   })
 
   if (Object.keys(jobs).length > 0) {

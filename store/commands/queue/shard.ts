@@ -86,6 +86,13 @@ export class Shard {
     this.#store.del(this.#prefix + path)
   }
 
+  values(ids: readonly string[]): Promise<(Uint8Array | undefined)[]> {
+    return this.#store.getMany(
+      ids.map(id => this.#prefix + PATHS.value(id)),
+      { valueEncoding: 'view' }
+    )
+  }
+
   putValue(id: string, value: Uint8Array): void {
     this.#store.put(this.#prefix + PATHS.value(id), value)
   }
