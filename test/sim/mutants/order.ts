@@ -54,7 +54,7 @@ export const ORDER_MUTANTS: readonly Mutant[] = [
     'store/partitions/transfer-schedule.ts',
     'ranks.get(partition) ?? 0',
     '0',
-    SIMULATED
+    'test/unit/store/partitions/transfer-schedule.test.ts'
   ),
   mutant(
     'receivers ignore the order',

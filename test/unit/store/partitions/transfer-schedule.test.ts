@@ -5,6 +5,9 @@
  * with transfers sets the normal latency; chunks count as half their size.
  */
 import { describe, expect, test } from 'vitest'
+import type { StoreId } from '../../../../membership/model/index.ts'
+import { foldPlacement, keepOrder } from '../../../../ring/index.ts'
+import type { Controls } from '../../../../store/protocol/cluster-change.ts'
 import { TransferSchedule } from '../../../../store/partitions/transfer-schedule.ts'
 
 const MAX = 1_000_000
@@ -252,4 +255,20 @@ describe('among equally urgent transfers', () => {
     expect(take(400)).toEqual([3, 0])
     expect(places.isUnthrottled(400, false)).toBe(true)
   })
+})
+
+test("a sender serves a receiver's partitions in its keep order", () => {
+  const members = ['a', 'b', 'c', 'd'].map(name => ({
+    storeId: name as StoreId,
+    incarnation: 1,
+    metadata: { zone: '', weight: 1 }
+  }))
+  const placement = foldPlacement.next(foldPlacement.first({ epoch: 1, members: members.slice(0, 3) }), {
+    epoch: 2,
+    members
+  })
+  const [transfers, receiver] = [schedule(), 'd' as StoreId]
+  transfers.changeView(placement, {} as Controls)
+  const order = keepOrder(placement, receiver)
+  expect(order.map(partition => transfers.rankOf(partition, receiver))).toEqual([...order.keys()])
 })
