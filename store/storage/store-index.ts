@@ -51,7 +51,7 @@ import { positionAfter, type WalPosition } from './wal.ts'
 const DUE = Object.freeze({ keys: 32 * 1024, bytes: 8 * 1024 * 1024 })
 /** A checkpoint is also due when this much time has passed with fewer changes than this. */
 const QUIET = Object.freeze({ changes: 2048, ms: 1000 })
-/** Every page of a scan examines the whole memtable, so a scan makes a checkpoint due at this many keys. */
+/** Every page of a scan examines the memtable, so a scan makes a checkpoint due if it finds this many keys there. */
 const SCANNED_KEYS_MAX = 4096
 /**
  * The log waits for a checkpoint at this multiple of `DUE`, or when it is this many segments ahead. That bounds memory
@@ -277,7 +277,10 @@ export class StoreIndex {
   /** Like `bufferedChanges`, for a range of one replica's data. */
   bufferedRange(partition: number, dataId: number, range: KeyRange): DatabaseChange[] {
     const older = this.#frozen?.memtable.copyRangeTo([], partition, dataId, range) ?? []
-    return this.#memtable.copyRangeTo(older, partition, dataId, range)
+    const olderCount = older.length
+    const changes = this.#memtable.copyRangeTo(older, partition, dataId, range)
+    if (changes.length - olderCount >= SCANNED_KEYS_MAX) this.#slowsScans = true
+    return changes
   }
 
   /** The changes that the database may not have yet. If a key occurs twice, the later change is the newer one. */

@@ -19,6 +19,7 @@ const LEADER = 'store/replication/leader'
 const SIMULATED = 'test/sim/store/queues.test.ts'
 const RACES = 'test/sim/store/queue-races.test.ts'
 const QUEUES = 'test/unit/store/client/queue/queue.test.ts'
+const LOOKAHEAD = 'test/unit/store/client/queue/lookahead.test.ts'
 const FENCES = 'test/unit/store/client/fenced-writes.test.ts'
 const EPHEMERAL = 'test/unit/store/client/ephemeral-keys.test.ts'
 const LASTING = 'test/unit/store/backup/ephemeral-keys.test.ts'
@@ -106,8 +107,18 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     RACES
   ),
   jobs('alone', 'no last attempt runs alone', DELIVERIES, 'job.error?.code === WORKER_LOST', 'false', QUEUES),
-  jobs('alone', 'a worker holds other jobs beside a last attempt', WORKER, 'this.#alone ??= job', '{}', QUEUES),
-  jobs('alone', 'a last attempt starts beside running jobs', WORKER, '!job.isAlone || this.#isClear()', 'true', RACES),
+  jobs('alone', 'a worker holds other jobs beside a last attempt', WORKER, 'if (job.isAlone)', 'if (false)', QUEUES),
+  jobs(
+    'alone',
+    'a last attempt starts beside running jobs',
+    WORKER,
+    'this.#alone?.job !== job || this.#isClear()',
+    'true',
+    RACES
+  ),
+
+  jobs('ahead', 'a last attempt is claimed ahead', DELIVERIES, 'index >= limit &&', 'false &&', LOOKAHEAD),
+  jobs('ahead', 'jobs wait behind a slow handler', WORKER, 'now >= this.#stalledAt', 'now < 0', LOOKAHEAD),
 
   fence('F1', 'a commit has no checks', GUARDED, '?? given), ...checks]', '?? given)]', FENCES),
   fence(

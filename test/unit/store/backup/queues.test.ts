@@ -42,8 +42,9 @@ const STATES = {
     await db.queue('jobs').add('running', { id: 'running' })
     await new Promise(started => {
       const handler = (): Promise<void> => new Promise(() => started(undefined))
-      // The handler never returns, so `work` never settles.
-      void db.queue('jobs').work(handler)
+      db.queue('jobs')
+        .work(handler)
+        .catch(error => expect(error).toMatchObject({ code: 'STORE_CLOSED' }))
     })
   },
   waiting: (db: Client) => db.queue('jobs').add('waiting', { id: 'waiting' }),

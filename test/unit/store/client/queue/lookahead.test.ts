@@ -1,0 +1,34 @@
+import { expect, test } from 'vitest'
+import { inWorld, never, range } from './world.ts'
+
+test('jobs that were claimed ahead pass to another worker if a handler turns out to be slow', () =>
+  inWorld(async ({ world, db, work, connect, until }) => {
+    const queue = db.queue<number>('jobs')
+    await Promise.all(range(40).map(number => queue.add(number, { id: `{t}${number}` })))
+    const seen: string[] = []
+    work<number>(({ value, attempt }) => (seen.push(`${value}/${attempt}`), value === 10 ? never() : world.sleep(5)))
+    await until(() => seen.length === 11)
+    expect((await queue.counts()).running).toBeGreaterThan(1)
+    await world.sleep(1000)
+    expect(await queue.counts()).toMatchObject({ running: 1, waiting: 29 })
+    work<number>(({ value, attempt }) => seen.push(`${value}/${attempt}`), {}, await connect())
+    await until(() => seen.length === 40)
+    expect(seen).toEqual(range(40).map(number => `${number}/1`))
+  }))
+
+test('a crash does not use up the only attempt of a job that has not started', () =>
+  inWorld(async ({ world, db, work, connect, until }) => {
+    const queue = db.queue<number>('jobs')
+    await Promise.all(range(40).map(number => queue.add(number, { id: `{t}${number}`, attempts: 1 })))
+    const [dying, started] = [await connect(), new Set<unknown>()]
+    const handler = ({ value }: { readonly value: number }): Promise<void> => {
+      started.add(value)
+      if (value === 10) world.crash(dying)
+      return value === 10 ? never() : world.sleep(5)
+    }
+    work(handler, {}, dying)
+    await until(() => started.has(10))
+    work(handler)
+    await until(async () => (await queue.counts()).dead > 0)
+    expect(started.size).toBe(40)
+  }))
