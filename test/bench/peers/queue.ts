@@ -7,6 +7,7 @@ import { randomBelow } from '../large/records.ts'
 import { median, medianRows, ratio } from '../samples.ts'
 import { closedLoop } from '../store/closed-loop.ts'
 import { cpuTimeMs } from '../store/cpu-time.ts'
+import { memoryOf } from '../store/process-memory.ts'
 import { bullMq, coterie, type QueueSystem } from './queue-systems.ts'
 import { isInstalled } from './server.ts'
 
@@ -54,6 +55,11 @@ class Subject {
 
   #cpuMs(): number {
     return this.system.pids.reduce((sum, pid) => sum + (cpuTimeMs(pid) ?? NaN), 0)
+  }
+
+  /** The anonymous memory of the largest server. */
+  #serverMiB(): number {
+    return Math.max(...this.system.pids.map(pid => memoryOf(pid).allocated))
   }
 
   /** Drains a queue for a lead-in and a window. */
@@ -115,6 +121,7 @@ class Subject {
       addsPerSecond,
       jobsPerSecond: perSecond,
       serverCpuUsPerJob: cpuUs,
+      serverMiB: this.#serverMiB(),
       jobsOverPuts: ratio(perSecond, putsPerSecond),
       addedAndDoneOverPuts: ratio(addedAndDone, putsPerSecond)
     }
@@ -144,7 +151,12 @@ class Subject {
   async backlog(jobs: number): Promise<QueueRow> {
     await this.fill('long', jobs)
     const [short, long] = [await this.drain('empty', 1, CONCURRENCY, 0), await this.drain('long', 1, CONCURRENCY, 0)]
-    return { backlog: jobs, jobsPerSecond: long.perSecond, overShortQueue: ratio(long.perSecond, short.perSecond) }
+    return {
+      backlog: jobs,
+      jobsPerSecond: long.perSecond,
+      overShortQueue: ratio(long.perSecond, short.perSecond),
+      serverMiB: this.#serverMiB()
+    }
   }
 }
 

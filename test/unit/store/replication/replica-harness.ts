@@ -337,6 +337,8 @@ export class ReplicaNet {
       case 'readExpiryIndex':
         store.reads.push(effect)
         return
+      case 'readPage':
+        throw new Error('this harness has no ranges: test them in a simulated cluster')
       case 'verifyReplicas':
         store.verification = effect
         return
