@@ -32,16 +32,19 @@ export const hasHooks = ({ hooks }: { readonly hooks: { readonly prewrite: objec
   !(hooks.prewrite as { readonly noop: boolean }).noop
 
 /**
- * Returns the fence of the option `lock`.
- * @param onUnknown given if hooks see the option. They may use it for something else, which is then only reported.
+ * Returns the fence of the option `lock`. Release 0.2.0 ignored that option, so another value is refused only if it is
+ * evidently an attempt at fencing.
+ * @param mayBeForeign true if hooks see the option, or if it is a field of an operation
  * @throws {StoreError} STORE_INVALID_OPTIONS
  */
-function fenceOf(lock: unknown, onUnknown?: UnknownOptionListener): Fence | undefined {
-  if (lock == null) return undefined
+function fenceOf(lock: unknown, mayBeForeign: boolean, onUnknown?: UnknownOptionListener): Fence | undefined {
+  if (lock == null || lock === false) return undefined
   const { [FENCE]: fence, token, signal } = lock as { [FENCE]?: Fence; token?: unknown; signal?: unknown }
   if (fence !== undefined) return fence
   if (lock instanceof Promise) return optionChecks.fail('the option lock is a promise: await db.lock() first')
-  if (onUnknown === undefined || (typeof token === 'number' && signal !== undefined))
+  const isCopy = typeof token === 'number' && signal !== undefined
+  const isNameOrToken = !mayBeForeign && (typeof lock === 'string' || typeof lock === 'number')
+  if (onUnknown === undefined || isCopy || isNameOrToken)
     return optionChecks.fail('the option lock must be the object that db.lock() or db.elect() has returned')
   onUnknown('lock', lock)
   return undefined
@@ -49,14 +52,20 @@ function fenceOf(lock: unknown, onUnknown?: UnknownOptionListener): Fence | unde
 
 const NO_FENCES: ReadonlySet<Fence> = new Set()
 
-/** Returns the fences in the options of a call and of its operations. @throws as `fenceOf` */
+/**
+ * Returns the fences in the options of a call and of its operations.
+ * @param foreign if absent, any other value is refused
+ * @throws as `fenceOf`
+ */
 export function fencesOf(
-  all: readonly (FenceOptions | undefined)[],
-  onUnknown?: UnknownOptionListener
+  options: FenceOptions | undefined,
+  operations: readonly FenceOptions[] = [],
+  foreign?: { readonly isHooked: boolean; readonly onUnknown: UnknownOptionListener }
 ): ReadonlySet<Fence> {
-  let fences: Set<Fence> | undefined
-  for (const options of all) {
-    const fence = fenceOf(options?.lock, onUnknown)
+  const own = fenceOf(options?.lock, foreign?.isHooked === true, foreign?.onUnknown)
+  let fences = own === undefined ? undefined : new Set([own])
+  for (const { lock } of operations) {
+    const fence = fenceOf(lock, true, foreign?.onUnknown)
     if (fence !== undefined) (fences ??= new Set()).add(fence)
   }
   return fences ?? NO_FENCES

@@ -45,7 +45,7 @@ export const QUEUE_LIMITS = Object.freeze({
   /** The most jobs that one command adds, takes from the inbox or promotes, and that one worker holds in a shard. */
   batchMax: 256,
   /** The most jobs in one claim. Their IDs must fit into the result of a command. */
-  claimMax: 32
+  claimMax: 64
 })
 
 /** The name of a queue ends with a character that it cannot contain, so no name is a prefix of another's keys. */
@@ -218,7 +218,7 @@ export interface WorkRound {
   readonly finished: readonly (readonly [token: string, error: CommandError | null])[]
   /** The number of jobs that the worker can start at once. */
   readonly limit: number
-  /** The number of further jobs. None may be on its last attempt, which a crash would use up before it has started. */
+  /** The number of further jobs. A claim with a last attempt has none, because their crash would bury that job. */
   readonly ahead: number
 }
 
@@ -232,10 +232,16 @@ export interface QueueInput {
 }
 
 /**
- * `alone` is set for the last attempt of a job whose previous attempt may have killed its worker. Only a small claim
- * includes the values, because the log stores the result. Otherwise the worker reads them.
+ * A last attempt is `alone` if the previous attempt may have killed its worker. Only a small claim includes the values,
+ * because the log stores the result. Otherwise the worker reads them.
  */
-export type Delivery = readonly [token: string, id: string, attempt: number, alone: boolean, value: Uint8Array | null]
+export type Delivery = readonly [
+  token: string,
+  id: string,
+  attempt: number,
+  kind: 'early' | 'last' | 'alone',
+  value: Uint8Array | null
+]
 
 export interface QueueResult {
   /** For each added job or the change: whether it had an effect. */

@@ -11,9 +11,8 @@
  */
 import { Fifo } from '../../../membership/base/index.ts'
 import { delay, inMicrotask } from '../../../membership/environment/index.ts'
-import { refuseUnknownNames } from '../../checks.ts'
+import { callSignal, refuseUnknownNames } from '../../checks.ts'
 import { StoreError } from '../../errors.ts'
-import type { Operation } from '../../protocol/client-messages.ts'
 import {
   type InboxItem,
   type JobRecord,
@@ -57,31 +56,42 @@ export class Producer {
   readonly #warn: WarnOnce
   /** By shard prefix. Invariant: a shard is here exactly while `#drain` runs for it. */
   readonly #waiting = new Map<string, Fifo<Call>>()
-  readonly #registrations = new Map<string, Promise<unknown>>()
-  /** The epoch of the registrations. A restore replaces the names, and always begins a new epoch. */
-  #epoch: number | undefined
+  /** By queue, its first registration, and the epoch of its latest. */
+  readonly #registrations = new Map<string, { readonly first: Promise<unknown>; epoch: number | undefined }>()
 
   constructor(runner: Runner, warn: WarnOnce) {
     this.#runner = runner
     this.#warn = warn
   }
 
-  /** Records the name of a queue for listings, once per epoch. @throws {StoreError} always a definite error */
+  /**
+   * Records the name of a queue for listings. A restore replaces the names and begins a new epoch, so this is repeated
+   * in each epoch, but only the first time is awaited.
+   * @throws {StoreError} always a definite error
+   */
   register(queue: string): Promise<unknown> {
     const epoch = this.#runner.router.view?.epoch
-    if (epoch !== this.#epoch || this.#registrations.size >= REGISTRATIONS_MAX) this.#registrations.clear()
-    this.#epoch = epoch
     const known = this.#registrations.get(queue)
-    if (known !== undefined) return known
-    const name: Operation = { kind: 'put', key: Buffer.from(nameKey(queue)), value: new Uint8Array(0) }
-    const registration = requireLevel(this.#runner, 'a queue')
-      .then(() => writeRecords(this.#runner, [name]))
-      .catch((cause: StoreError) => {
+    if (known === undefined) {
+      const first = this.#writeName(queue).catch((cause: StoreError) => {
         this.#registrations.delete(queue)
         throw definite(cause)
       })
-    this.#registrations.set(queue, registration)
-    return registration
+      if (this.#registrations.size >= REGISTRATIONS_MAX) this.#registrations.clear()
+      this.#registrations.set(queue, { first, epoch })
+      return first
+    }
+    if (known.epoch !== epoch) {
+      known.epoch = epoch
+      // After a failure, the next call tries again.
+      this.#writeName(queue).catch(() => (known.epoch = undefined))
+    }
+    return known.first
+  }
+
+  async #writeName(queue: string): Promise<void> {
+    await requireLevel(this.#runner, 'a queue')
+    await writeRecords(this.#runner, [{ kind: 'put', key: Buffer.from(nameKey(queue)), value: new Uint8Array(0) }])
   }
 
   /** @throws as `Queue.add` */
@@ -93,6 +103,7 @@ export class Producer {
     refuseUnknownNames(options ?? undefined, ADD_NAMES)
     const job = newJob(value, options, this.#runner.random, this.#warn)
     const deadlineMs = callDeadlineMs(options, 0)
+    callSignal(options)
     let call!: Call
     const sent = new Promise<boolean>((resolve, reject) => {
       call = { job, deadlineMs, resolve, reject, state: 'waiting' }
@@ -100,8 +111,7 @@ export class Producer {
     const cancel = (): boolean => call.state === 'waiting' && (call.state = 'cancelled') === 'cancelled'
     const result = awaitShared(this.#runner, sent, options, cancel)
     this.#submit(queue, job.id, call)
-    // An invalid signal fails the call before it is sent.
-    return { id: job.id, isAdded: await result.finally(cancel) }
+    return { id: job.id, isAdded: await result }
   }
 
   /** Adds a job to the writes of a transaction. @returns its ID */

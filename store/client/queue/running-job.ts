@@ -27,10 +27,12 @@ export class RunningJob implements Fence {
   readonly token: string
   readonly id: string
   readonly attempt: number
+  readonly isLast: boolean
   /** True if no other handler of the worker may run at the same time. */
   readonly isAlone: boolean
   /** Undefined until it has been read. */
   value: Uint8Array | undefined
+  claimedAt = 0
   readonly #prefix: string
   readonly #version: number
   readonly #hasLease: () => boolean
@@ -41,17 +43,13 @@ export class RunningJob implements Fence {
   #isOver = false
 
   /** @param version the version of the claim */
-  constructor(
-    prefix: string,
-    [token, id, attempt, isAlone, value]: Delivery,
-    version: number,
-    hasLease: () => boolean
-  ) {
+  constructor(prefix: string, [token, id, attempt, kind, value]: Delivery, version: number, hasLease: () => boolean) {
     this.#prefix = prefix
     this.token = token
     this.id = id
     this.attempt = attempt
-    this.isAlone = isAlone
+    this.isLast = kind !== 'early'
+    this.isAlone = kind === 'alone'
     this.value = value ?? undefined
     this.#version = version
     this.#hasLease = hasLease

@@ -72,7 +72,8 @@ export class ShardLink {
   }
 
   finish(job: RunningJob, error: CommandError | null, now: number): void {
-    if (this.finished.size === 0) this.#finishedAt = now
+    // A crash before the report would make a last attempt a dead letter, so its outcome never waits.
+    if (job.isLast || this.finished.size === 0) this.#finishedAt = job.isLast ? -Infinity : now
     this.held.delete(job.token)
     this.finished.set(job.token, error)
   }

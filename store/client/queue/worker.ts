@@ -44,8 +44,8 @@ const WORK_NAMES = Object.freeze(['concurrency', 'signal', 'leaseMs', 'onError']
 const LEASE_MS = 10_000
 /** A worker prefers one shard for this long, so that a single round reports its last jobs and claims the next. */
 const TURN_MS = 2 * LOOKAHEAD_MS
-/** Jobs that were claimed ahead are handed back if no handler has started for this long. */
-const STALL_MS = 2 * LOOKAHEAD_MS
+/** Jobs that were claimed ahead are handed back if one has not started after this long. */
+const STALL_MS = 3 * LOOKAHEAD_MS
 const NO_CLAIM: Claim = Object.freeze({ limit: 0, ahead: 0 })
 /**
  * All idle workers hear of a new job. Each that claims in vain doubles the time that it waits after the next news, so
@@ -76,7 +76,6 @@ export class Worker {
   /** The slots that claims in flight and held jobs take up. */
   #usedSlots = 0
   #running = 0
-  #lastStartAt = 0
   /**
    * The job that should run alone. So that a long handler cannot stall the worker, it waits for the others for at most
    * one lease, and then excludes them for at most one more.
@@ -223,7 +222,8 @@ export class Worker {
   }
 
   get #stalledAt(): number {
-    return this.#unstarted.size > 0 && this.#running >= this.#concurrency ? this.#lastStartAt + STALL_MS : Infinity
+    const [oldest] = this.#unstarted.keys()
+    return oldest !== undefined && this.#running >= this.#concurrency ? oldest.claimedAt + STALL_MS : Infinity
   }
 
   /** How many more jobs the worker wants. */
@@ -354,11 +354,14 @@ export class Worker {
 
   /** Takes the jobs of a claim, and reads the values that it lacks. */
   async #accept(link: ShardLink, claimed: readonly RunningJob[], deadlineMs: number): Promise<void> {
+    const now = this.#components.clock.now()
     for (const job of claimed) {
+      job.claimedAt = now
+      if (job.isLast) this.#lookahead.pause(now)
       link.held.set(job.token, job)
       this.#unstarted.set(job, link)
       this.#usedSlots++
-      if (job.isAlone) this.#alone ??= { job, until: this.#components.clock.now() + this.#leaseMs }
+      if (job.isAlone) this.#alone ??= { job, until: now + this.#leaseMs }
     }
     // These jobs must not overtake those that were given up meanwhile.
     if (link.mustHandBack) for (const job of claimed) this.#handBack(job, link)
@@ -413,7 +416,7 @@ export class Worker {
 
   async #run(job: RunningJob, link: ShardLink): Promise<void> {
     const { clock, transact } = this.#components
-    const startedAt = (this.#lastStartAt = clock.now())
+    const startedAt = clock.now()
     this.#unstarted.delete(job)
     this.#running++
     if (this.#alone?.job === job) this.#alone.until = startedAt + this.#leaseMs

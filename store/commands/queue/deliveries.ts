@@ -103,10 +103,11 @@ export async function work(shard: Shard, input: WorkRound): Promise<Pick<QueueRe
     Math.min(limit + ahead, QUEUE_LIMITS.claimMax, QUEUE_LIMITS.batchMax - held.size)
   )
   const first = await shard.jobs(items.map(([id]) => id))
-  let bytes = 0
-  const excess = first.findIndex(
-    (job, index) => (bytes += job!.bytes) > CLAIM_BYTES_MAX || (index >= limit && job!.attempt + 1 >= job!.attempts)
-  )
+  let [bytes, hasLast] = [0, false]
+  const excess = first.findIndex((job, index) => {
+    hasLast ||= job!.attempt + 1 >= job!.attempts
+    return (bytes += job!.bytes) > CLAIM_BYTES_MAX || (index >= limit && hasLast)
+  })
   const claimed = excess < 0 ? first : first.slice(0, excess)
   const isSmall = claimed.length <= INLINE.jobs && claimed.every(job => job!.bytes <= INLINE.bytes)
   const values = isSmall ? await shard.values(claimed.map((_, index) => items[index]![0])) : []
@@ -122,7 +123,8 @@ export async function work(shard: Shard, input: WorkRound): Promise<Pick<QueueRe
       delivery: `${worker}/${token}`
     } satisfies JobRecord)
     jobs[token] = item
-    return [token, item[0], attempt, attempt >= job.attempts && job.error?.code === WORKER_LOST, values[index] ?? null]
+    const kind = attempt < job.attempts ? 'early' : job.error?.code === WORKER_LOST ? 'alone' : 'last'
+    return [token, item[0], attempt, kind, values[index] ?? null]
   })
 
   if (Object.keys(jobs).length > 0) {

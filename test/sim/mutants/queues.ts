@@ -117,7 +117,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     RACES
   ),
 
-  jobs('ahead', 'a last attempt is claimed ahead', DELIVERIES, 'index >= limit &&', 'false &&', LOOKAHEAD),
+  jobs('ahead', 'a last attempt is claimed ahead', DELIVERIES, 'index >= limit && hasLast', 'false', LOOKAHEAD),
   jobs('ahead', 'jobs wait behind a slow handler', WORKER, 'now >= this.#stalledAt', 'now < 0', LOOKAHEAD),
 
   fence('F1', 'a commit has no checks', GUARDED, '?? given), ...checks]', '?? given)]', FENCES),

@@ -90,6 +90,8 @@ test('a condition keeps its index, and a mistaken lock is refused or reported', 
     for (const { reason } of (await Promise.allSettled(refused)) as PromiseRejectedResult[])
       expect(reason).toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
     // Release 0.2.0 left these options to hooks.
+    await db.put('a', '', { lock: false as never })
+    await db.batch([{ type: 'put', key: 'a', value: '', lock: 'a field' as never }])
     const hooked = db.sublevel('hooked')
     hooked.hooks.prewrite.add(() => {})
     await hooked.open()

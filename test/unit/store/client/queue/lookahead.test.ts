@@ -32,3 +32,37 @@ test('a crash does not use up the only attempt of a job that has not started', (
     await until(async () => (await queue.counts()).dead > 0)
     expect(started.size).toBe(40)
   }))
+
+test('a crash does not bury a last attempt that has succeeded', () =>
+  inWorld(async ({ world, db, work, connect, until }) => {
+    const queue = db.queue<number>('jobs')
+    await Promise.all(range(8).map(number => queue.add(number, { id: `{t}${number}`, attempts: number < 2 ? 1 : 5 })))
+    const dying = await connect()
+    let hasCrashed = false
+    work<number>(
+      ({ value }) => (value === 6 ? (world.crash(dying), (hasCrashed = true), never()) : undefined),
+      {},
+      dying
+    )
+    await until(() => hasCrashed)
+    work(() => {})
+    await world.sleep(15_000)
+    expect(await queue.counts()).toMatchObject({ waiting: 0, running: 0, dead: 0 })
+  }))
+
+test('a worker does not hoard jobs that take longer than it expected', () =>
+  inWorld(async ({ world, db, work, connect, until }) => {
+    const queue = db.queue<number>('jobs')
+    await Promise.all(range(70).map(number => queue.add(number, { id: `{t}${number}` })))
+    const done = { slow: 0, wide: 0 }
+    const handler = (name: keyof typeof done) => async (job: { readonly value: number }) => {
+      if (job.value > 1) await world.sleep(180)
+      done[name]++
+    }
+    const other = await connect()
+    work(handler('slow'))
+    await until(() => done.slow > 1)
+    work(handler('wide'), { concurrency: 16 }, other)
+    await until(() => done.slow + done.wide === 70)
+    expect(done.slow).toBeLessThan(15)
+  }))

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { restore } from '../../../../../store/index.ts'
+import { nameKey, shardOfJob, shardPrefix } from '../../../../../store/protocol/queue-records.ts'
 import { createTestWorld, startTestCluster } from '../../../../../store/testing/index.ts'
 import { inWorld, range } from './world.ts'
 
@@ -89,7 +90,7 @@ test('a client lists a queue that it has also used before a restore', async () =
     await queue.cancel(await queue.add(1))
     await restore(cluster.db, 'test/fixtures/backup-1')
     await queue.add(2)
-    expect(await cluster.db.queues()).toEqual(['jobs'])
+    await expect.poll(() => cluster.db.queues(), { timeout: 30_000 }).toEqual(['jobs'])
   } finally {
     await cluster.close()
   }
@@ -106,3 +107,19 @@ test('queues and ephemeral keys wait for a cluster that is still forming', async
     expect((await Promise.all(calls))[0]).toBe('x')
   })
 })
+
+test('a known queue takes jobs while the partition of the names is unavailable', () =>
+  inWorld(
+    async ({ world, db, holderOf }) => {
+      const lost = holderOf(nameKey('jobs'))
+      const id = range(99)
+        .map(String)
+        .find(each => holderOf(shardPrefix('jobs', shardOfJob(each))) !== lost)!
+      await db.queue('jobs').add(1)
+      world.crash(lost)
+      await world.sleep(20_000)
+      await db.refresh()
+      expect(await db.queue('jobs').add(2, { id })).toBe(id)
+    },
+    { nodes: ['a', 'b', 'c'], replicas: 1 }
+  ))
