@@ -19,7 +19,7 @@ test('jobs that were claimed ahead pass to another worker if a handler turns out
 test('a crash does not use up the only attempt of a job that has not started', () =>
   inWorld(async ({ world, db, work, connect, until }) => {
     const queue = db.queue<number>('jobs')
-    await Promise.all(range(40).map(number => queue.add(number, { id: `{t}${number}`, attempts: 1 })))
+    await Promise.all(range(40).map(number => queue.add(number, { id: `{t}${number}`, attempts: number > 10 ? 1 : 5 })))
     const [dying, started] = [await connect(), new Set<unknown>()]
     const handler = ({ value }: { readonly value: number }): Promise<void> => {
       started.add(value)
@@ -29,7 +29,8 @@ test('a crash does not use up the only attempt of a job that has not started', (
     work(handler, {}, dying)
     await until(() => started.has(10))
     work(handler)
-    await until(async () => (await queue.counts()).dead > 0)
+    await world.sleep(15_000)
+    expect(await queue.counts()).toMatchObject({ waiting: 0, running: 0, dead: 0 })
     expect(started.size).toBe(40)
   }))
 
