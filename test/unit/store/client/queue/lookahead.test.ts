@@ -22,9 +22,10 @@ test('a crash does not use up the only attempt of a job that has not started', (
     await Promise.all(range(40).map(number => queue.add(number, { id: `{t}${number}`, attempts: number > 10 ? 1 : 5 })))
     const [dying, started] = [await connect(), new Set<unknown>()]
     const handler = ({ value }: { readonly value: number }): Promise<void> => {
+      const crashes = value === 10 && !started.has(value)
       started.add(value)
-      if (value === 10) world.crash(dying)
-      return value === 10 ? never() : world.sleep(5)
+      if (crashes) world.crash(dying)
+      return crashes ? never() : world.sleep(5)
     }
     work(handler, {}, dying)
     await until(() => started.has(10))
