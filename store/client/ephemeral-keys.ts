@@ -105,7 +105,7 @@ export class EphemeralKeys {
   }
 }
 
-/** A key that this session has written, with the versions of the key and of its tie. */
+/** An ephemeral key that the client has written, with the versions of the key and of its tie. */
 interface Tie {
   readonly key: Uint8Array
   readonly version: number
@@ -167,7 +167,7 @@ export class EphemeralSession implements Fence {
     return true
   }
 
-  /** Names this session in the ephemeral puts, and appends a tie for each. */
+  /** Sets the session number of the ephemeral puts, and appends a tie for each. */
   tied(steps: readonly TransactionStep[]): TransactionStep[] {
     const session = this.#number
     const ties = steps.flatMap(step =>

@@ -30,7 +30,6 @@ import { optionChecks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { batchWithChecks, hasChecks } from './batch-checks.ts'
 import { batchOptions, ChainedBatch } from './chained-batch.ts'
-import { hasHooks, HOOKED } from './fence.ts'
 import { ignoredOptionsOf } from './ignored-options.ts'
 import { completeErrors, LEVEL_METHODS, rethrowFromListener, withCompleteErrors } from './level-errors.ts'
 import type {
@@ -535,7 +534,7 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
   async _batch(operations: readonly object[], options: object): Promise<void> {
     await (this.parent as { batch(operations: readonly object[], options: object): Promise<void> }).batch(
       operations,
-      batchOptions(hasHooks(this) ? { ...options, [HOOKED]: true } : options)
+      batchOptions(options)
     )
   }
 

@@ -2,7 +2,7 @@
  * The counts of the cluster's queues, for the metrics and the dashboard.
  *
  * Counting a queue scans each of its shards, and any of them may be unavailable. So a request never waits: it gets the
- * previous report, and starts the next one if that is due. A node that nobody monitors counts nothing.
+ * previous report, and starts the next one if that is due. An unmonitored node does no counting.
  *
  * Owns: the latest report, and the scans for the next one.
  */

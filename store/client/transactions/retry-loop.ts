@@ -81,7 +81,7 @@ export class RetryLoop<T> {
   ) {
     optionChecks.callable(body, 'the first argument of transaction', 'reads and writes through its argument')
     refuseUnknownNames(options ?? undefined, TRANSACTION_NAMES)
-    this.#fences = fencesOf(options ?? undefined)
+    this.#fences = fencesOf([options ?? undefined])
     this.#companion = companion
     this.#components = components
     this.#body = body

@@ -79,10 +79,6 @@ test('a condition keeps its index, and a mistaken lock is refused or reported', 
     ]
     await expect(db.batch(operations, { lock })).rejects.toMatchObject({ code: 'CONDITION_FAILED', operation: 1 })
     const refused = [
-      db.put('a', '', { lock: Promise.resolve(lock) as never }),
-      db.put('a', '', { lock: { ...lock } }),
-      db.put('a', '', { lock: lock.token as never }),
-      db.batch([operations[0]!], { lock: 'name' as never }),
       db.batch([operations[0]!], { lock, atomic: false }),
       db.clear({ lock } as never),
       db.transaction(() => {}, { lock: 'name' as never })
@@ -90,7 +86,10 @@ test('a condition keeps its index, and a mistaken lock is refused or reported', 
     for (const { reason } of (await Promise.allSettled(refused)) as PromiseRejectedResult[])
       expect(reason).toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
     // Release 0.2.0 left these options to hooks.
-    await db.put('a', '', { lock: false as never })
+    for (const other of [false, 'name', lock.token, { ...lock }, Promise.resolve(lock)]) {
+      await db.put('a', '', { lock: other as never })
+      await db.batch([operations[0]!], { lock: other as never })
+    }
     await db.batch([{ type: 'put', key: 'a', value: '', lock: 'a field' as never }])
     const hooked = db.sublevel('hooked')
     hooked.hooks.prewrite.add(() => {})
