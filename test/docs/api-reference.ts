@@ -2,7 +2,7 @@
  * Renders the API reference as Markdown, one page per entry point, from the declaration files of the build.
  *
  * Leaves out `@internal` names, non-public members, and members inherited from other packages or from a type that has
- * its own section.
+ * its own section. Low-level exports are listed by name only.
  */
 import { resolve } from 'node:path'
 import ts from 'typescript'
@@ -20,6 +20,79 @@ const ENTRY_POINTS: Readonly<Record<string, Readonly<Record<string, string>>>> =
   },
   engines: { 'coterie/engines/sqlite': 'store/engines/sqlite', 'coterie/engines/lmdb': 'store/engines/lmdb' }
 }
+
+/** Exports that few programs need. They keep the compatibility promise, but the reference lists only their names. */
+const ADVANCED: ReadonlySet<string> = new Set([
+  // Nodes and clients in an environment of your own, and the wire.
+  'AgreedState',
+  'ClientComponents',
+  'createAgreedStateFold',
+  'decodeAgreedState',
+  'DiskGauge',
+  'NodeComponents',
+  'Operation',
+  'OperationId',
+  'ServiceMembership',
+  'ServiceNode',
+  'StartableDetector',
+  'StoreSettings',
+  'WIRE_LIMITS',
+  // The steps of `coterie force`.
+  'ForcedPartition',
+  'ForceOrder',
+  'ForcePlan',
+  'planForce',
+  'Survey',
+  'SurveyRow',
+  'Survivor',
+  // The parts of the membership protocol.
+  'classicQuorum',
+  'Cut',
+  'fastQuorum',
+  'FencedStore',
+  'foundingConfiguration',
+  'GossipBroadcaster',
+  'memberIndex',
+  'nextConfiguration',
+  'PhiAccrual',
+  'StandInComponents',
+  'TallyExplanation',
+  'UnicastBroadcaster',
+  'Update',
+  'View',
+  'WindowedPing',
+  // Placement strategies that are written from scratch.
+  'beginStep',
+  'decodeTable',
+  'DEPARTED_STORES_MAX',
+  'Draft',
+  'encodeTable',
+  'finishStep',
+  'FoldState',
+  'Order',
+  'PlacementTable',
+  'Step',
+  'StoreRecord',
+  'TableData',
+  'TokenRingState'
+])
+
+/** Types whose members are described in another place, with a link to it. */
+const DESCRIBED_ELSEWHERE: ReadonlyMap<string, string> = new Map([
+  ['SublevelMethods', '[`Client`](#client)'],
+  ['MembershipCounters', '[Membership metrics](../../../../membership/docs/metrics.md#counters)'],
+  ['MembershipGauges', '[Membership metrics](../../../../membership/docs/metrics.md#gauges)'],
+  ['MembershipTuning', '[Membership options](../../../../membership/docs/options.md#tuning)']
+])
+
+/** Exports whose nested objects are described although their types cannot be imported: users read or write them. */
+const WITH_NESTED_TYPES: ReadonlySet<string> = new Set([
+  'createJsonLog',
+  'NodeStatus',
+  'RebalanceStatus',
+  'TestWorld',
+  'TestWorldOptions'
+])
 
 const GROUPS = [
   ['Functions', ts.SymbolFlags.Function],
@@ -97,6 +170,22 @@ function paragraphsOf(nodes: readonly ts.Node[]): string[] {
 const renderParagraph = (paragraph: string, indent = ''): string =>
   paragraph.startsWith('```') ? paragraph.replace(/^/gm, indent) : indent + wrap(paragraph, indent)
 
+/** Matches what `renderTag` returns for a parameter or a labelled tag. */
+const TAG_LINE = /^(?:`[\w.]+`:|\*\w+:\*) /
+
+/** The comments as Markdown. A tag continues the paragraph before it, on a new line. */
+function renderComment(nodes: readonly ts.Node[], indent = ''): string {
+  const paragraphs = paragraphsOf(nodes)
+  const separatorBefore = (index: number): string => {
+    if (index === 0) return ''
+    const followsText = !/^(?:```|- |\d+\. )/.test(paragraphs[index - 1]!)
+    return followsText && TAG_LINE.test(paragraphs[index]!) ? '\\\n' : '\n\n'
+  }
+  return paragraphs.map((paragraph, index) => separatorBefore(index) + renderParagraph(paragraph, indent)).join('')
+}
+
+const listNames = (names: readonly string[]): string => names.map(name => `\`${name}\``).join(', ')
+
 /**
  * One list item: the signatures of a member, its comment, and the fields of an inline object type that has comments.
  */
@@ -109,10 +198,10 @@ function renderMember(declarations: readonly ts.Declaration[], indent = ''): str
     .filter(node => !ts.isSetAccessor(node))
     .map(node => `\`${fields.length > 0 ? signatureOf(node).replace(/\{.*/, 'object') : signatureOf(node)}\``)
   const inner = `${indent}  `
-  const comment = paragraphsOf(declarations).map(paragraph => renderParagraph(paragraph, inner))
+  const comment = renderComment(declarations, inner)
   const head = [...new Set(signatures)].join(`\\\n${inner}`)
-  const item = `${indent}- ${head}${comment.length > 0 ? '\\\n' : ''}${comment.join('\n\n')}`
-  return [item, ...fields.map(field => renderMember([field], inner))].join('\n\n')
+  const item = `${indent}- ${head}${comment === '' ? '' : '\\\n'}${comment}`
+  return [item, ...fields.map(field => renderMember([field], inner))].join('\n')
 }
 
 /** True for a type that is derived from a wire schema. Its declaration tells a reader nothing, so it is expanded. */
@@ -141,6 +230,14 @@ function entryOf(name: string, symbol: ts.Symbol, specifiers: readonly ts.Declar
   return { name, symbol, flags: flags & ~ts.SymbolFlags.Variable, specifiers, declarations: types }
 }
 
+/** The comment of a deprecated alias, or undefined if the export is not one. */
+function deprecationOf({ specifiers, declarations }: Export): string | undefined {
+  const nodes = [specifiers, declarations].find(candidates => hasTag(candidates, 'deprecated'))
+  return nodes && paragraphsOf(nodes).join(' ').replace('*Deprecated:* ', '')
+}
+
+const hasSection = (entry: Export): boolean => !ADVANCED.has(entry.name) && deprecationOf(entry) === undefined
+
 export function apiReference(): { pages: Map<string, string>; undocumented: string[] } {
   const modules = Object.values(ENTRY_POINTS).flatMap(entries => Object.values(entries))
   const program = ts.createProgram(modules.map(declarationFile), {
@@ -163,16 +260,51 @@ export function apiReference(): { pages: Map<string, string>; undocumented: stri
       .filter(({ specifiers, declarations }) => !hasTag([...specifiers, ...declarations], 'internal'))
       .sort((a, b) => a.name.localeCompare(b.name, 'en'))
 
-  const withSection = new Set<ts.Node>(modules.flatMap(exportsOf).flatMap(({ declarations }) => declarations))
+  const exported = modules.flatMap(exportsOf)
+  const unknown = [...ADVANCED, ...DESCRIBED_ELSEWHERE.keys(), ...WITH_NESTED_TYPES].filter(
+    name => !exported.some(entry => entry.name === name)
+  )
+  if (unknown.length > 0) throw new Error(`The generator lists names that are not exported: ${unknown.join(', ')}`)
+
+  const importable = new Set<ts.Node>(exported.flatMap(({ declarations }) => declarations))
+  const described = exported.filter(hasSection)
+  const withSection = new Set<ts.Node>(described.flatMap(({ declarations }) => declarations))
+
+  /** The types with a section that a class, an interface or an intersection extends. */
+  function basesOf({ declarations }: Export): Export[] {
+    const names = declarations.flatMap<ts.Node>(node => {
+      if (ts.isTypeAliasDeclaration(node) && ts.isIntersectionTypeNode(node.type))
+        return node.type.types.filter(ts.isTypeReferenceNode).map(({ typeName }) => typeName)
+      if (!ts.isClassDeclaration(node) && !ts.isInterfaceDeclaration(node)) return []
+      const clause = node.heritageClauses?.find(({ token }) => token === ts.SyntaxKind.ExtendsKeyword)
+      return clause?.types.map(({ expression }) => expression) ?? []
+    })
+    const symbols = names.flatMap(name => checker.getSymbolAtLocation(name) ?? []).map(resolveAlias)
+    return symbols.flatMap(symbol => described.find(entry => entry.symbol === symbol) ?? [])
+  }
+
+  function linkTo({ name, symbol }: Export, from: string): string {
+    const hasIt = (page: string): boolean =>
+      Object.values(ENTRY_POINTS[page]!).some(module => exportsOf(module).some(entry => entry.symbol === symbol))
+    const path = hasIt(from) ? '' : `${Object.keys(ENTRY_POINTS).find(hasIt)!}.md`
+    return `[\`${name}\`](${path}#${name.toLowerCase()})`
+  }
 
   const isOwn = (node: ts.Node): boolean =>
     !program.isSourceFileFromExternalLibrary(node.getSourceFile()) &&
     !program.isSourceFileDefaultLibrary(node.getSourceFile())
 
-  /** The declarations of each member, including those inherited from base types that are not exported. */
-  function membersOf({ symbol, declarations }: Export): ts.Declaration[][] {
+  /** The declarations of each member, including the inherited members that no base type's section describes. */
+  function membersOf(entry: Export): ts.Declaration[][] {
+    const { symbol, declarations } = entry
+    const inherited = new Set(
+      basesOf(entry)
+        .flatMap(base => checker.getDeclaredTypeOfSymbol(base.symbol).getProperties())
+        .flatMap(property => property.declarations ?? [])
+    )
     const belongsHere = (node: ts.Declaration): boolean =>
-      isOwn(node) && (declarations.includes(node.parent as ts.Declaration) || !withSection.has(node.parent))
+      isOwn(node) &&
+      (declarations.includes(node.parent as ts.Declaration) || !(withSection.has(node.parent) || inherited.has(node)))
     const inClass = declarations.filter(ts.isClassDeclaration).flatMap(({ members }) => members)
     const statics = inClass.filter(node => ts.getCombinedModifierFlags(node) & ts.ModifierFlags.Static)
     const type = checker.getDeclaredTypeOfSymbol(symbol)
@@ -186,8 +318,8 @@ export function apiReference(): { pages: Map<string, string>; undocumented: stri
       .filter(nodes => nodes.length > 0 && !hasTag(nodes, 'internal'))
   }
 
-  /** The types that public signatures mention, directly or through each other, but that no entry point exports. */
-  function relatedTypes(exported: readonly Export[]): Export[] {
+  /** The types that `roots` mention, directly or through each other, but that no entry point exports. */
+  function nestedTypes(roots: readonly Export[]): Export[] {
     const related = new Map<ts.Symbol, Export>()
     const visitEntry = (entry: Export): void => {
       const hasMembers = entry.symbol.flags & (ts.SymbolFlags.Class | ts.SymbolFlags.Interface)
@@ -204,7 +336,7 @@ export function apiReference(): { pages: Map<string, string>; undocumented: stri
       const symbol = named && resolveAlias(named)
       if (symbol && symbol.flags & (ts.SymbolFlags.Interface | ts.SymbolFlags.TypeAlias) && !related.has(symbol)) {
         const entry = entryOf(symbol.name, symbol, [])
-        const isMissing = entry.declarations.every(declaration => isOwn(declaration) && !withSection.has(declaration))
+        const isMissing = entry.declarations.every(declaration => isOwn(declaration) && !importable.has(declaration))
         if (isMissing && !hasTag(entry.declarations, 'internal')) {
           related.set(symbol, entry)
           visitEntry(entry)
@@ -212,15 +344,12 @@ export function apiReference(): { pages: Map<string, string>; undocumented: stri
       }
       ts.forEachChild(node, visit)
     }
-    for (const entry of exported) visitEntry(entry)
+    for (const entry of roots) visitEntry(entry)
     return [...related.values()].sort((a, b) => a.name.localeCompare(b.name, 'en'))
   }
 
-  function renderExport(entry: Export): string[] {
-    const { name, symbol, specifiers, declarations } = entry
-    if (name !== symbol.name && hasTag(specifiers, 'deprecated')) {
-      return [`### ${name}`, ...paragraphsOf(specifiers).map(paragraph => renderParagraph(paragraph))]
-    }
+  function renderExport(entry: Export, page: string): string[] {
+    const { name, symbol, declarations } = entry
     const hasMembers = (symbol.flags & (ts.SymbolFlags.Class | ts.SymbolFlags.Interface)) !== 0
     const signatures = declarations.map(node => {
       if (isInferred(node)) {
@@ -234,19 +363,24 @@ export function apiReference(): { pages: Map<string, string>; undocumented: stri
       const heritage = node.heritageClauses?.map(signatureOf) ?? []
       return [ts.isClassDeclaration(node) ? 'class' : 'interface', name + parameters, ...heritage].join(' ')
     })
-    const isDeprecatedAlias = declarations.every(ts.isTypeAliasDeclaration) && hasTag(declarations, 'deprecated')
     // A type alias shows its fields in the signature, so they are listed only for the sake of their comments.
     const members = hasMembers
       ? membersOf(entry)
-      : symbol.flags & ts.SymbolFlags.TypeAlias && !isDeprecatedAlias
+      : symbol.flags & ts.SymbolFlags.TypeAlias
         ? membersOf(entry).filter(nodes => commentsOf(nodes).length > 0)
         : []
+    const elsewhere = DESCRIBED_ELSEWHERE.get(name)
+    const memberNames = (): string[] => members.map(([node]) => ts.getNameOfDeclaration(node)!.getText())
+    const bases = basesOf(entry).map(base => linkTo(base, page))
     return [
       `### ${name}`,
       ['```typescript', ...signatures.map(signature => wrap(signature, '  ')), '```'].join('\n'),
-      ...paragraphsOf(declarations).map(paragraph => renderParagraph(paragraph)),
-      ...members.map(nodes => renderMember(nodes))
-    ]
+      renderComment(declarations),
+      bases.length === 0 ? '' : wrap(`It has the members of ${bases.join(' and ')}.`),
+      elsewhere === undefined
+        ? members.map(nodes => renderMember(nodes)).join('\n')
+        : wrap(`See ${elsewhere} for ${listNames(memberNames())}.`)
+    ].filter(part => part !== '')
   }
 
   const pages = new Map<string, string>()
@@ -257,14 +391,35 @@ export function apiReference(): { pages: Map<string, string>; undocumented: stri
       const isValue = (flags & ts.SymbolFlags.Value) !== 0
       if (isValue && commentsOf([...specifiers, ...declarations]).length === 0) undocumented.push(`${page}: ${name}`)
     }
+    const render = (entry: Export): string[] => renderExport(entry, page)
+    // Several entry points of a page may export the same type.
+    const distinct = all.filter((entry, index) => all.findIndex(({ name }) => name === entry.name) === index)
     const sections = GROUPS.flatMap(([title], index) => {
-      const group = all.filter(entry => GROUPS.findIndex(([, flags]) => entry.flags & flags) === index)
-      const contents = wrap(group.map(({ name }) => `\`${name}\``).join(', '))
-      return group.length === 0 ? [] : [`## ${title}`, contents, ...group.flatMap(renderExport)]
+      const group = distinct
+        .filter(hasSection)
+        .filter(entry => GROUPS.findIndex(([, flags]) => entry.flags & flags) === index)
+      const contents = wrap(listNames(group.map(({ name }) => name)))
+      return group.length === 0 ? [] : [`## ${title}`, contents, ...group.flatMap(render)]
     })
-    const related = relatedTypes(all).flatMap(renderExport)
-    if (related.length > 0)
-      sections.push('## Related types', 'The signatures above use these types, which cannot be imported.', ...related)
+    const nested = nestedTypes(all.filter(({ name }) => WITH_NESTED_TYPES.has(name))).flatMap(render)
+    if (nested.length > 0)
+      sections.push(
+        '## Nested types',
+        'These types describe parts of the objects above, and cannot be imported.',
+        ...nested
+      )
+    const advanced = all.map(({ name }) => name).filter(name => ADVANCED.has(name))
+    if (advanced.length > 0)
+      sections.push(
+        '## Advanced',
+        'These low-level exports are as stable as the others. Their type declarations document them.',
+        wrap(listNames(advanced))
+      )
+    const deprecated = all.flatMap(entry => {
+      const advice = deprecationOf(entry)
+      return advice === undefined ? [] : wrap(`- \`${entry.name}\`: ${advice}`, '  ')
+    })
+    if (deprecated.length > 0) sections.push('## Deprecated', deprecated.join('\n'))
     const title = Object.keys(entries).map(specifier => `\`${specifier}\``)
     pages.set(`api/${page}.md`, [`# API: ${title.join(', ')}`, ...sections].join('\n\n'))
   }
