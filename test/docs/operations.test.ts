@@ -1,0 +1,301 @@
+/** Checks the defaults, limits, codes, routes and names in the operations and reference pages against the code. */
+import { runInNewContext } from 'node:vm'
+import ts from 'typescript'
+import { describe, expect, test } from 'vitest'
+import { parse as parseYaml } from 'yaml'
+import { HTTP_ROUTES } from '../../store/access/authorize.ts'
+import { pendingHandovers } from '../../store/admin/rebalance-progress.ts'
+import { EXIT } from '../../store/cli/command.ts'
+import { clientVariables } from '../../store/cli/options/variables.ts'
+import { statusCommand } from '../../store/cli/commands/status.ts'
+import { CLIENT_DEFAULTS, CLIENT_LIMITS } from '../../store/client/options.ts'
+import { STORE_ERROR_CODES, StoreError } from '../../store/errors.ts'
+import { errorResponse } from '../../store/http/responses.ts'
+import { REPLICATION_DEFAULTS, resolveNodeOptions } from '../../store/node/options.ts'
+import { ANNOUNCEMENT_LIMITS } from '../../store/protocol/announcement.ts'
+import { LEVELS } from '../../store/protocol/levels.ts'
+import { QUEUE_LIMITS } from '../../store/protocol/queue-records.ts'
+import { SERVICE_LIMITS } from '../../store/protocol/service-limits.ts'
+import { SNAPSHOT_LIMITS } from '../../store/protocol/snapshot-messages.ts'
+import { FORMAT_VERSIONS } from '../../store/protocol/versions.ts'
+import { WIRE_LIMITS } from '../../store/protocol/wire-limits.ts'
+import { parse, paths, read } from '../unit/repository.ts'
+
+const pageOf = (name: string): string => read(name === 'SECURITY' ? 'SECURITY.md' : `store/docs/${name}.md`)
+
+/** The cells of the tables of a page whose header starts with `header`. */
+const rowsOf = (page: string, header: string): string[][] =>
+  pageOf(page)
+    .split('\n\n')
+    .filter(block => block.startsWith(`| ${header} |`))
+    .flatMap(table => table.trim().split('\n').slice(2))
+    .map(row => row.split(/ ?\| ?/).slice(1, -1))
+
+const namesIn = (text: string): string[] => Array.from(text.matchAll(/`([^`]+)`/g), ([, name]) => name!)
+const firstColumn = (page: string, header: string): string[] => rowsOf(page, header).flatMap(([cell]) => namesIn(cell!))
+
+/** Evaluates a constant that a module keeps to itself, or a field of one, such as `DUE.keys`. It must be literal. */
+function constant(module: string, expression: string): number {
+  const [name] = expression.split('.')
+  const file = parse(`${module}.ts`)
+  const declaration = file.statements
+    .filter(ts.isVariableStatement)
+    .flatMap(({ declarationList }) => declarationList.declarations)
+    .find(candidate => candidate.name.getText(file) === name)
+  if (declaration === undefined) throw new Error(`${module}.ts has no constant ${name}`)
+  return runInNewContext(`const ${name} = ${declaration.initializer!.getText(file)}; ${expression}`) as number
+}
+
+const store = (module: string, expression: string): number => constant(`store/${module}`, expression)
+const transport = (module: string, expression: string): number => constant(`membership/transport/${module}`, expression)
+
+const count = (value: number): string => value.toLocaleString('en-US')
+const seconds = (ms: number): number => ms / 1000
+const hours = (ms: number): number => ms / 3_600_000
+const years = (ms: number): number => hours(ms) / 24 / 365
+
+function size(bytes: number): string {
+  const power = Math.floor(Math.log2(bytes) / 10)
+  return `${bytes / 1024 ** power} ${['bytes', 'KiB', 'MiB', 'GiB'][power]}`
+}
+
+/** Phrases that each page must contain, with the numbers that the code has. */
+const PHRASES: Readonly<Record<string, () => string[]>> = {
+  'reference/limits': () => [
+    `Key | ${count(WIRE_LIMITS.keyBytesMax)} bytes`,
+    `Value, command input | ${size(WIRE_LIMITS.valueBytesMax)}`,
+    `command input | ${size(WIRE_LIMITS.commandInputBytesMax)}`,
+    `${count(WIRE_LIMITS.transactionStepsMax)} writes, checks and read keys, and ${size(WIRE_LIMITS.transactionBytesMax)}`,
+    `${count(WIRE_LIMITS.operationsPerWriteMax)} operations and ${size(CLIENT_LIMITS.writeBytesMax)}`,
+    `1 ms to ${years(WIRE_LIMITS.ttlMsMax)} years`,
+    `${count(WIRE_LIMITS.commandKeysMax)} keys, ${size(WIRE_LIMITS.commandWriteBytesMax)} of writes`,
+    `${size(store('commands/run', 'RANGE_BYTES_MAX'))} read from ranges`,
+    `a result of ${size(WIRE_LIMITS.commandOutcomeBytesMax)}`,
+    `Service message or response | ${size(SERVICE_LIMITS.callBytesMax)}`,
+    `Service state, per partition | ${size(SERVICE_LIMITS.stateBytesMax)}`,
+    `up to ${count(SERVICE_LIMITS.partitionsMax)}; ${store('service/options', 'SERVICE_DEFAULTS.partitions')} by default`,
+    `100 ms to ${hours(store('protocol/lock-records', 'LOCK_TTL_MS_MAX'))} hour`,
+    `${count(store('commands/lock', 'QUEUE_LENGTH_MAX'))} waiters`,
+    `${count(store('client/waiter-group', 'ADMITTED_MAX'))} per client`,
+    `Queue name | 1 to ${QUEUE_LIMITS.nameLengthMax} characters`,
+    `An ID of 1 to ${QUEUE_LIMITS.idLengthMax} characters`,
+    `a value of ${size(QUEUE_LIMITS.valueBytesMax)}, a delay of ${years(QUEUE_LIMITS.delayMsMax)} years`,
+    `${count(QUEUE_LIMITS.attemptsMax)} attempts`,
+    `${count(store('protocol/queue-records', 'SHARDS') * QUEUE_LIMITS.batchMax)}, and ${QUEUE_LIMITS.batchMax} for`,
+    `Token | ${count(transport('access/tokens', 'TOKEN_LENGTH_MAX'))} characters`,
+    `At least ${transport('access/secrets', 'SECRET_LENGTH_MIN')} characters`,
+    `abandons | ${store('protocol/force-order', 'STORES_MAX')}`,
+    `${count(store('protocol/force-order', 'RECOVERY_STORES_MAX'))} without a quorum`,
+    `${SNAPSHOT_LIMITS.pinsMax}, with ${size(store('storage/pins', 'PINS_BYTES_MAX'))} of memory`,
+    `expires after ${seconds(SNAPSHOT_LIMITS.pinIdleMs)} s`,
+    `${SNAPSHOT_LIMITS.holdMs} ms at a time (${seconds(SNAPSHOT_LIMITS.holdMsMax)} s on`,
+    `(at most ${count(store('replication/transfer/sender', 'DEDUP_RECORDS_MAX'))})`,
+    `results over ${store('log/entries', 'OUTCOME_KEPT_BYTES_MAX')} bytes`,
+    `latest ${size(store('storage/log-reader', 'OUTCOMES_BYTES_MAX'))} of results`,
+    `adds ${store('node/data-handler', 'OPERATION_BYTES')} bytes`,
+    `${size(store('node/response-budget', 'CONNECTION_BYTES_MAX'))} per client`,
+    `counts ${size(store('node/watch/handler', 'STREAM_BYTES.fixed'))}, its prefix`,
+    `${store('node/watch/handler', 'STREAM_BYTES.perPartition')} bytes per partition`,
+    `${store('commands/runner', 'RERUN_MS')} ms from the client's`,
+    `${store('storage/level-storage', 'DESCRIPTORS_MIN')} free file descriptors`,
+    `plus ${size(store('start', 'OUTBOUND_MARGIN_BYTES'))}`,
+    `more than ${size(store('protocol/wire-limits', 'CLIENT_HEAP_BYTES_MAX'))} once decoded`,
+    `${count(store('replication/leader/followers', 'WINDOW_BATCHES') * REPLICATION_DEFAULTS.batchEntriesMax)} or`,
+    `${store('log/log', 'RETENTION_FACTOR')} times that during catch-up`,
+    `Delta | ${size(store('replication/transfer/sender', 'DELTA_CHUNKS_MAX') * REPLICATION_DEFAULTS.chunkBytes)}`,
+    `${count(store('log/delta', 'DELTA_KEYS_MAX'))} keys, ${store('log/entries', 'CHANGED_KEYS_BYTES_MAX')} bytes of keys`,
+    `Up to ${store('backup/backup', 'WORKERS.max')} by a backup`,
+    `${store('backup/restore-writer', 'PACE.cluster.workersMax')} by a restore`,
+    `run of a backup | ${store('backup/backup', 'SNAPSHOTS_MAX')} |`,
+    `up to ${count(store('storage/store-index', 'DUE.keys') * store('storage/store-index', 'BACKLOG.factor'))} keys`,
+    `or ${size(store('storage/store-index', 'DUE.bytes') * store('storage/store-index', 'BACKLOG.factor'))} awaiting`,
+    `write buffers of ${size(store('storage/batch-chain', 'LOG_BYTES'))}`,
+    `segment of up to ${size(store('storage/retention', 'SEGMENT_BYTES_MAX'))}`
+  ],
+  'reference/http': () => [
+    `(${store('http/key-browser', 'LIMIT_DEFAULT')} by default, at most ${count(store('http/entry-lists', 'ENTRIES_MAX'))})`,
+    `or ${size(store('http/entry-lists', 'PAGE_BYTES'))}. While`,
+    `\`limit\` is at most ${store('http/key-browser', 'LIMIT_MAX')}`,
+    `first ${size(store('http/key-browser', 'PREVIEW_BYTES'))} as base64`,
+    `The ${store('admin/hot-keys', 'HOT_KEYS_MAX')} [hottest]`,
+    `over ${count(WIRE_LIMITS.transactionStepsMax)} operations`,
+    `${count(store('http/call-scanner', 'JSON_VALUES_MAX'))} JSON values`,
+    `${store('protocol/user-values', 'DEPTH_MAX')} levels of nesting`,
+    `every ${seconds(store('http/event-stream', 'HEARTBEAT_MS'))} seconds`,
+    `at ${size(store('http/keys', 'OPERATION_BYTES'))} each`,
+    `at ${store('http/keys', 'JSON_VALUE_BYTES')} bytes per value`,
+    `One body | ${size(WIRE_LIMITS.valueBytesMax)}`,
+    `${size(store('http/event-stream', 'WINDOW_BYTES'))} per stream`,
+    `${store('http/byte-budget', 'WAITING_MAX')}, for ${seconds(store('http/byte-budget', 'WAIT_MS_MAX'))} s each`,
+    `Event streams | ${store('http/changes', 'STREAMS_MAX')} |`,
+    `Pipelined requests | ${count(transport('websocket/http-requests', 'PIPELINED_MAX'))} |`,
+    `disconnected after ${transport('websocket/listener', 'REQUEST_IDLE_MS') / 60_000} minutes`,
+    `after ${seconds(store('http/byte-budget', 'STALLED_MS'))} seconds without`
+  ],
+  'reference/metrics': () => [
+    `first ${store('http/queue-report', 'QUEUES_MAX')} queues`,
+    `for ${seconds(store('http/queue-report', 'PAUSE_MS_MIN'))} seconds`,
+    `${store('http/queue-report', 'PAUSE_MS_PER_QUEUE')} ms per queue`,
+    `last ${count(store('partitions/rebalance-stats', 'PAGES_MAX'))} rebalances`
+  ],
+  'reference/options': () => [
+    `up to ${count(CLIENT_LIMITS.seedsMax)} \`seeds\``,
+    `takes over ${seconds(constant('membership/environment/seeds', 'SEEDS_TIMEOUT_MS'))} seconds`
+  ],
+  'reference/backup-format': () => [
+    `writes format ${FORMAT_VERSIONS.backup}.`,
+    `Up to ${store('backup/manifest', 'FILES_MAX')} data files`,
+    `at most ${size(store('backup/data-file', 'BLOCK_BYTES_MAX'))}`
+  ],
+  'operations/monitor': () => [
+    `for ${hours(store('admin/former-members', 'DEAD_MS'))} hours`,
+    `After ${seconds(store('admin/findings', 'LOCK_STUCK_MS'))} seconds it counts as stuck`,
+    `at least ${store('partitions/slow-node-detector', 'LATE_MS')} ms`,
+    `over ${count(store('partitions/slow-node-detector', 'BUSY_PER_SECOND'))} requests`,
+    `after ${seconds(store('partitions/slow-node-detector', 'PROBATION_MS'))} seconds of normal speed`,
+    `${100 * store('partitions/disk-monitor', 'RESERVE_SHARE')}% of its file system`,
+    `at least ${size(store('partitions/disk-monitor', 'RESERVE_BYTES_MIN'))}`,
+    `at most ${size(store('partitions/disk-monitor', 'RESERVE_BYTES_MAX'))}`,
+    `${store('partitions/disk-monitor', 'RECOVERY_FACTOR')} times the reserve`,
+    `Within ${size(store('replication/state/disk-quotas', 'AMPLE_HEADROOM_BYTES'))}`
+  ],
+  'operations/backup': () => [`more than ${store('backup/manifest', 'FILES_MAX')},`, `exits with ${EXIT.incomplete}`],
+  'operations/recover': () => [`After ${seconds(REPLICATION_DEFAULTS.rereplicateAfterMs)} seconds`],
+  'operations/scale': () => [
+    `${store('cli/commands/announce', 'TIMEOUT_MS') / 60_000} minutes by default`,
+    `at most ${hours(ANNOUNCEMENT_LIMITS.timeoutMsMax)} hours`
+  ],
+  'operations/scrub': () => [
+    `every ${hours(REPLICATION_DEFAULTS.scrubIntervalMs)} hours`,
+    `${store('scrub/scrubber', 'BACKGROUND_BYTES_PER_MS') / 1024} MiB/s`
+  ],
+  'operations/security': () => [
+    `may hold ${transport('access/secrets', 'SECRETS_MAX')} secrets`,
+    `there can be ${count(store('protocol/cluster-change', 'REVOKED_MAX'))}`
+  ],
+  'operations/upgrade': () => [
+    `more than ${seconds(REPLICATION_DEFAULTS.rereplicateAfterMs)} seconds`,
+    `back to disk layout ${FORMAT_VERSIONS.layoutOldest},`
+  ],
+  SECURITY: () => [
+    `may send ${size(transport('access/handshake', 'HANDSHAKE_BYTES_MAX'))}`,
+    `at most ${transport('websocket/listener', 'UNAUTHENTICATED_MAX')} unauthenticated`
+  ]
+}
+
+test.each(Object.entries(PHRASES))('%s has the numbers of the code', (page, phrases) => {
+  const text = pageOf(page).replace(/\s+/g, ' ')
+  expect(phrases().filter(phrase => !text.includes(phrase))).toEqual([])
+})
+
+describe('the page of options', () => {
+  const [everyday, client, tuning] = pageOf('reference/options').split('\n## ').slice(1) as [string, string, string]
+  const nodeDefaults = resolveNodeOptions({ directory: 'data' })
+
+  /** The default of each option in a section, without any remark that follows it. */
+  function defaultsIn(section: string): Map<string, string | undefined> {
+    return new Map(
+      [...section.matchAll(/^\| (`.*?) \| ?(.*?) \|/gm)].flatMap(([, names, values]) =>
+        namesIn(names!).map((name, index) => [name, values!.replaceAll('`', '').split(', ')[index]] as const)
+      )
+    )
+  }
+
+  test.each([
+    ['a node', everyday + tuning, nodeDefaults],
+    ['replication', tuning, REPLICATION_DEFAULTS],
+    ['a client', client, CLIENT_DEFAULTS]
+  ])('has the defaults of %s', (_kind, section, defaults) => {
+    const written = defaultsIn(section)
+    // The page has words for the directory, for `http: true`, and for empty values.
+    const plain = Object.entries(defaults).filter(
+      ([name, value]) => typeof value !== 'object' && value !== '' && name !== 'directory' && name !== 'http'
+    )
+    const textOf = (name: string, value: unknown): string =>
+      typeof value !== 'number' ? String(value) : /bytes/i.test(name) ? size(value) : count(value)
+    expect(plain.map(([name]) => [name, written.get(name)])).toEqual(
+      plain.map(([name, value]) => [name, textOf(name, value)])
+    )
+  })
+})
+
+describe('the manual lists exactly', () => {
+  test('the error codes that users can see', () => {
+    const internal = ['NOT_OWNER', 'NOT_LEADER', 'NOT_READY', 'BASE_REQUIRED']
+    expect([...firstColumn('reference/errors', 'Code'), ...internal].sort()).toEqual([...STORE_ERROR_CODES].sort())
+  })
+
+  test('the exit codes', () => {
+    const codes = rowsOf('reference/cli', 'Code').flatMap(([cell]) => cell!.split(', ').map(Number))
+    expect(codes).toEqual(Object.values(EXIT))
+  })
+
+  test('the variables that client commands read', () => {
+    const variables = Object.keys(statusCommand.options).map(
+      name => `COTERIE_${name.toUpperCase().replaceAll('-', '_')}`
+    )
+    const environment = Object.fromEntries(variables.map(name => [name, '1']))
+    const used = clientVariables(statusCommand.options, [], environment, () => {}).map(({ origin }) => origin)
+    const [sentence] = /Other commands read only[^.]*/.exec(pageOf('reference/cli'))!
+    expect(namesIn(sentence).sort()).toEqual(used.sort())
+  })
+
+  test('the HTTP routes', () => {
+    const routes = namesIn(rowsOf('reference/http', 'Path').flat().join(' ')).filter(name => name.startsWith('/'))
+    expect(routes.map(route => route.replace(/[<?].*/, '')).sort()).toEqual(['/', ...Object.keys(HTTP_ROUTES)].sort())
+  })
+
+  test('the states of a handover', () => {
+    const states = Object.keys(pendingHandovers(0, []).pending)
+    expect(firstColumn('reference/metrics', '`for`').sort()).toEqual(states.sort())
+  })
+
+  test('the cluster levels', () => {
+    const levels = rowsOf('operations/upgrade', 'Level').map(([level]) => Number(level))
+    expect(levels).toEqual(Array.from({ length: LEVELS.max }, (_, index) => index + 1))
+  })
+
+  test('the severity and the duration of each alert', () => {
+    const { groups } = parseYaml(read('examples/deploy/alerts.yaml')) as {
+      groups: { rules: { alert: string; for?: string; labels: { severity: string } }[] }[]
+    }
+    expect(rowsOf('operations/monitor', 'Alert').map(([alert, severity, , time]) => [alert, severity, time])).toEqual(
+      groups
+        .flatMap(({ rules }) => rules)
+        .map(rule => [`\`${rule.alert}\``, rule.labels.severity, rule.for?.replace('m', ' min') ?? 'At once'])
+    )
+  })
+})
+
+test('the page on HTTP has the status of every error code', () => {
+  const listed = rowsOf('reference/http', 'Status').flatMap(([cell]) => cell!.split(', ').map(Number))
+  const statuses = STORE_ERROR_CODES.map(code => errorResponse(new StoreError(code, '')).status)
+  expect(statuses.filter(status => !listed.includes(status))).toEqual([])
+})
+
+test('the page of metrics has the type of each metric', () => {
+  const families = [...read('store/http/metrics.ts').matchAll(/name: '(\w+)',\s+type: '(\w+)'/g)]
+  const written = rowsOf('reference/metrics', 'Metric').flatMap(([names, type]) =>
+    namesIn(names!).map(name => [name, type!.toLowerCase()])
+  )
+  expect(Object.fromEntries(written)).toEqual(Object.fromEntries(families.map(([, name, type]) => [name, type])))
+})
+
+test('the operations and reference pages name only error codes and flags that exist', () => {
+  const written = paths.filter(path => /^store\/docs\/(operations|reference)\/(?!benchmarks)[^/]+$/.test(path))
+  const text = [...written, 'SECURITY.md'].map(read).join('\n')
+  const source = paths
+    .filter(path => /^(store|membership)\/.*\.ts$/.test(path))
+    .map(read)
+    .join('\n')
+  const codes = namesIn(text.replace(/^```[^]*?^```/gm, '')).filter(
+    name => /^[A-Z]+(_[A-Z]+)+$/.test(name) && !/^(COTERIE|NODE)_/.test(name)
+  )
+  expect(codes.length).toBeGreaterThan(50)
+  expect(codes.filter(code => !source.includes(`'${code}'`))).toEqual([])
+
+  const known = new Set(pageOf('reference/cli-commands').match(/--[a-z-]+/g))
+  // The generated page omits --help. The others belong to curl and Deno.
+  for (const flag of ['--help', '--data', '--allow-all']) known.add(flag)
+  expect(text.match(/(?<![\w-])--[a-z][a-z-]*/g)!.filter(flag => !known.has(flag))).toEqual([])
+})
