@@ -1,0 +1,82 @@
+/** Checks the defaults and limits that the guides state against the constants in the source. */
+import { expect, test } from 'vitest'
+import { read } from '../unit/repository.ts'
+
+const MIB = 2 ** 20
+
+/** Reads a constant or a property that is a product of numbers. Most of them are not exported. */
+function constant(path: string, name: string): number {
+  const [, product] =
+    new RegExp(`\\b${name}(?: =|:) (\\d[\\d_]*(?: \\* \\d[\\d_]*)*)`).exec(read(`store/${path}`)) ?? []
+  if (product === undefined) throw new Error(`store/${path} has no constant ${name}`)
+  return product.split(' * ').reduce((result, factor) => result * Number(factor.replaceAll('_', '')), 1)
+}
+
+/** A phrase with `#` for the number, the file and name of the constant, and the unit of the number. */
+type Fact = readonly [phrase: string, path: string, name: string, unit?: number]
+
+const FACTS: Readonly<Record<string, readonly Fact[]>> = {
+  adapters: [['exceed # KiB', 'protocol/wire-limits.ts', 'keyBytesMax', 1024]],
+  'ephemeral-keys': [['heartbeat every # seconds', 'client/ephemeral-keys.ts', 'HEARTBEAT_MS', 1000]],
+  'import-export': [
+    ['first # million distinct keys', 'bulk/seen-keys.ts', 'SEEN_KEYS_MAX', 1_000_000],
+    ['first # KiB', 'bulk/reader.ts', 'HEAD_BYTES', 1024],
+    ['first # rows', 'bulk/csv-layout.ts', 'SAMPLE_ROWS'],
+    ['up to # records', 'bulk/importer.ts', 'BATCH_RECORDS_MAX'],
+    ['records or # MiB', 'bulk/importer.ts', 'BATCH_BYTES_MAX', MIB],
+    ['`--deadline` (# s)', 'cli/commands/import.ts', 'BATCH_DEADLINE_MS', 1000]
+  ],
+  locks: [['`ttlMs`, # seconds by default', 'client/lock.ts', 'TTL_MS', 1000]],
+  plugins: [['stalled for # seconds', 'testing/plugins/supervisor.ts', 'STALL_MS', 1000]],
+  queues: [
+    ['up to # MiB', 'protocol/queue-records.ts', 'valueBytesMax', MIB],
+    ['dead letter | # |', 'client/queue/job-options.ts', 'attempts'],
+    ['reaches an hour | # |', 'client/queue/job-options.ts', 'backoffMs'],
+    ['`leaseMs`, # seconds by default', 'client/queue/worker.ts', 'LEASE_MS', 1000],
+    ['about # ms before', 'client/queue/lookahead.ts', 'LOOKAHEAD_MS'],
+    ['one of # shards', 'protocol/queue-records.ts', 'SHARDS']
+  ],
+  ranges: [['at most # MiB', 'client/scan.ts', 'SCAN_BYTES_MAX', MIB]],
+  'reading-and-writing': [['deadline, # seconds by default', 'client/options.ts', 'deadlineMs', 1000]],
+  services: [
+    ['`leaseMs` (# seconds by default)', 'service/options.ts', 'leaseMs', 1000],
+    ['each other for # leases', 'service/ownership-protocol.ts', 'SILENT_LEASES'],
+    ['(# while closing)', 'service/ownership-protocol.ts', 'SILENT_LEASES_CLOSING'],
+    ['signals after # second', 'service/service.ts', 'NODE_CLOSE_GRACE_MS', 1000],
+    ['waits for at most #.', 'node/service-router.ts', 'CLOSE_MS_MAX', 1000],
+    ['up to # s of backoff', 'service/activation.ts', 'RETRY_MAX_MS', 1000],
+    ['outlasts # leases', 'service/activation.ts', 'ABANDON_AFTER_LEASES'],
+    ['within # ms', 'service/activation.ts', 'QUICK_FAILURE_MS']
+  ],
+  snapshots: [
+    ['dead for # seconds', 'protocol/snapshot-messages.ts', 'pinIdleMs', 1000],
+    ['# open snapshots', 'protocol/snapshot-messages.ts', 'pinsMax'],
+    ['up to # MiB', 'storage/pins.ts', 'PINS_BYTES_MAX', MIB]
+  ],
+  'storage-engines': [['adds up to # bytes', 'storage/storage-check.ts', 'PREFIX_BYTES']],
+  transactions: [
+    ['at most # steps', 'protocol/wire-limits.ts', 'transactionStepsMax'],
+    ['# MiB of keys and values', 'protocol/wire-limits.ts', 'transactionBytesMax', MIB],
+    ['grows by # ms', 'client/batch-queue.ts', 'partMs'],
+    ['beyond the first #.', 'client/batch-queue.ts', 'freeParts']
+  ],
+  watches: [
+    ['at most # characters', 'client/watch/cursor.ts', 'CURSOR_LENGTH_MAX'],
+    ['`waitMs`, # seconds by default', 'client/watch/source.ts', 'HEARTBEAT_MS', 1000],
+    ['about # MiB per watch', 'client/watch/create-source.ts', 'WINDOW_BYTES', MIB]
+  ]
+}
+
+test.each(Object.entries(FACTS))('guides/%s.md states the numbers of the source', (page, facts) => {
+  const text = read(`store/docs/guides/${page}.md`).replace(/\s+/g, ' ')
+  const phrases = facts.map(([phrase, path, name, unit = 1]) =>
+    phrase.replace('#', (constant(path, name) / unit).toLocaleString('en-US'))
+  )
+  expect(phrases.filter(phrase => !text.includes(phrase))).toEqual([])
+})
+
+test('the tutorial shows the current version', () => {
+  const { version } = JSON.parse(read('package.json')) as { version: string }
+  const shown = read('store/docs/getting-started.md').match(/(?<= )\d+\.\d+\.\d+$/gm)
+  expect(new Set(shown)).toEqual(new Set([version]))
+})
