@@ -32,5 +32,6 @@ export {
   afterMicrotasks,
   silentLog
 } from './system.ts'
+export { TimerSet } from './timer-set.ts'
 export { abandonIfPromise, emitGuarded, guardedLog, withGuardedLog } from './user-callbacks.ts'
 export type { AnonymousAccess, Principal } from './principal.ts'

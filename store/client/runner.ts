@@ -13,7 +13,8 @@ import {
   type Log,
   type Random,
   SeedList,
-  type Transport
+  type Transport,
+  TimerSet
 } from '../../membership/environment/index.ts'
 import { whenAborted } from '../../membership/base/index.ts'
 import type { TransportAccess } from '../../membership/transport/index.ts'
@@ -86,7 +87,7 @@ export class Runner {
   #timerAt = Infinity
   readonly #refreshWaiters = new Set<RefreshWaiter>()
   readonly #lockoutListeners = new Set<LockoutListener>()
-  readonly #timers = new Set<CancelTimer>()
+  readonly #timers: TimerSet
   #invalidCount = 0
   #closed = false
 
@@ -94,6 +95,7 @@ export class Runner {
   constructor(components: RunnerComponents, options: FilledSessionOptions) {
     this.#transport = components.transport
     this.#clock = components.clock
+    this.#timers = new TimerSet(components.clock)
     this.#log = components.log
     this.#options = options
     this.#session = new Session(
@@ -175,17 +177,7 @@ export class Runner {
 
   /** Sets a timer that closing the runner cancels. */
   setTimer(ms: number, fire: () => void): CancelTimer {
-    if (this.#closed) return () => {}
-    const cancel = (): void => {
-      this.#timers.delete(cancel)
-      cancelTimer()
-    }
-    const cancelTimer = this.#clock.setTimer(ms, () => {
-      this.#timers.delete(cancel)
-      fire()
-    })
-    this.#timers.add(cancel)
-    return cancel
+    return this.#closed ? () => {} : this.#timers.set(ms, fire)
   }
 
   /** Listens for lockouts (lockout.ts), and returns a function that stops listening. */
@@ -348,7 +340,7 @@ export class Runner {
     this.#closed = true
     this.#unlisten()
     this.#seeds.close()
-    for (const cancel of this.#timers) cancel()
+    this.#timers.cancelAll()
     this.#cancelTimer?.()
     this.#giveUp(new StoreError('STORE_CLOSED', 'the client was closed'))
   }

@@ -6,7 +6,7 @@
  *
  * Owns the checks in progress and their timers.
  */
-import type { CancelTimer, Clock, LinkEvent, Remote } from '../../membership/environment/index.ts'
+import { type Clock, type LinkEvent, type Remote, TimerSet } from '../../membership/environment/index.ts'
 import { setIoTimeout } from '../../membership/transport/index.ts'
 import type { LeaderVerifier } from '../partitions/leader-verifier.ts'
 import type { ClientRequest } from '../protocol/client-messages.ts'
@@ -43,14 +43,15 @@ export class RequestControl {
    */
   readonly #tickets = new Map<string, Ticket>()
   #indexedUpTo = 0
-  readonly #timers = new Set<CancelTimer>()
+  readonly #timers: TimerSet
 
   constructor(components: RequestControlComponents) {
     this.#components = components
+    this.#timers = new TimerSet({ setTimer: (ms, callback) => setIoTimeout(components.clock, ms, callback) })
   }
 
   check({ request, requests, waitMs }: ClientRequest & { readonly kind: 'check' }, remote: Remote): void {
-    const { clock, responder, verifier, pending, isRelayed } = this.#components
+    const { responder, verifier, pending, isRelayed } = this.#components
     this.#extendIndex()
     const confirmed = new Set<number>()
     const unverified = new Set<number>()
@@ -65,15 +66,11 @@ export class RequestControl {
       // The relay checks the leader itself, and fails the request if that has stalled.
       return isRelayed(ticket) || confirmed.has(pending.get(ticket)!.partition)
     }
-    const respond = (): void => {
-      if (!this.#timers.delete(cancelTimer)) return
-      cancelTimer()
+    const respond = this.#timers.setDeadline(waitMs, () => {
       const [working, stalled]: [number[], number[]] = [[], []]
       for (const number of requests) (isWorking(number) ? working : stalled).push(number)
       responder.sendProgress(remote, request, working, stalled)
-    }
-    const cancelTimer = setIoTimeout(clock, waitMs, respond)
-    this.#timers.add(cancelTimer)
+    })
     if (unverified.size === 0) return respond()
     verifier.verify([...unverified], (leading, failed) => {
       for (const partition of leading) confirmed.add(partition)
@@ -117,7 +114,6 @@ export class RequestControl {
   }
 
   stop(): void {
-    for (const cancelTimer of this.#timers) cancelTimer()
-    this.#timers.clear()
+    this.#timers.cancelAll()
   }
 }

@@ -3,7 +3,7 @@
  *
  * Owns: the queued reads, and the timers of its delays.
  */
-import type { CancelTimer, Clock } from '../../../membership/environment/index.ts'
+import { type Clock, TimerSet } from '../../../membership/environment/index.ts'
 
 /** Maximum memory of the queued reads, in bytes. A single read may be larger. */
 const QUEUED_BYTES_MAX = 32 * 1024 * 1024
@@ -27,11 +27,12 @@ export class ReadQueue {
   /** The queued reads in order, with their sizes. */
   readonly #queue = new Map<() => Promise<void>, number>()
   #queuedBytes = 0
-  readonly #timers = new Set<CancelTimer>()
+  readonly #timers: TimerSet
   #free: number
 
   constructor(components: ReadQueueComponents, readsAtOnce: number) {
     this.#components = components
+    this.#timers = new TimerSet(components.clock)
     this.#free = readsAtOnce
   }
 
@@ -63,11 +64,9 @@ export class ReadQueue {
 
   #delay(ms: number): void {
     if (this.#free === -Infinity) return
-    const cancel = this.#components.clock.setTimer(ms, () => {
-      this.#timers.delete(cancel)
+    this.#timers.set(ms, () => {
       this.#next()
     })
-    this.#timers.add(cancel)
   }
 
   #next(): void {
@@ -79,6 +78,6 @@ export class ReadQueue {
   stop(): void {
     this.#free = -Infinity
     this.#queue.clear()
-    for (const cancel of this.#timers) cancel()
+    this.#timers.cancelAll()
   }
 }

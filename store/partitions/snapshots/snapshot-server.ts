@@ -4,7 +4,7 @@
  *
  * Owns: the holds, the pins with their timers, and the queues of their reads.
  */
-import type { CancelTimer, Clock, Random } from '../../../membership/environment/index.ts'
+import { type CancelTimer, type Clock, type Random, TimerSet } from '../../../membership/environment/index.ts'
 import { routingKey } from '../../../ring/index.ts'
 import type { StoreErrorCode } from '../../errors.ts'
 import type { BackupFilter } from '../../protocol/backup-page.ts'
@@ -72,7 +72,7 @@ export class SnapshotServer {
   readonly #pins = new Map<string, OpenPin>()
   /** Why pins were lost, oldest first. */
   readonly #reasons = new Map<string, string>()
-  readonly #confirmTimers = new Set<CancelTimer>()
+  readonly #confirmTimers: TimerSet
   readonly #keyReads: ReadQueue
   readonly #pageReads: ReadQueue
   readonly #backupReads: ReadQueue
@@ -83,6 +83,7 @@ export class SnapshotServer {
   constructor(components: SnapshotServerComponents) {
     const { clock, runOnDisk, responseCount } = components
     this.#components = components
+    this.#confirmTimers = new TimerSet(clock)
     this.#holds = new Holds(components)
     this.#keyReads = new ReadQueue({ clock, runOnDisk }, 4)
     this.#pageReads = new ReadQueue({ clock, runOnDisk }, 2)
@@ -208,17 +209,12 @@ export class SnapshotServer {
    * anything before the pin then (rule B2).
    */
   #confirm(held: readonly HeldPartition[], done: (partitions: readonly number[]) => void): void {
-    const { clock, verifier } = this.#components
     const pending = new Map(held.map(({ partition, leader }) => [partition, leader]))
     const confirmed: number[] = []
-    const finish = (): void => {
-      if (!this.#confirmTimers.delete(cancelTimer)) return
-      cancelTimer()
+    const finish = this.#confirmTimers.setDeadline(CONFIRM_MS_MAX, () => {
       done([...confirmed])
-    }
-    const cancelTimer = clock.setTimer(CONFIRM_MS_MAX, finish)
-    this.#confirmTimers.add(cancelTimer)
-    verifier.verify([...pending.keys()], (leading, failed) => {
+    })
+    this.#components.verifier.verify([...pending.keys()], (leading, failed) => {
       for (const partition of leading) if (pending.get(partition)?.ended === false) confirmed.push(partition)
       for (const partition of [...leading, ...failed]) pending.delete(partition)
       if (pending.size === 0) finish()
@@ -294,8 +290,7 @@ export class SnapshotServer {
     this.#stopped = true
     this.#holds.stop()
     for (const queue of [this.#keyReads, this.#pageReads, this.#backupReads]) queue.stop()
-    for (const cancel of this.#confirmTimers) cancel()
-    this.#confirmTimers.clear()
+    this.#confirmTimers.cancelAll()
     for (const id of [...this.#pins.keys()]) this.#close(id)
   }
 }
