@@ -18,11 +18,11 @@
 import type { Workload } from '../replication/state/replica-state.ts'
 import { TokenBucket } from './token-bucket.ts'
 
-const LATENCY_FACTOR = 2
+const LATENCY_FACTOR = 1.5
 /** The lower bound for the normal latency, so that jitter on a fast node does not slow a transfer. */
-const LATENCY_FLOOR_MS = 5
+const LATENCY_FLOOR_MS = 7
 const WINDOW_MS = 1000
-/** A window with fewer writes gives no latency estimate. */
+/** A window with fewer writes gives no latency estimate, unless they took as long in total as this many slow ones. */
 const SAMPLES_MIN = 4
 /** The lowest byte limit, as a share of the maximum. */
 const SHARE_MIN = 1 / 32
@@ -40,7 +40,7 @@ const WORK_MS = Object.freeze({ byte: 0.025 / 1024, record: 0.025, replica: 4 })
  * The work limit, in milliseconds per second. The maximum is out of reach. Bursts are short because they delay every
  * request. A receiver's debt is what all its senders have sent ahead, so it may be long.
  */
-const WORK_LIMIT = Object.freeze({ rateMin: 150, rateMax: 100_000, burstMs: 50, debtMs: 10_000 })
+const WORK_LIMIT = Object.freeze({ rateMin: 150, rateMax: 100_000, burstMs: 5, debtMs: 10_000 })
 
 export interface TransferRateStatus {
   /** Bytes sent in the last full second, and the current limit per second. */
@@ -118,7 +118,7 @@ export class TransferRate {
     const isWorking = workMs + this.#last.workMs > 0
     this.#last = now - start < 2 * WINDOW_MS ? { bytes, workMs } : { bytes: 0, workMs: 0 }
     this.#window = { start: now, bytes: 0, workMs: 0, writes: 0, latencyMs: 0 }
-    if (writes < SAMPLES_MIN) {
+    if (writes < SAMPLES_MIN && latencyMs <= SAMPLES_MIN * LATENCY_FACTOR * this.#normalMs) {
       for (const limit of [this.#bytes, this.#work]) limit.setRate(limit.rate * GROWTH.unobserved)
       return
     }

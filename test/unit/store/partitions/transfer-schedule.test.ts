@@ -101,7 +101,7 @@ describe('the rate', () => {
     expect([21_999, 22_001].map(now => rate.isUnthrottled(now, false))).toEqual([false, true])
   })
 
-  test('drops while write latency is twice the normal value, and rises again afterwards', () => {
+  test('drops while write latency is well above the normal value, and rises again afterwards', () => {
     const rate = schedule()
     send(rate, 0, 5000, 20, false)
     send(rate, 5000, 8000, 60)
@@ -120,6 +120,17 @@ describe('the rate', () => {
       rate.rate.answered(now, 200)
     }
     expect(rate.status(6000).bytesPerSecondMax).toBe(MAX / 10)
+  })
+
+  test.each([
+    { latencyMs: 900, limit: MAX / 32 },
+    { latencyMs: 60, limit: MAX }
+  ])('with one write of $latencyMs ms in a second, becomes $limit', ({ latencyMs, limit }) => {
+    const rate = schedule()
+    send(rate, 0, 5000, 20, false)
+    rate.rate.sent(5000, MAX / 25)
+    rate.rate.answered(5900, latencyMs)
+    expect(rate.status(6000).bytesPerSecondMax).toBe(limit)
   })
 
   test('falls although a bulk load and a view change had made writes slow before', () => {
