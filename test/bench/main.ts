@@ -14,6 +14,7 @@ import { MOVE_PARTS, movesBench } from './large/moves.ts'
 import { SCAN_PARTS, scansBench } from './large/scans.ts'
 import { PARTS, ycsbBench } from './large/ycsb.ts'
 import { limitsBench } from './limits/limits.ts'
+import { MECHANISM_NAMES, mechanismsBench } from './mechanisms/mechanisms.ts'
 import { membershipBench } from './membership/bench.ts'
 import { outageBench } from './namespaces/outage.ts'
 import { namespaceBench } from './namespaces/scenarios.ts'
@@ -261,6 +262,19 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
           against: values.against,
           parts: choicesOption(values, MOVE_PARTS),
           recordsMax: integerOption(values, 'n', undefined),
+          runs: integerOption(values, 'runs', undefined),
+          progress
+        })
+      )
+  },
+  mechanisms: {
+    summary:
+      'the same scenario with and without a mechanism (--only prefetch|load-gate|bit-correction, --n RECORDS, --runs N)',
+    run: values =>
+      inScratchDirectory(() =>
+        mechanismsBench({
+          names: choicesOption(values, MECHANISM_NAMES),
+          records: integerOption(values, 'n', undefined),
           runs: integerOption(values, 'runs', undefined),
           progress
         })

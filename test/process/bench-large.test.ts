@@ -7,6 +7,7 @@ import type { Row } from '../bench/large/report.ts'
 import { ycsbBench } from '../bench/large/ycsb.ts'
 import { EtcdCluster } from '../bench/peers/etcd-cluster.ts'
 import { EtcdDriver } from '../bench/peers/etcd-driver.ts'
+import { mechanismsBench } from '../bench/mechanisms/mechanisms.ts'
 import { cpuTimeMs } from '../bench/store/cpu-time.ts'
 
 const TINY = { partitions: 8, windowMs: 50, putMs: 200 }
@@ -50,6 +51,18 @@ test('moves measures a join without and with clients, each from the loaded direc
     { clients: 8, clientRateRatio: expect.any(Number), clientP99Ratio: expect.any(Number), errors: 0 }
   ])
 })
+
+test('mechanisms measures each scenario with and without its mechanism', async () => {
+  const rows = await mechanismsBench({ records: 2000, runs: 1 })
+  expect(rows).toMatchObject([
+    { table: 'prefetch', mechanism: 'on', ms: expect.any(Number) },
+    { table: 'prefetch', mechanism: 'off', ms: expect.any(Number) },
+    { table: 'load-gate', mechanism: 'on', blockedMs: expect.any(Number), errors: 0 },
+    { table: 'load-gate', mechanism: 'off', blockedMs: expect.any(Number) },
+    { table: 'bit-correction', mechanism: 'on', readableRecords: 2000 },
+    { table: 'bit-correction', mechanism: 'off', readableRecords: 0 }
+  ])
+}, 600_000)
 
 // The first build of the Go driver takes about a minute.
 describe('with etcd, where it is installed', () => {

@@ -1,0 +1,76 @@
+/**
+ * Benchmark: what optional mechanisms gain. Each scenario runs on this checkout, and on a copy in which one edit turns
+ * the mechanism off.
+ */
+import { cp, mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { applyMutant, type Mutant } from '../../sim/mutants/mutant.ts'
+import { cliOf, THIS_CHECKOUT } from '../compare/checkout.ts'
+import { repeat, type Row } from '../large/report.ts'
+import { coldMove, flippedBit, type Scenario, slowReads } from './scenarios.ts'
+
+/** `find` and `replace` apply to the built file. */
+interface Mechanism extends Pick<Mutant, 'file' | 'find' | 'replace'> {
+  readonly scenario: Scenario
+}
+
+const MECHANISMS = Object.freeze({
+  prefetch: {
+    file: 'store/storage/segment-reader.ts',
+    find: 'reads.length < BULK_READS_MIN',
+    replace: 'true',
+    scenario: coldMove
+  },
+  'load-gate': {
+    file: 'store/http/load-gate.ts',
+    find: 'this.#limit *= 2',
+    replace: 'this.#limit *= 1',
+    scenario: slowReads
+  },
+  'bit-correction': {
+    file: 'store/storage/level-tables.ts',
+    find: 'const bit = flippedBit(table, handle)',
+    replace: 'const bit = undefined',
+    scenario: flippedBit
+  }
+} satisfies Record<string, Mechanism>)
+
+export const MECHANISM_NAMES = Object.keys(MECHANISMS) as readonly (keyof typeof MECHANISMS)[]
+
+export interface MechanismsOptions {
+  /** @default all */
+  readonly names?: typeof MECHANISM_NAMES | undefined
+  /** The records of 1 KB in the scenarios that load data. @default 200,000 */
+  readonly records?: number | undefined
+  /** @default 3 */
+  readonly runs?: number | undefined
+  readonly progress?: (text: string) => void
+}
+
+async function copyWithout(name: string, mechanism: Mechanism, root: string): Promise<void> {
+  for (const path of ['dist', 'package.json'])
+    await cp(join(THIS_CHECKOUT, path), join(root, path), { recursive: true })
+  await symlink(join(THIS_CHECKOUT, 'node_modules'), join(root, 'node_modules'))
+  const built = join(root, 'dist', mechanism.file.replace(/\.ts$/, '.js'))
+  await writeFile(built, applyMutant({ ...mechanism, name, rule: name }, await readFile(built, 'utf8')))
+}
+
+export async function mechanismsBench(options: MechanismsOptions = {}): Promise<Row[]> {
+  const { names = MECHANISM_NAMES, records = 200_000, runs = 3, progress = () => {} } = options
+  const rows: Row[] = []
+  for (const name of names) {
+    const copy = await mkdtemp(join(tmpdir(), 'coterie-without-'))
+    try {
+      await copyWithout(name, MECHANISMS[name], copy)
+      const medians = await repeat(runs, progress, async report => {
+        for (const [mechanism, root] of Object.entries({ on: THIS_CHECKOUT, off: copy }))
+          report({ table: name, mechanism, ...(await MECHANISMS[name].scenario(cliOf(root), records)) })
+      })
+      rows.push(...medians)
+    } finally {
+      await rm(copy, { recursive: true, force: true })
+    }
+  }
+  return rows
+}
