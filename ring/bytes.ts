@@ -1,4 +1,5 @@
 /** Writes and reads unsigned LEB128 integers and length-prefixed UTF-8 strings. Pure. */
+import { ByteReader, VARINT_BYTES_MAX, writeVarint } from '../membership/base/index.ts'
 import { RingError } from './errors.ts'
 
 const encoder = new TextEncoder()
@@ -10,12 +11,8 @@ export class StateWriter {
 
   /** Writes an integer from 0 to 2^53 - 1. */
   integer(value: number): void {
-    this.#reserve(8)
-    while (value >= 0x80) {
-      this.#bytes[this.#length++] = (value % 0x80) + 0x80
-      value = value > 0x7fff_ffff ? Math.floor(value / 0x80) : value >>> 7
-    }
-    this.#bytes[this.#length++] = value
+    this.#reserve(VARINT_BYTES_MAX)
+    this.#length = writeVarint(this.#bytes, this.#length, value)
   }
 
   text(value: string): void {
@@ -38,48 +35,28 @@ export class StateWriter {
   }
 }
 
-export class StateReader {
-  readonly #bytes: Uint8Array
-  #offset = 0
+function fail(problem: string, options?: { readonly cause: unknown }): never {
+  throw new RingError('RING_INVALID_STATE', `the encoded placement ${problem}`, options)
+}
 
+export class StateReader extends ByteReader {
   constructor(bytes: Uint8Array) {
-    this.#bytes = bytes
-  }
-
-  /** The number of unread bytes. */
-  get left(): number {
-    return this.#bytes.length - this.#offset
+    super(bytes, fail)
   }
 
   /** @throws {RingError} RING_INVALID_STATE if the input is truncated or the value exceeds `max`. */
   integer(max: number): number {
-    let value = 0
-    let scale = 1
-    for (;;) {
-      const byte = this.#bytes[this.#offset++]
-      if (byte === undefined) throw new RingError('RING_INVALID_STATE', 'the encoded placement is truncated')
-      value += (byte & 0x7f) * scale
-      if (value > max)
-        throw new RingError('RING_INVALID_STATE', `the encoded placement has a number above its limit of ${max}`)
-      if (byte < 0x80) return value
-      scale *= 0x80
-      if (scale > 2 ** 49)
-        throw new RingError('RING_INVALID_STATE', 'the encoded placement has a number of more than 8 bytes')
-    }
+    const value = this.varint()
+    return value > max ? fail(`has a number above its limit of ${max}`) : value
   }
 
   /** @throws {RingError} RING_INVALID_STATE if the string is truncated, exceeds `bytesMax`, or is not UTF-8. */
   text(bytesMax: number): string {
-    const length = this.integer(bytesMax)
-    if (length > this.left) throw new RingError('RING_INVALID_STATE', 'the encoded placement is truncated')
-    const bytes = this.#bytes.subarray(this.#offset, this.#offset + length)
-    this.#offset += length
+    const bytes = this.bytes(this.integer(bytesMax))
     try {
       return decoder.decode(bytes)
     } catch (cause) {
-      throw new RingError('RING_INVALID_STATE', 'the encoded placement contains a string that is not valid UTF-8', {
-        cause
-      })
+      return fail('contains a string that is not valid UTF-8', { cause })
     }
   }
 }

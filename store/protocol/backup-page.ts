@@ -13,7 +13,7 @@
  * Pure.
  */
 import { createHash } from 'node:crypto'
-import { h32Raw, wire } from '../../membership/base/index.ts'
+import { ByteReader, h32Raw, wire, writeVarint } from '../../membership/base/index.ts'
 import { isEphemeral } from './ephemeral-records.ts'
 import { isInternalKey } from './internal-keys.ts'
 import { WIRE_LIMITS } from './wire-limits.ts'
@@ -91,15 +91,11 @@ export function encodeRecords(items: readonly BackupItem[]): Buffer {
   for (const { key, value } of items) bytesMax += NUMBERS_BYTES_MAX + key.length + (value?.length ?? 0)
   const bytes = Buffer.allocUnsafe(bytesMax)
   let at = 0
-  const writeNumber = (number: number): void => {
-    for (; number >= 128; number = Math.floor(number / 128)) bytes[at++] = 128 + (number % 128)
-    bytes[at++] = number
-  }
   for (const { key, value, version, expires } of items) {
-    writeNumber(key.length)
-    writeNumber(value === null ? 0 : value.length + 1)
-    writeNumber(version)
-    writeNumber(expires)
+    at = writeVarint(bytes, at, key.length)
+    at = writeVarint(bytes, at, value === null ? 0 : value.length + 1)
+    at = writeVarint(bytes, at, version)
+    at = writeVarint(bytes, at, expires)
     bytes.set(key, at)
     at += key.length
     if (value === null) continue
@@ -113,33 +109,28 @@ export function encodeRecords(items: readonly BackupItem[]): Buffer {
 export function decodeRecords(bytes: Uint8Array): BackupRecord[] | undefined {
   const { buffer, byteOffset, length } = bytes
   const records: BackupRecord[] = []
-  let at = 0
-  /** Returns NaN for a number that is cut off or too long. */
-  const readNumber = (): number => {
-    for (let number = 0, scale = 1; at < length && scale <= 2 ** 49; scale *= 128) {
-      const byte = bytes[at++]!
-      number += (byte & 127) * scale
-      if (byte < 128) return number
+  try {
+    for (const reader = new ByteReader(bytes); reader.left > 0; ) {
+      const start = reader.position
+      const keyBytes = reader.varint()
+      const valueBytes = reader.varint() - 1
+      const version = reader.varint()
+      const expires = reader.varint()
+      const at = reader.position
+      const end = at + keyBytes + Math.max(0, valueBytes)
+      if (keyBytes > WIRE_LIMITS.keyBytesMax || valueBytes > WIRE_LIMITS.valueBytesMax || end > length) return undefined
+      records.push({
+        key: new Uint8Array(buffer, byteOffset + at, keyBytes),
+        value: valueBytes < 0 ? null : new Uint8Array(buffer, byteOffset + at + keyBytes, valueBytes),
+        version,
+        expires,
+        encoded: new Uint8Array(buffer, byteOffset + start, end - start)
+      })
+      reader.position = end
     }
-    return NaN
-  }
-  while (at < length) {
-    const start = at
-    const keyBytes = readNumber()
-    const valueBytes = readNumber() - 1
-    const version = readNumber()
-    const expires = readNumber()
-    const end = at + keyBytes + Math.max(0, valueBytes)
-    const fits = keyBytes <= WIRE_LIMITS.keyBytesMax && valueBytes <= WIRE_LIMITS.valueBytesMax && end <= length
-    if (!fits || Number.isNaN(version + expires)) return undefined
-    records.push({
-      key: new Uint8Array(buffer, byteOffset + at, keyBytes),
-      value: valueBytes < 0 ? null : new Uint8Array(buffer, byteOffset + at + keyBytes, valueBytes),
-      version,
-      expires,
-      encoded: new Uint8Array(buffer, byteOffset + start, end - start)
-    })
-    at = end
+  } catch (error) {
+    if (error instanceof RangeError) return undefined
+    throw error
   }
   return records
 }

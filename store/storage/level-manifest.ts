@@ -10,6 +10,7 @@
  *
  * Pure.
  */
+import { ByteReader } from '../../membership/base/index.ts'
 
 export interface Manifest {
   /**
@@ -62,40 +63,6 @@ function* recordsOf(bytes: Buffer): Generator<Buffer, void, void> {
   }
 }
 
-/** Reads the numbers and strings of one record. */
-class RecordReader {
-  readonly #bytes: Buffer
-  #position = 0
-
-  constructor(bytes: Buffer) {
-    this.#bytes = bytes
-  }
-
-  get ended(): boolean {
-    return this.#position >= this.#bytes.length
-  }
-
-  /**
-   * Reads a varint.
-   * @throws {RangeError} at the end of the record, or if the number is not a safe integer
-   */
-  number(): number {
-    let value = 0
-    for (let factor = 1; ; factor *= 128) {
-      const byte = this.#bytes[this.#position++]
-      if (byte === undefined || factor > 2 ** 49) throw new RangeError('not a number')
-      value += (byte & 127) * factor
-      if (byte < 128) return value
-    }
-  }
-
-  skipString(): void {
-    const length = this.number()
-    this.#position += length
-    if (this.#position > this.#bytes.length) throw new RangeError('cut off')
-  }
-}
-
 /** Returns undefined if the manifest is incomplete or invalid, which LevelDB then reports itself. */
 export function readManifest(bytes: Buffer): Manifest | undefined {
   const tables = new Map<number, number>()
@@ -103,37 +70,38 @@ export function readManifest(bytes: Buffer): Manifest | undefined {
   let nextFile = 0
   try {
     for (const record of recordsOf(bytes)) {
-      const reader = new RecordReader(record)
-      while (!reader.ended) {
-        const change = reader.number()
+      const reader = new ByteReader(record)
+      const skipString = (): unknown => reader.bytes(reader.varint())
+      while (reader.left > 0) {
+        const change = reader.varint()
         switch (change) {
           case CHANGE.comparator:
-            reader.skipString()
+            skipString()
             break
           case CHANGE.log:
-            log = reader.number()
+            log = reader.varint()
             break
           case CHANGE.nextFile:
-            nextFile = reader.number()
+            nextFile = reader.varint()
             break
           case CHANGE.lastSequence:
           case CHANGE.previousLog:
-            reader.number()
+            reader.varint()
             break
           case CHANGE.compactPointer:
-            reader.number()
-            reader.skipString()
+            reader.varint()
+            skipString()
             break
           case CHANGE.deletedTable:
-            reader.number()
-            tables.delete(reader.number())
+            reader.varint()
+            tables.delete(reader.varint())
             break
           case CHANGE.newTable: {
-            reader.number()
-            const number = reader.number()
-            tables.set(number, reader.number())
-            reader.skipString()
-            reader.skipString()
+            reader.varint()
+            const number = reader.varint()
+            tables.set(number, reader.varint())
+            skipString()
+            skipString()
             break
           }
           default:

@@ -12,6 +12,7 @@
  */
 import { open, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { ByteReader } from '../../membership/base/index.ts'
 import { readManifest } from './level-manifest.ts'
 
 /** The result for a table that had wrong checksums. */
@@ -76,34 +77,15 @@ interface BlockHandle {
   readonly size: number
 }
 
-/** Reads varints. @throws {RangeError} at the end of the bytes */
-class VarintReader {
-  readonly #bytes: Buffer
-  position: number
+/** @throws {RangeError} at the end of the bytes */
+const readNumber = (reader: ByteReader): number => reader.varint(Infinity)
 
-  constructor(bytes: Buffer, position = 0) {
-    this.#bytes = bytes
-    this.position = position
-  }
-
-  number(): number {
-    let value = 0
-    for (let factor = 1; ; factor *= 128) {
-      const byte = this.#bytes.readUInt8(this.position++)
-      value += (byte & 127) * factor
-      if (byte < 128) return value
-    }
-  }
-
-  handle(): BlockHandle {
-    return { offset: this.number(), size: this.number() }
-  }
-}
+const readHandle = (reader: ByteReader): BlockHandle => ({ offset: readNumber(reader), size: readNumber(reader) })
 
 /** Decompresses Snappy's raw format. The input has passed its checksum. */
 function decompress(input: Buffer): Buffer {
-  const header = new VarintReader(input)
-  const output = Buffer.alloc(header.number())
+  const header = new ByteReader(input)
+  const output = Buffer.alloc(readNumber(header))
   for (let at = header.position, end = 0; at < input.length; ) {
     const tag = input[at++]!
     const kind = tag & 3
@@ -130,10 +112,10 @@ function handlesIn(table: Buffer, { offset, size }: BlockHandle): BlockHandle[] 
   const block = table[offset + size] === SNAPPY ? decompress(stored) : stored
   const end = block.length - 4 * (1 + block.readUInt32LE(block.length - 4))
   const handles: BlockHandle[] = []
-  for (const reader = new VarintReader(block); reader.position < end; ) {
-    const [, keyBytes] = [reader.number(), reader.number(), reader.number()]
+  for (const reader = new ByteReader(block); reader.position < end; ) {
+    const [, keyBytes] = [readNumber(reader), readNumber(reader), readNumber(reader)]
     reader.position += keyBytes
-    handles.push(reader.handle())
+    handles.push(readHandle(reader))
   }
   return handles
 }
@@ -170,10 +152,10 @@ async function verifyBlocks(table: Buffer, pace: Pace): Promise<number[] | strin
     corrected.push(byte)
     return true
   }
-  const reader = new VarintReader(table, footer)
+  const reader = new ByteReader(table.subarray(footer))
   let unpaced = 0
   try {
-    for (const index of [reader.handle(), reader.handle()]) {
+    for (const index of [readHandle(reader), readHandle(reader)]) {
       if (!isIntact(index)) return 'has an index block that does not match its checksum'
       for (const block of handlesIn(table, index)) {
         if (!isIntact(block)) return `has a block at offset ${block.offset} that does not match its checksum`

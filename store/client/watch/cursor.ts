@@ -13,6 +13,7 @@
  */
 import { createHash } from 'node:crypto'
 import { constants, deflateRawSync, inflateRawSync } from 'node:zlib'
+import { ByteReader, writeVarint } from '../../../membership/base/index.ts'
 import { checks } from '../../checks.ts'
 import { StoreError } from '../../errors.ts'
 import { FORMAT_VERSIONS } from '../../protocol/versions.ts'
@@ -115,10 +116,10 @@ export class WatchProgress {
 
 // Encoding
 
-/** Seven bits per byte, least significant first. The high bit is set in all bytes but the last. */
-function* varint(value: number): Generator<number> {
-  for (; value >= 128; value = Math.floor(value / 128)) yield 128 + (value % 128)
-  yield value
+function varint(value: number): number[] {
+  const bytes: number[] = []
+  writeVarint(bytes, 0, value)
+  return bytes
 }
 
 const encodeSkips = (skips: WatchPlace['skips']): number[] => [
@@ -194,30 +195,14 @@ const { fail } = checks(
   problem => new StoreError('STORE_INVALID_OPTIONS', `since is not a cursor of this watch: ${problem}`)
 )
 
-class CursorReader {
-  readonly #bytes: Buffer
-  #offset = 0
-
+class CursorReader extends ByteReader {
   constructor(bytes: Buffer) {
-    this.#bytes = bytes
+    super(bytes, () => fail('it is incomplete'))
   }
 
-  byte(): number {
-    return this.#bytes[this.#offset++] ?? fail('it is incomplete')
-  }
-
-  bytes(length: number): Buffer {
-    if (this.#offset + length > this.#bytes.length) return fail('it is incomplete')
-    return this.#bytes.subarray(this.#offset, (this.#offset += length))
-  }
-
-  varint(): number {
-    for (let value = 0, factor = 1; ; factor *= 128) {
-      const digit = this.byte()
-      value += (digit & 127) * factor
-      if (!Number.isSafeInteger(value)) return fail('a position is out of range')
-      if (digit < 128) return value
-    }
+  override varint(): number {
+    const value = super.varint(Infinity)
+    return Number.isSafeInteger(value) ? value : fail('a position is out of range')
   }
 
   skips(partitions: number): Map<number, number> {
@@ -231,7 +216,7 @@ class CursorReader {
   }
 
   end(): void {
-    if (this.#offset !== this.#bytes.length) fail('it is too long')
+    if (this.left > 0) fail('it is too long')
   }
 }
 
@@ -254,8 +239,8 @@ function decodeExact(
   { clusterId, prefix, partitions }: WatchScope,
   isPlain: boolean
 ): WatchPlace {
-  if (reader.bytes(reader.varint()).toString() !== clusterId) return fail('it belongs to another cluster')
-  if (!reader.bytes(reader.varint()).equals(prefix)) return fail('it belongs to another prefix')
+  if (Buffer.from(reader.bytes(reader.varint())).toString() !== clusterId) return fail('it belongs to another cluster')
+  if (Buffer.compare(reader.bytes(reader.varint()), prefix) !== 0) return fail('it belongs to another prefix')
   if (reader.varint() !== partitions.length || reader.varint() !== partitions[0])
     return fail('it covers other partitions')
   const skips = reader.skips(partitions.length)
@@ -273,7 +258,7 @@ function decodeExact(
 }
 
 function decodeTruncated(reader: CursorReader, scope: WatchScope): TruncatedPlace {
-  if (!reader.bytes(SCOPE_HASH_BYTES).equals(scopeHash(scope))) return fail('it belongs to another cluster or prefix')
+  if (!scopeHash(scope).equals(reader.bytes(SCOPE_HASH_BYTES))) return fail('it belongs to another cluster or prefix')
   const expected = reader.bytes(CHECKSUM_BYTES)
   const skips = reader.skips(scope.partitions.length)
   const bits = reader.byte()
