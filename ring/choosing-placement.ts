@@ -6,6 +6,7 @@
  *
  * Pure, apart from the `failed` callback.
  */
+import { compareText } from '../membership/base/index.ts'
 import type { Metadata, StoreId } from '../membership/model/index.ts'
 import { beginStep, emptyTable, finishStep } from './step.ts'
 import { checkStrategy, misspelledNameProblem, optionChecks } from './checks.ts'
@@ -13,7 +14,7 @@ import { RingError } from './errors.ts'
 import { foldPlacement } from './fold-placement.ts'
 import type { PartitionIndex } from './partition.ts'
 import { completeOptions, type PlacementOptions, type PlacementStrategy, type Roster } from './placement.ts'
-import { compareText, isActive } from './stores.ts'
+import { isActive } from './stores.ts'
 import type { TableData } from './table-data.ts'
 import { decodeTable, encodeTable } from './table-codec.ts'
 import { dataOf, PlacementTable } from './table.ts'

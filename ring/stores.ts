@@ -6,6 +6,7 @@
  *
  * Pure.
  */
+import { compareText } from '../membership/base/index.ts'
 import type { StoreId } from '../membership/model/index.ts'
 import { configurationChecks, describeValue } from './checks.ts'
 import { RingError } from './errors.ts'
@@ -36,8 +37,6 @@ export interface StoreRecord {
   /** A hash of the store ID, used to break ties. */
   readonly seed: number
 }
-
-export const compareText = (a: string, b: string): number => (a < b ? -1 : a > b ? 1 : 0)
 
 /**
  * Whether a store can be assigned replicas, because it is present and has a positive weight.

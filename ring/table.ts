@@ -4,11 +4,12 @@
  * Pure and immutable. Derived values are computed lazily and cached.
  */
 import { createHash } from 'node:crypto'
+import { compareText } from '../membership/base/index.ts'
 import type { StoreId } from '../membership/model/index.ts'
 import { optionChecks, describeValue } from './checks.ts'
 import type { PartitionIndex } from './partition.ts'
 import type { Placement, Violation } from './placement.ts'
-import { compareText, isActive, type StoreRecord, zoneIndexes } from './stores.ts'
+import { isActive, type StoreRecord, zoneIndexes } from './stores.ts'
 import { EMPTY, type TableData } from './table-data.ts'
 import { encodeTable } from './table-codec.ts'
 

@@ -15,7 +15,8 @@ export const PRIVATE_FILE = 0o600
  */
 const NO_DIRECTORY_SYNC: readonly unknown[] = Object.freeze(['EINVAL', 'ENOTSUP', 'EBADF', 'EPERM', 'EACCES'])
 
-const codeOf = (error: unknown): string | undefined => (error as NodeJS.ErrnoException).code
+/** The `code` of a thrown value, such as 'ENOENT'. */
+export const codeOf = (error: unknown): string | undefined => (error as NodeJS.ErrnoException | undefined)?.code
 
 /** Makes the names in a directory durable. Windows cannot sync a directory, and NTFS journals its changes. */
 export async function syncDirectory(path: string): Promise<void> {

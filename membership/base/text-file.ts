@@ -3,10 +3,11 @@
  *
  * Pure.
  */
+import { asBuffer } from './values.ts'
 
 /** The text of a file, without its byte order mark. */
 export function decodeText(bytes: Uint8Array): string {
-  const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+  const buffer = asBuffer(bytes)
   if (buffer[0] === 0xff && buffer[1] === 0xfe) return buffer.subarray(2).toString('utf16le')
   if (buffer[0] === 0xfe && buffer[1] === 0xff)
     return Buffer.from(buffer.subarray(2, buffer.length & ~1))

@@ -9,6 +9,7 @@
  */
 import { createHash } from 'node:crypto'
 import { describeValue } from '../base/checks.ts'
+import { compareText } from '../base/values.ts'
 import type { Address } from '../environment/environment.ts'
 import { optionChecks } from '../base/option-checks.ts'
 
@@ -136,8 +137,6 @@ export interface Cut {
   /** Updates of remaining members, at most one each, sorted by member ID. */
   readonly updates: readonly Update[]
 }
-
-const compareText = (a: string, b: string): number => (a < b ? -1 : a > b ? 1 : 0)
 
 export const compareMembers = (a: Member, b: Member): number => compareText(a.id, b.id)
 

@@ -4,8 +4,9 @@
  * Each client has one counter, whose TTL is its window. The window starts with the client's first request and is timed
  * by the cluster, so it does not depend on the clocks of the web servers.
  */
+import type { AnyClient } from '../client/client.ts'
 import { CallOrder } from './call-order.ts'
-import { type AnyClient, isOverdue, prefixOf, type PrefixOptions, succeeds, TEXT, toTtlMs } from './keyspace.ts'
+import { isOverdue, prefixOf, type PrefixOptions, succeeds, TEXT, toTtlMs } from './keyspace.ts'
 
 export type { PrefixOptions } from './keyspace.ts'
 

@@ -5,10 +5,11 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { optionChecks } from '../checks.ts'
+import type { AnyClient } from '../client/client.ts'
 import type { VersionedEntry } from '../client/versions.ts'
 import { WIRE_LIMITS } from '../protocol/wire-limits.ts'
 import { CallOrder } from './call-order.ts'
-import { type AnyClient, prefixOf, type PrefixOptions, succeeds, toTtlMs } from './keyspace.ts'
+import { prefixOf, type PrefixOptions, succeeds, toTtlMs } from './keyspace.ts'
 import { areSame, type Cookie, type CookieSettings, expiryOf, settingsOf } from './session-cookie.ts'
 
 /** The options of `createSessionStore`. */

@@ -1,12 +1,8 @@
 /** What the adapters share: the client that they accept, and how they store text under a prefix with a TTL. */
 import { optionChecks, refuseUnknownNames } from '../checks.ts'
-import type { Client } from '../client/client.ts'
+import type { AnyClient } from '../client/client.ts'
 import { StoreError } from '../errors.ts'
 import { WIRE_LIMITS } from '../protocol/wire-limits.ts'
-
-/** A client with any encodings. The adapters pass their own. */
-// eslint-disable-next-line @typescript-eslint/no-explicit-any -- the encodings of the client are not used
-export type AnyClient = Client<any, any>
 
 /** The options that every adapter accepts. */
 export interface PrefixOptions {

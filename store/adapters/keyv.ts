@@ -1,9 +1,10 @@
 /** `coterie/keyv`: a storage adapter for Keyv 5 and 6. */
 import { EventEmitter } from 'node:events'
 import { optionChecks } from '../checks.ts'
+import type { AnyClient } from '../client/client.ts'
 import { checkStep } from '../client/requests.ts'
 import { CallOrder } from './call-order.ts'
-import { type AnyClient, prefixOf, type PrefixOptions, succeeds, TEXT, toTtlMs } from './keyspace.ts'
+import { prefixOf, type PrefixOptions, succeeds, TEXT, toTtlMs } from './keyspace.ts'
 import { expiresAt, isLive, textOf } from './keyv-values.ts'
 
 export type { PrefixOptions } from './keyspace.ts'

@@ -22,6 +22,7 @@ import type { AgreedState } from '../protocol/agreed-state.ts'
 import { fitsInTags, type ForceOrder, type Survivor, withOrder } from '../protocol/force-order.ts'
 import { isQuorum } from '../replication/leader/candidacy.ts'
 import { latestSurvey, planQuorumRecovery } from './recovery.ts'
+import { compareGroups } from './replica-summary.ts'
 import { possibleHolders, type Survey, type SurveyRow } from './survey.ts'
 
 /** A partition that a forced recovery makes available again. */
@@ -61,9 +62,6 @@ interface ReportedRow {
   readonly from: StoreId
   readonly row: SurveyRow
 }
-
-/** Orders the groups of a partition by their last forced recovery, then by generation. */
-const compareGroups = (a: SurveyRow, b: SurveyRow): number => a.forced - b.forced || a.generation - b.generation
 
 /**
  * Orders replicas by how advanced they are. Complete replicas of the latest group rank highest, and are compared as in

@@ -11,6 +11,7 @@
  * Pure: time is an argument, and the sample is drawn from a generator with a fixed seed.
  */
 import { isInternalKey } from '../protocol/internal-keys.ts'
+import { keyText } from '../protocol/key-range.ts'
 import { PERIOD_MS } from './operation-meter.ts'
 
 /** The number of keys that are counted per period. With keys of 4 KiB, two periods take 1 MiB. */
@@ -47,8 +48,6 @@ interface Counter {
   writes: number
 }
 
-const nameOf = (key: Uint8Array): string => Buffer.from(key.buffer, key.byteOffset, key.length).toString('latin1')
-
 export class HotKeySampler {
   /** Invariant: size <= COUNTERS_MAX. */
   #counters = new Map<string, Counter>()
@@ -74,8 +73,8 @@ export class HotKeySampler {
     // A fixed distance would always hit the same key of a periodic workload.
     this.#untilSample = 1 + this.#randomBelow(2 * this.#stride - 1)
     const keys = new Map<string, KeyUse>()
-    for (const key of this.#choose(reads)) keys.set(nameOf(key), 'reads')
-    for (const key of this.#choose(writes)) keys.set(nameOf(key), 'writes')
+    for (const key of this.#choose(reads)) keys.set(keyText(key), 'reads')
+    for (const key of this.#choose(writes)) keys.set(keyText(key), 'writes')
     return { keys, weight }
   }
 
@@ -150,7 +149,7 @@ export class HotKeySampler {
 export function hottestOf(keys: readonly HotKey[]): HotKey[] {
   const sums = new Map<string, HotKey>()
   for (const { key, reads, writes } of keys) {
-    const name = nameOf(key)
+    const name = keyText(key)
     const sum = sums.get(name)
     sums.set(name, { key, reads: reads + (sum?.reads ?? 0), writes: writes + (sum?.writes ?? 0) })
   }

@@ -11,7 +11,13 @@
 import { majorityOf, type StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex, Placement } from '../../ring/index.ts'
 import { isQuorum } from '../replication/leader/candidacy.ts'
-import { type ReplicaSummary, type ReplicaSummaryEntry, isComplete, type ReplicaCondition } from './replica-summary.ts'
+import {
+  compareGroups,
+  type ReplicaSummary,
+  type ReplicaSummaryEntry,
+  isComplete,
+  type ReplicaCondition
+} from './replica-summary.ts'
 
 export interface PartitionState {
   readonly partition: number
@@ -56,9 +62,6 @@ interface GroupReport {
   readonly entry: ReplicaSummaryEntry
   readonly stores: readonly StoreId[]
 }
-
-const compareGroups = (a: ReplicaSummaryEntry, b: ReplicaSummaryEntry): number =>
-  a.forced - b.forced || a.generation - b.generation
 
 /** For each partition, the entries of the stores that know its latest group. */
 function latestGroupReports(summaries: CollectedSummaries['summaries']): Map<number, GroupReport[]> {

@@ -98,3 +98,8 @@ function extend(description: Description, part: number | string): Description {
   if (next === undefined) longer.set(part, (next = {}))
   return next
 }
+
+type GroupAge = Pick<ReplicaSummaryEntry, 'forced' | 'generation'>
+
+/** Orders the groups of a partition by their last forced recovery, then by generation. */
+export const compareGroups = (a: GroupAge, b: GroupAge): number => a.forced - b.forced || a.generation - b.generation

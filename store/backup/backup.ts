@@ -7,27 +7,19 @@
  * Owns the snapshot and the directory, until the promise settles.
  */
 import { RELEASE_VERSION } from '../../membership/base/index.ts'
+import type { AnyClient } from '../client/client.ts'
 import type { ClientInternals } from '../client/internals.ts'
 import { readState } from '../client/router.ts'
 import { takeClusterSnapshot } from '../client/snapshot/backup-snapshot.ts'
 import type { ClusterSnapshot } from '../client/snapshot/cluster-snapshot.ts'
 import { StoreError } from '../errors.ts'
+import { codeOf } from '../files.ts'
 import { type BackupSummary, summaryOf } from './check.ts'
 import { BackupDirectory } from './directory.ts'
-import { codeOf } from './files.ts'
 import { type Manifest, type ManifestContents, type PartitionEntry, readManifest } from './manifest.ts'
 import { type EarlierPartition, PartitionBackup, type Totals } from './partition-backup.ts'
 import { type BackupProgress, ProgressMeter } from './progress.ts'
-import {
-  abortable,
-  type AnyClient,
-  checkOptions,
-  checkPath,
-  inParallel,
-  internalsOf,
-  RateLimit,
-  type WorkOptions
-} from './work.ts'
+import { abortable, checkOptions, checkPath, inParallel, internalsOf, RateLimit, type WorkOptions } from './work.ts'
 import { isRestoring, RESTORE_UNFINISHED } from '../protocol/restore-state.ts'
 
 /** The options of {@link backup}. */

@@ -15,9 +15,9 @@ import { type FileHandle, link, open, readdir, readFile, rename, rm, stat } from
 import { basename, join } from 'node:path'
 import { list, wire } from '../../membership/base/index.ts'
 import { StoreError } from '../errors.ts'
-import { createDirectory, PRIVATE_FILE, syncDirectory } from '../files.ts'
+import { codeOf, createDirectory, PRIVATE_FILE, syncDirectory } from '../files.ts'
 import { checkSize, isDataFileName, locate, type LocatedFile } from './data-file.ts'
-import { codeOf, ifExists, isTemporaryName, onFile, temporaryPath } from './files.ts'
+import { ifExists, isTemporaryName, onFile, temporaryPath } from './files.ts'
 import {
   checksumOf,
   encodeManifest,

@@ -2,9 +2,8 @@
 import { join } from 'node:path'
 import { createSystemRandom } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
+import { codeOf } from '../files.ts'
 import { damaged } from './damage.ts'
-
-export const codeOf = (error: unknown): string | undefined => (error as NodeJS.ErrnoException | undefined)?.code
 
 /**
  * Runs a file operation, and converts a system error to an error that names the file.

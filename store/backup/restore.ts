@@ -6,6 +6,7 @@
  * so any process that has the backup can resume it.
  */
 import { optionChecks } from '../checks.ts'
+import type { AnyClient } from '../client/client.ts'
 import type { ClientInternals } from '../client/internals.ts'
 import type { CallOptions } from '../client/options.ts'
 import { recordPages } from '../client/records.ts'
@@ -21,7 +22,7 @@ import type { BackupProgress } from './progress.ts'
 import { RestoreControl } from './restore-control.ts'
 import { restoreFloor } from './restore-floor.ts'
 import { type RestoreScope, type RestoreSource, RestoreWriter } from './restore-writer.ts'
-import { abortable, type AnyClient, checkOptions, checkPath, internalsOf, type WorkOptions } from './work.ts'
+import { abortable, checkOptions, checkPath, internalsOf, type WorkOptions } from './work.ts'
 
 /** The options of {@link restore}. */
 export interface RestoreOptions {

@@ -2,7 +2,7 @@
 import { whenAborted } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../checks.ts'
-import type { Client } from '../client/client.ts'
+import type { AnyClient } from '../client/client.ts'
 import { type ClientInternals, INTERNALS } from '../client/internals.ts'
 import { callDeadlineMs } from '../client/options.ts'
 import { StoreError } from '../errors.ts'
@@ -13,10 +13,6 @@ export const DEADLINE_MS = 60_000
 /** After an idle period, a rate limit allows a burst of this many milliseconds. */
 const BURST_MS = 100
 const REPEATS_MAX = 5
-
-/** A client with any encodings. Backups and restores work on the stored bytes. */
-// eslint-disable-next-line @typescript-eslint/no-explicit-any -- the encodings do not matter
-export type AnyClient = Client<any, any>
 
 interface GivenOptions {
   readonly signal?: AbortSignal | null | undefined

@@ -5,7 +5,7 @@
  */
 import { StoreError } from '../errors.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
-import { count } from '../../membership/base/index.ts'
+import { asBuffer, count } from '../../membership/base/index.ts'
 import { csvRows } from './csv-rows.ts'
 import { decode, encodingNamed, encodingOf, withUnixLines } from './decoding.ts'
 import { jsonRows } from './json-rows.ts'
@@ -183,7 +183,7 @@ function formatOf(sample: string, { format, delimiter, name = '' }: InputOptions
 /** Splits the source into chunks of at most `HEAD_BYTES`, to bound the work and memory per chunk. */
 async function* buffersOf(source: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer> {
   for await (const chunk of source) {
-    const bytes = Buffer.from(chunk.buffer, chunk.byteOffset, chunk.length)
+    const bytes = asBuffer(chunk)
     for (let at = 0; at < bytes.length; at += HEAD_BYTES) yield bytes.subarray(at, at + HEAD_BYTES)
   }
 }

@@ -2,6 +2,7 @@
  * Reads and writes encoded keys. It validates them, groups them by partition, performs one call per group, and combines
  * the responses.
  */
+import { asBuffer } from '../../membership/base/index.ts'
 import { type Operation, operationBytes, type TransactionStep, WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { isInternalKey, checkNotInternalKey } from '../protocol/internal-keys.ts'
 import { optionChecks } from '../checks.ts'
@@ -63,10 +64,6 @@ interface Group<Item> {
   /** Bytes of keys and values. */
   bytes: number
 }
-
-/** The same bytes as a Buffer, without a copy. */
-export const asBuffer = (bytes: Uint8Array): Buffer =>
-  Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 
 // Validation
 

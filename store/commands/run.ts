@@ -8,7 +8,6 @@
 import { partitionOf, routingKey } from '../../ring/index.ts'
 import { optionChecks, refuseUnknownNames } from '../checks.ts'
 import { StoreError } from '../errors.ts'
-import { keyText } from '../log/keys.ts'
 import { type Ballot, compareBallots, NO_BALLOT } from '../log/entries.ts'
 import type { CommandReadResult } from '../replication/protocol/effects.ts'
 import { type Operation, operationBytes, WIRE_LIMITS } from '../protocol/client-messages.ts'
@@ -20,6 +19,7 @@ import {
   isEmpty,
   isWithin,
   type KeyRange,
+  keyText,
   rangeOf,
   rest,
   tagOfRange,

@@ -40,7 +40,3 @@ export function copyBytes(target: Uint8Array, at: number, source: Uint8Array, st
   else for (let from = start, to = at; from < end; ) target[to++] = source[from++]!
   return at + end - start
 }
-
-/** The same bytes as a Buffer, without a copy. */
-export const asBuffer = (bytes: Uint8Array): Buffer =>
-  Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)

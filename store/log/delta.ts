@@ -12,7 +12,7 @@
  *
  * Pure.
  */
-import { keyText } from './keys.ts'
+import { keyText } from '../protocol/key-range.ts'
 import type { ReplicaData } from './replica-data.ts'
 import type { Item, StoredValues } from './item-block.ts'
 import { changedKeysOf, type Entry, KEYS_ONLY_BYTES_MAX, keysOnlyBytes, totalBytes, withoutValues } from './entries.ts'

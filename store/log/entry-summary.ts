@@ -18,10 +18,11 @@
  *
  * Pure.
  */
+import { asBuffer } from '../../membership/base/index.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { ArchivedLog } from './archived-log.ts'
 import { read16, read32, read64, write16, write32, write64 } from './big-endian.ts'
-import { asBuffer, ByteWriter, copyBytes } from './byte-writer.ts'
+import { ByteWriter, copyBytes } from './byte-writer.ts'
 import { entryChecks, forEachChange, ORDINARY } from './encoded-write.ts'
 import {
   type Ballot,

@@ -5,8 +5,7 @@
  *
  * Pure.
  */
-import { isWithin, type KeyRange } from '../protocol/key-range.ts'
-import { keyText } from './keys.ts'
+import { isWithin, type KeyRange, keyText } from '../protocol/key-range.ts'
 import type { PartitionLog } from './log.ts'
 import type { LogAccount } from './log-memory.ts'
 

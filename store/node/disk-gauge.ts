@@ -2,6 +2,7 @@
 import type { Stats } from 'node:fs'
 import { lstat, readdir, stat, statfs } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
+import { codeOf } from '../files.ts'
 import type { DiskGauge } from '../partitions/disk-monitor.ts'
 
 /** The unit of `Stats.blocks`. */
@@ -18,14 +19,12 @@ const PROBED_FILES_MAX = 10_000
 /** Some file systems round modification times down to a multiple of this. */
 const TIME_RESOLUTION_MS = 2000
 
-const codeOf = (error: unknown): string => (error as NodeJS.ErrnoException).code ?? ''
-
 /** Returns undefined for a file that has just been deleted, or that belongs to another user, such as `lost+found`. */
 async function unlessInaccessible<Result>(operation: Promise<Result>): Promise<Result | undefined> {
   try {
     return await operation
   } catch (error) {
-    if (['ENOENT', 'EACCES', 'EPERM'].includes(codeOf(error))) return undefined
+    if (['ENOENT', 'EACCES', 'EPERM'].includes(codeOf(error) ?? '')) return undefined
     throw error
   }
 }
@@ -89,7 +88,7 @@ export async function openPluginDiskGauge(directory: string, openedAtMs: number)
     }
   } catch (error) {
     // A system error means that the name is not a path: it does not exist, is too long, or has invalid characters.
-    if (codeOf(error) === '') throw error
+    if (codeOf(error) === undefined) throw error
   }
   return undefined
 }

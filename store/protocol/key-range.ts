@@ -123,6 +123,10 @@ export function rangeOf({ gt, gte, lt, lte, encodedPrefix: prefix = EVERYTHING.f
   return { from: compareKeys(prefix, from) > 0 ? prefix : from, to: end !== null && isBelow(end, to) ? end : to }
 }
 
+/** True if the keys are equal, or both null. */
+export const sameKey = (a: Uint8Array | null, b: Uint8Array | null): boolean =>
+  a === b || (a !== null && b !== null && Buffer.compare(a, b) === 0)
+
 /** V8 stores typed arrays up to this size on the heap. Accessing their `buffer` moves them off it, which is slow. */
 const SHORT_KEY_BYTES = 64
 

@@ -4,7 +4,7 @@
  *
  * Pure.
  */
-import { wire } from '../../membership/base/index.ts'
+import { asBuffer, wire } from '../../membership/base/index.ts'
 import { advances, compareKeys, isEmpty, isWithin, upTo } from './key-range.ts'
 import { WIRE_LIMITS } from './wire-limits.ts'
 
@@ -82,7 +82,7 @@ export type PageContents = Omit<Page, 'logIndexes'>
 
 /** The keys and values of a page of entries, as views of its bytes. */
 export function entriesOf({ bytes, lengths }: PageContents): [key: Buffer, value: Buffer][] {
-  const all = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
+  const all = asBuffer(bytes)
   const entries: [Buffer, Buffer][] = []
   for (let index = 0, at = 0; index < lengths.length; index += 2)
     entries.push([all.subarray(at, (at += lengths[index]!)), all.subarray(at, (at += lengths[index + 1]!))])

@@ -5,11 +5,12 @@
  */
 import { CHANNELS, type Transport } from '../../membership/environment/index.ts'
 import { optionChecks } from '../checks.ts'
+import type { AnyClient } from '../client/client.ts'
 import { StoreError } from '../errors.ts'
 import type { StoreNode } from '../node/node.ts'
 import { ServiceRouter } from '../node/service-router.ts'
 import { NODE_SERVICE_TAGS } from '../node/service-tags.ts'
-import { type AnyClient, type ResolvedServiceOptions, resolveServiceOptions, type ServiceOptions } from './options.ts'
+import { type ResolvedServiceOptions, resolveServiceOptions, type ServiceOptions } from './options.ts'
 import type { ServiceMembership } from './ownership-driver.ts'
 import { Service } from './service.ts'
 

@@ -6,12 +6,8 @@
 import type { StoreId } from '../../membership/model/index.ts'
 import { isPartitionCount } from '../../ring/index.ts'
 import { optionChecks, refuseUnknownNames } from '../checks.ts'
-import type { Client } from '../client/client.ts'
+import type { AnyClient } from '../client/client.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
-
-/** A client with any key and value types. */
-// eslint-disable-next-line @typescript-eslint/no-explicit-any -- the service gives the encodings with each call
-export type AnyClient = Client<any, any>
 
 /** Describes this process's ownership of a partition. Every function of a service receives it. */
 export interface OwnershipContext {

@@ -5,8 +5,8 @@
  * Pure.
  */
 import { keyFingerprint } from '../log/fingerprint.ts'
-import { sameKey } from '../log/keys.ts'
 import type { StoreWrite } from '../log/store-writes.ts'
+import { sameKey } from '../protocol/key-range.ts'
 import { changesOf } from './logged-entries.ts'
 
 type ItemWrite = StoreWrite & { kind: 'item' }

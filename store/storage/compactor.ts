@@ -9,9 +9,8 @@
  * It does nothing if the database has no `compactRange`. The caller decides when to call `run`.
  */
 import type { Database } from '../../membership/environment/index.ts'
-import { successor } from '../protocol/key-range.ts'
+import { keyText, successor } from '../protocol/key-range.ts'
 import { replicaRange, isIndexKey, ranges, type RecordRange } from './layout.ts'
-import { mapKeyOf } from './memtable.ts'
 
 /** Fewer deletions than this are ignored, unless they add up to `BYTES_MIN`. */
 const DELETIONS_MIN = 1000
@@ -58,7 +57,7 @@ const GROUP_BYTES = 7
 /** One in this many key index deletions is sampled. See `deletedFromIndex`. */
 const INDEX_SAMPLE = 128
 
-const groupOf = (key: Uint8Array): string => mapKeyOf(isIndexKey(key) ? key : key.subarray(0, GROUP_BYTES))
+const groupOf = (key: Uint8Array): string => keyText(isIndexKey(key) ? key : key.subarray(0, GROUP_BYTES))
 
 function compactable(database: Database & Partial<Compactable>): Compactable | undefined {
   return typeof database.compactRange === 'function' && typeof database.approximateSize === 'function'

@@ -7,8 +7,8 @@
  *
  * Owns: the frames under construction.
  */
+import { asBuffer } from '../../membership/base/index.ts'
 import type { BodyBytes } from '../log/body-bytes.ts'
-import { asBuffer } from '../log/byte-writer.ts'
 import type { EntryBody } from '../log/entries.ts'
 import { BlockCursor, NOT_LOGGED } from '../log/entry-block.ts'
 import type { DurableState, StoreWrite } from '../log/store-writes.ts'

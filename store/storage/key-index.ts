@@ -18,10 +18,10 @@
  */
 import { read16, read32, write16, write32 } from '../log/big-endian.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
+import { keyText } from '../protocol/key-range.ts'
 import { type DatabaseChange, SLICE_RECORDS } from './batches.ts'
 import { CHECKSUM_BYTES, damaged, writeChecksum, verifyChecksum } from './checksum.ts'
 import { replicaOf, indexKey, userKeyOf } from './layout.ts'
-import { mapKeyOf } from './memtable.ts'
 
 const ENTRY_BYTES = 7
 
@@ -104,7 +104,7 @@ export async function indexChanges(
     }
     const stored = await read(keys)
     keys.forEach((key, index) => {
-      const name = mapKeyOf(key)
+      const name = keyText(key)
       const position = positions.get(name) ?? changes.length
       const before = position < changes.length ? changes[position]![1] : stored[index]
       positions.set(name, position)

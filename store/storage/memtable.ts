@@ -9,10 +9,11 @@
  *
  * Pure.
  */
+import { asBuffer } from '../../membership/base/index.ts'
 import { read16, read32, write32 } from '../log/big-endian.ts'
-import { asBuffer, ByteWriter } from '../log/byte-writer.ts'
+import { ByteWriter } from '../log/byte-writer.ts'
 import { isExpiring } from '../protocol/ephemeral-records.ts'
-import type { KeyRange } from '../protocol/key-range.ts'
+import { type KeyRange, keyText } from '../protocol/key-range.ts'
 import type { DatabaseChange } from './batches.ts'
 import { CHECKSUM_BYTES, writeChecksum } from './checksum.ts'
 import {
@@ -28,9 +29,6 @@ import {
   valueBytes,
   writeValue
 } from './layout.ts'
-
-/** Converts a key to a string for use in maps, with one character per byte. */
-export const mapKeyOf = (key: Uint8Array): string => asBuffer(key).toString('latin1')
 
 /**
  * The changes of one kind and replica, by `nameOf` their keys. A number is the offset of a packed item:
@@ -80,7 +78,7 @@ export class Memtable {
 
   /**
    * Copies an item and, if it expires, adds a record of the expiry index. Null deletes the item.
-   * @param name the user's key, as `mapKeyOf` returns it
+   * @param name the user's key, as `keyText` returns it
    */
   setItem(
     partition: number,
@@ -193,7 +191,7 @@ export class Memtable {
   copyRangeTo(changes: DatabaseChange[], partition: number, dataId: number, range: KeyRange): DatabaseChange[] {
     const id = replicaKey(partition, dataId)
     const group = this.#groups.get(id)
-    const [from, to] = [mapKeyOf(range.from), range.to === null ? null : mapKeyOf(range.to)]
+    const [from, to] = [keyText(range.from), range.to === null ? null : keyText(range.to)]
     group?.forEach((change, name) => {
       if (name >= from && (to === null || name < to))
         changes.push(typeof change === 'number' ? this.#unpack(id, group, name, change) : change)

@@ -12,10 +12,10 @@
  *
  * Owns: the temporary engine that it writes with.
  */
+import { asBuffer } from '../../membership/base/index.ts'
 import type { Database, Log } from '../../membership/environment/index.ts'
 import { read48 } from '../log/big-endian.ts'
 import { BodyBytes } from '../log/body-bytes.ts'
-import { asBuffer } from '../log/byte-writer.ts'
 import type { DurableState, StoreWrite } from '../log/store-writes.ts'
 import type { Entry } from '../log/entries.ts'
 import { decodeBody } from '../log/entry-codec.ts'

@@ -16,7 +16,7 @@ import type { Clock, Database } from '../../membership/environment/index.ts'
 import { EncodedWrite, forEachChange } from '../log/encoded-write.ts'
 import { ItemCursor } from '../log/item-block.ts'
 import { readSummaries } from '../log/entry-summary.ts'
-import type { KeyRange } from '../protocol/key-range.ts'
+import { type KeyRange, keyText } from '../protocol/key-range.ts'
 import type { BatchChain } from './batch-chain.ts'
 import { type DatabaseChange, nextTurn, SLICE_RECORDS, writeBatch } from './batches.ts'
 import { checksumOf, unlessDamaged } from './checksum.ts'
@@ -39,7 +39,7 @@ import {
 } from './layout.ts'
 import { LogIndex } from './log-index.ts'
 import { type AppliedEntries, changesIn, changesOf, pointerInto } from './logged-entries.ts'
-import { mapKeyOf, Memtable } from './memtable.ts'
+import { Memtable } from './memtable.ts'
 import { type SegmentTable, weightOf } from './segment-table.ts'
 import { StoredReplicas } from './stored-replicas.ts'
 import { positionAfter, type WalPosition } from './wal.ts'
@@ -253,7 +253,7 @@ export class StoreIndex {
 
   #applyEntry(partition: number, dataId: number, seq: number, entry: AppliedEntries[number]): void {
     for (const change of entry.kind === 'logged' ? changesIn(entry.bytes) : changesOf(entry)) {
-      const name = mapKeyOf(change.key)
+      const name = keyText(change.key)
       if (change.kind === 'del') this.#changes.setItem(partition, dataId, name, seq, null)
       else {
         const { value, expires } = change

@@ -4,9 +4,8 @@
  * The caller must `add` a record's earlier state before the database changes it. Reads consult the undo log after the
  * database, so they can undo every change that the database has shown them.
  */
-import { compareKeys } from '../protocol/key-range.ts'
+import { compareKeys, keyText } from '../protocol/key-range.ts'
 import type { DatabaseChange, DatabaseRecord, KeyBounds, ReadBounds } from './batches.ts'
-import { mapKeyOf } from './memtable.ts'
 import type { RecordSource } from './record-source.ts'
 
 /** The approximate heap size of one change, without its key and record. */
@@ -32,13 +31,13 @@ export class UndoLog implements RecordSource {
   }
 
   has(key: Uint8Array): boolean {
-    return this.#earlier.has(mapKeyOf(key))
+    return this.#earlier.has(keyText(key))
   }
 
   /** Keeps a record, unless an even earlier state of its key is known. */
   add(key: Uint8Array, record: Uint8Array | null): void {
     if (this.has(key)) return
-    this.#earlier.set(mapKeyOf(key), record)
+    this.#earlier.set(keyText(key), record)
     this.#changes.push([key, record])
     this.#isSorted = false
     this.#bytes += CHANGE_OVERHEAD_BYTES + 2 * key.length + (record?.length ?? 0)
@@ -47,7 +46,7 @@ export class UndoLog implements RecordSource {
   async getMany(keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {
     const records = await this.#current.getMany(keys)
     return keys.map((key, index) => {
-      const earlier = this.#earlier.get(mapKeyOf(key))
+      const earlier = this.#earlier.get(keyText(key))
       return earlier === undefined ? records[index] : (earlier ?? undefined)
     })
   }

@@ -3,7 +3,7 @@
  *
  * Owns nothing: the runner makes the calls.
  */
-import { JointSignal } from '../../../membership/base/index.ts'
+import { asBuffer, JointSignal } from '../../../membership/base/index.ts'
 import { delay } from '../../../membership/environment/index.ts'
 import { routingKey } from '../../../ring/index.ts'
 import { callSignal, optionChecks } from '../../checks.ts'
@@ -12,7 +12,7 @@ import { isInternalKey } from '../../protocol/internal-keys.ts'
 import { commonPrefix, compareKeys, isEmpty, type KeyRange, rangeOf, tagOfRange } from '../../protocol/key-range.ts'
 import { callConsistency, callDeadlineMs, type CallOptions, CLIENT_LIMITS } from '../options.ts'
 import type { FetchedPage, FetchOptions, FetchRequest, Pages, PartitionGroup } from '../page-fetcher.ts'
-import { asBuffer, type ByteReadOptions, checkKey, KEYS_ONLY } from '../requests.ts'
+import { type ByteReadOptions, checkKey, KEYS_ONLY } from '../requests.ts'
 import type { Runner } from '../runner.ts'
 import { TTLS, VERSIONS } from '../versions.ts'
 import type { PinSet } from './pin-set.ts'

@@ -10,11 +10,10 @@
  *
  * Owns: the subscriptions, the queue and the loans.
  */
-import { Fifo } from '../../../membership/base/index.ts'
+import { asBuffer, Fifo } from '../../../membership/base/index.ts'
 import { StoreError } from '../../errors.ts'
 import { areEntriesValid, ChangeReader, type CommittedChange } from '../../protocol/packed-changes.ts'
 import { FROM_NOW, SEGMENT_NUMBERS, type WatchBatch } from '../../protocol/watch-messages.ts'
-import { asBuffer } from '../requests.ts'
 import { type CursorMark, type WatchPlace, WatchProgress, type WatchScope } from './cursor.ts'
 import type { WatchLinks } from './links.ts'
 import type { ReserveMemory } from './source.ts'

@@ -5,8 +5,8 @@
  * Pure.
  */
 import { changedKeysOf, type Entry, plainEntry } from '../../log/entries.ts'
-import { keyText } from '../../log/keys.ts'
 import { isInternalKey, isListedKey } from '../../protocol/internal-keys.ts'
+import { keyText } from '../../protocol/key-range.ts'
 import { lockOfGroup } from '../../protocol/lock-records.ts'
 import { type KeyChange, packEntry } from '../../protocol/packed-changes.ts'
 import { isNewsPrefix } from '../../protocol/queue-records.ts'

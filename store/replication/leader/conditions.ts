@@ -15,9 +15,8 @@
  * Pure.
  */
 import type { FailedCondition } from '../../errors.ts'
-import { keyText } from '../../log/keys.ts'
 import type { UnappliedChange } from '../../log/unapplied-changes.ts'
-import { isWithin, type KeyRange } from '../../protocol/key-range.ts'
+import { isWithin, type KeyRange, keyText } from '../../protocol/key-range.ts'
 import type { EffectQueue } from '../protocol/effects.ts'
 import type { StoredValues } from '../../log/item-block.ts'
 import type { EntryChange, Entry, EntryBody } from '../../log/entries.ts'

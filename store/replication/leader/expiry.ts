@@ -20,7 +20,7 @@
  *
  * Pure.
  */
-import { keyText } from '../../log/keys.ts'
+import { keyText } from '../../protocol/key-range.ts'
 import type { EffectQueue, ExpiryRecord } from '../protocol/effects.ts'
 import { type EntryChange, CHANGED_KEYS_BYTES_MAX, ownOperation } from '../../log/entries.ts'
 import { type Operation, WIRE_LIMITS } from '../../protocol/client-messages.ts'

@@ -6,11 +6,10 @@
  */
 import type { FailedCondition } from '../../errors.ts'
 import { changedKeysOf } from '../../log/entries.ts'
-import { keyText } from '../../log/keys.ts'
 import type { PartitionLog } from '../../log/log.ts'
 import type { TransactionStep } from '../../protocol/client-messages.ts'
 import { isInternalKey, isListedKey } from '../../protocol/internal-keys.ts'
-import { isWithin } from '../../protocol/key-range.ts'
+import { isWithin, keyText } from '../../protocol/key-range.ts'
 
 /** Finds a step whose key or range an entry has touched since it was read, or for which the log cannot tell. */
 export function changedSinceRead(log: PartitionLog, steps: readonly TransactionStep[]): FailedCondition | undefined {

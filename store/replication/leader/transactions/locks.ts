@@ -10,9 +10,8 @@
  *
  * Pure.
  */
-import { keyText } from '../../../log/keys.ts'
 import type { TransactionStep } from '../../../protocol/client-messages.ts'
-import { isBelow, isWithin, type KeyRange } from '../../../protocol/key-range.ts'
+import { isBelow, isWithin, type KeyRange, keyText } from '../../../protocol/key-range.ts'
 import type { ReplicaErrorResponse } from '../../protocol/effects.ts'
 import type { ReplicaState } from '../../state/replica-state.ts'
 import type { LeaderModule } from '../../state/term.ts'

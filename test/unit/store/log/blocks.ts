@@ -1,6 +1,6 @@
 /** Builds and reads blocks for tests. */
+import { asBuffer } from '../../../../membership/base/index.ts'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import { asBuffer } from '../../../../store/log/byte-writer.ts'
 import { BytePool } from '../../../../store/log/byte-pool.ts'
 import { type Ballot, type Entry, type EntryBody, plainEntry } from '../../../../store/log/entries.ts'
 import { BlockCursor, BlockWriter, type RunHeader } from '../../../../store/log/entry-block.ts'

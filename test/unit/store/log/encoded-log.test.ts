@@ -4,7 +4,6 @@ import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { BytePool } from '../../../../store/log/byte-pool.ts'
 import { ReplicaData } from '../../../../store/log/replica-data.ts'
-import { keyText } from '../../../../store/log/keys.ts'
 import { EncodedWrite, type OrdinaryChange, type OrdinaryWrite } from '../../../../store/log/encoded-write.ts'
 import {
   changedKeysOf,
@@ -15,6 +14,7 @@ import {
   plainEntry
 } from '../../../../store/log/entries.ts'
 import { keyFingerprint, operationFingerprint } from '../../../../store/log/fingerprint.ts'
+import { keyText } from '../../../../store/protocol/key-range.ts'
 import { ballot, bytes } from '../replication/replica-harness.ts'
 import { appliedItems } from './applied-items.ts'
 

@@ -1,8 +1,14 @@
 /** Key ranges: their order, prefixes, and the prefix that all keys of a range share. */
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { keyText } from '../../../../store/log/keys.ts'
-import { commonPrefix, compareKeys, isWithin, type KeyRange, prefixEnd } from '../../../../store/protocol/key-range.ts'
+import {
+  commonPrefix,
+  compareKeys,
+  isWithin,
+  type KeyRange,
+  keyText,
+  prefixEnd
+} from '../../../../store/protocol/key-range.ts'
 
 const shortKey = fc
   .string({ unit: fc.constantFrom('a', 'b', '\0', '\xff'), maxLength: 2 })

@@ -6,7 +6,7 @@
  */
 import type { StoreId } from '../../../../membership/model/configuration.ts'
 import type { Operation, OperationId } from '../../../../store/protocol/client-messages.ts'
-import { keyText } from '../../../../store/log/keys.ts'
+import { keyText } from '../../../../store/protocol/key-range.ts'
 import type {
   CommandReadResult,
   Durability,

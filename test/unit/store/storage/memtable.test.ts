@@ -1,6 +1,7 @@
 /** A memtable with packed items behaves like a map of finished records. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
+import { keyText } from '../../../../store/protocol/key-range.ts'
 import type { DatabaseChange } from '../../../../store/storage/batches.ts'
 import {
   dataKey,
@@ -11,7 +12,7 @@ import {
   type Pointer,
   stateKey
 } from '../../../../store/storage/layout.ts'
-import { mapKeyOf, Memtable } from '../../../../store/storage/memtable.ts'
+import { Memtable } from '../../../../store/storage/memtable.ts'
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 const textOf = ([key, record]: DatabaseChange): string => `${hex(key)} ${record === null ? 'deleted' : hex(record)}`
@@ -76,7 +77,7 @@ test('a memtable has the latest change to each key, and later writes do not alte
         const full = dataKey(partition, dataId, key)
         if (action === 'setItem') {
           const lent = value instanceof Uint8Array ? value.slice() : value
-          memtable.setItem(partition, dataId, mapKeyOf(key), seq, lent, expires)
+          memtable.setItem(partition, dataId, keyText(key), seq, lent, expires)
           if (lent instanceof Uint8Array) lent.fill(0xee)
           twin.setItem(item, seq)
           expect(memtable.hasChangesOf(partition, dataId)).toBe(true)
