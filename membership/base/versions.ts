@@ -18,8 +18,11 @@ export const WIRE_VERSIONS = Object.freeze({
   standIn: 3
 })
 
+/** The part of `FULL_STOP_STEPS` that names no release. Other releases look for it in a status, so it is final. */
+const FULL_STOP_ENDING = 'on every node and client, then start the nodes on their directories'
+
 /** How to get from an earlier build to this release. Later releases are installed one node at a time. */
-export const FULL_STOP_STEPS = `stop all nodes, install ${RELEASE_VERSION} on every node and client, then start the nodes on their directories`
+export const FULL_STOP_STEPS = `stop all nodes, install ${RELEASE_VERSION} ${FULL_STOP_ENDING}`
 
 /**
  * Describes a peer with another connection version, as the rest of a sentence that starts with its address. All builds
@@ -31,5 +34,8 @@ export function describeOtherVersion(connection: number): string {
   return `runs ${release} (wire version ${connection}), but this process runs ${own}`
 }
 
-/** True if a message is about a peer of another wire version. Advice about seeds or TLS would then mislead. */
-export const mentionsOtherVersion = (message: string): boolean => message.includes(FULL_STOP_STEPS)
+/**
+ * True if a message is about a peer of another wire version. Advice about seeds or TLS would then mislead. The message
+ * may come from a node of another release. Within a process, use `LinkEvent.otherVersion` instead.
+ */
+export const mentionsOtherVersion = (message: string): boolean => message.includes(FULL_STOP_ENDING)

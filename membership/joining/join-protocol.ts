@@ -27,7 +27,7 @@ import {
 } from '../protocol/messages.ts'
 import { NOWHERE, type Position } from '../model/position.ts'
 import type { ResolvedOptions } from '../model/options.ts'
-import { mentionsOtherVersion, WIRE_VERSIONS } from '../base/versions.ts'
+import { WIRE_VERSIONS } from '../base/versions.ts'
 
 /** Maximum number of learned addresses, and of remembered offers. */
 const LEARNED_MAX = 64
@@ -37,6 +37,13 @@ const ASKED_MAX = 3
 const SLOW_RETRY_FACTOR = 5
 /** Maximum number of addresses shared with another joiner. */
 const NAMED_MAX = 8
+
+/** Why this process cannot join through an address. */
+interface Obstacle {
+  /** The rest of a sentence that starts with the address. */
+  readonly text: string
+  readonly isOtherVersion: boolean
+}
 
 export class JoinProtocol {
   readonly #options: ResolvedOptions
@@ -69,7 +76,7 @@ export class JoinProtocol {
   #hasRequested = false
   #reason = 'no seed responded'
   /** Addresses that lead to a process of another version or to this process itself, each with a description. */
-  readonly #unusable = new Map<Address, string>()
+  readonly #unusable = new Map<Address, Obstacle>()
   /**
    * Addresses whose last connection attempt failed for a known and possibly temporary reason, such as an expired
    * certificate.
@@ -133,7 +140,8 @@ export class JoinProtocol {
 
   /** Describes one unusable address as a suffix for a message, or returns an empty string. */
   get addressProblem(): string {
-    const [first] = [...this.#unusable, ...this.#connectErrors]
+    const unusable = [...this.#unusable].map(([address, { text }]) => [address, text])
+    const [first] = [...unusable, ...this.#connectErrors]
     return first === undefined ? '' : `; ${first.join(' ')}`
   }
 
@@ -141,7 +149,8 @@ export class JoinProtocol {
    * Describes a known address that runs a build from before rolling upgrades. No other advice helps until it is gone.
    */
   get otherVersion(): string | undefined {
-    return [...this.#unusable].find(([, text]) => mentionsOtherVersion(text))?.join(' ')
+    for (const [address, { text, isOtherVersion }] of this.#unusable) if (isOtherVersion) return `${address} ${text}`
+    return undefined
   }
 
   /** Called when a connection to the address opens. */
@@ -153,14 +162,14 @@ export class JoinProtocol {
   /** Called when a connection attempt fails. */
   failed(address: Address, reason: string | undefined): void {
     // The process of another version may have been stopped. If not, `speaksOtherVersion` is called next.
-    if (mentionsOtherVersion(this.#unusable.get(address) ?? '')) this.#unusable.delete(address)
+    if (this.#unusable.get(address)?.isOtherVersion === true) this.#unusable.delete(address)
     if (reason !== undefined && this.#allAddresses.includes(address)) this.#connectErrors.set(address, reason)
     else this.#connectErrors.delete(address)
   }
 
   /** Marks an address as an alias of this process. It is still retried, because it may also lead to other processes. */
   isOwnName(address: Address): void {
-    this.#unusable.set(address, 'is this process itself')
+    this.#unusable.set(address, { text: 'is this process itself', isOtherVersion: false })
   }
 
   /**
@@ -168,7 +177,7 @@ export class JoinProtocol {
    * @returns an error if no known address has a process of this version
    */
   speaksOtherVersion(address: Address, text: string): MembershipError | undefined {
-    return this.#ruleOut(address, text, 'has a process of this version')
+    return this.#ruleOut(address, { text, isOtherVersion: true }, 'has a process of this version')
   }
 
   /**
@@ -176,13 +185,13 @@ export class JoinProtocol {
    * @returns an error if that holds for every known address
    */
   denied(address: Address, text: string): MembershipError | undefined {
-    return this.#ruleOut(address, text, 'has the same access control as this process')
+    return this.#ruleOut(address, { text, isOtherVersion: false }, 'has the same access control as this process')
   }
 
-  #ruleOut(address: Address, text: string, wanted: string): MembershipError | undefined {
+  #ruleOut(address: Address, obstacle: Obstacle, wanted: string): MembershipError | undefined {
     const addresses = this.#allAddresses
     if (!addresses.includes(address)) return undefined
-    this.#unusable.set(address, text)
+    this.#unusable.set(address, obstacle)
     // A former member waits for its cluster indefinitely, and a joiner that has contacted observers may already be
     // admitted.
     if (this.#deadlineMs === Infinity || this.#hasRequested || !addresses.every(known => this.#unusable.has(known)))

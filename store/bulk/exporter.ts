@@ -16,6 +16,7 @@ import { SnapshotPages } from '../client/snapshot/reads.ts'
 import { takeSnapshot } from '../client/snapshot/take.ts'
 import { StoreError } from '../errors.ts'
 import { tagOfRange } from '../protocol/key-range.ts'
+import { SNAPSHOT_LOST_ADVICE } from '../protocol/snapshot-messages.ts'
 
 const ITEMS_AT_ONCE = 1000
 /** After losing this many snapshots, an export continues without one. */
@@ -68,7 +69,7 @@ export class Exporter {
         return yield* this.#read(new SnapshotPages({ runner, tag, pins, taken: Promise.resolve(pins) }, this.#rest()))
       } catch (error) {
         if (!isLoss(error)) throw error
-        const reason = `the snapshot was lost (${error.message.replace(/\. Take a new snapshot$/, '')})`
+        const reason = `the snapshot was lost (${error.message.replace(SNAPSHOT_LOST_ADVICE, '')})`
         if (snapshots === SNAPSHOTS_MAX || (restart === undefined && this.#last !== undefined))
           this.#giveUpMoment(reason)
         else if (restart !== undefined && this.#last !== undefined) {

@@ -9,6 +9,7 @@
  *
  * Pure: time is an argument, and randomness is injected.
  */
+import { SNAPSHOT_LOST_ADVICE } from '../protocol/snapshot-messages.ts'
 import { AttemptTable } from './call-collections.ts'
 import { NOT_COVERED, type Page } from '../protocol/scan-messages.ts'
 import { backoff, jitter } from '../../membership/base/index.ts'
@@ -132,7 +133,7 @@ export class Attempts {
   /** Fails the request of a snapshot. Only the process that has the pin could serve it. */
   #pinLost(now: number, call: Call, why: string): void {
     call.attempt = undefined
-    const message = `the node at ${call.address}, which had a part of the snapshot, ${why}. Take a new snapshot`
+    const message = `the node at ${call.address}, which had a part of the snapshot, ${why}${SNAPSHOT_LOST_ADVICE}`
     this.#host.fail(now, call, call.error('SNAPSHOT_LOST', message))
   }
 

@@ -12,6 +12,9 @@ import { WIRE_LIMITS } from './wire-limits.ts'
 
 const { bytes, flag, integer, list, natural, object, optional, refine, union } = wire
 
+/** Ends the message of a SNAPSHOT_LOST error. An export removes it, so it must match what 0.2.0 nodes send. */
+export const SNAPSHOT_LOST_ADVICE = '. Take a new snapshot'
+
 export const SNAPSHOT_LIMITS = Object.freeze({
   /** A hold expires after this time, unless a client with a slow network requests more. */
   holdMs: 250,

@@ -14,8 +14,21 @@ import { systemCodeOf } from './engine-errors.ts'
 
 export const CHECKSUM_BYTES = 4
 
-export const damaged = (what: string, cause?: unknown): StoreError =>
-  new StoreError('STORE_DIRECTORY_DAMAGED', `this data directory is damaged: ${what}`, { cause })
+class DirectoryDamage extends StoreError {
+  /** Private, so that it is neither logged nor printed with the error. */
+  readonly #what: string
+
+  constructor(what: string, cause: unknown) {
+    super('STORE_DIRECTORY_DAMAGED', `this data directory is damaged: ${what}`, { cause })
+    this.#what = what
+  }
+
+  get what(): string {
+    return this.#what
+  }
+}
+
+export const damaged = (what: string, cause?: unknown): StoreError => new DirectoryDamage(what, cause)
 
 /** True if the error, or any of its causes, reports a corrupt database file. */
 export function isCorruption(error: unknown): boolean {
@@ -93,7 +106,7 @@ export function verifyChecksum(key: Uint8Array, record: Uint8Array, what: string
 /** Returns what a STORE_DIRECTORY_DAMAGED error says is damaged, and rethrows any other error. */
 export function damageIn(error: unknown): string {
   if (!(error instanceof StoreError) || error.code !== 'STORE_DIRECTORY_DAMAGED') throw error
-  return error.message.slice(error.message.indexOf(': ') + 2)
+  return error instanceof DirectoryDamage ? error.what : error.message
 }
 
 /** Returns the result of `decode`, or undefined if the record is damaged. */

@@ -14,6 +14,7 @@ import type { ScanSpec } from '../../protocol/scan-messages.ts'
 import {
   type DecidedPart,
   SNAPSHOT_LIMITS,
+  SNAPSHOT_LOST_ADVICE,
   type SnapshotResult,
   type SnapshotStep
 } from '../../protocol/snapshot-messages.ts'
@@ -283,7 +284,7 @@ export class SnapshotServer {
 
   #lost(id: string): ReplicaResponse {
     const reason = this.#reasons.get(id) ?? 'the node has restarted, or the snapshot was closed'
-    return errorOf('SNAPSHOT_LOST', `a node no longer has its part of the snapshot: ${reason}. Take a new snapshot`)
+    return errorOf('SNAPSHOT_LOST', `a node no longer has its part of the snapshot: ${reason}${SNAPSHOT_LOST_ADVICE}`)
   }
 
   stop(): void {

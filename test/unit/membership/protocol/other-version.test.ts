@@ -7,7 +7,7 @@
  * gives up because of a certificate, or still reports it after it was replaced.
  */
 import { describe, expect, test } from 'vitest'
-import { describeOtherVersion, FULL_STOP_STEPS } from '../../../../membership/base/versions.ts'
+import { describeOtherVersion, FULL_STOP_STEPS, mentionsOtherVersion } from '../../../../membership/base/versions.ts'
 import type { ClusterId, MemberId } from '../../../../membership/model/configuration.ts'
 import { phiAccrual } from '../../../../membership/detection/phi-accrual.ts'
 import { gossip } from '../../../../membership/dissemination/gossip.ts'
@@ -72,6 +72,18 @@ describe('with peers of another version', () => {
     older(1, SEED)
     link(2, { kind: 'opened', address: SEED })
     expect(older(3, OTHER)).toBeUndefined()
+  })
+
+  test('a joiner reports the version, whatever words its transport uses', () => {
+    const { machine, link } = start('join', [SEED], Infinity)
+    link(1, { kind: 'unreachable', address: SEED, otherVersion: 'speaks version 3' })
+    expect(machine.waitsFor).toBe(`waiting for the other nodes to be upgraded: ${SEED} speaks version 3`)
+  })
+
+  test.each(['0.2.0', '9.0.0'])('the steps are recognized in a message from %s', release => {
+    const steps = `stop all nodes, install ${release} on every node and client, then start the nodes on their directories`
+    expect(mentionsOtherVersion(`${SEED} ${describeOtherVersion(7)}: ${steps}`)).toBe(true)
+    expect(mentionsOtherVersion(`${SEED} does not speak TLS`)).toBe(false)
   })
 
   test('the timeout error names the version', () => {
