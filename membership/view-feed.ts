@@ -12,7 +12,7 @@ const EXPLANATIONS_MAX = 128
 /**
  * Maximum number of view changes queued for a slow consumer. Beyond it the iterator throws instead of skipping changes.
  */
-export const CHANGES_QUEUED_MAX = 1024
+const CHANGES_QUEUED_MAX = 1024
 
 export class ViewFeed<State> {
   #last: ViewChange<State> | undefined

@@ -26,7 +26,7 @@ import type { BootstrapQuorum } from './quorum.ts'
  * The maximum size of a first configuration, which is sent to every voter in full. Additional processes join right
  * afterwards.
  */
-export const FIRST_MEMBERS_MAX = 256
+const FIRST_MEMBERS_MAX = 256
 
 /** The cluster to propose if no earlier ballot can have decided. */
 export interface ProposedCluster {

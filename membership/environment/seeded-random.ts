@@ -11,7 +11,7 @@ import type { Random } from './environment.ts'
 const rotateLeft = (word: number, bits: number): number => (word << bits) | (word >>> (32 - bits))
 
 /** FNV-1a over the UTF-16 units of a text, to turn names into seeds. */
-export function hashText(text: string): number {
+function hashText(text: string): number {
   let hash = 0x811c9dc5
   for (let index = 0; index < text.length; index++) hash = Math.imul(hash ^ text.charCodeAt(index), 0x01000193)
   return hash >>> 0

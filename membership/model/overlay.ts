@@ -17,7 +17,7 @@ import { MembershipError } from '../base/errors.ts'
 import { hash32 } from './hash.ts'
 
 /** K of the paper: the number of monitoring rings. */
-export const RING_COUNT = 10
+const RING_COUNT = 10
 
 const RING_COUNT_MAX = 64
 

@@ -98,8 +98,6 @@ export type ConsensusPromise = wire.OfKind<ConsensusMessage, 'promise'>
 export type AcceptMessage = wire.OfKind<ConsensusMessage, 'accept'>
 export type AcceptedMessage = wire.OfKind<ConsensusMessage, 'accepted'>
 export type RejectMessage = wire.OfKind<ConsensusMessage, 'reject'>
-export type FetchMessage = wire.OfKind<ConsensusMessage, 'fetch'>
-export type ValueMessage = wire.OfKind<ConsensusMessage, 'value'>
 
 /** The state that a voter must keep across a restart (rule M4). It is stored on disk under these field names. */
 export const ConsensusRecord = object({
@@ -112,7 +110,5 @@ export const ConsensusRecord = object({
 })
 export type ConsensusRecord = wire.Infer<typeof ConsensusRecord>
 
-/** @throws {MembershipError} MEMBERSHIP_INVALID_MESSAGE */
-export const validateConsensusMessage = wire.codec(ConsensusMessage, invalidMessage).decode
 /** @throws {MembershipError} MEMBERSHIP_INVALID_MESSAGE */
 export const validateConsensusRecord = wire.codec(ConsensusRecord, invalidMessage).decode

@@ -8,7 +8,7 @@
 import type { MembershipMessage } from './messages.ts'
 
 /** How this process learned of a configuration; see `Counters.viewChanges`. */
-export const VIEW_CHANGE_SOURCES = Object.freeze([
+const VIEW_CHANGE_SOURCES = Object.freeze([
   'founded',
   'resumed',
   'joined',

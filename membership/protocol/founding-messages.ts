@@ -75,13 +75,9 @@ const FoundingMessage = wire.union({
 })
 export type FoundingMessage = wire.Infer<typeof FoundingMessage>
 
-export type FoundingCall = wire.OfKind<FoundingMessage, 'call'>
-export type FoundingPrepare = wire.OfKind<FoundingMessage, 'prepare'>
 export type FoundingPromise = wire.OfKind<FoundingMessage, 'promise'>
-export type FoundingAccept = wire.OfKind<FoundingMessage, 'accept'>
 export type FoundingAccepted = wire.OfKind<FoundingMessage, 'accepted'>
 export type FoundingReject = wire.OfKind<FoundingMessage, 'reject'>
-export type FoundingDecided = wire.OfKind<FoundingMessage, 'decided'>
 
 /** Whether a message expects a response. */
 export const expectsResponse = (message: FoundingMessage): boolean =>

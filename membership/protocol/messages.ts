@@ -227,7 +227,6 @@ export type Probe = wire.OfKind<MembershipMessage, 'probe'>
 export type ProbeReply = wire.OfKind<MembershipMessage, 'probe-reply'>
 export type JoinAsk = wire.OfKind<MembershipMessage, 'join-ask'>
 export type JoinObservers = wire.OfKind<MembershipMessage, 'join-observers'>
-export type JoinRequest = wire.OfKind<MembershipMessage, 'join-request'>
 export type JoinHeld = wire.OfKind<MembershipMessage, 'join-held'>
 export type JoinRedirect = wire.OfKind<MembershipMessage, 'join-redirect'>
 export type JoinRefused = wire.OfKind<MembershipMessage, 'join-refused'>

@@ -15,7 +15,7 @@ import { keyText } from '../protocol/key-range.ts'
 import { PERIOD_MS } from './operation-meter.ts'
 
 /** The number of keys that are counted per period. With keys of 4 KiB, two periods take 1 MiB. */
-export const COUNTERS_MAX = 128
+const COUNTERS_MAX = 128
 const SAMPLES_PER_RATE = 1024
 /** At most this many reads and this many writes of a request are counted, so larger batches are undercounted. */
 const KEYS_PER_SAMPLE_MAX = 8

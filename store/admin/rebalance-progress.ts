@@ -74,7 +74,7 @@ export function pendingHandovers(now: number, replicas: Iterable<Replica>): Pend
 }
 
 /** The interval between measurements. */
-export const MEASURE_MS = 1000
+const MEASURE_MS = 1000
 /**
  * The interval while there is nothing to hand over. Measuring continues, because this node can still become the leader
  * of a partition whose handover another leader started.

@@ -40,7 +40,7 @@ import { type BodyOptions, CHUNK_BYTES, type Transfer } from './transfer.ts'
 
 export const KEY_METHODS = Object.freeze(['GET', 'HEAD', 'PUT', 'DELETE'])
 /** Writes must carry this header as CSRF protection: forms cannot send it, and other origins need a CORS preflight. */
-export const WRITE_HEADER = 'coterie-write'
+const WRITE_HEADER = 'coterie-write'
 /** Maximum number of attempts for a conditional write that keeps losing the race against other writers. */
 const WRITE_ATTEMPTS_MAX = 100
 /** The memory of one operation of a batch in this process, which is both its client and a node. */

@@ -119,7 +119,7 @@ function hottestPartitions(statuses: readonly NodeStatus[]): HotPartition[] {
 }
 
 /** @param view undefined if the serving node has not joined yet. The overview then only has its health. */
-export function overviewOf(view: ClusterView | undefined, report: ClusterReport, local: LocalFacts): Overview {
+function overviewOf(view: ClusterView | undefined, report: ClusterReport, local: LocalFacts): Overview {
   const { health, partitionStates } = report
   const { addresses = {}, epoch = 0, clusterName = '', clusterId = '' } = view ?? {}
   const state = view === undefined ? undefined : decodeAgreedState(view.state)

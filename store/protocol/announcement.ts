@@ -31,7 +31,7 @@ export const Announcement = wire.object({
 /** A change of nodes that an operator has announced, and that is not complete yet. */
 export type Announcement = wire.Infer<typeof Announcement>
 
-export const countDraining = ({ members }: Pick<Configuration, 'members'>): number =>
+const countDraining = ({ members }: Pick<Configuration, 'members'>): number =>
   members.filter(({ metadata }) => metadata.weight === 0).length
 
 /** The members that will get replicas once the announcement has ended, and have no weight until then. */

@@ -65,6 +65,3 @@ export const noHandoverPending = ({
 
 export const invalidServiceMessage = (problem: string): StoreError =>
   new StoreError('STORE_INVALID_MESSAGE', `invalid service message: ${problem}`)
-
-/** @throws {StoreError} STORE_INVALID_MESSAGE */
-export const validateOwnershipMessage = wire.codec(OwnershipMessage, invalidServiceMessage).decode

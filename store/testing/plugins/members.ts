@@ -1,6 +1,5 @@
 /** Builds members and configurations for the broadcaster suite and for membership's tests. */
 import { createHash } from 'node:crypto'
-import { SeededRandom } from '../../../membership/environment/index.ts'
 import {
   type ClusterId,
   compareMembers,
@@ -32,10 +31,4 @@ export function makeConfiguration(size: number, tag = 'member'): Configuration {
   const founding = foundingConfiguration('cluster' as ClusterId, 'test', {}, members[0]!)
   const id = createHash('sha256').update(`${tag}/${size}`).digest('hex').slice(0, 32)
   return { ...founding, epoch: 7, id: id as ConfigurationId, members }
-}
-
-/** Returns the `next` function of a `SeededRandom`: uniform numbers in [0, 1). */
-export function makeRandom(seed: number): () => number {
-  const random = new SeededRandom(seed)
-  return () => random.next()
 }

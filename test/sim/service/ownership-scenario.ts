@@ -10,8 +10,10 @@
  * Invariants: at most one running process owns a partition at any moment, and a state that arrives is the state that
  * the previous owner released. Without `crashes`, every state arrives.
  */
+import { wire } from '../../../membership/base/index.ts'
 import type { Address, Clock } from '../../../membership/environment/environment.ts'
 import type { Configuration, Member, MemberId, StoreId } from '../../../membership/model/configuration.ts'
+import { invalidServiceMessage, OwnershipMessage } from '../../../store/protocol/ownership-messages.ts'
 import { computeAssignment, instanceId, tagValue } from '../../../store/service/assignment.ts'
 import type { Moment } from '../../../store/service/lease.ts'
 import {
@@ -21,10 +23,11 @@ import {
   type OwnershipEffect,
   type OwnershipInput
 } from '../../../store/service/ownership-protocol.ts'
-import { type OwnershipMessage, validateOwnershipMessage } from '../../../store/protocol/ownership-messages.ts'
 import type { SimulatedHost } from '../../../store/testing/world/host.ts'
 import { Simulation } from '../../../store/testing/world/simulation.ts'
 import { Acts, OwnerCode } from './simulated-owners.ts'
+
+const validateOwnershipMessage = wire.codec(OwnershipMessage, invalidServiceMessage).decode
 
 const PARTITIONS = 8
 const PROCESSES = 5

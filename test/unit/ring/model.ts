@@ -6,7 +6,13 @@ import { expect } from 'vitest'
 import type { StoreId } from '../../../membership/model/configuration.ts'
 import type { Placement, Roster, RosterEntry } from '../../../ring/index.ts'
 import { violationsOfStep } from '../../../store/testing/plugins/placement.ts'
-import { counts, groupBy, partitionIndexes } from '../../../store/testing/plugins/rosters.ts'
+import { counts, partitionIndexes } from '../../../store/testing/plugins/rosters.ts'
+
+function groupBy<Item, Key>(items: readonly Item[], keyOf: (item: Item) => Key): Map<Key, Item[]> {
+  const groups = new Map<Key, Item[]>()
+  for (const item of items) groups.set(keyOf(item), [...(groups.get(keyOf(item)) ?? []), item])
+  return groups
+}
 
 const domain = (member: RosterEntry): string =>
   member.metadata.zone === '' ? `\0${member.storeId}` : member.metadata.zone

@@ -2,13 +2,13 @@
  * A simulated network of consensus instances, with lost, duplicated and reordered messages, slow disks, crashes and
  * restarts. An observer reads all disks, so it knows what was chosen even if no member does.
  */
+import { wire } from '../../../../membership/base/index.ts'
 import {
   type ConsensusBallot,
   compareBallots,
-  type ConsensusMessage,
+  ConsensusMessage,
   type ConsensusRecord,
   isFast,
-  validateConsensusMessage,
   validateConsensusRecord
 } from '../../../../membership/protocol/consensus-messages.ts'
 import {
@@ -23,6 +23,9 @@ import { checkDecision, type Decision } from '../../../../membership/consensus/d
 import type { ConsensusEffect, ConsensusInput } from '../../../../membership/consensus/effects.ts'
 import type { ConsensusOptions } from '../../../../membership/consensus/schedule.ts'
 import { fastQuorum, majorityOf } from '../../../../membership/model/voters.ts'
+import { invalidMessage } from '../../../../membership/protocol/fields.ts'
+
+export const validateConsensusMessage = wire.codec(ConsensusMessage, invalidMessage).decode
 
 export interface Faults {
   /** The probability that a message is lost. */

@@ -12,8 +12,9 @@ import { describe, expect, it } from 'vitest'
 import { normalizeCut, type Cut } from '../../../../membership/model/configuration.ts'
 import { majorityOf } from '../../../../membership/model/voters.ts'
 import { scaled } from '../../../effort.ts'
+import { makeRandom } from '../random.ts'
 import { Network, type Faults } from './consensus-network.ts'
-import { makeConfiguration, makeMember, makeRandom } from '../../../../store/testing/plugins/members.ts'
+import { makeConfiguration, makeMember } from '../../../../store/testing/plugins/members.ts'
 
 const FAULTS_UNTIL_MS = 3000
 /** The slowest of many thousands of seeds takes about a third of this time. */

@@ -11,7 +11,6 @@ import {
   type ConsensusMessage,
   type ConsensusRecord,
   FAST_BALLOT,
-  validateConsensusMessage,
   validateConsensusRecord
 } from '../../../../membership/protocol/consensus-messages.ts'
 import { createBitmap, setBit, type Bitmap } from '../../../../membership/model/bitmap.ts'
@@ -32,8 +31,9 @@ import {
   ConsensusSchedule,
   type ConsensusOptions
 } from '../../../../membership/consensus/schedule.ts'
-import { Network } from './consensus-network.ts'
-import { makeConfiguration, makeMember, makeRandom } from '../../../../store/testing/plugins/members.ts'
+import { makeRandom } from '../random.ts'
+import { Network, validateConsensusMessage } from './consensus-network.ts'
+import { makeConfiguration, makeMember } from '../../../../store/testing/plugins/members.ts'
 
 const cutOf = (...names: string[]): Cut =>
   normalizeCut(

@@ -20,7 +20,8 @@ import { CutDetector, type CutDetectorOptions } from '../../../../membership/cut
 import { Overlay } from '../../../../membership/model/overlay.ts'
 import { scaleWatermarks } from '../../../../membership/cut-detection/tally.ts'
 import { scaled } from '../../../effort.ts'
-import { makeConfiguration, makeMember, makeRandom } from '../../../../store/testing/plugins/members.ts'
+import { makeConfiguration, makeMember } from '../../../../store/testing/plugins/members.ts'
+import { makeRandom } from '../random.ts'
 
 const UNSTABLE_MS = 2000
 const WINDOW_MS = 100

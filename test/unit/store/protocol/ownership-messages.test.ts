@@ -4,8 +4,11 @@
  * Mutations caught: a field is not validated; a partition or a state has no limit.
  */
 import { expect, test } from 'vitest'
+import { wire } from '../../../../membership/base/index.ts'
 import { StoreError } from '../../../../store/errors.ts'
-import { validateOwnershipMessage } from '../../../../store/protocol/ownership-messages.ts'
+import { invalidServiceMessage, OwnershipMessage } from '../../../../store/protocol/ownership-messages.ts'
+
+const validateOwnershipMessage = wire.codec(OwnershipMessage, invalidServiceMessage).decode
 
 const common = { sender: 'a', to: 'b', epoch: 7 }
 const clocks = { now: 1000, wall: 1_750_000_000_000 }
