@@ -12,7 +12,7 @@ import type { MemberStorage } from './view-change/storage.ts'
 import { type MachineInput, type MachineComponents, MembershipMachine } from './member/machine.ts'
 import { Counters } from './protocol/counters.ts'
 import type { DurableRecord, MembershipEffect } from './protocol/effects.ts'
-import type { DecodedSnapshot } from './protocol/snapshot.ts'
+import type { DecodedConfigurationSnapshot } from './protocol/snapshot.ts'
 import { CHANNELS, type Address, type CancelTimer, type Environment, type Remote } from './environment/environment.ts'
 import { MembershipError } from './base/errors.ts'
 import { type MembershipMessage, validateMessage, toWire } from './protocol/messages.ts'
@@ -34,7 +34,7 @@ export class MachineRunner<State> {
   /** Shared by all machines that this process runs. */
   readonly counters = new Counters()
   /** The latest configuration that was read from storage or is being written to it. */
-  stored: DecodedSnapshot<State> | undefined
+  stored: DecodedConfigurationSnapshot<State> | undefined
   readonly #storage: MemberStorage<State> | undefined
   readonly #host: MachineRunnerHost<State>
   #machine: MembershipMachine<State> | undefined

@@ -31,7 +31,7 @@ import { checkMetadata, type MembershipOptions, type ResolvedOptions, resolveOpt
 import { recoveredConfiguration, type RecoveryOrder } from './model/recovery.ts'
 import type { MembershipStatus } from './protocol/effects.ts'
 import { validateConfiguration } from './protocol/fields.ts'
-import type { DecodedSnapshot } from './protocol/snapshot.ts'
+import type { DecodedConfigurationSnapshot } from './protocol/snapshot.ts'
 import type { Explanation, ViewChange } from './protocol/view-change.ts'
 import { MemberStorage } from './view-change/storage.ts'
 import { ViewFeed } from './view-feed.ts'
@@ -313,7 +313,7 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
    * member again.
    * @internal
    */
-  get stored(): DecodedSnapshot<State> | undefined {
+  get stored(): DecodedConfigurationSnapshot<State> | undefined {
     return this.#runner.stored
   }
 

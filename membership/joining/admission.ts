@@ -18,7 +18,13 @@ import type { Cut, Member, MemberId } from '../model/configuration.ts'
 import type { JoinRefusalReason } from '../protocol/counters.ts'
 import type { Mailbox, Peer } from '../protocol/effects.ts'
 import { hash32 } from '../model/hash.ts'
-import { clusterOf, type JoinAsk, type JoinRefused, type ProbeReply, type Snapshot } from '../protocol/messages.ts'
+import {
+  clusterOf,
+  type ConfigurationSnapshot,
+  type JoinAsk,
+  type JoinRefused,
+  type ProbeReply
+} from '../protocol/messages.ts'
 import { ProbeRound } from '../protocol/probe-round.ts'
 import type { Position } from '../model/position.ts'
 import type { MembershipTuning } from '../model/options.ts'
@@ -50,7 +56,7 @@ export interface AdmissionHost {
   /** The fold's reason to refuse a joiner, if any. */
   objection(joiner: Member): string | undefined
   /** The current configuration, encoded. */
-  snapshot(): Snapshot
+  snapshot(): ConfigurationSnapshot
 }
 
 export class Admission {

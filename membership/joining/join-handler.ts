@@ -11,7 +11,13 @@ import { Admission } from './admission.ts'
 import { isVoter, type Cut, type Member } from '../model/configuration.ts'
 import type { Mailbox, Peer } from '../protocol/effects.ts'
 import { FormationGate } from './formation-gate.ts'
-import { clusterOf, type JoinAsk, type ProbeReply, type Returned, type Snapshot } from '../protocol/messages.ts'
+import {
+  clusterOf,
+  type ConfigurationSnapshot,
+  type JoinAsk,
+  type ProbeReply,
+  type Returned
+} from '../protocol/messages.ts'
 import { NOWHERE, type Position } from '../model/position.ts'
 import type { ResolvedOptions } from '../model/options.ts'
 import { Successors } from '../restart/successors.ts'
@@ -26,7 +32,7 @@ export interface JoinHandlerHost {
   /** The fold's reason to refuse a joiner, if any. */
   objection(joiner: Member): string | undefined
   /** The current configuration, encoded. */
-  snapshot(): Snapshot
+  snapshot(): ConfigurationSnapshot
   /** Passes a probe response, or equivalent evidence, to the monitor. */
   heard(reply: ProbeReply): void
   /** Sets the fallback cut for a recovery that finds no votes. */

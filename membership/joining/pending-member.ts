@@ -20,6 +20,7 @@ import { BootstrapCheck, type BootstrapVerdict } from './bootstrap-check.ts'
 import { describeCluster, ClusterProbe } from './cluster-probe.ts'
 import type { FoundingRecord } from '../protocol/founding-messages.ts'
 import {
+  type ConfigurationSnapshot,
   toJoinAsk,
   clusterIdIn,
   type ClusterName,
@@ -27,8 +28,7 @@ import {
   type DecisionRecord,
   type JoinResponse,
   type JoinAsk,
-  type MembershipMessage,
-  type Snapshot
+  type MembershipMessage
 } from '../protocol/messages.ts'
 import { JoinProtocol } from './join-protocol.ts'
 import { fencedError, isFenced } from '../model/recovery.ts'
@@ -36,7 +36,7 @@ import { NOWHERE } from '../model/position.ts'
 import { RemovalNotice } from './removal-notice.ts'
 import { Restart } from '../restart/restart.ts'
 import { MemberSeedCheck } from './seed-check.ts'
-import { decodeSnapshot } from '../protocol/snapshot.ts'
+import { decodeConfigurationSnapshot } from '../protocol/snapshot.ts'
 import { WaitingNotice } from './waiting-notice.ts'
 
 /** Maximum number of members to contact after the cluster was bootstrapped without this process. */
@@ -358,7 +358,7 @@ export class PendingMember<State> {
         else this.#fail(refused?.error)
         return
       }
-      const decoded = decodeSnapshot(answer, this.#components.fold)
+      const decoded = decodeConfigurationSnapshot(answer, this.#components.fold)
       if (decoded instanceof Error) {
         const text = `This process cannot read the state of the cluster: ${decoded.message}`
         this.#fail(new MembershipError('MEMBERSHIP_JOIN_REFUSED', text, { cause: decoded }))
@@ -371,9 +371,9 @@ export class PendingMember<State> {
   }
 
   /** Handles a snapshot that arrives before this process has asked to join. Only a forced recovery can contain it. */
-  #onRecovery(now: number, snapshot: Snapshot): void {
+  #onRecovery(now: number, snapshot: ConfigurationSnapshot): void {
     const { self, fold } = this.#components
-    const decoded = decodeSnapshot(snapshot, fold)
+    const decoded = decodeConfigurationSnapshot(snapshot, fold)
     if (decoded instanceof Error) return this.#out.warn('dropped an invalid configuration', { reason: decoded.message })
     const { clusterId, members } = decoded.configuration
     if (clusterId === this.#cluster.clusterId && members.some(({ id }) => id === self.id))

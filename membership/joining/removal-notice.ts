@@ -12,7 +12,7 @@
 import type { StoredState, Mailbox, Peer } from '../protocol/effects.ts'
 import type { Fold } from '../model/fold.ts'
 import { type Position, positionOf, type Sender } from '../model/position.ts'
-import { encodeSnapshot } from '../protocol/snapshot.ts'
+import { encodeConfigurationSnapshot } from '../protocol/snapshot.ts'
 import type { ViewChange } from '../protocol/view-change.ts'
 
 export class RemovalNotice<State> {
@@ -36,7 +36,7 @@ export class RemovalNotice<State> {
     const message =
       origin?.previousId === configurationId
         ? { kind: 'decisions' as const, sender: this.#sender, position: positionOf(configuration), decisions: [origin] }
-        : encodeSnapshot(configuration, state, this.#fold)
+        : encodeConfigurationSnapshot(configuration, state, this.#fold)
     this.#out.reply(peer, message)
   }
 }

@@ -231,7 +231,7 @@ export type JoinHeld = wire.OfKind<MembershipMessage, 'join-held'>
 export type JoinRedirect = wire.OfKind<MembershipMessage, 'join-redirect'>
 export type JoinRefused = wire.OfKind<MembershipMessage, 'join-refused'>
 export type Admitted = wire.OfKind<MembershipMessage, 'admitted'>
-export type Snapshot = wire.OfKind<MembershipMessage, 'snapshot'>
+export type ConfigurationSnapshot = wire.OfKind<MembershipMessage, 'snapshot'>
 export type FetchDecisions = wire.OfKind<MembershipMessage, 'fetch-decisions'>
 export type DecisionsMessage = wire.OfKind<MembershipMessage, 'decisions'>
 export type Alerts = wire.OfKind<MembershipMessage, 'alerts'>
@@ -243,7 +243,7 @@ export type Confirm = wire.OfKind<MembershipMessage, 'confirm'>
 export type Confirmed = wire.OfKind<MembershipMessage, 'confirmed'>
 
 /** The possible responses to a `join-ask` or `join-request`. */
-export type JoinResponse = JoinObservers | JoinHeld | JoinRedirect | JoinRefused | Admitted | Snapshot
+export type JoinResponse = JoinObservers | JoinHeld | JoinRedirect | JoinRefused | Admitted | ConfigurationSnapshot
 
 type WithoutConfiguration<Message> = Message extends ConsensusMessage
   ? Omit<Message, 'configurationId' | 'epoch'>
@@ -278,7 +278,7 @@ export const toJoinAsk = ({ protocol, clusterName, member }: FoundingEnvelope, f
 })
 
 /** The cluster ID in a response to a joiner; empty if the sender knows no cluster. */
-export function clusterIdIn(answer: Exclude<JoinResponse, Snapshot>): ClusterId {
+export function clusterIdIn(answer: Exclude<JoinResponse, ConfigurationSnapshot>): ClusterId {
   switch (answer.kind) {
     case 'join-observers':
     case 'admitted':

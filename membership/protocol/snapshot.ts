@@ -10,7 +10,7 @@
  */
 import type { Configuration } from '../model/configuration.ts'
 import type { Fold } from '../model/fold.ts'
-import type { Snapshot } from './messages.ts'
+import type { ConfigurationSnapshot } from './messages.ts'
 import { validateConfiguration } from './fields.ts'
 
 const encoder = new TextEncoder()
@@ -21,7 +21,11 @@ const EMPTY = new Uint8Array(0)
 const encoded = new WeakMap<Configuration, Uint8Array>()
 const decoded = new WeakMap<Uint8Array, Configuration>()
 
-export function encodeSnapshot<State>(value: Configuration, state: State, fold: Fold<State> | undefined): Snapshot {
+export function encodeConfigurationSnapshot<State>(
+  value: Configuration,
+  state: State,
+  fold: Fold<State> | undefined
+): ConfigurationSnapshot {
   let bytes = encoded.get(value)
   if (bytes === undefined) {
     bytes = encoder.encode(JSON.stringify(value))
@@ -30,7 +34,7 @@ export function encodeSnapshot<State>(value: Configuration, state: State, fold: 
   return { kind: 'snapshot', configuration: bytes, state: fold?.encode(state) ?? EMPTY }
 }
 
-export interface DecodedSnapshot<State> {
+export interface DecodedConfigurationSnapshot<State> {
   readonly configuration: Configuration
   readonly state: State
 }
@@ -39,10 +43,10 @@ export interface DecodedSnapshot<State> {
  * Returns an error, rather than throwing it, if the bytes cannot be read: they may come from another version of the
  * fold.
  */
-export function decodeSnapshot<State>(
-  snapshot: Snapshot,
+export function decodeConfigurationSnapshot<State>(
+  snapshot: ConfigurationSnapshot,
   fold: Fold<State> | undefined
-): DecodedSnapshot<State> | Error {
+): DecodedConfigurationSnapshot<State> | Error {
   try {
     // Without a fold, `State` is undefined.
     return { configuration: decodeConfiguration(snapshot.configuration), state: fold?.decode(snapshot.state) as State }

@@ -52,7 +52,7 @@ import { RestartAnnouncer } from './announcer.ts'
 import { FormerMember } from './former-member.ts'
 import { Successors } from './successors.ts'
 import { RestartQuorum } from './quorum.ts'
-import { encodeSnapshot } from '../protocol/snapshot.ts'
+import { encodeConfigurationSnapshot } from '../protocol/snapshot.ts'
 
 /** Maximum number of addresses in a redirect to a joiner. */
 const ADDRESSES_NAMED_MAX = 8
@@ -222,8 +222,8 @@ export class Restart<State> {
       : clusterOf(this.#current.kept.configuration)
   }
 
-  #snapshot({ configuration, state }: StoredState<State>): ReturnType<typeof encodeSnapshot> {
-    return encodeSnapshot(configuration, state, this.#components.fold)
+  #snapshot({ configuration, state }: StoredState<State>): ReturnType<typeof encodeConfigurationSnapshot> {
+    return encodeConfigurationSnapshot(configuration, state, this.#components.fold)
   }
 
   /**

@@ -12,7 +12,7 @@ import type { Address } from '../environment/environment.ts'
 import { isFenced } from '../model/recovery.ts'
 import type { View } from '../model/view.ts'
 import type { Mailbox, Peer } from '../protocol/effects.ts'
-import type { ProbeReply, Snapshot } from '../protocol/messages.ts'
+import type { ConfigurationSnapshot, ProbeReply } from '../protocol/messages.ts'
 
 /** The initial and the maximum delay between two rounds of probes. */
 const PROBE_DELAY_MS = 1000
@@ -20,7 +20,7 @@ const PROBE_DELAY_MAX_MS = 15_000
 
 export class Fence {
   readonly #out: Mailbox
-  readonly #snapshot: () => Snapshot
+  readonly #snapshot: () => ConfigurationSnapshot
   #view!: View
   /** The addresses that this member probes. Empty on all members but the first. */
   #addresses: readonly Address[] = []
@@ -28,7 +28,7 @@ export class Fence {
   #nextRoundMs = -Infinity
 
   /** @param snapshot returns the current configuration, encoded */
-  constructor(out: Mailbox, snapshot: () => Snapshot) {
+  constructor(out: Mailbox, snapshot: () => ConfigurationSnapshot) {
     this.#out = out
     this.#snapshot = snapshot
   }

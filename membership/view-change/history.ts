@@ -18,8 +18,8 @@ import type { View } from '../model/view.ts'
 import { Electorate } from '../model/voters.ts'
 import { isFast } from '../protocol/consensus-messages.ts'
 import type { Mailbox, Peer } from '../protocol/effects.ts'
-import type { DecisionRecord, DecisionsMessage, FetchDecisions, Snapshot } from '../protocol/messages.ts'
-import { encodeSnapshot } from '../protocol/snapshot.ts'
+import type { ConfigurationSnapshot, DecisionRecord, DecisionsMessage, FetchDecisions } from '../protocol/messages.ts'
+import { encodeConfigurationSnapshot } from '../protocol/snapshot.ts'
 
 /** Maximum number of past decisions kept. A member that is further behind gets a snapshot. */
 export const DECISIONS_KEPT_MAX = 128
@@ -36,7 +36,7 @@ export class ConfigurationHistory<State> {
   #view!: View
   #state!: State
   /** The encoded current configuration. Computed lazily. */
-  #snapshot: Snapshot | undefined
+  #snapshot: ConfigurationSnapshot | undefined
 
   constructor(fold: Fold<State> | undefined, out: Mailbox) {
     this.#fold = fold
@@ -76,8 +76,8 @@ export class ConfigurationHistory<State> {
     return this.#fold?.objection?.(this.#state, joiner)
   }
 
-  snapshot(): Snapshot {
-    this.#snapshot ??= encodeSnapshot(this.#view.configuration, this.#state, this.#fold)
+  snapshot(): ConfigurationSnapshot {
+    this.#snapshot ??= encodeConfigurationSnapshot(this.#view.configuration, this.#state, this.#fold)
     return this.#snapshot
   }
 

@@ -11,7 +11,7 @@ import type { Database } from '../environment/environment.ts'
 import type { Fold } from '../model/fold.ts'
 import type { DurableRecord, StoredState } from '../protocol/effects.ts'
 import { type FoundingRecord, validateFoundingRecord } from '../protocol/founding-messages.ts'
-import { decodeSnapshot, encodeSnapshot } from '../protocol/snapshot.ts'
+import { decodeConfigurationSnapshot, encodeConfigurationSnapshot } from '../protocol/snapshot.ts'
 import { validateConsensusRecord } from '../protocol/consensus-messages.ts'
 import { validateDecisionRecord } from '../protocol/messages.ts'
 
@@ -52,7 +52,10 @@ export class MemberStorage<State> {
       { keyEncoding: KEY_ENCODING, valueEncoding: VALUE_ENCODING }
     )
     if (configuration === undefined) return undefined
-    const decoded = decodeSnapshot({ kind: 'snapshot', configuration, state: state ?? new Uint8Array(0) }, this.#fold)
+    const decoded = decodeConfigurationSnapshot(
+      { kind: 'snapshot', configuration, state: state ?? new Uint8Array(0) },
+      this.#fold
+    )
     if (decoded instanceof Error) throw decoded
     const record = decode(acceptor, validateConsensusRecord)
     return {
@@ -82,7 +85,7 @@ export class MemberStorage<State> {
       return
     }
     const { origin } = record
-    const { configuration, state } = encodeSnapshot(record.configuration, record.state, this.#fold)
+    const { configuration, state } = encodeConfigurationSnapshot(record.configuration, record.state, this.#fold)
     await this.#database.batch(
       [
         { type: 'put', key: CONFIGURATION_KEY, value: configuration },

@@ -16,8 +16,8 @@ import { isRival } from '../model/recovery.ts'
 import type { View } from '../model/view.ts'
 import { isFast } from '../protocol/consensus-messages.ts'
 import type { MembershipEffectQueue } from '../protocol/effects.ts'
-import type { DecisionRecord, Snapshot } from '../protocol/messages.ts'
-import { decodeSnapshot } from '../protocol/snapshot.ts'
+import type { ConfigurationSnapshot, DecisionRecord } from '../protocol/messages.ts'
+import { decodeConfigurationSnapshot } from '../protocol/snapshot.ts'
 import { alertsFor, difference, type Explanation, type ViewChange } from '../protocol/view-change.ts'
 import { recordOf, type ConfigurationHistory } from './history.ts'
 
@@ -88,9 +88,9 @@ export class ViewChanger<State> {
   }
 
   /** Applies a snapshot, which peers send when they no longer have the decisions that this member missed. */
-  applySnapshot(snapshot: Snapshot): void {
+  applySnapshot(snapshot: ConfigurationSnapshot): void {
     if (this.#pending !== undefined) return
-    const decoded = decodeSnapshot(snapshot, this.#fold)
+    const decoded = decodeConfigurationSnapshot(snapshot, this.#fold)
     if (decoded instanceof Error) {
       this.#out.warn('dropped an invalid configuration', { reason: decoded.message })
       return

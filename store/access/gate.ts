@@ -20,7 +20,7 @@ export interface AccessRefusal {
 export const accessOf = (transport: object): TransportAccess | undefined =>
   (transport as { readonly access?: TransportAccess }).access
 
-export class Gate {
+export class AccessGate {
   readonly #refusals: RefusalLog
 
   constructor(environment: {

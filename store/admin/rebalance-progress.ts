@@ -112,7 +112,7 @@ interface Measurement {
   readonly sentBytes: number
 }
 
-export class ProgressMeter {
+export class RebalanceMeter {
   /** Oldest first. Invariant: length <= MEASUREMENTS_MAX, and `left` never increases. */
   #measurements: Measurement[] = []
   #sentBytes = 0
@@ -182,7 +182,7 @@ export class ProgressReporter {
   readonly #clock: Clock
   readonly #host: Pick<PartitionHost, 'schedule' | 'replicas' | 'liveBytes'>
   readonly #report: (status: TransfersStatus) => void
-  readonly #progress = new ProgressMeter()
+  readonly #progress = new RebalanceMeter()
   #state: 'new' | 'measuring' | 'idle' | 'stopped' = 'new'
   /** True if a handover was pending at the last measurement. */
   #busy = false

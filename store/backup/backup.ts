@@ -154,7 +154,7 @@ class Backup {
     const snapshot = await takeClusterSnapshot(runner, { deadlineMs, signal })
     try {
       const view = await runner.refresh(deadlineMs)
-      const tally = new Tally(new ProgressMeter(clock, 'backup', onProgress), snapshot.partitions)
+      const tally = new BackupTally(new ProgressMeter(clock, 'backup', onProgress), snapshot.partitions)
       const partitions = new Array<PartitionEntry>(snapshot.partitions)
       const workers = Math.min(WORKERS.max, Math.max(WORKERS.min, WORKERS.perNode * snapshot.groups.length))
       await inParallel(this.#order(snapshot), workers, signal, async (partition, signal) => {
@@ -190,7 +190,7 @@ class Backup {
   async #readPartition(
     snapshot: ClusterSnapshot,
     partition: number,
-    tally: Tally,
+    tally: BackupTally,
     signal: AbortSignal
   ): Promise<PartitionEntry> {
     const work = new PartitionBackup(
@@ -231,7 +231,7 @@ class Backup {
 }
 
 /** Adds up the progress of the partitions. The unfinished partitions are assumed to be as large as the finished. */
-class Tally {
+class BackupTally {
   readonly #meter: ProgressMeter
   readonly #partitions: number
   readonly #inFlight = new Map<number, Totals>()

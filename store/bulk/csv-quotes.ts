@@ -15,10 +15,10 @@ import { CELLS_MAX, isNumber, type SplitRow, widthOf } from './csv-syntax.ts'
  * - `doubtful`: the lines could be rows, but the quoted cell is more likely.
  * - `rows`: the lines are most likely rows.
  */
-export type Verdict = 'plain' | 'quoted' | 'doubtful' | 'rows'
+export type QuotingVerdict = 'plain' | 'quoted' | 'doubtful' | 'rows'
 
 /** @param width the number of columns */
-export function verdictOn({ cells, text }: SplitRow, delimiter: string, width: number): Verdict {
+export function verdictOn({ cells, text }: SplitRow, delimiter: string, width: number): QuotingVerdict {
   if (!text.includes('"')) return 'plain'
   const isTsv = delimiter === '\t'
   const spanning = cells.filter(cell => (isTsv ? /[\t\r\n]/ : /[\r\n]/).test(cell))

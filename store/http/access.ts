@@ -22,8 +22,8 @@ import {
   type TransportAccess
 } from '../../membership/transport/index.ts'
 import { HTTP_ROUTES, type HttpAccess, type HttpRoute } from '../access/authorize.ts'
-import { Gate } from '../access/gate.ts'
-import { type ErrorResponse, HttpError } from './responses.ts'
+import { AccessGate } from '../access/gate.ts'
+import { HttpError, type HttpErrorResponse } from './responses.ts'
 
 /** @throws {HttpError} 401 or 403 unless the sender of a request may do this */
 export type RequireAccess = (access: HttpAccess) => void
@@ -65,7 +65,7 @@ const INSUFFICIENT_SCOPE = bearerChallenge({
 export class HttpGate {
   readonly #node: HttpGateComponents['node']
   readonly #authenticator: Authenticator
-  readonly #gate: Gate
+  readonly #gate: AccessGate
   readonly #log: Log
   readonly #inProgress = new Map<ServerResponse, TokenRequest>()
   #hasWarned = false
@@ -73,7 +73,7 @@ export class HttpGate {
   constructor(components: HttpGateComponents) {
     this.#authenticator = components.transport.access.authenticator
     this.#node = components.node
-    this.#gate = new Gate(components)
+    this.#gate = new AccessGate(components)
     this.#log = components.log
     this.#authenticator.onAudit(() => {
       for (const [response, { authentication, usesKeys }] of this.#inProgress) {
@@ -116,7 +116,7 @@ export class HttpGate {
   }
 
   /** Adds a challenge without an error code to a 403 that has a cause other than the token. */
-  withChallenge(refusal: ErrorResponse): ErrorResponse {
+  withChallenge(refusal: HttpErrorResponse): HttpErrorResponse {
     if (refusal.status !== 403) return refusal
     return { ...refusal, headers: { ...this.#authenticator.challenge, ...refusal.headers } }
   }

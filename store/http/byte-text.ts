@@ -26,7 +26,7 @@ export const percentEncoded = (bytes: Uint8Array): string => [...bytes].map(byte
  * Shows a key so that different keys look different. A backslash is doubled. Bytes that are not text, and invisible
  * characters such as a trailing space or a change of writing direction, become `\xNN`. `parseKey` is the inverse.
  */
-export function keyText({ key, keyEncoding }: JsonKey): string {
+export function displayKey({ key, keyEncoding }: JsonKey): string {
   if (keyEncoding === undefined)
     return key.replace(/\\| $|(?! )[\p{C}\p{Z}]/gu, found => (found === '\\' ? '\\\\' : escaped(encode(found))))
   const text = (byte: number): string =>

@@ -16,7 +16,7 @@ import { decodeField, type Fields, isObject, parseJson, refuseBody, refuseUnknow
 import { jsonResult } from './json-values.ts'
 import { HttpError, percentDecoded } from './responses.ts'
 
-export interface Call {
+export interface HttpCall {
   readonly access: HttpAccess
   /** The fields that the body may have. */
   readonly names: readonly string[]
@@ -31,14 +31,14 @@ export const CALLS = Object.freeze({ '/increment/': increment, '/run/': run, '/e
 export type CallRoute = keyof typeof CALLS
 
 /** An empty body has no fields. @throws {HttpError} 400 */
-export function parseFields(body: Uint8Array, { names, example }: Call): Fields {
+export function parseFields(body: Uint8Array, { names, example }: HttpCall): Fields {
   const fields = body.length === 0 ? {} : parseJson(body, example, true)
   if (!isObject(fields)) refuseBody(`The body must be a JSON object, such as ${example}.`)
   refuseUnknownFields(fields, names, 'The body')
   return fields
 }
 
-function increment(encoded: string): Call {
+function increment(encoded: string): HttpCall {
   const key = percentDecoded(encoded, 'key')
   if (key.length === 0) throw new HttpError(400, 'STORE_INVALID_KEY', 'The key is missing. Use /increment/<key>.')
   checkKey(key)
@@ -53,7 +53,7 @@ function increment(encoded: string): Call {
   }
 }
 
-function run(encoded: string): Call {
+function run(encoded: string): HttpCall {
   const command = nameOf(encoded, 'command')
   // Built-in commands act on any key, including internal ones.
   if (command.startsWith(BUILT_IN)) refuseBody(`The names of commands that start with ${BUILT_IN} are reserved.`)
@@ -69,7 +69,7 @@ function run(encoded: string): Call {
   }
 }
 
-function enqueue(encoded: string): Call {
+function enqueue(encoded: string): HttpCall {
   // The name is checked first, because with a brace in it, its key would be judged as a user's key.
   const queue = checkQueueName(nameOf(encoded, 'queue'))
   const example = '{"value":{"to":"ada@example.com"}}'

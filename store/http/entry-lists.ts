@@ -29,7 +29,7 @@ interface Entry {
   readonly ttlMs?: number | undefined
 }
 
-export interface EntryList {
+export interface JsonEntryList {
   /** Null for a key that does not exist. */
   readonly entries: readonly (Entry | null)[]
   /** The `after` parameter for the next page. */
@@ -38,11 +38,11 @@ export interface EntryList {
 
 const sizeOfEntry = (entry: Entry | null): number => (entry ? ENTRY_BYTES + entry.key.length + entry.value.length : 0)
 
-export const sizeOfList = ({ entries }: EntryList): number =>
+export const sizeOfList = ({ entries }: JsonEntryList): number =>
   entries.reduce((bytes, entry) => bytes + sizeOfEntry(entry), 0)
 
 /** Yields the JSON of a list in pieces. */
-export function* listJson({ entries, next }: EntryList): Generator<string> {
+export function* listJson({ entries, next }: JsonEntryList): Generator<string> {
   yield '{"entries":['
   for (const [index, entry] of entries.entries()) {
     if (index > 0) yield ','
@@ -56,11 +56,11 @@ export async function scanPage(
   client: Client<Buffer, Buffer>,
   { prefix, after, limit }: KeyQuery,
   signal: AbortSignal
-): Promise<EntryList> {
+): Promise<JsonEntryList> {
   // One more key shows whether there is a next page. A page that is full of bytes does not pay for that.
   const options = { prefix, ...(after && { gt: after }), limit: limit + 1, withTtls: true, signal }
   const entries: Entry[] = []
-  const unfinished = (): EntryList => ({ entries, next: cursorOf(prefix, entries.at(-1)!.key) })
+  const unfinished = (): JsonEntryList => ({ entries, next: cursorOf(prefix, entries.at(-1)!.key) })
   let bytes = 0
   for await (const item of client.iterator(options)) {
     if (entries.length === limit) return unfinished()
@@ -93,7 +93,7 @@ export async function readValues(
   client: Client<Buffer, Buffer>,
   keys: Buffer[],
   signal: AbortSignal
-): Promise<EntryList> {
+): Promise<JsonEntryList> {
   // The limit applies to each partition, and there are no more of those than keys.
   const limited = { [BYTES_MAX]: Math.floor(VALUES_BYTES_MAX / keys.length), signal }
   const found = await client.getEntries(keys, limited).catch((error: unknown) => {

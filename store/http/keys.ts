@@ -30,9 +30,9 @@ import {
 } from './responses.ts'
 import { ByteBudget, SMALL_BYTES } from './byte-budget.ts'
 import { CallScanner } from './call-scanner.ts'
-import { type Call, parseFields } from './calls.ts'
+import { type HttpCall, parseFields } from './calls.ts'
 import { entityTag, Preconditions, requestedRange } from './conditions.ts'
-import { type EntryList, listJson, sizeOfList } from './entry-lists.ts'
+import { type JsonEntryList, listJson, sizeOfList } from './entry-lists.ts'
 import { refuseBody } from './json-body.ts'
 import { describeKey, type KeyQuery, listKeys } from './key-browser.ts'
 import { SharedReads } from './shared-reads.ts'
@@ -231,7 +231,7 @@ export class KeyRoutes {
   }
 
   /** Serves `GET /scan` and `GET /values`. The JSON is sent in chunks, as it can be far larger than the values. */
-  async serveEntries(transfer: Transfer, load: (client: ByteClient) => Promise<EntryList>): Promise<void> {
+  async serveEntries(transfer: Transfer, load: (client: ByteClient) => Promise<JsonEntryList>): Promise<void> {
     await this.#downloads.withLoaded(
       transfer,
       async () => await load(await this.#connect()),
@@ -251,7 +251,12 @@ export class KeyRoutes {
   }
 
   /** Serves a POST to one of `CALLS`. */
-  async serveCall(call: Call, query: URLSearchParams, transfer: Transfer, requireAccess: RequireAccess): Promise<void> {
+  async serveCall(
+    call: HttpCall,
+    query: URLSearchParams,
+    transfer: Transfer,
+    requireAccess: RequireAccess
+  ): Promise<void> {
     const { request, response, signal } = transfer
     requireAccess(call.access)
     if (query.size > 0) refuseBody(`Send the arguments in the body, such as ${call.example}. Encode a ? as %3F.`)

@@ -10,7 +10,7 @@ import type { MemberStates } from '../admin/member-states.ts'
 import type { OperationStatus } from '../admin/operation-meter.ts'
 import type { PartitionState } from '../admin/partition-states.ts'
 import { isCatchingUp, type NodeStatus, type SpaceStatus } from '../admin/status.ts'
-import { type Load, loadOf, type TrafficHistory } from './traffic-history.ts'
+import { loadOf, type TrafficHistory, type TrafficSample } from './traffic-history.ts'
 
 /** A member's most notable condition. It agrees with what the cluster's health reports about the member. */
 export type NodeCondition =
@@ -51,7 +51,7 @@ export interface NodeOverview {
     readonly space: SpaceStatus
     readonly operationsInFlight: number
     readonly operations: OperationStatus
-    readonly load: Load
+    readonly load: TrafficSample
   }
 }
 

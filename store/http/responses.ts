@@ -128,7 +128,7 @@ export function respondJson(response: ServerResponse, status: number, value: unk
   respond(response, status, { 'content-type': JSON_TYPE }, jsonBody(value))
 }
 
-export interface ErrorResponse {
+export interface HttpErrorResponse {
   readonly status: number
   readonly headers: Readonly<Record<string, string>>
   /** `definite` is true if the request certainly had no effect. */
@@ -143,7 +143,7 @@ export interface ErrorResponse {
 }
 
 /** Status 500 means an internal error, which the caller should log. */
-export function errorResponse(error: unknown): ErrorResponse {
+export function errorResponse(error: unknown): HttpErrorResponse {
   if (error instanceof HttpError) {
     const { status, headers, code, message } = error
     return { status, headers, json: { code, message, definite: true } }

@@ -13,7 +13,7 @@ import type { RecentOperations } from '../admin/operation-meter.ts'
 export type TrafficHistory = RecentOperations
 
 /** A node's requests in one window. */
-export interface Load {
+export interface TrafficSample {
   readonly requestsPerSecond: number
   readonly errorsPerSecond: number
   /** The latencies are 0 if there were no requests. */
@@ -57,7 +57,7 @@ export const keepPeaks = (before: TrafficHistory | undefined, now: TrafficHistor
  * Returns a node's share of the last window of `history`. If the node's clock is so far off that it does not have that
  * window, its own last complete window is used.
  */
-export function loadOf(recent: RecentOperations, history: TrafficHistory): Load {
+export function loadOf(recent: RecentOperations, history: TrafficHistory): TrafficSample {
   const { fromMs, windowMs, reads, writes, failed, p50Ms, p99Ms } = recent
   const index = (history.fromMs - fromMs) / windowMs + history.reads.length - 1
   const last = (values: readonly number[]): number =>

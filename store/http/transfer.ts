@@ -12,7 +12,7 @@ import type { Clock } from '../../membership/environment/index.ts'
 import { whenAborted } from '../../membership/base/index.ts'
 import { StoreError } from '../errors.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
-import { type ErrorResponse, HttpError, JSON_TYPE, jsonBody, writeHead } from './responses.ts'
+import { HttpError, type HttpErrorResponse, JSON_TYPE, jsonBody, writeHead } from './responses.ts'
 import { type ByteBudget, type Holder, SMALL_BYTES } from './byte-budget.ts'
 
 /** A client makes progress whenever it has sent or received this many bytes. */
@@ -160,7 +160,7 @@ export class Transfer implements Holder {
   }
 
   /** Sends an error at once, and discards what is left of the request's body. */
-  refuse({ status, headers, json }: ErrorResponse): void {
+  refuse({ status, headers, json }: HttpErrorResponse): void {
     const { request, response } = this
     // Once the status has been sent, aborting the response is the only way to signal an error.
     if (response.headersSent) return this.disconnect()

@@ -55,7 +55,7 @@ import { membershipOptions, refuseReservedTags, type ResolvedNodeOptions } from 
 import { PlacementTracker } from './placement-tracker.ts'
 import { checkedBroadcasters, checkedDetectors } from './plugins.ts'
 import type { ServiceRouter } from './service-router.ts'
-import { ServiceTags, withoutServiceTags } from './service-tags.ts'
+import { MemberTags, withoutNodeTags } from './service-tags.ts'
 
 /** The number of member addresses that are saved in the directory, to find the cluster again after a restart. */
 const SAVED_ADDRESSES_MAX = 128
@@ -139,7 +139,7 @@ export class RunningNode {
           clients?.reaper.replicaChanged(partition)
         },
         needsEpoch: after => {
-          ServiceTags.of(node!.membership).setLater(EPOCH_TAG, String(after))
+          MemberTags.of(node!.membership).setLater(EPOCH_TAG, String(after))
         },
         failed: owner.fail
       },
@@ -170,7 +170,7 @@ export class RunningNode {
     this.host = host
     this.startedAt = clock.now()
     this.levelRecorder = new LevelRecorder(directory.identity, level => {
-      ServiceTags.of(this.membership).setLater(RECORDED_LEVEL_TAG, String(level))
+      MemberTags.of(this.membership).setLater(RECORDED_LEVEL_TAG, String(level))
     })
     this.membership = this.#createMembership()
     this.placement = new PlacementTracker({ clock, self, host }, options.replication.rereplicateAfterMs)
@@ -204,7 +204,7 @@ export class RunningNode {
     })
     this.#formation = new FormationNotice(environment)
     const announceDamage = (): void => {
-      ServiceTags.of(membership).setLater(DAMAGED_TAG, 'files')
+      MemberTags.of(membership).setLater(DAMAGED_TAG, 'files')
     }
     host.scrubListener = this.scrubber = new Scrubber(
       { environment, host, engine: directory.engine, address: components.address, announceDamage, fail: owner.fail },
@@ -241,12 +241,12 @@ export class RunningNode {
   /** See `StoreNode.update`. */
   async update(metadata: Optional<Metadata>, options: DrainOptions = {}): Promise<void> {
     const { weight, tags: givenTags, ...rest } = checkMetadata(metadata)
-    const tags = givenTags === undefined ? undefined : withoutServiceTags(givenTags)
+    const tags = givenTags === undefined ? undefined : withoutNodeTags(givenTags)
     refuseReservedTags(tags)
     const setsWeight = weight !== undefined && !this.drain.deferWeight(weight)
     const change = { ...rest, ...(setsWeight ? { weight } : {}) }
     if (tags !== undefined) {
-      await ServiceTags.of(this.membership).update({ ...change, tags: this.#withNodeTags(tags) }, options)
+      await MemberTags.of(this.membership).update({ ...change, tags: this.#withNodeTags(tags) }, options)
     } else if (Object.keys(change).length > 0) {
       await this.membership.update(change, options)
     }
@@ -256,7 +256,7 @@ export class RunningNode {
   async configure(change: ClusterChange): Promise<void> {
     const { membership } = this
     if (change.kind === 'replicas') this.#checkReplicas(change.replicas)
-    await configureCluster(membership, change, tag => ServiceTags.of(membership).set(CHANGE_TAG, tag))
+    await configureCluster(membership, change, tag => MemberTags.of(membership).set(CHANGE_TAG, tag))
   }
 
   /** @throws {StoreError} STORE_CHANGE_REFUSED if the placement plugin cannot place that many replicas */

@@ -16,7 +16,7 @@ import {
   type Random,
   type Remote
 } from '../../membership/environment/index.ts'
-import { Gate } from '../access/gate.ts'
+import { AccessGate } from '../access/gate.ts'
 import { optionChecks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { type ServiceMessage, validateServiceMessage, encodeServiceMessage } from '../protocol/service-messages.ts'
@@ -68,13 +68,13 @@ const CLOSE_MS_MAX = 5000
 export class ServiceRouter {
   readonly #environment: Pick<Environment, 'transport' | 'log' | 'clock' | 'random'>
   readonly #receivers = new Map<string, ServiceReceiver>()
-  readonly #gate: Gate
+  readonly #gate: AccessGate
   #calls = 0
   #isClosed = false
 
   constructor(environment: Pick<Environment, 'transport' | 'log' | 'clock' | 'random'>) {
     this.#environment = environment
-    this.#gate = new Gate(environment)
+    this.#gate = new AccessGate(environment)
   }
 
   /** @throws {StoreError} STORE_INVALID_OPTIONS if the name is already in use; STORE_CLOSED */

@@ -1,5 +1,6 @@
 /**
- * Maintains the tags in which a member announces its services (rule T1) and proposes cluster changes (rule C1).
+ * Maintains the tags in which a member announces its services (rule T1), its levels and its damage, and proposes
+ * cluster changes (rule C1).
  *
  * Other members assign partitions to any member with such a tag, so a tag must not outlive its service. A single update
  * cannot guarantee that: each update replaces all of a member's tags, several services and the user's code all make
@@ -26,14 +27,14 @@ export const NODE_SERVICE_TAGS = `${RESERVED_TAGS}service.`
 const NODE_TAGS: readonly string[] = Object.freeze([CHANGE_TAG, DAMAGED_TAG, EPOCH_TAG, LEVELS_TAG, RECORDED_LEVEL_TAG])
 
 /** Removes the tags that a node maintains itself, so that a program can pass a node's current tags back to `update`. */
-export const withoutServiceTags = (tags: Tags): Tags =>
+export const withoutNodeTags = (tags: Tags): Tags =>
   Object.fromEntries(
     Object.entries(tags).filter(([name]) => !name.startsWith(NODE_SERVICE_TAGS) && !NODE_TAGS.includes(name))
   )
 
-const known = new WeakMap<TaggedMembership, ServiceTags>()
+const known = new WeakMap<TaggedMembership, MemberTags>()
 
-export class ServiceTags {
+export class MemberTags {
   readonly #membership: TaggedMembership
   /** The wanted value of each service tag; undefined if the service has stopped. Other tags are not touched. */
   readonly #wanted = new Map<string, string | undefined>()
@@ -42,9 +43,9 @@ export class ServiceTags {
   #updating: Promise<void> | undefined
 
   /** Returns the single instance for a membership. */
-  static of(membership: TaggedMembership): ServiceTags {
+  static of(membership: TaggedMembership): MemberTags {
     let tags = known.get(membership)
-    if (tags === undefined) known.set(membership, (tags = new ServiceTags(membership)))
+    if (tags === undefined) known.set(membership, (tags = new MemberTags(membership)))
     return tags
   }
 

@@ -19,7 +19,7 @@ import type { Findings } from '../replication/protocol/effects.ts'
 import type { ItemRange } from '../storage/inspector.ts'
 import type { Pace } from '../storage/level-tables.ts'
 import { changedKeyHashes, type ReplicaPages } from './replica-pages.ts'
-import { type Fault, type ReplicaPage, Tally } from './tally.ts'
+import { type Fault, type ReplicaPage, ReplicaTally } from './tally.ts'
 
 export interface ComparisonComponents {
   readonly host: Pick<PartitionHost, 'self' | 'apply'>
@@ -40,14 +40,14 @@ export class Comparison {
   readonly #components: ComparisonComponents
   readonly #partition: number
   readonly #leader: Leader
-  readonly #tally: Tally
+  readonly #tally: ReplicaTally
   /** The data ID of each member that has returned a page. */
   readonly #dataIds = new Map<StoreId, number>()
   /** The members that are left out, with the reason. */
   readonly #skipped = new Map<StoreId, { readonly reason: string; readonly isFinal: boolean }>()
   readonly #unreadable: StoreId[] = []
   readonly #receivers: readonly StoreId[]
-  readonly #receiverTally = new Tally(1)
+  readonly #receiverTally = new ReplicaTally(1)
   #keys = 0
   #stopsAtDoubt = false
   /** Set by `run`, unless the leader changes. */
@@ -62,7 +62,7 @@ export class Comparison {
     this.#partition = partition
     this.#leader = leader
     const { members } = leader.group
-    this.#tally = new Tally(members.length)
+    this.#tally = new ReplicaTally(members.length)
     this.#receivers = stores.filter(store => !members.includes(store))
     for (const member of members)
       if (member !== components.host.self && !stores.includes(member))

@@ -9,7 +9,7 @@
  */
 
 /** The next time after `wallMs` that lies `fraction` of the way through an interval. */
-export function nextTurn(wallMs: number, intervalMs: number, fraction: number): number {
+export function nextScrubAt(wallMs: number, intervalMs: number, fraction: number): number {
   const offsetMs = Math.floor(fraction * intervalMs)
   return (Math.floor((wallMs - offsetMs) / intervalMs) + 1) * intervalMs + offsetMs
 }

@@ -23,7 +23,7 @@ import { DamageLog } from './damage-log.ts'
 import { checkFiles, type FileDamage } from './file-check.ts'
 import { isExpendable, isNextToStop, ReplaceableDamage } from './replacement.ts'
 import { ReplicaPages } from './replica-pages.ts'
-import { nextPartition, nextTurn } from './schedule.ts'
+import { nextPartition, nextScrubAt } from './schedule.ts'
 
 /** The read rate of each background task. Followers read as much as their leader. */
 const BACKGROUND_BYTES_PER_MS = 8 * 1024
@@ -270,7 +270,7 @@ export class Scrubber implements ScrubListener {
     const { clock } = this.#components.environment
     const intervalMs = this.#intervalMs
     let partition = nextPartition(clock.wallNow(), intervalMs, partitions)
-    let dueAt = clock.now() + nextTurn(clock.wallNow(), intervalMs, partition / partitions) - clock.wallNow()
+    let dueAt = clock.now() + nextScrubAt(clock.wallNow(), intervalMs, partition / partitions) - clock.wallNow()
     for (; ; partition = (partition + 1) % partitions, dueAt += intervalMs / partitions) {
       await this.#sleep(Math.max(0, dueAt - clock.now()))
       await this.#compare(partition, this.#backgroundPace)
@@ -283,7 +283,7 @@ export class Scrubber implements ScrubListener {
     const fraction = checksumOf(Buffer.from(host.self)) / 2 ** 32
     for (;;) {
       const wallMs = environment.clock.wallNow()
-      await this.#sleep(nextTurn(wallMs, this.#intervalMs, fraction) - wallMs)
+      await this.#sleep(nextScrubAt(wallMs, this.#intervalMs, fraction) - wallMs)
       await this.#checkFiles(this.#backgroundPace)
     }
   }

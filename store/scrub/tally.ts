@@ -45,7 +45,7 @@ function contentsByKey(fingerprints: Uint8Array): Map<number, number> {
   return contents
 }
 
-export class Tally {
+export class ReplicaTally {
   readonly faults = new Map<StoreId, Fault>()
   /** True if replicas with valid checksums differ, and no majority agrees. */
   hasConflict = false

@@ -13,7 +13,7 @@ import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
 import { assign, type WeightedStore } from './rendezvous.ts'
 
 /** The contents of the tag in which a member announces a service. */
-export interface Announcement {
+export interface ServiceAnnouncement {
   readonly partitions: number
   readonly leaseMs: number
   /** Distinguishes successive instances of a service on the same member. */
@@ -23,7 +23,7 @@ export interface Announcement {
 }
 
 /** One instance of a service, running on one member. */
-export interface Instance extends WeightedStore, Announcement {
+export interface Instance extends WeightedStore, ServiceAnnouncement {
   /** The result of `instanceId`. It is never reused. */
   readonly id: string
   readonly member: MemberId
@@ -55,7 +55,7 @@ export interface Assignment {
 const GRANTERS = 3
 const TAG_VALUE = /^(\d{1,4}) (\d{3,5}) (\S{1,32})( closing)?$/
 
-export const tagValue = ({ partitions, leaseMs, instance, isClosing }: Announcement): string =>
+export const tagValue = ({ partitions, leaseMs, instance, isClosing }: ServiceAnnouncement): string =>
   `${partitions} ${leaseMs} ${instance}${isClosing ? ' closing' : ''}`
 
 export const instanceId = (member: MemberId, instance: string): string => `${member}/${instance}`

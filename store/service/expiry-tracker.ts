@@ -10,7 +10,7 @@
 import { grantersFor, type Instance } from './assignment.ts'
 import type { AssignmentHistory } from './assignment-history.ts'
 import type { OwnershipMessage } from '../protocol/ownership-messages.ts'
-import { type Outbox, RETRY_MS } from './outbox.ts'
+import { type OwnershipOutbox, RETRY_MS } from './outbox.ts'
 import type { OwnershipTerm } from './ownership-term.ts'
 
 /** A question to one granter about one instance's leases before one epoch. */
@@ -22,11 +22,11 @@ interface ExpiryQuery {
 const queryKey = (granter: string, instance: string, epoch: number): string => `${granter} ${instance} ${epoch}`
 
 export class ExpiryTracker {
-  readonly #outbox: Outbox
+  readonly #outbox: OwnershipOutbox
   readonly #history: AssignmentHistory
   readonly #queries = new Map<string, ExpiryQuery>()
 
-  constructor(outbox: Outbox, history: AssignmentHistory) {
+  constructor(outbox: OwnershipOutbox, history: AssignmentHistory) {
     this.#outbox = outbox
     this.#history = history
   }

@@ -10,7 +10,7 @@
  */
 import type { Assignment, Instance } from './assignment.ts'
 import { expiredBy, grantMsMax, leaseFrom, type Moment, timeLeft } from './lease.ts'
-import { type Outbox, RETRY_MS } from './outbox.ts'
+import { type OwnershipOutbox, RETRY_MS } from './outbox.ts'
 
 /** A confirmation is renewed after this fraction of the shortest `leaseMs`. */
 const CONFIRM_FRACTION = 1 / 4
@@ -29,7 +29,7 @@ export class LeaseGranter {
   readonly #grants = new Map<string, readonly GrantedLease[]>()
 
   /** Rule T2: requests a confirmation if this instance is a granter and the last confirmation is getting old. */
-  confirmIfDue(at: Moment, { granters, shortestLeaseMs }: Assignment, outbox: Outbox): void {
+  confirmIfDue(at: Moment, { granters, shortestLeaseMs }: Assignment, outbox: OwnershipOutbox): void {
     if (this.#isConfirming || !granters.some(({ id }) => id === outbox.self)) return
     const dueInMs = this.#timeLeft(at, shortestLeaseMs) - shortestLeaseMs * (1 - CONFIRM_FRACTION)
     if (dueInMs > 0 || at.now < this.#retryAtMs) {

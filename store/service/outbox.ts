@@ -42,7 +42,7 @@ export type OwnershipEffect =
 /** The delay before a request that got no response is sent again. */
 export const RETRY_MS = 50
 
-export class Outbox {
+export class OwnershipOutbox {
   /** The ID of this instance. */
   self = ''
   /** When the next tick is due, on the monotonic clock. */

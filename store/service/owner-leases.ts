@@ -7,7 +7,7 @@
 import { backoff } from '../../membership/base/index.ts'
 import { type Assignment, grantersFor, type Instance } from './assignment.ts'
 import { expiredBy, grantMsMax, isValid, type Lease, type Moment, timeLeft } from './lease.ts'
-import type { Outbox } from './outbox.ts'
+import type { OwnershipOutbox } from './outbox.ts'
 import type { OwnershipTerm } from './ownership-term.ts'
 
 /** The interval between requests for a lease or an extension, as a fraction of the usual grant (`grantMsMax`). */
@@ -19,7 +19,7 @@ const BACKOFF_FIRST_MS = 5
 const timestamp = ({ now, wall }: Moment): Moment => ({ now: Math.floor(now), wall: Math.floor(wall) })
 
 export class OwnerLeases {
-  readonly #outbox: Outbox
+  readonly #outbox: OwnershipOutbox
   readonly #grantMsMax: number
   /** By epoch, the lease that expires last, from any granter. */
   readonly #leases = new Map<number, Lease>()
@@ -27,7 +27,7 @@ export class OwnerLeases {
   /** The number of consecutive requests that were sent without a valid lease. */
   #requestsWithoutLease = 0
 
-  constructor(outbox: Outbox, leaseMs: number) {
+  constructor(outbox: OwnershipOutbox, leaseMs: number) {
     this.#outbox = outbox
     this.#grantMsMax = grantMsMax(leaseMs)
   }

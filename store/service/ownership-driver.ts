@@ -10,9 +10,9 @@ import type { ConfigurationId, StoreId } from '../../membership/model/index.ts'
 import { optionChecks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import type { ServicePort } from '../node/service-router.ts'
-import { ServiceTags } from '../node/service-tags.ts'
+import { MemberTags } from '../node/service-tags.ts'
 import type { OwnershipMessage } from '../protocol/ownership-messages.ts'
-import { type Announcement, computeAssignment, instanceId, instancesOf, tagValue } from './assignment.ts'
+import { computeAssignment, instanceId, instancesOf, type ServiceAnnouncement, tagValue } from './assignment.ts'
 import type { Moment } from './lease.ts'
 import type { ResolvedServiceOptions } from './options.ts'
 import type { StateStore } from './state-store.ts'
@@ -73,8 +73,8 @@ export class OwnershipDriver {
   readonly #components: OwnershipDriverComponents
   readonly #options: ResolvedServiceOptions<unknown>
   readonly #protocol: OwnershipProtocol
-  readonly #tags: ServiceTags
-  readonly #announcement: Announcement
+  readonly #tags: MemberTags
+  readonly #announcement: ServiceAnnouncement
   #configurationId: ConfigurationId | undefined
   #addresses = new Map<StoreId, Address>()
   #isRunning = false
@@ -100,7 +100,7 @@ export class OwnershipDriver {
     this.#components = components
     this.#options = options
     this.#protocol = new OwnershipProtocol(leaseMs)
-    this.#tags = ServiceTags.of(components.membership)
+    this.#tags = MemberTags.of(components.membership)
     this.#announcement = {
       partitions,
       leaseMs,

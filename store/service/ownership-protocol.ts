@@ -22,7 +22,7 @@ import { AssignmentHistory } from './assignment-history.ts'
 import { ExpiryTracker } from './expiry-tracker.ts'
 import { grantMsMax, leaseFrom, type Moment } from './lease.ts'
 import { LeaseGranter } from './lease-granter.ts'
-import { Outbox, type OwnershipEffect, type ReleasedState, RETRY_MS } from './outbox.ts'
+import { type OwnershipEffect, OwnershipOutbox, type ReleasedState, RETRY_MS } from './outbox.ts'
 import { OwnerLeases } from './owner-leases.ts'
 import { OwnershipTerm } from './ownership-term.ts'
 
@@ -78,7 +78,7 @@ const BUFFERED_MAX = 4096
 
 export class OwnershipProtocol {
   readonly #leaseMs: number
-  readonly #outbox = new Outbox()
+  readonly #outbox = new OwnershipOutbox()
   readonly #history: AssignmentHistory
   readonly #leases: OwnerLeases
   readonly #granter = new LeaseGranter()

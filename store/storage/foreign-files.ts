@@ -11,7 +11,7 @@
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
 import { readdir, rename } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Manifest } from './level-manifest.ts'
+import type { LevelManifest } from './level-manifest.ts'
 
 const NUMBERED = /^(?:(\d+)\.(?:log|ldb|sst|dbtmp)|MANIFEST-(\d+))$/
 const FIXED_NAMES: readonly string[] = Object.freeze(['CURRENT', 'LOCK', 'LOG', 'LOG.old'])
@@ -72,7 +72,7 @@ export function beginsWithText(path: string): boolean {
 export function findForeignFiles(
   directory: string,
   names: readonly string[],
-  current: { readonly name: string; readonly manifest: Manifest | undefined } | undefined
+  current: { readonly name: string; readonly manifest: LevelManifest | undefined } | undefined
 ): ForeignFile[] {
   const manifest = current?.manifest
   const wasOpened = names.includes('CURRENT') || names.includes('LOCK')

@@ -19,7 +19,7 @@ import { StoreError } from '../errors.ts'
 import { damaged } from './checksum.ts'
 import { diskMessage, diskErrorIn } from './disk-errors.ts'
 import { findForeignFiles, type ForeignFile } from './foreign-files.ts'
-import { type Manifest, readManifest } from './level-manifest.ts'
+import { type LevelManifest, readLevelManifest } from './level-manifest.ts'
 import { segmentOfFile } from './segment-files.ts'
 
 /** How much to read from the end of LOG, LevelDB's info log. */
@@ -228,7 +228,7 @@ async function examine(directory: string): Promise<DirectoryFindings> {
   const pointer = /^MANIFEST-(\d+)\n$/.exec(current ?? '')
   const name = pointer === null ? undefined : manifestName(Number(pointer[1]))
   const manifest =
-    name !== undefined && all.includes(name) ? readManifest(await readFile(join(directory, name))) : undefined
+    name !== undefined && all.includes(name) ? readLevelManifest(await readFile(join(directory, name))) : undefined
   const foreign = findForeignFiles(directory, all, name === undefined ? undefined : { name, manifest })
   const names = classify(all.filter(file => !foreign.some(other => other.name === file)))
   if (current === undefined) return { damage: await checkWithoutCurrent(directory, names), foreign }
@@ -245,7 +245,7 @@ async function checkWithCurrent(
   directory: string,
   names: DirectoryListing,
   number: number,
-  manifest: Manifest | undefined
+  manifest: LevelManifest | undefined
 ): Promise<Damage | undefined> {
   const name = manifestName(number)
   if (!names.manifests.has(number)) {

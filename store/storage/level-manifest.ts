@@ -12,7 +12,7 @@
  */
 import { ByteReader } from '../../membership/base/index.ts'
 
-export interface Manifest {
+export interface LevelManifest {
   /**
    * The number of the oldest log that has not been flushed to tables, or 0 if the database has never been opened. This
    * log must exist, and later logs may.
@@ -64,7 +64,7 @@ function* recordsOf(bytes: Buffer): Generator<Buffer, void, void> {
 }
 
 /** Returns undefined if the manifest is incomplete or invalid, which LevelDB then reports itself. */
-export function readManifest(bytes: Buffer): Manifest | undefined {
+export function readLevelManifest(bytes: Buffer): LevelManifest | undefined {
   const tables = new Map<number, number>()
   let log: number | undefined
   let nextFile = 0

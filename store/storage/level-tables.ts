@@ -13,7 +13,7 @@
 import { open, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ByteReader } from '../../membership/base/index.ts'
-import { readManifest } from './level-manifest.ts'
+import { readLevelManifest } from './level-manifest.ts'
 
 /** The result for a table that had wrong checksums. */
 export interface TableDamage {
@@ -199,7 +199,7 @@ export async function verifyLevelTables(directory: string, pace: Pace): Promise<
   const manifest = current === undefined ? undefined : await unlessDeleted(readFile(join(directory, current.trim())))
   const found: TableDamage[] = []
   // level-directory.ts and LevelDB itself report a missing or invalid manifest.
-  for (const number of (manifest === undefined ? undefined : readManifest(manifest))?.tables.keys() ?? []) {
+  for (const number of (manifest === undefined ? undefined : readLevelManifest(manifest))?.tables.keys() ?? []) {
     const name = `${String(number).padStart(6, '0')}.ldb`
     const path = join(directory, name)
     const table = await unlessDeleted(readFile(path))

@@ -37,7 +37,7 @@ export interface HttpRefusal {
 }
 
 /** The parts of a request that are checked. */
-export type GuardedRequest = Pick<IncomingMessage, 'headers'> & {
+export type GuardedHttpRequest = Pick<IncomingMessage, 'headers'> & {
   readonly socket: Pick<IncomingMessage['socket'], 'remoteAddress'>
 }
 
@@ -70,7 +70,7 @@ export class RequestGuard {
   }
 
   /** @returns the refusal, or undefined if the request may be served */
-  refusal({ headers, socket }: GuardedRequest, isUpgrade: boolean): HttpRefusal | undefined {
+  refusal({ headers, socket }: GuardedHttpRequest, isUpgrade: boolean): HttpRefusal | undefined {
     if (this.#allowed.has('*')) return undefined
     const { origin, host } = headers
     if (origin !== undefined) {
@@ -99,7 +99,7 @@ export class RequestGuard {
   }
 
   /** The CORS headers for the response to a request (Fetch Standard, §3.3). */
-  corsHeaders({ headers: { origin } }: GuardedRequest): Readonly<Record<string, string>> {
+  corsHeaders({ headers: { origin } }: GuardedHttpRequest): Readonly<Record<string, string>> {
     if (this.#allowed.size === 0) return {}
     const exposed = { vary: 'origin', 'access-control-expose-headers': EXPOSED_HEADERS }
     // Credentials are client certificates or a proxy's authentication. Only explicitly listed origins may use them.
@@ -134,7 +134,7 @@ function originOf(text: string): string | undefined {
  * with `Sec-Fetch-Site`, and pages cannot set it. On the loopback interface, where a browser is most likely, the user
  * agent counts too.
  */
-const isBrowser = (headers: GuardedRequest['headers'], address: string | undefined): boolean =>
+const isBrowser = (headers: GuardedHttpRequest['headers'], address: string | undefined): boolean =>
   (headers['accept-language'] !== undefined &&
     (headers['sec-fetch-mode'] === undefined || headers['sec-fetch-site'] !== undefined)) ||
   (isLoopback(address ?? '') && headers['user-agent']?.startsWith('Mozilla/') === true)

@@ -5,7 +5,7 @@ import type { Overview } from '../overview.ts'
 import { session } from './api.ts'
 import { list } from './format.ts'
 
-export type View = 'overview' | 'keys'
+export type DashboardTab = 'overview' | 'keys'
 
 const SIGNS: Readonly<Record<Health['state'], string>> = Object.freeze({
   healthy: '✓',
@@ -15,10 +15,10 @@ const SIGNS: Readonly<Record<Health['state'], string>> = Object.freeze({
   unknown: '?'
 })
 
-export function navigationBar(overview: Overview | undefined, view: View): TemplateResult {
+export function navigationBar(overview: Overview | undefined, view: DashboardTab): TemplateResult {
   const { clusterName = '', epoch = 0, servedBy, nodes = [] } = overview ?? {}
   const level = nodes.find(({ address }) => address === servedBy)?.status?.level
-  const tab = (name: View, label: string): TemplateResult =>
+  const tab = (name: DashboardTab, label: string): TemplateResult =>
     html`<a href="#${name}" aria-current=${view === name ? 'page' : 'false'}>${label}</a>`
   return html`
     <span class="brand">Coterie</span>

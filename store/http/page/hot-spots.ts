@@ -4,7 +4,7 @@ import type { HotKeyList } from '../hot-keys.ts'
 import type { JsonKey } from '../key-browser.ts'
 import type { Overview } from '../overview.ts'
 import { RequestError } from './api.ts'
-import { keyText } from '../byte-text.ts'
+import { displayKey } from '../byte-text.ts'
 import { latency, list, number, UNKNOWN } from './format.ts'
 import { failureNotice } from './sign-in.ts'
 
@@ -56,7 +56,7 @@ export function hotKeysPanel(
   const { keys, unreachable } = result
   const rows = keys.slice(0, ROWS_MAX).map(
     row => html`
-    <tr><td class="name"><button class="link key" title="${keyText(row)}, in partition ${row.partition}" @click=${() => open(row)}>${keyText(row)}</button></td>${countCells(row, keys[0]!)}</tr>`
+    <tr><td class="name"><button class="link key" title="${displayKey(row)}, in partition ${row.partition}" @click=${() => open(row)}>${displayKey(row)}</button></td>${countCells(row, keys[0]!)}</tr>`
   )
   return html`
     ${heading}

@@ -8,10 +8,10 @@ import type { JsonKey, KeyEntry, KeyPage, ListedKey } from '../key-browser.ts'
 import { getJson, request, RequestError, session } from './api.ts'
 import {
   bytesOfKey,
+  displayKey,
   formatOf,
   fromBase64,
   isJson,
-  keyText,
   parseKey,
   percentEncoded,
   type ValueFormat,
@@ -64,7 +64,7 @@ export class KeyBrowser {
 
   /** Shows one key, and lists the keys that start with it. */
   reveal(key: JsonKey): void {
-    this.#input.value = keyText(key)
+    this.#input.value = displayKey(key)
     this.#search()
     void this.#read(key)
   }
@@ -153,8 +153,8 @@ export class KeyBrowser {
   }
 
   #row(listed: ListedKey): TemplateResult {
-    const text = keyText(listed)
-    const open = this.#open !== undefined && keyText(this.#open.key) === text ? this.#open : undefined
+    const text = displayKey(listed)
+    const open = this.#open !== undefined && displayKey(this.#open.key) === text ? this.#open : undefined
     // The open key was read later than the list.
     const { version, ttlMs } = open?.result === undefined || open.result instanceof RequestError ? listed : open.result
     return html`
@@ -166,7 +166,7 @@ export class KeyBrowser {
 
   #value(open: OpenKey): TemplateResult {
     const { key, result, readAtMs, downloadError } = open
-    const heading = html`<h2 class="key">${keyText(key)}</h2>`
+    const heading = html`<h2 class="key">${displayKey(key)}</h2>`
     if (result === undefined) return html`${heading}<p class="quiet">Loading …</p>`
     if (result instanceof RequestError) return html`${heading}${failureNotice(result, 'this key')}`
     const { version, ttlMs, bytes, partition } = result

@@ -6,7 +6,7 @@ import { getJson, poll, RequestError, session } from './api.ts'
 import { changesPanel } from './changes.ts'
 import { showControls } from './controls.ts'
 import { count, timeOfDay } from './format.ts'
-import { banner, healthPanel, navigationBar, type View } from './health.ts'
+import { banner, type DashboardTab, healthPanel, navigationBar } from './health.ts'
 import { hotKeysPanel, hotPartitionsPanel } from './hot-spots.ts'
 import { KeyBrowser } from './key-browser.ts'
 import { measured } from './measured.ts'
@@ -32,7 +32,7 @@ const charts = new TrafficCharts(element('rates'), element('times'))
 const whatIf = new WhatIfPanel(element('what-if'))
 const keys = new KeyBrowser(element('keys-view'))
 
-const currentView = (): View => (location.hash === '#keys' ? 'keys' : 'overview')
+const currentView = (): DashboardTab => (location.hash === '#keys' ? 'keys' : 'overview')
 
 function showView(): void {
   const view = currentView()

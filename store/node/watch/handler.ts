@@ -15,7 +15,7 @@ import {
   type LinkEvent,
   type Remote
 } from '../../../membership/environment/index.ts'
-import { type AccessRefusal, Gate } from '../../access/gate.ts'
+import { AccessGate, type AccessRefusal } from '../../access/gate.ts'
 import { StoreError } from '../../errors.ts'
 import {
   isWatchRequest,
@@ -73,7 +73,7 @@ export class WatchHandler {
   readonly #components: WatchHandlerComponents
   readonly #options: WatchHandlerOptions
   readonly #publisher: Publisher
-  readonly #gate: Gate
+  readonly #gate: AccessGate
   /** By connection and stream ID. */
   readonly #connections = new Map<number, Map<number, OpenStream>>()
   /** By the ID that the leader knows them under. */
@@ -87,7 +87,7 @@ export class WatchHandler {
   constructor(components: WatchHandlerComponents, options: WatchHandlerOptions) {
     this.#components = components
     this.#options = options
-    this.#gate = new Gate(components.environment)
+    this.#gate = new AccessGate(components.environment)
     this.#publisher = new Publisher({
       ...components,
       clock: components.environment.clock,

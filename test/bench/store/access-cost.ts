@@ -10,7 +10,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLog } from '../../../membership/index.ts'
 import { createRealClock } from '../../../membership/environment/index.ts'
-import { Gate } from '../../../store/access/gate.ts'
+import { AccessGate } from '../../../store/access/gate.ts'
 import { type Client, connect, createSecret, createToken } from '../../../store/index.ts'
 import type { ClientRequest } from '../../../store/protocol/client-messages.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
@@ -34,7 +34,7 @@ const CHECKS = 2_000_000
 const keyOf = (index: number): string => `${PREFIXES.at(-1)!}key-${(index * 7919) % KEYS}`
 
 function checkNs(operation: AccessCostRow['operation']): number {
-  const gate = new Gate({ transport: {}, clock: createRealClock(), log: silentLog })
+  const gate = new AccessGate({ transport: {}, clock: createRealClock(), log: silentLog })
   const caller = { principal: { kind: 'token', name: 'bench', permissions: { write: PREFIXES } } } as const
   const [header, key] = [{ request: 1, cluster: 1, partition: 0 }, Buffer.from(keyOf(1))]
   const request: ClientRequest =

@@ -25,7 +25,7 @@ import { type Alerts, validateMessage } from '../../../../membership/protocol/me
 import { LAN } from '../../../../membership/model/options.ts'
 import { Overlay } from '../../../../membership/model/overlay.ts'
 import { type Report, ReportTable, createReport, reportOf } from '../../../../membership/protocol/alerts.ts'
-import { decodeSnapshot, encodeSnapshot } from '../../../../membership/protocol/snapshot.ts'
+import { decodeConfigurationSnapshot, encodeConfigurationSnapshot } from '../../../../membership/protocol/snapshot.ts'
 import { decodeMessage, encodeMessage } from '../../../../membership/transport/framing/message-codec.ts'
 import { MetadataUpdates } from '../../../../membership/cut-detection/metadata-updates.ts'
 import { difference } from '../../../../membership/protocol/view-change.ts'
@@ -94,7 +94,7 @@ describe('cuts with updates', () => {
     ])
     expect(difference(undefined, next).updated).toEqual([])
     // The form that joiners and disks receive.
-    expect(decodeSnapshot(encodeSnapshot(next, undefined, undefined), undefined)).toEqual({
+    expect(decodeConfigurationSnapshot(encodeConfigurationSnapshot(next, undefined, undefined), undefined)).toEqual({
       configuration: next,
       state: undefined
     })

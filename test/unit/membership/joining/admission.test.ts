@@ -21,14 +21,19 @@ import {
 import { Counters, type JoinRefusalReason } from '../../../../membership/protocol/counters.ts'
 import type { Peer } from '../../../../membership/protocol/effects.ts'
 import type { Address } from '../../../../membership/environment/environment.ts'
-import type { JoinAsk, MembershipMessage, ProbeReply, Snapshot } from '../../../../membership/protocol/messages.ts'
+import type {
+  ConfigurationSnapshot,
+  JoinAsk,
+  MembershipMessage,
+  ProbeReply
+} from '../../../../membership/protocol/messages.ts'
 import { NOWHERE } from '../../../../membership/model/position.ts'
 import { LAN } from '../../../../membership/model/options.ts'
 import { View } from '../../../../membership/model/view.ts'
 import { makeConfiguration, makeMember } from '../../../../store/testing/plugins/members.ts'
 import { WIRE_VERSIONS } from '../../../../membership/base/versions.ts'
 
-const SNAPSHOT: Snapshot = { kind: 'snapshot', configuration: Uint8Array.of(1), state: Uint8Array.of(2) }
+const SNAPSHOT: ConfigurationSnapshot = { kind: 'snapshot', configuration: Uint8Array.of(1), state: Uint8Array.of(2) }
 const joiner = makeMember('joiner')
 const peer: Peer = { address: joiner.address, connectionId: 7 }
 

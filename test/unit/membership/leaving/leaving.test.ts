@@ -17,7 +17,7 @@ import { LeaveProtocol } from '../../../../membership/leaving/leave-protocol.ts'
 import { MembershipMachine } from '../../../../membership/member/machine.ts'
 import type { MembershipMessage } from '../../../../membership/protocol/messages.ts'
 import { LAN, resolveOptions } from '../../../../membership/model/options.ts'
-import { encodeSnapshot } from '../../../../membership/protocol/snapshot.ts'
+import { encodeConfigurationSnapshot } from '../../../../membership/protocol/snapshot.ts'
 import { View } from '../../../../membership/model/view.ts'
 import { makeConfiguration } from '../../../../store/testing/plugins/members.ts'
 
@@ -199,7 +199,7 @@ describe('M9: a process that leaves while its first configuration is being persi
       storedEpoch: 0
     })
     core.apply(0, { kind: 'join', clusterId: undefined, seeds: [], timeoutMs: 60_000 })
-    const snapshot = encodeSnapshot(configuration, undefined, undefined)
+    const snapshot = encodeConfigurationSnapshot(configuration, undefined, undefined)
     const stored = core
       .apply(1, { kind: 'message', peer: { address: 'seed:7000', connectionId: 1 }, message: snapshot })
       .find(({ kind }) => kind === 'persist')

@@ -31,7 +31,7 @@ import { NOWHERE, positionOf } from '../../../../membership/model/position.ts'
 import { resolveOptions } from '../../../../membership/model/options.ts'
 import { Restart, type RestartMessage } from '../../../../membership/restart/restart.ts'
 import { Successors } from '../../../../membership/restart/successors.ts'
-import { encodeSnapshot } from '../../../../membership/protocol/snapshot.ts'
+import { encodeConfigurationSnapshot } from '../../../../membership/protocol/snapshot.ts'
 import { makeConfiguration, makeMember } from '../../../../store/testing/plugins/members.ts'
 import { WIRE_VERSIONS } from '../../../../membership/base/versions.ts'
 
@@ -546,7 +546,7 @@ describe('the highest configuration wins', () => {
       position: behind,
       gap: true
     })
-    expect(messages(gap.drain())).toEqual([encodeSnapshot(gap.configuration, undefined, undefined)])
+    expect(messages(gap.drain())).toEqual([encodeConfigurationSnapshot(gap.configuration, undefined, undefined)])
   })
 })
 
@@ -568,7 +568,7 @@ describe('a process that learns of its former member from others', () => {
     const effects = core.apply(1, {
       kind: 'message',
       peer: peerOf('x:1'),
-      message: encodeSnapshot(configuration, undefined, undefined)
+      message: encodeConfigurationSnapshot(configuration, undefined, undefined)
     })
     return effects.flatMap(effect =>
       effect.kind === 'persist' && effect.record.kind === 'configuration' ? [effect.record.configuration] : []

@@ -6,7 +6,7 @@
  */
 import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/configuration.ts'
-import { type PendingHandovers, ProgressMeter, ProgressReporter } from '../../../../store/admin/rebalance-progress.ts'
+import { type PendingHandovers, ProgressReporter, RebalanceMeter } from '../../../../store/admin/rebalance-progress.ts'
 import { Simulation } from '../../../../store/testing/world/simulation.ts'
 
 const NOTHING = {
@@ -32,7 +32,7 @@ const waiting = (pending: Partial<PendingHandovers['pending']>, stores: readonly
 
 describe('progress', () => {
   test('reports the recent rate, and the time left at that rate', () => {
-    const progress = new ProgressMeter()
+    const progress = new RebalanceMeter()
     expect(progress.measure(0, waiting({ copying: 40 }), 0)).toEqual({ handoversLeft: 40, handoversPerSecond: 0 })
     for (let second = 1; second <= 10; second++)
       progress.measure(second * 1000, waiting({ copying: 40 - second }), second * 100)
@@ -44,7 +44,7 @@ describe('progress', () => {
   })
 
   test('resets when there is more to do, and gives no estimate before the first handover', () => {
-    const progress = new ProgressMeter()
+    const progress = new RebalanceMeter()
     progress.measure(0, waiting({ copying: 10 }), 0)
     progress.measure(1000, waiting({ copying: 1 }), 0)
     expect(progress.measure(2000, waiting({ copying: 20 }), 0)).toEqual({ handoversLeft: 20, handoversPerSecond: 0 })
@@ -52,7 +52,7 @@ describe('progress', () => {
   })
 
   test('reports what most handovers wait for, and the stores involved, when it stalls', () => {
-    const progress = new ProgressMeter()
+    const progress = new RebalanceMeter()
     progress.measure(0, waiting({ silent: 3, copying: 1 }, [D]), 0)
     expect(progress.measure(4000, waiting({ silent: 3, copying: 1 }, [D]), 0)).not.toHaveProperty('standsStill')
     expect(progress.measure(5000, waiting({ silent: 3, copying: 1 }, [D]), 0)).toMatchObject({
@@ -65,13 +65,13 @@ describe('progress', () => {
   })
 
   test('estimates the time left from bytes, before any handover has finished', () => {
-    const progress = new ProgressMeter()
+    const progress = new RebalanceMeter()
     progress.measure(0, waiting({ copying: 4 }), 500, 10_000)
     expect(progress.measure(2000, waiting({ copying: 4 }), 2500, 8000).leftMs).toBe(8000)
   })
 
   test.each(['deferred', 'paused'])('does not report a stall while all handovers are %s', state => {
-    const progress = new ProgressMeter()
+    const progress = new RebalanceMeter()
     progress.measure(0, waiting({ [state]: 4 }), 0)
     expect(progress.measure(60_000, waiting({ [state]: 4 }), 0)).not.toHaveProperty('standsStill')
     progress.measure(61_000, waiting({ [state]: 3, silent: 1 }), 0)
@@ -79,7 +79,7 @@ describe('progress', () => {
   })
 
   test('does not count handovers that wait for an absent store to return', () => {
-    const progress = new ProgressMeter()
+    const progress = new RebalanceMeter()
     progress.measure(0, waiting({ grace: 5 }), 0)
     expect(progress.measure(100_000, waiting({ grace: 5 }), 0)).toEqual({ handoversLeft: 0, handoversPerSecond: 0 })
     // Only now is there a handover that could make progress.
@@ -127,11 +127,11 @@ test('the reporter measures every second during handovers, and rarely when idle 
 })
 
 test('the time of a pause does not count towards the rate, nor do paused handovers towards the time left', () => {
-  const meter = new ProgressMeter()
+  const meter = new RebalanceMeter()
   for (let second = 0; second < 9; second++) meter.measure(1000 * second, waiting({ paused: 50 }), 0)
   meter.measure(9000, waiting({ copying: 50 }), 0, 5000)
   expect(meter.measure(10_000, waiting({ copying: 40 }), 1000, 4000).leftMs).toBe(4000)
-  const repairs = new ProgressMeter()
+  const repairs = new RebalanceMeter()
   repairs.measure(0, waiting({ paused: 50, copying: 4 }), 0)
   expect(repairs.measure(1000, waiting({ paused: 50, copying: 2 }), 0).leftMs).toBe(1000)
 })

@@ -2,7 +2,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { jsonKey } from '../../../../store/http/key-browser.ts'
-import { bytesOfKey, formatOf, keyText, parseKey, valueText } from '../../../../store/http/byte-text.ts'
+import { bytesOfKey, displayKey, formatOf, parseKey, valueText } from '../../../../store/http/byte-text.ts'
 
 const anyKey = fc.oneof(
   fc.uint8Array(),
@@ -14,12 +14,12 @@ test('shows every key as visible text that parses back to the same bytes', () =>
   fc.assert(
     fc.property(anyKey, bytes => {
       const key = jsonKey(Buffer.from(bytes))
-      expect([...parseKey(keyText(key))]).toEqual([...bytes])
+      expect([...parseKey(displayKey(key))]).toEqual([...bytes])
       expect([...bytesOfKey(key)]).toEqual([...bytes])
-      expect(keyText(key)).not.toMatch(/\p{C}/u)
+      expect(displayKey(key)).not.toMatch(/\p{C}/u)
     })
   )
-  expect(keyText({ key: 'größe \u202e\n ' })).toBe('größe \\xe2\\x80\\xae\\x0a\\x20')
+  expect(displayKey({ key: 'größe \u202e\n ' })).toBe('größe \\xe2\\x80\\xae\\x0a\\x20')
 })
 
 test('indents JSON as JSON.stringify does, and bounds the indentation', () => {

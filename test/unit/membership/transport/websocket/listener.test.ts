@@ -15,7 +15,7 @@ import { parseDescriptorLimit, socketsWithin } from '../../../../../membership/t
 import { encodeHello } from '../../../../../membership/transport/websocket/hello.ts'
 import { encodeMessage } from '../../../../../membership/transport/framing/message-codec.ts'
 import { linger } from '../../../../../membership/transport/websocket/linger.ts'
-import { type GuardedRequest, RequestGuard } from '../../../../../membership/transport/websocket/request-guard.ts'
+import { type GuardedHttpRequest, RequestGuard } from '../../../../../membership/transport/websocket/request-guard.ts'
 import { createWebSocketTransport } from '../../../../../membership/transport/websocket/transport.ts'
 import type { WebSocketTransportOptions } from '../../../../../membership/transport/websocket/options.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../../store/testing/verify/eventually.ts'
@@ -395,7 +395,7 @@ describe('the request guard', () => {
 
   test('recognizes browsers on other machines, and rejects their requests for unknown host names', () => {
     const guard = new RequestGuard({ allowedOrigins: [], ownHost: 'db-1.internal' })
-    const refused = (headers: GuardedRequest['headers']): boolean =>
+    const refused = (headers: GuardedHttpRequest['headers']): boolean =>
       guard.refusal({ headers, socket: { remoteAddress: '10.0.0.7' } }, false) !== undefined
     const host = 'evil.example:7000'
     expect(refused({ host, 'accept-language': 'en' })).toBe(true)
