@@ -13,8 +13,8 @@ const HEADERS = Object.freeze({
 
 export const JSON_TYPE = 'application/json; charset=utf-8'
 
-/** Maps error codes to HTTP statuses. Any other error is a 500. */
-const STATUS_OF: Partial<Record<StoreErrorCode, number>> = Object.freeze({
+/** The HTTP status of each error code. Every code is listed, so that a new one cannot become a 500 by omission. */
+const STATUS_OF: Readonly<Record<StoreErrorCode, number>> = Object.freeze({
   STORE_INVALID_OPTIONS: 400,
   STORE_INVALID_KEY: 400,
   STORE_INVALID_VALUE: 413,
@@ -33,8 +33,42 @@ const STATUS_OF: Partial<Record<StoreErrorCode, number>> = Object.freeze({
   STORE_OVERLOADED: 503,
   PARTITION_UNAVAILABLE: 503,
   OPERATION_EXPIRED: 503,
+  STORE_RESTORING: 503,
+  TRANSACTION_CONFLICT: 503,
+  SNAPSHOT_FAILED: 503,
+  SNAPSHOT_LOST: 503,
+  NOT_OWNER: 503,
+  NOT_LEADER: 503,
+  NOT_READY: 503,
+  BASE_REQUIRED: 503,
   STORE_DEADLINE_EXCEEDED: 504,
-  STORE_DISK_FULL: 507
+  STORE_DISK_FULL: 507,
+  // Faults of the node or the cluster. The caller's own token is refused with an `HttpError` instead.
+  STORE_UNAUTHENTICATED: 500,
+  STORE_FORBIDDEN: 500,
+  STORE_INVALID_MESSAGE: 500,
+  STORE_WRONG_CLUSTER: 500,
+  STORE_ROLLED_BACK: 500,
+  STORE_DIRECTORY_LOCKED: 500,
+  STORE_DIRECTORY_INVALID: 500,
+  STORE_DIRECTORY_DAMAGED: 500,
+  STORE_ENGINE_MISSING: 500,
+  // No route uses the features that fail with these codes.
+  STORE_INVALID_INPUT: 500,
+  STORE_TOO_FEW_STORES: 500,
+  STORE_FORCE_REFUSED: 500,
+  STORE_CHANGE_REFUSED: 500,
+  STORE_NOT_EMPTY: 500,
+  TRANSACTION_CLOSED: 500,
+  LOCK_LOST: 500,
+  JOB_LOST: 500,
+  EPHEMERAL_KEYS_LOST: 500,
+  SERVICE_CALL_FAILED: 500,
+  BACKUP_NOT_FOUND: 500,
+  BACKUP_DAMAGED: 500,
+  BACKUP_TOO_NEW: 500,
+  BACKUP_EXISTS: 500,
+  BACKUP_IO_FAILED: 500
 })
 
 /** An HTTP error for a request that is rejected before it reaches the store. */
@@ -150,7 +184,8 @@ export function errorResponse(error: unknown): HttpErrorResponse {
   }
   if (error instanceof StoreError) {
     const { code, message, definite, version } = error
-    const status = STATUS_OF[code] ?? 500
+    // A user's plugin can throw a `StoreError` with any code.
+    const status = (STATUS_OF[code] as number | undefined) ?? 500
     const headers = {
       ...(status === 503 ? { 'retry-after': '1' } : {}),
       ...(version === undefined || version === 0 ? {} : { etag: `"${version}"` })
