@@ -263,7 +263,7 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
   }
 
   /**
-   * Returns a frozen snapshot of this process's counters and gauges. It takes a few microseconds. See
+   * Returns a frozen copy of this process's counters and gauges. It takes a few microseconds. See
    * {@link formatMetrics}.
    */
   metrics(): MembershipMetrics {

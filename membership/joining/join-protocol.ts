@@ -256,7 +256,7 @@ export class JoinProtocol {
   }
 
   /**
-   * Handles a response other than a snapshot.
+   * Handles a response other than a configuration snapshot.
    * @returns an error if the cluster refuses this process. `spent` is true if the process may have been admitted and
    * removed without knowing it, in which case it can rejoin with a new ID and a higher incarnation.
    */

@@ -370,7 +370,10 @@ export class PendingMember<State> {
     }
   }
 
-  /** Handles a snapshot that arrives before this process has asked to join. Only a forced recovery can contain it. */
+  /**
+   * Handles a configuration snapshot that arrives before this process has asked to join. Only a forced recovery can
+   * contain it.
+   */
   #onRecovery(now: number, snapshot: ConfigurationSnapshot): void {
     const { self, fold } = this.#components
     const decoded = decodeConfigurationSnapshot(snapshot, fold)

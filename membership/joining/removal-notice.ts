@@ -4,8 +4,8 @@
  * A process that learns of its removal stops voting as that member, but members that missed the decision may still need
  * its vote. For example, if a cluster of four removes two members and the other two miss the decision, they have no
  * quorum to decide again. So while the removed process rejoins, it sends any member of an earlier configuration the
- * decision, or a snapshot if more than one decision is missing. A member that leaves voluntarily instead waits until
- * the others know (`leaving/departure.ts`).
+ * decision, or a configuration snapshot if more than one decision is missing. A member that leaves voluntarily instead
+ * waits until the others know (`leaving/departure.ts`).
  *
  * Pure. With storage, everything it sends is already durable (rule M4).
  */

@@ -36,8 +36,8 @@ export interface StoredState<State> {
   readonly configuration: Configuration
   readonly state: State
   /**
-   * The decision that led to the configuration; undefined if this store received it as a snapshot, or bootstrapped the
-   * cluster.
+   * The decision that led to the configuration; undefined if this store received it as a configuration snapshot, or
+   * bootstrapped the cluster.
    */
   readonly origin: DecisionRecord | undefined
   /** This store's vote, accepted value and promise in `configuration`, if any. */

@@ -1,5 +1,5 @@
 /**
- * The messages with which blank processes agree on the first configuration of a cluster, and the record that each
+ * The messages with which fresh processes agree on the first configuration of a cluster, and the record that each
  * process keeps on disk.
  *
  * This is rule M15. The paper (Suresh et al., USENIX ATC '18) instead starts from a first process that the operator
@@ -36,7 +36,7 @@ export function compareFoundingBallots(a: FoundingBallot, b: FoundingBallot): nu
 const AcceptedFounding = object({ ballot, configuration })
 export type AcceptedFounding = wire.Infer<typeof AcceptedFounding>
 
-/** The state that a blank process must keep across a restart. It is stored on disk under these field names. */
+/** The state that a fresh process must keep across a restart. It is stored on disk under these field names. */
 export const FoundingRecord = object({
   /** The process takes part in no lower ballot. Invariant: promised >= accepted.ballot. */
   promised: ballot,
@@ -53,7 +53,7 @@ const FoundingMessage = wire.union({
   call: object({
     /** The address that was called. The response repeats it, because a process may have several addresses. */
     to: address,
-    /** In a response: the recently heard blank processes with the lowest store IDs, including the sender. */
+    /** In a response: the recently heard fresh processes with the lowest store IDs, including the sender. */
     others: wire.list(member, RETURNED_MAX),
     /** The total number of processes that the sender has heard from. */
     count: natural(),
@@ -88,7 +88,7 @@ export const foundingEnvelope = object({
   protocol: natural(),
   clusterName,
   settings,
-  /** The number of blank processes that will bootstrap the cluster. */
+  /** The number of fresh processes that will bootstrap the cluster. */
   expect: natural(),
   /** The number of processes behind the sender's seeds. A proposer with fewer counts the difference as missing. */
   seedCount: natural(),

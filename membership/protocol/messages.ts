@@ -3,7 +3,7 @@
  *
  * Rapid (USENIX ATC '18), section 4, has two-phase joins, probes, alerts and consensus. This protocol adds: every
  * message of a member carries its epoch, members that are behind fetch decisions (rule M12), members announce that they
- * leave (M9), the first member holds joiners until enough are present (M8), and blank processes vote on the first
+ * leave (M9), the first member holds joiners until enough are present (M8), and fresh processes vote on the first
  * configuration (M15).
  *
  * Build frequent messages with `kind` first, and `position` and `sender` last. They then differ from an earlier message
@@ -138,7 +138,7 @@ export const MembershipMessage = union({
   'join-redirect': object({
     cluster: ClusterName,
     addresses: list(address, ADDRESSES_MAX),
-    /** Set by a blank process that only joins. It never votes in a bootstrap, so no quorum needs it (rule M15). */
+    /** Set by a fresh process that only joins. It never votes in a bootstrap, so no quorum needs it (rule M15). */
     abstains: flag
   }),
   'join-refused': object({
@@ -206,7 +206,7 @@ export const MembershipMessage = union({
   // Restart and bootstrap
   /**
    * Sent by a restarted process to every process that may belong to its cluster (rule M4). Its position is the last
-   * configuration on its disk. A member of a later configuration responds with a snapshot.
+   * configuration on its disk. A member of a later configuration responds with a configuration snapshot.
    */
   returned: object({
     ...fromMember,

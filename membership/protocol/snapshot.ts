@@ -1,6 +1,6 @@
 /**
- * Snapshots: a configuration and the state of the fold as bytes, as joiners receive them and members write them to
- * disk.
+ * Configuration snapshots: a configuration and the state of the fold as bytes, as joiners receive them and members
+ * write them to disk.
  *
  * The configuration is JSON, so that people and other versions can read it. The fold encodes its state itself. Both are
  * encoded once per configuration, however many joiners receive them. Members in one process (in tests and simulations)

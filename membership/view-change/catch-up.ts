@@ -2,8 +2,8 @@
  * Fetches missed decisions when a member learns of a later epoch than its own (rule M12).
  *
  * The member first asks the peer that revealed the later epoch, then others too, with backoff. Only after several
- * failed requests does it accept a snapshot, which skips the epochs in between. A member that has not been probed for a
- * while also asks, since it may have been removed while it was cut off.
+ * failed requests does it accept a configuration snapshot, which skips the epochs in between. A member that has not
+ * been probed for a while also asks, since it may have been removed while it was cut off.
  *
  * Pure: time is an argument.
  */
@@ -15,7 +15,7 @@ import type { Sender } from '../model/position.ts'
 import type { MembershipTuning } from '../model/options.ts'
 import type { View } from '../model/view.ts'
 
-/** The number of failed requests after which a member accepts a snapshot. */
+/** The number of failed requests after which a member accepts a configuration snapshot. */
 const FAILED_REQUESTS_MAX = 3
 /** The maximum delay between requests, as a multiple of `fetchTimeoutMs`. */
 const BACKOFF_FACTOR_MAX = 16
@@ -115,7 +115,7 @@ export class CatchUp {
     this.#ask(to, this.#failedRequests >= FAILED_REQUESTS_MAX)
   }
 
-  /** @param gap whether a snapshot is acceptable */
+  /** @param gap whether a configuration snapshot is acceptable */
   #ask(to: Address | undefined, gap: boolean): void {
     if (to === undefined) return
     const { sender, position } = this.#view

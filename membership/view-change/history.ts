@@ -21,7 +21,7 @@ import type { Mailbox, Peer } from '../protocol/effects.ts'
 import type { ConfigurationSnapshot, DecisionRecord, DecisionsMessage, FetchDecisions } from '../protocol/messages.ts'
 import { encodeConfigurationSnapshot } from '../protocol/snapshot.ts'
 
-/** Maximum number of past decisions kept. A member that is further behind gets a snapshot. */
+/** Maximum number of past decisions kept. A member that is further behind gets a configuration snapshot. */
 export const DECISIONS_KEPT_MAX = 128
 /** Maximum number of decisions per response. */
 const DECISIONS_PER_ANSWER = 32
@@ -45,7 +45,7 @@ export class ConfigurationHistory<State> {
 
   /**
    * Enters a new configuration.
-   * @param origin the decision that produced it. Undefined after a bootstrap, a join or a snapshot.
+   * @param origin the decision that produced it. Undefined after a bootstrap, a join or a configuration snapshot.
    */
   enter(view: View, state: State, origin: DecisionRecord | undefined): void {
     const before = this.#view as View | undefined
@@ -81,7 +81,9 @@ export class ConfigurationHistory<State> {
     return this.#snapshot
   }
 
-  /** Responds with decisions or, if they are no longer kept and the request allows it, with a snapshot. */
+  /**
+   * Responds with decisions or, if they are no longer kept and the request allows it, with a configuration snapshot.
+   */
   answer(peer: Peer, fetch: FetchDecisions): void {
     const isTooOld = fetch.position.epoch < this.#view.epoch && this.#since(fetch.position, 1).length === 0
     this.#out.reply(peer, fetch.gap && isTooOld ? this.snapshot() : this.decisions(fetch.position))

@@ -1,10 +1,10 @@
 /**
  * Moves a member from one configuration to the next.
  *
- * Every view change passes through here, whether it comes from a local decision, a fetched decision or a snapshot (rule
- * M12). So every member follows the same sequence of configurations (Suresh et al., ATC '18, section 3). Each
- * configuration is persisted before it takes effect (rule M4), one at a time, while further fetched decisions wait in
- * the history.
+ * Every view change passes through here, whether it comes from a local decision, a fetched decision or a configuration
+ * snapshot (rule M12). So every member follows the same sequence of configurations (Suresh et al., ATC '18, section 3).
+ * Each configuration is persisted before it takes effect (rule M4), one at a time, while further fetched decisions wait
+ * in the history.
  *
  * Pure: time is an argument.
  */
@@ -87,7 +87,9 @@ export class ViewChanger<State> {
     if (decision !== undefined) this.decided(decision, 'fetched')
   }
 
-  /** Applies a snapshot, which peers send when they no longer have the decisions that this member missed. */
+  /**
+   * Applies a configuration snapshot, which peers send when they no longer have the decisions that this member missed.
+   */
   applySnapshot(snapshot: ConfigurationSnapshot): void {
     if (this.#pending !== undefined) return
     const decoded = decodeConfigurationSnapshot(snapshot, this.#fold)

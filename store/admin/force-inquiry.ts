@@ -25,7 +25,7 @@ export interface Inquiry {
   /** The lost nodes that the operator has named by store ID, and by address. */
   readonly stores: readonly StoreId[]
   readonly addresses: readonly string[]
-  /** True if the operator says that the nodes were started on snapshots. */
+  /** True if the operator says that the nodes were started on file-system snapshots. */
   readonly isRestored: boolean
   /** How long to wait for the cluster to reach a state in which it can be forced. */
   readonly patienceMs: number

@@ -110,7 +110,7 @@ function checkKnown(surveys: readonly Survey[], abandoned: readonly StoreId[]): 
  * Plans a forced recovery after nodes were permanently lost. It changes nothing. Review the plan, then pass its `order`
  * to `node.force()`.
  * @param surveys the result of `survey()` from every member, all taken in the same configuration. If the cluster has
- * lost its quorum or was started on snapshots: from every surviving node, whatever its configuration.
+ * lost its quorum or was started on file-system snapshots: from every surviving node, whatever its configuration.
  * @param abandoned the store IDs of the lost nodes
  * @throws {StoreError} STORE_FORCE_REFUSED if a survey is missing or from another configuration, or if a store in
  * `abandoned` was surveyed or is unknown; STORE_INVALID_OPTIONS if an argument is malformed
@@ -180,7 +180,7 @@ export function planForce(surveys: readonly Survey[], abandoned: readonly StoreI
       lost: [...holders].filter(store => lost.has(store))
     })
   }
-  // Every partition of a snapshot must get new versions before it serves again.
+  // Every partition of a file-system snapshot must get new versions before it serves again.
   if (forcesAll && refused.length > 0)
     refuse(`partition ${refused[0]!.partition} cannot be forced: ${refused[0]!.reason}`)
   const order = { epoch, abandoned: [...abandoned].sort(), survivors, era, ...(recovery && { recovery }) }

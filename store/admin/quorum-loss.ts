@@ -35,7 +35,7 @@ export function awaitedQuorum(
 
 /**
  * True if a majority of the voters is among `stores`. Such nodes form a quorum without an operator.
- * @param stores the running nodes, except those that were started on snapshots and therefore do not vote
+ * @param stores the running nodes, except those that were started on file-system snapshots and therefore do not vote
  */
 export function hasQuorum({ members }: AwaitedQuorum, stores: ReadonlySet<string>): boolean {
   const voters = members.filter(({ votes }) => votes)

@@ -28,11 +28,14 @@ import type { Survey } from './survey.ts'
  */
 export const EPOCHS_PER_LOST_STORE = 100_000
 /**
- * A recovery from snapshots skips as many epochs as if it abandoned every member, so that it passes any recovery that
- * the snapshots have forgotten. It also skips this many, and one for each second of the snapshots' age.
+ * A recovery from file-system snapshots skips as many epochs as if it abandoned every member, so that it passes any
+ * recovery that the snapshots have forgotten. It also skips this many, and one for each second of the snapshots' age.
  */
 export const EPOCHS_AFTER_SNAPSHOT = 1_000_000
-/** A snapshot counts as at most four years old, so that a wrong clock cannot use up the 46 bits of a log index. */
+/**
+ * A file-system snapshot counts as at most four years old, so that a wrong clock cannot use up the 46 bits of a log
+ * index.
+ */
 const SNAPSHOT_SECONDS_MAX = 2 ** 27
 
 const refuse = (message: string): never => {
@@ -151,8 +154,8 @@ function forcedPartitions({ forced, controls }: AgreedState, order: ForceOrder, 
 
 /**
  * Moves a placement to a later epoch without changing any slot, because a strategy accepts only consecutive epochs.
- * Former holders keep their age. The survivors' incarnations are reset, because a node on an older snapshot may have a
- * lower incarnation than the placement has seen, and rule R3 would refuse its next start.
+ * Former holders keep their age. The survivors' incarnations are reset, because a node on an older file-system snapshot
+ * may have a lower incarnation than the placement has seen, and rule R3 would refuse its next start.
  */
 function skipTo({ data }: PlacementTable, epoch: number, members: readonly Member[]): PlacementTable {
   const incarnations = new Map(members.map(({ storeId, incarnation }) => [storeId, incarnation]))

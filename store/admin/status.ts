@@ -75,7 +75,7 @@ export interface AwaitedQuorum {
   readonly restored: boolean
 }
 
-/** A snapshot of a node's state, as returned by `node.status()`. */
+/** A node's state at one moment, as returned by `node.status()`. */
 export interface NodeStatus {
   /** The ID of the node's data directory; empty until the directory is open. */
   readonly storeId: string

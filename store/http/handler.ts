@@ -87,7 +87,7 @@ type Handler = (transfer: Transfer, query: URLSearchParams, requireAccess: Requi
 type ReadRoute = Exclude<HttpRoute, '/kv/' | '/batch' | CallRoute>
 
 interface Resource {
-  /** Undefined for a file of the page, which is public. */
+  /** Undefined for a file of the dashboard, which is public. */
   readonly route: HttpRoute | undefined
   /** The allowed methods, apart from OPTIONS. */
   readonly methods: readonly string[]

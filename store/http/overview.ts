@@ -1,5 +1,5 @@
 /**
- * Builds the data behind the dashboard: a snapshot of the cluster, assembled from every member's status.
+ * Builds the data behind the dashboard: the state of the cluster, assembled from every member's status.
  *
  * Members are queried in parallel, at most once a second however many dashboards are open. To keep the response small,
  * members and partitions are identified by array index. The overview contains no keys or values.

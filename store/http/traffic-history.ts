@@ -3,7 +3,7 @@
  *
  * Each node keeps its own history, and loses it when it stops. A sum over the nodes that respond would therefore
  * rewrite the past whenever one of them is down. `keepPeaks` prevents that. The node applies it to its successive
- * overviews, and so does the page, because a load balancer can move the page to another node.
+ * overviews, and so does the dashboard, because a load balancer can move it to another node.
  *
  * Pure. This module also runs in the browser.
  */

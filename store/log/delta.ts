@@ -43,8 +43,8 @@ export interface Delta {
 }
 
 /**
- * Plans the reads for a replica that has all entries up to `from`. Returns undefined if a snapshot is needed instead:
- * the log no longer has all changed keys, the delta would not fit in one message, or its values would exceed
+ * Plans the reads for a replica that has all entries up to `from`. Returns undefined if a full transfer is needed
+ * instead: the log no longer has all changed keys, the delta would not fit in one message, or its values would exceed
  * `bytesMax`.
  * @param older the evicted entries after `from`, as read from disk
  */

@@ -2,8 +2,8 @@
  * Entry summaries: log entries without their values, packed into blocks.
  *
  * A summary keeps what outlives an entry's values: its ballot, the operation id and result that make retries idempotent
- * (rule S9), and the changed keys, for deltas. The log index on disk consists of such blocks, and a snapshot carries
- * one as its dedup records.
+ * (rule S9), and the changed keys, for deltas. The log index on disk consists of such blocks, and a full transfer
+ * carries one as its dedup records.
  *
  *     { <flags:1> [<epoch:8> <attempt:8> <store length:2> <store>] <offset:4> <length:4> <body length:4> <body> }
  *
@@ -58,8 +58,8 @@ const BALLOT_BYTES = 18
 const FIELDS_BYTES = 12
 
 /**
- * Beyond this size, a snapshot's older dedup records lose their keys and results, so that the block always fits in a
- * message.
+ * Beyond this size, a full transfer's older dedup records lose their keys and results, so that the block always fits in
+ * a message.
  */
 const DEDUP_BYTES_MAX = 2 * 1024 * 1024
 
@@ -274,7 +274,8 @@ export function archiveSummary(archive: ArchivedLog, summary: EntrySummary, isCo
 }
 
 /**
- * Summaries of the latest log entries. A snapshot carries them so that its receiver can deduplicate retries (rule S9).
+ * Summaries of the latest log entries. A full transfer carries them so that its receiver can deduplicate retries (rule
+ * S9).
  */
 export interface DedupRecords {
   /** Number of summaries in the block. */
@@ -284,7 +285,7 @@ export interface DedupRecords {
 
 export const NO_DEDUP_RECORDS: DedupRecords = Object.freeze({ count: 0, block: new Uint8Array(0) })
 
-/** @param summaries consecutive, ending at the index where the snapshot starts */
+/** @param summaries consecutive, ending at the index where the full transfer starts */
 export function packDedupRecords(summaries: readonly EntrySummary[]): DedupRecords {
   let excessBytes = summaries.reduce((bytes, { body }) => bytes + body.length, -DEDUP_BYTES_MAX)
   const writer = new SummaryWriter()
@@ -297,7 +298,7 @@ export function packDedupRecords(summaries: readonly EntrySummary[]): DedupRecor
 }
 
 /**
- * Validates a snapshot's dedup records, and returns them as the receiver's initial log.
+ * Validates a full transfer's dedup records, and returns them as the receiver's initial log.
  * @param time the partition time at `compactedIndex`
  * @throws {StoreError} STORE_INVALID_MESSAGE
  */

@@ -1,7 +1,7 @@
 /**
- * Item blocks: the keys and values of a snapshot chunk in one buffer. The sender reads values from its disk straight
- * into the block, and the receiver appends the block to its write-ahead log as it is, so neither creates objects for
- * each key.
+ * Item blocks: the keys and values of a chunk of a full transfer in one buffer. The sender reads values from its disk
+ * straight into the block, and the receiver appends the block to its write-ahead log as it is, so neither creates
+ * objects for each key.
  *
  *     { <key length:2> <value length:4> <seq:6> <expires + 1, or 0:6> <key> <value> }
  *

@@ -7,7 +7,8 @@
  * batches, so a key that is written several times is applied once. Until then, reads find the changes in
  * `UnappliedChanges`.
  *
- * While a snapshot arrives, a replica has two of these objects, with different ids: the live data and the snapshot.
+ * During a full transfer, a replica has two of these objects, with different data IDs: the live data and the incoming
+ * data.
  *
  * Pure.
  */

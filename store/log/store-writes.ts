@@ -19,7 +19,7 @@ export interface DurableState {
   readonly promised: Ballot
   /** The id of the live `ReplicaData`, or undefined if this store has none. */
   readonly dataId: number | undefined
-  /** The next data id. Ids are never reused. */
+  /** The next data ID. IDs are never reused. */
   readonly nextDataId: number
   /** The live log starts after this index. */
   readonly compactedIndex: number
@@ -54,7 +54,8 @@ export type StoreWrite =
   /** Removes the newest entries, starting at `from`. */
   | { readonly kind: 'truncate'; readonly dataId: number; readonly from: number }
   /**
-   * Starts a new log with a snapshot's dedup records: a block of summaries (entry-summary.ts) from index `first` on.
+   * Starts a new log with a full transfer's dedup records: a block of summaries (entry-summary.ts) from index `first`
+   * on.
    */
   | { readonly kind: 'summaries'; readonly dataId: number; readonly first: number; readonly block: Uint8Array }
   /** Writes a block of items (item-block.ts). */

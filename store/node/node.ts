@@ -193,7 +193,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    * each partition is served as soon as a majority of its replicas has confirmed its leader.
    * @param signal aborts the start, which then rejects with the signal's reason. It has no effect on a started node.
    * @throws {StoreError} STORE_DIRECTORY_LOCKED, STORE_DIRECTORY_INVALID or STORE_DIRECTORY_DAMAGED;
-   * STORE_ROLLED_BACK if an earlier start found that the directory was restored from a snapshot;
+   * STORE_ROLLED_BACK if an earlier start found that the directory was restored from a file-system snapshot;
    * STORE_INVALID_OPTIONS if the storage plugin is unsuitable; STORE_CLOSED if the node was closed, or on a second call
    * (which does not affect the node)
    * @throws {TransportError} TRANSPORT_ADDRESS_IN_USE or TRANSPORT_ADDRESS_INVALID
@@ -224,7 +224,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     }
   }
 
-  /** Returns a snapshot of the node's state and its view of the cluster. It can be called at any time. */
+  /** Returns the node's current state and its view of the cluster. It can be called at any time. */
   status(): NodeStatus {
     return nodeStatus({
       storeId: this.storeId,

@@ -44,7 +44,10 @@ export interface QuorumRecovery {
   readonly epoch: number
   /** Its members. If no voter has survived, some agents are listed as voters. */
   readonly members: readonly Member[]
-  /** Present if the nodes were started on snapshots: how many more versions each partition skips for their age. */
+  /**
+   * Present if the nodes were started on file-system snapshots: how many more versions each partition skips for their
+   * age.
+   */
   readonly skippedVersions?: number
 }
 

@@ -1,7 +1,7 @@
 /**
  * The records that transactions store in a partition, and their format on disk (rule X1).
  *
- * Records are ordinary items under internal keys, so replication, snapshots and restarts carry them like any other
+ * Records are ordinary items under internal keys, so replication, full transfers and restarts carry them like any other
  * data. They occupy numbered slots, and one more key holds the number of slots. A new leader therefore needs only point
  * reads.
  *

@@ -12,7 +12,7 @@ export const FORMAT_VERSIONS = Object.freeze({
   ...WIRE_VERSIONS,
   /** Wire: stated in a client's `view` request (client-messages.ts). */
   client: 6,
-  /** Stored, and sent in views and snapshots: the encoded agreed state (agreed-state.ts). */
+  /** Stored, and sent in views and configuration snapshots: the encoded agreed state (agreed-state.ts). */
   agreedState: 2,
   /** Stored: the layout of a data directory (../storage/layout.ts). */
   layout: 5,

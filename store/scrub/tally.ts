@@ -74,8 +74,8 @@ export class ReplicaTally {
       .filter(([, page]) => !page.isMarked && page.damage === undefined)
       .map(([store]) => store)
     const agreed = versions.find(({ stores }) => {
-      const convictsUnmarked = unmarked.some(store => !stores.includes(store))
-      return (convictsUnmarked ? stores.filter(store => unmarked.includes(store)) : stores).length >= this.#majority
+      const outvotesUnmarked = unmarked.some(store => !stores.includes(store))
+      return (outvotesUnmarked ? stores.filter(store => unmarked.includes(store)) : stores).length >= this.#majority
     })
     if (agreed === undefined) {
       this.hasConflict = true

@@ -161,7 +161,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
 
   // Public interface
 
-  /** A snapshot of the partitions that this process owns. */
+  /** The partitions that this process owns now. The set is a copy, and does not follow later changes. */
   get owned(): ReadonlySet<number> {
     return new Set([...this.#activations.keys()].filter(partition => this.#ownsPartition(partition)))
   }

@@ -54,7 +54,7 @@ export interface JournalComponents {
 export class Journal {
   /** The cluster level whose records may be written. */
   level: number = FIRST_LEVEL
-  /** The number of snapshot chunks added since startup. */
+  /** The number of chunks of full transfers added since startup. */
   chunks = 0
   readonly #components: JournalComponents
   #frame = new FrameBuilder()

@@ -4,9 +4,9 @@
  *
  *     k <key>   ->   { <partition:2> <replica:4> <size class:1> } <checksum:4>
  *
- * The record lists the replicas that have the key. That is usually one, and more while a snapshot is being received or
- * an old replica is being deleted. The list cannot be part of the database key, because a suffix would change the order
- * of keys of different lengths.
+ * The record lists the replicas that have the key. That is usually one, and more while a full transfer is being
+ * received or an old replica is being deleted. The list cannot be part of the database key, because a suffix would
+ * change the order of keys of different lengths.
  *
  * Invariant: the index lists a replica under a key exactly when the database has that data record. The index is not in
  * the write-ahead log. store-index.ts derives it from each change to the data and writes both in one batch. Overwriting

@@ -17,7 +17,7 @@
  *     l <partition:2> <dataId:4> <seq:6>         log entries of layout 2, until they are migrated (migration.ts)
  *
  * A data ID distinguishes the replicas of one partition on a node, such as the current replica and an incoming
- * snapshot. In a data record, the top two bits of `seq` flag an expiry time and a pointer. A pointer is
+ * full transfer. In a data record, the top two bits of `seq` flag an expiry time and a pointer. A pointer is
  * `<segment:4> <offset:4> <length:4> <checksum:4>`.
  *
  * Numbers are big-endian, so keys sort numerically. Every record ends with a checksum of its key and value. Membership
@@ -83,7 +83,7 @@ export interface Identity {
    * run's boot ID. If the machine has rebooted since, some acknowledged writes may be missing.
    */
   readonly unsynced?: string
-  /** The wall-clock time of the last view change. A recovery from a snapshot bounds the snapshot's age with it. */
+  /** The wall-clock time of the last view change. A recovery from a file-system snapshot bounds its age with it. */
   readonly viewChangedAt?: number
   /** Set once a peer has found that the directory was rolled back (rule S15). Only `restored` starts it again. */
   readonly rolledBack?: boolean

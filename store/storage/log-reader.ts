@@ -23,7 +23,7 @@ import type { StoreIndex } from './store-index.ts'
 
 /** The most blocks that a read with a byte limit examines. */
 const BLOCKS_MAX = 64
-/** The byte budget for large command results in a snapshot's dedup records. The newest results are kept. */
+/** The byte budget for large command results in a full transfer's dedup records. The newest results are kept. */
 const OUTCOMES_BYTES_MAX = 1024 * 1024
 
 /** A summary, and the segment in which its entry was logged. */

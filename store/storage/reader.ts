@@ -1,5 +1,5 @@
 /**
- * The entry point for reading replica data: keys, pages, snapshot chunks, logs and the expiry index.
+ * The entry point for reading replica data: keys, pages, chunks of full transfers, logs and the expiry index.
  *
  * Owns: the iterators that it opens, each of which is closed before its result is returned.
  */
@@ -93,7 +93,7 @@ export class StoreReader {
   }
 
   /**
-   * Reads a chunk of a snapshot.
+   * Reads a chunk of a full transfer.
    * @throws {StoreError} STORE_DIRECTORY_DAMAGED
    */
   async chunk(partition: number, dataId: number, { after, bytesMax, retries }: ChunkSpec): Promise<Chunk> {

@@ -14,7 +14,7 @@ import { garbageOf, type SegmentUsage } from './segment-table.ts'
 
 /**
  * The log's budget is at least this fraction of the live data. The more data a node has, the more expensive the
- * snapshots that the log can avoid.
+ * full transfers that the log can avoid.
  */
 const BUDGET_SHARE = 0.1
 /**
@@ -55,8 +55,8 @@ export interface CollectionContext {
   /** True under a heavy write load. */
   readonly isBusy: boolean
   /**
-   * True while the node sends snapshots. The rebalance will turn more of each segment into garbage, so collecting it
-   * now would be premature.
+   * True while the node sends full transfers. The rebalance will turn more of each segment into garbage, so collecting
+   * it now would be premature.
    */
   readonly isSending?: boolean
   /** True while disk space is low. */

@@ -4,7 +4,7 @@
  * Each log frame is applied to a memtable and to the log index. A checkpoint syncs the log, then writes the memtable
  * and its own log position in one synced batch. The database therefore always reflects a durable prefix of the log, and
  * recovery replays the rest through the same code. Point reads and scans merge the memtable with the database.
- * Snapshots and expiry wait for a checkpoint if their replica has changes in the memtable.
+ * Full transfers and expiry wait for a checkpoint if their replica has changes in the memtable.
  *
  * Database updates run one at a time. Each reads the records that it replaces, which keeps the live byte counts and the
  * key index (key-index.ts) exact. It skips the reads whose result is known (stored-replicas.ts).

@@ -1,7 +1,8 @@
 /**
  * Tracks which replicas have data records in the database, so that an update can skip reads whose result is known.
  *
- * - A key above all keys that a replica has ever stored has no record. The chunks of a snapshot arrive in key order.
+ * - A key above all keys that a replica has ever stored has no record. The chunks of a full transfer arrive in key
+ *   order.
  * - An indexed key belongs to one partition: nodes refuse it in any other, and the partition count never changes. If
  *   the database has only one replica of that partition, the key index lists no other. The records of transactions have
  *   the same keys in all partitions, but are not indexed.

@@ -130,14 +130,14 @@ test('losing a disk during or after bootstrap does not create a second cluster',
   expect(others).toEqual([])
   await writeAndRead(all.addresses.slice(0, 3), 'a')
 
-  // Two blank nodes would be enough for a majority of three, but neither knows about the existing cluster.
+  // Two fresh nodes would be enough for a majority of three, but neither knows about the existing cluster.
   await Promise.all([a, b, c].map(index => all.kill(index)))
   all.loseDisk(b)
-  const blank = [all.start(b), all.start(d)]
+  const fresh = [all.start(b), all.start(d)]
   await eventually(WAIT_TIMEOUT_MS, async () => {
     const { stdout } = await runCli(['status', '--node', all.addresses[d]!])
     return stdout.includes('more than half of the seeds must respond') ? undefined : stdout
   })
-  expect(await clustersOf([all.start(a), all.start(c), ...blank])).toEqual(new Set([cluster]))
+  expect(await clustersOf([all.start(a), all.start(c), ...fresh])).toEqual(new Set([cluster]))
   await writeAndRead(all.addresses, 'b')
 })

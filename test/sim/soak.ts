@@ -4,7 +4,7 @@
  *
  *     --seeds N       how many seeds (100)
  *     --first S       the first one (1)
- *     --seed S        one seed alone, with the whole story when it fails
+ *     --seed S        one seed alone, with its whole trace if it fails
  *     --duration MS   virtual time under faults, per seed (20000)
  *     --workers W     processes (one per core)
  *     --durability D  sync, or os: acknowledges before it syncs, and loses power (sync)

@@ -29,7 +29,7 @@ export class RequestError extends Error {
   }
 }
 
-/** Browsers can block storage. The token then lasts until the page is reloaded. */
+/** Browsers can block storage. The token then lasts until the dashboard is reloaded. */
 function withStorage<T>(use: (storage: Storage) => T): T | undefined {
   try {
     return use(sessionStorage)
@@ -87,7 +87,7 @@ async function errorOf(response: Response): Promise<RequestError> {
 
 /**
  * Never rejects. If the token changes while a GET is in flight, it is repeated with the new token.
- * @param path relative to the page, which may be behind a proxy's path prefix
+ * @param path relative to the dashboard, which may be behind a proxy's path prefix
  */
 export async function request<T>(
   path: string,
@@ -117,7 +117,7 @@ export const getJson = <T>(path: string, options?: RequestOptions): Promise<T | 
 
 /**
  * Calls `refresh` repeatedly while the tab is visible. If it returns a denial, the next call waits for another token,
- * so that the page does not fill the node's log with refusals.
+ * so that the dashboard does not fill the node's log with refusals.
  */
 export function poll(intervalMs: number, refresh: () => Promise<unknown>): void {
   const next = async (): Promise<void> => {

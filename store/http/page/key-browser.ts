@@ -1,7 +1,7 @@
 /**
  * The key browser: a page of keys with a prefix, and the value of one key. It only reads, and only on request.
  *
- * Keys and values are untrusted. They reach the document as text nodes only, and never appear in the page's URL.
+ * Keys and values are untrusted. They reach the document as text nodes only, and never appear in the dashboard's URL.
  */
 import { html, nothing, render, type TemplateResult } from 'lit-html'
 import type { JsonKey, KeyEntry, KeyPage, ListedKey } from '../key-browser.ts'

@@ -17,7 +17,7 @@ const TIMEOUT_MS = 30_000
 
 interface Preview {
   readonly query: string
-  /** The page's epoch when it sent the request. */
+  /** The dashboard's epoch when it sent the request. */
   readonly epoch: number
   /** Undefined while the request is in flight. */
   result?: Forecast | RequestError

@@ -12,7 +12,7 @@
  * - Misattributed: an ordinary alert as reinforcement, a ballot to its acceptors, a fetched decision as decided,
  *   existing members as joined, a leave as a removal, the end of isolation as an isolation, every probe as missed,
  *   agents as voters.
- * - Counters reset on a rejoin, or a snapshot keeps changing.
+ * - Counters reset on a rejoin, or a copy of them keeps changing.
  */
 import { describe, expect, test } from 'vitest'
 import type { MembershipCounters, MembershipMetrics } from '../../../membership/metrics.ts'

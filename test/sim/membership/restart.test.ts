@@ -293,7 +293,7 @@ describe('disks and addresses', () => {
       origin: { previousId: founding.id, id: configuration.id },
       acceptor: undefined
     })
-    // It received a snapshot, so there is no decision. It voted after the first process had gone.
+    // It received a configuration snapshot, so there is no decision. It voted after the first process had gone.
     const [, second] = cluster.live
     let proposed = false
     second!.membership.on('proposal', () => {

@@ -26,7 +26,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     test: SCRUB
   },
   {
-    name: 'scrub: replicas are convicted without a majority',
+    name: 'scrub: replicas are found damaged without a majority',
     rule: 'D2',
     file: 'store/scrub/tally.ts',
     find: '.length >= this.#majority',

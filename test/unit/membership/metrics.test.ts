@@ -188,7 +188,7 @@ describe('refusals', () => {
   })
 })
 
-describe('a metrics snapshot', () => {
+describe('a copy of the metrics', () => {
   test('is frozen and does not change', () => {
     const counters = new Counters()
     const metrics = frozenMetrics(counters, GAUGES)

@@ -2,8 +2,8 @@
  * The configuration history. A fetched decision is applied only if it follows the current configuration and had a
  * quorum (rule M12).
  *
- * Mutations caught: the quorum is not checked; a non-consecutive decision is applied; a snapshot is sent although the
- * missed decisions are still kept.
+ * Mutations caught: the quorum is not checked; a non-consecutive decision is applied; a configuration snapshot is sent
+ * although the missed decisions are still kept.
  */
 import { describe, expect, test } from 'vitest'
 import {
@@ -140,7 +140,7 @@ describe('M12: the history of configurations', () => {
     })
   }
 
-  test('keeps a bounded number of decisions, and sends a member that is further behind a snapshot only on request', () => {
+  test('keeps a bounded number of decisions, and sends a member that is further behind a configuration snapshot only on request', () => {
     const { history, out, configurations } = historyOf(DECISIONS_KEPT_MAX + 10)
     expect(answer(history, out, configurations[2]!, false)).toMatchObject({ kind: 'decisions', decisions: [] })
     expect(answer(history, out, configurations[2]!, true)).toMatchObject({ kind: 'snapshot' })

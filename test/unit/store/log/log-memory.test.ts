@@ -211,7 +211,7 @@ describe('with every stored entry evicted', () => {
     expect([net.answer(goesOn), net.answer(waits)]).toEqual(['written 3', 'written 4'])
   })
 
-  test('a returning member catches up from the log, without a snapshot', () => {
+  test('a returning member catches up from the log, without a full transfer', () => {
     const net = formed({ logEntriesMax: 50 })
     net.crash('C')
     for (let i = 0; i < 20; i++) {

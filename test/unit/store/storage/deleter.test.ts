@@ -39,7 +39,10 @@ async function start(place: SegmentPlace = 'files', seed = 1) {
     await simulation.settle(engine.journal.commit(true)!)
     engine.stateWritten(partition, state)
   }
-  /** Makes a snapshot of one chunk the partition's replica. Every other value stays in its segment, and expires. */
+  /**
+   * Creates the partition's replica from a full transfer of one chunk. Every other value stays in its segment, and
+   * expires.
+   */
   const receive = (partition: number, dataId: number, keys: number): Promise<void> => {
     const items = Array.from({ length: keys }, (_, index) => ({
       key: Buffer.from(`${partition} ${index}`.padStart(KEY_BYTES)),
@@ -72,7 +75,7 @@ async function scanned(engine: StorageEngine, partition: number, dataId: number)
   return items.map(([, value]) => value![0]!)
 }
 
-describe.each(['sending', 'receiving'])('while the node is %s snapshots', activity => {
+describe.each(['sending', 'receiving'])('while the node is %s full transfers', activity => {
   async function startMoving() {
     const node = await start()
     await node.receive(0, 1, 10)

@@ -34,7 +34,7 @@ export interface ReplicaModel {
 
 export interface PartitionModel {
   readonly live: ReplicaModel | undefined
-  /** An incoming snapshot. It does not survive a restart. */
+  /** An incoming full transfer. It does not survive a restart. */
   readonly partial: ReplicaModel | undefined
   readonly nextDataId: number
 }
@@ -144,8 +144,8 @@ export class Step {
   }
 
   /**
-   * Applies every entry and abandons the snapshot, as an idle partition eventually does. With `clear`, also deletes
-   * every key.
+   * Applies every entry and abandons the full transfer, as an idle partition eventually does. With `clear`, also
+   * deletes every key.
    */
   finish(clear: boolean): this {
     let { live } = this.#model
