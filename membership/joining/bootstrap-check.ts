@@ -25,7 +25,7 @@ const ROUNDS = 4
 /** The result of the check: bootstrap the cluster, join the cluster that another process is bootstrapping, or fail. */
 export type BootstrapVerdict = 'found' | 'join' | MembershipError
 
-export class BootstrapCheck {
+export class BootstrapGuard {
   readonly clusterId: ClusterId
   readonly #out: Mailbox
   readonly #ask: JoinAsk

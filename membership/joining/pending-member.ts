@@ -16,7 +16,7 @@ import type { SeedGroup } from '../environment/address.ts'
 import type { Address, LinkEvent } from '../environment/environment.ts'
 import { BootstrapVote } from '../bootstrap/vote.ts'
 import { MembershipError } from '../base/errors.ts'
-import { BootstrapCheck, type BootstrapVerdict } from './bootstrap-check.ts'
+import { BootstrapGuard, type BootstrapVerdict } from './bootstrap-check.ts'
 import { describeCluster, ClusterProbe } from './cluster-probe.ts'
 import type { FoundingRecord } from '../protocol/founding-messages.ts'
 import {
@@ -35,7 +35,7 @@ import { fencedError, isFenced } from '../model/recovery.ts'
 import { NOWHERE } from '../model/position.ts'
 import { RemovalNotice } from './removal-notice.ts'
 import { Restart } from '../restart/restart.ts'
-import { MemberSeedCheck } from './seed-check.ts'
+import { SeedGuard } from './seed-check.ts'
 import { decodeConfigurationSnapshot } from '../protocol/snapshot.ts'
 import { WaitingNotice } from './waiting-notice.ts'
 
@@ -66,14 +66,14 @@ export class PendingMember<State> {
   /** Called once, when this process has become a member. */
   readonly #onAdmitted: (now: number, first: FirstConfiguration<State>) => void
   /** Set while the seeds are being checked. Afterwards the process joins with `input`. */
-  #seedCheck: { readonly seeds: MemberSeedCheck; readonly input: Omit<JoinInput, 'kind'> } | undefined
+  #seedGuard: { readonly seeds: SeedGuard; readonly input: Omit<JoinInput, 'kind'> } | undefined
   /** The cluster that this process belongs to or wants to join. */
   #cluster: ClusterName
   /**
-   * Invariant: at most one of `#seedCheck`, `#bootstrapCheck` and `#joining` is set. At most one of `#vote` and
+   * Invariant: at most one of `#seedGuard`, `#bootstrapGuard` and `#joining` is set. At most one of `#vote` and
    * `#restart` is set, and only together with `#joining`.
    */
-  #bootstrapCheck: BootstrapCheck | undefined
+  #bootstrapGuard: BootstrapGuard | undefined
   #joining: JoinProtocol | undefined
   #vote: BootstrapVote | undefined
   #restart: Restart<State> | undefined
@@ -106,7 +106,7 @@ export class PendingMember<State> {
   }
 
   bootstrap(now: number, clusterId: ClusterId, seeds: readonly Address[]): void {
-    this.#bootstrapCheck = new BootstrapCheck(
+    this.#bootstrapGuard = new BootstrapGuard(
       this.#components.self,
       clusterId,
       seeds,
@@ -127,7 +127,7 @@ export class PendingMember<State> {
       return
     }
     const probe = new ClusterProbe(self, this.#cluster, this.#out)
-    this.#seedCheck = { seeds: new MemberSeedCheck(probe, seeds, this.#out, now, options.probeTimeoutMs), input }
+    this.#seedGuard = { seeds: new SeedGuard(probe, seeds, this.#out, now, options.probeTimeoutMs), input }
   }
 
   /** Waits for a forced recovery. The stored votes may be outdated, so this process takes no part in consensus. */
@@ -160,8 +160,8 @@ export class PendingMember<State> {
 
   /** Replaces the seeds. */
   seeds(seeds: readonly Address[], groups?: readonly SeedGroup[]): void {
-    if (this.#seedCheck !== undefined)
-      this.#seedCheck = { ...this.#seedCheck, input: { ...this.#seedCheck.input, seeds } }
+    if (this.#seedGuard !== undefined)
+      this.#seedGuard = { ...this.#seedGuard, input: { ...this.#seedGuard.input, seeds } }
     this.#seeds = seeds
     this.#joining?.seeds(seeds)
     this.#vote?.seeds(seeds, groups)
@@ -171,17 +171,17 @@ export class PendingMember<State> {
   link(now: number, { kind, address, reason, otherVersion, isDenied = false, isSelf = false }: LinkEvent): void {
     if (kind === 'opened') this.#joining?.reached(address)
     if (kind !== 'refused' && kind !== 'unreachable') return
-    this.#seedCheck?.seeds.refused(address)
+    this.#seedGuard?.seeds.refused(address)
     this.#joining?.failed(address, reason)
     if (isSelf && this.#vote !== undefined) this.#vote.isOwnName(now, address)
     else if (isSelf) this.#joining?.isOwnName(address)
     const obstacle = isDenied ? reason : otherVersion
     if (obstacle === undefined) {
       // A timeout may hide a member that is temporarily unreachable.
-      if (kind === 'refused' || isSelf) this.#bootstrapCheck?.refused(address)
-      else this.#bootstrapCheck?.unreachable(address, reason)
+      if (kind === 'refused' || isSelf) this.#bootstrapGuard?.refused(address)
+      else this.#bootstrapGuard?.unreachable(address, reason)
     } else {
-      this.#onBootstrapVerdict(now, this.#bootstrapCheck?.cannotBeAsked(address, obstacle), [])
+      this.#onBootstrapVerdict(now, this.#bootstrapGuard?.cannotBeAsked(address, obstacle), [])
       const error = isDenied
         ? this.#joining?.denied(address, obstacle)
         : this.#joining?.speaksOtherVersion(address, obstacle)
@@ -198,7 +198,7 @@ export class PendingMember<State> {
   /** Performs the work that is due. Call after every input. */
   advance(now: number): void {
     this.#advanceSeedCheck(now)
-    if (this.#bootstrapCheck !== undefined) this.#onBootstrapVerdict(now, this.#bootstrapCheck.advance(now), [])
+    if (this.#bootstrapGuard !== undefined) this.#onBootstrapVerdict(now, this.#bootstrapGuard.advance(now), [])
     this.#vote?.advance(now)
     this.#restart?.advance(now)
     if (this.#joining === undefined) return
@@ -217,7 +217,7 @@ export class PendingMember<State> {
 
   get nextAtMs(): number {
     return Math.min(
-      ...[this.#seedCheck?.seeds, this.#bootstrapCheck, this.#joining, this.#vote, this.#restart].map(
+      ...[this.#seedGuard?.seeds, this.#bootstrapGuard, this.#joining, this.#vote, this.#restart].map(
         part => part?.nextAtMs ?? Infinity
       )
     )
@@ -268,7 +268,7 @@ export class PendingMember<State> {
         else if (message.kind === 'returned') this.#joining?.addAddress(now, message.sender.address)
         break
       case 'probe-reply':
-        if (this.#seedCheck !== undefined) this.#seedCheck.seeds.answered(message)
+        if (this.#seedGuard !== undefined) this.#seedGuard.seeds.answered(message)
         else this.#fail(this.#joining?.identified(message))
         break
       case 'join-request':
@@ -284,10 +284,10 @@ export class PendingMember<State> {
   #onJoinRequest(now: number, peer: Peer, ask: JoinAsk): void {
     if (ask.clusterName !== this.#cluster.clusterName) {
       this.#refuseForeign(peer, ask.clusterName)
-    } else if (this.#bootstrapCheck !== undefined) {
+    } else if (this.#bootstrapGuard !== undefined) {
       this.#onBootstrapVerdict(
         now,
-        this.#bootstrapCheck.asked(peer, ask),
+        this.#bootstrapGuard.asked(peer, ask),
         peer.address === undefined ? [] : [peer.address]
       )
     } else if (this.#restart !== undefined) {
@@ -321,11 +321,11 @@ export class PendingMember<State> {
   }
 
   #advanceSeedCheck(now: number): void {
-    if (this.#seedCheck === undefined) return
-    const { seeds, input } = this.#seedCheck
+    if (this.#seedGuard === undefined) return
+    const { seeds, input } = this.#seedGuard
     const verdict = seeds.verdict(now)
     if (verdict === undefined) return
-    this.#seedCheck = undefined
+    this.#seedGuard = undefined
     if (verdict === true) this.#startJoin(now, input)
     else this.#fail(verdict)
   }
@@ -338,12 +338,12 @@ export class PendingMember<State> {
   }
 
   #onJoinResponse(now: number, peer: Peer, answer: JoinResponse): void {
-    if (this.#isHeld || this.#seedCheck !== undefined) {
+    if (this.#isHeld || this.#seedGuard !== undefined) {
       if (answer.kind === 'snapshot') this.#onRecovery(now, answer)
-    } else if (this.#bootstrapCheck !== undefined) {
+    } else if (this.#bootstrapGuard !== undefined) {
       this.#onBootstrapVerdict(
         now,
-        this.#bootstrapCheck.answered(peer, answer),
+        this.#bootstrapGuard.answered(peer, answer),
         peer.address === undefined ? [] : [peer.address]
       )
     } else if (this.#joining !== undefined) {
@@ -484,9 +484,9 @@ export class PendingMember<State> {
 
   /** @param rivals the addresses to join through if another process is bootstrapping the cluster */
   #onBootstrapVerdict(now: number, verdict: BootstrapVerdict | undefined, rivals: readonly Address[]): void {
-    if (verdict === undefined || this.#bootstrapCheck === undefined) return
-    const { clusterId } = this.#bootstrapCheck
-    this.#bootstrapCheck = undefined
+    if (verdict === undefined || this.#bootstrapGuard === undefined) return
+    const { clusterId } = this.#bootstrapGuard
+    this.#bootstrapGuard = undefined
     if (verdict === 'join') {
       this.#join(now, undefined, rivals, this.#components.options.joinTimeoutMs)
     } else if (verdict === 'found') {
@@ -513,7 +513,7 @@ export class PendingMember<State> {
   }
 
   #becomeMember(now: number, first: FirstConfiguration<State>): void {
-    this.#bootstrapCheck = undefined
+    this.#bootstrapGuard = undefined
     this.#joining = undefined
     this.#vote = undefined
     this.#restart = undefined

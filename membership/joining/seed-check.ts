@@ -25,7 +25,7 @@ const ASKED_MAX = 64
 /** How many times a silent seed is probed. */
 const ROUNDS = 4
 
-export class MemberSeedCheck {
+export class SeedGuard {
   readonly #probe: ClusterProbe
   readonly #out: Mailbox
   readonly #groups: readonly SeedGroup[]

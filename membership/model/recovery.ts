@@ -3,9 +3,9 @@
  *
  * Rule M17. This is the only configuration that no quorum has decided. It keeps the cluster ID, has only the survivors
  * as members, and skips so many epochs that the lost members cannot reach its epoch, even if they return with their old
- * majority. Every process follows the latest epoch (rule M12), so the configuration spreads like any other
- * configuration snapshot, and votes that were cast before it no longer matter. It lists the lost stores, as do all
- * configurations after it. A process that finds its own store in that list stops.
+ * majority. Every process follows the latest epoch (rule M12), so the configuration spreads like any other, and votes
+ * that were cast before it no longer matter. It lists the lost stores, as do all configurations after it. A process
+ * that finds its own store in that list stops.
  *
  * Pure.
  */

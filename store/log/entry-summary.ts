@@ -274,8 +274,7 @@ export function archiveSummary(archive: ArchivedLog, summary: EntrySummary, isCo
 }
 
 /**
- * Summaries of the latest log entries. A full transfer carries them so that its receiver can deduplicate retries (rule
- * S9).
+ * Summaries of the latest log entries. The receiver of a full transfer needs them to deduplicate retries (rule S9).
  */
 export interface DedupRecords {
   /** Number of summaries in the block. */

@@ -54,8 +54,8 @@ export type StoreWrite =
   /** Removes the newest entries, starting at `from`. */
   | { readonly kind: 'truncate'; readonly dataId: number; readonly from: number }
   /**
-   * Starts a new log with a full transfer's dedup records: a block of summaries (entry-summary.ts) from index `first`
-   * on.
+   * Starts a new log at index `first` with the dedup records of a full transfer, which are a block of summaries
+   * (entry-summary.ts).
    */
   | { readonly kind: 'summaries'; readonly dataId: number; readonly first: number; readonly block: Uint8Array }
   /** Writes a block of items (item-block.ts). */

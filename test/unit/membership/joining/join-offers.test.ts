@@ -13,7 +13,7 @@ import type {
   StoreId
 } from '../../../../membership/model/configuration.ts'
 import { MembershipEffectQueue } from '../../../../membership/protocol/effects.ts'
-import { BootstrapCheck } from '../../../../membership/joining/bootstrap-check.ts'
+import { BootstrapGuard } from '../../../../membership/joining/bootstrap-check.ts'
 import { JoinProtocol } from '../../../../membership/joining/join-protocol.ts'
 import type { Admitted } from '../../../../membership/protocol/messages.ts'
 import { LAN, resolveOptions } from '../../../../membership/model/options.ts'
@@ -75,7 +75,7 @@ describe('offers', () => {
     const { protocol, asked } = joining()
     protocol.answered(1, from('10.0.0.2:7000'), admitted(true, 'other' as MemberId))
     expect(asked()).toEqual([])
-    const founding = new BootstrapCheck(
+    const founding = new BootstrapGuard(
       self,
       'd' as ClusterId,
       [SEED],

@@ -7,7 +7,7 @@
 import { expect, test } from 'vitest'
 import { ClusterProbe } from '../../../../membership/joining/cluster-probe.ts'
 import type { ClusterId } from '../../../../membership/model/configuration.ts'
-import { MemberSeedCheck } from '../../../../membership/joining/seed-check.ts'
+import { SeedGuard } from '../../../../membership/joining/seed-check.ts'
 import { NOWHERE } from '../../../../membership/model/position.ts'
 import { Counters } from '../../../../membership/protocol/counters.ts'
 import { makeMember } from '../../../../store/testing/plugins/members.ts'
@@ -30,10 +30,10 @@ function check(seeds: readonly string[], groups = seeds.map(seed => [seed])) {
     }
   }
   const inquiry = new ClusterProbe(self, { clusterName: 'ours', clusterId: 'id-1' as ClusterId }, out)
-  const seedCheck = new MemberSeedCheck(inquiry, groups, out, 0, ROUND_MS)
+  const seedGuard = new SeedGuard(inquiry, groups, out, 0, ROUND_MS)
   const answered = (index: number, clusterName: string, clusterId: string): void => {
     const sender = { id: makeMember('seed').id, address: seeds[index]! }
-    seedCheck.answered({
+    seedGuard.answered({
       kind: 'probe-reply',
       sender,
       position: { ...NOWHERE, clusterId: clusterId as ClusterId },
@@ -43,15 +43,15 @@ function check(seeds: readonly string[], groups = seeds.map(seed => [seed])) {
       sequence: index
     })
   }
-  return { seedCheck, asked, warnings, answered }
+  return { seedGuard, asked, warnings, answered }
 }
 
 test('refuses a foreign seed that responds late', () => {
-  const { seedCheck, asked, answered } = check([SEED])
-  for (const now of [499, 500, 1000, 1499]) expect(seedCheck.verdict(now)).toBeUndefined()
+  const { seedGuard, asked, answered } = check([SEED])
+  for (const now of [499, 500, 1000, 1499]) expect(seedGuard.verdict(now)).toBeUndefined()
   expect(asked).toEqual([SEED, SEED, SEED])
   answered(0, 'other', 'id-2')
-  expect(seedCheck.verdict(1499)).toMatchObject({
+  expect(seedGuard.verdict(1499)).toMatchObject({
     code: 'MEMBERSHIP_JOIN_REFUSED',
     message: expect.stringContaining("'other' (id id-2)")
   })
@@ -60,32 +60,32 @@ test('refuses a foreign seed that responds late', () => {
 test('refuses a foreign name whose IPv6 address has no listener', () => {
   const seeds = ['[fd00::1]:7000', SEED]
   const [wrong, down] = [check(seeds, [seeds]), check(seeds, [seeds])]
-  for (const { seedCheck } of [wrong, down]) {
-    seedCheck.refused(seeds[0]!)
-    expect(seedCheck.verdict(1)).toBeUndefined()
+  for (const { seedGuard } of [wrong, down]) {
+    seedGuard.refused(seeds[0]!)
+    expect(seedGuard.verdict(1)).toBeUndefined()
   }
   wrong.answered(1, 'other', 'id-2')
-  expect(wrong.seedCheck.verdict(2)).toMatchObject({ code: 'MEMBERSHIP_JOIN_REFUSED' })
-  down.seedCheck.refused(SEED)
-  expect(down.seedCheck.verdict(2)).toBe(true)
+  expect(wrong.seedGuard.verdict(2)).toMatchObject({ code: 'MEMBERSHIP_JOIN_REFUSED' })
+  down.seedGuard.refused(SEED)
+  expect(down.seedGuard.verdict(2)).toBe(true)
 })
 
 test('probes only silent seeds again', () => {
-  const { seedCheck, asked, answered } = check([SEED, OTHER])
+  const { seedGuard, asked, answered } = check([SEED, OTHER])
   answered(1, 'other', 'id-2')
-  expect(seedCheck.verdict(500)).toBeUndefined()
+  expect(seedGuard.verdict(500)).toBeUndefined()
   expect(asked).toEqual([SEED, OTHER, SEED])
 })
 
 test('continues immediately with a valid seed, and after four rounds with silent seeds', () => {
   const right = check([SEED, OTHER])
   right.answered(0, 'ours', 'id-1')
-  expect(right.seedCheck.verdict(1)).toBe(true)
+  expect(right.seedGuard.verdict(1)).toBe(true)
 
   const silent = check([SEED, OTHER])
   silent.answered(1, 'other', 'id-2')
   const times: number[] = []
-  for (let now = 0; silent.seedCheck.verdict(now) === undefined; now = silent.seedCheck.nextAtMs) times.push(now)
+  for (let now = 0; silent.seedGuard.verdict(now) === undefined; now = silent.seedGuard.nextAtMs) times.push(now)
   expect(times).toEqual([0, 500, 1000, 1500])
   expect(silent.warnings).toEqual(['ignored seeds that belong to other clusters'])
 })
