@@ -31,7 +31,7 @@ export function whatChanged({
 
 export function changesPanel({ changes }: Overview): TemplateResult {
   return html`
-    <h2>DashboardTab changes</h2>
+    <h2>View changes</h2>
     <ol class="changes">${repeat(
       changes,
       change => change.epoch,
