@@ -204,7 +204,7 @@ export class SessionReaper {
         limit,
         bytesMax: PAGE_BYTES_MAX
       }
-      const response = await this.#request(ticket => this.#components.host.scans.request(ticket, partition, scan))
+      const response = await this.#request(ticket => this.#components.host.reads.scans.request(ticket, partition, scan))
       if (response.kind !== 'page') throw new Error(`invariant: a scan was settled by '${response.kind}'`)
       yield entriesOf(response.page)
       from = response.page.next

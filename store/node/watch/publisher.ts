@@ -16,7 +16,7 @@ import type { NodeStream } from './stream.ts'
 
 export interface PublisherComponents {
   readonly clock: Clock
-  readonly host: Pick<PartitionHost, 'replica' | 'readLog' | 'verifier'>
+  readonly host: Pick<PartitionHost, 'replica' | 'readLog' | 'reads'>
   readonly budget: Pick<ResponseBudget, 'fits' | 'add'>
   /** Called after a stream has sent the error that ends it. */
   readonly ended: (subscriber: Subscriber) => void
@@ -129,7 +129,7 @@ export class Publisher {
    */
   subscribe(subscriber: Subscriber, partitions: readonly number[]): void {
     const { stream } = subscriber
-    this.#components.host.verifier.verify(partitions, (confirmed, failed) => {
+    this.#components.host.reads.verifier.verify(partitions, (confirmed, failed) => {
       if (subscriber.isClosed) return
       for (const partition of confirmed) {
         const data = this.#leaderData(partition)
@@ -155,7 +155,7 @@ export class Publisher {
     if (now - this.#auditedAt < intervalMs) return
     this.#auditedAt = now
     for (const partition of this.#commits.keys()) if (!this.#isCarried(partition)) this.#commits.delete(partition)
-    host.verifier.verify([...this.#commits.keys()], (_confirmed, failed) => {
+    host.reads.verifier.verify([...this.#commits.keys()], (_confirmed, failed) => {
       for (const partition of failed) this.#release(partition)
     })
   }
