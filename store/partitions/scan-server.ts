@@ -28,6 +28,7 @@ import { Access, STUCK_MS } from '../replication/leader/transactions/locks.ts'
 import type { ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { Leases } from '../replication/state/leases.ts'
+import { definiteError } from '../replication/state/rejections.ts'
 import type { PageSource } from '../storage/page-reader.ts'
 
 /** Maximum number of pages being read. It leaves one of libuv's four threads free for gets and for the log. */
@@ -332,8 +333,7 @@ export class ScanServer {
   }
 
   #refuse(scan: Scan, code: 'STORE_OVERLOADED' | 'NOT_READY' | 'STORE_ABORTED', message: string): void {
-    const epoch = this.#components.replica(scan.anchor)?.view?.epoch ?? 0
-    this.#respond(scan, { kind: 'error', code, message, definite: true, epoch })
+    this.#respond(scan, definiteError(this.#components.replica(scan.anchor), code, message))
   }
 
   #respond(scan: Scan, response: ReplicaResponse): void {

@@ -20,6 +20,7 @@ import {
 } from '../../protocol/snapshot-messages.ts'
 import type { ReplicaResponse } from '../../replication/protocol/effects.ts'
 import type { Replica } from '../../replication/replica.ts'
+import { definiteError } from '../../replication/state/rejections.ts'
 import type { PartitionKey } from '../../storage/pin.ts'
 import type { Pins } from '../../storage/pins.ts'
 import type { LeaderVerifier } from '../leader-verifier.ts'
@@ -297,13 +298,7 @@ export class SnapshotServer {
 }
 
 /** The handler adds the node's epoch. */
-const errorOf = (code: StoreErrorCode, message: string): ReplicaResponse => ({
-  kind: 'error',
-  code,
-  message,
-  definite: true,
-  epoch: 0
-})
+const errorOf = (code: StoreErrorCode, message: string): ReplicaResponse => definiteError(undefined, code, message)
 
 /** True for a leader that may serve reads, and knows the committed state of its partition and its transactions. */
 const canPin = ({ leader }: Replica): boolean =>

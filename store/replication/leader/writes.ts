@@ -25,7 +25,7 @@ import type { Conditions } from './conditions.ts'
 import type { Expiry } from './expiry.ts'
 import type { CommandReads } from './command-reads.ts'
 import { changedSinceRead } from './stale-reads.ts'
-import { cancelled, conditionFailed } from '../state/rejections.ts'
+import { cancelled, conditionFailed, definiteError, indefiniteError } from '../state/rejections.ts'
 import { Access, type LockTable, plainClaim } from './transactions/locks.ts'
 import type { Transactions } from './transactions/transactions.ts'
 
@@ -119,14 +119,7 @@ export class Writes implements LeaderModule {
     }
     if (id.base < 0) {
       const message = 'the write must be retried with a base index'
-      this.#out.respond(ticket, {
-        kind: 'error',
-        code: 'BASE_REQUIRED',
-        message,
-        definite: true,
-        epoch: this.#term.view.epoch,
-        seq: data.commit
-      })
+      this.#out.respond(ticket, { ...definiteError(this.#term, 'BASE_REQUIRED', message), seq: data.commit })
     } else if (id.base < data.log.compactedIndex) {
       this.#rejectExpired(
         ticket,
@@ -158,15 +151,8 @@ export class Writes implements LeaderModule {
 
   /** Rejects a write whose outcome is unknown. */
   #rejectExpired(ticket: Ticket, message: string): void {
-    const { epoch } = this.#term.view
-    this.#out.respond(ticket, {
-      kind: 'error',
-      code: 'OPERATION_EXPIRED',
-      message,
-      definite: false,
-      epoch,
-      seq: this.#term.data.commit
-    })
+    const term = this.#term
+    this.#out.respond(ticket, { ...indefiniteError(term, 'OPERATION_EXPIRED', message), seq: term.data.commit })
   }
 
   /**
@@ -242,23 +228,14 @@ export class Writes implements LeaderModule {
       )
       return
     }
-    const message = 'a key that the command read has changed'
-    this.#out.respond(ticket, {
-      kind: 'error',
-      code: 'CONDITION_FAILED',
-      message,
-      definite: true,
-      epoch: this.#term.view.epoch
-    })
+    this.#out.respond(ticket, definiteError(this.#term, 'CONDITION_FAILED', 'a key that the command read has changed'))
   }
 
   /** Returns true if the members have disk space for these operations. Otherwise rejects the request. */
   #admit(ticket: Ticket, operations: readonly Operation[]): boolean {
-    const { quotas } = this.#state
-    const { group, view } = this.#term
-    const rejection = quotas.admit(group.members, operations)
-    if (rejection !== undefined)
-      this.#out.respond(ticket, { kind: 'error', ...rejection, definite: true, epoch: view.epoch })
+    const term = this.#term
+    const rejection = this.#state.quotas.admit(term.group.members, operations)
+    if (rejection !== undefined) this.#out.respond(ticket, definiteError(term, rejection.code, rejection.message))
     return rejection === undefined
   }
 

@@ -1,12 +1,27 @@
 /**
- * Builds the error responses for requests that a replica cannot serve: the reason, and which stores to try instead.
+ * Builds the error responses of replicas: the reason, whether the request may have had an effect, and which stores to
+ * try instead.
  *
  * Pure.
  */
 import type { StoreId } from '../../../membership/model/index.ts'
-import type { ReplicaResponse } from '../protocol/effects.ts'
+import type { ReplicaErrorResponse, ReplicaResponse } from '../protocol/effects.ts'
 import type { ReplicaState } from './replica-state.ts'
 import type { FailedCondition } from '../../errors.ts'
+
+type ErrorCode = ReplicaErrorResponse['code']
+/** A replica, its state or its term. The response carries the epoch of its view, or 0 if there is none. */
+type Origin = Pick<ReplicaState, 'view'> | undefined
+
+/** The response to a request that has certainly had no effect. */
+export function definiteError(origin: Origin, code: ErrorCode, message: string): ReplicaErrorResponse {
+  return { kind: 'error', code, message, definite: true, epoch: origin?.view?.epoch ?? 0 }
+}
+
+/** The response to a request that may have taken effect, or may still do so. */
+export function indefiniteError(origin: Origin, code: ErrorCode, message: string): ReplicaErrorResponse {
+  return { ...definiteError(origin, code, message), definite: false }
+}
 
 /** The response when the partition cannot make progress without the stores in `waitingFor`. */
 export function unavailable(state: ReplicaState, waitingFor: readonly StoreId[]): ReplicaResponse {
@@ -17,7 +32,7 @@ export function unavailable(state: ReplicaState, waitingFor: readonly StoreId[])
         ? "no majority of the partition's replicas is running"
         : 'replicas lost power, and too few others remain to recover the writes that they acknowledged'
   const message = `${what}; waiting for ${waitingFor.join(', ')}`
-  return { kind: 'error', code: 'PARTITION_UNAVAILABLE', message, definite: true, epoch: state.view!.epoch, waitingFor }
+  return { ...definiteError(state, 'PARTITION_UNAVAILABLE', message), waitingFor }
 }
 
 /**
@@ -50,12 +65,10 @@ export function conditionFailed(state: ReplicaState, failed: FailedCondition, se
   const { operation, version } = failed
   const actual = version === 0 ? 'did not exist' : `had version ${version}`
   const message = `the condition of operation ${operation} failed: its key ${actual}`
-  const { epoch } = state.view!
-  return { kind: 'error', code: 'CONDITION_FAILED', message, definite: true, epoch, failed, ...(seq && { seq }) }
+  return { ...definiteError(state, 'CONDITION_FAILED', message), failed, ...(seq && { seq }) }
 }
 
 /** The response to a request that is dropped because its client has given up. */
 export function cancelled(state: ReplicaState): ReplicaResponse {
-  const message = 'the request was cancelled'
-  return { kind: 'error', code: 'STORE_ABORTED', message, definite: true, epoch: state.view!.epoch }
+  return definiteError(state, 'STORE_ABORTED', 'the request was cancelled')
 }

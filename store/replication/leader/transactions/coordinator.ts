@@ -19,7 +19,7 @@ import { isWrite, SLOW_BYTES_PER_MS, stepsBytes, type TwoPhaseMessage } from '..
 import { AGE_RANKS, ageOf, type TransactionPart } from '../../../protocol/transaction-parts.ts'
 import type { ReplicaResponse } from '../../protocol/effects.ts'
 import type { TransactionRequest } from '../../state/host.ts'
-import { cancelled } from '../../state/rejections.ts'
+import { cancelled, definiteError } from '../../state/rejections.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
 import type { TransactionContext } from './context.ts'
 import type { Decisions } from './decisions.ts'
@@ -201,7 +201,7 @@ export class Coordinator implements LeaderModule {
     const operations = gate.effective(local.steps).filter(isWrite)
     const rejection = state.quotas.admit(term.group.members, operations)
     if (rejection !== undefined)
-      return this.#reject(transaction, { kind: 'error', ...rejection, definite: true, epoch: term.view.epoch })
+      return this.#reject(transaction, definiteError(term, rejection.code, rejection.message))
     const { votes } = attempt
     const seq =
       votes.size === 0
@@ -230,8 +230,7 @@ export class Coordinator implements LeaderModule {
     const { state, term, out } = this.#context
     if (state.now >= transaction.giveUpAt) {
       const message = 'the transaction kept waiting for locks or for other partitions'
-      const { epoch } = term.view
-      return this.#reject(transaction, { kind: 'error', code: 'NOT_READY', message, definite: true, epoch })
+      return this.#reject(transaction, definiteError(term, 'NOT_READY', message))
     }
     this.#abortAttempt(transaction)
     // The age serves as jitter, which keeps transactions that backed off together from returning together.

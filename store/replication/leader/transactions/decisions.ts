@@ -18,6 +18,7 @@ import type { DecidedPart } from '../../../protocol/snapshot-messages.ts'
 import type { CommitRecord } from '../../../protocol/transaction-records.ts'
 import type { ReplicaErrorResponse, ReplicaResponse } from '../../protocol/effects.ts'
 import type { TransactionRequest } from '../../state/host.ts'
+import { indefiniteError } from '../../state/rejections.ts'
 import type { LeaderModule } from '../../state/term.ts'
 import type { TransactionContext } from './context.ts'
 
@@ -179,7 +180,7 @@ export class Decisions implements LeaderModule {
     const late = [...record.votes.keys()].find(partition => !finished.has(partition))
     const message = `the transaction has committed, but partition ${late} has not applied its part yet`
     requests.delete(request)
-    out.respond(request.ticket, { kind: 'error', code: 'NOT_READY', message, definite: false, epoch: term.view.epoch })
+    out.respond(request.ticket, indefiniteError(term, 'NOT_READY', message))
   }
 
   stop(notLeader: ReplicaErrorResponse): void {

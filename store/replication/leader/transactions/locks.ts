@@ -13,6 +13,7 @@
 import type { TransactionStep } from '../../../protocol/client-messages.ts'
 import { isBelow, isWithin, type KeyRange, keyText } from '../../../protocol/key-range.ts'
 import type { ReplicaErrorResponse } from '../../protocol/effects.ts'
+import { definiteError } from '../../state/rejections.ts'
 import type { ReplicaState } from '../../state/replica-state.ts'
 import type { LeaderModule } from '../../state/term.ts'
 
@@ -248,7 +249,7 @@ export class LockTable implements LeaderModule {
       home === undefined
         ? 'the request is waiting for the locks of transactions'
         : `a key is locked by a transaction that partition ${home} has not completed yet`
-    return { kind: 'error', code: 'NOT_READY', message, definite: true, epoch: this.#state.view!.epoch }
+    return definiteError(this.#state, 'NOT_READY', message)
   }
 
   /** Drops all waiters silently. The modules that own their requests hand them back. */

@@ -17,7 +17,7 @@ import { isWrite, type OperationId, type TwoPhaseMessage } from '../../../protoc
 import type { PreparedRecord } from '../../../protocol/transaction-records.ts'
 import type { ReplicaResponse } from '../../protocol/effects.ts'
 import type { TwoPhaseRequest } from '../../state/host.ts'
-import { conditionFailed } from '../../state/rejections.ts'
+import { conditionFailed, definiteError } from '../../state/rejections.ts'
 import type { LeaderModule } from '../../state/term.ts'
 import type { TransactionContext } from './context.ts'
 import type { Verdict } from './gate.ts'
@@ -116,8 +116,7 @@ export class Participant implements LeaderModule {
     // The writes are logged twice, and the finish cannot be refused.
     const writes = steps.filter(isWrite)
     const rejection = state.quotas.admit(term.group.members, [...writes, ...writes])
-    if (rejection !== undefined)
-      return this.#respond(request, { kind: 'error', ...rejection, definite: true, epoch: term.view.epoch })
+    if (rejection !== undefined) return this.#respond(request, definiteError(term, rejection.code, rejection.message))
     const record: PreparedRecord = { kind: 'prepared', attempt, home, age, steps }
     const seq = records.append({ store: { slot, record } })
     this.hold(record, slot, seq, access)
@@ -213,8 +212,7 @@ export class Participant implements LeaderModule {
   }
 
   #reject(request: TwoPhaseRequest, code: keyof typeof REJECTIONS): void {
-    const { epoch } = this.#context.term.view
-    this.#respond(request, { kind: 'error', code, message: REJECTIONS[code], definite: true, epoch })
+    this.#respond(request, definiteError(this.#context.term, code, REJECTIONS[code]))
   }
 
   #respond(request: TwoPhaseRequest, response: ReplicaResponse): void {

@@ -14,6 +14,7 @@
 import { RESERVE_WAIT_MS_MAX } from '../../../protocol/transaction-parts.ts'
 import type { EffectQueue, ReplicaResponse } from '../../protocol/effects.ts'
 import type { ReserveRequest } from '../../state/host.ts'
+import { definiteError } from '../../state/rejections.ts'
 import type { ReplicaState } from '../../state/replica-state.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
 import { Access } from './locks.ts'
@@ -82,7 +83,7 @@ export class Reservations implements LeaderModule {
   }
 
   #notReady(message: string): ReplicaResponse {
-    return { kind: 'error', code: 'NOT_READY', message, definite: true, epoch: this.#term.view.epoch }
+    return definiteError(this.#term, 'NOT_READY', message)
   }
 
   get quiescent(): boolean {

@@ -14,7 +14,7 @@ import type { TransactionStep, TwoPhaseMessage } from '../../../protocol/client-
 import type { DecidedPart } from '../../../protocol/snapshot-messages.ts'
 import type { EffectQueue, ReplicaResponse } from '../../protocol/effects.ts'
 import type { Request, ReserveRequest, TransactionRequest, TwoPhaseRequest, ValidateRequest } from '../../state/host.ts'
-import { conditionFailed } from '../../state/rejections.ts'
+import { conditionFailed, definiteError } from '../../state/rejections.ts'
 import type { ReplicaState } from '../../state/replica-state.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
 import { Calls } from './calls.ts'
@@ -166,8 +166,7 @@ export class Transactions implements LeaderModule {
       if (verdict.kind === 'paused') return void (this.#waiting.delete(request) && term.wait(request))
       if (verdict.kind === 'backOff') {
         const message = 'a key is locked by a transaction that has not completed yet'
-        const { epoch } = term.view
-        return this.#respond(request, { kind: 'error', code: 'NOT_READY', message, definite: true, epoch })
+        return this.#respond(request, definiteError(term, 'NOT_READY', message))
       }
       const respond = (): void =>
         this.#respond(
