@@ -60,8 +60,9 @@ export class LeaderVerifier {
     const { clock, self, replica, nextRequest, sendProbe } = this.#components
     const peers = new Set<StoreId>()
     for (const partition of partitions) {
-      const { leader, group, view } = replica(partition) ?? {}
-      if (leader?.serving === true) for (const member of group!.members) if (view!.live.has(member)) peers.add(member)
+      const leader = replica(partition)?.leader
+      if (leader?.serving !== true) continue
+      for (const member of leader.group.members) if (leader.view.live.has(member)) peers.add(member)
     }
     peers.delete(self)
     const verification: Verification = {

@@ -145,7 +145,7 @@ export class ScanServer {
 
   /** Confirms the partitions that have a valid lease, and requests leases for the others. */
   #confirm(scan: Scan): void {
-    const { clock, leases, replica, requestLease } = this.#components
+    const { clock, leases, requestLease } = this.#components
     const now = this.#components.now()
     const key = leases.heldKey(now)
     if (key !== this.#leased.key)
@@ -157,10 +157,11 @@ export class ScanServer {
       if (leaders[partition] === leader || leader.lease.valid(now)) {
         leaders[partition] = leader
         scan.isConfirmed[partition] = true
-      } else scan.unconfirmed.push(partition)
+      } else {
+        scan.unconfirmed.push(partition)
+        for (const member of leader.group.members) requestLease(member)
+      }
     }
-    for (const partition of scan.unconfirmed)
-      for (const member of replica(partition)!.group!.members) requestLease(member)
     if (scan.unconfirmed.length > 0) {
       scan.cancelTimer = clock.setTimer(CONFIRM_WAIT_MS, () => {
         scan.isOverdue = true

@@ -268,9 +268,10 @@ export class Election {
    */
   #askSlotHolders(now: number): void {
     const { group, view, self } = this.#state
+    const { slots, forced, live } = view!
     this.#scheduleNext(now)
-    for (const store of new Set([...view!.slots, ...(view!.forced === undefined ? [] : [view!.forced.store])])) {
-      if (store !== self && view!.live.has(store))
+    for (const store of new Set([...slots, ...(forced === undefined ? [] : [forced.store])])) {
+      if (store !== self && live.has(store))
         this.#out.send(store, {
           kind: 'transferLeader',
           generation: group?.generation ?? 0,

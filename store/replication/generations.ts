@@ -86,10 +86,9 @@ export class Generations {
   }
 
   /** Handles a forced recovery. The chosen store continues alone, and every other store stops. */
-  applyForce(now: number, force: ForcedRecovery): void {
+  applyForce(now: number, force: ForcedRecovery, genesis: Group): void {
     this.#host.stepDown(now)
     this.#receiver.forget()
-    const { genesis } = this.#state.view!
     if (genesis.forced === force.epoch) {
       if (genesis.members.includes(this.#state.self)) this.#startEmpty(now, genesis, NO_BALLOT)
       return

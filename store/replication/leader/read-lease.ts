@@ -114,15 +114,16 @@ export class ReadLease {
    *   another partition, so only a `LeadershipCheck` can decide.
    */
   confirmation(granted: (member: StoreId) => number | undefined): 'confirmed' | 'outdated' | 'pending' {
-    const { group, self } = this.#state
+    const { self } = this.#state
+    const { group } = this.#term
     let [count, isOutdated] = [1, false]
-    for (const member of group!.members) {
+    for (const member of group.members) {
       const leaseNumber = member === self ? undefined : granted(member)
       if (leaseNumber === undefined) continue
       if (leaseNumber === this.#leaseNumbers.get(member)) count++
       else isOutdated = true
     }
-    if (count >= majorityOf(group!.members.length)) return 'confirmed'
+    if (count >= majorityOf(group.members.length)) return 'confirmed'
     return isOutdated ? 'outdated' : 'pending'
   }
 
