@@ -26,7 +26,7 @@ import {
   upTo
 } from '../protocol/key-range.ts'
 import { entriesOf, PAGE_BYTES_MAX, type PageSpec } from '../protocol/scan-messages.ts'
-import type { CommandResult } from '../replication/state/host.ts'
+import type { ExecutedCommand } from '../replication/state/host.ts'
 import type {
   CommandEncoding,
   CommandPutOptions,
@@ -44,7 +44,7 @@ export interface CommandScope {
 
 type RunScope = CommandScope & { readonly tag: Uint8Array }
 type ReadFromReplica = (keys: readonly Uint8Array[], range?: PageSpec) => Promise<CommandReadResult>
-type RangeCheck = NonNullable<CommandResult['ranges']>[number]
+type RangeCheck = NonNullable<ExecutedCommand['ranges']>[number]
 type RangeEntry = readonly [key: Uint8Array, value: Uint8Array]
 
 /** A value that the command has read. Its writes commit only if the key still has this version. */
@@ -102,7 +102,7 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
   }
 
   /** The outcome, with the read set that it depends on. Undefined if the command has to run again. */
-  result(outcome: Uint8Array): CommandResult | undefined {
+  result(outcome: Uint8Array): ExecutedCommand | undefined {
     if (this.#spansLeaders) return undefined
     const reads = [...this.#reads.values()].map(({ key, version }) => ({ key, ifVersion: version }))
     return {

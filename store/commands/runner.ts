@@ -27,7 +27,7 @@ import type { ClientRequest, OperationId } from '../protocol/client-messages.ts'
 import { describeThrown } from '../protocol/command-outcome.ts'
 import { QUEUE_COMMAND } from '../protocol/queue-records.ts'
 import type { PageSpec } from '../protocol/scan-messages.ts'
-import type { CommandResult, Request } from '../replication/state/host.ts'
+import type { ExecutedCommand, Request } from '../replication/state/host.ts'
 import { createWarnOnce, type WarnOnce } from '../warnings.ts'
 import type { Command, Commands } from './command.ts'
 import { uncontained } from './containment.ts'
@@ -363,7 +363,7 @@ export class CommandRunner {
   }
 
   /** Proposes the command's log entry. */
-  #write(job: Job, { operations, bytes }: Pick<CommandRun, 'operations' | 'bytes'>, command: CommandResult): void {
+  #write(job: Job, { operations, bytes }: Pick<CommandRun, 'operations' | 'bytes'>, command: ExecutedCommand): void {
     if (this.#bytes > 0 && this.#bytes + bytes > this.#options.bytesInFlightMax) {
       this.#finish(
         job,

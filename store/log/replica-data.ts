@@ -20,12 +20,12 @@ import { type LogAccount, LogMemory } from './log-memory.ts'
 import type { StoreWrite } from './store-writes.ts'
 import { type UnappliedChange, UnappliedChanges } from './unapplied-changes.ts'
 
-/** Holds the applied index at the time of a call to `pin`. */
-interface Pin {
+/** Holds the applied index at the time of a call to `retainChanges`. */
+interface Retention {
   readonly applied: number
 }
 
-const NO_PINS: readonly Pin[] = []
+const NO_RETENTIONS: readonly Retention[] = []
 
 export class ReplicaData {
   /** Identifies this log and its items in the storage engine, within the partition. Ids are never reused. */
@@ -38,7 +38,7 @@ export class ReplicaData {
   #applying: number
   /** The entries up to this index, and their changes, are on disk. */
   #stored: number
-  #pins = NO_PINS
+  #retentions = NO_RETENTIONS
   /** Number of batches in flight with committed values that are not in memory (see `beginInstall`). */
   #installing = 0
   /** Values that expire up to this partition time have been removed, but the expiry index may still list them. */
@@ -92,8 +92,8 @@ export class ReplicaData {
         throw new Error(`invariant: entry ${next} was committed without its values`)
     }
     if (seq > this.#commit) this.#commit = seq
-    // A pin needs these changes even after they are applied, and by then the log may have dropped their values.
-    if (this.#pins.length > 0) this.#indexUnapplied()
+    // These changes must be retained even after they are applied, and by then the log may have dropped their values.
+    if (this.#retentions.length > 0) this.#indexUnapplied()
   }
 
   /** Removes the entries from `seq` on, which must be uncommitted. */
@@ -112,7 +112,7 @@ export class ReplicaData {
     return this.#unapplied.get(key)
   }
 
-  /** Returns the unapplied and pinned changes in a range, in key order. */
+  /** Returns the unapplied and retained changes in a range, in key order. */
   changesWithin(range: KeyRange): UnappliedChange[] {
     this.#indexUnapplied()
     return this.#unapplied.within(range)
@@ -121,21 +121,21 @@ export class ReplicaData {
   /**
    * Keeps in memory every change that is unapplied now or committed later. A reader can then read the disk at any
    * moment, merge `changesWithin` into the result, and get exactly the committed state.
-   * @returns a function that releases the pin
+   * @returns a function that releases the changes
    */
-  pin(): () => void {
-    const pin = { applied: this.#applied }
+  retainChanges(): () => void {
+    const retention = { applied: this.#applied }
     this.#indexUnapplied()
-    this.#pins = [...this.#pins, pin]
+    this.#retentions = [...this.#retentions, retention]
     return () => {
-      this.#pins = this.#pins.filter(other => other !== pin)
-      this.#unapplied.drop(this.#unpinned(this.#applied))
+      this.#retentions = this.#retentions.filter(other => other !== retention)
+      this.#unapplied.drop(this.#beforeRetained(this.#applied))
     }
   }
 
-  /** Lowers `seq` to the last entry that no pin needs. */
-  #unpinned(seq: number): number {
-    for (const { applied } of this.#pins) seq = Math.min(seq, applied)
+  /** Lowers `seq` to the last entry whose changes are not retained. */
+  #beforeRetained(seq: number): number {
+    for (const { applied } of this.#retentions) seq = Math.min(seq, applied)
     return seq
   }
 
@@ -163,7 +163,7 @@ export class ReplicaData {
     if (seq <= this.#applied) return
     for (let next = this.#applied + 1; next <= seq; next++) this.#sweep(this.log.decodedBody(next))
     this.#applied = seq
-    this.#unapplied.drop(this.#unpinned(seq))
+    this.#unapplied.drop(this.#beforeRetained(seq))
   }
 
   #sweep(body: EntryBody | undefined): void {
@@ -223,9 +223,9 @@ export class ReplicaData {
     return this.#installing === 0
   }
 
-  /** Evicts entries up to `upTo`, if they are on disk and not pinned. Returns the last entry that is not in memory. */
+  /** Evicts entries up to `upTo`, if they are on disk and not retained. Returns the last entry not in memory. */
   evict(upTo: number): number {
-    this.log.evict(this.#unpinned(Math.min(upTo, this.#stored)))
+    this.log.evict(this.#beforeRetained(Math.min(upTo, this.#stored)))
     return this.log.archivedIndex
   }
 

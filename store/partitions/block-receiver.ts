@@ -35,7 +35,7 @@ export interface BlockReceiverComponents {
 }
 
 /** What became of the runs of a block. */
-interface Outcome {
+interface BlockOutcome {
   logged: number
   /** The positions of the other runs. */
   readonly declined: number[]
@@ -56,7 +56,7 @@ export class BlockReceiver {
   receive(from: StoreId, message: BlockMessage): void {
     const { peers, persist, ackFor, perform, receive, failed } = this.#components
     const { block, number } = message
-    const outcome: Outcome = { logged: 0, declined: [], appends: [], effects: [] }
+    const outcome: BlockOutcome = { logged: 0, declined: [], appends: [], effects: [] }
     try {
       this.#appendRuns(message, outcome)
     } catch (error) {
@@ -78,7 +78,7 @@ export class BlockReceiver {
     for (const { partition, message: append } of outcome.appends) receive(partition, from, append)
   }
 
-  #appendRuns(message: BlockMessage, outcome: Outcome): void {
+  #appendRuns(message: BlockMessage, outcome: BlockOutcome): void {
     const { replica: replicaOf, ticks, admits } = this.#components
     const { block } = message
     const { cursor } = block

@@ -9,7 +9,7 @@
  */
 import type { Clock } from '../../membership/environment/index.ts'
 import type { Entry } from '../log/entries.ts'
-import type { Chunk, Effect, EntriesSpec, Ticket } from '../replication/protocol/effects.ts'
+import type { TransferChunk, Effect, EntriesSpec, Ticket } from '../replication/protocol/effects.ts'
 import type { StoredValues } from '../log/item-block.ts'
 import type { ReplicaInput } from '../replication/state/host.ts'
 import { damageIn } from '../storage/checksum.ts'
@@ -141,7 +141,10 @@ export class DiskTasks {
   }
 
   /** Returns undefined if an item is damaged. Damaged dedup records are thrown, because scrubbing cannot repair a log. */
-  async #readChunk(partition: number, effect: DiskEffect & { kind: 'readSnapshot' }): Promise<Chunk | undefined> {
+  async #readChunk(
+    partition: number,
+    effect: DiskEffect & { kind: 'readSnapshot' }
+  ): Promise<TransferChunk | undefined> {
     try {
       return await this.#reader.chunk(partition, effect.dataId, effect)
     } catch (error) {

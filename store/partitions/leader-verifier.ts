@@ -28,7 +28,7 @@ export interface LeaderVerifierComponents {
 /** Receives each partition once, in either list. It is also called when the probes end, even if both are empty. */
 export type VerificationListener = (confirmed: readonly number[], failed: readonly number[]) => void
 
-interface Verification {
+interface LeaderVerification {
   readonly request: number
   readonly pending: Set<number>
   readonly listener: VerificationListener
@@ -42,14 +42,14 @@ const READ_TIMEOUT_MS = 2000
 
 export class LeaderVerifier {
   readonly #components: LeaderVerifierComponents
-  readonly #active = new Set<Verification>()
+  readonly #active = new Set<LeaderVerification>()
   /** The verifications that wait for probe responses, by request number. */
-  readonly #probing = new Map<number, Verification>()
+  readonly #probing = new Map<number, LeaderVerification>()
   /**
    * By partition with a read in flight: the verifications that wait for the next read. A read cannot confirm a
    * verification that started after it.
    */
-  readonly #reads = new Map<number, Set<Verification>>()
+  readonly #reads = new Map<number, Set<LeaderVerification>>()
 
   constructor(components: LeaderVerifierComponents) {
     this.#components = components
@@ -65,7 +65,7 @@ export class LeaderVerifier {
       for (const member of leader.group.members) if (leader.view.live.has(member)) peers.add(member)
     }
     peers.delete(self)
-    const verification: Verification = {
+    const verification: LeaderVerification = {
       request: nextRequest(),
       pending: new Set(partitions),
       listener,
@@ -93,7 +93,7 @@ export class LeaderVerifier {
     for (const verification of this.#active) this.#finish(verification)
   }
 
-  #evaluate(verification: Verification): void {
+  #evaluate(verification: LeaderVerification): void {
     const confirmed: number[] = []
     const failed: number[] = []
     const leaseNumberOf = (member: StoreId): number | undefined => verification.leaseNumbers.get(member)
@@ -106,7 +106,7 @@ export class LeaderVerifier {
     if (verification.peers.size === 0) this.#endProbing(verification)
   }
 
-  #endProbing(verification: Verification): void {
+  #endProbing(verification: LeaderVerification): void {
     if (!this.#probing.delete(verification.request)) return
     verification.cancelTimer()
     verification.cancelTimer = this.#components.clock.setTimer(READ_TIMEOUT_MS, () => {
@@ -121,8 +121,8 @@ export class LeaderVerifier {
     }
   }
 
-  #read(partition: number, current: Set<Verification>): void {
-    const next = new Set<Verification>()
+  #read(partition: number, current: Set<LeaderVerification>): void {
+    const next = new Set<LeaderVerification>()
     this.#reads.set(partition, next)
     this.#components.read(partition, succeeded => {
       this.#reads.delete(partition)
@@ -133,14 +133,14 @@ export class LeaderVerifier {
     })
   }
 
-  #report(verification: Verification, confirmed: readonly number[], failed: readonly number[]): void {
+  #report(verification: LeaderVerification, confirmed: readonly number[], failed: readonly number[]): void {
     for (const partition of confirmed) verification.pending.delete(partition)
     for (const partition of failed) verification.pending.delete(partition)
     if (verification.pending.size === 0) this.#finish(verification)
     verification.listener(confirmed, failed)
   }
 
-  #finish(verification: Verification): void {
+  #finish(verification: LeaderVerification): void {
     verification.cancelTimer()
     this.#active.delete(verification)
     this.#probing.delete(verification.request)

@@ -40,7 +40,7 @@ export const CONFIRM_WAIT_MS = 50
 
 export interface ScanServerComponents {
   readonly clock: Clock
-  /** The monotonic time. The call also tells the leases the time. */
+  /** The monotonic time. The call also sets the clocks of the leases. */
   readonly now: () => number
   readonly leases: Pick<Leases, 'heldKey' | 'lastRequest' | 'numberGrantedAfter'>
   readonly replica: (partition: number) => Replica | undefined

@@ -33,7 +33,7 @@ export class Ticker {
   }
 
   /** Called when a replica becomes active. Moves the next tick forward to its regular time. */
-  hasten(): void {
+  wakeEarly(): void {
     if (this.#planned <= 1) return
     const next = 1 + Math.floor((this.#clock.now() - this.#lastMs) / this.#tickMs)
     if (next < this.#planned) this.#plan(next)

@@ -5,7 +5,7 @@
  * Owns one timer for all throttled transfers.
  */
 import { type CancelTimer, type Clock, inMicrotask } from '../../membership/environment/index.ts'
-import type { Sender, Transfers } from '../replication/state/replica-state.ts'
+import type { ScheduledTransfer, Transfers } from '../replication/state/replica-state.ts'
 import type { TransferClaim, TransferSchedule } from './transfer-schedule.ts'
 
 /** The shortest time between two rounds of chunks. A chunk counts against the limit only once it has been read. */
@@ -77,7 +77,7 @@ export class TransferWaker {
     this.#cancelTimer?.()
   }
 
-  #claim(partition: number, { target, liveReplicas, isRepair }: Sender): TransferClaim {
+  #claim(partition: number, { target, liveReplicas, isRepair }: ScheduledTransfer): TransferClaim {
     return { partition, liveReplicas, isRepair, rank: this.#components.schedule.rankOf(partition, target) }
   }
 

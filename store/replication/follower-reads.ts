@@ -9,7 +9,7 @@
  * Pure.
  */
 import type { StoredValues } from '../log/item-block.ts'
-import { Lookup } from './leader/reads.ts'
+import { KeyLookup } from './leader/reads.ts'
 import type { EffectQueue } from './protocol/effects.ts'
 import type { ReadRequest } from './state/host.ts'
 import type { ReplicaState } from './state/replica-state.ts'
@@ -18,7 +18,7 @@ export class FollowerReads {
   readonly #state: ReplicaState
   readonly #out: EffectQueue
   /** Bounded by the node's limit on requests in flight. */
-  readonly #keyReads = new Map<number, Lookup>()
+  readonly #keyReads = new Map<number, KeyLookup>()
 
   constructor(state: ReplicaState, out: EffectQueue) {
     this.#state = state
@@ -38,7 +38,7 @@ export class FollowerReads {
       data.commit < request.after
     )
       return false
-    const lookup = new Lookup(request, data)
+    const lookup = new KeyLookup(request, data)
     const token = lookup.fetch(this.#out)
     if (token === undefined) this.#out.respond(request.ticket, lookup.response())
     else this.#keyReads.set(token, lookup)

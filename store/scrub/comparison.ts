@@ -2,20 +2,20 @@
  * One comparison of a partition's replicas, run by its leader. It walks through the keys a page at a time, and then
  * starts the repair of the replicas that turned out to be damaged.
  *
- * For each page, the leader pins its data, which tracks every change after its applied index. A follower reads once it
- * knows that index to be committed, and lists its own unapplied changes. Together they name every key that can
- * legitimately differ between the pages (rule D1).
+ * For each page, the leader retains every change after its applied index. A follower reads once it knows that index to
+ * be committed, and lists its own unapplied changes. Together they name every key that can legitimately differ between
+ * the pages (rule D1).
  *
  * Before a handover, receivers take part too. They have no vote, and are only compared with the leader (rule D6).
  *
- * Owns: the pin, for the duration of one page.
+ * Owns: the retained changes, for the duration of one page.
  */
 import { count, list } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import { type Damage, FINGERPRINT_BYTES, type ScrubResult } from '../protocol/scrub-messages.ts'
 import type { Leader } from '../replication/leader/leader.ts'
-import type { Findings } from '../replication/protocol/effects.ts'
+import type { ComparisonFindings } from '../replication/protocol/effects.ts'
 import type { ItemRange } from '../storage/inspector.ts'
 import type { Pace } from '../storage/level-tables.ts'
 import { changedKeyHashes, type ReplicaPages } from './replica-pages.ts'
@@ -51,7 +51,7 @@ export class Comparison {
   #keys = 0
   #stopsAtDoubt = false
   /** Set by `run`, unless the leader changes. */
-  findings: Findings | undefined
+  findings: ComparisonFindings | undefined
 
   /**
    * @param leader must be serving
@@ -103,7 +103,7 @@ export class Comparison {
     host.apply(this.#partition, { kind: 'announceCommit' })
     const { data } = leader
     const commit = data.applied
-    const unpin = data.pin()
+    const releaseChanges = data.retainChanges()
     const found = new Map<StoreId, ReplicaPage>()
     let own: Awaited<ReturnType<ReplicaPages['read']>>
     let upTo: Uint8Array | null
@@ -115,12 +115,12 @@ export class Comparison {
         store => store !== host.self && !this.#skipped.has(store)
       )
       const fetched = await Promise.all(followers.map(member => this.#fetch(member, covered, commit)))
-      // A follower that is ahead of this leader follows a later leader, whose changes the pin has not seen.
+      // A follower that is ahead of this leader follows a later leader, whose changes were not retained here.
       if (leader.ended || fetched.some(page => page !== undefined && page.commit > data.commit)) return undefined
       found.set(host.self, { ...own, stoppedAt: null, changed: changedKeyHashes(data, covered) })
       for (const [index, page] of fetched.entries()) if (page !== undefined) found.set(followers[index]!, page)
     } finally {
-      unpin()
+      releaseChanges()
     }
     await pace(own.bytes)
     const [shorter] = [...found.values()].flatMap(({ stoppedAt }) => stoppedAt ?? []).sort(Buffer.compare)

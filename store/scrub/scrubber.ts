@@ -13,7 +13,7 @@ import { StoreError } from '../errors.ts'
 import type { PartitionHost, ScrubListener } from '../partitions/host.ts'
 import type { Damage, ScrubJob, ScrubJobStatus, ScrubMessage, ScrubResult } from '../protocol/scrub-messages.ts'
 import type { Leader } from '../replication/leader/leader.ts'
-import type { Findings, HandoverCheck } from '../replication/protocol/effects.ts'
+import type { ComparisonFindings, HandoverCheck } from '../replication/protocol/effects.ts'
 import { checksumOf, damaged, isCorruption } from '../storage/checksum.ts'
 import { diskErrorIn, diskMessage } from '../storage/disk-errors.ts'
 import type { StorageEngine } from '../storage/engine.ts'
@@ -203,7 +203,7 @@ export class Scrubber implements ScrubListener {
     leader: Leader,
     stores: readonly StoreId[],
     next?: readonly StoreId[]
-  ): Promise<Findings | undefined> {
+  ): Promise<ComparisonFindings | undefined> {
     const { host, environment } = this.#components
     if (this.#unreadable !== undefined)
       return { compared: [], damaged: [], unreadable: [host.self], isDisputed: false, isRepairing: false }

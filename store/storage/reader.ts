@@ -6,7 +6,7 @@
 import { Semaphore } from '../../membership/base/index.ts'
 import type { Clock, Database } from '../../membership/environment/index.ts'
 import { copyBytes } from '../log/byte-writer.ts'
-import type { Chunk, ChunkSpec, EntriesSpec, ExpiryRecord } from '../replication/protocol/effects.ts'
+import type { TransferChunk, ChunkSpec, EntriesSpec, ExpiryRecord } from '../replication/protocol/effects.ts'
 import { ITEM_HEADER_BYTES, type StoredValues, writeItemHead } from '../log/item-block.ts'
 import type { Entry } from '../log/entries.ts'
 import { NO_DEDUP_RECORDS } from '../log/entry-summary.ts'
@@ -96,7 +96,7 @@ export class StoreReader {
    * Reads a chunk of a full transfer.
    * @throws {StoreError} STORE_DIRECTORY_DAMAGED
    */
-  async chunk(partition: number, dataId: number, { after, bytesMax, retries }: ChunkSpec): Promise<Chunk> {
+  async chunk(partition: number, dataId: number, { after, bytesMax, retries }: ChunkSpec): Promise<TransferChunk> {
     await this.#index.flushReplica(partition, dataId)
     return await this.#chunkReads.use(async () => {
       const { items, done } = await this.#segments.protect(() => this.#items(partition, dataId, after, bytesMax))
@@ -143,7 +143,7 @@ export class StoreReader {
     dataId: number,
     after: Uint8Array | null,
     bytesMax: number
-  ): Promise<Omit<Chunk, 'retries'>> {
+  ): Promise<Omit<TransferChunk, 'retries'>> {
     const { gte, lt } = replicaRange('data', partition, dataId)
     const { found, bytes } = await this.#records(
       after === null ? { gte, lt } : { gt: dataKey(partition, dataId, after), lt },

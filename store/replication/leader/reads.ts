@@ -24,7 +24,7 @@ const NO_KEYS: readonly Uint8Array[] = Object.freeze([])
  * Collects the values for one read: unapplied changes from memory, and the rest from disk. If the values are large, the
  * response covers only the first keys.
  */
-export class Lookup {
+export class KeyLookup {
   readonly request: ReadRequest
   readonly data: ReplicaData
   /** The commit index when the read started. */
@@ -100,7 +100,7 @@ export class Lookup {
 
 /** A read that is waiting for the disk. `leased` is true if it started under a lease. */
 interface PendingRead {
-  readonly lookup: Lookup
+  readonly lookup: KeyLookup
   readonly leased: boolean
 }
 
@@ -162,7 +162,7 @@ export class Reads implements LeaderModule {
   /** Takes the current values. The caller has established that no other leader has committed anything. */
   #read(request: ReadRequest, leased: boolean): void {
     if (!this.#locks.isFree && this.#waitsForLocks(request)) return
-    const fetch: PendingRead = { lookup: new Lookup(request, this.#term.data), leased }
+    const fetch: PendingRead = { lookup: new KeyLookup(request, this.#term.data), leased }
     const token = fetch.lookup.fetch(this.#out)
     if (token === undefined) this.#respond(fetch)
     else this.#keyReads.set(token, fetch)

@@ -18,7 +18,7 @@
 import type { EffectQueue, ReplicaResponse, Ticket } from '../protocol/effects.ts'
 import { compareBallots, type EntryBody, operationName } from '../../log/entries.ts'
 import type { Operation } from '../../protocol/client-messages.ts'
-import type { CommandReadRequest, CommandResult, TransactionRequest, ReplicaWriteRequest } from '../state/host.ts'
+import type { CommandReadRequest, ExecutedCommand, TransactionRequest, ReplicaWriteRequest } from '../state/host.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
 import type { Conditions } from './conditions.ts'
@@ -38,10 +38,10 @@ const isPlain = (request: OperationRequest): boolean =>
 const isUnconditional = (operation: Operation): boolean =>
   operation.ifVersion === undefined && (operation.kind === 'del' || operation.keepTtl === undefined)
 
-interface Waiter {
+interface CommitWaiter {
   readonly seq: number
   readonly request: OperationRequest
-  next: Waiter | undefined
+  next: CommitWaiter | undefined
 }
 
 export interface WritesComponents {
@@ -69,8 +69,8 @@ export class Writes implements LeaderModule {
   /** For requests whose fingerprint matched an evicted entry: no entry up to this index is the same write. */
   readonly #checkedUpTo = new WeakMap<OperationRequest, number>()
   /** The requests waiting for their entries to commit, as a list in the order of the entries. */
-  #firstWaiter: Waiter | undefined
-  #lastWaiter: Waiter | undefined
+  #firstWaiter: CommitWaiter | undefined
+  #lastWaiter: CommitWaiter | undefined
   #waiting = 0
 
   constructor({ state, term, out, locks, conditions, expiry, commandReads, transactions }: WritesComponents) {
@@ -214,7 +214,7 @@ export class Writes implements LeaderModule {
   }
 
   /** Logs a command's changes and result, unless a key or a range that it read has changed. */
-  #logCommand(request: ReplicaWriteRequest, { ballot, reads, ranges = [], outcome }: CommandResult): void {
+  #logCommand(request: ReplicaWriteRequest, { ballot, reads, ranges = [], outcome }: ExecutedCommand): void {
     const { ticket, id, operations } = request
     const isOfThisTerm = reads.length + ranges.length === 0 || compareBallots(ballot, this.#term.ballot) === 0
     if (

@@ -37,7 +37,7 @@ export interface ChunkSpec {
   readonly retries?: { readonly from: number; readonly to: number } | undefined
 }
 
-export interface Chunk {
+export interface TransferChunk {
   /** A block of items (item-block.ts). */
   readonly items: Uint8Array
   /** True if there are no further items. */
@@ -169,7 +169,7 @@ export interface HandoverCheck {
 }
 
 /** What a comparison of replicas has found. A receiver is listed only if the leader's replica is intact. */
-export interface Findings {
+export interface ComparisonFindings {
   /** The stores whose whole replica was read. */
   readonly compared: readonly StoreId[]
   /** The stores that checksums, a majority or an earlier comparison have convicted. */

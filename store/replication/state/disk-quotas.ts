@@ -65,7 +65,7 @@ export interface DiskQuotas {
 
 export const NO_QUOTAS: DiskQuotas = Object.freeze({ isFull: () => false, admit: () => undefined })
 
-interface Report {
+interface HeadroomReport {
   /** 0 if the store is nearly full. */
   readonly headroomBytes: number
   readonly expiresAt: number
@@ -79,7 +79,7 @@ interface Report {
 export class DiskQuotaTracker implements DiskQuotas {
   readonly #self: StoreId
   readonly #admitted: (bytes: number) => void
-  readonly #reports = new Map<StoreId, Report>()
+  readonly #reports = new Map<StoreId, HeadroomReport>()
   /** The stores in the configuration. */
   #addresses: ReadonlyMap<StoreId, Address> = new Map()
 

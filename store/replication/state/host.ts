@@ -5,7 +5,7 @@
  */
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { PageContents, PageSpec } from '../../protocol/scan-messages.ts'
-import type { Chunk, ExpiryRecord, Findings, ReplicaResponse, Ticket } from '../protocol/effects.ts'
+import type { TransferChunk, ExpiryRecord, ComparisonFindings, ReplicaResponse, Ticket } from '../protocol/effects.ts'
 import type { StoredValues } from '../../log/item-block.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
 import type { Ballot, Entry, Group } from '../../log/entries.ts'
@@ -19,7 +19,7 @@ import type { TransactionPart } from '../../protocol/transaction-parts.ts'
  * The versions that a command read in the term `ballot`, and its result. The command commits atomically or not at all
  * (see ../leader/writes.ts).
  */
-export interface CommandResult {
+export interface ExecutedCommand {
   readonly ballot: Ballot
   readonly reads: readonly { readonly key: Uint8Array; readonly ifVersion: number }[]
   /** The ranges that it read. Absent if there are none. */
@@ -35,7 +35,7 @@ export type Request =
       readonly ticket: Ticket
       readonly id: OperationId
       readonly operations: readonly Operation[]
-      readonly command?: CommandResult
+      readonly command?: ExecutedCommand
     }
   /** A read by a running command. If the log already has a result for `id`, the response is that result. */
   | {
@@ -89,7 +89,7 @@ export type ReplicaInput =
   | { readonly kind: 'persisted'; readonly token: number }
   | { readonly kind: 'keysRead'; readonly token: number; readonly values: StoredValues }
   /** `chunk` is undefined if one of its items does not match its checksum. */
-  | { readonly kind: 'snapshotRead'; readonly token: number; readonly chunk: Chunk | undefined }
+  | { readonly kind: 'snapshotRead'; readonly token: number; readonly chunk: TransferChunk | undefined }
   | { readonly kind: 'expiryIndexRead'; readonly token: number; readonly records: readonly ExpiryRecord[] }
   | { readonly kind: 'pageRead'; readonly token: number; readonly page: PageContents }
   | { readonly kind: 'logRead'; readonly token: number; readonly entries: readonly Entry[] }
@@ -104,7 +104,7 @@ export type ReplicaInput =
       readonly isLeaderGood: boolean
     }
   /** The response to `verifyReplicas`. `findings` is undefined if the comparison was interrupted. */
-  | { readonly kind: 'verified'; readonly ballot: Ballot; readonly findings: Findings | undefined }
+  | { readonly kind: 'verified'; readonly ballot: Ballot; readonly findings: ComparisonFindings | undefined }
   /** The node is ready for the transfer that it had deferred. */
   | { readonly kind: 'transferDue' }
   /** A comparison is about to need the followers to know the commit index. */

@@ -124,7 +124,7 @@ export class Leases implements ReplicaLeases {
   }
 
   /** Records both clocks. Must be called before any other method in a turn. */
-  tell(now: number, wall: number): void {
+  setClocks(now: number, wall: number): void {
     this.#offset = wall - now
   }
 

@@ -101,7 +101,7 @@ export interface PartitionView {
 }
 
 /** A transfer, as the node's schedule sees it. */
-export interface Sender {
+export interface ScheduledTransfer {
   readonly target: StoreId
   /** Number of replicas that remain if this transfer fails. The lowest number is served first. */
   readonly liveReplicas: number
@@ -125,11 +125,11 @@ export interface Transfers {
    * Requests a transfer permit. If none is free, returns false, and the replica gets a tick when it is this sender's
    * turn.
    */
-  acquire(sender: Sender): boolean
+  acquire(sender: ScheduledTransfer): boolean
   /** Releases the permit, or withdraws the request for one. */
-  release(sender: Sender): void
+  release(sender: ScheduledTransfer): void
   /** True if the next chunk may be sent. Otherwise the replica gets a tick when it may. */
-  ready(sender: Sender, now: number): boolean
+  ready(sender: ScheduledTransfer, now: number): boolean
   /** Counts sent bytes against the byte limit. */
   spend(now: number, bytes: number): void
   /** Counts a chunk that was sent or received against the work limit. */

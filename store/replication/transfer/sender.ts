@@ -15,11 +15,11 @@ import type { StoreId } from '../../../membership/model/index.ts'
 import { REPLICAS_MAX } from '../../../ring/index.ts'
 import { composeDelta, type Delta, type DeltaPlan, planDelta } from '../../log/delta.ts'
 import { sameKey } from '../../protocol/key-range.ts'
-import type { Chunk, EffectQueue } from '../protocol/effects.ts'
+import type { TransferChunk, EffectQueue } from '../protocol/effects.ts'
 import { type Item, type StoredValues, summarizeItems } from '../../log/item-block.ts'
 import { type Ballot, totalBytes } from '../../log/entries.ts'
 import type { GroupMessage } from '../protocol/messages.ts'
-import type { ReplicaState, Sender } from '../state/replica-state.ts'
+import type { ReplicaState, ScheduledTransfer } from '../state/replica-state.ts'
 import { RetryTimer } from '../state/retry-timer.ts'
 import type { Term } from '../state/term.ts'
 import { CatchUpStream } from './catch-up-stream.ts'
@@ -88,7 +88,7 @@ interface Coverage {
 
 const NOTHING = (): void => {}
 
-export class TransferSender implements Sender {
+export class TransferSender implements ScheduledTransfer {
   readonly target: StoreId
   /** The receiver's incarnation. All state in this sender applies only to that process. */
   readonly incarnation: number
@@ -129,8 +129,8 @@ export class TransferSender implements Sender {
   #chunkRead: ChunkRead | undefined
   /** A delta that is being read: first the evicted entries, then the values. */
   #delta: 'entries' | { readonly token: number; readonly plan: DeltaPlan } | undefined
-  /** Releases the pin that is held while a delta is read. */
-  #unpin = NOTHING
+  /** Releases the changes that are retained while a delta is read. */
+  #releaseChanges = NOTHING
   /** The chunk that the receiver needs next: the items after the key `after`. */
   #nextChunk: { readonly after: Uint8Array | null } | undefined
   /** Set while the next chunk has a wrong checksum. */
@@ -248,7 +248,7 @@ export class TransferSender implements Sender {
   #acquirePermit(): boolean {
     if (this.#deferredUntil !== undefined && this.isRepair) this.#deferredUntil = undefined
     if (this.#deferredUntil !== undefined || this.#isPaused) {
-      // A read in progress needs its pin. The ack of what it sends leads here again.
+      // A read in progress needs its retained changes. The ack of what it sends leads here again.
       if (!this.#isReading) this.#releasePermit()
       this.#wakeAfterGrace()
       return false
@@ -315,7 +315,7 @@ export class TransferSender implements Sender {
   }
 
   /** Handles the receiver's progress report. */
-  learned(
+  onTransferAck(
     now: number,
     { round, position, complete: whole, scanned, cursor, deferred, waitMs }: GroupMessage & { kind: 'transferAck' }
   ): void {
@@ -383,7 +383,7 @@ export class TransferSender implements Sender {
     const { data } = this.#term
     const position = this.#position
     if (position < data.log.compactedIndex) return false
-    this.#unpin = data.pin()
+    this.#releaseChanges = data.retainChanges()
     if (position >= data.log.archivedIndex) return this.#readDeltaValues(planDelta(data, position, this.#deltaBytesMax))
     this.#delta = 'entries'
     this.#out.readLog({ dataId: data.id, from: position + 1, to: data.applied, keysOnly: true }, older => {
@@ -408,8 +408,8 @@ export class TransferSender implements Sender {
   }
 
   #releasePin(): void {
-    this.#unpin()
-    this.#unpin = NOTHING
+    this.#releaseChanges()
+    this.#releaseChanges = NOTHING
   }
 
   /** Handles the values read for a delta. Returns false if the token belongs to another transfer. */
@@ -495,7 +495,7 @@ export class TransferSender implements Sender {
   }
 
   /** Handles a chunk read from disk. Returns false if the token belongs to another transfer. */
-  snapshotRead(token: number, chunk: Chunk | undefined): boolean {
+  snapshotRead(token: number, chunk: TransferChunk | undefined): boolean {
     const read = this.#chunkRead
     if (read?.token !== token) return false
     if (chunk === undefined) {
@@ -533,7 +533,7 @@ export class TransferSender implements Sender {
     this.#damage = undefined
   }
 
-  #sendChunk(now: number, read: ChunkRead, { items, done, retries }: Chunk, covers: Coverage): void {
+  #sendChunk(now: number, read: ChunkRead, { items, done, retries }: TransferChunk, covers: Coverage): void {
     this.#chunkRead = undefined
     const { data, ballot } = this.#term
     const first = read.after === null

@@ -10,7 +10,7 @@
  */
 import { majorityOf, type StoreId } from '../../../membership/model/index.ts'
 import { sameMembers } from '../../log/entries.ts'
-import type { EffectQueue, Findings } from '../protocol/effects.ts'
+import type { EffectQueue, ComparisonFindings } from '../protocol/effects.ts'
 import type { Term } from '../state/term.ts'
 
 /** A handover that has not finished this long after its verification needs another one. */
@@ -26,7 +26,7 @@ const DAMAGE_RETRY_FACTOR = 20
  * - `silent`: too few replicas could be read.
  * - `damaged`: there is damage that cannot be repaired.
  */
-export type Verdict = { readonly state: 'passed' } | Obstacle
+export type HandoverVerdict = { readonly state: 'passed' } | Obstacle
 
 interface Obstacle {
   readonly state: 'comparing' | 'silent' | 'damaged'
@@ -44,11 +44,14 @@ export interface GroupChange {
   readonly live: Pick<ReadonlySet<StoreId>, 'has'>
 }
 
-const PASSED: Verdict = Object.freeze({ state: 'passed' })
+const PASSED: HandoverVerdict = Object.freeze({ state: 'passed' })
 const COMPARING: Obstacle = Object.freeze({ state: 'comparing', stores: [] })
 
 /** Decides whether the findings of a comparison allow a change. */
-export function verdictOn({ leader, members, next, copies, live }: GroupChange, findings: Findings): Verdict {
+export function verdictOn(
+  { leader, members, next, copies, live }: GroupChange,
+  findings: ComparisonFindings
+): HandoverVerdict {
   const { compared, damaged, unreadable, isDisputed, isRepairing } = findings
   // An absent member that is replaced does not count. It cannot be compared, and waiting for it is the greater risk.
   const dropped = members.filter(store => !next.includes(store) && (live.has(store) || next.length < members.length))
@@ -75,7 +78,7 @@ export class Verification {
   /** The change that is being verified. */
   #running: GroupChange | undefined
   /** The latest verdict, the members that it is about, and the time at which it is due for renewal. */
-  #latest: { readonly next: readonly StoreId[]; readonly verdict: Verdict; readonly until: number } | undefined
+  #latest: { readonly next: readonly StoreId[]; readonly verdict: HandoverVerdict; readonly until: number } | undefined
   #retryMs: number = RETRY_MS.first
 
   constructor(term: Term, out: EffectQueue) {
@@ -94,7 +97,7 @@ export class Verification {
     return this.#running !== undefined || (verdict !== undefined && verdict.state !== 'passed')
   }
 
-  #current(now: number, next: readonly StoreId[]): Verdict | undefined {
+  #current(now: number, next: readonly StoreId[]): HandoverVerdict | undefined {
     const latest = this.#latest
     return latest !== undefined && now < latest.until && sameMembers(latest.next, next) ? latest.verdict : undefined
   }
@@ -114,9 +117,9 @@ export class Verification {
   }
 
   /** @param findings undefined if the comparison was interrupted */
-  finished(now: number, findings: Findings | undefined): void {
+  finished(now: number, findings: ComparisonFindings | undefined): void {
     const change = { ...this.#running!, live: this.#term.view.live }
-    const verdict: Verdict =
+    const verdict: HandoverVerdict =
       findings === undefined ? { state: 'silent', stores: [change.leader] } : verdictOn(change, findings)
     const retryMs = this.#retryMs * (verdict.state === 'damaged' ? DAMAGE_RETRY_FACTOR : 1)
     const forMs = verdict.state === 'passed' ? VALID_MS : retryMs

@@ -245,18 +245,18 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     replace: 'return this.#unapplied.get'
   },
   {
-    name: 'a pin misses changes committed before it',
+    name: 'retainChanges misses changes committed before the call',
     rule: 'S10',
     file: 'store/log/replica-data.ts',
-    find: 'this.#indexUnapplied() this.#pins =',
-    replace: 'this.#pins =',
+    find: 'this.#indexUnapplied() this.#retentions =',
+    replace: 'this.#retentions =',
     test: 'test/unit/store/log/encoded-log.test.ts'
   },
   {
-    name: 'a pin misses changes committed after it',
+    name: 'retainChanges misses changes committed after the call',
     rule: 'S10',
     file: 'store/log/replica-data.ts',
-    find: 'if (this.#pins.length > 0) this.#indexUnapplied()',
+    find: 'if (this.#retentions.length > 0) this.#indexUnapplied()',
     replace: '',
     test: 'test/unit/store/log/encoded-log.test.ts'
   },

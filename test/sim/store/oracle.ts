@@ -134,7 +134,7 @@ export class StoreOracle {
     if (!isEnded && !isDeposed) return
     const clock = this.#components.clock(node)
     const now = clock.now()
-    leases.tell(now, clock.wallNow())
+    leases.setClocks(now, clock.wallNow())
     if (answered === 0 && !leader.lease.valid(now)) return
     // A restore does not wait for the leases of the history that it ends. It has stopped the reads instead.
     if (answered === 0 && this.#wasEndedByRestore(memory, group)) return

@@ -4,7 +4,7 @@ import type { ReplicaState } from '../../state/replica-state.ts'
 import type { Term } from '../../state/term.ts'
 import type { Calls } from './calls.ts'
 import type { DurableCommits } from './commits.ts'
-import type { Gate } from './gate.ts'
+import type { TransactionGate } from './gate.ts'
 import type { LockTable } from './locks.ts'
 import type { TransactionRecords } from './records.ts'
 
@@ -13,7 +13,7 @@ export interface TransactionContext {
   readonly term: Term
   readonly out: EffectQueue
   readonly locks: LockTable
-  readonly gate: Gate
+  readonly gate: TransactionGate
   readonly records: TransactionRecords
   readonly commits: DurableCommits
   readonly calls: Calls

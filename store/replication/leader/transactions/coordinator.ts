@@ -23,7 +23,7 @@ import { cancelled, definiteError } from '../../state/rejections.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
 import type { TransactionContext } from './context.ts'
 import type { Decisions } from './decisions.ts'
-import type { Verdict } from './gate.ts'
+import type { GateVerdict } from './gate.ts'
 import { Access } from './locks.ts'
 
 /** The timeout of a small transaction's first attempt. It doubles after each attempt that times out. */
@@ -48,7 +48,7 @@ const REFUSALS: ReadonlySet<StoreErrorCode> = new Set([
 type Writable<Fields> = { -readonly [Name in keyof Fields]: Fields[Name] }
 type Prepare = Writable<Extract<TwoPhaseMessage, { kind: 'prepare' }>>
 
-interface Transaction {
+interface OpenTransaction {
   readonly name: string
   /** The first request, and the retries of it that have arrived since. */
   readonly requests: [TransactionRequest, ...TransactionRequest[]]
@@ -58,12 +58,12 @@ interface Transaction {
   timeoutMs: number
   retries: number
   /** Undefined between two attempts. */
-  attempt: Attempt | undefined
+  attempt: CommitAttempt | undefined
   /** When the attempt times out, or when the next one starts. */
   dueAt: number
 }
 
-interface Attempt {
+interface CommitAttempt {
   readonly id: string
   /** The participants that may hold a lock for this attempt. */
   readonly asked: Set<number>
@@ -80,7 +80,7 @@ export class Coordinator implements LeaderModule {
   readonly #decisions: Decisions
   readonly #respondOnCommit: RespondOnCommit
   /** By the name of the client's operation. */
-  readonly #open = new Map<string, Transaction>()
+  readonly #open = new Map<string, OpenTransaction>()
   #attempts = 0
   #termName: string | undefined
 
@@ -106,7 +106,7 @@ export class Coordinator implements LeaderModule {
     if (open !== undefined) return void open.requests.push(request)
     const bytes = remote.reduce((sum, { steps }) => sum + stepsBytes(steps), 0)
     const timeoutMs = ATTEMPT_MS + PARTICIPANT_MS * remote.length + bytes / SLOW_BYTES_PER_MS
-    const transaction: Transaction = {
+    const transaction: OpenTransaction = {
       name,
       requests: [request],
       age: ageOf(startedAt, rank ?? operationFingerprint(id) % AGE_RANKS),
@@ -121,10 +121,10 @@ export class Coordinator implements LeaderModule {
     this.#startAttempt(transaction)
   }
 
-  #startAttempt(transaction: Transaction): void {
+  #startAttempt(transaction: OpenTransaction): void {
     const { state, term } = this.#context
     const id = `${(this.#termName ??= nameOf(term))}/${++this.#attempts}`
-    const attempt: Attempt = { id, asked: new Set(), votes: new Map() }
+    const attempt: CommitAttempt = { id, asked: new Set(), votes: new Map() }
     transaction.attempt = attempt
     transaction.dueAt = state.now + transaction.timeoutMs
     const { remote } = transaction.requests[0]
@@ -136,10 +136,10 @@ export class Coordinator implements LeaderModule {
   }
 
   /** Calls `granted` at a moment when the home's keys are unlocked and its conditions hold. */
-  #enterGate(transaction: Transaction, attempt: Attempt, granted: () => void): void {
+  #enterGate(transaction: OpenTransaction, attempt: CommitAttempt, granted: () => void): void {
     const { age, access, requests } = transaction
     const { local, rank } = requests[0]
-    const entrant = {
+    const gateRequest = {
       steps: local.steps,
       access,
       age,
@@ -147,7 +147,7 @@ export class Coordinator implements LeaderModule {
       locks: false,
       yields: rank !== undefined
     }
-    attempt.leaveGate = this.#context.gate.enter(entrant, (verdict: Verdict) => {
+    attempt.leaveGate = this.#context.gate.enter(gateRequest, (verdict: GateVerdict) => {
       const { state } = this.#context
       if (requests.every(request => state.isCancelled(request))) this.#reject(transaction, cancelled(state))
       else if (verdict.kind === 'granted') granted()
@@ -157,7 +157,7 @@ export class Coordinator implements LeaderModule {
     })
   }
 
-  #prepare(transaction: Transaction, attempt: Attempt, part: TransactionPart): void {
+  #prepare(transaction: OpenTransaction, attempt: CommitAttempt, part: TransactionPart): void {
     const { term, calls } = this.#context
     const { partition, steps } = part
     const { remote, rank } = transaction.requests[0]
@@ -195,7 +195,7 @@ export class Coordinator implements LeaderModule {
   }
 
   /** Logs the commit point: the home's own writes, and the decision if there are participants. */
-  #commit(transaction: Transaction, attempt: Attempt): void {
+  #commit(transaction: OpenTransaction, attempt: CommitAttempt): void {
     const { state, term, gate, records } = this.#context
     const { id, local } = transaction.requests[0]
     const operations = gate.effective(local.steps).filter(isWrite)
@@ -218,7 +218,7 @@ export class Coordinator implements LeaderModule {
     for (const request of transaction.requests) this.#respondOnCommit(seq, request)
   }
 
-  #fail(transaction: Transaction, { indexes }: TransactionPart, { operation, version }: FailedCondition): void {
+  #fail(transaction: OpenTransaction, { indexes }: TransactionPart, { operation, version }: FailedCondition): void {
     const { term, records } = this.#context
     if (term.phase !== 'serving') return this.#postpone(transaction)
     const failed = { operation: indexes[operation] ?? 0, version }
@@ -226,7 +226,7 @@ export class Coordinator implements LeaderModule {
     for (const request of this.#close(transaction)) this.#respondOnCommit(seq, request)
   }
 
-  #retryLater(transaction: Transaction): void {
+  #retryLater(transaction: OpenTransaction): void {
     const { state, term, out } = this.#context
     if (state.now >= transaction.giveUpAt) {
       const message = 'the transaction kept waiting for locks or for other partitions'
@@ -241,22 +241,22 @@ export class Coordinator implements LeaderModule {
     out.wake(delayMs)
   }
 
-  #reject(transaction: Transaction, response: ReplicaResponse): void {
+  #reject(transaction: OpenTransaction, response: ReplicaResponse): void {
     for (const { ticket } of this.#close(transaction)) this.#context.out.respond(ticket, response)
   }
 
-  #postpone(transaction: Transaction): void {
+  #postpone(transaction: OpenTransaction): void {
     for (const request of this.#close(transaction)) this.#context.term.wait(request)
   }
 
   /** Ends a transaction that has not committed. @returns its requests */
-  #close(transaction: Transaction): readonly TransactionRequest[] {
+  #close(transaction: OpenTransaction): readonly TransactionRequest[] {
     this.#open.delete(transaction.name)
     this.#abortAttempt(transaction)
     return transaction.requests
   }
 
-  #abortAttempt(transaction: Transaction): void {
+  #abortAttempt(transaction: OpenTransaction): void {
     const { attempt } = transaction
     if (attempt === undefined) return
     transaction.attempt = undefined

@@ -27,7 +27,7 @@ const ERASE_AFTER_MS = 3000
 /** A request waits this long for the finishes. Its client then gets an indefinite error, and sends it again. */
 const FINISH_WAIT_MS_MAX = 10_000
 
-interface Decision {
+interface UnfinishedDecision {
   readonly record: CommitRecord
   /** Undefined if the record was erased earlier, and the participants are asked only for their log indexes. */
   readonly slot: number | undefined
@@ -45,7 +45,7 @@ interface Decision {
 export class Decisions implements LeaderModule {
   readonly #context: TransactionContext
   /** Decisions in the log that have unfinished participants, by the name of the client's operation. */
-  readonly #unfinished = new Map<string, Decision>()
+  readonly #unfinished = new Map<string, UnfinishedDecision>()
   /** The slots of finished decisions and when to erase each, earliest first. */
   readonly #spareSlots: { readonly slot: number; readonly eraseAt: number }[] = []
   /** When the requested tick is due. Invariant: finite while there is a spare slot. */
@@ -84,8 +84,8 @@ export class Decisions implements LeaderModule {
   }
 
   /** Takes over a decision that is in the log. The next tick starts to finish it. */
-  add(record: CommitRecord, slot: number | undefined, seq: number): Decision {
-    const decision: Decision = {
+  add(record: CommitRecord, slot: number | undefined, seq: number): UnfinishedDecision {
+    const decision: UnfinishedDecision = {
       record,
       slot,
       seq,
@@ -113,7 +113,7 @@ export class Decisions implements LeaderModule {
     this.#start(decision)
   }
 
-  #start(decision: Decision): void {
+  #start(decision: UnfinishedDecision): void {
     if (decision.isStarted) return
     decision.isStarted = true
     const { commits, calls } = this.#context
@@ -137,7 +137,7 @@ export class Decisions implements LeaderModule {
     })
   }
 
-  #complete({ record, slot, seq, finished, isInexact, requests }: Decision): void {
+  #complete({ record, slot, seq, finished, isInexact, requests }: UnfinishedDecision): void {
     const { state, out } = this.#context
     this.#unfinished.delete(record.operation)
     for (const { ticket } of requests.keys()) out.respond(ticket, committed(seq, finished, isInexact))
@@ -175,7 +175,7 @@ export class Decisions implements LeaderModule {
     this.#wakeForErasure()
   }
 
-  #timeOut({ record, finished, requests }: Decision, request: TransactionRequest): void {
+  #timeOut({ record, finished, requests }: UnfinishedDecision, request: TransactionRequest): void {
     const { term, out } = this.#context
     const late = [...record.votes.keys()].find(partition => !finished.has(partition))
     const message = `the transaction has committed, but partition ${late} has not applied its part yet`

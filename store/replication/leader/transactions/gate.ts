@@ -15,10 +15,10 @@ import { type Conditions, needsState } from '../conditions.ts'
 import { changedSinceRead } from '../stale-reads.ts'
 import type { Expiry } from '../expiry.ts'
 import type { Term } from '../../state/term.ts'
-import type { Claim, LockTable } from './locks.ts'
+import type { LockClaim, LockTable } from './locks.ts'
 import type { Reservations } from './reservations.ts'
 
-export type Verdict =
+export type GateVerdict =
   /** No lock is in the way and all conditions hold. The caller may append to the log before it returns. */
   | { readonly kind: 'granted' }
   /** `failed.operation` is an index into the part's steps. */
@@ -28,7 +28,7 @@ export type Verdict =
   /** The leader is not accepting writes, because it is recovering or handing the partition over. */
   | { readonly kind: 'paused' }
 
-export interface Entrant extends Claim {
+export interface GateRequest extends LockClaim {
   readonly steps: readonly TransactionStep[]
   /** True if the part will take a lock once it is granted. */
   readonly locks: boolean
@@ -36,7 +36,7 @@ export interface Entrant extends Claim {
   readonly yields?: boolean
 }
 
-export class Gate {
+export class TransactionGate {
   readonly #term: Term
   readonly #conditions: Conditions
   readonly #expiry: Expiry
@@ -55,23 +55,23 @@ export class Gate {
    * Calls `then` once, possibly before it returns. The call is dropped if the leader clears its modules first.
    * @returns a function that cancels the call
    */
-  enter(entrant: Entrant, then: (verdict: Verdict) => void): () => void {
+  enter(request: GateRequest, then: (verdict: GateVerdict) => void): () => void {
     let isCancelled = false
     let cancelWait: (() => void) | undefined
     const attempt = (): void => {
       if (isCancelled) return
       if (this.#term.phase !== 'serving') return then({ kind: 'paused' })
-      if (entrant.yields === true && this.#reservations.blocks(entrant.access, entrant.age))
+      if (request.yields === true && this.#reservations.blocks(request.access, request.age))
         return then({ kind: 'failed', failed: { operation: 0, version: 0 } })
-      const judgement = this.#locks.judge(entrant, entrant.locks)
+      const judgement = this.#locks.judge(request, request.locks)
       if (judgement === 'backOff') return then({ kind: 'backOff' })
       if (judgement === 'wait') {
-        cancelWait = this.#locks.wait(entrant, timeout => (timeout ? then({ kind: 'backOff' }) : attempt()))
+        cancelWait = this.#locks.wait(request, timeout => (timeout ? then({ kind: 'backOff' }) : attempt()))
         return
       }
-      if (!this.hasVersions(entrant.steps, attempt)) return
-      this.#expiry.removeExpired(entrant.steps.filter(isWrite))
-      const failed = this.#conditions.failed(entrant.steps) ?? changedSinceRead(this.#term.data.log, entrant.steps)
+      if (!this.hasVersions(request.steps, attempt)) return
+      this.#expiry.removeExpired(request.steps.filter(isWrite))
+      const failed = this.#conditions.failed(request.steps) ?? changedSinceRead(this.#term.data.log, request.steps)
       then(failed === undefined ? { kind: 'granted' } : { kind: 'failed', failed })
     }
     attempt()

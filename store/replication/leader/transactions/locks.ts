@@ -80,7 +80,7 @@ function intersect(a: KeySet, b: KeySet): boolean {
 }
 
 /** What a request needs from the lock table. */
-export interface Claim {
+export interface LockClaim {
   readonly access: Access
   /** Lower is older. */
   readonly age: number
@@ -89,7 +89,7 @@ export interface Claim {
 }
 
 /** The claim of a read, a write, a command or an expiry. */
-export const plainClaim = (access: Access): Claim => ({ access, age: OLDEST, holdsLocks: false })
+export const plainClaim = (access: Access): LockClaim => ({ access, age: OLDEST, holdsLocks: false })
 
 export interface TransactionLock {
   readonly access: Access
@@ -105,14 +105,14 @@ export interface TransactionLock {
 /** Called when a request should try again, or with the error for its client if it has waited too long. */
 export type Resume = (timeout?: ReplicaErrorResponse) => void
 
-interface Waiter {
-  readonly claim: Claim
+interface LockWaiter {
+  readonly claim: LockClaim
   readonly since: number
   readonly resume: Resume
 }
 
 /** Keeps transactions from locking a range for writing until a scan has taken its page. */
-interface Fence {
+interface ScanFence {
   readonly access: Access
   /** Undefined once it has been called. */
   onFree: (() => void) | undefined
@@ -121,8 +121,8 @@ interface Fence {
 export class LockTable implements LeaderModule {
   readonly #state: ReplicaState
   readonly #held = new Set<TransactionLock>()
-  readonly #waiters = new Set<Waiter>()
-  readonly #fences = new Set<Fence>()
+  readonly #waiters = new Set<LockWaiter>()
+  readonly #fences = new Set<ScanFence>()
   /** True if a fence was removed since the last tick. */
   #mustResume = false
   #isLoaded = false
@@ -178,7 +178,7 @@ export class LockTable implements LeaderModule {
    * Decides whether a transaction may proceed, must wait, or must release its other locks and start again.
    * @param locks true if it will take a lock. It then also gives way to older waiters, which would starve otherwise.
    */
-  judge({ access, age, holdsLocks }: Claim, locks: boolean): 'proceed' | 'wait' | 'backOff' {
+  judge({ access, age, holdsLocks }: LockClaim, locks: boolean): 'proceed' | 'wait' | 'backOff' {
     if (!this.#isLoaded) return 'wait'
     const holders = this.#holdersOf(access)
     if (holders.length > 0)
@@ -202,7 +202,7 @@ export class LockTable implements LeaderModule {
    * tick.
    */
   fence(access: Access, onFree: () => void): () => boolean {
-    const fence: Fence = { access, onFree }
+    const fence: ScanFence = { access, onFree }
     this.#fences.add(fence)
     if (!this.blocks(access)) notify(fence)
     return () => {
@@ -212,7 +212,7 @@ export class LockTable implements LeaderModule {
   }
 
   /** Calls `resume` once, when the claim may have become grantable. @returns a function that cancels the wait */
-  wait(claim: Claim, resume: Resume): () => void {
+  wait(claim: LockClaim, resume: Resume): () => void {
     const waiter = { claim, since: this.#state.now, resume }
     this.#waiters.add(waiter)
     return () => {
@@ -243,7 +243,7 @@ export class LockTable implements LeaderModule {
     if (mustResume || late.length > 0) this.#resumeWaiters()
   }
 
-  #timeout({ access }: Claim): ReplicaErrorResponse {
+  #timeout({ access }: LockClaim): ReplicaErrorResponse {
     const home = this.#holdersOf(access)[0]?.home
     const message =
       home === undefined
@@ -259,7 +259,7 @@ export class LockTable implements LeaderModule {
   }
 }
 
-function notify(fence: Fence): void {
+function notify(fence: ScanFence): void {
   const { onFree } = fence
   fence.onFree = undefined
   onFree?.()

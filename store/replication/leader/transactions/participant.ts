@@ -20,7 +20,7 @@ import type { TwoPhaseRequest } from '../../state/host.ts'
 import { conditionFailed, definiteError } from '../../state/rejections.ts'
 import type { LeaderModule } from '../../state/term.ts'
 import type { TransactionContext } from './context.ts'
-import type { Verdict } from './gate.ts'
+import type { GateVerdict } from './gate.ts'
 import { Access, type TransactionLock } from './locks.ts'
 import { SLOTS_MAX } from '../../../protocol/transaction-records.ts'
 
@@ -94,14 +94,14 @@ export class Participant implements LeaderModule {
     const entering: { request: TwoPhaseRequest; cancel?: () => void } = { request }
     this.#entering.set(attempt, entering)
     const access = Access.of(steps)
-    const entrant = { steps, access, age, holdsLocks: alone !== true, locks: true, yields: yields === true }
-    entering.cancel = this.#context.gate.enter(entrant, verdict => {
+    const gateRequest = { steps, access, age, holdsLocks: alone !== true, locks: true, yields: yields === true }
+    entering.cancel = this.#context.gate.enter(gateRequest, verdict => {
       this.#entering.delete(attempt)
       this.#onVerdict(request, message, access, verdict)
     })
   }
 
-  #onVerdict(request: TwoPhaseRequest, message: Message<'prepare'>, access: Access, verdict: Verdict): void {
+  #onVerdict(request: TwoPhaseRequest, message: Message<'prepare'>, access: Access, verdict: GateVerdict): void {
     const { state, term, gate, records, commits } = this.#context
     if (verdict.kind === 'paused') return this.#postpone(request)
     if (verdict.kind === 'failed') {

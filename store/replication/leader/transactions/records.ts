@@ -41,7 +41,7 @@ export interface TransactionEntry {
   readonly erase?: readonly number[]
 }
 
-interface Item {
+interface RecordItem {
   readonly value: Uint8Array
   readonly seq: number
 }
@@ -78,10 +78,10 @@ export class TransactionRecords {
     })
   }
 
-  #read(keys: readonly Uint8Array[], then: (items: readonly (Item | null)[]) => void): void {
+  #read(keys: readonly Uint8Array[], then: (items: readonly (RecordItem | null)[]) => void): void {
     // Takes the unapplied values now: they may have left memory by the time the disk returns an older value.
     const inMemory = keys.map(key => this.#conditions.latest(key))
-    if (!inMemory.includes(undefined)) return then(inMemory as (Item | null)[])
+    if (!inMemory.includes(undefined)) return then(inMemory as (RecordItem | null)[])
     this.#conditions.read(keys, found => {
       then(inMemory.map((item, index) => (item === undefined ? (found[index] ?? null) : item)))
     })

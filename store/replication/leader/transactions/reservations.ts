@@ -19,7 +19,7 @@ import type { ReplicaState } from '../../state/replica-state.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
 import { Access } from './locks.ts'
 
-interface Reservation {
+interface KeyReservation {
   readonly access: Access
   /** The request that waits for the grant, if any. */
   request: ReserveRequest | undefined
@@ -32,7 +32,7 @@ export class Reservations implements LeaderModule {
   readonly #term: Term
   readonly #out: EffectQueue
   /** By the age of the transaction. */
-  readonly #reservations = new Map<number, Reservation>()
+  readonly #reservations = new Map<number, KeyReservation>()
 
   constructor(state: ReplicaState, term: Term, out: EffectQueue) {
     this.#state = state
@@ -70,7 +70,7 @@ export class Reservations implements LeaderModule {
   }
 
   /** The reservation stays after a timeout too, which keeps the transaction's place until its client has retried. */
-  #respond(reservation: Reservation, response: ReplicaResponse): void {
+  #respond(reservation: KeyReservation, response: ReplicaResponse): void {
     const { request } = reservation
     if (request === undefined) return
     reservation.request = undefined

@@ -22,7 +22,7 @@ import { DurableCommits } from './commits.ts'
 import type { TransactionContext } from './context.ts'
 import { Coordinator, type RespondOnCommit } from './coordinator.ts'
 import { Decisions } from './decisions.ts'
-import { Gate } from './gate.ts'
+import { TransactionGate } from './gate.ts'
 import { Access, type LockTable, plainClaim } from './locks.ts'
 import { type LockedPart, Participant } from './participant.ts'
 import { TransactionRecords } from './records.ts'
@@ -61,7 +61,7 @@ export class Transactions implements LeaderModule {
       out,
       locks,
       calls,
-      gate: new Gate(term, conditions, expiry, locks, this.#reservations),
+      gate: new TransactionGate(term, conditions, expiry, locks, this.#reservations),
       records: new TransactionRecords(term, conditions, expiry),
       commits: new DurableCommits(term)
     })

@@ -70,7 +70,7 @@ test('encoded writes that share a pool decode to the original writes', () => {
   )
 })
 
-test('reads and pins see the committed state at any moment', () => {
+test('reads and retained changes show the committed state at any moment', () => {
   for (let seed = 1; seed <= 200; seed++) {
     const random = new SeededRandom(seed)
     const data = shortLog()
@@ -84,7 +84,7 @@ test('reads and pins see the committed state at any moment', () => {
       log.push(`key ${random.below(8)}`)
       data.log.propose(OWN, write(log.at(-1)!, 'value'))
       if (random.chance(0.5)) data.advanceCommit(data.log.last - random.below(2))
-      if (held === undefined && random.chance(0.1)) held = { release: data.pin(), applied: new Map(applied) }
+      if (held === undefined && random.chance(0.1)) held = { release: data.retainChanges(), applied: new Map(applied) }
       if (random.chance(0.3)) {
         for (const item of appliedItems(data.takeUnappliedWrites())) applied.set(keyText(item.key), item.seq)
         data.markApplied(data.applying)

@@ -1,7 +1,7 @@
 /**
  * Ticks are punctual while a replica is active, and run ten at once otherwise. No tick is skipped.
  *
- * Mutations caught: `hasten` forgets elapsed ticks, or starts a new interval; a stopped ticker continues.
+ * Mutations caught: `wakeEarly` forgets elapsed ticks, or starts a new interval; a stopped ticker continues.
  */
 import { expect, test } from 'vitest'
 import { Ticker } from '../../../../store/partitions/ticker.ts'
@@ -46,9 +46,9 @@ test('ticks run on time while active, and ten at once while idle', async () => {
 test('after an input, the next tick runs at its regular time and includes the elapsed ticks', async () => {
   const { simulation, ticker, seen } = started(() => false)
   await simulation.runFor(430)
-  ticker.hasten()
+  ticker.wakeEarly()
   await simulation.runFor(30)
-  ticker.hasten()
+  ticker.wakeEarly()
   await simulation.runFor(30)
   expect(seen).toEqual([{ atMs: 100, ticks: 1 }])
   await simulation.runFor(2000)
@@ -65,7 +65,7 @@ test('the number of ticks always equals the number of elapsed intervals', async 
   for (let step = 0; step < 500; step++) {
     await simulation.runFor(simulation.random.between(0, 300))
     busy = simulation.random.chance(0.3)
-    if (simulation.random.chance(0.3)) ticker.hasten()
+    if (simulation.random.chance(0.3)) ticker.wakeEarly()
   }
   const last = seen.at(-1)!
   expect(seen.reduce((sum, { ticks }) => sum + ticks, 0)).toBe(Math.round(last.atMs / 100))

@@ -13,7 +13,7 @@ import { nextTurn } from '../../../../membership/environment/system.ts'
 import { WIRE_LIMITS } from '../../../../store/protocol/client-messages.ts'
 import { ReplicaData } from '../../../../store/log/replica-data.ts'
 import { EffectQueue } from '../../../../store/replication/protocol/effects.ts'
-import { Lookup } from '../../../../store/replication/leader/reads.ts'
+import { KeyLookup } from '../../../../store/replication/leader/reads.ts'
 import {
   isLongRead,
   KeyReader,
@@ -41,7 +41,7 @@ describe('the response to a read of many keys', () => {
   function lookup(
     count: number,
     bytesInMemory: number
-  ): { lookup: Lookup; fetched: (...lengths: (number | null)[]) => (number | null)[] } {
+  ): { lookup: KeyLookup; fetched: (...lengths: (number | null)[]) => (number | null)[] } {
     const copy = new ReplicaData(1, 0, 0, [], { logEntriesMax: 100, logBytesMax: 2 ** 30 })
     const [first] = keys(1)
     const operations = [{ kind: 'put' as const, key: first!, value: new Uint8Array(bytesInMemory) }]
@@ -51,7 +51,7 @@ describe('the response to a read of many keys', () => {
       body: { kind: 'write', id: { client: 'c', number: 1, base: 0 }, operations }
     })
     copy.advanceCommit(1)
-    const made = new Lookup({ kind: 'read', ticket: 1, keys: keys(count) }, copy)
+    const made = new KeyLookup({ kind: 'read', ticket: 1, keys: keys(count) }, copy)
     const out = new EffectQueue()
     made.fetch(out)
     expect(out.take()).toMatchObject([{ kind: 'readKeys', keys: keys(count).slice(1), bytesMax: LIMIT }])

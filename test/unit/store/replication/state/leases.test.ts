@@ -81,7 +81,7 @@ describe('a lease between two stores', () => {
     ] as const) {
       const { holder, ask } = asking()
       holder.receive(1, B, granter.receive(1, A, ask)!)
-      holder.tell(10, 10 + jump)
+      holder.setClocks(10, 10 + jump)
       expect(holder.holds(10, B) !== undefined).toBe(valid)
     }
   })
