@@ -3,7 +3,8 @@
  *
  * Small key reads run synchronously on the event loop while they are fast (read-cost.ts), for a limited time per turn.
  * A turn's other reads start together on the thread pool, where small reads share database requests (key-reader.ts). A
- * disk error stops the node, as a failed write does. The exception is a damaged item in a snapshot, which no client needs.
+ * disk error stops the node, as a failed write does. The exception is a damaged item in a full transfer, which no
+ * client needs.
  *
  * Owns the tasks in flight.
  */
@@ -19,8 +20,8 @@ import { isLongRead, KEYS_PER_REQUEST_MAX, type KeyReadRequest, requestsOf } fro
 import { ReadCost } from '../storage/read-cost.ts'
 import { isTransient, retryTransient } from '../storage/disk-errors.ts'
 
-export type DiskEffect = Effect & {
-  kind: 'readKeys' | 'readSnapshot' | 'readLog' | 'readPage' | 'readExpiryIndex' | 'trimExpiryIndex'
+type DiskEffect = Effect & {
+  kind: 'readKeys' | 'readChunk' | 'readLog' | 'readPage' | 'readExpiryIndex' | 'trimExpiryIndex'
 }
 
 export interface DiskTasksHost {
@@ -141,10 +142,7 @@ export class DiskTasks {
   }
 
   /** Returns undefined if an item is damaged. Damaged dedup records are thrown, because scrubbing cannot repair a log. */
-  async #readChunk(
-    partition: number,
-    effect: DiskEffect & { kind: 'readSnapshot' }
-  ): Promise<TransferChunk | undefined> {
+  async #readChunk(partition: number, effect: DiskEffect & { kind: 'readChunk' }): Promise<TransferChunk | undefined> {
     try {
       return await this.#reader.chunk(partition, effect.dataId, effect)
     } catch (error) {
@@ -158,9 +156,9 @@ export class DiskTasks {
   async #work(partition: number, effect: Exclude<DiskEffect, { kind: 'readKeys' }>): Promise<void> {
     const { dataId } = effect
     switch (effect.kind) {
-      case 'readSnapshot':
+      case 'readChunk':
         this.#host.found(partition, {
-          kind: 'snapshotRead',
+          kind: 'chunkRead',
           token: effect.token,
           chunk: await this.#readChunk(partition, effect)
         })

@@ -26,7 +26,7 @@ export interface LeaderVerifierComponents {
 }
 
 /** Receives each partition once, in either list. It is also called when the probes end, even if both are empty. */
-export type VerificationListener = (confirmed: readonly number[], failed: readonly number[]) => void
+type VerificationListener = (confirmed: readonly number[], failed: readonly number[]) => void
 
 interface LeaderVerification {
   readonly request: number

@@ -1,8 +1,8 @@
 /**
- * Decides which snapshots a node sends. A transfer needs one of `transfersMax` *permits*, and each of its chunks needs
- * the rate limits. Both go to the partition with the fewest live replicas, so that redundancy is restored before load is
- * balanced. Among equals they go to the replica that its receiver keeps longest, so that a later joiner catches up with
- * earlier ones before these get replicas that they may lose again (rule S18).
+ * Decides which full transfers a node sends. A transfer needs one of `transfersMax` *permits*, and each of its chunks
+ * needs the rate limits. Both go to the partition with the fewest live replicas, so that redundancy is restored before
+ * load is balanced. Among equals they go to the replica that its receiver keeps longest, so that a later joiner catches
+ * up with earlier ones before these get replicas that they may lose again (rule S18).
  *
  * Other transfers may hold their permits for minutes under the work limit. So a repair *borrows* such a permit, and the
  * other transfers send nothing until every loan is returned.
@@ -15,16 +15,16 @@ import type { Controls } from '../protocol/cluster-change.ts'
 import { TransferRate, type TransferRateStatus, workOf } from './transfer-rate.ts'
 
 export interface TransferScheduleOptions {
-  /** Maximum number of snapshots that this node sends at a time. */
+  /** Maximum number of full transfers that this node sends at a time. */
   readonly transfersMax: number
-  /** Maximum rate at which this node sends snapshots, in bytes per second. */
+  /** Maximum rate at which this node sends full transfers, in bytes per second. */
   readonly transferBytesPerSecondMax: number
-  /** The size of a snapshot's chunks. */
+  /** The size of the chunks of a full transfer. */
   readonly chunkBytes: number
 }
 
 export interface TransferStatus extends TransferRateStatus {
-  /** Number of snapshots that this node is sending, and number that are waiting their turn. */
+  /** Number of full transfers that this node is sending, and number that are waiting their turn. */
   readonly running: number
   readonly waiting: number
 }

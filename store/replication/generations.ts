@@ -14,8 +14,8 @@
  * fails with an unknown outcome.
  *
  * Every other replica is *fenced*: it does not serve, follow or lead until it learns of a group that descends from the
- * force. It then discards its uncommitted entries and needs a full snapshot, because no delta spans the gap in the
- * indexes. Its old data stays on disk, unread, until the snapshot replaces it. If the chosen store is lost before then,
+ * force. It then discards its uncommitted entries and needs a full transfer, because no delta spans the gap in the
+ * indexes. Its old data stays on disk, unread, until the transfer replaces it. If the chosen store is lost before then,
  * another force can choose this replica.
  *
  * **Restore.** A restore fences all replicas in the same way, but its group has all of the partition's slots. Each
@@ -67,7 +67,7 @@ export class Generations {
       this.#out.push({ kind: 'fault', message })
       return
     }
-    // An incoming snapshot belongs to the history that the force ended. The live data stays until a new snapshot
+    // An incoming full transfer belongs to the history that the force ended. The live data stays until a new one
     // replaces it.
     if (forceEpoch > (before?.forced ?? 0)) this.#receiver.forget()
     const writes: StoreWrite[] = []

@@ -29,7 +29,7 @@ import { decidedRecords, PinnedPartitions } from './pinned-partitions.ts'
 import { ReadQueue } from './read-queue.ts'
 
 /** Partitions whose leadership is not confirmed within this time are left out of a pin's result. */
-export const CONFIRM_MS_MAX = 1000
+const CONFIRM_MS_MAX = 1000
 /** The approximate memory of a queued key, without its bytes. */
 const KEY_OVERHEAD_BYTES = 150
 /** The number of lost pins whose reasons are remembered for error messages. */

@@ -31,7 +31,7 @@ export class FollowerProgress {
   readonly retryTimer: RetryTimer
   /** True while the follower's next entries are being read from disk. Nothing is sent meanwhile. */
   readingLog = false
-  /** True if the follower needs a delta or a snapshot before it can follow the log. */
+  /** True if the follower needs a delta or a full transfer before it can follow the log. */
   lagging: boolean
   /**
    * The commit index when the leader started tracking this process. The follower has caught up once `match` reaches it.

@@ -30,7 +30,7 @@ import { Access, type LockTable, plainClaim } from './transactions/locks.ts'
 import type { Transactions } from './transactions/transactions.ts'
 
 /** A write, or a read by a command. */
-export type OperationRequest = ReplicaWriteRequest | CommandReadRequest | TransactionRequest
+type OperationRequest = ReplicaWriteRequest | CommandReadRequest | TransactionRequest
 
 const isPlain = (request: OperationRequest): boolean =>
   request.kind === 'write' ? request.command === undefined : request.kind === 'transaction'

@@ -28,7 +28,8 @@ export interface EntriesSpec {
 }
 
 /**
- * Selects a snapshot chunk: the items after a key, up to about `bytesMax` bytes, and at least one item if any is left.
+ * Selects a chunk of a full transfer: the items after a key, up to about `bytesMax` bytes, and at least one item if any
+ * is left.
  */
 export interface ChunkSpec {
   readonly after: Uint8Array | null
@@ -57,9 +58,9 @@ export interface ExpiryRecord {
  * - `planned`: slots that the epoch gave to this store.
  * - `done`: planned slots whose transfer is complete.
  * - `superseded`: planned slots that a later epoch took away first.
- * - `snapshots`: snapshots started.
- * - `restarted`: snapshots that had to start over.
- * - `bytes`: key and value bytes received in snapshots, deltas and catch-up entries.
+ * - `snapshots`: full transfers started.
+ * - `restarted`: full transfers that had to start over.
+ * - `bytes`: key and value bytes received in full transfers, deltas and catch-up entries.
  * - `delta`: log bytes received in appends before the transfer was complete, as by a returning store.
  * - `repaired`: bytes received after the transfer was complete.
  * - `duplicates`: completed transfers that were started again. Must be 0.
@@ -116,8 +117,8 @@ export type Effect =
       readonly keys: readonly Uint8Array[]
       readonly bytesMax?: number
     }
-  /** Reads a snapshot chunk, and returns a `snapshotRead` input. */
-  | ({ readonly kind: 'readSnapshot'; readonly token: number; readonly dataId: number } & ChunkSpec)
+  /** Reads a chunk of a full transfer, and returns a `chunkRead` input. */
+  | ({ readonly kind: 'readChunk'; readonly token: number; readonly dataId: number } & ChunkSpec)
   /** Reads up to `limit` records of the expiry index after `after`, and returns an `expiryIndexRead` input. */
   | {
       readonly kind: 'readExpiryIndex'
@@ -154,7 +155,7 @@ export type Effect =
   | ({ readonly kind: 'verifyReplicas' } & HandoverCheck)
   /** Asks for a view change, because an interim group needs an epoch after this one (see ../transfer/next-group.ts). */
   | { readonly kind: 'needsEpoch'; readonly after: number }
-  /** Reports that a snapshot has replaced damaged data. */
+  /** Reports that a full transfer has replaced damaged data. */
   | { readonly kind: 'rebuilt' }
   /** Adds to a counter in `RebalanceStats`. */
   | { readonly kind: 'count'; readonly epoch: number; readonly field: RebalanceCounter; readonly amount: number }
@@ -172,7 +173,7 @@ export interface HandoverCheck {
 export interface ComparisonFindings {
   /** The stores whose whole replica was read. */
   readonly compared: readonly StoreId[]
-  /** The stores that checksums, a majority or an earlier comparison have convicted. */
+  /** The stores that checksums, a majority or an earlier comparison have found damaged. */
   readonly damaged: readonly StoreId[]
   /** The stores that were not read because their database files are damaged. */
   readonly unreadable: readonly StoreId[]
@@ -185,7 +186,7 @@ export interface ComparisonFindings {
 const NO_EFFECTS: readonly Effect[] = []
 
 /** Selects the entries `from` to `to`, inclusive, or a prefix of them. */
-export interface LogRead {
+interface LogRead {
   readonly dataId: number
   readonly from: number
   readonly to: number

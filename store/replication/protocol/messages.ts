@@ -19,7 +19,6 @@ import { FIELDS } from '../../protocol/client-messages.ts'
 import { LEASE_MS_MAX } from './lease-messages.ts'
 
 export const MESSAGE_LIMITS = Object.freeze({
-  membersMax: MEMBERS_MAX,
   entriesMax: 100_000,
   itemsMax: KEYS_MAX,
   numberMax: NUMBER_MAX
@@ -161,9 +160,9 @@ export const GroupMessage = union({
   }),
   /** The follower's log lacks the position `prev` of an append. It matches the leader's log up to `commit`. */
   mismatch: object({ ...ofFollower, prev: number, commit: number }),
-  /** The follower lacks the base of the generation, so it needs a delta or a snapshot. */
+  /** The follower lacks the base of the generation, so it needs a delta or a full transfer. */
   lagging: object(underBallot),
-  /** The follower's items are marked as damaged, so it needs a snapshot. It keeps following the log meanwhile. */
+  /** The follower's items are marked as damaged, so it needs a full transfer. It keeps following the log meanwhile. */
   damaged: object(underBallot),
   /** Leader to follower: asks whether the follower still follows this ballot. */
   confirm: object({ ...underBallot, round: number }),
@@ -199,11 +198,11 @@ export const GroupMessage = union({
     position: numberOrNone,
     /** The last entry that the receiver knows to be committed. It may not have that entry yet. */
     known: optional(position),
-    /** False while a snapshot is being received. */
+    /** False while a full transfer is being received. */
     complete: boolean,
-    /** True if all keys of the snapshot have arrived, and only the `catchUp` entries are missing. */
+    /** True if all keys of the full transfer have arrived, and only the `catchUp` entries are missing. */
     scanned: boolean,
-    /** The last key of the snapshot that has arrived. */
+    /** The last key of the full transfer that has arrived. */
     cursor: nullable(key),
     /** The receiver wants other replicas first, and will send `transferDue`. Only at level 2. */
     deferred: optional<true | undefined>(flag),
@@ -212,10 +211,10 @@ export const GroupMessage = union({
   }),
   /** Receiver to leader: the turn of a deferred transfer has come. Only at level 2. */
   transferDue: object(underBallot),
-  /** A chunk of a snapshot. `start`, `compactedIndex`, `time` and `retries` are set only in the first chunk. */
+  /** A chunk of a full transfer. `start`, `compactedIndex`, `time` and `retries` are set only in the first chunk. */
   chunk: object({
     ...inTransfer,
-    /** The chunk has the items after this key. Null starts a new snapshot. */
+    /** The chunk has the items after this key. Null starts a new full transfer. */
     after: nullable(key),
     /** Encoded by log/item-block.ts. */
     items: itemBlock,
@@ -224,7 +223,7 @@ export const GroupMessage = union({
     coversUpTo: number,
     /** The ballot of the entry at `coversUpTo`. */
     coversBallot: optional(ballot),
-    /** The snapshot reflects all entries up to this log index. */
+    /** The full transfer reflects all entries up to this log index. */
     start: number,
     compactedIndex: number,
     /** The partition's time. */

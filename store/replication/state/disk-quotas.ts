@@ -51,7 +51,7 @@ export function isNewData(change: EntryChange): boolean {
   return change.value.length > COORDINATION_VALUE_BYTES_MAX || !isInternalKey(change.key) || isJobValueKey(change.key)
 }
 
-export interface QuotaRejection {
+interface QuotaRejection {
   readonly code: 'STORE_DISK_FULL' | 'STORE_OVERLOADED'
   readonly message: string
 }

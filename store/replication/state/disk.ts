@@ -26,7 +26,7 @@ const UNAPPLIED_BYTES_MAX = 16 * 1024
  *
  * A power loss then drops the latest batches, and returns the store to a slightly earlier state. The store may lose
  * only what a leader can restore: writes, and the positions of the log and the applied items. Everything else is
- * synced: promises, generations, data ids, slots, the progress of transfers, stop signs, and each ballot's first entry.
+ * synced: promises, generations, data IDs, slots, the progress of transfers, stop signs, and each ballot's first entry.
  * A sync covers all earlier batches.
  */
 class SyncedLog {
@@ -95,7 +95,7 @@ export class ReplicaDisk {
   #recorded: DurableState | undefined
   /** The latest state record known to be durable. */
   #durable: DurableState | undefined
-  /** The data ids to delete once a state record that no longer refers to them is durable. */
+  /** The data IDs to delete once a state record that no longer refers to them is durable. */
   #unused = NO_DATA_IDS
 
   /** @param stored the state record left by an earlier process, which `state` has already loaded */
@@ -235,8 +235,8 @@ export class ReplicaDisk {
   }
 
   /**
-   * Makes a complete snapshot the live data, and deletes the old data. The next batch switches atomically, so the
-   * replica is always a prefix of the history (rule S2).
+   * Makes the data of a finished full transfer live, and deletes the old data. The next batch switches atomically, so
+   * the replica is always a prefix of the history (rule S2).
    */
   makeLive(data: ReplicaData, writes: StoreWrite[]): void {
     const state = this.#state

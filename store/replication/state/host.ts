@@ -89,7 +89,7 @@ export type ReplicaInput =
   | { readonly kind: 'persisted'; readonly token: number }
   | { readonly kind: 'keysRead'; readonly token: number; readonly values: StoredValues }
   /** `chunk` is undefined if one of its items does not match its checksum. */
-  | { readonly kind: 'snapshotRead'; readonly token: number; readonly chunk: TransferChunk | undefined }
+  | { readonly kind: 'chunkRead'; readonly token: number; readonly chunk: TransferChunk | undefined }
   | { readonly kind: 'expiryIndexRead'; readonly token: number; readonly records: readonly ExpiryRecord[] }
   | { readonly kind: 'pageRead'; readonly token: number; readonly page: PageContents }
   | { readonly kind: 'logRead'; readonly token: number; readonly entries: readonly Entry[] }

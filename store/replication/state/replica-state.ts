@@ -57,7 +57,7 @@ export interface ReplicaOptions extends LogOptions {
   readonly batchEntriesMax: number
   /** Maximum size of the log entries in one message, in bytes. A single entry may be larger. */
   readonly batchBytesMax: number
-  /** Size of one snapshot chunk, in bytes. */
+  /** Size of one chunk of a full transfer, in bytes. */
   readonly chunkBytes: number
   /** Maximum number of values that a leader checks for expiry at a time. */
   readonly expiryBatchMax: number
@@ -142,7 +142,7 @@ export interface Intake {
   defers(): boolean
   /** How long the sender should wait before its next chunk, to keep this node within its work limit. */
   waitMs(): number
-  /** Records that snapshot data has arrived, and whether it completes the replica. */
+  /** Records that a part of a full transfer has arrived, and whether it completes the replica. */
   received(isComplete: boolean): void
 }
 
@@ -279,7 +279,8 @@ export class ReplicaState implements ReplicaContext {
     return this.#highestBallot
   }
   /**
-   * The live data, which serves reads, follows the log and counts towards quorums. An incoming snapshot is separate.
+   * The live data, which serves reads, follows the log and counts towards quorums. An incoming full transfer is
+   * separate.
    */
   get data(): ReplicaData | undefined {
     return this.#data
@@ -297,7 +298,7 @@ export class ReplicaState implements ReplicaContext {
   }
   /**
    * True if scrubbing has found the live items to be wrong. The log is intact, so the replica still votes and
-   * acknowledges entries. It serves no reads and avoids leading until a snapshot has replaced its data (rule D3).
+   * acknowledges entries. It serves no reads and avoids leading until a full transfer has replaced its data (rule D3).
    */
   get isDamaged(): boolean {
     return this.#isDamaged
@@ -487,7 +488,7 @@ export class ReplicaState implements ReplicaContext {
     this.#isDamaged = true
   }
 
-  /** Returns a new data id. Ids are never reused, so a late deletion cannot hit newer data. */
+  /** Returns a new data ID. IDs are never reused, so a late deletion cannot hit newer data. */
   takeDataId(): number {
     return this.#nextDataId++
   }

@@ -29,7 +29,7 @@ export interface MemberProgress {
   readonly stableIndex: number
   /** True if a member has all entries up to `seq`, and would keep them through a power loss. */
   hasSynced(member: StoreId, seq: number): boolean
-  /** True if a member is too far behind for appends, and needs a delta or a snapshot. */
+  /** True if a member is too far behind for appends, and needs a delta or a full transfer. */
   isLagging(member: StoreId): boolean
   readonly someLagging: boolean
   /** Called when a transfer has brought a lagging member up to `position`. */

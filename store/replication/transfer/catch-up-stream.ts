@@ -1,5 +1,5 @@
 /**
- * Streams newly committed entries to the receiver of a transfer, alongside its snapshot and afterwards, until the
+ * Streams newly committed entries to the receiver of a transfer, alongside its chunks and afterwards, until the
  * receiver becomes a follower.
  *
  * Only *stable* entries are sent: committed entries that every later leader will have (rule S6). With durability

@@ -10,7 +10,7 @@ import type { StoreId } from '../../../membership/model/index.ts'
 
 /**
  * - `reported`: the replicas have not been compared in this term.
- * - `rebuild`: the member gets a snapshot of the leader's data.
+ * - `rebuild`: the member gets a full transfer of the leader's data.
  * - `kept`: the comparison found no replica that is certainly good, so the member keeps its data.
  */
 type Treatment = 'reported' | 'rebuild' | 'kept'

@@ -68,7 +68,7 @@ export class Absences {
   }
 }
 
-export interface Grace {
+interface Grace {
   /** When the grace period ends. */
   readonly until: number
   /** Slots assigned in this epoch or later wait. Earlier slots are unrelated to the absence. */

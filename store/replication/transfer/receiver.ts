@@ -1,15 +1,15 @@
 /**
- * The receiving side of a transfer. It builds new replica data from a snapshot and catch-up entries, or updates the
- * live data with a delta or catch-up entries.
+ * The receiving side of a transfer. It builds new replica data from a full transfer and catch-up entries, or updates
+ * the live data with a delta or catch-up entries.
  *
  * A receiver gets only committed entries. If a chunk and a catch-up entry both have a key, the higher version wins,
- * including deletions. Otherwise an old value from the snapshot could hide a newer one (rule S6).
+ * including deletions. Otherwise an old value from the full transfer could hide a newer one (rule S6).
  *
- * A snapshot is written under a new data id. It becomes the live data in one batch, once all chunks have arrived and
+ * A full transfer is written under a new data ID. Its data goes live in one batch, once all chunks have arrived and
  * the catch-up entries cover every entry that the chunks may reflect. Until then it does not count, and a restart
  * discards it. So the live data is always a prefix of the history (rule S2).
  *
- * Live data that is marked as damaged does not count as progress. It keeps following the log while the snapshot
+ * Live data that is marked as damaged does not count as progress. It keeps following the log while the full transfer
  * arrives, and its last entries are carried over, so the store never loses an entry that it acknowledged (rule D3).
  *
  * Pure.
@@ -34,9 +34,9 @@ import type { ReplicaSlot } from './replica-slot.ts'
 type TransferMessage = GroupMessage & { kind: 'transferStart' | 'chunk' | 'delta' | 'catchUp' }
 type TransferAck = GroupMessage & { kind: 'transferAck' }
 
-interface PartialSnapshot {
+interface PartialData {
   readonly data: ReplicaData
-  /** The snapshot reflects all entries up to this index. Later entries arrive as catch-up entries. */
+  /** The full transfer reflects all entries up to this index. Later entries arrive as catch-up entries. */
   readonly start: number
   /** The last key received, or null before the first. */
   cursor: Uint8Array | null
@@ -49,7 +49,7 @@ interface PartialSnapshot {
   /**
    * By key, the index of its latest catch-up change, so that a chunk does not overwrite it with an older value. Changes
    * up to `reported` are dropped, because every later chunk reflects them. So the map holds only the changes of about
-   * two chunk intervals, however long the snapshot takes.
+   * two chunk intervals, however long the full transfer takes.
    */
   readonly newest: Map<string, number>
   /**
@@ -68,7 +68,7 @@ export class TransferReceiver {
   readonly #host: ReplicaHost
   readonly #slot: ReplicaSlot
   readonly #surplus: SurplusReplica
-  #partial: PartialSnapshot | undefined
+  #partial: PartialData | undefined
   /** The generation and ballot of the latest sender. Lower ballots are rejected. */
   #generation = -1
   #ballot: Ballot = NO_BALLOT
@@ -95,12 +95,12 @@ export class TransferReceiver {
     this.#surplus = surplus
   }
 
-  /** True while a snapshot is arriving. */
+  /** True while a full transfer is arriving. */
   get active(): boolean {
     return this.#partial !== undefined
   }
 
-  /** The data of the incoming snapshot. */
+  /** The data of the incoming full transfer. */
   get data(): ReplicaData | undefined {
     return this.#partial?.data
   }
@@ -111,16 +111,16 @@ export class TransferReceiver {
   }
 
   /**
-   * Drops a partial snapshot whose slot is gone. Live data stays until a leader releases it, because a quorum may
-   * depend on it.
+   * Drops an unfinished full transfer whose slot is gone. Live data stays until a leader releases it, because a quorum
+   * may depend on it.
    */
   viewChanged(view: PartitionView): void {
     if (this.#partial !== undefined && !this.#state.isWanted(view)) this.#drop(this.#partial)
   }
 
   /**
-   * Drops a partial snapshot that no sender will continue: the slot was lost while its first chunk was in flight, its
-   * generation ended without this store, or appends have taken the live data past it.
+   * Drops an unfinished full transfer that no sender will continue: the slot was lost while its first chunk was in
+   * flight, its generation ended without this store, or appends have taken the live data past it.
    */
   tick(): void {
     const partial = this.#partial
@@ -277,7 +277,7 @@ export class TransferReceiver {
   #chunk(from: StoreId, message: GroupMessage & { kind: 'chunk' }): void {
     const writes: StoreWrite[] = []
     if (message.after === null) {
-      if (!this.#beginSnapshot(message, writes)) {
+      if (!this.#beginFullTransfer(message, writes)) {
         this.#report(from)
         return
       }
@@ -307,16 +307,16 @@ export class TransferReceiver {
   }
 
   /**
-   * Handles a first chunk. Returns true if it starts a new snapshot or repeats the start of the current one, and false
-   * if it must be ignored.
+   * Handles a first chunk. Returns true if it starts a new full transfer or repeats the start of the current one, and
+   * false if it must be ignored.
    */
-  #beginSnapshot(message: GroupMessage & { kind: 'chunk' }, writes: StoreWrite[]): boolean {
+  #beginFullTransfer(message: GroupMessage & { kind: 'chunk' }, writes: StoreWrite[]): boolean {
     const { start, compactedIndex, retries, time } = message
     const before = this.#partial
     if (before !== undefined && before.data.commit >= start)
       return before.start === start && before.data.log.compactedIndex === compactedIndex && before.cursor === null
     const live = this.#intactData
-    // The message is late: the live data already covers the snapshot.
+    // The message is late: the live data already covers the full transfer.
     if (live !== undefined && live.commit >= start) return false
     const archive = this.#dedupRecords(message)
     if (archive === undefined) return false
@@ -365,14 +365,14 @@ export class TransferReceiver {
   }
 
   /**
-   * Makes a complete snapshot the live data, unless the live log already covers it.
+   * Makes the data of a finished full transfer live, unless the live log already covers it.
    *
-   * The live log may end in acknowledged entries that this store does not know to be committed. The snapshot's last
+   * The live log may end in acknowledged entries that this store does not know to be committed. The transfer's last
    * entry is committed. If the live log has the same entry at that index, it has the same history and possibly later
    * entries that a quorum depends on, so it stays. If it is shorter or has a different entry there, none of its further
    * entries can ever commit.
    */
-  #finish(partial: PartialSnapshot, writes: StoreWrite[]): void {
+  #finish(partial: PartialData, writes: StoreWrite[]): void {
     const isComplete = partial.scanned && partial.data.commit >= partial.coversUpTo
     this.#state.intake.received(isComplete)
     if (!isComplete) return
@@ -380,7 +380,7 @@ export class TransferReceiver {
     const end = partial.data.commit
     const ballot = partial.data.log.ballotAt(end)
     const overlaps = live !== undefined && live.log.last >= end
-    // Without an entry, the snapshot cannot be compared with the log. The next catch-up entry settles it.
+    // Without an entry, the full transfer cannot be compared with the log. The next catch-up entry settles it.
     if (overlaps && live.commit < end && ballot === undefined) return
     const common = overlaps && (live.commit >= end || compareBallots(live.log.ballotAt(end)!, ballot!) === 0)
     const { isDamaged } = this.#state
@@ -448,7 +448,7 @@ export class TransferReceiver {
       data.markInstalled(entry.seq)
     }
     this.#count(bytes)
-    // Every batch compacts the live log. The snapshot's log needs compacting too, or it would keep all catch-up
+    // Every batch compacts the live log. The transfer's log needs compacting too, or it would keep all catch-up
     // entries.
     if (partial !== undefined) writes.push(...partial.data.compact())
     if (partial === undefined) this.#slot.dataChanged()
@@ -459,10 +459,10 @@ export class TransferReceiver {
 
   /**
    * Applies an entry, even if a chunk has already delivered a newer value. The entry with that newer value also arrives
-   * before the snapshot goes live.
+   * before the full transfer goes live.
    * @returns the size of the keys and values
    */
-  #apply(data: ReplicaData, entry: Entry, partial: PartialSnapshot | undefined, writes: StoreWrite[]): number {
+  #apply(data: ReplicaData, entry: Entry, partial: PartialData | undefined, writes: StoreWrite[]): number {
     if (entry.body.kind !== 'write') return 0
     let bytes = 0
     for (const operation of entry.body.operations ?? []) {
@@ -481,12 +481,12 @@ export class TransferReceiver {
     return bytes
   }
 
-  /** Drops a partial snapshot whose history a forced recovery has ended. */
+  /** Drops an unfinished full transfer whose history a forced recovery has ended. */
   forget(): void {
     if (this.#partial !== undefined) this.#drop(this.#partial)
   }
 
-  #drop(partial: PartialSnapshot): void {
+  #drop(partial: PartialData): void {
     this.#partial = undefined
     this.#disk.deleteData(partial.data)
   }
@@ -497,18 +497,18 @@ export class TransferReceiver {
 }
 
 /**
- * Appends the entries that `live` has beyond a snapshot to the snapshot's log. Returns false if some are no longer in
- * memory. These entries are committed, so catch-up entries will bring the snapshot past them.
+ * Appends the entries that `live` has beyond `incoming` to the log of `incoming`. Returns false if some are no longer
+ * in memory. These entries are committed, so catch-up entries will bring `incoming` past them.
  */
-function carryOverLog(live: ReplicaData, snapshot: ReplicaData, writes: StoreWrite[]): boolean {
+function carryOverLog(live: ReplicaData, incoming: ReplicaData, writes: StoreWrite[]): boolean {
   const { log } = live
-  if (snapshot.commit < Math.max(log.archivedIndex, log.valuesCompactedIndex)) return false
-  for (let seq = snapshot.commit + 1; seq <= log.last; seq++) {
+  if (incoming.commit < Math.max(log.archivedIndex, log.valuesCompactedIndex)) return false
+  for (let seq = incoming.commit + 1; seq <= log.last; seq++) {
     const entry = log.entry(seq)!
-    snapshot.log.append(entry)
-    writes.push({ kind: 'entry', dataId: snapshot.id, entry })
+    incoming.log.append(entry)
+    writes.push({ kind: 'entry', dataId: incoming.id, entry })
   }
-  snapshot.advanceCommit(live.commit)
+  incoming.advanceCommit(live.commit)
   return true
 }
 

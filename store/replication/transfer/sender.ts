@@ -1,9 +1,9 @@
 /**
  * The sending side of a transfer. A leader has one sender for each store that it is bringing up to date.
  *
- * It sends a delta if the log still has the keys that changed since the receiver's position, and otherwise a snapshot,
- * one chunk at a time. Meanwhile a `CatchUpStream` sends newly committed entries. Like these entries, a chunk or a
- * delta is sent only once everything that it reflects is stable (rule S6).
+ * It sends a delta if the log still has the keys that changed since the receiver's position, and otherwise a full
+ * transfer, one chunk at a time. Meanwhile a `CatchUpStream` sends newly committed entries. Like these entries, a chunk
+ * or a delta is sent only once everything that it reflects is stable (rule S6).
  *
  * The sender never assumes that a message has arrived. When the receiver is silent, the sender asks for its durable
  * progress and continues from there. So a transfer survives lost messages and leader changes without copying data twice
@@ -33,10 +33,10 @@ const DELAY_FACTOR_MAX = 32
  * and the chunk would be resent.
  */
 const TRANSFER_BYTES_PER_MS_MIN = 100
-/** Maximum size of a delta, in snapshot chunks. A delta is one message, and one batch at the receiver. */
+/** Maximum size of a delta, in chunks. A delta is one message, and one batch at the receiver. */
 const DELTA_CHUNKS_MAX = 16
 
-/** Maximum number of dedup records in a snapshot. It equals the longest configurable log. */
+/** Maximum number of dedup records in a full transfer. It equals the longest configurable log. */
 const DEDUP_RECORDS_MAX = 8192
 
 /**
@@ -59,7 +59,7 @@ const REREAD_MS = 5000
  * What a transfer is waiting for:
  * - `paused`: an operator, who has paused rebalancing.
  * - `deferred`: the receiver, which wants other replicas first.
- * - `place`: a permit, because the node is already sending `transfersMax` snapshots.
+ * - `place`: a permit, because the node is already sending `transfersMax` full transfers.
  * - `rate`: the rate limits of this node or the receiver.
  * - `silent`: the receiver, which has not responded for `SILENT_MS`.
  * - `copying`: only the rest of the data.
@@ -113,7 +113,7 @@ export class TransferSender implements ScheduledTransfer {
   #complete = false
   /** The receiver's durable commit index, or -1 if it has no data. */
   #position = -1
-  /** The last snapshot key that the receiver has. */
+  /** The last key of the full transfer that the receiver has. */
   #cursor: Uint8Array | null = null
   /** The size of the unacknowledged chunk or delta, or 0. */
   #chunkBytes = 0
@@ -138,7 +138,7 @@ export class TransferSender implements ScheduledTransfer {
   #hasSentFirstChunk = false
   /** The end of the grace period for which a tick has been requested. */
   #wakeAt: number | undefined
-  /** Key and value bytes of the current snapshot that have been sent. */
+  /** Key and value bytes of the current full transfer that have been sent. */
   #sentBytes = 0
 
   /**
@@ -206,7 +206,7 @@ export class TransferSender implements ScheduledTransfer {
     return this.#complete || this.#isPaused ? 0 : Math.max(0, replicaBytes - this.#sentBytes)
   }
 
-  /** True if the receiver's replica is a snapshot from this sender, and has no data of any other origin. */
+  /** True if the receiver's replica came in a full transfer from this sender, and has no data of any other origin. */
   get isCopy(): boolean {
     return this.#complete && this.#hasSentFirstChunk
   }
@@ -376,7 +376,7 @@ export class TransferSender implements ScheduledTransfer {
 
   /**
    * Starts reading the changes since the receiver's position. Returns false if they are unknown or so large that a
-   * snapshot is better.
+   * full transfer is better.
    */
   #readDelta(): boolean {
     if (this.#delta !== undefined || this.#chunkRead !== undefined) return true
@@ -418,7 +418,7 @@ export class TransferSender implements ScheduledTransfer {
     if (delta === undefined || delta === 'entries' || delta.token !== token) return false
     const message = composeDelta(this.#term.data, delta.plan, values, this.#deltaBytesMax)
     this.#releasePin()
-    // Writes are outpacing the delta. A snapshot is better, because catch-up entries flow alongside it.
+    // Writes are outpacing the delta. A full transfer is better, because catch-up entries flow alongside it.
     if (message === undefined) {
       this.#delta = undefined
       this.#nextChunk = { after: null }
@@ -464,7 +464,7 @@ export class TransferSender implements ScheduledTransfer {
     const { data } = this.#term
     const { transfers, options } = this.#state
     const nextChunk = this.#nextChunk
-    // A snapshot may continue only once this store has applied all catch-up entries that the receiver has.
+    // A full transfer may continue only once this store has applied all catch-up entries that the receiver has.
     const resumable = nextChunk !== undefined && (nextChunk.after === null || data.applied >= this.#position)
     const isPostponed = now < this.#nextChunkAt && !this.isRepair
     this.#awaitsRate = resumable && this.#chunkRead === undefined && (isPostponed || !transfers.ready(this, now))
@@ -478,7 +478,7 @@ export class TransferSender implements ScheduledTransfer {
           ? { from: Math.max(data.log.compactedIndex, data.applied - DEDUP_RECORDS_MAX) + 1, to: data.applied }
           : undefined
       this.#out.push({
-        kind: 'readSnapshot',
+        kind: 'readChunk',
         token,
         dataId: data.id,
         after: nextChunk.after,
@@ -495,7 +495,7 @@ export class TransferSender implements ScheduledTransfer {
   }
 
   /** Handles a chunk read from disk. Returns false if the token belongs to another transfer. */
-  snapshotRead(token: number, chunk: TransferChunk | undefined): boolean {
+  onChunkRead(token: number, chunk: TransferChunk | undefined): boolean {
     const read = this.#chunkRead
     if (read?.token !== token) return false
     if (chunk === undefined) {
@@ -537,8 +537,8 @@ export class TransferSender implements ScheduledTransfer {
     this.#chunkRead = undefined
     const { data, ballot } = this.#term
     const first = read.after === null
-    // The log has dropped values after `start`, so catch-up cannot continue from there. Restart the snapshot at a later
-    // index.
+    // The log has dropped values after `start`, so catch-up cannot continue from there. Restart the full transfer at a
+    // later index.
     if (first && read.start < data.log.valuesCompactedIndex) {
       this.#nextChunk = { after: null }
       this.#continue(now)

@@ -35,11 +35,11 @@ interface Obstacle {
 }
 
 /** A change of members that a leader wants to make. */
-export interface GroupChange {
+interface GroupChange {
   readonly leader: StoreId
   readonly members: readonly StoreId[]
   readonly next: readonly StoreId[]
-  /** The new members whose data is a snapshot that this leader has sent. They are as intact as the leader. */
+  /** The new members whose data came in a full transfer from this leader. They are as intact as the leader. */
   readonly copies: readonly StoreId[]
   readonly live: Pick<ReadonlySet<StoreId>, 'has'>
 }

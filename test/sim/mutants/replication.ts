@@ -40,7 +40,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     replace: 'if (seq > 0) { this.#respond('
   },
   {
-    name: 'a snapshot goes live before it is complete',
+    name: 'a full transfer goes live before it is complete',
     rule: 'S2',
     file: 'store/replication/transfer/receiver.ts',
     find: 'if (!isComplete) return',
@@ -148,7 +148,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     replace: '!this.#handover.wants(holder)'
   },
   {
-    name: 'an old snapshot value overwrites a newer catch-up value',
+    name: 'an old value from a full transfer overwrites a newer catch-up value',
     rule: 'S6',
     file: 'store/replication/transfer/receiver.ts',
     find: 'withoutOutdated(message.items, partial.newest)',
@@ -355,7 +355,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/log/log-memory.test.ts'
   },
   {
-    name: 'a follower gets a snapshot instead of evicted entries',
+    name: 'a follower gets a full transfer instead of evicted entries',
     rule: 'S3',
     file: 'store/replication/leader/followers.ts',
     find: 'this.#readLog(member, follower)',
@@ -482,7 +482,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     replace: 'search.time + 1000'
   },
   {
-    name: 'a snapshot gives all values its start index as their version',
+    name: 'a full transfer gives all values its start index as their version',
     rule: 'S6',
     file: 'store/replication/transfer/receiver.ts',
     find: 'withoutOutdated(message.items, partial.newest)',
@@ -761,7 +761,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/replication/inherited-ballot.test.ts'
   },
   {
-    name: 'an abandoned partial snapshot is kept',
+    name: 'an abandoned full transfer is kept',
     rule: 'S6',
     file: 'store/replication/replica.ts',
     find: 'this.receiver.tick()',
@@ -841,7 +841,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/replication/transfer/unsynced-entries.test.ts'
   },
   {
-    name: 'a snapshot reflects entries that no disk has synced',
+    name: 'a full transfer reflects entries that no disk has synced',
     rule: 'S6',
     file: 'store/replication/transfer/sender.ts',
     find: 'if (this.#term.members.stableIndex >= seq) then()',
@@ -857,7 +857,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/replication/synced-log.test.ts'
   },
   {
-    name: 'a handover stops waiting for a snapshot in progress',
+    name: 'a handover stops waiting for a full transfer in progress',
     rule: 'S5',
     file: 'store/replication/transfer/handover.ts',
     find: ' || this.#isReceiving(now, store)',

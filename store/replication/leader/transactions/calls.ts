@@ -15,7 +15,7 @@ import type { LeaderModule, Term } from '../../state/term.ts'
 const RETRY_FIRST_MS = 5
 const RETRY_MAX_MS = 500
 
-export interface TwoPhaseCall {
+interface TwoPhaseCall {
   readonly partition: number
   readonly message: TwoPhaseMessage
   /** The call is not repeated once this returns false. */

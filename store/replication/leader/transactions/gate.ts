@@ -28,7 +28,7 @@ export type GateVerdict =
   /** The leader is not accepting writes, because it is recovering or handing the partition over. */
   | { readonly kind: 'paused' }
 
-export interface GateRequest extends LockClaim {
+interface GateRequest extends LockClaim {
   readonly steps: readonly TransactionStep[]
   /** True if the part will take a lock once it is granted. */
   readonly locks: boolean

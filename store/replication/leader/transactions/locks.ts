@@ -103,7 +103,7 @@ export interface TransactionLock {
 }
 
 /** Called when a request should try again, or with the error for its client if it has waited too long. */
-export type Resume = (timeout?: ReplicaErrorResponse) => void
+type Resume = (timeout?: ReplicaErrorResponse) => void
 
 interface LockWaiter {
   readonly claim: LockClaim

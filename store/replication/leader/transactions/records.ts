@@ -24,7 +24,7 @@ import type { Conditions } from '../conditions.ts'
 import type { Expiry } from '../expiry.ts'
 import type { Term } from '../../state/term.ts'
 
-export interface LoadedRecord {
+interface LoadedRecord {
   readonly slot: number
   /** The log index of the entry that wrote the record. */
   readonly seq: number
@@ -32,7 +32,7 @@ export interface LoadedRecord {
 }
 
 /** The contents of one log entry. */
-export interface TransactionEntry {
+interface TransactionEntry {
   /** The client's operation, if the entry is its outcome or a finish. */
   readonly id?: OperationId | undefined
   readonly failed?: FailedCondition

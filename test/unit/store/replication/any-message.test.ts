@@ -235,7 +235,7 @@ function checkWrites(net: ReplicaNet): void {
   for (const epoch of net.counted.splice(0)) rebalanceStatsKey(epoch)
 }
 
-/** A leads ABC, and D is receiving a snapshot to replace C. Every store has some data. */
+/** A leads ABC, and D is receiving a full transfer to replace C. Every store has some data. */
 function cluster(): ReplicaNet {
   const net = new ReplicaNet('ABC', { logBytesMax: 300 })
   net.view(1, 'ABCD', 'ABC')
@@ -280,7 +280,7 @@ describe('a message', () => {
     )
   }, 60_000)
 
-  test('that completes a snapshot without any entry does not stop a store whose log overlaps it', () => {
+  test('that completes a full transfer without any entry does not stop a store whose log overlaps it', () => {
     const net = cluster()
     const { data } = net.replica('C')
     const start = data!.log.last

@@ -3,7 +3,7 @@
  * enforce. Whatever does not fit is split or sent another way.
  *
  * Mutations caught: a delta has no limit on keys or entries when it is planned or composed; dedup records have no
- * limit; a snapshot loses the partition time; an option allows too much.
+ * limit; a full transfer loses the partition time; an option allows too much.
  */
 import { describe, expect, test } from 'vitest'
 import { encodeMessage } from '../../../../membership/transport/framing/message-codec.ts'
@@ -42,7 +42,7 @@ function copyWith(entries: number, keysEach: number, options = LONG): ReplicaDat
   return data
 }
 
-/** The dedup records that a real disk with this log returns for a snapshot at entry `to`. */
+/** The dedup records that a real disk with this log returns for a full transfer at entry `to`. */
 async function retriesOf(data: ReplicaData, to: number): Promise<DedupRecords & { readonly entries: Entry[] }> {
   const { engine } = await opened(memoryDatabase())
   await commit(
@@ -54,7 +54,7 @@ async function retriesOf(data: ReplicaData, to: number): Promise<DedupRecords & 
   return { ...retries, entries: readSummaries(retries.block, 1).map(entryOf) }
 }
 
-describe('the dedup records of a snapshot', () => {
+describe('the dedup records of a full transfer', () => {
   test('cover the whole log if it fits', async () => {
     const data = copyWith(500, 20)
     const { count, entries } = await retriesOf(data, 400)
@@ -195,7 +195,7 @@ function writeBatches(net: ReplicaNet, batches: number, keysEach: number, ticket
   net.settle()
 }
 
-test('a store that missed many small keys gets a snapshot when it returns', () => {
+test('a store that missed many small keys gets a full transfer when it returns', () => {
   const net = new ReplicaNet('ABC', {
     logEntriesMax: 1024,
     logBytesMax: 20_000,

@@ -73,7 +73,7 @@ interface Disk {
   state: DurableState | undefined
   readonly logs: Map<number, Map<number, Entry>>
   readonly data: Map<number, Map<string, { value: Uint8Array; seq: number; expires?: number }>>
-  /** The expiry index, by data id. */
+  /** The expiry index, by data ID. */
   readonly expiries: Map<number, ExpiryRecord[]>
 }
 
@@ -91,7 +91,7 @@ interface Store {
   replica: Replica
   /** Writes that are not durable yet, oldest first. */
   persists: Persist[]
-  reads: (Effect & { kind: 'readKeys' | 'readSnapshot' | 'readRange' | 'readLog' | 'readExpiryIndex' })[]
+  reads: (Effect & { kind: 'readKeys' | 'readChunk' | 'readRange' | 'readLog' | 'readExpiryIndex' })[]
   /** The ballot and the stores of a requested comparison. It finds all replicas intact. */
   verification?: (Effect & { kind: 'verifyReplicas' }) | undefined
   up: boolean
@@ -174,7 +174,7 @@ export class ReplicaNet {
   /** The slowdown of every store's process. */
   readonly slowdown = { factor: 1 }
 
-  /** Number of items that one snapshot read returns. */
+  /** Number of items that one `readChunk` effect returns. */
   scanItems = 2
 
   /** @param leases without them, every read is confirmed */
@@ -332,7 +332,7 @@ export class ReplicaNet {
         this.commandReadResult.set(effect.ticket, effect.commandReadResult)
         return
       case 'readKeys':
-      case 'readSnapshot':
+      case 'readChunk':
       case 'readLog':
       case 'readExpiryIndex':
         store.reads.push(effect)
@@ -537,7 +537,7 @@ export class ReplicaNet {
           ? NO_DEDUP_RECORDS
           : retryRecordsOf(entriesOn(store.disk, effect.dataId, effect.retries))
       this.input(store.name, {
-        kind: 'snapshotRead',
+        kind: 'chunkRead',
         token: effect.token,
         chunk: { items: packItems(items), done: keys.length <= this.scanItems, retries }
       })
@@ -590,7 +590,7 @@ export class ReplicaNet {
   }
 
   /** What the disk of a store holds now, for `rollBack`. */
-  snapshot(name: string): Disk {
+  copyDisk(name: string): Disk {
     return structuredClone(this.store(name).disk)
   }
 
@@ -731,14 +731,14 @@ const entriesOn = (
 ): Entry[] =>
   [...(logs.get(dataId)?.values() ?? [])].filter(({ seq }) => seq >= from && seq <= to).sort((a, b) => a.seq - b.seq)
 
-/** The dedup records that a snapshot carries for these entries. */
+/** The dedup records that a full transfer carries for these entries. */
 export const retryRecordsOf = (entries: readonly Entry[]): DedupRecords =>
   packDedupRecords(entries.map(entry => summaryOf(withoutValues(entry))))
 
 /** The order of the expiry index. */
 const placeOf = ({ expires, key }: ExpiryRecord): string => `${String(expires).padStart(15, '0')} ${keyText(key)}`
 
-/** Returns the map for a data id, and creates it if needed. */
+/** Returns the map for a data ID, and creates it if needed. */
 function filed<Key, Value>(maps: Map<number, Map<Key, Value>>, dataId: number): Map<Key, Value> {
   let map = maps.get(dataId)
   if (map === undefined) maps.set(dataId, (map = new Map()))

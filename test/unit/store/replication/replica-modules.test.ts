@@ -187,7 +187,7 @@ describe('the writes of a leader', () => {
 })
 
 describe('a receiver', () => {
-  test('makes a snapshot live once catch-up entries cover everything that it may reflect', () => {
+  test('makes a full transfer live once catch-up entries cover everything that it may reflect', () => {
     const host = new FakeHost('D', 'ABCD')
     const { state, disk, out } = host
     state.replaceData(undefined)
@@ -263,7 +263,7 @@ describe('a receiver', () => {
     expect(host.sent()).toEqual([])
   })
 
-  test('drops a snapshot whose slot is gone', () => {
+  test('drops a full transfer whose slot is gone', () => {
     const host = new FakeHost('D', 'ABCD')
     const { state, disk, out } = host
     state.replaceData(undefined)

@@ -46,7 +46,7 @@ function bereft(): ReplicaNet {
   net.write('A', 'x', '1')
   net.settle()
   net.pass(500)
-  const before = net.snapshot('B')
+  const before = net.copyDisk('B')
   net.lost = of('append', 'A', 'C')
   const ticket = net.write('A', 'x', '2')
   net.settle()

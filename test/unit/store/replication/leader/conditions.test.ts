@@ -228,7 +228,7 @@ describe('retries (S9)', () => {
 
   test.each([
     ['another leader, which has it in its log', 'BC', 'ABC', 'B'],
-    ['a handover, by a snapshot', 'ABCD', 'DBC', 'D']
+    ['a handover, by a full transfer', 'ABCD', 'DBC', 'D']
   ])('the same after %s', (_, live, slots, leader) => {
     const net = formed({ logBytesMax: 1 })
     write(net, 'A', [put('x', '1')])

@@ -3,7 +3,7 @@
  * nothing else.
  *
  * Mutations caught: expiry removes a rewritten key; the swept time is too high; a new leader takes partition time from
- * its own clock; truncated entries advance the time; only puts carry the time; compaction, a restart or a snapshot
+ * its own clock; truncated entries advance the time; only puts carry the time; compaction, a restart or a full transfer
  * forgets the time; a delta omits expiry times.
  */
 import fc from 'fast-check'
@@ -106,7 +106,7 @@ test("times in an old leader's uncommitted entries do not count", () => {
   expect(net.replica(net.leader!).data!.log.time).toBeLessThan(400)
 })
 
-test('a restart, a snapshot and a delta preserve expiry times', () => {
+test('a restart, a full transfer and a delta preserve expiry times', () => {
   const net = formed('ABC', { expiryStampMs: 100, logEntriesMax: 4, logBytesMax: 400 })
   net.writeFor('A', 'x', '1', 20_000)
   for (let round = 0; round < 30; round++) {
@@ -157,7 +157,7 @@ function forgotten(): ReplicaNet {
   return net
 }
 
-test('partition time survives compaction, across a leader change, a restart and a snapshot', () => {
+test('partition time survives compaction, across a leader change, a restart and a full transfer', () => {
   const led = forgotten()
   led.crash('A')
   led.view(2, 'BC', 'ABC')

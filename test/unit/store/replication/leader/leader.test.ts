@@ -331,7 +331,7 @@ describe('log adoption (S3)', () => {
     expect(net.log('B')).toEqual(['1 noop', '2 x=4'])
   })
 
-  test('a group recovers with only its leader and a member that needs a snapshot', () => {
+  test('a group recovers with only its leader and a member that needs a full transfer', () => {
     // C was away while the log was compacted. Then B, which had everything, leaves, and A starts a new ballot.
     const net = formed('ABC', { logEntriesMax: 4, logBytesMax: 200 })
     net.crash('C')

@@ -80,7 +80,7 @@ describe('a leader that is about to close', () => {
     expect([asked.length, net.leader, net.replica('A').isTransferringLeadership]).toEqual([1, 'C', false])
   })
 
-  test('transfers leadership during a snapshot, which the next leader continues', () => {
+  test('transfers leadership during a full transfer, which the next leader continues', () => {
     const { net, closes } = formed()
     net.lost = of('transferStart chunk delta catchUp', undefined, 'D')
     net.view(2, 'ABCD', 'DBC')

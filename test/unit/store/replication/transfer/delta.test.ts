@@ -306,7 +306,7 @@ describe('a delta', () => {
     expect(net.data('B')).toEqual(net.data('A'))
   })
 
-  test('is replaced by a snapshot if it would be too large', () => {
+  test('is replaced by a full transfer if it would be too large', () => {
     const net = missing(net => {
       for (let i = 0; i < 60; i++) {
         net.write('A', `key ${i % 30}`, 'x'.repeat(300))
@@ -320,7 +320,7 @@ describe('a delta', () => {
   })
 
   test.each([
-    ['is a snapshot once the entry has left memory', true, 'A>B chunk'],
+    ['is a full transfer once the entry has left memory', true, 'A>B chunk'],
     ['is a delta while the entry is in memory', false, 'A>B delta']
   ])('over a write with too many keys to keep %s', (_, hasLeft, transfer) => {
     const net = missing(

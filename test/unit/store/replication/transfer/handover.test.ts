@@ -2,7 +2,7 @@
  * Changes of generation: stop signs, receivers and the release of old replicas (rules S5, S6 and S11).
  *
  * Mutations caught: a stop sign does not wait for the next group; entries follow an adopted stop sign; any log counts
- * as a generation's base; a snapshot goes live early, or replaces newer data; a stale report or release counts; a
+ * as a generation's base; a full transfer goes live early, or replaces newer data; a stale report or release counts; a
  * replica is released while a member is incomplete, or without a confirmation; a pending release request is forgotten;
  * requests are repeated too often after a response or a rejection; catch-up entries are never compacted, or have no
  * window; the log drops entries that a receiver needs; a leader keeps leading while it receives a transfer.
@@ -31,7 +31,7 @@ const generations = (net: ReplicaNet): (number | undefined)[] =>
   [...net.stores.values()].map(({ replica }) => replica.group?.generation)
 
 describe('stop signs (S5)', () => {
-  test('a new store gets a snapshot, then a stop sign ends the group and the next group serves', () => {
+  test('a new store gets a full transfer, then a stop sign ends the group and the next group serves', () => {
     const net = formed()
     fill(net, 30)
     net.view(2, 'ABCD', 'ABD')
@@ -76,7 +76,7 @@ describe('stop signs (S5)', () => {
     expect(net.replica('A').group!.generation, 'D and E are a majority; patience for F has an end').toBe(1)
   })
 
-  test('a handover waits as long as necessary for a store that is receiving its snapshot', () => {
+  test('a handover waits as long as necessary for a store that is receiving its full transfer', () => {
     const net = formed()
     fill(net, 10)
     net.view(2, 'ABCD', 'DAB')
@@ -343,7 +343,7 @@ describe('receivers (S6)', () => {
     expect(net.replica('A').group!.generation, 'D was never asked again, so it counts for nothing').toBe(0)
   })
 
-  test('a snapshot never replaces a log that has its last entry and more', () => {
+  test('a full transfer never replaces a log that has its last entry and more', () => {
     const net = formed('ABC', { logEntriesMax: 4, logBytesMax: 150 })
     fill(net, 6)
     net.crash('C')
@@ -361,7 +361,7 @@ describe('receivers (S6)', () => {
       net.write('A', 'x', value)
       net.settle(of('chunk catchUp'))
     }
-    // Meanwhile a new leader with a longer log takes the live data past the snapshot with appends, which C
+    // Meanwhile a new leader with a longer log takes the live data past the full transfer with appends, which C
     // acknowledges.
     const entries = new Map(
       net.sent
@@ -386,7 +386,7 @@ describe('receivers (S6)', () => {
     })
     net.turn()
     expect(net.take(of('appended', 'C')).at(-1)?.message).toMatchObject({ seq: chunk.start + 2 })
-    // And now the rest of the snapshot.
+    // And now the rest of the full transfer.
     const after = unpackItems(chunk.items).at(-1)!.key
     net.receive('B', 'C', {
       kind: 'chunk',
@@ -406,7 +406,7 @@ describe('receivers (S6)', () => {
     expect(net.replica('C').data!.commit).toBe(chunk.start)
   })
 
-  test('a snapshot goes live only with all entries that its chunks may reflect (S2)', () => {
+  test('a full transfer goes live only with all entries that its chunks may reflect (S2)', () => {
     const net = formed()
     fill(net, 5)
     net.view(2, 'ABCD', 'ABD')
@@ -456,7 +456,7 @@ describe('receivers (S6)', () => {
     expect(net.data('D')).toEqual(net.data(net.leader!))
   })
 
-  test('a slow snapshot under load does not restart, because the log retains its entries', () => {
+  test('a slow full transfer under load does not restart, because the log retains its entries', () => {
     const net = formed('ABC', { logEntriesMax: 8, logBytesMax: 400, chunkBytes: 1 })
     fill(net, 40)
     net.view(2, 'ABCD', 'ABD')
@@ -472,7 +472,7 @@ describe('receivers (S6)', () => {
     expect(net.data('D')).toEqual(net.data(net.leader!))
   })
 
-  test("a receiver's log does not grow with the duration of the snapshot", () => {
+  test("a receiver's log does not grow with the duration of the full transfer", () => {
     const net = formed('ABC', { logEntriesMax: 8, logBytesMax: 400, chunkBytes: 1, patienceMs: 1_000_000 })
     fill(net, 60)
     net.view(2, 'ABCD', 'ABD')

@@ -1,5 +1,5 @@
 /**
- * An abandoned partial snapshot is dropped. A store that kept one forever could never be drained or come to rest.
+ * An abandoned full transfer is dropped. A store that kept one forever could never be drained or come to rest.
  *
  * Mutations caught: the store never checks again; it checks only its slot, or only its live data.
  */
@@ -22,7 +22,7 @@ function formed(options = {}): ReplicaNet {
   return net
 }
 
-/** C restarts after so many writes that it needs a snapshot. */
+/** C restarts after so many writes that it needs a full transfer. */
 function returningC(): ReplicaNet {
   const net = formed()
   write(net, 10, 'k')
@@ -55,7 +55,7 @@ test('the slot was lost while the first chunk was in flight', () => {
   expect(copiesAt(net, 'D')).toEqual([])
 })
 
-test('the generation ended without the member that was receiving the snapshot', () => {
+test('the generation ended without the member that was receiving the full transfer', () => {
   const net = returningC()
   net.view(3, 'ABCD', 'ABC')
   net.pass(1000, oneChunk())
@@ -67,7 +67,7 @@ test('the generation ended without the member that was receiving the snapshot', 
   expect(copiesAt(net, 'C')).toEqual([])
 })
 
-test('appends from a leader with a longer log have overtaken the snapshot', () => {
+test('appends from a leader with a longer log have overtaken the full transfer', () => {
   const net = formed({ batchEntriesMax: 64 })
   write(net, 5, 'k')
   net.crash('C')
@@ -89,7 +89,7 @@ test('appends from a leader with a longer log have overtaken the snapshot', () =
 })
 
 describe('the sender is gone, and its successor does not know yet that the last entry is committed', () => {
-  /** C is receiving a snapshot from A. B also has the last entry, but does not know that it is committed. */
+  /** C is receiving a full transfer from A. B also has the last entry, but does not know that it is committed. */
   function half(held: Parameters<ReplicaNet['settle']>[0]): ReplicaNet {
     const net = returningC()
     net.view(3, 'ABC', 'ABC')
@@ -107,7 +107,7 @@ describe('the sender is gone, and its successor does not know yet that the last 
     return net
   }
 
-  /** B needs C to commit anything, and C counts only once its snapshot is complete. */
+  /** B needs C to commit anything, and C counts only once its full transfer is complete. */
   function succeeds(net: ReplicaNet): void {
     net.crash('A')
     net.take(of('*', 'A'))

@@ -85,7 +85,7 @@ describe('a member that returns', () => {
 
   test('does not count for acknowledged entries that it has lost, and gets them again', () => {
     const net = formed()
-    const before = net.snapshot('B')
+    const before = net.copyDisk('B')
     // B's ack for the entry is in flight. A's own disk is slow, and C receives nothing.
     net.lost = of('append', 'A', 'C')
     net.store('A').slow = true
@@ -109,7 +109,7 @@ describe('a member that returns', () => {
 
   test('gets long-committed entries that it has lost, even without new writes', () => {
     const net = formed()
-    const before = net.snapshot('C')
+    const before = net.copyDisk('C')
     for (let i = 0; i < 6; i++) {
       net.write('A', `k${i}`, 'v')
       net.settle()
@@ -126,7 +126,7 @@ describe('a member that returns', () => {
 
   test('is probed again even if it responds before the leader knows its new incarnation', () => {
     const net = formed()
-    const before = net.snapshot('B')
+    const before = net.copyDisk('B')
     net.write('A', 'x', '1')
     net.settle()
     expect(holds(net, 'A', 'B')).toBe(2)
@@ -142,14 +142,14 @@ describe('a member that returns', () => {
     expect(net.log('B')).toEqual(net.log('A'))
   })
 
-  test('a receiver that lost its data does not count towards the stop sign until it has a new snapshot', () => {
+  test('a receiver that lost its data does not count towards the stop sign until it has a new full transfer', () => {
     const net = formed()
     for (let i = 0; i < 6; i++) {
       net.write('A', `k${i}`, 'v')
       net.settle()
     }
     net.view(2, 'ABCDEF', 'DEF')
-    const before = net.snapshot('D')
+    const before = net.copyDisk('D')
     net.store('E').slow = net.store('F').slow = true
     net.pass(500)
     expect(net.replica('D').data!.commit).toBe(7)

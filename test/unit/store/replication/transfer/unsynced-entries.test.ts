@@ -61,7 +61,7 @@ test('new entries', () => {
   goesOn(net)
 })
 
-test('snapshot chunks', () => {
+test('the chunks of a full transfer', () => {
   const net = formed()
   net.view(2, 'ABCD', 'DEF')
   net.settle(report)

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { verdictOn } from '../../../../../store/replication/transfer/verification.ts'
 import { id, ReplicaNet } from '../replica-harness.ts'
 
-/** A leads, X is absent, and N has a snapshot from A. */
+/** A leads, X is absent, and N has a full transfer from A. */
 test.each([
   { members: 'ABC', next: 'B', compared: 'ABC', state: 'passed' },
   { members: 'ABC', next: 'B', compared: 'ABC', damaged: 'C', state: 'passed' },
