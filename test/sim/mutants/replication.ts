@@ -13,7 +13,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a leader considers only its own disk',
     rule: 'space',
     file: 'store/replication/leader/writes.ts',
-    find: 'quotas.admit(group.members, operations)',
+    find: 'quotas.admit(term.group.members, operations)',
     replace: 'quotas.admit([this.#state.self], operations)',
     test: 'test/sim/store/space.test.ts'
   },
