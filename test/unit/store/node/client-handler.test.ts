@@ -86,6 +86,7 @@ function service(bytesInFlightMax: number, answerBytesMax = 1000, level = 1): Se
   const host = {
     replica,
     apply,
+    reads: {},
     cancelled: new Set(),
     schedule: { rate: { answered: () => {} } },
     get unwrittenBytes() {

@@ -11,7 +11,7 @@ const UPDATE = { kind: 'watchUpdate', stream: 1, heartbeat: true, ...SUBSCRIPTIO
 
 function setUp() {
   const [clock, transport] = [new ManualClock(), new NotingTransport()]
-  const host = { verifier: { verify: () => {} } } as unknown as WatchHandlerComponents['host']
+  const host = { reads: { verifier: { verify: () => {} } } } as unknown as WatchHandlerComponents['host']
   const handler = new WatchHandler(
     { environment: { clock, transport, log: silentLog }, host, budget: { fits: () => true, add: () => {} } },
     { bytesMax: 10_000, logEntriesMax: 1024 }

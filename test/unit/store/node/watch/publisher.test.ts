@@ -44,9 +44,11 @@ class Node {
         const entries = this.replicas[partition]!.entries.slice(from, Math.min(to, from + 2) + 1)
         void Promise.resolve(entries).then(done)
       },
-      verifier: {
-        verify: (partitions: number[], listener: (confirmed: number[], failed: number[]) => void) =>
-          this.isVerifiable ? listener(partitions, []) : listener([], partitions)
+      reads: {
+        verifier: {
+          verify: (partitions: number[], listener: (confirmed: number[], failed: number[]) => void) =>
+            this.isVerifiable ? listener(partitions, []) : listener([], partitions)
+        }
       }
     }
     this.publisher = new Publisher({
