@@ -1,6 +1,5 @@
 /**
  * Runs one command line: looks up the command, parses its arguments, and turns errors into messages and an exit code.
- * Also generates the help texts.
  *
  * All I/O goes through the `Terminal`.
  */
@@ -11,13 +10,11 @@ import {
   type Arguments,
   type CliCommand,
   codeOf,
-  COMMON_OPTIONS,
   DEFAULT_ADDRESS,
   formatError,
   EXIT,
   exitCodeOf,
   messageOf,
-  type OptionSpecs,
   type Terminal,
   UsageError
 } from './command.ts'
@@ -48,48 +45,43 @@ import { runCommand } from './commands/run.ts'
 import { forceCommand } from './commands/force.ts'
 import { startCommand } from './commands/start.ts'
 import { adviceIfUnavailable, statusCommand } from './commands/status.ts'
-import { definitionList } from './table.ts'
+import { type CommandGroup, commandHelp, generalHelp } from './help.ts'
 import { jsonLine, nearest, printableLine } from './text.ts'
 import { updateCommand } from './commands/update.ts'
 import { upgradeCommand } from './commands/upgrade.ts'
 import { verifyCommand } from './commands/verify.ts'
 import { backupCommand, restoreCommand } from './commands/backup.ts'
 
-export const COMMANDS: readonly CliCommand[] = [
-  startCommand,
-  configCommand,
-  statusCommand,
-  membersCommand,
-  ringCommand,
-  drainCommand,
-  leaveCommand,
-  announceCommand,
-  rebalanceCommand,
-  upgradeCommand,
-  forceCommand,
-  updateCommand,
-  replicasCommand,
-  checkCommand,
-  secretCommand,
-  tokenCommand,
-  revokeCommand,
-  getCommand,
-  putCommand,
-  delCommand,
-  scanCommand,
-  countCommand,
-  watchCommand,
-  backupCommand,
-  restoreCommand,
-  importCommand,
-  exportCommand,
-  runCommand,
-  queueCommand,
-  planCommand,
-  verifyCommand,
-  explainCommand,
-  completionCommand(() => COMMANDS)
+/** The commands by task, in the order of the help and of the reference. */
+export const COMMAND_GROUPS: readonly CommandGroup[] = [
+  {
+    title: 'Run and inspect a cluster',
+    commands: [startCommand, configCommand, statusCommand, membersCommand, ringCommand, explainCommand]
+  },
+  {
+    title: 'Read and write data',
+    commands: [getCommand, putCommand, delCommand, scanCommand, countCommand, watchCommand, runCommand, queueCommand]
+  },
+  {
+    title: 'Change the cluster',
+    commands: [
+      planCommand,
+      announceCommand,
+      drainCommand,
+      leaveCommand,
+      updateCommand,
+      replicasCommand,
+      rebalanceCommand,
+      upgradeCommand
+    ]
+  },
+  { title: 'Back up, import and export', commands: [backupCommand, restoreCommand, importCommand, exportCommand] },
+  { title: 'Test and repair', commands: [verifyCommand, checkCommand, forceCommand] },
+  { title: 'Control access', commands: [secretCommand, tokenCommand, revokeCommand] },
+  { title: 'Set up your shell', commands: [completionCommand(() => COMMANDS)] }
 ]
+
+export const COMMANDS: readonly CliCommand[] = COMMAND_GROUPS.flatMap(({ commands }) => commands)
 
 /** Command names from similar programs, used for "did you mean" suggestions. */
 const OTHER_NAMES: Readonly<Record<string, string>> = Object.freeze({
@@ -123,62 +115,16 @@ const OTHER_NAMES: Readonly<Record<string, string>> = Object.freeze({
   why: 'explain',
   test: 'verify',
   load: 'import',
-  restore: 'import',
-  dump: 'export',
-  backup: 'export'
+  dump: 'export'
 })
 
 /** Commands that users may try in order to stop a node. */
 const STOP_NAMES: readonly string[] = ['stop', 'shutdown', 'kill', 'quit', 'exit', 'restart']
 
-function optionRows(options: OptionSpecs): (readonly [string, string])[] {
-  return Object.entries(options).map(([name, { value, time, help }]) => [
-    value === undefined ? `--${name}` : `--${name} <${value}>`,
-    time === undefined ? help : `${help}; a plain number means ${time}`
-  ])
-}
-
-const EXIT_HELP = `Exit codes: ${EXIT.ok} success, ${EXIT.failed} failure (CODE: message on standard error), ${EXIT.usage} usage error, ${EXIT.absent} key or job not found.`
-
-export function generalHelp(columns?: number): string {
-  return [
-    'Usage: coterie <command> [options]',
-    '',
-    'Commands:',
-    ...definitionList(
-      COMMANDS.map(({ name, usage, summary }) => [`${name} ${usage}`.trimEnd(), summary]),
-      columns
-    ),
-    '',
-    'To get started, run a single-node cluster in one terminal:',
-    '  coterie start --directory data --found',
-    'and use it from another:',
-    '  coterie put greeting hello',
-    '  coterie get greeting',
-    '  coterie status',
-    '',
-    'Run coterie <command> --help for the options of a command.',
-    EXIT_HELP
-  ].join('\n')
-}
-
-export function commandHelp({ name, usage, summary, options, examples = [] }: CliCommand, columns?: number): string {
-  return [
-    `Usage: coterie ${name} ${usage}`.trimEnd() + ' [options]',
-    '',
-    `${summary[0]!.toUpperCase()}${summary.slice(1)}.`,
-    '',
-    'Options:',
-    ...definitionList(optionRows({ ...options, ...COMMON_OPTIONS }), columns),
-    ...(examples.length === 0
-      ? []
-      : ['', examples.length === 1 ? 'Example:' : 'Examples:', ...examples.map(example => `  ${example}`)])
-  ].join('\n')
-}
-
 function printHelp(command: CliCommand | undefined, terminal: Terminal): void {
-  const help = command === undefined ? generalHelp(terminal.columns) : commandHelp(command, terminal.columns)
-  for (const line of help.split('\n')) terminal.out(line)
+  const { columns } = terminal
+  const lines = command === undefined ? generalHelp(COMMAND_GROUPS, columns) : commandHelp(command, columns)
+  for (const line of lines) terminal.out(line)
 }
 
 /** @throws {UsageError} */
@@ -212,7 +158,7 @@ function commandOf(name: string): CliCommand {
 export async function run(args: readonly string[], terminal: Terminal): Promise<number> {
   const [name, ...rest] = args
   if (name === undefined) {
-    for (const line of generalHelp(terminal.columns).split('\n')) terminal.error(line)
+    for (const line of generalHelp(COMMAND_GROUPS, terminal.columns)) terminal.error(line)
     return EXIT.usage
   }
   let command: CliCommand | undefined

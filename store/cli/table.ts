@@ -31,22 +31,37 @@ function blocks([, ...names]: readonly string[], rows: readonly (readonly string
   ])
 }
 
-/** Formats names and descriptions in two columns, wrapping the descriptions to fit the terminal. */
-export function definitionList(rows: readonly (readonly [string, string])[], columns = Infinity): string[] {
-  const width = Math.max(...rows.map(([name]) => name.length))
-  // Descriptions get at least 24 columns. A narrower terminal wraps the lines itself.
-  const room = Math.max(24, columns - width - 4)
-  return rows.flatMap(([name, help]) =>
-    wrap(help, room).map((line, index) => `  ${(index === 0 ? name : '').padEnd(width)}  ${line}`)
-  )
+/** With less room than this beside the names, descriptions go below them. */
+const DESCRIPTION_COLUMNS_MIN = 24
+
+/**
+ * Formats names and descriptions in two columns, wrapping the descriptions to fit the terminal.
+ * @param nameWidth the width of the first column, to align several lists
+ */
+export function definitionList(
+  rows: readonly (readonly [string, string])[],
+  columns = Infinity,
+  nameWidth = Math.max(...rows.map(([name]) => name.length))
+): string[] {
+  const isBeside = columns - nameWidth - 4 >= DESCRIPTION_COLUMNS_MIN
+  const indent = ' '.repeat(isBeside ? nameWidth + 4 : 6)
+  return rows.flatMap(([name, description]) => {
+    const [first, ...rest] = wrap(description.split(' '), columns - indent.length)
+    const head = isBeside ? [`  ${name}`.padEnd(indent.length) + first!] : [`  ${name}`, indent + first!]
+    return [...head, ...rest.map(line => indent + line)]
+  })
 }
 
-function wrap(text: string, width: number): string[] {
-  const lines: string[] = []
-  for (const word of text.split(' ')) {
-    const line = lines.at(-1)
-    if (line === undefined || line.length + 1 + word.length > width) lines.push(word)
-    else lines[lines.length - 1] = `${line} ${word}`
+/**
+ * Fills lines of at most `width` columns with words. A word that is too long for any line is not broken.
+ * @param indent starts every line but the first
+ */
+export function wrap(words: readonly string[], width: number, indent = ''): string[] {
+  const lines = words.slice(0, 1)
+  for (const word of words.slice(1)) {
+    const longer = `${lines.at(-1)!} ${word}`
+    if (longer.length > width) lines.push(indent + word)
+    else lines[lines.length - 1] = longer
   }
   return lines
 }

@@ -165,7 +165,7 @@ describe('durations', () => {
       ['start', ['join-timeout-ms', 'rereplicate-after-ms']],
       ['verify', ['minutes']]
     ] as const) {
-      const help = (await coterie(command, '--help')).lines.join('\n')
+      const help = (await coterie(command, '--help')).lines.join('\n').replace(/\n {4,}/g, ' ')
       for (const option of options)
         expect(help).toMatch(new RegExp(`--${option} <time> .*; a plain number means (seconds|milliseconds|minutes)`))
     }
