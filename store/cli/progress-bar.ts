@@ -1,5 +1,5 @@
 /**
- * The progress bar of `coterie import` and `coterie export`, on standard error if that is a terminal.
+ * Shows the progress of a long command on standard error.
  *
  * Owns: the last line of the terminal and one timer, until `close`.
  */
@@ -10,51 +10,34 @@ const REDRAW_MS = 200
 const BAR_COLUMNS_MIN = 10
 const BAR_COLUMNS_MAX = 30
 
-export interface Progress {
-  readonly records: number
-  readonly bytes: number
-  /** The completed share, from 0 to 1, or undefined if the total is unknown. */
-  readonly fraction: number | undefined
-}
-
-/** Formats the bar to be narrower than the terminal, because a wrapped line cannot be redrawn. */
-export function progressLine({ records, bytes, fraction }: Progress, elapsedMs: number, columns: number): string {
-  const perSecond = (amount: number): number => Math.round((amount * 1000) / Math.max(1, elapsedMs))
-  // Never show 100%: the total may be an estimate, and the bar disappears when the work is done.
-  const done = fraction === undefined ? undefined : Math.min(0.99, fraction)
-  const percent = done === undefined ? [] : [`${Math.floor(100 * done)}%`.padStart(3)]
-  const time =
-    done === undefined || done === 0
-      ? `${duration(elapsedMs)} elapsed`
-      : `${duration((elapsedMs * (1 - done)) / done)} left`
-  const rates = [`${number(perSecond(records))}/s`, `${size(perSecond(bytes))}/s`]
-  const texts = [rates, rates.slice(1), []].map(shown =>
-    [...percent, count(records, 'record'), ...shown, time].join('  ')
-  )
-  const text = texts.find(({ length }) => length < columns) ?? texts.at(-1)!.slice(0, columns - 1)
-  // The width depends on the terminal alone where possible, so that the bar does not jitter as the numbers grow.
-  const width = Math.min(BAR_COLUMNS_MAX, Math.max(BAR_COLUMNS_MIN, columns - 66))
-  if (done === undefined || text.length + width + 3 >= columns) return text
-  return `[${'#'.repeat(Math.round(done * width)).padEnd(width, '-')}] ${text}`
-}
-
+/** Redraws one line on a terminal. Elsewhere it prints an occasional line, for the log of a scheduled job. */
 export class ProgressBar {
   readonly #terminal: Terminal
+  readonly #lineMs: number
   readonly #startedMs = performance.now()
-  readonly #timer: NodeJS.Timeout | undefined
+  #printedMs = this.#startedMs
+  #text: (columns: number) => string = () => ''
+  #timer: NodeJS.Timeout | undefined
 
-  /** @param progress undefined to show no bar */
-  constructor(terminal: Terminal, progress: (() => Progress) | undefined) {
+  /** @param lineMs the minimum time between two lines if there is no terminal. By default none is printed. */
+  constructor(terminal: Terminal, lineMs = Infinity) {
     this.#terminal = terminal
-    const { statusLine } = terminal
-    if (statusLine === undefined || progress === undefined) return
-    this.#timer = setInterval(() => {
-      statusLine(columns => progressLine(progress(), this.elapsedMs, columns))
-    }, REDRAW_MS)
+    this.#lineMs = lineMs
   }
 
   get elapsedMs(): number {
     return Math.round(performance.now() - this.#startedMs)
+  }
+
+  /** @param text is called for each redraw, and with Infinity for a line in a log */
+  show(text: (columns: number) => string): void {
+    const { statusLine } = this.#terminal
+    this.#text = text
+    if (statusLine !== undefined) this.#timer ??= setInterval(() => statusLine(this.#text), REDRAW_MS)
+    else if (performance.now() - this.#printedMs >= this.#lineMs) {
+      this.#printedMs = performance.now()
+      this.#terminal.error(text(Infinity))
+    }
   }
 
   /** Prints a line above the bar. */
@@ -71,4 +54,41 @@ export class ProgressBar {
   #erase(): void {
     if (this.#timer !== undefined) this.#terminal.statusLine?.(() => '')
   }
+}
+
+/** Stops at 99%, because the total may be an estimate. */
+const shownShare = (fraction: number): number => Math.min(0.99, fraction)
+
+export const percentOf = (fraction: number): string => `${Math.floor(100 * shownShare(fraction))}%`
+
+/**
+ * Makes `text` narrower than the terminal, because a wrapped line cannot be redrawn. Puts a bar before it if the
+ * completed share is known and there is room.
+ */
+export function fitLine(text: string, columns: number, fraction?: number): string {
+  // The width depends on the terminal alone where possible, so that the bar does not jitter as the numbers grow.
+  const width = Math.min(BAR_COLUMNS_MAX, Math.max(BAR_COLUMNS_MIN, columns - 66))
+  if (fraction === undefined || columns === Infinity || text.length + width + 3 >= columns)
+    return text.slice(0, columns - 1)
+  return `[${'#'.repeat(Math.round(shownShare(fraction) * width)).padEnd(width, '-')}] ${text}`
+}
+
+export interface RecordProgress {
+  readonly records: number
+  readonly bytes: number
+  /** The completed share, from 0 to 1, or undefined if the total is unknown. */
+  readonly fraction: number | undefined
+}
+
+/** Formats the progress of an import or an export. A narrow terminal shows fewer rates. */
+export function progressLine({ records, bytes, fraction }: RecordProgress, elapsedMs: number, columns: number): string {
+  const perSecond = (amount: number): number => Math.round((amount * 1000) / Math.max(1, elapsedMs))
+  const done = shownShare(fraction ?? 0)
+  const percent = fraction === undefined ? [] : [percentOf(fraction).padStart(3)]
+  const time = done === 0 ? `${duration(elapsedMs)} elapsed` : `${duration((elapsedMs * (1 - done)) / done)} left`
+  const rates = [`${number(perSecond(records))}/s`, `${size(perSecond(bytes))}/s`]
+  const texts = [rates, rates.slice(1), []].map(shown =>
+    [...percent, count(records, 'record'), ...shown, time].join('  ')
+  )
+  return fitLine(texts.find(({ length }) => length < columns) ?? texts.at(-1)!, columns, fraction)
 }

@@ -2,9 +2,9 @@
 import { count, duration, size } from '../../../membership/base/index.ts'
 import type { BackupSummary } from '../../backup/check.ts'
 import { type BackupDamage, BackupDamagedError, describeFile } from '../../backup/damage.ts'
+import type { BackupProgress, ProgressListener } from '../../backup/progress.ts'
 import type { RestoreResult } from '../../backup/restore.ts'
 import { StoreError } from '../../errors.ts'
-import { withProgress } from '../backup-progress.ts'
 import {
   type Arguments,
   CLIENT_OPTIONS,
@@ -17,6 +17,7 @@ import {
   withAdvice
 } from '../command.ts'
 import { parseTarget, withBytesClient } from '../connection.ts'
+import { fitLine, percentOf, ProgressBar } from '../progress-bar.ts'
 import { jsonLine } from '../text.ts'
 
 const SHARED_OPTIONS: OptionSpecs = {
@@ -43,6 +44,10 @@ const RESUMABLE_CODES = new Set([
 const SKIP_ADVICE =
   'copy the damaged files again from an intact copy of this backup, or use another backup; ' +
   'coterie restore --skip-damaged restores only the intact partitions'
+
+/** The time between progress lines if standard error is not a terminal. */
+const PROGRESS_LINE_MS = 10_000
+const PHASES = Object.freeze({ backup: 'backing up', verify: 'verifying', restore: 'restoring' })
 
 export const backupCommand: CliCommand = {
   name: 'backup',
@@ -165,6 +170,23 @@ export const restoreCommand: CliCommand = {
     )
     return EXIT.incomplete
   }
+}
+
+export function progressText({ phase, keys, bytes, fraction, leftMs }: BackupProgress, columns = Infinity): string {
+  const percent = fraction === undefined ? [] : [percentOf(fraction)]
+  const left = leftMs === undefined ? [] : [`${duration(leftMs)} left`]
+  return fitLine([PHASES[phase], ...percent, count(keys, 'key'), size(bytes), ...left].join('  '), columns, fraction)
+}
+
+/** Runs `work` with a listener for its progress, and with the signal that Ctrl-C aborts. */
+async function withProgress<Result>(
+  terminal: Terminal,
+  work: (options: { readonly signal: AbortSignal; readonly onProgress: ProgressListener }) => Promise<Result>
+): Promise<{ readonly result: Result; readonly elapsedMs: number }> {
+  const bar = new ProgressBar(terminal, PROGRESS_LINE_MS)
+  const onProgress: ProgressListener = progress => bar.show(columns => progressText(progress, columns))
+  const result = await work({ signal: terminal.interruption(), onProgress }).finally(() => bar.close())
+  return { result, elapsedMs: bar.elapsedMs }
 }
 
 const damageLines = ({ damagedFiles, missingPartitions }: BackupDamage): string[] => [

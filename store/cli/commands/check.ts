@@ -2,8 +2,9 @@
 import { binarySize, count, list, number } from '../../../membership/base/index.ts'
 import { DAMAGE_ADVICE } from '../../admin/scrub-status.ts'
 import type { CheckProgress, CheckReport } from '../../client/check.ts'
-import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal } from '../command.ts'
+import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../command.ts'
 import { parseTarget, withClient } from '../connection.ts'
+import { fitLine, ProgressBar } from '../progress-bar.ts'
 import { jsonLine } from '../text.ts'
 
 /** The time between progress lines if standard error is not a terminal. */
@@ -15,17 +16,6 @@ function progressText({ phase, done, total, bytes, damage }: CheckProgress): str
       ? `verifying files: ${number(done)} of ${count(total, 'node')}`
       : `comparing replicas: ${number(done)} of ${count(total, 'partition')}`
   return `${step}, ${binarySize(bytes)} read${damage.length === 0 ? '' : `, ${number(damage.length)} damaged`}`
-}
-
-function progressPrinter({ statusLine, error }: Terminal): (progress: CheckProgress) => void {
-  let printedAt = performance.now()
-  return progress => {
-    if (statusLine !== undefined) statusLine(columns => progressText(progress).slice(0, columns - 1))
-    else if (performance.now() - printedAt >= PROGRESS_LINE_MS) {
-      printedAt = performance.now()
-      error(progressText(progress))
-    }
-  }
 }
 
 /** One line for each reason why something was not checked. */
@@ -65,14 +55,12 @@ export const checkCommand: CliCommand = {
   options: CLIENT_OPTIONS,
   examples: ['coterie check', 'coterie check --json'],
   async run(given, terminal) {
-    let report: CheckReport
-    try {
-      report = await withClient(parseTarget(given, terminal), client =>
-        client.check({ onProgress: progressPrinter(terminal) })
-      )
-    } finally {
-      terminal.statusLine?.(() => '')
-    }
+    const report = await withClient(parseTarget(given, terminal), client => {
+      const bar = new ProgressBar(terminal, PROGRESS_LINE_MS)
+      return client
+        .check({ onProgress: progress => bar.show(columns => fitLine(progressText(progress), columns)) })
+        .finally(() => bar.close())
+    })
     const { ok, partitions, keys, bytes, damage } = report
     const failure = ok ? undefined : failureOf(report)
     if (given.flag('json')) terminal.out(jsonLine({ ...report, ...failure }))

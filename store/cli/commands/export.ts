@@ -12,7 +12,7 @@ import { nativeFields } from '../../bulk/records.ts'
 import { count, duration, size } from '../../../membership/base/index.ts'
 import { withAdvice, CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../command.ts'
 import { parseTarget, reach, withRunner } from '../connection.ts'
-import { type Progress, ProgressBar } from '../progress-bar.ts'
+import { ProgressBar, progressLine } from '../progress-bar.ts'
 import { jsonLine, printableLine } from '../text.ts'
 
 interface Destination {
@@ -79,23 +79,23 @@ export const exportCommand: CliCommand = {
         restart: destination.restart && restart,
         warn: message => bar.print(`warning: ${printableLine(message)}`)
       })
-      let total: number | undefined
+      const bar = new ProgressBar(terminal)
       // The progress bar would garble records printed to the same terminal.
-      const hasBar = terminal.statusLine !== undefined && !(file === '-' && terminal.interactive === true)
-      // The estimate can be far too low when many keys share a tag. Drop it once it is clearly wrong.
-      const progress = (): Progress => ({
-        ...done,
-        fraction: total && done.records < 1.2 * total ? done.records / total : undefined
-      })
-      const bar = new ProgressBar(terminal, hasBar ? progress : undefined)
-      // The estimate is optional: without it the bar shows no ETA. If the cluster is down, the export reports that.
-      if (hasBar)
+      if (terminal.statusLine !== undefined && !(file === '-' && terminal.interactive === true)) {
+        let total: number | undefined
+        // The estimate is optional: without it the bar shows no ETA. If the cluster is down, the export reports that.
         exporter.estimateKeys().then(
           keys => {
             total = keys
           },
           () => {}
         )
+        bar.show(columns => {
+          // The estimate can be far too low when many keys share a tag. Drop it once it is clearly wrong.
+          const fraction = total && done.records < 1.2 * total ? done.records / total : undefined
+          return progressLine({ ...done, fraction }, bar.elapsedMs, columns)
+        })
+      }
       try {
         for await (const items of exporter.items()) {
           const bytes = Buffer.concat(

@@ -15,7 +15,7 @@ import { SEEN_KEYS_MAX } from '../../bulk/seen-keys.ts'
 import { count, duration, jsonField, number, size } from '../../../membership/base/index.ts'
 import { withAdvice, CLIENT_OPTIONS, codeOf, type CliCommand, EXIT, type Terminal, UsageError } from '../command.ts'
 import { parseTarget, withBytesClient } from '../connection.ts'
-import { ProgressBar } from '../progress-bar.ts'
+import { ProgressBar, progressLine } from '../progress-bar.ts'
 import { jsonLine, printableLine } from '../text.ts'
 
 /** Default deadline per batch. Long enough to outlast a leader election or a compaction on a busy node. */
@@ -100,14 +100,13 @@ export const importCommand: CliCommand = {
           signal,
           input.stream.on('error', () => {})
         )
-        bar = new ProgressBar(terminal, () => {
+        bar = new ProgressBar(terminal)
+        bar.show(columns => {
           const { records, bytes } = importer.progress
           // Reading runs ahead of writing, so scale the file position by the share of bytes acknowledged.
-          return {
-            records,
-            bytes,
-            fraction: input.size ? ((read.fileBytes / input.size) * bytes) / Math.max(1, read.recordBytes) : undefined
-          }
+          const acknowledged = bytes / Math.max(1, read.recordBytes)
+          const fraction = input.size ? (read.fileBytes / input.size) * acknowledged : undefined
+          return progressLine({ records, bytes, fraction }, bar!.elapsedMs, columns)
         })
         try {
           await importer.run(
@@ -117,7 +116,7 @@ export const importCommand: CliCommand = {
           )
         } catch (error) {
           const isInterrupted = signal.aborted && (error as Error).name === 'AbortError'
-          throw withProgress(
+          throw incomplete(
             isInterrupted ? withAdvice(signal.reason as Error, 'run the import again to finish it') : error,
             file,
             importer.progress
@@ -201,7 +200,7 @@ function duplicatesText({ records, duplicates, duplicatesExact, duplicateExample
 }
 
 /** Adds the import's progress to an error's message and to its `--json` details. */
-function withProgress(error: unknown, file: string, progress: ImportProgress): unknown {
+function incomplete(error: unknown, file: string, progress: ImportProgress): unknown {
   if (!(error instanceof Error)) return error
   const { records, line, uncertain, duplicates } = progress
   const repeated = duplicates === 0 ? '' : ` (${count(duplicates, 'duplicate key')})`

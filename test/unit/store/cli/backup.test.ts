@@ -1,6 +1,6 @@
 /** The arguments and the output of `coterie backup` and `coterie restore`. test/process/backup.test.ts runs them. */
 import { describe, expect, test } from 'vitest'
-import { progressText } from '../../../../store/cli/backup-progress.ts'
+import { progressText } from '../../../../store/cli/commands/backup.ts'
 import { run } from '../../../../store/cli/run.ts'
 import { FIXTURE } from '../backup/scratch.ts'
 
