@@ -1,4 +1,5 @@
 /** Reads and changes the controls of a cluster (../protocol/cluster-change.ts), for the commands that do so. */
+import type { Placement, PlacementTable } from '../../ring/index.ts'
 import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
 import { heldWeightsIn } from '../admin/announcement-timer.ts'
 import { tooFewHolders } from '../admin/drain.ts'
@@ -7,7 +8,7 @@ import { StoreError } from '../errors.ts'
 import { type AgreedState, decodeAgreedState } from '../protocol/agreed-state.ts'
 import { type ClusterChange, levelRefusal, PLANNED_CHANGE_LEVEL } from '../protocol/cluster-change.ts'
 import type { Terminal } from './command.ts'
-import { type ClusterTarget, fetchStatuses, requireStatuses, withClient } from './connection.ts'
+import { type ClusterTarget, fetchStatuses, fetchView, requireStatuses, respondingStatuses } from './connection.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import { announcedChange } from '../admin/findings.ts'
 
@@ -15,7 +16,29 @@ import { announcedChange } from '../admin/findings.ts'
 const DRAINS_TIMEOUT_MS = 30_000
 
 export async function fetchState(target: ClusterTarget): Promise<AgreedState> {
-  return decodeAgreedState((await withClient(target, async client => client.view!)).state)
+  return decodeAgreedState((await fetchView(target)).state)
+}
+
+/** @throws {StoreError} NOT_READY if the cluster is still waiting for its initial nodes */
+export async function fetchPlacement(target: ClusterTarget): Promise<{ view: ClusterView; placement: PlacementTable }> {
+  const view = await fetchView(target)
+  const { placement } = decodeAgreedState(view.state)
+  if (placement === undefined) throw new StoreError('NOT_READY', 'no partitions are assigned yet')
+  return { view, placement }
+}
+
+/**
+ * Counts the nodes that can hold data.
+ * @param leaving the store IDs of nodes to leave out
+ * @param held the weights that an announcement holds back, which replace those of the placement
+ */
+export function countHolders(
+  placement: Placement,
+  leaving?: ReadonlySet<string>,
+  held?: ReadonlyMap<string, number>
+): number {
+  const holders = placement.stores.filter(store => (held?.get(store) ?? placement.weightOf(store)) > 0)
+  return holders.filter(store => leaving?.has(store) !== true).length
 }
 
 /** Narrows a target to one node that responds. The others may not have seen a change yet when that node has. */
@@ -34,13 +57,6 @@ export async function configure(node: ClusterTarget, change: ClusterChange): Pro
   return (await requireStatuses(node, { configure: change }))[0]!
 }
 
-/** Fetches the status of each member. Skips those that do not respond, since changes are often made for a lost node. */
-export async function respondingMembers({ addresses }: ClusterView, target: ClusterTarget): Promise<NodeStatus[]> {
-  const deadlineMs = Math.min(target.deadlineMs, STATUS_TIMEOUT_MS)
-  const answers = await fetchStatuses(Object.values(addresses), { ...target, deadlineMs })
-  return answers.flatMap(answer => ('status' in answer ? [answer.status] : []))
-}
-
 /**
  * Checks that several nodes can be drained together. Each node knows only the drains that have been agreed, so all of
  * them would accept.
@@ -52,10 +68,8 @@ export async function checkDrains(statuses: readonly NodeStatus[], target: Clust
   if (leaving.size < 2 || statuses.every(({ partitions }) => partitions.seats === 0)) return
   const { placement, controls } = await fetchState(target)
   if (placement === undefined) return
-  const held = heldWeightsIn(statuses, placement)
-  const others =
-    Math.max(0, (controls.announcement?.nodes ?? 0) - placement.stores.length) +
-    placement.stores.filter(store => !leaving.has(store) && (held.get(store) ?? placement.weightOf(store)) > 0).length
+  const announced = Math.max(0, (controls.announcement?.nodes ?? 0) - placement.stores.length)
+  const others = announced + countHolders(placement, leaving, heldWeightsIn(statuses, placement))
   if (others >= placement.replicas) return
   const reason = tooFewHolders(others, placement.replicas)
   throw new StoreError('STORE_TOO_FEW_STORES', `these ${leaving.size} nodes cannot be drained: ${reason}`)
@@ -69,8 +83,7 @@ export async function announceDrains(
   target: ClusterTarget,
   terminal: Pick<Terminal, 'error'> | undefined
 ): Promise<void> {
-  const results = await fetchStatuses(target.nodes, { ...target, deadlineMs: STATUS_TIMEOUT_MS })
-  const statuses = results.flatMap(result => ('status' in result ? [result.status] : []))
+  const statuses = await respondingStatuses(target.nodes, target)
   const [announced] = announcedChange(statuses)
   if (announced !== undefined) return terminal?.error(announced.message)
   const added = new Set(statuses.filter(({ drain }) => drain?.state === 'none').map(({ storeId }) => storeId)).size
@@ -78,7 +91,7 @@ export async function announceDrains(
   if (added < 2 || ready.length < target.nodes.length) return
   const node = { ...target, nodes: target.nodes.slice(0, 1) }
   const placement = (await fetchState(node)).placement!
-  const leaving = added + placement.stores.filter(store => placement.weightOf(store) === 0).length
+  const leaving = added + placement.stores.length - countHolders(placement)
   if (placement.stores.length - leaving >= placement.replicas)
     await configure(node, { kind: 'announce', leaving, timeoutMs: DRAINS_TIMEOUT_MS })
 }

@@ -11,8 +11,10 @@ import type { Client } from '../client/client.ts'
 import type { CallPayload } from '../client/call.ts'
 import { callDeadlineMs, fillSessionOptions } from '../client/options.ts'
 import type { Runner } from '../client/runner.ts'
-import type { NodeChange } from '../protocol/client-messages.ts'
+import type { ClusterView, NodeChange } from '../protocol/client-messages.ts'
 import { StoreError } from '../errors.ts'
+import type { NodeReport } from '../admin/cluster-health.ts'
+import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
 import type { Survey } from '../admin/survey.ts'
 import type { NodeExplanation, NodeStatus } from '../admin/status.ts'
 import { type Arguments, DEFAULT_ADDRESS, type Terminal } from './command.ts'
@@ -83,10 +85,17 @@ export function withBytesClient<T>(
   return useClient(target, 'buffer', work)
 }
 
-export type StatusResult = NodeResult<NodeStatus>
+/** Fetches the cluster view. @throws {StoreError} STORE_NO_SEED if no node responds */
+export const fetchView = (target: ClusterTarget): Promise<ClusterView> =>
+  withClient(target, client => Promise.resolve(client.view!))
 
 type NodeResult<T> =
   { readonly node: string; readonly status: T } | { readonly node: string; readonly error: StoreError }
+
+function unwrap<T>(result: NodeResult<T>): T {
+  if ('error' in result) throw result.error
+  return result.status
+}
 
 /**
  * Sends the same status request to all nodes in parallel. A request that changes a node must name the cluster, so in
@@ -131,8 +140,7 @@ export async function fetchExplanation(
   epoch: number
 ): Promise<NodeExplanation | null> {
   const [answer] = await queryNodes<NodeExplanation | null>([node], target, { explain: epoch })
-  if ('error' in answer!) throw answer.error
-  return answer!.status
+  return unwrap(answer!)
 }
 
 /** Runs `work` with a new runner, which has not fetched the cluster view yet, and then closes it. */
@@ -162,22 +170,29 @@ export async function fetchStatuses(
   nodes: readonly string[],
   target: ClusterTarget,
   change?: NodeChange
-): Promise<StatusResult[]> {
+): Promise<NodeResult<NodeStatus>[]> {
   return await queryNodes<NodeStatus>(nodes, target, change === undefined ? {} : { change })
+}
+
+/** The statuses of the nodes that have responded. */
+export const statusesIn = (reports: readonly NodeReport[]): NodeStatus[] =>
+  reports.flatMap(report => ('status' in report ? [report.status] : []))
+
+/** Fetches the statuses of the nodes that respond within `deadlineMs`, and skips the others. */
+export async function respondingStatuses(
+  nodes: readonly string[],
+  target: ClusterTarget,
+  deadlineMs = STATUS_TIMEOUT_MS
+): Promise<NodeStatus[]> {
+  return statusesIn(await fetchStatuses(nodes, { ...target, deadlineMs }))
 }
 
 /** Fetches each node's survey of its partitions. @throws {StoreError} if any node does not respond */
 export async function fetchSurveys(nodes: readonly string[], target: ClusterTarget): Promise<Survey[]> {
-  return (await queryNodes<Survey>(nodes, target, { survey: true })).map(answer => {
-    if ('error' in answer) throw answer.error
-    return answer.status
-  })
+  return (await queryNodes<Survey>(nodes, target, { survey: true })).map(unwrap)
 }
 
 /** Like `fetchStatuses` for the `--node` addresses, but throws the first error instead of returning it. */
 export async function requireStatuses(target: ClusterTarget, change?: NodeChange): Promise<NodeStatus[]> {
-  return (await fetchStatuses(target.nodes, target, change)).map(answer => {
-    if ('error' in answer) throw answer.error
-    return answer.status
-  })
+  return (await fetchStatuses(target.nodes, target, change)).map(unwrap)
 }

@@ -56,6 +56,18 @@ export class ProgressBar {
   }
 }
 
+/**
+ * For commands that poll the cluster: returns a function that prints its lines unless they are the same as last time.
+ * @param terminal undefined to print nothing
+ */
+export function changePrinter(terminal: Pick<Terminal, 'error'> | undefined): (lines: readonly string[]) => void {
+  let printed = ''
+  return lines => {
+    if (lines.join() !== printed) for (const line of lines) terminal?.error(line)
+    printed = lines.join()
+  }
+}
+
 /** Stops at 99%, because the total may be an estimate. */
 const shownShare = (fraction: number): number => Math.min(0.99, fraction)
 

@@ -1,12 +1,11 @@
 /** Explains a stalled or paused rebalance to the operator of a command that waits for it. */
-import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
 import { type Finding, pausedRebalance, rebalanceProgress } from '../admin/findings.ts'
 import { movementOf } from '../admin/movement.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import { StoreError } from '../errors.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import type { Terminal } from './command.ts'
-import { type ClusterTarget, fetchStatuses } from './connection.ts'
+import { type ClusterTarget, respondingStatuses } from './connection.ts'
 
 /** The minimum interval between two queries of all members. */
 const QUERY_MS = 5000
@@ -39,9 +38,9 @@ export class StallWatch {
   /** Now and then, prints the stalls of all members. A draining node also waits for partitions that others lead. */
   async queryMembers(target: ClusterTarget): Promise<void> {
     if (this.#terminal === undefined || performance.now() - this.#queriedAt < QUERY_MS) return
-    const results = await fetchStatuses(Object.values(this.#addresses), { ...target, deadlineMs: STATUS_TIMEOUT_MS })
+    const statuses = await respondingStatuses(Object.values(this.#addresses), target)
     this.#queriedAt = performance.now()
-    this.#print(results.flatMap(result => ('status' in result ? [result.status] : [])))
+    this.#print(statuses)
   }
 
   #print(statuses: readonly NodeStatus[]): void {

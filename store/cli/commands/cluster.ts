@@ -5,12 +5,12 @@ import type { ClusterView } from '../../protocol/client-messages.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import { count } from '../../../membership/base/index.ts'
 import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal } from '../command.ts'
-import { parseTarget, withClient } from '../connection.ts'
+import { fetchView, parseTarget } from '../connection.ts'
 import { table } from '../table.ts'
 import { jsonLine } from '../text.ts'
 
-async function fetchView(given: Arguments, terminal: Terminal): Promise<{ view: ClusterView; state: AgreedState }> {
-  const view = await withClient(parseTarget(given, terminal), async client => client.view!)
+async function fetchCluster(given: Arguments, terminal: Terminal): Promise<{ view: ClusterView; state: AgreedState }> {
+  const view = await fetchView(parseTarget(given, terminal))
   return { view, state: decodeAgreedState(view.state) }
 }
 
@@ -24,7 +24,7 @@ export const membersCommand: CliCommand = {
     const {
       view,
       state: { placement }
-    } = await fetchView(given, terminal)
+    } = await fetchCluster(given, terminal)
     const members = Object.entries(view.addresses)
       .sort(([a], [b]) => (a < b ? -1 : 1))
       .map(([id, address]) => {
@@ -124,7 +124,7 @@ export const ringCommand: CliCommand = {
     const {
       view,
       state: { placement, genesisEpoch, expect }
-    } = await fetchView(given, terminal)
+    } = await fetchCluster(given, terminal)
     if (placement === undefined) {
       const members = Object.keys(view.addresses).length
       if (given.flag('json')) terminal.out(jsonLine({ epoch: view.epoch, members, expect, placement: null }))

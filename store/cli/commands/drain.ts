@@ -8,7 +8,8 @@ import { StoreError } from '../../errors.ts'
 import type { NodeStatus } from '../../admin/status.ts'
 import { announceDrains, checkDrains } from '../cluster-controls.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../command.ts'
-import { requireStatuses, parseTarget, withClient } from '../connection.ts'
+import { fetchView, parseTarget, requireStatuses } from '../connection.ts'
+import { changePrinter } from '../progress-bar.ts'
 import { StallWatch } from '../stall-watch.ts'
 import { jsonLine } from '../text.ts'
 
@@ -32,13 +33,14 @@ export const drainCommand: CliCommand = {
   async run(given, terminal) {
     const target = parseTarget(given, terminal)
     const json = given.flag('json')
+    const notices = json ? undefined : terminal
     if (!given.flag('undo')) {
       // A command that is bound to fail starts no drain. With --no-wait, the caller may still add nodes.
       if (target.nodes.length > 1 && !given.flag('no-wait')) await checkDrains(await requireStatuses(target), target)
-      await announceDrains(target, json ? undefined : terminal)
+      await announceDrains(target, notices)
     }
     let statuses = await requireStatuses(target, { drain: !given.flag('undo') })
-    let lastProgress = ''
+    const printProgress = changePrinter(notices)
     let stalls: StallWatch | undefined
     while (!given.flag('undo') && !given.flag('no-wait') && statuses.some(({ drain }) => drain!.state !== 'drained')) {
       for (const { address, drain } of statuses) {
@@ -51,10 +53,8 @@ export const drainCommand: CliCommand = {
             definite: false
           })
       }
-      const lines = statuses.map(progressOf)
-      if (!json && lines.join() !== lastProgress) for (const line of lines) terminal.error(line)
-      lastProgress = lines.join()
-      stalls ??= new StallWatch(await withClient(target, async client => client.view!), json ? undefined : terminal)
+      printProgress(statuses.map(progressOf))
+      stalls ??= new StallWatch(await fetchView(target), notices)
       stalls.check(statuses)
       await stalls.queryMembers(target)
       await delay(POLL_MS)

@@ -10,9 +10,17 @@ import type { ClusterView } from '../../protocol/client-messages.ts'
 import { StoreError, STORE_ERROR_CODES, type StoreErrorCode } from '../../errors.ts'
 import { countUnsettled, type NodeStatus } from '../../admin/status.ts'
 import { count } from '../../../membership/base/index.ts'
-import { announceDrains, checkDrains } from '../cluster-controls.ts'
+import { announceDrains, checkDrains, countHolders } from '../cluster-controls.ts'
 import { CLIENT_OPTIONS, codeOf, type CliCommand, EXIT } from '../command.ts'
-import { requireStatuses, fetchStatuses, parseTarget, type ClusterTarget, withClient } from '../connection.ts'
+import {
+  type ClusterTarget,
+  fetchStatuses,
+  fetchView,
+  parseTarget,
+  requireStatuses,
+  respondingStatuses
+} from '../connection.ts'
+import { changePrinter } from '../progress-bar.ts'
 import { StallWatch } from '../stall-watch.ts'
 import { jsonLine } from '../text.ts'
 
@@ -48,23 +56,20 @@ export function leaveWarning({ addresses, state }: ClusterView, leaving: Readonl
   if (Object.keys(addresses).every(store => leaving.has(store))) {
     return 'no nodes will remain, so nothing can be read; the data stays in the data directories'
   }
-  const others = placement.stores.filter(store => !leaving.has(store) && placement.weightOf(store) > 0).length
+  const others = countHolders(placement, leaving)
   if (others >= placement.replicas) return undefined
   return `every key will have ${count(others, 'replica')} instead of ${placement.replicas} until another node joins; consider starting a replacement first`
 }
 
 /** Returns the subset of `stores` that are still members, according to a node of `target`. */
 async function membersAmong(stores: ReadonlySet<string>, target: ClusterTarget): Promise<string[]> {
-  return await withClient(target, client =>
-    Promise.resolve(Object.keys(client.view!.addresses).filter(store => stores.has(store)))
-  )
+  return Object.keys((await fetchView(target)).addresses).filter(store => stores.has(store))
 }
 
 /** Counts the partitions that still have replicas to move or whose leader does not respond. */
 async function fetchUnsettledCount(target: ClusterTarget): Promise<number> {
-  const members = await withClient(target, client => Promise.resolve(Object.values(client.view!.addresses)))
-  const answers = await fetchStatuses(members, { ...target, deadlineMs: Math.min(POLL_TIMEOUT_MS, target.deadlineMs) })
-  return countUnsettled(answers.flatMap(answer => ('status' in answer ? [answer.status] : [])))
+  const members = Object.values((await fetchView(target)).addresses)
+  return countUnsettled(await respondingStatuses(members, target, Math.min(POLL_TIMEOUT_MS, target.deadlineMs)))
 }
 
 export const leaveCommand: CliCommand = {
@@ -83,7 +88,8 @@ export const leaveCommand: CliCommand = {
   async run(given, terminal) {
     const target = parseTarget(given, terminal)
     const json = given.flag('json')
-    const view = await withClient(target, client => Promise.resolve(client.view!))
+    const notices = json ? undefined : terminal
+    const view = await fetchView(target)
     const members = view.addresses
     const named = await requireStatuses(target)
     // Without an announcement, nodes may leave although too few remain.
@@ -96,7 +102,7 @@ export const leaveCommand: CliCommand = {
       if (!given.flag('now'))
         terminal.error(`next: coterie drain --undo ${nodes} cancels this while the drain is still running`)
     }
-    if (!given.flag('now')) await announceDrains(target, json ? undefined : terminal)
+    if (!given.flag('now')) await announceDrains(target, notices)
     const asked = await requireStatuses(target, { leave: given.flag('now') ? 'now' : 'drained' })
     const stores = new Set<string>(asked.map(({ storeId }) => storeId))
     const others = Object.entries(members)
@@ -105,14 +111,12 @@ export const leaveCommand: CliCommand = {
     const nodes = new Map(target.nodes.map((node, index) => [node, asked[index]!]))
     /** Nodes that still held data when they last responded. */
     const unfinished: string[] = []
-    let lastProgress = ''
+    const printProgress = changePrinter(notices)
     let silentPolls = 0
-    const stalls = new StallWatch(view, json ? undefined : terminal)
+    const stalls = new StallWatch(view, notices)
     while (nodes.size > 0) {
       for (const status of nodes.values()) checkLeaving(status)
-      const lines = [...nodes.values()].map(describeStep)
-      if (!json && lines.join() !== lastProgress) for (const line of lines) terminal.error(line)
-      lastProgress = lines.join()
+      printProgress([...nodes.values()].map(describeStep))
       if ([...nodes.values()].every(({ leaving }) => leaving?.state === 'draining')) await stalls.queryMembers(target)
       await delay(POLL_MS)
       const silent: string[] = []

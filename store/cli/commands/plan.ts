@@ -5,7 +5,7 @@
  */
 import type { StoreId } from '../../../membership/model/index.ts'
 import { type RosterEntry, strategyOf, WEIGHT_MAX, whatIf } from '../../../ring/index.ts'
-import { decodeAgreedState } from '../../protocol/agreed-state.ts'
+import { STATUS_TIMEOUT_MS } from '../../admin/cluster-report.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { StoreError } from '../../errors.ts'
 import { heldWeightsIn } from '../../admin/announcement-timer.ts'
@@ -13,8 +13,8 @@ import { tooFewHolders } from '../../admin/drain.ts'
 import { forecastSpace } from '../../node/space-forecast.ts'
 import { binarySize, count } from '../../../membership/base/index.ts'
 import { withAdvice, type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
-import { respondingMembers } from '../cluster-controls.ts'
-import { parseTarget, withClient } from '../connection.ts'
+import { countHolders, fetchPlacement } from '../cluster-controls.ts'
+import { parseTarget, respondingStatuses } from '../connection.ts'
 import { SPACE_HEAD, spaceCells } from '../space-columns.ts'
 import { table } from '../table.ts'
 import { jsonLine } from '../text.ts'
@@ -109,9 +109,8 @@ export const planCommand: CliCommand = {
         'describe the change: coterie plan --join 2, or coterie plan --drain host:port'
       )
     }
-    const view = await withClient(parseTarget(given, terminal), async client => client.view!)
-    const { placement } = decodeAgreedState(view.state)
-    if (placement === undefined) throw new StoreError('NOT_READY', 'no partitions are assigned yet')
+    const target = parseTarget(given, terminal)
+    const { view, placement } = await fetchPlacement(target)
     const [remove, drain] = [storesOf(given, 'remove', view), storesOf(given, 'drain', view)]
     const strategy = strategyOf(placement)
     if (strategy === undefined) {
@@ -123,7 +122,9 @@ export const planCommand: CliCommand = {
         'call whatIf from coterie/ring in a program that includes this strategy'
       )
     }
-    const statuses = await respondingMembers(view, parseTarget(given, terminal))
+    // Changes are often planned for a lost node, so members that do not respond are skipped.
+    const deadlineMs = Math.min(target.deadlineMs, STATUS_TIMEOUT_MS)
+    const statuses = await respondingStatuses(Object.values(view.addresses), target, deadlineMs)
     const weights = heldWeightsIn(statuses, placement)
     const change = { join, remove, drain, weights, replicas }
     const { after: next, plan, load, fewestLiveReplicas, withoutMajority } = whatIf(placement, change, { strategy })
@@ -173,7 +174,7 @@ export const planCommand: CliCommand = {
     }
     if (weights.size > 0)
       terminal.out(`this includes ${count(weights.size, 'change')} that the announcement holds back`)
-    const holders = next.stores.filter(store => next.weightOf(store) > 0).length
+    const holders = countHolders(next)
     if (drain.length > 0 && holders < next.replicas)
       terminal.out(`warning: the drain would be refused: ${tooFewHolders(holders, next.replicas)}`)
     if (bytes !== undefined) terminal.out(`about ${binarySize(bytes)} of live data would move`)

@@ -6,14 +6,12 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { count } from '../../../membership/base/index.ts'
 import { type PlacementTable, REPLICAS_MAX } from '../../../ring/index.ts'
-import { STATUS_TIMEOUT_MS } from '../../admin/cluster-report.ts'
 import { countUnsettled } from '../../admin/status.ts'
-import { StoreError } from '../../errors.ts'
-import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
-import { oneNodeOf } from '../cluster-controls.ts'
-import { CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
-import { type ClusterTarget, fetchStatuses, parseTarget, requireStatuses, withClient } from '../connection.ts'
+import { countHolders, fetchPlacement, oneNodeOf } from '../cluster-controls.ts'
+import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../command.ts'
+import { type ClusterTarget, parseTarget, requireStatuses, respondingStatuses } from '../connection.ts'
+import { changePrinter } from '../progress-bar.ts'
 import { StallWatch } from '../stall-watch.ts'
 import { jsonLine } from '../text.ts'
 
@@ -32,38 +30,35 @@ export function parseReplicas(name: string, text: string): number {
 
 /** Warns if too few nodes can hold data for the number of replicas in a placement. */
 export function shortageWarning(placement: PlacementTable): string | undefined {
-  const nodes = placement.stores.filter(store => placement.weightOf(store) > 0).length
+  const nodes = countHolders(placement)
   if (nodes >= placement.replicas) return undefined
   return `warning: only ${count(nodes, 'node')} can hold data, too few for ${placement.replicas} replicas; the remaining replicas are created when more nodes join`
 }
 
-async function fetchPlacement(target: ClusterTarget): Promise<{ view: ClusterView; placement: PlacementTable }> {
-  const view = await withClient(target, async client => client.view!)
-  const { placement } = decodeAgreedState(view.state)
-  if (placement === undefined) throw new StoreError('NOT_READY', 'no partitions are assigned yet')
-  return { view, placement }
-}
-
 /**
  * Resolves when every partition has the replicas of the placement of `epoch` or of a later placement.
+ * @param before the view before the change
+ * @param terminal undefined to print nothing
  * @throws {StoreError} STORE_CHANGE_REFUSED if damage prevents that
  */
 async function untilSettled(
   target: ClusterTarget,
+  before: ClusterView,
   epoch: number,
-  stalls: StallWatch,
-  report: (left: number) => void
+  terminal: Terminal | undefined
 ): Promise<void> {
-  for (let reported = 0; ; await delay(POLL_MS)) {
-    const { view, placement } = await fetchPlacement(target)
-    const results = await fetchStatuses(Object.values(view.addresses), { ...target, deadlineMs: STATUS_TIMEOUT_MS })
-    const statuses = results.flatMap(result =>
-      'status' in result && result.status.epoch >= epoch ? [result.status] : []
-    )
+  const members = { ...target, nodes: [...target.nodes, ...Object.values(before.addresses)] }
+  const stalls = new StallWatch(before, terminal)
+  const printProgress = changePrinter(terminal)
+  for (;;) {
+    const { view, placement } = await fetchPlacement(members)
+    const responding = await respondingStatuses(Object.values(view.addresses), members)
+    const statuses = responding.filter(status => status.epoch >= epoch)
     const left = statuses.length === 0 ? placement.partitions : countUnsettled(statuses)
     if (left <= 0) return
     stalls.check(statuses)
-    if (left !== reported) report((reported = left))
+    printProgress([`${count(left, 'partition')} left to rebalance`])
+    await delay(POLL_MS)
   }
 }
 
@@ -90,12 +85,7 @@ export const replicasCommand: CliCommand = {
       ;({ placement } = await fetchPlacement(target))
       const warning = shortageWarning(placement)
       if (warning !== undefined) terminal.error(warning)
-      if (!given.flag('no-wait')) {
-        const members = { ...target, nodes: [...target.nodes, ...Object.values(before.view.addresses)] }
-        await untilSettled(members, placement.epoch, new StallWatch(before.view, json ? undefined : terminal), left => {
-          if (!json) terminal.error(`${count(left, 'partition')} left to rebalance`)
-        })
-      }
+      if (!given.flag('no-wait')) await untilSettled(target, before.view, placement.epoch, json ? undefined : terminal)
     }
     const { replicas, epoch } = placement
     const previous = before.placement.replicas

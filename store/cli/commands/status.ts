@@ -11,7 +11,7 @@ import { isCatchingUp, type NodeStatus } from '../../admin/status.ts'
 import { count, duration } from '../../../membership/base/index.ts'
 import { accessLines } from '../access-summary.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError, withAdvice } from '../command.ts'
-import { fetchStatuses, parseTarget, type ClusterTarget, withClient } from '../connection.ts'
+import { type ClusterTarget, fetchStatuses, fetchView, parseTarget, statusesIn } from '../connection.ts'
 import { SPACE_HEAD, spaceCells } from '../space-columns.ts'
 import { definitionList, table } from '../table.ts'
 import { jsonLine } from '../text.ts'
@@ -28,7 +28,7 @@ async function viewOf(answers: readonly NodeReport[], target: ClusterTarget): Pr
   const [newest] = members.sort((a, b) => b.status.epoch - a.status.epoch)
   if (newest === undefined) return undefined
   try {
-    return await withClient({ ...target, nodes: [newest.node] }, async client => client.view!)
+    return await fetchView({ ...target, nodes: [newest.node] })
   } catch (error) {
     // The node exited after reporting its status. The statuses already collected are still printed.
     if (error instanceof StoreError && error.code === 'STORE_NO_SEED') return undefined
@@ -212,14 +212,14 @@ function row(answer: NodeReport, verbose: boolean): string[] {
 const isReady = (answer: NodeReport): boolean => 'status' in answer && stateOf(answer.status) === 'ready'
 
 /** Returns undefined if no node has joined. */
-function levelLine(reports: readonly NodeReport[]): string | undefined {
-  const level = Math.max(0, ...reports.map(report => ('status' in report ? report.status.level : 0)))
+function levelLine(statuses: readonly NodeStatus[]): string | undefined {
+  const level = Math.max(0, ...statuses.map(status => status.level))
   return level === 0 ? undefined : `cluster level: ${level}`
 }
 
 /** Sums up the transactions of all nodes. Returns undefined if there have been none. */
-function transactionsLine(reports: readonly NodeReport[]): string | undefined {
-  const all = reports.flatMap(report => ('status' in report ? [report.status.transactions] : []))
+function transactionsLine(statuses: readonly NodeStatus[]): string | undefined {
+  const all = statuses.map(({ transactions }) => transactions)
   const total = (field: 'commits' | 'conflicts' | 'locks'): number => all.reduce((sum, one) => sum + one[field], 0)
   if (total('commits') + total('conflicts') + total('locks') === 0) return undefined
   const [oldest] = all.flatMap(({ oldestLock }) => oldestLock ?? []).sort((a, b) => b.heldMs - a.heldMs)
@@ -243,7 +243,8 @@ function printText({ named, all, health }: Inspection, terminal: Terminal, listA
   const nodes = new Set(named.map(answer => ('status' in answer ? answer.status.address : answer.node)))
   const listed =
     listAll || all.length <= LISTED_MAX ? all : all.filter(answer => nodes.has(answer.node) || !isReady(answer))
-  const missing = all.flatMap(answer => ('status' in answer ? (answer.status.missing ?? []) : []))
+  const statuses = statusesIn(all)
+  const missing = statuses.flatMap(status => status.missing ?? [])
   const gone = [...new Map(missing.map(store => [store.storeId, store])).values()]
     .filter(
       ({ address }) => verbose || findings.some(({ kind, nodes }) => kind === 'missing' && nodes.includes(address))
@@ -254,9 +255,9 @@ function printText({ named, all, health }: Inspection, terminal: Terminal, listA
   for (const line of table(verbose ? [...HEAD, ...VERBOSE_HEAD] : HEAD, rows, terminal.columns)) terminal.out(line)
   if (listed.length < all.length)
     terminal.out(`${count(all.length - listed.length, 'ready node')} not shown; use --all to list every node`)
-  const totals = [levelLine(all), transactionsLine(all)].filter(line => line !== undefined)
+  const totals = [levelLine(statuses), transactionsLine(statuses)].filter(line => line !== undefined)
   if (totals.length > 0) for (const line of ['', ...totals]) terminal.out(line)
-  const access = accessLines(all.flatMap(report => ('status' in report ? (report.status.access ?? []) : [])))
+  const access = accessLines(statuses.flatMap(status => status.access ?? []))
   if (access.length > 0) for (const line of ['', ...access]) terminal.out(line)
   if (verbose) for (const line of ['', ...definitionList(LEGEND, terminal.columns)]) terminal.out(line)
 }

@@ -12,7 +12,7 @@ import { changeOf, planUpgrade, type UpgradePlan } from '../../admin/upgrade.ts'
 import { StoreError } from '../../errors.ts'
 import { describeLevels, describeOlderNodes } from '../../protocol/levels.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../command.ts'
-import { type ClusterTarget, fetchStatuses, parseTarget, requireStatuses, withClient } from '../connection.ts'
+import { type ClusterTarget, fetchView, parseTarget, requireStatuses, respondingStatuses } from '../connection.ts'
 import { table } from '../table.ts'
 import { jsonLine } from '../text.ts'
 
@@ -21,7 +21,7 @@ const POLL_MS = 100
 
 /** Fetches the status of every member. @throws {StoreError} if a member does not respond */
 async function memberStatuses(target: ClusterTarget): Promise<NodeStatus[]> {
-  const nodes = await withClient(target, async client => Object.values(client.view!.addresses).sort())
+  const nodes = Object.values((await fetchView(target)).addresses).sort()
   const statuses = await requireStatuses({ ...target, nodes })
   const unready = statuses.find(({ state }) => state !== 'ready')
   if (unready !== undefined)
@@ -35,11 +35,10 @@ async function memberStatuses(target: ClusterTarget): Promise<NodeStatus[]> {
 async function waitForLevel(target: ClusterTarget, level: number): Promise<void> {
   const clock = createSystemClock()
   const endMs = clock.now() + target.deadlineMs
-  const each = { ...target, deadlineMs: Math.ceil(target.deadlineMs / 4) }
   do {
-    const reports = await fetchStatuses(target.nodes, each)
-    const levels = reports.flatMap(report => ('status' in report && report.status.epoch > 0 ? report.status.level : []))
-    if (levels.length > 0 && Math.min(...levels) >= level) return
+    const statuses = await respondingStatuses(target.nodes, target, Math.ceil(target.deadlineMs / 4))
+    const joined = statuses.filter(({ epoch }) => epoch > 0)
+    if (joined.length > 0 && joined.every(status => status.level >= level)) return
     await delay(POLL_MS)
   } while (clock.now() < endMs)
   const message = `level ${level} was ordered, but is not in effect after ${duration(target.deadlineMs)}`

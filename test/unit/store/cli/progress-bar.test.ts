@@ -1,7 +1,7 @@
 /** Tests when progress is drawn, printed and erased. */
 import { afterEach, beforeEach, expect, test, vi } from 'vitest'
 import type { Terminal } from '../../../../store/cli/command.ts'
-import { fitLine, ProgressBar } from '../../../../store/cli/progress-bar.ts'
+import { changePrinter, fitLine, ProgressBar } from '../../../../store/cli/progress-bar.ts'
 
 let output: string[]
 
@@ -40,4 +40,10 @@ test('without a terminal, prints an occasional line without a bar, if it is aske
     for (const bar of bars) bar.show(columns => fitLine(`step ${step}`, columns, step / 5))
   }
   expect(output).toEqual(['line: step 2', 'line: step 4'])
+})
+
+test('a command that polls prints its lines only when one of them has changed', () => {
+  const print = changePrinter(log)
+  for (const left of ['2', '2', '1']) print(['a', left])
+  expect(output).toEqual(['line: a', 'line: 2', 'line: a', 'line: 1'])
 })
