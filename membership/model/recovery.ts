@@ -10,6 +10,7 @@
  * Pure.
  */
 import { createHash } from 'node:crypto'
+import { REFUSAL_PHRASES } from '../base/refusal-phrases.ts'
 import { MembershipError } from '../base/errors.ts'
 import {
   compareMembers,
@@ -73,7 +74,7 @@ export const isRival = (own: Configuration, other: Configuration): boolean =>
 export function fencedError({ members }: Configuration, store: StoreId): MembershipError {
   return new MembershipError(
     'MEMBERSHIP_JOIN_REFUSED',
-    `Store ${store} was abandoned by a forced recovery, and the cluster has continued without it at ${members[0]!.address}. ` +
-      'Its data directory can no longer be used: start the node with an empty directory.'
+    `Store ${store} was ${REFUSAL_PHRASES.abandonedStore}, and the cluster has continued without it at ` +
+      `${members[0]!.address}. Its data directory can no longer be used: start the node with an empty directory.`
   )
 }

@@ -27,6 +27,7 @@
  *
  * Pure: time is an argument.
  */
+import { REFUSAL_PHRASES } from '../base/refusal-phrases.ts'
 import { memberIndex, nextConfiguration, type Configuration, type Member } from '../model/configuration.ts'
 import type { ProcessIdentity } from '../model/process-identity.ts'
 import { isRival } from '../model/recovery.ts'
@@ -316,7 +317,7 @@ export class Restart<State> {
     } else if (holder !== undefined && holder.incarnation >= self.incarnation) {
       const text =
         `Store ${self.storeId} is a member with incarnation ${holder.incarnation}; this process has ${self.incarnation}: ` +
-        'its directory is a copy or was restored from an older backup.'
+        `its directory ${REFUSAL_PHRASES.copiedDirectory} or was restored from an older backup.`
       this.#fail(new MembershipError('MEMBERSHIP_JOIN_REFUSED', text))
     } else {
       const token = this.#out.persist({ kind: 'configuration', configuration, state, origin })

@@ -3,7 +3,7 @@
  *
  * Pure.
  */
-import { FULL_STOP_STEPS, mentionsOtherVersion } from '../../membership/base/index.ts'
+import { FULL_STOP_STEPS, mentionsOtherVersion, REFUSAL_PHRASES } from '../../membership/base/index.ts'
 import type { MembershipErrorCode, TransportErrorCode } from '../../membership/index.ts'
 import type { StoreErrorCode } from '../errors.ts'
 import { codeOf, UsageError } from './command.ts'
@@ -33,11 +33,18 @@ const afterUnknownOutcome = (context: ErrorContext, error: unknown): string => {
 
 const afterRefusedCredentials = (_: ErrorContext, error: unknown): string => {
   const { message } = error as Error
-  if (message.includes('has been revoked'))
+  if (message.includes(REFUSAL_PHRASES.revokedToken))
     return 'create a token with another name, because new tokens with this name are refused too; coterie revoke <name> --undo accepts the name again'
-  if (message.includes('was signed with the secret'))
+  if (message.includes(REFUSAL_PHRASES.unknownSecret))
     return "the secret has been rotated, or belongs to another cluster: pass the nodes' current secret to --secret-file, or create a new token with it"
   return 'pass a valid token with --token-file or COTERIE_TOKEN, or the secret with --secret-file, or neither if the cluster has no secret; coterie token creates a token'
+}
+
+const afterRefusedJoin = (_: ErrorContext, error: unknown): string => {
+  const { message } = error as Error
+  return message.includes(REFUSAL_PHRASES.abandonedStore) || message.includes(REFUSAL_PHRASES.copiedDirectory)
+    ? 'start the node with an empty --directory and a --seed; it copies its data from the other nodes'
+    : 'change the options named in the message, or install the release that the other nodes run'
 }
 
 /** Codes that are not listed here point to the command's `--help`. */
@@ -104,10 +111,7 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
     context.command === 'start'
       ? 'to bootstrap a cluster, pass --found to one node, or the same --expect and --seed to all nodes; to join a cluster, pass --seed with the address of a member; see coterie start --help'
       : seeHelp(context),
-  MEMBERSHIP_JOIN_REFUSED: (_, error) =>
-    /abandoned by a forced recovery|is a copy/.test((error as Error).message)
-      ? 'start the node with an empty --directory and a --seed; it copies its data from the other nodes'
-      : 'change the options named in the message, or install the release that the other nodes run',
+  MEMBERSHIP_JOIN_REFUSED: afterRefusedJoin,
   MEMBERSHIP_JOIN_TIMEOUT: `check that the --seed nodes are running and reachable from here; ${TLS}; then restart this node. If its cluster has lost a majority for good, add --join-timeout 1h and run coterie status`,
   MEMBERSHIP_ALREADY_FOUNDED:
     'start the node without --found, and pass --seed with the address of a member of that cluster',

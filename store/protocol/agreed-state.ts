@@ -11,7 +11,7 @@
  * Pure.
  */
 import { Packr } from 'msgpackr/pack'
-import { wire } from '../../membership/base/index.ts'
+import { REFUSAL_PHRASES, wire } from '../../membership/base/index.ts'
 import type { Configuration, Fold, StoreId } from '../../membership/model/index.ts'
 import {
   decodeTable,
@@ -278,7 +278,10 @@ export function createAgreedStateFold(strategy: PlacementStrategy<PlacementTable
       if (mismatch !== undefined) return mismatch
       // Rule S12: the cluster has continued without this store's data.
       if (abandoned.includes(storeId))
-        return `store ${storeId} was abandoned by a forced recovery, so its data directory can no longer be used: start the node with an empty directory`
+        return (
+          `store ${storeId} was ${REFUSAL_PHRASES.abandonedStore}, so its data directory can no longer be used: ` +
+          'start the node with an empty directory'
+        )
       const known = placement?.incarnationOf(storeId)
       const joinerLimit = keyLimitOf([joiner])
       // A known store is always readmitted, whatever key limit an earlier release required of its storage.
@@ -290,7 +293,8 @@ export function createAgreedStateFold(strategy: PlacementStrategy<PlacementTable
       }
       return known === undefined || incarnation > known
         ? undefined
-        : `store ${storeId} has incarnation ${incarnation}, but the cluster has already seen incarnation ${known}: its data directory is a copy, or was restored from a backup`
+        : `store ${storeId} has incarnation ${incarnation}, but the cluster has already seen incarnation ${known}: ` +
+            `its data directory ${REFUSAL_PHRASES.copiedDirectory}, or was restored from a backup`
     },
     encode: state => {
       let bytes = encoded.get(state)

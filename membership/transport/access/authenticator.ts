@@ -11,6 +11,7 @@ import { X509Certificate } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { TLSSocket } from 'node:tls'
+import { REFUSAL_PHRASES } from '../../base/refusal-phrases.ts'
 import type { CancelTimer, Clock, Log } from '../../environment/environment.ts'
 import type { Principal } from '../../environment/principal.ts'
 import { bearerChallenge } from './challenge.ts'
@@ -139,7 +140,7 @@ export class Authenticator {
       return { token, reason: `the secret ${what} has been removed` }
     }
     if (token === undefined) return undefined
-    if (this.#revoked.includes(token)) return { token, reason: `the token '${token}' has been revoked` }
+    if (this.#revoked.includes(token)) return { token, reason: `the token '${token}' ${REFUSAL_PHRASES.revokedToken}` }
     if (expiresAt !== undefined && this.#clock.wallNow() >= expiresAt)
       return { token, reason: `the token '${token}' expired at ${new Date(expiresAt).toISOString()}` }
     return undefined
@@ -156,7 +157,7 @@ export class Authenticator {
     if (claims === undefined) return { reason: 'the token is damaged' }
     const secret = this.#secretOf(claims)
     if (secret === undefined)
-      return { reason: `the token was signed with the secret ${claims.secretId}, which this node does not have` }
+      return { reason: `the token ${REFUSAL_PHRASES.unknownSecret} ${claims.secretId}, which this node does not have` }
     if (!isProved(signatureOf(secret, encoded))) return { reason: 'the signature of the token is invalid' }
     const { name, permissions, expiresAt } = claims
     const authentication: Authentication = {

@@ -123,6 +123,17 @@ describe('usage errors', () => {
   })
 })
 
+test.each([
+  ['STORE_UNAUTHENTICATED', "the token 'app' has been revoked", /^create a token with another name/],
+  ['STORE_UNAUTHENTICATED', 'the token was signed with the secret 1a2b, which this node does not have', /rotated/],
+  ['STORE_UNAUTHENTICATED', 'the token is damaged', /^pass a valid token/],
+  ['MEMBERSHIP_JOIN_REFUSED', 'store s was abandoned by a forced recovery, so its data', /empty --directory/],
+  ['MEMBERSHIP_JOIN_REFUSED', 'its data directory is a copy, or was restored from a backup', /empty --directory/],
+  ['MEMBERSHIP_JOIN_REFUSED', 'the storage engine of store s supports keys of up to 9 bytes', /^change the options/]
+])('the advice for %s fits the reason that a 0.2.0 node sends: %s', (code, message, advice) => {
+  expect(nextStep(Object.assign(new Error(message), { code }), { command: 'start', node: 'a:1' })).toMatch(advice)
+})
+
 describe('durations', () => {
   const command: CliCommand = {
     name: 'test',
