@@ -16,3 +16,10 @@ export function parseJson(text: string, what: string, example: string): unknown 
     )
   }
 }
+
+/** Returns the first integer of 2^53 or more in valid JSON, cut to a length that suits a message. */
+export function unsafeIntegerIn(json: string): string | undefined {
+  // Strings are matched too, so that their digits are skipped.
+  const tokens = json.replace(/\\./g, '').match(/"[^"]*"|[\d.e+-]+/gi)
+  return tokens?.find(token => /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token)))?.slice(0, 40)
+}

@@ -18,7 +18,7 @@ import {
   withAdvice
 } from '../command.ts'
 import { parseTarget, withClient } from '../connection.ts'
-import { parseJson } from '../json-values.ts'
+import { parseJson, unsafeIntegerIn } from '../json-values.ts'
 import { table } from '../table.ts'
 import { jsonLine, printableLine } from '../text.ts'
 import { confirmDeletion } from './delete.ts'
@@ -155,12 +155,8 @@ async function add(given: Arguments, terminal: Terminal, name: string, argument:
   try {
     const text = argument ?? decodeText(await terminal.input(INPUT_BYTES_MAX))
     const value = parseJson(text, 'the value of the job', ADD_EXAMPLE)
-    // Strings are matched too, so that their digits are skipped.
-    const rounded = text
-      .match(/"(?:[^"\\]+|\\.)*"|[\d.e+-]+/gi)
-      ?.find(token => /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token)))
-    if (rounded !== undefined)
-      throw new UsageError(`the integer ${rounded.slice(0, 40)} would be rounded`, 'pass it as a string')
+    const rounded = unsafeIntegerIn(text)
+    if (rounded !== undefined) throw new UsageError(`the integer ${rounded} would be rounded`, 'pass it as a string')
     // Loaded lazily, like the client.
     const queues = await import('../../client/queue/queue.ts')
     const { id, isAdded } = await withClient(target, client => client.queue(name)[queues.ADD_JOB](value, options))

@@ -4,7 +4,7 @@ import { jsonResult } from '../../http/json-values.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
 import { parseTarget, withClient } from '../connection.ts'
-import { parseJson } from '../json-values.ts'
+import { parseJson, unsafeIntegerIn } from '../json-values.ts'
 import { jsonLine } from '../text.ts'
 
 const EXAMPLE = 'coterie run transfer \'{"from":"ada","to":"ben","amount":30}\' --tag bank'
@@ -38,8 +38,12 @@ export const runCommand: CliCommand = {
     if (argument !== undefined && given.flag('stdin'))
       throw new UsageError('pass the input either as an argument or with --stdin', 'use only one of them')
     const target = parseTarget(given, terminal)
-    const text = given.flag('stdin') ? decodeText(await terminal.input(INPUT_BYTES_MAX)) : argument
-    const input = text === undefined ? null : parseJson(text, 'the command input', EXAMPLE)
+    const text = given.flag('stdin') ? decodeText(await terminal.input(INPUT_BYTES_MAX)) : (argument ?? 'null')
+    const input = parseJson(text, 'the command input', EXAMPLE)
+    // Refusing the integer would break existing scripts. So would a bigint, on which `JSON.stringify` and `+ 1` throw.
+    const rounded = unsafeIntegerIn(text)
+    if (rounded !== undefined)
+      terminal.error(`warning: the integer ${rounded} may be rounded; pass it as a string to keep every digit`)
     const { value, version } = await withClient(target, client => client.runEntry(command, input, { tag }))
     terminal.out(jsonLine(given.flag('json') ? { command, value: jsonResult(value), version } : jsonResult(value)))
     return EXIT.ok

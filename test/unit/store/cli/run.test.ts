@@ -1,0 +1,56 @@
+/** Tests what `coterie run` does with integers that a JavaScript number cannot hold. */
+import { MemoryLevel } from 'memory-level'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import { silentLog } from '../../../../membership/environment/system.ts'
+import { run } from '../../../../store/cli/run.ts'
+import { type CoterieNode, startNode } from '../../../../store/index.ts'
+
+let node: CoterieNode
+
+beforeAll(async () => {
+  const storage = () => new MemoryLevel({ storeEncoding: 'view', keyEncoding: 'view', valueEncoding: 'view' }) as never
+  const commands = {
+    echo: (_: unknown, input: unknown) => Promise.resolve(JSON.parse(JSON.stringify(input)) as unknown),
+    next: (_: unknown, input: string) => Promise.resolve(BigInt(input) + 1n)
+  }
+  node = await startNode(
+    { directory: 'a', partitions: 1, found: true, replicas: 1 },
+    { storage, log: silentLog, commands }
+  )
+})
+
+afterAll(() => node.close())
+
+async function coterieRun(command: string, input: string) {
+  const [out, errors]: [string[], string[]] = [[], []]
+  const code = await run(['run', command, '--stdin', '--tag', 'a', '--node', node.address], {
+    out: line => out.push(line),
+    write: () => {},
+    error: line => errors.push(line),
+    input: () => Promise.resolve(Buffer.from(input)),
+    interruption: () => new AbortController().signal
+  })
+  return { code, out, errors }
+}
+
+test.each([
+  ['{"id":9007199254740993}', '{"id":9007199254740992}', '9007199254740993'],
+  ['["\\\\",-9007199254740993]', '["\\\\",-9007199254740992]', '-9007199254740993']
+])('warns that it rounds %s, and still runs the command with a number', async (input, result, integer) => {
+  expect(await coterieRun('echo', input)).toEqual({
+    code: 0,
+    out: [result],
+    errors: [`warning: the integer ${integer} may be rounded; pass it as a string to keep every digit`]
+  })
+})
+
+test.each(['9007199254740991', '1e+300', '0.30000000000000004', '"\\"9007199254740993"'])(
+  'does not warn about %s',
+  async input => {
+    expect(await coterieRun('echo', input)).toEqual({ code: 0, out: [input], errors: [] })
+  }
+)
+
+test('keeps every digit of a string in the input, and of a bigint in the result', async () => {
+  expect(await coterieRun('next', '"9007199254740994"')).toEqual({ code: 0, out: ['"9007199254740995"'], errors: [] })
+})
