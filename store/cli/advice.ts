@@ -8,7 +8,7 @@ import type { MembershipErrorCode, TransportErrorCode } from '../../membership/i
 import type { StoreErrorCode } from '../errors.ts'
 import { codeOf, UsageError } from './command.ts'
 
-export interface ErrorContext {
+interface ErrorContext {
   /** The CLI command that failed. */
   readonly command: string
   /** The address of the node that the command contacted, or would have contacted. */

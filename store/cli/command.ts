@@ -83,7 +83,7 @@ export interface OptionSpec {
 
 export type OptionSpecs = Readonly<Record<string, OptionSpec>>
 
-export type SettingSource = 'command line' | 'environment' | 'file'
+type SettingSource = 'command line' | 'environment' | 'file'
 
 export interface Setting {
   /** The option's name, without the leading dashes. */

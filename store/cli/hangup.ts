@@ -10,7 +10,7 @@
 import { readFileSync, readlinkSync } from 'node:fs'
 import { basename } from 'node:path'
 
-export interface Traces {
+interface Traces {
   /** The environment variable `_`: the program that the shell started. */
   readonly program?: string | undefined
   /** The path of standard input, and the flags with which it was opened, in octal. */

@@ -39,7 +39,7 @@ function text(value: unknown): string {
 /**
  * Logs one line of text per event, `level: message (name=value ...)`, with the same options and fields as the JSON log.
  */
-export function createLineLog(options: Filled<Pick<JsonLogOptions, 'level' | 'write'>>): Log {
+function createLineLog(options: Filled<Pick<JsonLogOptions, 'level' | 'write'>>): Log {
   return createJsonLog({
     ...options,
     write: line => {
@@ -58,7 +58,7 @@ export function createLineLog(options: Filled<Pick<JsonLogOptions, 'level' | 'wr
  * Logs for human readers. Adds the local time, prints `summary` instead of the fields if present, and appends the
  * `next` advice.
  */
-export function createReadableLog(options: Filled<Pick<JsonLogOptions, 'level' | 'write'>>): Log {
+function createReadableLog(options: Filled<Pick<JsonLogOptions, 'level' | 'write'>>): Log {
   const withTime = (line: string): void => {
     options.write(`${new Date().toLocaleString('sv-SE')} ${line}`)
   }

@@ -85,7 +85,7 @@ export function fitLine(text: string, columns: number, fraction?: number): strin
   return `[${'#'.repeat(Math.round(shownShare(fraction) * width)).padEnd(width, '-')}] ${text}`
 }
 
-export interface RecordProgress {
+interface RecordProgress {
   readonly records: number
   readonly bytes: number
   /** The completed share, from 0 to 1, or undefined if the total is unknown. */

@@ -20,7 +20,7 @@ const CHECK_MS_MAX = 10_000
 const FIX_MODULE = 'fix the module and restart the node'
 
 /** The CLI option that names a module, and how messages refer to the module and its contents. */
-export interface ModuleKind {
+interface ModuleKind {
   /** As in "the commands module", and the flag `--commands`. */
   readonly option: string
   /** As in "cannot load the commands". */

@@ -10,7 +10,7 @@ export const IF_VERSION = {
 } as const
 
 /** Encodes bytes for JSON output: as text if they are valid UTF-8, otherwise as base64. */
-export function jsonValue(bytes: Buffer): { value: string; encoding: 'utf8' | 'base64' } {
+function jsonValue(bytes: Buffer): { value: string; encoding: 'utf8' | 'base64' } {
   const text = bytes.toString('utf8')
   return Buffer.from(text, 'utf8').equals(bytes)
     ? { value: text, encoding: 'utf8' }

@@ -23,7 +23,7 @@ const LEARNED: Readonly<Record<NodeExplanation['learned'], string>> = Object.fre
 })
 
 /** Formats an explanation. Times are relative to now or to the decision, and members are shown by address. */
-export function explanationLines(explanation: OnTheWire<NodeExplanation>): string[] {
+function explanationLines(explanation: OnTheWire<NodeExplanation>): string[] {
   const { epoch, learned, alerts, voters, fast, ballot, firstAlertAtMs, proposedAtMs, decidedAtMs, addresses, nowMs } =
     explanation
   const nameOf = (id: string): string => addresses[id as keyof typeof addresses] ?? `a former member (${id})`

@@ -77,11 +77,10 @@ export function nodeVariables(specs: OptionSpecs, environment: NodeJS.ProcessEnv
       return []
     }
     if (name !== undefined) return settingOf(name, specs, variable, text)
-    if (CLIENT_VARIABLES.some(known => variableOf(known) === variable)) return []
     // Client commands in the node's container read these.
     if (CLIENT_VARIABLES.some(client => variableOf(client) === variable)) return []
-    const isMeantAsSecret = suggestOption(variable.replace(LOOSE_PREFIX, ''), names) === 'secret-file'
-    if (isMeantAsSecret && environment[variableOf('secret-file')] === undefined) {
+    const meant = suggestOption(variable.replace(LOOSE_PREFIX, ''), names)
+    if (meant === 'secret-file' && environment[variableOf('secret-file')] === undefined) {
       throw new UsageError(
         `unknown variable ${variable}; did you mean ${variableOf('secret-file')}?`,
         `write the secret to a file, and set ${variableOf('secret-file')} to its path`
@@ -96,7 +95,6 @@ export function nodeVariables(specs: OptionSpecs, environment: NodeJS.ProcessEnv
         `unset it, or use the name of an option: --join-timeout is ${variableOf('join-timeout')}`
       )
     }
-    const meant = suggestOption(variable.replace(LOOSE_PREFIX, ''), names)
     warn(
       `the variable ${variable} is not an option and was ignored${meant === undefined ? '' : `; did you mean ${variableOf(meant)}?`}`
     )

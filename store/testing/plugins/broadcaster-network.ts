@@ -24,9 +24,9 @@ const DELAY_MS = 1
 /** Returns the delays after which a message arrives: none if it is lost, several if it is duplicated. */
 export type LinkModel = (from: number, to: number) => readonly number[]
 
-export const reliable: LinkModel = () => [DELAY_MS]
+const reliable: LinkModel = () => [DELAY_MS]
 
-export interface Sent {
+interface Sent {
   readonly from: number
   readonly to: readonly MemberId[]
   readonly message: BroadcastMessage

@@ -46,7 +46,7 @@ export interface BroadcasterExpectations {
   readonly seeds?: number | undefined
 }
 
-export interface BroadcasterSetting extends Filled<BroadcasterExpectations> {
+interface BroadcasterSetting extends Filled<BroadcasterExpectations> {
   readonly factory: BroadcasterFactory
 }
 

@@ -20,7 +20,7 @@ export const SUBJECT: Member = Object.freeze({
   metadataVersion: 0
 })
 
-export interface SentProbe {
+interface SentProbe {
   readonly atMs: number
   readonly sequence: number
   /** Zero-based. */

@@ -42,7 +42,7 @@ export interface DetectorExpectations {
   readonly seeds?: number | undefined
 }
 
-export interface DetectorSetting extends Filled<DetectorExpectations> {
+interface DetectorSetting extends Filled<DetectorExpectations> {
   readonly factory: DetectorFactory
 }
 

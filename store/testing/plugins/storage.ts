@@ -26,7 +26,7 @@ export interface StorageExpectations {
   readonly seeds?: number | undefined
 }
 
-export interface StorageSetting extends Filled<StorageExpectations> {
+interface StorageSetting extends Filled<StorageExpectations> {
   readonly storage: StorageFactory
 }
 

@@ -50,7 +50,7 @@ interface Peer {
 }
 
 /** The fixtures that each rule receives. */
-export interface TransportSetting {
+interface TransportSetting {
   readonly kit: Required<TransportKit>
   /** Starts a listening transport. */
   readonly peer: (address?: Address) => Promise<Peer>

@@ -8,7 +8,7 @@
 import { type HistoryOperation, type RegisterValue, valueOf, isWriteOperation } from './history.ts'
 import { isLinearizable } from './linearizability.ts'
 
-export type CheckResult =
+type CheckResult =
   | { readonly ok: true }
   | {
       readonly ok: false

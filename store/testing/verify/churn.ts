@@ -30,7 +30,7 @@ const PAUSE_MS_MAX = 8000
 /** Longest time that the `replace` event keeps a node down. */
 const DOWNTIME_MS_MAX = 3000
 
-export interface ChurnComponents {
+interface ChurnComponents {
   readonly cluster: ProcessCluster
   readonly client: Pick<Client, 'nodeStatus'>
   readonly random: Random

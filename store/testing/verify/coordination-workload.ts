@@ -14,7 +14,7 @@ import type { Client } from '../../client/client.ts'
 import type { Lock } from '../../client/lock-types.ts'
 import { isStoreError } from './installed-release.ts'
 
-export interface CoordinationWorkloadComponents {
+interface CoordinationWorkloadComponents {
   readonly clock: Clock
   readonly random: Random
 }

@@ -7,14 +7,14 @@ import type { Client } from '../../client/client.ts'
 import { eventually, WAIT_TIMEOUT_MS } from './eventually.ts'
 import type { HistoryOperation } from './history.ts'
 
-export interface LastReadsComponents {
+interface LastReadsComponents {
   readonly clock: Clock
   readonly client: Pick<Client, 'getEntries'>
   /** The process number under which the reads are recorded. */
   readonly process: number
 }
 
-export interface LastReads {
+interface LastReads {
   readonly reads: readonly HistoryOperation[]
   /** Set if the reads failed, or if values that should have expired are still present. */
   readonly problem: string | undefined

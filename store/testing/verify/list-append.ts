@@ -24,7 +24,7 @@ export interface ListTransaction {
   readonly end: number
 }
 
-export interface Anomaly {
+interface Anomaly {
   readonly kind:
     | 'internal'
     | 'unknown element'

@@ -32,7 +32,7 @@ export interface Exit {
   readonly signal: NodeJS.Signals | null
 }
 
-export interface CliResult extends Exit {
+interface CliResult extends Exit {
   readonly stdout: string
   readonly stderr: string
 }

@@ -23,7 +23,7 @@ export interface UpgradeReport {
   readonly moves: number
 }
 
-export interface RollingUpgradeComponents {
+interface RollingUpgradeComponents {
   readonly cluster: ProcessCluster
   readonly client: Pick<Client, 'nodeStatus'>
   /** The path of the old release's CLI. */

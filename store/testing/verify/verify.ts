@@ -43,7 +43,7 @@ import { WorkerWorkload } from './worker-workload.ts'
 import { runWorkload, type WorkloadResult } from './workload.ts'
 import { workloadKey } from './workload-steps.ts'
 
-export interface VerifyOptions {
+interface VerifyOptions {
   /**
    * The number of node processes.
    * @default 5

@@ -28,7 +28,7 @@ export interface WorkersReport {
   readonly ephemeral: number
 }
 
-export interface WorkerWorkloadComponents {
+interface WorkerWorkloadComponents {
   readonly client: Client
   /** The addresses of the nodes, including those that join later. */
   readonly addresses: readonly string[]

@@ -115,7 +115,7 @@ export interface LargeValues {
   readonly lengthMax: number
 }
 
-export interface StepOptions {
+interface StepOptions {
   /** The number of keys. */
   readonly keys: number
   /** The prefix of every key and value. */

@@ -22,7 +22,7 @@ export interface WorkloadComponents {
   readonly random: Random
 }
 
-export interface WorkloadOptions {
+interface WorkloadOptions {
   /** The clients that the workers share. At least one is required. */
   readonly clients: readonly WorkloadDatabase[]
   /**

@@ -88,7 +88,7 @@ const apply = (map: SortedMap, operations: readonly DiskOperation[]): SortedMap 
     map
   )
 
-export class StorageFault extends Error {
+class StorageFault extends Error {
   readonly code = 'LEVEL_IO_ERROR'
 }
 

@@ -51,7 +51,7 @@ export interface CrashOptions {
   readonly losesUnsynced?: boolean
 }
 
-export interface HostComponents {
+interface HostComponents {
   readonly scheduler: Scheduler
   readonly network: SimulatedNetwork
   readonly random: SeededRandom

@@ -33,7 +33,7 @@ export interface Scheduler {
   trace(host: string, what: string): void
 }
 
-export interface NetworkStatistics {
+interface NetworkStatistics {
   sent: number
   delivered: number
   lost: number

@@ -55,7 +55,7 @@ export interface SimulationOptions {
   readonly traceLines?: number
 }
 
-export interface SimulationRunOptions {
+interface SimulationRunOptions {
   /**
    * Stops before virtual time passes this.
    * @default Infinity
@@ -73,7 +73,7 @@ export interface SimulationRunOptions {
 }
 
 /** Why a run stopped: `until` returned true, `untilMs` was reached, or no events were left. */
-export type RunEnd = 'condition' | 'time' | 'idle'
+type RunEnd = 'condition' | 'time' | 'idle'
 
 const EVENTS_MAX = 20_000_000
 const SETTLE_LIMIT_MS = 600_000
