@@ -43,7 +43,7 @@ export interface TransportKit {
 const { membership, client, store, bulk } = CHANNELS
 const TIMEOUT_MS = 10_000
 
-interface Peer {
+interface TransportPeer {
   readonly transport: Transport
   readonly address: Address
   readonly links: LinkEvent[]
@@ -53,8 +53,8 @@ interface Peer {
 interface TransportSetting {
   readonly kit: Required<TransportKit>
   /** Starts a listening transport. */
-  readonly peer: (address?: Address) => Promise<Peer>
-  readonly clientPeer: () => Promise<Peer>
+  readonly peer: (address?: Address) => Promise<TransportPeer>
+  readonly clientPeer: () => Promise<TransportPeer>
 }
 
 async function pollUntil(condition: () => boolean): Promise<void> {
@@ -98,7 +98,7 @@ const withTransports = ({ name, run }: Rule): Check<TransportKit> => ({
         supervisor.progressed()
       }
     }
-    const started = async (original: Transport): Promise<Peer> => {
+    const started = async (original: Transport): Promise<TransportPeer> => {
       const transport = supervisor.watch(original, ['start', 'close'])
       originals.set(transport, original)
       supervisor.defer(() => original.close())

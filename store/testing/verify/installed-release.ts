@@ -12,7 +12,7 @@ export interface InstalledRelease {
   readonly connect: typeof connect
 }
 
-interface Manifest {
+interface PackageManifest {
   readonly name?: string
   readonly version: string
   readonly bin: { readonly coterie: string }
@@ -25,7 +25,7 @@ interface Manifest {
  */
 export async function loadRelease(directory: string): Promise<InstalledRelease> {
   try {
-    const manifest = JSON.parse(await readFile(resolve(directory, 'package.json'), 'utf8')) as Manifest
+    const manifest = JSON.parse(await readFile(resolve(directory, 'package.json'), 'utf8')) as PackageManifest
     if (manifest.name !== 'coterie') throw new Error('it holds another package')
     if (manifest.version === '0.1.0') throw new Error(`0.1.0 has no rolling upgrade: ${FULL_STOP_STEPS}`)
     const entry = pathToFileURL(resolve(directory, manifest.exports['.'].default))

@@ -30,7 +30,7 @@ const UNSEEN = -1
 /** Represents an absent key: before the first write, and after a delete. */
 const NONE = 0
 
-interface Step {
+interface RegisterStep {
   readonly start: number
   readonly value: number
   readonly isWrite: boolean
@@ -40,7 +40,7 @@ interface Step {
 }
 
 interface Prepared {
-  readonly steps: readonly Step[]
+  readonly steps: readonly RegisterStep[]
   /**
    * For each value that is written only once: the start of the last operation that observed it. The register must keep
    * the value until then (fact 3).
@@ -87,7 +87,7 @@ function prepare(history: readonly HistoryOperation[]): Prepared {
   for (const operation of history) {
     if (isWriteOperation(operation)) writersOf.set(numberOf(operation), (writersOf.get(numberOf(operation)) ?? 0) + 1)
   }
-  const steps: Step[] = []
+  const steps: RegisterStep[] = []
   for (const operation of history) {
     const value = numberOf(operation)
     const isWrite = isWriteOperation(operation)
@@ -113,7 +113,7 @@ function prepare(history: readonly HistoryOperation[]): Prepared {
 interface Event {
   readonly time: number
   readonly isEnd: boolean
-  readonly step: Step
+  readonly step: RegisterStep
 }
 
 /**
@@ -135,21 +135,21 @@ function add(configurations: Configurations, value: number, happened: bigint): b
 
 /** The operations in flight. Each occupies a slot, which is its bit in the bitsets. */
 class Pending {
-  readonly #slots: (Step | undefined)[] = []
-  readonly #slotOf = new Map<Step, number>()
+  readonly #slots: (RegisterStep | undefined)[] = []
+  readonly #slotOf = new Map<RegisterStep, number>()
 
-  open(step: Step): void {
+  open(step: RegisterStep): void {
     let slot = this.#slots.indexOf(undefined)
     if (slot === -1) slot = this.#slots.length
     this.#slots[slot] = step
     this.#slotOf.set(step, slot)
   }
 
-  bit(step: Step): bigint {
+  bit(step: RegisterStep): bigint {
     return 1n << BigInt(this.#slotOf.get(step)!)
   }
 
-  close(step: Step): void {
+  close(step: RegisterStep): void {
     this.#slots[this.#slotOf.get(step)!] = undefined
     this.#slotOf.delete(step)
   }
@@ -223,7 +223,7 @@ interface ValueConstraints {
  * Returns every configuration in which `step` has taken effect, with its bit cleared so that the slot can be reused.
  */
 function linearize(
-  step: Step,
+  step: RegisterStep,
   pending: Pending,
   before: Configurations,
   { isNeeded, mayExpire }: ValueConstraints

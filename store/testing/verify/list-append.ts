@@ -147,9 +147,13 @@ function checkReads({ key, writers, reads }: KeyHistory, order: readonly number[
   return undefined
 }
 
-type Link = (from: ListTransaction | undefined, to: ListTransaction | undefined, dependency: Dependency) => void
+type AddDependency = (
+  from: ListTransaction | undefined,
+  to: ListTransaction | undefined,
+  dependency: Dependency
+) => void
 
-function linkKey({ writers, reads }: KeyHistory, order: readonly number[], link: Link): void {
+function linkKey({ writers, reads }: KeyHistory, order: readonly number[], link: AddDependency): void {
   const inOrder = order.map(element => writers.get(element)!)
   const seen = new Set(order)
   const unseen = [...writers].flatMap(([element, writer]) =>
@@ -164,7 +168,7 @@ function linkKey({ writers, reads }: KeyHistory, order: readonly number[], link:
 }
 
 /** Links each transaction to the latest ones that ended before it started. Earlier ones follow by transitivity. */
-function linkRealTime(history: readonly ListTransaction[], link: Link): void {
+function linkRealTime(history: readonly ListTransaction[], link: AddDependency): void {
   const ends = history.filter(({ outcome }) => outcome === 'ok').sort((a, b) => a.end - b.end)
   let latest: ListTransaction[] = []
   let next = 0

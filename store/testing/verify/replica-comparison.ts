@@ -33,7 +33,7 @@ export interface ReplicaComparison {
 }
 
 /** A replica, replayed up to the log index at which all replicas are compared. */
-interface Replica {
+interface ReplayedReplica {
   readonly name: string
   readonly log: readonly Entry[]
   readonly data: Map<string, StoredValue>
@@ -80,7 +80,7 @@ async function replicasOf(
   partition: number,
   nodes: readonly ComparedNode[],
   problem: (message: string) => void
-): Promise<Replica[]> {
+): Promise<ReplayedReplica[]> {
   const group = latestGroup(partition, nodes)
   if (group === undefined) {
     problem('no node has a replica group for it')
@@ -103,7 +103,7 @@ async function replicasOf(
     }
   }
   const to = Math.max(0, ...members.map(({ stored }) => stored.state.applied))
-  const replicas: Replica[] = []
+  const replicas: ReplayedReplica[] = []
   for (const {
     node: { name, directory },
     stored: { state, entries },
@@ -209,7 +209,7 @@ function replay(
   return undefined
 }
 
-function diffData(a: Replica, b: Replica): string | undefined {
+function diffData(a: ReplayedReplica, b: ReplayedReplica): string | undefined {
   for (const key of new Set([...a.data.keys(), ...b.data.keys()])) {
     const [ours, theirs] = [formatValue(a.data.get(key)), formatValue(b.data.get(key))]
     if (ours !== theirs) return `at ${formatKey(key)} ${a.name} has ${ours}, and ${b.name} has ${theirs}`
@@ -228,7 +228,7 @@ function contentOf({ body }: Entry, withValues: boolean): string {
 
 const hasValues = ({ body }: Entry): boolean => body.kind !== 'write' || body.operations !== null
 
-function diffLogs(a: Replica, b: Replica): string | undefined {
+function diffLogs(a: ReplayedReplica, b: ReplayedReplica): string | undefined {
   const theirs = new Map(b.log.map(entry => [entry.seq, entry]))
   for (const entry of a.log) {
     const other = theirs.get(entry.seq)

@@ -58,7 +58,7 @@ export interface VerifyReport {
 }
 
 /** The input to `reportOf`. */
-export interface Findings {
+export interface VerifyFindings {
   readonly seed: number
   readonly events: VerifyReport['events']
   readonly rounds: readonly WorkloadResult[]
@@ -83,7 +83,7 @@ const isScan = ({ call, end }: HistoryOperation): boolean =>
 const calls = (history: readonly HistoryOperation[], matching: (operation: HistoryOperation) => boolean): number =>
   new Set(history.filter(matching).map(({ call }) => call?.number)).size
 
-export function reportOf(findings: Findings): VerifyReport {
+export function reportOf(findings: VerifyFindings): VerifyReport {
   const { seed, events, rounds, transactions, statuses, disks, coordination, problems } = findings
   const count = (of: (round: WorkloadResult) => number): number => rounds.reduce((total, round) => total + of(round), 0)
   const errors: Record<string, number> = {}

@@ -102,11 +102,11 @@ const TTL_MS_MAX = 2000
 /** A round this long has a few thousand operations, which take under a second to check. */
 const ROUND_MS = 10_000
 
-type ResolvedOptions = Required<Omit<VerifyOptions, 'historyFile' | 'signal' | 'storage' | 'upgradeFrom'>> &
+type ResolvedVerifyOptions = Required<Omit<VerifyOptions, 'historyFile' | 'signal' | 'storage' | 'upgradeFrom'>> &
   Pick<VerifyOptions, 'signal' | 'storage'> & { readonly oldRelease: InstalledRelease | undefined }
 
-class Verification {
-  readonly #options: ResolvedOptions
+class VerifyRun {
+  readonly #options: ResolvedVerifyOptions
   readonly #cluster: ProcessCluster
   readonly #clients: readonly Client[]
   readonly #churn: Churn
@@ -120,7 +120,7 @@ class Verification {
   readonly #workers: WorkerWorkload | undefined
 
   constructor(
-    options: ResolvedOptions,
+    options: ResolvedVerifyOptions,
     cluster: ProcessCluster,
     clients: readonly Client[],
     file: HistoryFile | undefined
@@ -328,7 +328,7 @@ export async function verify(options: VerifyOptions = {}): Promise<VerifyReport>
     try {
       for (let index = 0; index < CLIENTS; index++)
         clients.push(await (oldRelease?.connect ?? connect)([...cluster.addresses]))
-      return await new Verification(resolved, cluster, clients, file).run()
+      return await new VerifyRun(resolved, cluster, clients, file).run()
     } finally {
       await Promise.all(clients.map(client => client.close()))
       await cluster.close()

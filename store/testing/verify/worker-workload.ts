@@ -36,7 +36,7 @@ interface WorkerWorkloadComponents {
   readonly problem: (sentence: string) => void
 }
 
-type Worker = Subprocess<WorkerEvent>
+type WorkerProcess = Subprocess<WorkerEvent>
 
 const PROGRAM = join(CLI, '../../testing/verify/worker-program.js')
 const WORKERS = 3
@@ -54,8 +54,8 @@ export class WorkerWorkload {
   readonly #components: WorkerWorkloadComponents
   readonly #seed: number
   /** Every worker that was started. Its index is its number. */
-  readonly #workers: Worker[] = []
-  readonly #alive = new Set<Worker>()
+  readonly #workers: WorkerProcess[] = []
+  readonly #alive = new Set<WorkerProcess>()
   readonly #jobs: AddedJob[] = []
   readonly #missing: string[] = []
   readonly #faults = { pauses: 0, kills: 0 }
@@ -73,7 +73,7 @@ export class WorkerWorkload {
 
   #start(): void {
     const args = [String(this.#workers.length), String(this.#seed), ...this.#components.addresses]
-    const worker: Worker = new Subprocess('worker', PROGRAM, args)
+    const worker: WorkerProcess = new Subprocess('worker', PROGRAM, args)
     this.#workers.push(worker)
     this.#alive.add(worker)
   }
@@ -105,7 +105,7 @@ export class WorkerWorkload {
     const wait = async (ms: number): Promise<void> => {
       for (const end = machineNow() + ms; machineNow() < end && !isDone(); ) await sleep(THINK_MS)
     }
-    const tokenOf = ({ events }: Worker): number => eventsOf(events, 'granted').at(-1)?.token ?? 0
+    const tokenOf = ({ events }: WorkerProcess): number => eventsOf(events, 'granted').at(-1)?.token ?? 0
     for (;;) {
       await wait(FAULT_DELAY_MS_MAX * random.next())
       if (isDone()) return
@@ -128,7 +128,7 @@ export class WorkerWorkload {
   }
 
   /** Kills a worker. If its ephemeral key is already missing, it first gets time to learn of the loss. */
-  async #kill(worker: Worker): Promise<void> {
+  async #kill(worker: WorkerProcess): Promise<void> {
     const { client, problem } = this.#components
     const key = eventsOf(worker.events, 'announced').at(-1)?.key
     // A key that cannot be read during an outage is not known to be missing.

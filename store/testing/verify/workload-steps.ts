@@ -11,10 +11,10 @@ interface Condition {
   readonly ifVersion?: number
   readonly ifAbsent?: boolean
 }
-interface PutOptions extends Condition {
+interface WorkloadPutOptions extends Condition {
   readonly ttlMs?: number
 }
-type BatchEntry = Condition &
+type WorkloadBatchEntry = Condition &
   (
     | { readonly type: 'put'; readonly key: string; readonly value: string }
     | { readonly type: 'del'; readonly key: string }
@@ -33,14 +33,14 @@ export interface WorkloadDatabase {
   getMany(keys: string[]): Promise<(string | undefined)[]>
   put(key: string, value: string): Promise<void>
   del(key: string, options?: Condition): Promise<void>
-  batch(operations: BatchEntry[]): Promise<void>
+  batch(operations: WorkloadBatchEntry[]): Promise<void>
   /** Needed only for `scan` and `scanTag`. */
   iterator?(range: { gte: string; lt: string; reverse: boolean }): { all(): Promise<[key: string, value: string][]> }
   /** Needed only for `clear`. */
   clear?(range: { gte: string; lt: string; reverse: boolean }): Promise<void>
   getEntry?(key: string): Promise<WorkloadEntry | undefined>
-  putEntry?(key: string, value: string, options?: PutOptions): Promise<number>
-  batchEntries?(operations: BatchEntry[]): Promise<number[]>
+  putEntry?(key: string, value: string, options?: WorkloadPutOptions): Promise<number>
+  batchEntries?(operations: WorkloadBatchEntry[]): Promise<number[]>
 }
 
 /**
@@ -309,7 +309,7 @@ export class Steps {
             const input = this.#value(worker)
             const condition =
               this.#randomInt(3) === 0 ? { options: {}, version: undefined, record: {} } : this.#condition(key, kind)
-            const operation: BatchEntry =
+            const operation: WorkloadBatchEntry =
               kind === 'put'
                 ? { type: 'put', key, value: input, ...condition.options }
                 : { type: 'del', key, ...condition.options }
@@ -362,7 +362,7 @@ export class Steps {
       }
       case 'batch': {
         const operations = this.#someKeys().map(
-          (key): BatchEntry =>
+          (key): WorkloadBatchEntry =>
             this.#randomInt(4) === 0 ? { type: 'del', key } : { type: 'put', key, value: this.#value(worker) }
         )
         return {

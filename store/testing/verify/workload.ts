@@ -102,17 +102,17 @@ interface ConditionFailure {
  * The version that a failed condition observed. Its value is looked up after the run, because the write that produced
  * the version may not have been acknowledged yet.
  */
-interface FailedCondition {
+interface UnresolvedCondition {
   readonly operation: HistoryOperation
   readonly version: number
 }
 
-class Workload {
+class WorkloadRun {
   readonly #components: WorkloadComponents
   readonly #options: Required<Omit<WorkloadOptions, 'weights' | 'largeValues'>>
   readonly #steps: Steps
   readonly #history: HistoryOperation[] = []
-  readonly #failedConditions: FailedCondition[] = []
+  readonly #failedConditions: UnresolvedCondition[] = []
   /** Known values, keyed by key and version. */
   readonly #valueOf = new Map<string, string>()
   readonly #errors = new Map<string, number>()
@@ -274,5 +274,5 @@ class Workload {
  * @throws any client error that has no `code`, since such an error is a bug
  */
 export function runWorkload(components: WorkloadComponents, options: WorkloadOptions): Promise<WorkloadResult> {
-  return new Workload(components, options).run()
+  return new WorkloadRun(components, options).run()
 }

@@ -24,13 +24,13 @@ const MANIFEST_WITH_GET_SYNC = Object.freeze({ ...MANIFEST, getSync: true })
 /** `clear` deletes this many keys per batch. As in LevelDB, it is not atomic. */
 const CLEAR_KEYS_PER_BATCH = 100
 
-interface ReadOptions {
+interface SimulatedReadOptions {
   readonly snapshot?: SimulatedSnapshot
 }
 interface WriteOptions {
   readonly sync?: boolean
 }
-interface RangeOptions extends ReadOptions {
+interface RangeOptions extends SimulatedReadOptions {
   readonly gt?: Uint8Array
   readonly gte?: Uint8Array
   readonly lt?: Uint8Array
@@ -40,9 +40,9 @@ interface RangeOptions extends ReadOptions {
 }
 
 /** The declared constructor takes no arguments, but the real constructor needs the snapshot's owner. */
-const Snapshot = AbstractSnapshot as unknown as new (options: object) => AbstractSnapshot
+const SnapshotBase = AbstractSnapshot as unknown as new (options: object) => AbstractSnapshot
 
-class SimulatedSnapshot extends Snapshot {
+class SimulatedSnapshot extends SnapshotBase {
   readonly content: SortedMap
 
   constructor(content: SortedMap, options: object) {
@@ -144,7 +144,7 @@ export class SimulatedLevel extends AbstractLevel<string | Buffer | Uint8Array, 
     return this.#disk.read(this.#owner, reader)
   }
 
-  #content(options: ReadOptions): SortedMap {
+  #content(options: SimulatedReadOptions): SortedMap {
     return options.snapshot?.content ?? this.#disk.content
   }
 
@@ -162,23 +162,23 @@ export class SimulatedLevel extends AbstractLevel<string | Buffer | Uint8Array, 
     return value === undefined ? undefined : copyOf(value)
   }
 
-  _get(key: Uint8Array, options: ReadOptions): Promise<Uint8Array | undefined> {
+  _get(key: Uint8Array, options: SimulatedReadOptions): Promise<Uint8Array | undefined> {
     return this.read(() => this.#copyOfValue(key, this.#content(options)))
   }
 
-  _getSync(key: Uint8Array, options: ReadOptions): Uint8Array | undefined {
+  _getSync(key: Uint8Array, options: SimulatedReadOptions): Uint8Array | undefined {
     return this.#disk.readNow(() => this.#copyOfValue(key, this.#content(options)))
   }
 
-  _getMany(keys: Uint8Array[], options: ReadOptions): Promise<(Uint8Array | undefined)[]> {
+  _getMany(keys: Uint8Array[], options: SimulatedReadOptions): Promise<(Uint8Array | undefined)[]> {
     return this.read(() => keys.map(key => this.#copyOfValue(key, this.#content(options))))
   }
 
-  _has(key: Uint8Array, options: ReadOptions): Promise<boolean> {
+  _has(key: Uint8Array, options: SimulatedReadOptions): Promise<boolean> {
     return this.read(() => this.#content(options).get(key) !== undefined)
   }
 
-  _hasMany(keys: Uint8Array[], options: ReadOptions): Promise<boolean[]> {
+  _hasMany(keys: Uint8Array[], options: SimulatedReadOptions): Promise<boolean[]> {
     return this.read(() => keys.map(key => this.#content(options).get(key) !== undefined))
   }
 
