@@ -69,8 +69,10 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
   STORE_ENGINE_MISSING: 'install the package in the project that has Coterie, or with --global if Coterie is global',
   STORE_ROLLED_BACK: ({ command }) =>
     command === 'start'
-      ? 'if the other nodes have current data, start this node with an empty --directory and a --seed; if all were restored from snapshots, start all with --restored and run coterie force --restored'
-      : 'if the nodes were restored from snapshots, restart all with --restored and run coterie force --restored',
+      ? 'if the other nodes have current data, start this node with an empty --directory and a --seed; ' +
+        'if all were restored from file-system snapshots, start all with --restored and run coterie force --restored'
+      : 'if the nodes were restored from file-system snapshots, ' +
+        'restart all with --restored and run coterie force --restored',
   // The node may be running without having joined yet.
   STORE_NO_SEED: ({ node }) =>
     `check that a node is running and has joined with coterie status --node ${node}; ${TLS}; choose another node with --node host:port, or run one with coterie start`,

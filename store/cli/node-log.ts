@@ -188,7 +188,7 @@ export class NodeLog {
       plan: { epoch, moves },
       sinceMs
     } = this.#rebalance
-    const { planned, done, superseded, bytes } = rebalances.find(page => page.epoch === epoch) ?? {
+    const { planned, done, superseded, bytes } = rebalances.find(rebalance => rebalance.epoch === epoch) ?? {
       planned: 0,
       done: 0,
       superseded: 0,

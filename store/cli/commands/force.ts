@@ -3,7 +3,8 @@
  * Data that only those stores held is lost.
  *
  * Without `--accept-loss` this is a dry run. With it, exactly the printed plan is applied: the order takes effect in
- * the next configuration or not at all. It also works if the cluster has no quorum, or was started on snapshots.
+ * the next configuration or not at all. It also works if the cluster has no quorum, or was started on file-system
+ * snapshots.
  */
 import { count, list } from '../../../membership/base/index.ts'
 import { createSystemClock } from '../../../membership/environment/index.ts'
@@ -24,7 +25,8 @@ const LOST_WARNING = [
 ]
 
 const RESTORED_WARNING = [
-  'First make sure that the nodes from which the snapshots were taken are stopped. Add --accept-loss to proceed.'
+  'First make sure that the nodes from which the file-system snapshots were taken are stopped. ' +
+    'Add --accept-loss to proceed.'
 ]
 
 const TORN_TRANSACTIONS =
@@ -63,7 +65,8 @@ function describePlan({ partitions, refused, more, order }: ForcePlan, terminal:
   if (recovery === undefined) return
   const addresses = recovery.members.map(({ address }) => address).sort()
   const voters = recovery.members.filter(isVoter).map(({ address }) => address)
-  const cause = recovery.skippedVersions === undefined ? 'has lost its quorum' : 'was restored from snapshots'
+  const cause =
+    recovery.skippedVersions === undefined ? 'has lost its quorum' : 'was restored from file-system snapshots'
   terminal.out(`The cluster ${cause}. It continues with ${list(addresses)}.`)
   if (voters.length < addresses.length || voters.length === 1)
     terminal.out(`Only ${list(voters.sort())} will vote. Add voters before you stop a node that votes.`)

@@ -11,8 +11,8 @@
  * - `condition`: null, or `{ value }` if the write applies only when the key has that value (null means absent).
  * - `version`: the version that the write produced or the read returned, or null if unknown.
  * - `action`, `call`: the client method, and a call number that is unique per key prefix. A batch, a `getMany` and a
- *   scan have one line per key, including the keys that a scan did not find. The lines of a `scanTag` are a snapshot of
- *   one partition, and the writes of a `batchIf` are atomic.
+ *   scan have one line per key, including the keys that a scan did not find. The lines of a `scanTag` are a consistent
+ *   view of one partition, and the writes of a `batchIf` are atomic.
  * - `outcome`: `ok`; `failed` if the operation definitely had no effect; or `unknown` for a read without a response,
  *   and for a write that may have taken effect at any time after its start, or never.
  *

@@ -17,7 +17,7 @@ export interface HistoryCall {
   readonly number: number
   /** The workload action that made the call. */
   readonly action: string
-  /** True if the result is a single page, and therefore a snapshot of one partition. */
+  /** True if the result is a single page, and therefore a consistent view of one partition. */
   readonly page?: true
 }
 

@@ -1,7 +1,7 @@
 /**
- * Checks that each page of a scan is a snapshot of its partition. A page that reflects a write must also reflect all
- * earlier writes to other keys, and must contain all of a batch or none of it. checker.ts covers the linearizability of
- * individual keys.
+ * Checks that each page of a scan is a consistent view of its partition. A page that reflects a write must also reflect
+ * all earlier writes to other keys, and must contain all of a batch or none of it. checker.ts covers the
+ * linearizability of individual keys.
  *
  * A version is the log index of a write, so the highest version in a page is a lower bound on the log index at which
  * the page was read. No key in the page may have a value that was overwritten or deleted at or before that index.

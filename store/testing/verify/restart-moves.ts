@@ -35,7 +35,7 @@ export function restartMoves(
   let moves = 0
   const problems: string[] = []
   for (const [index, { rebalanceTotals, partitions }] of after.entries()) {
-    // Only snapshots are copies. A returning node's slots count as `done` too, although it gets only the missed writes.
+    // `snapshots` counts full transfers. `done` would include a returning node, which gets only the writes it missed.
     const copied = rebalanceTotals.snapshots - before[index]!.rebalanceTotals.snapshots
     const expected = index === heir ? 1 : 0
     moves += copied

@@ -3,7 +3,7 @@
  * guarantees:
  *
  * - The history of every key is linearizable, including scans and failed conditions.
- * - A key's version only increases, and each page of a scan is a snapshot of its partition.
+ * - A key's version only increases, and each page of a scan is a consistent view of its partition.
  * - Transactions across partitions are strictly serializable (list-append.ts).
  * - Locks, elections, counter values and job periods each go to exactly one client.
  * - No acknowledged write is lost. Values expire after their TTL, and never before.

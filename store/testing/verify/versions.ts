@@ -3,7 +3,7 @@
  * never sees a lower version.
  *
  * A version is the log index of a write, so both rules follow from linearizability. They are much cheaper to check,
- * though, and they also catch problem version numbers.
+ * though, and they also catch wrong version numbers.
  *
  * Pure.
  */

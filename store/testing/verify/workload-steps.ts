@@ -96,7 +96,7 @@ export interface KeyResult {
 /** One call by a worker. */
 export interface WorkloadStep {
   readonly action: WorkloadAction
-  /** True if the result is a single page, and therefore a snapshot of its keys. */
+  /** True if the result is a single page, and therefore a consistent view of its keys. */
   readonly page?: true
   /** The operation to record for each key. */
   readonly records: Pick<HistoryOperation, 'key' | 'kind' | 'input' | 'expected'>[]

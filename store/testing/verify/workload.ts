@@ -79,7 +79,7 @@ export interface WorkloadResult {
   readonly failedDefinite: number
   /** Failures with an unknown outcome. */
   readonly failedIndefinite: number
-  /** ConditionFailure counts by error code, sorted by code. */
+  /** Failure counts by error code, sorted by code. */
   readonly errors: Readonly<Record<string, number>>
   /** The longest interval in which no operation succeeded. */
   readonly longestGapMs: number

@@ -29,7 +29,7 @@ type Fault =
   | 'a batch that partly applies despite a failed condition'
   | 'a scan that omits a key'
   | 'a scan that returns a stale value'
-  | 'a tag scan that is not a snapshot'
+  | 'a tag scan that is not consistent'
   | 'a scan that returns a deleted key'
 
 class DatabaseError extends Error {
@@ -169,7 +169,7 @@ class TestDatabase implements WorkloadDatabase {
     return {
       all: async () => {
         const within = (key: string): boolean => key >= gte && key < lt
-        const torn = gte.includes('{') && this.#fault === 'a tag scan that is not a snapshot'
+        const torn = gte.includes('{') && this.#fault === 'a tag scan that is not consistent'
         // A torn scan reads each key at a different instant.
         const found = torn
           ? (
@@ -226,7 +226,7 @@ const faults: readonly Fault[] = [
   'a batch that partly applies despite a failed condition',
   'a scan that omits a key',
   'a scan that returns a stale value',
-  'a tag scan that is not a snapshot',
+  'a tag scan that is not consistent',
   'a scan that returns a deleted key'
 ]
 
