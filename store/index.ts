@@ -29,14 +29,13 @@ export {
 export type { AnnouncementStatus } from './admin/announcement-timer.ts'
 export type { BurstStatus } from './admin/burst.ts'
 export type { ClusterChange, Controls } from './protocol/cluster-change.ts'
-export { Client, type ClientOptions } from './client/client.ts'
+export { Client, type ClientOptions, type ClientSublevel, type SublevelMethods } from './client/client.ts'
 export type { CheckProgress, CheckReport, ClusterCheckOptions } from './client/check.ts'
 export type { Damage } from './protocol/scrub-messages.ts'
 export type { ScrubStatus } from './admin/scrub-status.ts'
 export { type ClientComponents } from './client/components.ts'
 export { connect, type ConnectOptions } from './client/connect.ts'
 export { CoterieLevel, type CoterieLevelOptions } from './client/level.ts'
-export { type ClientSublevel, type SublevelMethods } from './client/sublevel.ts'
 export {
   type AnyCommands,
   type CommandEntry,

@@ -1,13 +1,12 @@
 /** `coterie/client`: the client alone. It loads no native code and no server, so it can be bundled. */
 /// <reference types="node" preserve="true" />
 export { tlsFromFiles } from '../../membership/transport/client.ts'
-export { Client, type ClientOptions } from './client.ts'
+export { Client, type ClientOptions, type ClientSublevel, type SublevelMethods } from './client.ts'
 export type { CheckProgress, CheckReport, ClusterCheckOptions } from './check.ts'
 export type { Damage } from '../protocol/scrub-messages.ts'
 export { type ClientComponents } from './components.ts'
 export { connect, type ConnectOptions } from './connect.ts'
 export { CoterieLevel, type CoterieLevelOptions } from './level.ts'
-export { type ClientSublevel, type SublevelMethods } from './sublevel.ts'
 export {
   type AnyCommands,
   type CommandEntry,

@@ -12,13 +12,10 @@ import {
   type AbstractDelOptions,
   type AbstractGetManyOptions,
   type AbstractGetOptions,
-  type AbstractHasManyOptions,
-  type AbstractHasOptions,
   type AbstractIterator,
   type AbstractIteratorOptions,
   type AbstractKeyIterator,
   type AbstractKeyIteratorOptions,
-  type AbstractLevel,
   type AbstractPutOptions,
   AbstractSublevel,
   type AbstractSublevelOptions,
@@ -32,35 +29,17 @@ import { batchWithChecks, hasChecks } from './batch-checks.ts'
 import { batchOptions, ChainedBatch } from './chained-batch.ts'
 import { ignoredOptionsOf } from './ignored-options.ts'
 import { completeErrors, LEVEL_METHODS, rethrowFromListener, withCompleteErrors } from './level-errors.ts'
-import type {
-  BatchOptions,
-  CallOptions,
-  ClientBatchOperation,
-  ClientChainedBatch,
-  DelConditions,
-  EncodingOptions,
-  GivenEncoding,
-  CountOptions,
-  IncrementOptions,
-  TouchOptions,
-  PageOptions,
-  PutOptions,
-  ReadOptions,
-  TypeOfEncoding,
-  TypedOperation,
-  TypedOperations
-} from './options.ts'
+import type { ClientBatchOperation, CountOptions, IncrementOptions, TouchOptions } from './options.ts'
 import { clearOptions, encodeCountOptions, storedKey, withEncodedPrefix } from './range.ts'
 import { type Snapshot, type SnapshotOptions, snapshotOptions } from './snapshot/snapshot.ts'
 import { TransactionRun } from './transactions/run.ts'
 import type { AnySublevel, Transaction, TransactionOptions } from './transactions/transaction.ts'
 import { lengthOf, readEntries, readEntry, type VersionedEntry, writeEntries } from './versions.ts'
-import type { SyncEvent, SyncWatchOptions, WatchOptions } from './watch/events.ts'
+import type { SyncEvent, WatchOptions } from './watch/events.ts'
 import type { Watcher } from './watch/watcher.ts'
 import { isObjectText } from './object-warning.ts'
-import type { WithEncoding, WithKeyEncoding, WithValueEncoding } from './typing.ts'
 
-type Format = Buffer | Uint8Array
+export type Format = Buffer | Uint8Array
 
 /** Starts a watch of stored keys. The client passes this function to its sublevels. */
 export type WatchBytes = <K, V>(
@@ -127,261 +106,15 @@ export const SUBLEVEL_METHODS = Object.freeze({
   transaction: true
 })
 
-/**
- * The methods that a sublevel adds to abstract-level's, or extends with more options. Keys omit the sublevel's prefix,
- * and use its encodings.
- */
-export interface SublevelMethods<K, V> {
-  /**
-   * Reads the value of a key in this sublevel, or undefined if it does not exist.
-   * @throws as `Client.get`
-   */
-  get(key: K): Promise<V | undefined>
-  get<K2 = K, V2 = V>(
-    key: K2,
-    options: AbstractGetOptions<K2, V2> & ReadOptions & WithEncoding
-  ): Promise<V2 | undefined>
-  get(key: K, options: AbstractGetOptions<K, V> & ReadOptions): Promise<V | undefined>
-  get<K2 = K, V2 = V>(key: NoInfer<K2>, options: AbstractGetOptions<K2, V2> & ReadOptions): Promise<V2 | undefined>
-  /**
-   * Reads the values of several keys in this sublevel.
-   * @throws as `Client.getMany`
-   */
-  getMany(keys: K[]): Promise<(V | undefined)[]>
-  getMany<K2 = K, V2 = V>(
-    keys: K2[],
-    options: AbstractGetManyOptions<K2, V2> & ReadOptions & WithEncoding
-  ): Promise<(V2 | undefined)[]>
-  getMany(keys: K[], options: AbstractGetManyOptions<K, V> & ReadOptions): Promise<(V | undefined)[]>
-  getMany<K2 = K, V2 = V>(
-    keys: NoInfer<K2>[],
-    options: AbstractGetManyOptions<K2, V2> & ReadOptions
-  ): Promise<(V2 | undefined)[]>
-  /**
-   * Checks whether a key exists in this sublevel.
-   * @throws as `Client.has`
-   */
-  has(key: K): Promise<boolean>
-  has<K2 = K>(key: K2, options: AbstractHasOptions<K2> & ReadOptions & WithKeyEncoding): Promise<boolean>
-  has<K2 = K>(key: NoInfer<K2>, options: AbstractHasOptions<K2> & ReadOptions): Promise<boolean>
-  /**
-   * Checks which keys exist in this sublevel.
-   * @throws as `Client.hasMany`
-   */
-  hasMany(keys: K[]): Promise<boolean[]>
-  hasMany<K2 = K>(keys: K2[], options: AbstractHasManyOptions<K2> & ReadOptions & WithKeyEncoding): Promise<boolean[]>
-  hasMany<K2 = K>(keys: NoInfer<K2>[], options: AbstractHasManyOptions<K2> & ReadOptions): Promise<boolean[]>
-  /**
-   * Writes the value of a key in this sublevel, optionally with a condition or a TTL.
-   * @throws as `Client.put`
-   */
-  put(key: K, value: V): Promise<void>
-  put<K2 = K, V2 = V>(
-    key: K2,
-    value: V2,
-    options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions & WithValueEncoding
-  ): Promise<void>
-  put<K2 = K, V2 = V>(
-    key: K2,
-    value: NoInfer<V2>,
-    options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions & WithKeyEncoding
-  ): Promise<void>
-  put<K2 = K, V2 = V>(
-    key: NoInfer<K2>,
-    value: NoInfer<V2>,
-    options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions
-  ): Promise<void>
-  /**
-   * Deletes a key of this sublevel.
-   * @throws as `Client.del`
-   */
-  del(key: K): Promise<void>
-  del<K2 = K>(key: K2, options: AbstractDelOptions<K2> & DelConditions & CallOptions & WithKeyEncoding): Promise<void>
-  del<K2 = K>(key: NoInfer<K2>, options: AbstractDelOptions<K2> & DelConditions & CallOptions): Promise<void>
-  /**
-   * Applies a list of operations to this sublevel. Without arguments, returns a chained batch.
-   * @throws as `Client.batch`
-   */
-  batch(): ClientChainedBatch<AbstractLevel<Format, K, V>, K, V>
-  batch<K2 = K, V2 = V>(
-    operations: Array<ClientBatchOperation<unknown, K2, V2>>,
-    options: AbstractBatchOptions<K2, V2> & PutOptions & BatchOptions & WithEncoding
-  ): Promise<void>
-  batch<K2 = K, V2 = V>(
-    operations: Array<TypedOperation<K2, V2>>,
-    options?: AbstractBatchOptions<K2, V2> & PutOptions & BatchOptions
-  ): Promise<void>
-  batch<Sublevels extends [] | unknown[]>(
-    operations: TypedOperations<K, V, Sublevels>,
-    options?: AbstractBatchOptions<K, V> & PutOptions & BatchOptions
-  ): Promise<void>
-  /**
-   * Like the client's `transaction`, with a `tx` for this sublevel.
-   * @throws as `Client.transaction`
-   */
-  transaction<T>(body: (tx: Transaction<K, V>) => T | Promise<T>, options?: TransactionOptions): Promise<T>
-  /**
-   * Like the client's `snapshot`. Closing the sublevel closes the snapshot.
-   * @throws as `Client.snapshot`
-   */
-  snapshot(options?: SnapshotOptions): Snapshot
-  /** Iterates over a range of this sublevel in key order. */
-  iterator(): AbstractIterator<AbstractLevel<Format, K, V>, K, V>
-  iterator<K2 = K, V2 = V>(
-    options: AbstractIteratorOptions<K2, V2> & PageOptions<K2>
-  ): AbstractIterator<AbstractLevel<Format, K, V>, K2, V2>
-  /** Like `iterator`, but returns only keys. */
-  keys(): AbstractKeyIterator<AbstractLevel<Format, K, V>, K>
-  keys<K2 = K>(
-    options: AbstractKeyIteratorOptions<K2> & PageOptions<K2>
-  ): AbstractKeyIterator<AbstractLevel<Format, K, V>, K2>
-  /** Like `iterator`, but returns only values. */
-  values(): AbstractValueIterator<AbstractLevel<Format, K, V>, K, V>
-  values<K2 = K, V2 = V>(
-    options: AbstractValueIteratorOptions<K2, V2> & PageOptions<K2>
-  ): AbstractValueIterator<AbstractLevel<Format, K, V>, K2, V2>
-  /**
-   * Counts the keys of a range within this sublevel. Like iterators, it includes the keys of nested sublevels.
-   *
-   * @throws as `Client.count`
-   */
-  count<K2 = K>(options?: CountOptions<K2>): Promise<number>
-
-  /**
-   * Atomically adds `by` (1 by default) to the integer that a key of this sublevel holds as text, and returns the sum.
-   *
-   * @throws as `Client.increment`
-   */
-  increment(key: K, by?: number, options?: IncrementOptions<K>): Promise<number>
-
-  /**
-   * Restarts or removes the TTL of a key of this sublevel without changing its value. Returns false if the key is
-   * absent.
-   *
-   * @throws as `Client.touch`
-   */
-  touch(key: K, options?: TouchOptions<K>): Promise<boolean>
-
-  /**
-   * Deletes a range of this sublevel, or all of it. This is not atomic.
-   * @throws as `Client.clear`
-   */
-  clear(): Promise<void>
-  clear<K2 = K>(options: AbstractClearOptions<K2> & PageOptions<K2>): Promise<void>
-  /**
-   * Like the client's `watch` with the `initial` option, for the keys of this sublevel.
-   * @throws as `Client.watch`
-   */
-  watch(prefix: K, options: SyncWatchOptions): Watcher<K, V, SyncEvent<K, V>>
-  /**
-   * Like the client's `watch`, for keys of this sublevel only. `prefix` and the keys of events are without the
-   * sublevel's own prefix, and its encodings apply. Closing the sublevel ends the watch, too.
-   * @throws as `Client.watch`
-   */
-  watch(prefix: K, options?: WatchOptions | null): Watcher<K, V>
-  /**
-   * Reads the value of a key with its version and remaining TTL.
-   * @throws as `Client.getEntry`
-   */
-  getEntry(key: K): Promise<VersionedEntry<V> | undefined>
-  getEntry<K2 = K, V2 = V>(
-    key: K2,
-    options: AbstractGetOptions<K2, V2> & CallOptions & WithEncoding
-  ): Promise<VersionedEntry<V2> | undefined>
-  getEntry(key: K, options: AbstractGetOptions<K, V> & CallOptions): Promise<VersionedEntry<V> | undefined>
-  getEntry<K2 = K, V2 = V>(
-    key: NoInfer<K2>,
-    options: AbstractGetOptions<K2, V2> & CallOptions
-  ): Promise<VersionedEntry<V2> | undefined>
-  /**
-   * Like `getEntry`, for several keys.
-   * @throws as `Client.getEntries`
-   */
-  getEntries(keys: K[]): Promise<(VersionedEntry<V> | undefined)[]>
-  getEntries<K2 = K, V2 = V>(
-    keys: K2[],
-    options: AbstractGetManyOptions<K2, V2> & CallOptions & WithEncoding
-  ): Promise<(VersionedEntry<V2> | undefined)[]>
-  getEntries(keys: K[], options: AbstractGetManyOptions<K, V> & CallOptions): Promise<(VersionedEntry<V> | undefined)[]>
-  getEntries<K2 = K, V2 = V>(
-    keys: NoInfer<K2>[],
-    options: AbstractGetManyOptions<K2, V2> & CallOptions
-  ): Promise<(VersionedEntry<V2> | undefined)[]>
-  /**
-   * Like `put`, but returns the key's new version.
-   * @throws as `Client.putEntry`
-   */
-  putEntry(key: K, value: V): Promise<number>
-  putEntry<K2 = K, V2 = V>(
-    key: K2,
-    value: V2,
-    options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions & WithValueEncoding
-  ): Promise<number>
-  putEntry<K2 = K, V2 = V>(
-    key: K2,
-    value: NoInfer<V2>,
-    options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions & WithKeyEncoding
-  ): Promise<number>
-  putEntry<K2 = K, V2 = V>(
-    key: NoInfer<K2>,
-    value: NoInfer<V2>,
-    options: AbstractPutOptions<K2, V2> & PutOptions & CallOptions
-  ): Promise<number>
-  /**
-   * Like `del`, but returns the version of the deletion.
-   * @throws as `Client.delEntry`
-   */
-  delEntry(key: K): Promise<number>
-  delEntry<K2 = K>(
-    key: K2,
-    options: AbstractDelOptions<K2> & DelConditions & CallOptions & WithKeyEncoding
-  ): Promise<number>
-  delEntry<K2 = K>(key: NoInfer<K2>, options: AbstractDelOptions<K2> & DelConditions & CallOptions): Promise<number>
-  /**
-   * Like `batch`, but returns the version of each operation.
-   * @throws as `Client.batchEntries`
-   */
-  batchEntries<K2 = K, V2 = V>(
-    operations: Array<ClientBatchOperation<unknown, K2, V2>>,
-    options: AbstractBatchOptions<K2, V2> & PutOptions & BatchOptions & WithEncoding
-  ): Promise<number[]>
-  batchEntries<K2 = K, V2 = V>(
-    operations: Array<TypedOperation<K2, V2>>,
-    options?: AbstractBatchOptions<K2, V2> & PutOptions & BatchOptions
-  ): Promise<number[]>
-  batchEntries<Sublevels extends [] | unknown[]>(
-    operations: TypedOperations<K, V, Sublevels>,
-    options?: AbstractBatchOptions<K, V> & PutOptions & BatchOptions
-  ): Promise<number[]>
-  /**
-   * Creates a nested sublevel. The types of its keys and values are inferred from its encodings.
-   * @throws {Error} LEVEL_INVALID_PREFIX
-   */
-  sublevel(name: string | string[]): ClientSublevel<AbstractLevel<Format, K, V>>
-  sublevel<KeyEncoding extends GivenEncoding = 'utf8', ValueEncoding extends GivenEncoding = 'utf8'>(
-    name: string | string[],
-    options: SublevelEncodings<KeyEncoding, ValueEncoding>
-  ): ClientSublevel<AbstractLevel<Format, K, V>, TypeOfEncoding<KeyEncoding>, TypeOfEncoding<ValueEncoding>>
-  sublevel<K2 = string, V2 = string>(
-    name: string | string[],
-    options: AbstractSublevelOptions<K2, V2>
-  ): ClientSublevel<AbstractLevel<Format, K, V>, K2, V2>
+/** The client's methods that a sublevel calls with stored keys. `Client` is not imported, because it imports this file. */
+interface Root {
+  count(options: CountOptions<Uint8Array>): Promise<number>
+  increment(key: Uint8Array, by: number | undefined, options: IncrementOptions<Uint8Array>): Promise<number>
+  touch(key: Uint8Array, options: TouchOptions<Uint8Array>): Promise<boolean>
+  transaction<T>(body: (tx: Transaction<unknown, unknown>) => T | Promise<T>, options?: TransactionOptions): Promise<T>
 }
 
-/** The options of a sublevel that set at least one encoding. */
-export type SublevelEncodings<KeyEncoding, ValueEncoding> = Omit<
-  AbstractSublevelOptions<unknown, unknown>,
-  'keyEncoding' | 'valueEncoding'
-> &
-  EncodingOptions<KeyEncoding, ValueEncoding>
-
-/**
- * A sublevel of a client, as returned by `sublevel`. It has the methods of abstract-level and {@link SublevelMethods}.
- */
-export type ClientSublevel<Parent, K = string, V = string> = SublevelMethods<K, V> &
-  AbstractSublevel<Parent, Format, K, V>
-
-/** The class behind `ClientSublevel`, which is the type that users see. */
+/** The class behind `ClientSublevel` (client.ts), which is the type that users see. */
 export class WatchableSublevel<Parent, K = string, V = string> extends AbstractSublevel<Parent, Format, K, V> {
   readonly #watchBytes: WatchBytes
   /** Aborted when the sublevel starts to close. */
@@ -469,14 +202,13 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
     return storedKey(this, key, optionChecks.record(options, 'options').keyEncoding)
   }
 
-  /** The client, for calls with stored keys. */
-  #client(): Pick<SublevelMethods<Uint8Array, never>, 'count' | 'increment' | 'touch'> {
+  #client(): Root {
     if (this.status === 'closing' || this.status === 'closed')
       throw (
         (this.db as { readonly openError?: Error }).openError ??
         new StoreError('STORE_CLOSED', 'the sublevel is not open')
       )
-    return this.db as SublevelMethods<Uint8Array, never>
+    return this.db as Root
   }
 
   override batch(...args: [] | [unknown] | [unknown, unknown]): ChainedBatch<this, K, V> & Promise<void> {
@@ -488,7 +220,7 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
   }
 
   async transaction<T>(body: (tx: Transaction<K, V>) => T | Promise<T>, options?: TransactionOptions): Promise<T> {
-    const client = this.db as unknown as Pick<SublevelMethods<unknown, unknown>, 'transaction'>
+    const client = this.db as Root
     // The client rejects anything but a function.
     return await client.transaction(
       typeof body === 'function' ? tx => body(tx.sublevel(this as object as AnySublevel<K, V>)) : body,

@@ -5,7 +5,13 @@
  * Mutations caught (by the compiler): types are not inferred from encodings; explicit types are ignored.
  */
 import { expect, expectTypeOf, test } from 'vitest'
-import { type Client, type ClientSublevel, type CommandStore, connect } from '../../../../store/index.ts'
+import {
+  type Client,
+  type ClientSublevel,
+  type CommandStore,
+  connect,
+  type VersionedEntry
+} from '../../../../store/index.ts'
 
 interface User {
   readonly name: string
@@ -91,6 +97,29 @@ export async function types(): Promise<void> {
   await part.clear({ gte: 'a', deadlineMs: 5 })
   // @ts-expect-error a client of texts takes no objects
   await text.put('ada', { name: 'Ada' })
+}
+
+/** Compiled, never called. */
+export async function entryTypes(db: Client<string, User>): Promise<void> {
+  const users = db.sublevel<string, User>('users', { valueEncoding: 'json' })
+  type Found = VersionedEntry<User> | undefined
+  expectTypeOf(await db.getEntry('a', { consistency: 'stale' })).toEqualTypeOf<Found>()
+  expectTypeOf(await db.getEntries(['a'], { consistency: 'stale' })).toEqualTypeOf<Found[]>()
+  expectTypeOf(await users.getEntry('a', { consistency: 'session', deadlineMs: 5 })).toEqualTypeOf<Found>()
+  expectTypeOf(await users.getEntries(['a'], { consistency: 'session', deadlineMs: 5 })).toEqualTypeOf<Found[]>()
+  expectTypeOf(
+    await users.getEntries<string, string>(['a'], { consistency: 'stale', valueEncoding: 'utf8' })
+  ).toEqualTypeOf<(VersionedEntry<string> | undefined)[]>()
+  // @ts-expect-error there is no such consistency
+  await db.getEntries(['a'], { consistency: 'weak', deadlineMs: 5 })
+  // @ts-expect-error there is no such consistency
+  await users.getEntry('a', { consistency: 'weak', deadlineMs: 5 })
+
+  // With the types of 0.2.0, these calls could get a `consistency` only from a variable.
+  const options = { consistency: 'stale', deadlineMs: 5 }
+  expectTypeOf(await db.getEntries(['a'], options)).toEqualTypeOf<Found[]>()
+  expectTypeOf(await users.getEntry('a', options)).toEqualTypeOf<Found>()
+  expectTypeOf(await users.getEntries(['a'], options)).toEqualTypeOf<Found[]>()
 }
 
 /** Compiled, never called. */
