@@ -69,22 +69,16 @@ export class RestoreControl {
   }
 
   /** Returns an epoch in which the change is in effect. */
-  async #send(configure: RestoreChange, deadline: number): Promise<number> {
+  async #send(change: RestoreChange, deadline: number): Promise<number> {
     const { runner, clock } = this.#client
     const { deadlineMs, signal } = this.#options
     for (; ; this.#member++) {
       const { members } = runner.router
-      const payload = {
-        kind: 'status',
-        address: members[this.#member % members.length]!,
-        change: { configure }
-      } as const
+      const address = members[this.#member % members.length]!
+      const options = { deadlineMs: Math.min(deadlineMs, MEMBER_TIMEOUT_MS), signal }
       try {
-        const response = await runner.perform(payload, -1, 0, {
-          deadlineMs: Math.min(deadlineMs, MEMBER_TIMEOUT_MS),
-          signal
-        })
-        return (response as { readonly status: { readonly epoch: number } }).status.epoch
+        const status = await runner.ask(address, { kind: 'configure', change }, options)
+        return (status as { readonly epoch: number }).epoch
       } catch (error) {
         if (!(error instanceof StoreError && MEMBER_ERRORS.includes(error.code)) || clock.now() > deadline) throw error
       }

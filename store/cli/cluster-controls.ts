@@ -54,7 +54,7 @@ export async function oneNodeOf(target: ClusterTarget): Promise<ClusterTarget> {
 export async function configure(node: ClusterTarget, change: ClusterChange): Promise<NodeStatus> {
   const refusal = levelRefusal(change, (await fetchState(node)).controls)
   if (refusal !== undefined) throw new StoreError(refusal.code, refusal.message)
-  return (await requireStatuses(node, { configure: change }))[0]!
+  return (await requireStatuses(node, { kind: 'configure', change }))[0]!
 }
 
 /**

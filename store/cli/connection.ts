@@ -8,10 +8,10 @@ import { createSystemClock, createSystemRandom, silentLog } from '../../membersh
 import { createWebSocketTransport, type TlsSource, type TokenSource } from '../../membership/transport/index.ts'
 import { checkAddress } from '../protocol/address.ts'
 import type { Client } from '../client/client.ts'
-import type { CallPayload } from '../client/call.ts'
+import type { AdminCallBody, ChangeBody } from '../client/call.ts'
 import { callDeadlineMs, fillSessionOptions } from '../client/options.ts'
 import type { Runner } from '../client/runner.ts'
-import type { ClusterView, NodeChange } from '../protocol/client-messages.ts'
+import type { ClusterView } from '../protocol/client-messages.ts'
 import { StoreError } from '../errors.ts'
 import type { NodeReport } from '../admin/cluster-health.ts'
 import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
@@ -98,27 +98,26 @@ function unwrap<T>(result: NodeResult<T>): T {
 }
 
 /**
- * Sends the same status request to all nodes in parallel. A request that changes a node must name the cluster, so in
+ * Sends the same admin request to all nodes in parallel. A request that changes a node must name the cluster, so in
  * that case the view is fetched first and all nodes must belong to the same cluster.
  */
 async function queryNodes<T>(
   nodes: readonly string[],
   target: ClusterTarget,
-  request: Omit<CallPayload & { kind: 'status' }, 'kind' | 'address'>
+  body: AdminCallBody
 ): Promise<NodeResult<T>[]> {
+  const { isChange } = await import('../client/call.ts')
   return await withRunner(nodes, target, async runner => {
-    const isChange = request.change !== undefined
     // Without a quorum there may be no view. Such an order names its configuration instead.
-    if (isChange && request.change?.force?.recovery === undefined)
+    if (isChange(body) && (body.kind !== 'force' || body.force.recovery === undefined))
       await reach(target, runner.refresh(target.deadlineMs))
     const results = Promise.all(
       nodes.map(async (node): Promise<NodeResult<T>> => {
         try {
-          const send = (signal?: AbortSignal): Promise<unknown> =>
-            runner.perform({ kind: 'status', address: node, ...request }, -1, 0, { signal })
+          const send = (signal?: AbortSignal): Promise<unknown> => runner.ask(node, body, { signal })
           // A change may have taken effect before its node went down, which only the runner can tell.
-          const answer = await (isChange || target.nodes.includes(node) ? send() : unlessRefused(node, send))
-          return { node, status: (answer as { status?: unknown }).status as T }
+          const status = await (isChange(body) || target.nodes.includes(node) ? send() : unlessRefused(node, send))
+          return { node, status: status as T }
         } catch (error) {
           if (!(error instanceof StoreError)) throw error
           return { node, error }
@@ -139,7 +138,7 @@ export async function fetchExplanation(
   target: ClusterTarget,
   epoch: number
 ): Promise<NodeExplanation | null> {
-  const [answer] = await queryNodes<NodeExplanation | null>([node], target, { explain: epoch })
+  const [answer] = await queryNodes<NodeExplanation | null>([node], target, { kind: 'explain', epoch })
   return unwrap(answer!)
 }
 
@@ -169,9 +168,9 @@ export async function withRunner<T>(
 export async function fetchStatuses(
   nodes: readonly string[],
   target: ClusterTarget,
-  change?: NodeChange
+  change?: ChangeBody
 ): Promise<NodeResult<NodeStatus>[]> {
-  return await queryNodes<NodeStatus>(nodes, target, change === undefined ? {} : { change })
+  return await queryNodes<NodeStatus>(nodes, target, change ?? { kind: 'status' })
 }
 
 /** The statuses of the nodes that have responded. */
@@ -189,10 +188,10 @@ export async function respondingStatuses(
 
 /** Fetches each node's survey of its partitions. @throws {StoreError} if any node does not respond */
 export async function fetchSurveys(nodes: readonly string[], target: ClusterTarget): Promise<Survey[]> {
-  return (await queryNodes<Survey>(nodes, target, { survey: true })).map(unwrap)
+  return (await queryNodes<Survey>(nodes, target, { kind: 'survey' })).map(unwrap)
 }
 
 /** Like `fetchStatuses` for the `--node` addresses, but throws the first error instead of returning it. */
-export async function requireStatuses(target: ClusterTarget, change?: NodeChange): Promise<NodeStatus[]> {
+export async function requireStatuses(target: ClusterTarget, change?: ChangeBody): Promise<NodeStatus[]> {
   return (await fetchStatuses(target.nodes, target, change)).map(unwrap)
 }

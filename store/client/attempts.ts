@@ -18,7 +18,7 @@ import type { Address, LinkEvent, Random } from '../../membership/environment/in
 import { ORDERED_STREAM } from '../protocol/bundles.ts'
 import { type ClientRequest, REQUEST_LEVELS } from '../protocol/client-messages.ts'
 import { StoreError } from '../errors.ts'
-import type { Attempt, Call, ErrorResponse, SuccessResponse } from './call.ts'
+import { type Attempt, type Call, type ErrorResponse, isChange, type SuccessResponse } from './call.ts'
 import type { NodeHealth } from './node-health.ts'
 import type { FilledSessionOptions } from './options.ts'
 import { ProgressChecks } from './progress-checks.ts'
@@ -360,7 +360,7 @@ export class Attempts {
       if (call.base === -1) call.base = this.#baseIndexes.get(call.partition) ?? -1
     }
     const request = this.#components.nextRequest()
-    const mayTakeEffect = hasOperationId ? call.base >= 0 : payload.kind === 'status' && payload.change !== undefined
+    const mayTakeEffect = hasOperationId ? call.base >= 0 : payload.kind === 'admin' && isChange(payload.body)
     const unreachable =
       call.address !== undefined
         ? []

@@ -10,7 +10,6 @@ import type { Address } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type {
   ClientRequest,
-  NodeChange,
   NodeResponse,
   Operation,
   RelayRequest,
@@ -22,11 +21,19 @@ import { compareKeys } from '../protocol/key-range.ts'
 import { isPageOf, NOT_COVERED, type ScanSpec } from '../protocol/scan-messages.ts'
 import { RESERVE_WAIT_MS_MAX } from '../protocol/transaction-parts.ts'
 import type { Consistency } from './options.ts'
-import type { ScrubJob } from '../protocol/scrub-messages.ts'
 import type { Turn } from './turn.ts'
 
 type WithoutHeader<Request> = Request extends unknown ? Omit<Request, 'request' | 'cluster' | 'expects'> : never
 export type SnapshotCallBody = WithoutHeader<SnapshotRequest>
+
+/** The kinds of request that change a node or its cluster, and those that only ask the node. */
+const CHANGE_KINDS = Object.freeze(['drain', 'update', 'force', 'leave', 'configure'] as const)
+type QueryKind = 'status' | 'explain' | 'survey' | 'hotKeys' | 'scrub'
+
+export type ChangeBody = WithoutHeader<Extract<ClientRequest, { kind: (typeof CHANGE_KINDS)[number] }>>
+export type AdminCallBody = ChangeBody | WithoutHeader<Extract<ClientRequest, { kind: QueryKind }>>
+
+export const isChange = (body: AdminCallBody): body is ChangeBody => CHANGE_KINDS.some(kind => kind === body.kind)
 
 export type CallPayload =
   | {
@@ -65,16 +72,8 @@ export type CallPayload =
   | { readonly kind: 'lookup' }
   /** A request about one node's part of a snapshot. */
   | { readonly kind: 'snapshot'; readonly address: Address; readonly body: SnapshotCallBody }
-  /** Requests the status of one node. With `change`, the node applies that change first. */
-  | {
-      readonly kind: 'status'
-      readonly address: Address
-      readonly change?: NodeChange
-      readonly explain?: number
-      readonly survey?: boolean
-      readonly hotKeys?: boolean
-      readonly scrub?: ScrubJob
-    }
+  /** A request about one node itself. Its response is a `status`. */
+  | { readonly kind: 'admin'; readonly address: Address; readonly body: AdminCallBody }
 
 export type SuccessResponse = Exclude<NodeResponse, { kind: 'error' | 'view' | 'progress' }>
 export type ProgressResponse = Extract<NodeResponse, { kind: 'progress' }>
@@ -195,7 +194,7 @@ export class Call {
   /** The only node that can serve the call. Undefined for a call that is routed by its partition. */
   get address(): Address | undefined {
     const { payload } = this
-    return payload.kind === 'status' || payload.kind === 'snapshot' ? payload.address : undefined
+    return payload.kind === 'admin' || payload.kind === 'snapshot' ? payload.address : undefined
   }
 
   /** Small writes and commands share a stream. A larger one has its own, so it can overtake them or be overtaken. */
@@ -317,19 +316,9 @@ export class Call {
         return { kind: 'read', request, cluster, partition, keys: [], ...relaying }
       case 'snapshot':
         return { ...payload.body, request, cluster, ...expecting }
-      case 'status': {
-        const { change, explain, survey } = payload
-        const { drain, update, force, leave, configure } = change ?? {}
-        if (drain !== undefined) return { kind: 'drain', request, cluster, drain }
-        if (update !== undefined) return { kind: 'update', request, cluster, update }
-        if (force !== undefined) return { kind: 'force', request, cluster, force }
-        if (leave !== undefined) return { kind: 'leave', request, cluster, leave }
-        if (configure !== undefined) return { kind: 'configure', request, cluster, change: configure }
-        if (explain !== undefined) return { kind: 'explain', request, cluster, epoch: explain }
-        if (payload.scrub !== undefined) return { kind: 'scrub', request, cluster, job: payload.scrub }
-        if (payload.hotKeys === true) return { kind: 'hotKeys', request, cluster }
-        return { kind: survey === true ? 'survey' : 'status', request, cluster }
-      }
+      case 'admin':
+        // The header comes first on the wire.
+        return Object.assign({ kind: payload.body.kind, request, cluster }, payload.body)
     }
   }
 
@@ -357,7 +346,7 @@ export class Call {
         return response.kind === 'page' && isPageOf(response.page, this.payload.scan, this.partition)
       case 'lookup':
         return response.kind === 'values'
-      case 'status':
+      case 'admin':
         return response.kind === 'status'
       case 'snapshot':
         return isSnapshotResponse(response, this.payload.body)

@@ -195,9 +195,8 @@ export class ClusterCheck {
     for (let pollMs: number = POLL_MS.first; ; pollMs = Math.min(2 * pollMs, POLL_MS.max)) {
       let status: ScrubJobStatus
       try {
-        const scrub = { id, task, partitions, received }
-        const response = await runner.perform({ kind: 'status', address, scrub }, -1, 0, { deadlineMs, signal })
-        status = (response as { status?: unknown }).status as ScrubJobStatus
+        const job = { id, task, partitions, received }
+        status = (await runner.ask(address, { kind: 'scrub', job }, { deadlineMs, signal })) as ScrubJobStatus
       } catch (error) {
         if (!(error instanceof StoreError) || !NODE_ERRORS.has(error.code)) throw error
         return error.message

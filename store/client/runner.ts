@@ -23,7 +23,7 @@ import { decodeResponse, requestNumberOf } from '../protocol/client-codec.ts'
 import { bundleRequests, type OutgoingRequest, unpackResponses } from '../protocol/bundles.ts'
 import { isWatchResponse } from '../protocol/watch-messages.ts'
 import { StoreError } from '../errors.ts'
-import { Call, type CallPayload, type SuccessResponse } from './call.ts'
+import { type AdminCallBody, Call, type CallPayload, type SuccessResponse } from './call.ts'
 import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from './options.ts'
 import { callSignal } from '../checks.ts'
 import type { LockoutListener } from './lockout.ts'
@@ -241,6 +241,16 @@ export class Runner {
       const unlisten = this.#abortOn(signal, calls)
       this.order.pass(calls, options)
     })
+  }
+
+  /**
+   * Sends a request about one node to that node, and returns the `status` of its response.
+   * @throws as `perform`
+   */
+  async ask(address: Address, body: AdminCallBody, options?: CallOptions): Promise<unknown> {
+    const response = await this.perform({ kind: 'admin', address, body }, -1, 0, options)
+    if (response.kind !== 'status') throw new Error(`invariant: an admin request was settled by '${response.kind}'`)
+    return response.status
   }
 
   /**

@@ -129,7 +129,7 @@ export class Session {
         this.#wakeCall(call, at)
       },
       backedOff: (now, call) => {
-        if (call.payload.kind !== 'status') this.#views.callBackedOff(now)
+        if (call.payload.kind !== 'admin') this.#views.callBackedOff(now)
         this.#limiter.backOff(call)
         this.#startWaiting(now)
       },
@@ -327,7 +327,7 @@ export class Session {
     if (event.kind === 'opened') return this.#health.connected(address)
     const rejection = rejectionOf(event)
     this.#health.failed(now, address, event.kind, event.reason, rejection)
-    if (event.otherVersion !== undefined) this.#failStatusCalls(now, address, event.otherVersion)
+    if (event.otherVersion !== undefined) this.#failAdminCalls(now, address, event.otherVersion)
     // The next connection may have a valid token. Only `connect` does not wait for that.
     const mayPass = event.isDenied === true && this.#isTokenRenewable && this.#router.view !== undefined
     const isFinal = rejection !== undefined && !mayPass
@@ -348,18 +348,18 @@ export class Session {
       (others.some(member => this.#health.isDenied(member)) ||
         others.every(member => this.#health.lastFailure(member) !== undefined))
     for (const call of [...this.#limiter.running]) {
-      if (call.attempt?.to !== address || !(isFinal || call.payload.kind === 'status')) continue
+      if (call.attempt?.to !== address || !(isFinal || call.payload.kind === 'admin')) continue
       this.#attempts.neverSent(call, address)
       this.#fail(call, call.error('STORE_UNAUTHENTICATED', `${address} ${reason}`))
     }
     this.#startWaiting(now)
   }
 
-  /** Fails the status requests to a node that speaks another protocol version. No other node could serve them. */
-  #failStatusCalls(now: number, address: Address, otherVersion: string): void {
+  /** Fails the admin requests to a node that speaks another protocol version. No other node could serve them. */
+  #failAdminCalls(now: number, address: Address, otherVersion: string): void {
     for (const call of [...this.#limiter.running]) {
       const { payload } = call
-      if (payload.kind === 'status' && payload.address === address)
+      if (payload.kind === 'admin' && payload.address === address)
         this.#fail(call, call.error('STORE_NOT_SUPPORTED', `the node ${otherVersion}`))
     }
     this.#startWaiting(now)
@@ -381,7 +381,7 @@ export class Session {
   #onNewView(now: number): void {
     for (const call of [...this.#limiter.running]) {
       // A node that has left the cluster is unlikely to respond.
-      if (call.attempt !== undefined && call.payload.kind !== 'status' && !this.#router.isMember(call.attempt.to))
+      if (call.attempt !== undefined && call.payload.kind !== 'admin' && !this.#router.isMember(call.attempt.to))
         this.#attempts.lost(now, call)
       else if (call.state === 'backoff') {
         // The new view may let a node serve the call, so retry now.

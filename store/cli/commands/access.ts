@@ -103,7 +103,8 @@ export const revokeCommand: CliCommand = {
     const isUnlisted = undo && !given.flag('json') && !(await fetchRevoked()).includes(name)
     // The change is idempotent, and holds for the whole cluster once any node has confirmed it.
     const results = await fetchStatuses(target.nodes, target, {
-      configure: { kind: undo ? 'unrevoke' : 'revoke', name }
+      kind: 'configure',
+      change: { kind: undo ? 'unrevoke' : 'revoke', name }
     })
     const result = results.find(one => 'status' in one) ?? results[0]!
     if ('error' in result) throw result.error

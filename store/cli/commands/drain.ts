@@ -39,7 +39,7 @@ export const drainCommand: CliCommand = {
       if (target.nodes.length > 1 && !given.flag('no-wait')) await checkDrains(await requireStatuses(target), target)
       await announceDrains(target, notices)
     }
-    let statuses = await requireStatuses(target, { drain: !given.flag('undo') })
+    let statuses = await requireStatuses(target, { kind: 'drain', drain: !given.flag('undo') })
     const printProgress = changePrinter(notices)
     let stalls: StallWatch | undefined
     while (!given.flag('undo') && !given.flag('no-wait') && statuses.some(({ drain }) => drain!.state !== 'drained')) {

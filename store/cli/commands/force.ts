@@ -150,7 +150,7 @@ export const forceCommand: CliCommand = {
         else terminal.out('No partition is waiting for these stores. Nothing to do.')
         return EXIT.ok
       }
-      await requireStatuses({ ...target, nodes: [plan.node] }, { force: order })
+      await requireStatuses({ ...target, nodes: [plan.node] }, { kind: 'force', force: order })
       done.push(...partitions)
       const epoch = order.recovery?.epoch ?? order.epoch + 1
       if (!json) terminal.out(`applied in epoch ${epoch}`)

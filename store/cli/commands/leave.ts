@@ -103,7 +103,7 @@ export const leaveCommand: CliCommand = {
         terminal.error(`next: coterie drain --undo ${nodes} cancels this while the drain is still running`)
     }
     if (!given.flag('now')) await announceDrains(target, notices)
-    const asked = await requireStatuses(target, { leave: given.flag('now') ? 'now' : 'drained' })
+    const asked = await requireStatuses(target, { kind: 'leave', leave: given.flag('now') ? 'now' : 'drained' })
     const stores = new Set<string>(asked.map(({ storeId }) => storeId))
     const others = Object.entries(members)
       .filter(([store]) => !stores.has(store))

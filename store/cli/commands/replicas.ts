@@ -81,7 +81,7 @@ export const replicasCommand: CliCommand = {
     let { placement } = before
     if (wanted !== undefined) {
       target = await oneNodeOf(target)
-      await requireStatuses(target, { configure: { kind: 'replicas', replicas: wanted } })
+      await requireStatuses(target, { kind: 'configure', change: { kind: 'replicas', replicas: wanted } })
       ;({ placement } = await fetchPlacement(target))
       const warning = shortageWarning(placement)
       if (warning !== undefined) terminal.error(warning)

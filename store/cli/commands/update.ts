@@ -50,7 +50,10 @@ export const updateCommand: CliCommand = {
     }
   },
   async run(given, terminal) {
-    const statuses = await requireStatuses(parseTarget(given, terminal), { update: parseChanges(given) })
+    const statuses = await requireStatuses(parseTarget(given, terminal), {
+      kind: 'update',
+      update: parseChanges(given)
+    })
     if (given.flag('json'))
       terminal.out(
         jsonLine({

@@ -83,7 +83,7 @@ export const upgradeCommand: CliCommand = {
     const missing = [...absent].filter(address => !members.includes(address)).sort()
     const change = dryRun ? undefined : changeOf(plan)
     if (change !== undefined) {
-      await requireStatuses({ ...target, nodes: members.slice(0, 1) }, { configure: change })
+      await requireStatuses({ ...target, nodes: members.slice(0, 1) }, { kind: 'configure', change })
       await waitForLevel({ ...target, nodes: members }, plan.to)
     }
     if (given.flag('json')) {

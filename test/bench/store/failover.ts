@@ -116,7 +116,7 @@ function keysToWatch({ addresses, state }: ClusterView, led: Address): string[] 
 /** Drains a node and waits until it holds no replicas. */
 async function drain(address: string): Promise<void> {
   const target = { nodes: [address], deadlineMs: OPERATION_DEADLINE_MS }
-  let [status] = await requireStatuses(target, { drain: true })
+  let [status] = await requireStatuses(target, { kind: 'drain', drain: true })
   while (status!.drain!.state !== 'drained') {
     await delay(POLL_INTERVAL_MS)
     ;[status] = await requireStatuses(target)

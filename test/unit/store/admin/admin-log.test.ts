@@ -48,12 +48,15 @@ test('clear, drain, update, force and leave are logged with their caller, and th
     store: second.storeId,
     empty: false
   }
-  await ask({ force: { epoch: second.status().epoch, abandoned: ['f'.repeat(32) as StoreId], survivors: [survivor] } })
-  await ask({ drain: true })
-  await ask({ drain: false })
-  await ask({ update: { zone: 'b' } })
+  await ask({
+    kind: 'force',
+    force: { epoch: second.status().epoch, abandoned: ['f'.repeat(32) as StoreId], survivors: [survivor] }
+  })
+  await ask({ kind: 'drain', drain: true })
+  await ask({ kind: 'drain', drain: false })
+  await ask({ kind: 'update', update: { zone: 'b' } })
   await first.undrain()
-  await ask({ leave: 'drained' })
+  await ask({ kind: 'leave', leave: 'drained' })
   await vi.waitFor(
     () => {
       expect(first.status().members).toBe(1)

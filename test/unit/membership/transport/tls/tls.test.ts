@@ -128,7 +128,7 @@ describe('TLS', () => {
     const options = fillSessionOptions({ seeds: [address], deadlineMs: 300 })
     const runner = new Runner({ transport, clock, random: createSystemRandom(), log: silentLog }, options)
     open.push(runner)
-    await expect(runner.perform({ kind: 'status', address }, -1, 0, undefined)).rejects.toMatchObject({
+    await expect(runner.ask(address, { kind: 'status' })).rejects.toMatchObject({
       code: 'STORE_DEADLINE_EXCEEDED',
       message: expect.stringMatching(`: the node at ${reason}$`)
     })
