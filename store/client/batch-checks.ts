@@ -26,7 +26,7 @@ export interface WithChecks {
 }
 
 /** The members of a client or a sublevel that are used here. abstract-level does not declare all of them. */
-interface Level {
+interface BatchLevel {
   readonly status: string
   deferAsync(run: () => Promise<void>): Promise<void>
   _batch(operations: readonly never[], options: object): Promise<void>
@@ -57,7 +57,7 @@ export async function batchWithChecks(
   options: (object & WithChecks) | undefined,
   batch: (writes: never[], options: object) => Promise<void>
 ): Promise<void> {
-  const level = db as Level
+  const level = db as BatchLevel
   const checks =
     options?.[CHECKS] ??
     operations.flatMap((operation, index) =>

@@ -21,7 +21,7 @@ import { compareKeys } from '../protocol/key-range.ts'
 import { isPageOf, NOT_COVERED, type ScanSpec } from '../protocol/scan-messages.ts'
 import { RESERVE_WAIT_MS_MAX } from '../protocol/transaction-parts.ts'
 import type { Consistency } from './options.ts'
-import type { Turn } from './turn.ts'
+import type { WriteTurn } from './turn.ts'
 
 type WithoutHeader<Request> = Request extends unknown ? Omit<Request, 'request' | 'cluster' | 'expects'> : never
 export type SnapshotCallBody = WithoutHeader<SnapshotRequest>
@@ -173,7 +173,7 @@ export class Call {
   /** The attempt that a lookup succeeded with. */
   servedBy: Attempt | undefined
   /** The place of an unsettled write or command in the order of the client's writes. */
-  turn: Turn<Call> | undefined
+  turn: WriteTurn<Call> | undefined
 
   constructor(
     payload: CallPayload,

@@ -22,7 +22,7 @@ export interface ClientComponents {
 }
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS */
-export function checkComponents(components: ClientComponents): void {
+export function validateComponents(components: ClientComponents): void {
   const {
     transport,
     clock = null,
@@ -31,13 +31,13 @@ export function checkComponents(components: ClientComponents): void {
     lookup,
     signal
   } = optionChecks.record(components, 'components') as Partial<ClientComponents>
-  checkTransport(transport)
+  validateTransport(transport)
   checkEnvironment({ clock, random, log }, '', optionChecks)
   if (lookup !== undefined) optionChecks.callable(lookup, 'lookup', 'looks up the addresses of a host')
   optionChecks.signal(signal)
 }
 
-export function checkTransport(transport: unknown): void {
+export function validateTransport(transport: unknown): void {
   const isTransport =
     typeof transport === 'function' || typeof (transport as { send?: unknown } | null | undefined)?.send === 'function'
   if (!isTransport) optionChecks.fail('transport must be a transport, or a function that creates one')

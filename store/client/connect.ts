@@ -20,7 +20,7 @@ import { callSignal, optionChecks } from '../checks.ts'
 import { StoreError } from '../errors.ts'
 import { Client, type ClientOptions } from './client.ts'
 import type { AnyCommands } from './commands.ts'
-import { checkTransport } from './components.ts'
+import { validateTransport } from './components.ts'
 import { type EncodingOptions, type GivenEncoding, refuseUnknownOptions, type TypeOfEncoding } from './options.ts'
 
 export interface ConnectOptions<K = string, V = string> extends ClientOptions<K, V> {
@@ -84,7 +84,7 @@ export function clientArguments<K, V>(
   options: ConnectOptions<K, V>
 ): ConstructorParameters<typeof Client<K, V>> {
   const { tls, token, transport: own, signal: _, log: given, ...rest } = options
-  if (own !== undefined) checkTransport(own)
+  if (own !== undefined) validateTransport(own)
   if (own !== undefined && tls !== undefined) optionChecks.fail('tls has no effect with a transport of your own')
   if (own !== undefined && token !== undefined) optionChecks.fail('token has no effect with a transport of your own')
   if (token !== undefined) checkToken(token, optionChecks)

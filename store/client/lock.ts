@@ -63,7 +63,7 @@ export async function takeLock(
   groups.set(key, group)
   const holder = group.enter()
   try {
-    return await new Acquisition(components, request, group, holder).run()
+    return await new LockCall(components, request, group, holder).run()
   } finally {
     if (group.leave(holder)) groups.delete(key)
   }
@@ -80,7 +80,7 @@ export async function readLeader(
 }
 
 /** One call of `lock` or `elect`. */
-class Acquisition {
+class LockCall {
   readonly #components: CoordinationComponents
   readonly #request: LockRequest
   readonly #group: WaiterGroup

@@ -18,17 +18,17 @@ export interface Hold {
 const NO_SLOTS: readonly never[] = Object.freeze([])
 
 /** `Call` is a parameter, because a call refers to its turn. */
-export class Turn<Call> {
+export class WriteTurn<Call> {
   /** Undefined for an atomic batch and for `clear`, which may take several requests. */
   readonly call: Call | undefined
-  slots: readonly KeySlot<Turn<Call>>[] = NO_SLOTS
+  slots: readonly KeySlot<WriteTurn<Call>>[] = NO_SLOTS
   /** Set for `clear`. */
   range: KeyRange | undefined
   /** The tags under which `WriteOrder` has listed it. */
   tags: string[] | undefined
   /** The later writes that depend on it, and those of them that may not start yet. */
-  successors: Turn<Call>[] | undefined
-  blocked: Turn<Call>[] | undefined
+  successors: WriteTurn<Call>[] | undefined
+  blocked: WriteTurn<Call>[] | undefined
   /** The number of earlier writes that keep it from starting. */
   blockers = 0
   /**

@@ -29,7 +29,7 @@ import { RESTORE_UNFINISHED } from '../protocol/restore-state.ts'
 import type { Call } from './call.ts'
 import { type KeySlot, KeyTable } from './key-table.ts'
 import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from './options.ts'
-import { type Hold, Turn } from './turn.ts'
+import { type Hold, WriteTurn } from './turn.ts'
 
 type Limits = Pick<FilledSessionOptions, 'deadlineMs' | 'operationsInFlightMax' | 'operationsWaitingMax'>
 
@@ -78,13 +78,13 @@ export class WriteOrder {
   readonly #limits: Limits
   readonly #host: WriteOrderHost
   /** By key, the latest unfinished write. */
-  readonly #latest = new KeyTable<Turn<Call>>()
-  readonly #clears = new Set<Turn<Call>>()
+  readonly #latest = new KeyTable<WriteTurn<Call>>()
+  readonly #clears = new Set<WriteTurn<Call>>()
   /** The writes that a command could overtake. They move to `#byTag` only when a command needs them. */
-  readonly #slow = new Set<Turn<Call>>()
-  readonly #byTag = new Map<string, Set<Turn<Call>>>()
+  readonly #slow = new Set<WriteTurn<Call>>()
+  readonly #byTag = new Map<string, Set<WriteTurn<Call>>>()
   /** Writes whose successors have yet to be told that they have finished. A long queue must not become a recursion. */
-  readonly #finished = new Fifo<Turn<Call>>()
+  readonly #finished = new Fifo<WriteTurn<Call>>()
   #isAdvancing = false
   #held = 0
 
@@ -132,7 +132,7 @@ export class WriteOrder {
     const deadlineMs = callDeadlineMs(options, this.#limits.deadlineMs)
     const signal = callSignal(options)
     if (this.#isFull) throw overloaded()
-    const turn = new Turn<Call>(undefined, deadlineMs <= this.#limits.deadlineMs)
+    const turn = new WriteTurn<Call>(undefined, deadlineMs <= this.#limits.deadlineMs)
     if ('from' in target) this.#enterRange(turn, target)
     else {
       turn.slots = target.map(key => this.#enterKey(turn, key))
@@ -155,9 +155,9 @@ export class WriteOrder {
     return this.#held >= this.#limits.operationsInFlightMax + this.#limits.operationsWaitingMax
   }
 
-  #enter(call: OrderedCall, options: CallOptions | undefined): Turn<Call> {
+  #enter(call: OrderedCall, options: CallOptions | undefined): WriteTurn<Call> {
     const { payload } = call
-    const turn = (call.turn = new Turn<Call>(call, (options?.deadlineMs ?? 0) <= this.#limits.deadlineMs))
+    const turn = (call.turn = new WriteTurn<Call>(call, (options?.deadlineMs ?? 0) <= this.#limits.deadlineMs))
     if (payload.kind === 'write') turn.slots = payload.operations.map(({ key }) => this.#enterKey(turn, key))
     else {
       turn.slots = [this.#enterKey(turn, payload.tag)]
@@ -168,7 +168,7 @@ export class WriteOrder {
     return turn
   }
 
-  #enterKey(turn: Turn<Call>, key: Uint8Array): KeySlot<Turn<Call>> {
+  #enterKey(turn: WriteTurn<Call>, key: Uint8Array): KeySlot<WriteTurn<Call>> {
     const slot = this.#latest.ensure(key, turn)
     if (slot.item !== turn) {
       this.#link(slot.item, turn)
@@ -181,17 +181,18 @@ export class WriteOrder {
     return slot
   }
 
-  #enterRange(turn: Turn<Call>, range: KeyRange): void {
+  #enterRange(turn: WriteTurn<Call>, range: KeyRange): void {
     turn.range = range
     for (const { key, item } of this.#latest.slots()) if (isWithin(key, range)) this.#link(item, turn)
     this.#clears.add(turn)
   }
 
   /** Makes a command wait for the slow writes within its tag. Later commands wait for it, and so for them too. */
-  #enterTag(turn: Turn<Call>, tag: Uint8Array): void {
+  #enterTag(turn: WriteTurn<Call>, tag: Uint8Array): void {
     for (const slow of this.#slow) {
       slow.tags = [...new Set(slow.slots.map(({ key }) => keyText(routingKey(key))))]
-      for (const name of slow.tags) this.#byTag.set(name, (this.#byTag.get(name) ?? new Set<Turn<Call>>()).add(slow))
+      for (const name of slow.tags)
+        this.#byTag.set(name, (this.#byTag.get(name) ?? new Set<WriteTurn<Call>>()).add(slow))
     }
     if (this.#slow.size > 0) this.#slow.clear()
     if (this.#byTag.size === 0) return
@@ -201,13 +202,13 @@ export class WriteOrder {
   }
 
   /** Makes a large command wait for all writes within its tag, because it can overtake even those that are underway. */
-  #awaitTag(turn: Turn<Call>, tag: Uint8Array): void {
+  #awaitTag(turn: WriteTurn<Call>, tag: Uint8Array): void {
     const routing = routingKey(tag)
     for (const { key, item } of this.#latest.slots())
       if (item !== turn && compareKeys(routingKey(key), routing) === 0) this.#link(item, turn)
   }
 
-  #link(earlier: Turn<Call>, later: Turn<Call>): void {
+  #link(earlier: WriteTurn<Call>, later: WriteTurn<Call>): void {
     if (earlier.successors?.at(-1) === later) return
     ;(earlier.successors ??= []).push(later)
     later.unfinished++
@@ -217,12 +218,12 @@ export class WriteOrder {
     later.isBounded &&= earlier.isBounded
   }
 
-  #isUnderway({ call }: Turn<Call>): boolean {
+  #isUnderway({ call }: WriteTurn<Call>): boolean {
     return call !== undefined && this.#host.isUnderway(call)
   }
 
   /** A leader logs writes as they arrive, and runs the commands of a tag in order. But a write overtakes a command. */
-  #mayFollow(earlier: Turn<Call>, { call }: Turn<Call>): boolean {
+  #mayFollow(earlier: WriteTurn<Call>, { call }: WriteTurn<Call>): boolean {
     if (call === undefined || earlier.call === undefined) return false
     const staysBehind = call.isSmall && this.#host.isUnderway(earlier.call)
     if (!staysBehind && !this.#host.isCongested(earlier.call, call)) return false
@@ -233,7 +234,7 @@ export class WriteOrder {
 
   // Holding writes back
 
-  #holdCall(turn: Turn<Call>, call: Call, options: CallOptions | undefined): void {
+  #holdCall(turn: WriteTurn<Call>, call: Call, options: CallOptions | undefined): void {
     call.submittedAt = this.#clock.now()
     const start = (since: number): void => {
       if (options?.deadlineMs === undefined) call.deadline = since + this.#limits.deadlineMs
@@ -243,7 +244,11 @@ export class WriteOrder {
   }
 
   /** Resolves with the time at which the write's deadline starts. */
-  async #wait(turn: Turn<Call>, options: CallOptions | undefined, signal: AbortSignal | undefined): Promise<number> {
+  async #wait(
+    turn: WriteTurn<Call>,
+    options: CallOptions | undefined,
+    signal: AbortSignal | undefined
+  ): Promise<number> {
     let unlisten: (() => void) | undefined
     try {
       return await new Promise<number>((resolve, reject) => {
@@ -261,7 +266,7 @@ export class WriteOrder {
     }
   }
 
-  #hold(turn: Turn<Call>, options: CallOptions | undefined, start: Hold['start'], fail: Hold['fail']): void {
+  #hold(turn: WriteTurn<Call>, options: CallOptions | undefined, start: Hold['start'], fail: Hold['fail']): void {
     this.#held++
     const isDefaultDeadline = options?.deadlineMs === undefined
     const deadlineMs = options?.deadlineMs ?? this.#limits.deadlineMs
@@ -272,7 +277,7 @@ export class WriteOrder {
     turn.hold = { calledAt: this.#clock.now(), deadlineMs, isDefaultDeadline, start, fail, cancelTimer }
   }
 
-  #unhold(turn: Turn<Call>): Hold | undefined {
+  #unhold(turn: WriteTurn<Call>): Hold | undefined {
     const { hold } = turn
     if (hold === undefined) return undefined
     turn.hold = undefined
@@ -282,7 +287,7 @@ export class WriteOrder {
   }
 
   /** Names an outage of the partition if one is known, because the earlier write is waiting for it too. */
-  #deadlineError({ call, timeout }: Turn<Call>): StoreError {
+  #deadlineError({ call, timeout }: WriteTurn<Call>): StoreError {
     const cause = timeout?.error ?? (call === undefined ? undefined : this.#host.deadlineError(call))
     if (cause === undefined || (timeout === undefined && cause.code === 'STORE_DEADLINE_EXCEEDED'))
       return new StoreError('STORE_DEADLINE_EXCEEDED', STILL_WAITING)
@@ -297,7 +302,7 @@ export class WriteOrder {
 
   // Leaving the order
 
-  #settle(turn: Turn<Call>, error: unknown): void {
+  #settle(turn: WriteTurn<Call>, error: unknown): void {
     this.#unhold(turn)
     const hasStarted = turn.blockers === 0
     if (hasStarted && error instanceof StoreError && TIMEOUT_CODES.includes(error.code))
@@ -312,7 +317,7 @@ export class WriteOrder {
     this.#isAdvancing = false
   }
 
-  #remove(turn: Turn<Call>): void {
+  #remove(turn: WriteTurn<Call>): void {
     for (const slot of turn.slots) if (slot.item === turn) this.#latest.delete(slot)
     if (turn.range !== undefined) this.#clears.delete(turn)
     if (this.#slow.size > 0) this.#slow.delete(turn)
@@ -323,7 +328,7 @@ export class WriteOrder {
     }
   }
 
-  #finish(turn: Turn<Call>): void {
+  #finish(turn: WriteTurn<Call>): void {
     this.#remove(turn)
     for (const later of turn.successors ?? []) if (--later.unfinished === 0) this.#finished.push(later)
     const { blocked = [], timeout } = turn
@@ -339,7 +344,7 @@ export class WriteOrder {
     }
   }
 
-  #start(turn: Turn<Call>): void {
+  #start(turn: WriteTurn<Call>): void {
     const hold = this.#unhold(turn)
     if (hold === undefined) return
     const { call, timeout } = turn

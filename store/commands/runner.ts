@@ -70,7 +70,7 @@ const TURN_MS_MAX = 5
 const REPORT_INTERVAL_MS = 10_000
 
 /** A command from its arrival to its response, across all reruns. */
-interface Job {
+interface CommandJob {
   readonly name: string
   readonly id: OperationId
   readonly command: string
@@ -90,14 +90,14 @@ interface Job {
   readonly isSuspect: boolean
 }
 
-const isAbandoned = ({ tickets, cancelled }: Job): boolean => cancelled.size === tickets.size
+const isAbandoned = ({ tickets, cancelled }: CommandJob): boolean => cancelled.size === tickets.size
 
 /** The queue of the commands with one tag. */
 interface Lane {
   readonly name: string
-  readonly waiting: DeadlineQueue<Job>
+  readonly waiting: DeadlineQueue<CommandJob>
   /** The commands that have to run again. They go first. */
-  readonly reruns: Job[]
+  readonly reruns: CommandJob[]
   /** The number of its commands that have no response yet. */
   jobs: number
   /** True while one of its commands is running, or the lane is waiting for the next turn. */
@@ -130,8 +130,8 @@ export class CommandRunner {
   readonly #options: CommandRunnerOptions
   readonly #commands: ReadonlyMap<string, Command>
   /** The commands that have no response yet, by operation name. */
-  readonly #jobs = new Map<string, Job>()
-  readonly #jobsByTicket = new Map<Ticket, Job>()
+  readonly #jobs = new Map<string, CommandJob>()
+  readonly #jobsByTicket = new Map<Ticket, CommandJob>()
   /** The lanes that are waiting for a turn with room for another command. */
   readonly #ready = new DeadlineQueue<Lane>()
   /** Undefined if no command has started in this turn. */
@@ -174,14 +174,14 @@ export class CommandRunner {
     const laneName = `${scope.partition}/${keyText(tag)}`
     const lane = this.#lanes.get(laneName) ?? {
       name: laneName,
-      waiting: new DeadlineQueue<Job>(),
+      waiting: new DeadlineQueue<CommandJob>(),
       reruns: [],
       jobs: 0,
       busy: false
     }
     lane.jobs++
     this.#lanes.set(laneName, lane)
-    const job: Job = {
+    const job: CommandJob = {
       name,
       id,
       command,
@@ -263,7 +263,7 @@ export class CommandRunner {
   }
 
   /** Runs a command once. Resolves when its entry is in the log, or when it has a response or has to run again. */
-  async #runOnce(job: Job): Promise<void> {
+  async #runOnce(job: CommandJob): Promise<void> {
     try {
       // An empty read checks the log first. If this is a retry of a command that has already run, it throws the stored
       // result.
@@ -285,7 +285,7 @@ export class CommandRunner {
    * Calls the command's function, and waits until it finishes or times out.
    * @throws {Interruption} as soon as a read of the function is interrupted
    */
-  async #execute(job: Job, command: Command): Promise<Outcome & { readonly run: CommandRun }> {
+  async #execute(job: CommandJob, command: Command): Promise<Outcome & { readonly run: CommandRun }> {
     const run = new CommandRun(
       { tag: job.tag, ...job.scope },
       INTERNAL_COMMANDS.includes(job.command),
@@ -349,7 +349,7 @@ export class CommandRunner {
   }
 
   /** @throws {Interruption} if the command already has a result, or if this node does not lead the partition */
-  #read({ scope, id }: Job, keys: readonly Uint8Array[], range?: PageSpec): Promise<CommandReadResult> {
+  #read({ scope, id }: CommandJob, keys: readonly Uint8Array[], range?: PageSpec): Promise<CommandReadResult> {
     return new Promise((resolve, reject) => {
       const ticket = --this.#lastTicket
       this.#replicaRequests.set(ticket, {
@@ -363,7 +363,7 @@ export class CommandRunner {
   }
 
   /** Proposes the command's log entry. */
-  #write(job: Job, { operations, bytes }: Pick<CommandRun, 'operations' | 'bytes'>, command: ExecutedCommand): void {
+  #write(job: CommandJob, { operations, bytes }: Pick<CommandRun, 'operations' | 'bytes'>, command: ExecutedCommand): void {
     if (this.#bytes > 0 && this.#bytes + bytes > this.#options.bytesInFlightMax) {
       this.#finish(
         job,
@@ -386,7 +386,7 @@ export class CommandRunner {
   }
 
   /** Reruns a command whose reads were invalidated, ahead of the other commands with its tag. */
-  #rerun(job: Job): void {
+  #rerun(job: CommandJob): void {
     if (this.#components.clock.now() >= job.rerunsEndAt!) {
       const message = `other writes keep changing the keys that the command '${job.command}' reads: make it faster, or write those keys with commands of the same tag`
       this.#finish(job, this.#rejection('STORE_OVERLOADED', message).response)
@@ -396,7 +396,7 @@ export class CommandRunner {
     this.#advance(job.lane)
   }
 
-  #finish({ name, tickets, lane }: Job, response: ReplicaResponse): void {
+  #finish({ name, tickets, lane }: CommandJob, response: ReplicaResponse): void {
     this.#jobs.delete(name)
     if (--lane.jobs === 0) this.#lanes.delete(lane.name)
     // A truncated log remembers that the command was applied, but not its result.

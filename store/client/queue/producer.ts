@@ -42,7 +42,7 @@ const WAITING_MAX = 65_536
 const REGISTRATIONS_MAX = 10_000
 
 /** A job to add, or the ID of a job to take from the inbox. */
-interface Call {
+interface AddCall {
   readonly job: NewJob | string
   /** 0 for the client's default, which starts when the call is sent. */
   readonly deadlineMs: number
@@ -55,7 +55,7 @@ export class Producer {
   readonly #runner: Runner
   readonly #warn: WarnOnce
   /** By shard prefix. Invariant: a shard is here exactly while `#drain` runs for it. */
-  readonly #waiting = new Map<string, Fifo<Call>>()
+  readonly #waiting = new Map<string, Fifo<AddCall>>()
   /** By queue, its first registration, and the epoch of its latest. */
   readonly #registrations = new Map<string, { readonly first: Promise<unknown>; epoch: number | undefined }>()
 
@@ -104,7 +104,7 @@ export class Producer {
     const job = newJob(value, options, this.#runner.random, this.#warn)
     const deadlineMs = callDeadlineMs(options, 0)
     callSignal(options)
-    let call!: Call
+    let call!: AddCall
     const sent = new Promise<boolean>((resolve, reject) => {
       call = { job, deadlineMs, resolve, reject, state: 'waiting' }
     })
@@ -140,11 +140,11 @@ export class Producer {
     return id
   }
 
-  #submit(queue: string, id: string, call: Call): void {
+  #submit(queue: string, id: string, call: AddCall): void {
     const prefix = shardPrefix(queue, shardOfJob(id))
     let waiting = this.#waiting.get(prefix)
     if (waiting === undefined) {
-      this.#waiting.set(prefix, (waiting = new Fifo<Call>()))
+      this.#waiting.set(prefix, (waiting = new Fifo<AddCall>()))
       inMicrotask(() => void this.#drain(queue, prefix, waiting!))
     }
     if (waiting.size < WAITING_MAX) waiting.push(call)
@@ -154,9 +154,9 @@ export class Producer {
       )
   }
 
-  async #drain(queue: string, prefix: string, waiting: Fifo<Call>): Promise<void> {
+  async #drain(queue: string, prefix: string, waiting: Fifo<AddCall>): Promise<void> {
     while (waiting.size > 0) {
-      let calls: Call[] = []
+      let calls: AddCall[] = []
       try {
         await this.register(queue)
         calls = takeBatch(waiting)
@@ -170,7 +170,7 @@ export class Producer {
   }
 
   /** The waiting calls would each meet the same failure in turn. Those with their own deadline may outlast an outage. */
-  async #failWaiting(waiting: Fifo<Call>, error: unknown): Promise<void> {
+  async #failWaiting(waiting: Fifo<AddCall>, error: unknown): Promise<void> {
     const failure = error instanceof StoreError ? definite(error) : error
     for (let left = waiting.size; left > 0; left--) {
       const call = waiting.shift()!
@@ -180,7 +180,7 @@ export class Producer {
     if (waiting.size > 0) await delay(this.#runner.clock, RETRY_MS)
   }
 
-  async #send(prefix: string, calls: readonly Call[]): Promise<void> {
+  async #send(prefix: string, calls: readonly AddCall[]): Promise<void> {
     const adding = calls.filter(({ job }) => typeof job !== 'string')
     const inbox = calls.flatMap(({ job }) => (typeof job === 'string' ? [job] : []))
     const input: QueueInput = { add: adding.map(({ job }) => job as NewJob), ...(inbox.length > 0 && { inbox }) }
@@ -190,8 +190,8 @@ export class Producer {
   }
 }
 
-function takeBatch(waiting: Fifo<Call>): Call[] {
-  const calls: Call[] = []
+function takeBatch(waiting: Fifo<AddCall>): AddCall[] {
+  const calls: AddCall[] = []
   for (let bytes = 0; waiting.size > 0 && calls.length < QUEUE_LIMITS.batchMax && bytes < BATCH_BYTES_MAX; ) {
     const call = waiting.shift()!
     if (call.state === 'cancelled') continue

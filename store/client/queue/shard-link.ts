@@ -13,7 +13,7 @@ import type { RunningJob } from './running-job.ts'
 /** A worker remembers this many jobs of an inbox, and then reads the inbox again. */
 export const INBOX_MAX = 1024
 
-export type Claim = Pick<WorkRound, 'limit' | 'ahead'>
+export type ClaimLimits = Pick<WorkRound, 'limit' | 'ahead'>
 
 export class ShardLink {
   readonly prefix: string
@@ -107,7 +107,7 @@ export class ShardLink {
   }
 
   /** Returns the input of the next round. */
-  nextRound(worker: string, leaseMs: number, { limit, ahead }: Claim): QueueInput & { readonly work: WorkRound } {
+  nextRound(worker: string, leaseMs: number, { limit, ahead }: ClaimLimits): QueueInput & { readonly work: WorkRound } {
     const inbox = limit + ahead > 0 ? [...this.inbox].slice(0, QUEUE_LIMITS.batchMax) : []
     for (const id of inbox) this.inbox.delete(id)
     this.mustHandBack = false

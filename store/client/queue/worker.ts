@@ -31,7 +31,7 @@ import { Lookahead, LOOKAHEAD_MS } from './lookahead.ts'
 import { QueueNews } from './news.ts'
 import type { Producer } from './producer.ts'
 import { LEASE_LOST, RunningJob, type Transact } from './running-job.ts'
-import { type Claim, INBOX_MAX, ShardLink } from './shard-link.ts'
+import { type ClaimLimits, INBOX_MAX, ShardLink } from './shard-link.ts'
 import type { Job, WorkOptions } from './types.ts'
 
 export interface QueueComponents extends CoordinationComponents {
@@ -46,7 +46,7 @@ const LEASE_MS = 10_000
 const TURN_MS = 2 * LOOKAHEAD_MS
 /** Jobs that were claimed ahead are handed back if one has not started after this long. */
 const STALL_MS = 3 * LOOKAHEAD_MS
-const NO_CLAIM: Claim = Object.freeze({ limit: 0, ahead: 0 })
+const NO_CLAIM: ClaimLimits = Object.freeze({ limit: 0, ahead: 0 })
 /**
  * All idle workers hear of a new job. Each that claims in vain doubles the time that it waits after the next news, so
  * that one claim per job is usual however many workers there are.
@@ -227,7 +227,7 @@ export class Worker {
   }
 
   /** How many more jobs the worker wants. */
-  #wanted(now: number): Claim {
+  #wanted(now: number): ClaimLimits {
     if (this.#stopping.signal.aborted || this.#alone !== undefined) return NO_CLAIM
     return {
       limit: Math.max(0, this.#concurrency - this.#usedSlots),
@@ -321,7 +321,7 @@ export class Worker {
     })
   }
 
-  #round(link: ShardLink, claim: Claim): Promise<void> {
+  #round(link: ShardLink, claim: ClaimLimits): Promise<void> {
     const limit = claim.limit + claim.ahead
     const { clock, run } = this.#components
     return this.#request(link, async deadlineMs => {
