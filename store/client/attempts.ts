@@ -38,7 +38,7 @@ const REBASES_MAX = 3
 /** After a load got no response, the client sends bundles for this long. They suit a slow link better. */
 const LOAD_PAUSE_MS = 60_000
 
-export interface AttemptsComponents {
+interface AttemptsComponents {
   readonly random: Random
   readonly router: Router
   readonly health: NodeHealth
@@ -50,7 +50,7 @@ export interface AttemptsComponents {
   readonly seenIndexes: Map<number, number>
 }
 
-export interface AttemptsHost {
+interface AttemptsHost {
   readonly send: (to: Address, message: ClientRequest, stream?: number, load?: symbol) => void
   /** Schedules the call's next timeout, or the end of its backoff. */
   readonly wakeCall: (call: Call, at: number) => void

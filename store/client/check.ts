@@ -62,7 +62,7 @@ const REPLACEMENT_MS_MAX = 90_000
 /** How long to wait without progress for replicas to be rebuilt. */
 const REBUILD_MS_MAX = 600_000
 
-export interface CheckComponents {
+interface CheckComponents {
   readonly runner: Runner
   readonly clock: Clock
   readonly random: Random

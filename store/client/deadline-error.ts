@@ -13,7 +13,7 @@ import { findRejection } from './lockout.ts'
 import type { NodeHealth, FailureKind } from './node-health.ts'
 import type { Router } from './router.ts'
 
-export interface DeadlineContext {
+interface DeadlineContext {
   readonly now: number
   readonly router: Router
   readonly health: NodeHealth

@@ -31,7 +31,7 @@ const PRUNE_BATCH = 1000
 
 const NO_VALUE = new Uint8Array(0)
 
-export interface EphemeralKeysOwner {
+interface EphemeralKeysOwner {
   readonly lost: (error: StoreError) => void
   readonly warn: (message: string) => void
 }
@@ -112,7 +112,7 @@ interface Tie {
   readonly tieVersion: number
 }
 
-export class EphemeralSession implements Fence {
+class EphemeralSession implements Fence {
   readonly #runner: Runner
   readonly #number: number
   readonly #check: FenceCheck

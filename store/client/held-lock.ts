@@ -23,7 +23,7 @@ import { readRecord } from './records.ts'
 const LEASE_FRACTION = 0.9
 const NOT_RENEWED = 'the lock was not renewed in time'
 
-export interface LockHolder {
+interface LockHolder {
   readonly key: string
   readonly holder: string
 }
@@ -39,7 +39,7 @@ export function startLease(clock: Clock, ttlMs: number): () => number {
 }
 
 /** Releases a lock, or leaves its queue. */
-export async function release({ run }: CoordinationComponents, { key, holder }: LockHolder): Promise<void> {
+async function release({ run }: CoordinationComponents, { key, holder }: LockHolder): Promise<void> {
   await run(`${BUILT_IN}lock`, { key, holder, act: 'release' } satisfies LockInput, { tag: key })
 }
 

@@ -15,7 +15,7 @@ import type { Router } from './router.ts'
 /** How often the nodes are asked for a view before the evidence counts. */
 const CHECKS = 10
 
-export interface LockoutHost {
+interface LockoutHost {
   /** Asks the known nodes for a view. */
   readonly refresh: (now: number) => void
   readonly lockedOut: (rejection: Rejection) => void

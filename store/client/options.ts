@@ -117,7 +117,7 @@ export interface BatchOptions extends CallOptions {
 export type CheckOptions<DB, K> = AbstractChainedBatchDelOptions<DB, K> & CheckCondition
 
 /** The condition of a check-only operation. */
-export type CheckCondition =
+type CheckCondition =
   | { readonly ifVersion: number; readonly ifAbsent?: false | undefined }
   | { readonly ifAbsent: true; readonly ifVersion?: undefined }
 

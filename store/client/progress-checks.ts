@@ -26,7 +26,7 @@ const BLOCKED_MS = 250
 /** The requests of a snapshot get this many timeouts. They may be queued at low priority, and have no other node. */
 const SNAPSHOT_TIMEOUTS = 3
 
-export interface ProgressChecksComponents {
+interface ProgressChecksComponents {
   readonly router: Router
   readonly health: NodeHealth
   readonly nextRequest: () => number

@@ -14,7 +14,7 @@ import type { NodeHealth } from './node-health.ts'
 import type { Router } from './router.ts'
 
 /** The delay between the first request that avoids a node and the first probe of it. It doubles with each probe. */
-export const PROBE_DELAY_MS = 500
+const PROBE_DELAY_MS = 500
 /** The longest delay between two probes of a node. */
 const PROBE_DELAY_MAX_MS = 5000
 /** Maximum number of relays without a replica of the partition that a call tries between two backoffs. */

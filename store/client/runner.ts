@@ -40,7 +40,7 @@ const INVALID_LOGGED_MAX = 20
 /** Maximum number of rejections, and of unreachable seeds, that STORE_NO_SEED quotes. */
 const REASONS_QUOTED_MAX = 3
 
-export interface RunnerComponents {
+interface RunnerComponents {
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random

@@ -11,7 +11,7 @@ import type { Address, CancelTimer, Clock, Log, SeedList } from '../../membershi
 const DELAY_MS = 250
 const DELAY_MAX_MS = 5000
 
-export interface SeedFinderHost {
+interface SeedFinderHost {
   found(addresses: readonly Address[]): void
   /** True while a caller is waiting for a view. The lookup is then repeated. */
   isWaiting(): boolean

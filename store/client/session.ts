@@ -43,7 +43,7 @@ export type SessionInput =
   | { readonly kind: 'wake' }
   | { readonly kind: 'close' }
 
-export type SessionEffect =
+type SessionEffect =
   | ({ readonly kind: 'send'; readonly to: Address } & OutgoingRequest)
   | { readonly kind: 'settled'; readonly call: Call; readonly response: SuccessResponse }
   | { readonly kind: 'failed'; readonly call: Call; readonly error: StoreError }

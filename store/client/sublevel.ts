@@ -42,7 +42,7 @@ import { isObjectText } from './object-warning.ts'
 export type Format = Buffer | Uint8Array
 
 /** Starts a watch of stored keys. The client passes this function to its sublevels. */
-export type WatchBytes = <K, V>(
+type WatchBytes = <K, V>(
   watch: BytesWatch<K, V>,
   options: WatchOptions | null | undefined
 ) => Watcher<K, V, SyncEvent<K, V>>
@@ -106,7 +106,7 @@ export const SUBLEVEL_METHODS = Object.freeze({
   transaction: true
 })
 
-/** The client's methods that a sublevel calls with stored keys. `Client` is not imported, because it imports this file. */
+/** The client's methods that a sublevel calls with stored keys. Importing `Client` would make a cycle. */
 interface Root {
   count(options: CountOptions<Uint8Array>): Promise<number>
   increment(key: Uint8Array, by: number | undefined, options: IncrementOptions<Uint8Array>): Promise<number>

@@ -30,7 +30,7 @@ import { readState, type Router } from './router.ts'
 import { SeedCheck } from './seed-check.ts'
 
 /** The minimum interval between two rounds of refreshes that no caller is waiting for. */
-export const REFRESH_INTERVAL_MIN_MS = 50
+const REFRESH_INTERVAL_MIN_MS = 50
 /**
  * The timeout of a long poll while calls are backing off. The node may be hung or cut off, so another node is tried
  * next.
@@ -59,7 +59,7 @@ interface Refresh extends ViewRequest {
   readonly nextAt: number
 }
 
-export interface ViewUpdatesComponents {
+interface ViewUpdatesComponents {
   readonly random: Random
   readonly router: Router
   readonly health: NodeHealth
@@ -67,7 +67,7 @@ export interface ViewUpdatesComponents {
   readonly nextRequest: () => number
 }
 
-export interface ViewUpdatesHost {
+interface ViewUpdatesHost {
   send(to: Address, message: ClientRequest): void
   /** True while any call is backing off. */
   hasCallsInBackoff(): boolean

@@ -15,7 +15,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { Script } from 'node:vm'
 
 /** Receives the uncaught errors of one run of a command. It must not throw. */
-export type StrayErrorHandler = (error: unknown) => void
+type StrayErrorHandler = (error: unknown) => void
 
 const context = new AsyncLocalStorage<StrayErrorHandler | undefined>()
 /**

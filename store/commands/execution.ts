@@ -19,7 +19,7 @@ import type { BuiltInStore, Command, CommandStore } from './command.ts'
 import { attribute, contained, uncontained, withWatchdog } from './containment.ts'
 import type { CommandRun } from './run.ts'
 
-export interface ExecutionComponents {
+interface ExecutionComponents {
   readonly run: CommandRun
   readonly clock: Clock
   /** Reports an error that occurred too late to fail the command. */
@@ -28,7 +28,7 @@ export interface ExecutionComponents {
   readonly warn?: WarnOnce | undefined
 }
 
-export interface ExecutionOptions {
+interface ExecutionOptions {
   readonly timeoutMs: number
   /**
    * False for built-in commands. They run without an async context, because tracking contexts slows down every promise

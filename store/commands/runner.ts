@@ -36,7 +36,7 @@ import { CommandRun, type CommandScope } from './run.ts'
 
 export type RunRequest = ClientRequest & { readonly kind: 'run' }
 
-export interface CommandRunnerComponents {
+interface CommandRunnerComponents {
   readonly commands: Commands
   readonly clock: Clock
   readonly log: Log
@@ -50,7 +50,7 @@ export interface CommandRunnerComponents {
   readonly epoch: () => number
 }
 
-export interface CommandRunnerOptions {
+interface CommandRunnerOptions {
   /** The time limit for one run of a command. */
   readonly timeoutMs: number
   /** The limit on the uncommitted writes of all commands. A single command may exceed it. */

@@ -19,7 +19,7 @@ import { failure, failureOf, isLibraryError } from './call-failure.ts'
 import type { ResolvedServiceOptions, OwnershipContext } from './options.ts'
 import { ownershipSignal } from './ownership-signal.ts'
 
-export interface ActivationComponents<Held> {
+interface ActivationComponents<Held> {
   readonly clock: Clock
   readonly user: ResolvedServiceOptions<Held>
   /** True if this process may act as the owner right now. */
@@ -32,7 +32,7 @@ export interface ActivationComponents<Held> {
   readonly warn?: WarnOnce
 }
 
-export interface ActivationOptions {
+interface ActivationOptions {
   readonly partition: number
   readonly token: number
   readonly self: StoreId
@@ -43,7 +43,7 @@ export interface ActivationOptions {
   readonly timeouts: number
 }
 
-export interface IncomingCall {
+interface IncomingCall {
   readonly key: string
   readonly message: Uint8Array
   /** The caller's deadline. */

@@ -14,7 +14,7 @@ import type { ServicePort } from '../node/service-router.ts'
 import type { CallResponse, CallMessage, CallResult } from '../protocol/service-messages.ts'
 import { failure } from './call-failure.ts'
 
-export interface CallDispatcherComponents {
+interface CallDispatcherComponents {
   readonly port: ServicePort
   readonly service: string
   readonly self: StoreId
@@ -28,7 +28,7 @@ export interface CallDispatcherComponents {
   readonly cancelLocally: (call: number) => void
 }
 
-export interface CallLimits {
+interface CallLimits {
   readonly deadlineMs: number
   readonly signal: AbortSignal | undefined
 }

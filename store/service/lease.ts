@@ -19,7 +19,7 @@ export interface Moment {
 }
 
 /** The safety margin for clock drift, which both the holder of a lease and the processes that wait for it apply. */
-export const DRIFT_PERCENT = 5
+const DRIFT_PERCENT = 5
 
 /**
  * The longest single grant to another process: a third of `leaseMs`. By default that is about the time to remove a

@@ -34,7 +34,7 @@ export type ServiceMembership = Pick<
 /** The effects that start and stop the user's code. */
 export type UserCodeEffect = OwnershipEffect & { readonly kind: 'acquire' | 'stop' | 'release' }
 
-export interface OwnershipDriverComponents {
+interface OwnershipDriverComponents {
   readonly membership: ServiceMembership
   readonly port: ServicePort
   /** The name of the tag that announces the service. */

@@ -17,7 +17,7 @@ import type { HistoryEntry } from './assignment-history.ts'
 import type { Lease } from './lease.ts'
 
 /** An instance that may hold the partition's state. */
-export interface Predecessor {
+interface Predecessor {
   readonly instance: Instance
   /** When it last promised a handover, or when the wait started. */
   lastHeardMs: number

@@ -30,7 +30,7 @@ import { type ResolvedServiceOptions, SERVICE_DEFAULTS } from './options.ts'
 import { type UserCodeEffect, OwnershipDriver, type ServiceMembership } from './ownership-driver.ts'
 import { StateStore } from './state-store.ts'
 
-export interface ServiceComponents {
+interface ServiceComponents {
   readonly membership: ServiceMembership
   readonly open: (receiver: ServiceReceiver) => ServicePort
   /** The name of the tag that announces the service. */

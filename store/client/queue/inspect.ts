@@ -49,7 +49,7 @@ export async function queueNames(runner: Runner, options: CallOptions | undefine
   return names.filter(name => name !== '')
 }
 
-export interface ShardState {
+interface ShardState {
   readonly head: Head
   /** The shard time. */
   readonly now: number

@@ -15,7 +15,7 @@ import { startQueueFeed } from '../watch/create-source.ts'
 import type { ChangeFeed } from '../watch/feed.ts'
 import type { ShardLink } from './shard-link.ts'
 
-export interface NewsOwner {
+interface NewsOwner {
   /** The time at which the worker should act on news that arrives now. */
   readonly actAt: () => number
   readonly changed: () => void

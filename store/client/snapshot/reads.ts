@@ -27,10 +27,7 @@ export interface SnapshotSource {
 }
 
 /** Waits for the pins within the deadline and the signal of one call. */
-export async function pinsOf(
-  { runner, pins, taken }: SnapshotSource,
-  options: CallOptions | undefined
-): Promise<PinSet> {
+async function pinsOf({ runner, pins, taken }: SnapshotSource, options: CallOptions | undefined): Promise<PinSet> {
   const signal = callSignal(options)
   if (pins !== undefined) return pins
   if (signal === undefined && options?.deadlineMs === undefined) return await taken

@@ -41,7 +41,7 @@ const ABSENCES: ReadonlySet<StoreErrorCode> = new Set([
   'STORE_WRONG_CLUSTER'
 ])
 
-export interface TakeOptions {
+interface TakeOptions {
   /** Limits the snapshot to the keys with this routing key. */
   readonly tag?: Uint8Array | undefined
   /** Waits until the snapshot's state would survive a power loss, which makes its positions durable. */

@@ -14,7 +14,7 @@ import type { CallOptions } from '../options.ts'
 import type { Runner } from '../runner.ts'
 import { type Commit, commit, sizeProblem } from './commit.ts'
 
-export interface GuardedCommit extends Omit<Commit, 'parts'> {
+interface GuardedCommit extends Omit<Commit, 'parts'> {
   readonly fences: ReadonlySet<Fence>
 }
 

@@ -35,7 +35,7 @@ import { type Level, TransactionHandle, type TransactionOptions } from './transa
  */
 const INTERRUPT_AFTER_MS = 20
 
-export interface TransactionComponents {
+interface TransactionComponents {
   readonly client: Level
   readonly runner: Runner
   readonly ephemeral: EphemeralKeys

@@ -21,7 +21,7 @@ import { FORMAT_VERSIONS } from '../../protocol/versions.ts'
 const FORMATS = Object.freeze({ plain: 1, compressed: 2, truncated: FORMAT_VERSIONS.watchCursor })
 
 /** Maximum length of a cursor for up to 2,048 partitions. It is half of the 8 KB that nginx allows for a header. */
-export const CURSOR_LENGTH_MAX = 4096
+const CURSOR_LENGTH_MAX = 4096
 const CURSOR_BYTES_MAX = (CURSOR_LENGTH_MAX * 3) / 4
 /** With 11 bits a cursor reaches back 2,047 entries per partition, which covers the default log of 1,024. */
 const POSITION_BITS = Object.freeze({ min: 11, max: 40 })

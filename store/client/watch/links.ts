@@ -26,7 +26,7 @@ export interface LinkedStream {
   abandon(reason: string): void
 }
 
-export interface WatchLinksComponents {
+interface WatchLinksComponents {
   readonly clock: Clock
   readonly log: Log
   readonly router: Router
@@ -41,7 +41,7 @@ export interface WatchLinksComponents {
 }
 
 /** Receives the routes to try, best first, or the error with which a lookup failed for good. */
-export type LookupListener = (result: readonly Route[] | StoreError) => void
+type LookupListener = (result: readonly Route[] | StoreError) => void
 
 /** Maximum number of invalid messages that are logged. */
 const INVALID_LOGGED_MAX = 20

@@ -16,7 +16,7 @@ export interface ClientStreamOwner {
   broken(stream: ClientStream, reason: string, timedOut: boolean): void
 }
 
-export interface ClientStreamOptions {
+interface ClientStreamOptions {
   readonly scope: WatchScope
   readonly heartbeatMs: number
   /** How long the node may take to respond to a subscription or a heartbeat. */

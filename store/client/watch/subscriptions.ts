@@ -28,7 +28,7 @@ export interface SubscriptionsOwner {
   failed(error: StoreError): void
 }
 
-export interface SubscriptionsOptions {
+interface SubscriptionsOptions {
   readonly scope: WatchScope
   readonly heartbeatMs: number
   /** The windows of all streams together. */

@@ -20,7 +20,7 @@ const OPTION_NAMES = Object.freeze([
   'waitMs'
 ] as const satisfies readonly (keyof SyncWatchOptions)[])
 
-export interface WatcherComponents<K, V> {
+interface WatcherComponents<K, V> {
   readonly createSource: (wake: () => void) => WatchSource
   readonly decodeKey: (key: Buffer) => K
   readonly decodeValue: (value: Buffer) => V
@@ -204,7 +204,7 @@ export class Watcher<K, V, Event = ChangeEvent<K, V>> implements AsyncIterableIt
   }
 }
 
-export interface WatchRequestComponents<K, V> extends Omit<WatcherComponents<K, V>, 'createSource'> {
+interface WatchRequestComponents<K, V> extends Omit<WatcherComponents<K, V>, 'createSource'> {
   readonly prefix: Uint8Array
   readonly createSource: (options: WatchSourceOptions) => WatchSource
   /** Aborted when the client, or the watched sublevel, starts to close. */

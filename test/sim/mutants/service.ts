@@ -103,8 +103,8 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
     name: 'leases have no margin for clock drift',
     rule: 'T7',
     file: 'store/service/lease.ts',
-    find: 'export const DRIFT_PERCENT = 5',
-    replace: 'export const DRIFT_PERCENT = 0',
+    find: 'const DRIFT_PERCENT = 5',
+    replace: 'const DRIFT_PERCENT = 0',
     test: 'test/unit/store/service/leases.test.ts'
   },
   {
