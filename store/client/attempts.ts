@@ -211,7 +211,7 @@ export class Attempts {
     const isRead = call.payload.kind === 'read'
     const message =
       `partition ${call.partition} is at version ${response.seq}, but this client has already seen version ${call.seenIndex}: ` +
-      'its nodes were restored from snapshots, or their disks lost synced data' +
+      'its nodes were restored from file-system snapshots, or their disks lost synced data' +
       (isRead ? '' : '. The write was applied to the older state')
     return new StoreError('STORE_ROLLED_BACK', message, { definite: isRead })
   }

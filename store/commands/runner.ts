@@ -363,7 +363,11 @@ export class CommandRunner {
   }
 
   /** Proposes the command's log entry. */
-  #write(job: CommandJob, { operations, bytes }: Pick<CommandRun, 'operations' | 'bytes'>, command: ExecutedCommand): void {
+  #write(
+    job: CommandJob,
+    { operations, bytes }: Pick<CommandRun, 'operations' | 'bytes'>,
+    command: ExecutedCommand
+  ): void {
     if (this.#bytes > 0 && this.#bytes + bytes > this.#options.bytesInFlightMax) {
       this.#finish(
         job,

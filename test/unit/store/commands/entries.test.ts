@@ -3,8 +3,8 @@
  * S10).
  *
  * Mutations caught: a command is logged although its reads are stale or from an earlier term; a command reads only
- * committed values; its result is lost in a leader change, a snapshot, a delta, a compaction or an eviction from
- * memory.
+ * committed values; its result is lost in a leader change, a full transfer, a delta, a compaction or an eviction
+ * from memory.
  */
 import { describe, expect, test } from 'vitest'
 import type { CommandReadResult } from '../../../../store/replication/protocol/effects.ts'
@@ -123,7 +123,7 @@ describe('the result of a command (S9)', () => {
 
   test.each([
     ['another leader, which has it in its log', 'BC', 'ABC', 'B', {}],
-    ['a handover, by a snapshot', 'ABCD', 'DBC', 'D', {}],
+    ['a handover, by a full transfer', 'ABCD', 'DBC', 'D', {}],
     ['a handover, after the values were dropped', 'ABCD', 'DBC', 'D', { logBytesMax: 1 }]
   ])('is the same after %s', (_, live, seats, leader, options) => {
     const net = formed(options)
@@ -166,7 +166,7 @@ describe('the result of a command (S9)', () => {
     expect([first, second].map(ticket => told(net, ticket))).toEqual(['wrote 1 at 2', 'wrote 2 at 3'])
   })
 
-  test('is dropped with the values if it is large, and from a snapshot if there are too many', async () => {
+  test('is dropped with the values if it is large, and from a full transfer if there are too many', async () => {
     const ballot = inheritedBallot(GROUP)
     const entry = (seq: number, length: number): Entry => ({
       seq,
