@@ -19,7 +19,15 @@ import { BackupDirectory } from './directory.ts'
 import { type Manifest, type ManifestContents, type PartitionEntry, readManifest } from './manifest.ts'
 import { type EarlierPartition, PartitionBackup, type Totals } from './partition-backup.ts'
 import { type BackupProgress, ProgressMeter } from './progress.ts'
-import { abortable, checkOptions, checkPath, inParallel, internalsOf, RateLimit, type WorkOptions } from './work.ts'
+import {
+  abortable,
+  checkOptions,
+  checkPath,
+  inParallel,
+  internalsOf,
+  RateLimit,
+  type BackupWorkOptions
+} from './work.ts'
 import { isRestoring, RESTORE_UNFINISHED } from '../protocol/restore-state.ts'
 
 /** The options of {@link backup}. */
@@ -108,7 +116,7 @@ class Backup {
   readonly #client: ClientInternals
   readonly #directory: BackupDirectory
   readonly #earlier: EarlierBackup | undefined
-  readonly #options: WorkOptions
+  readonly #options: BackupWorkOptions
   readonly #rate: RateLimit
   readonly #warnings: string[] = []
   #transferredBytes = 0
@@ -118,7 +126,7 @@ class Backup {
     client: ClientInternals,
     directory: BackupDirectory,
     earlier: EarlierBackup | undefined,
-    options: WorkOptions
+    options: BackupWorkOptions
   ) {
     this.#client = client
     this.#directory = directory

@@ -5,7 +5,7 @@ import { locate, type LocatedFile, readDataFile } from './data-file.ts'
 import { type Manifest, readManifest } from './manifest.ts'
 import { mergeFiles } from './merge.ts'
 import { type BackupProgress, ProgressMeter } from './progress.ts'
-import { abortable, checkOptions, checkPath, inParallel, type WorkOptions } from './work.ts'
+import { abortable, checkOptions, checkPath, inParallel, type BackupWorkOptions } from './work.ts'
 
 const WORKERS = 4
 
@@ -65,7 +65,7 @@ export const filesOf = (directory: string, { partitions }: Manifest, partition: 
 export async function findDamage(
   directory: string,
   manifest: Manifest,
-  { signal, onProgress }: WorkOptions,
+  { signal, onProgress }: BackupWorkOptions,
   inspect?: (key: Uint8Array) => void
 ): Promise<BackupDamage> {
   const meter = new ProgressMeter(createRealClock(), 'verify', onProgress)

@@ -5,7 +5,7 @@ import { readState } from '../client/router.ts'
 import { StoreError, type StoreErrorCode } from '../errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import type { RestoreChange, RestoreState } from '../protocol/restore-state.ts'
-import { inParallel, repeatIfExpired, type WorkOptions } from './work.ts'
+import { inParallel, repeatIfExpired, type BackupWorkOptions } from './work.ts'
 
 /** How long to wait for one member before the change is sent to the next. Changes are idempotent. */
 const MEMBER_TIMEOUT_MS = 3000
@@ -17,11 +17,11 @@ const MEMBER_ERRORS: readonly StoreErrorCode[] = ['STORE_DEADLINE_EXCEEDED', 'ST
 
 export class RestoreControl {
   readonly #client: ClientInternals
-  readonly #options: WorkOptions
+  readonly #options: BackupWorkOptions
   /** Selects the member that gets the next change. */
   #member = 0
 
-  constructor(client: ClientInternals, options: WorkOptions) {
+  constructor(client: ClientInternals, options: BackupWorkOptions) {
     this.#client = client
     this.#options = options
   }

@@ -17,7 +17,7 @@ import { filesOf } from './check.ts'
 import type { Manifest } from './manifest.ts'
 import { mergeFiles } from './merge.ts'
 import { ProgressMeter } from './progress.ts'
-import { inParallel, RateLimit, repeatIfExpired, type WorkOptions } from './work.ts'
+import { inParallel, RateLimit, repeatIfExpired, type BackupWorkOptions } from './work.ts'
 
 /** Which keys to write, and how. */
 export type RestoreScope =
@@ -46,10 +46,10 @@ export class RestoreWriter {
   readonly #client: ClientInternals
   readonly #source: RestoreSource
   readonly #scope: RestoreScope
-  readonly #options: WorkOptions
+  readonly #options: BackupWorkOptions
   readonly #rate: RateLimit
 
-  constructor(client: ClientInternals, source: RestoreSource, scope: RestoreScope, options: WorkOptions) {
+  constructor(client: ClientInternals, source: RestoreSource, scope: RestoreScope, options: BackupWorkOptions) {
     this.#client = client
     this.#source = source
     this.#scope = scope

@@ -22,7 +22,7 @@ import type { BackupProgress } from './progress.ts'
 import { RestoreControl } from './restore-control.ts'
 import { restoreFloor } from './restore-floor.ts'
 import { type RestoreScope, type RestoreSource, RestoreWriter } from './restore-writer.ts'
-import { abortable, checkOptions, checkPath, internalsOf, type WorkOptions } from './work.ts'
+import { abortable, checkOptions, checkPath, internalsOf, type BackupWorkOptions } from './work.ts'
 
 /** The options of {@link restore}. */
 export interface RestoreOptions {
@@ -195,10 +195,10 @@ class Restore {
   readonly #db: AnyClient
   readonly #client: ClientInternals
   readonly #source: UnverifiedSource
-  readonly #options: WorkOptions
+  readonly #options: BackupWorkOptions
   readonly #control: RestoreControl
 
-  constructor(db: AnyClient, client: ClientInternals, source: UnverifiedSource, options: WorkOptions) {
+  constructor(db: AnyClient, client: ClientInternals, source: UnverifiedSource, options: BackupWorkOptions) {
     this.#db = db
     this.#client = client
     this.#source = source

@@ -21,7 +21,7 @@ interface GivenOptions {
   readonly onProgress?: ProgressListener | undefined
 }
 
-export interface WorkOptions {
+export interface BackupWorkOptions {
   readonly signal: AbortSignal
   readonly deadlineMs: number
   readonly bytesPerSecond: number
@@ -29,7 +29,7 @@ export interface WorkOptions {
 }
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS */
-export function checkOptions(options: GivenOptions, names: readonly string[]): WorkOptions {
+export function checkOptions(options: GivenOptions, names: readonly string[]): BackupWorkOptions {
   optionChecks.record(options, 'options')
   refuseUnknownNames(options, names)
   const { bytesPerSecond, onProgress } = options

@@ -55,7 +55,7 @@ import { membershipOptions, refuseReservedTags, type ResolvedNodeOptions } from 
 import { PlacementTracker } from './placement-tracker.ts'
 import { checkedBroadcasters, checkedDetectors } from './plugins.ts'
 import type { ServiceRouter } from './service-router.ts'
-import { MemberTags, withoutNodeTags } from './service-tags.ts'
+import { MemberTags, withoutNodeTags } from './member-tags.ts'
 
 /** The number of member addresses that are saved in the directory, to find the cluster again after a restart. */
 const SAVED_ADDRESSES_MAX = 128

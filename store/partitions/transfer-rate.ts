@@ -3,7 +3,7 @@
  *
  * There are two limits. The *byte limit* protects the network and the disks, and applies to everything that the node
  * sends. The *work limit* protects the event loop, whose cost is mostly per record and per replica. It applies to the
- * snapshots that the node sends or receives, and to the deletion of old replicas. Repairs count towards it, but do not
+ * full transfers that the node sends or receives, and to deleting old replicas. Repairs count towards it, but do not
  * wait for it. Deltas and catch-up entries wait for neither limit, because a receiver that falls behind on them would
  * never catch up.
  *
@@ -90,7 +90,7 @@ export class TransferRate {
     this.#sent += bytes
   }
 
-  /** Counts data that was read for a snapshot, written from one, or deleted. */
+  /** Counts data that was read for a full transfer, written from one, or deleted. */
   worked(now: number, workload: Workload): void {
     this.#adjust(now)
     const workMs = workOf(workload)

@@ -11,7 +11,7 @@ import { countUnsettled, type NodeStatus } from '../../admin/status.ts'
 import { eventually, WAIT_TIMEOUT_MS } from './eventually.ts'
 import { CLI, type NodeEvent, NodeProcess, runCli } from './node-process.ts'
 
-interface ClusterOptions {
+export interface ClusterOptions {
   readonly nodes: number
   readonly partitions?: number
   readonly replicas?: number

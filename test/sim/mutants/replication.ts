@@ -392,7 +392,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/replication/leader/leader.ts',
     find: 'if (own !== undefined && compareBallots(own, known.ballot) === 0) data.advanceCommit(known.seq)',
     replace: '',
-    test: 'test/unit/store/replication/transfer/partial-snapshots.test.ts'
+    test: 'test/unit/store/replication/transfer/partial-transfers.test.ts'
   },
   {
     name: 'a write older than the dedup window is logged',
