@@ -19,7 +19,7 @@ import type { SlowStatus } from '../partitions/slow-node-detector.ts'
 import type { DiskSpace } from '../partitions/disk-monitor.ts'
 import type { RebalanceStats, RebalanceCounts } from '../partitions/rebalance-stats.ts'
 import type { LevelRange } from '../protocol/levels.ts'
-import type { DiskTimes } from '../storage/writer.ts'
+import type { DiskTimes } from '../storage/wal/writer.ts'
 import type { ScrubStatus } from './scrub-status.ts'
 
 /** One node's share of one rebalance. */

@@ -25,7 +25,7 @@ const LEVEL: BuiltInEngine = {
   name: 'level',
   title: 'LevelDB',
   sign: 'CURRENT',
-  load: async () => (await import('../storage/level-storage.ts')).levelStorage
+  load: async () => (await import('../storage/leveldb/level-storage.ts')).levelStorage
 }
 
 const ENGINES: readonly BuiltInEngine[] = [

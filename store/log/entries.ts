@@ -292,6 +292,6 @@ export const eraOf = (seq: number): number => Math.floor(seq / ERA_NUMBERS)
 
 /**
  * The highest log index, epoch, attempt or time. They are stored in 6 bytes, two bits of which are flags
- * (../storage/layout.ts).
+ * (../storage/database/layout.ts).
  */
 export const NUMBER_MAX = 2 ** 46 - 1

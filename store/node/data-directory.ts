@@ -14,11 +14,18 @@ import { rolledBackError, StoredMarks, WriteMarks } from '../peers/write-marks.t
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import type { LevelRange } from '../protocol/levels.ts'
 import type { StorageEngine } from '../storage/engine.ts'
-import { IdentityRecord } from '../storage/identity.ts'
-import { BINARY, decodeMarks, decodeNumbers, epochOfRebalanceStats, marksKey, ranges } from '../storage/layout.ts'
-import { translateReadErrors, openDatabase, type OpenedStore, openStore } from '../storage/open.ts'
-import { checkDatabase, claimDatabase, releaseDatabase } from '../storage/storage-check.ts'
-import type { Unlock } from '../storage/store-lock.ts'
+import { IdentityRecord } from '../storage/directory/identity.ts'
+import {
+  BINARY,
+  decodeMarks,
+  decodeNumbers,
+  epochOfRebalanceStats,
+  marksKey,
+  ranges
+} from '../storage/database/layout.ts'
+import { translateReadErrors, openDatabase, type OpenedStore, openStore } from '../storage/directory/open.ts'
+import { checkDatabase, claimDatabase, releaseDatabase } from '../storage/directory/storage-check.ts'
+import type { Unlock } from '../storage/directory/store-lock.ts'
 import type { ResolvedNodeOptions } from './options.ts'
 import type { StorageHooks } from './plugins.ts'
 

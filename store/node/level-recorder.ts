@@ -8,7 +8,7 @@
  * a view change to every join.
  */
 import { type ClusterLevel, FIRST_LEVEL, requiredLevel } from '../protocol/levels.ts'
-import type { IdentityRecord } from '../storage/identity.ts'
+import type { IdentityRecord } from '../storage/directory/identity.ts'
 
 export class LevelRecorder {
   readonly #identity: IdentityRecord

@@ -27,7 +27,7 @@ import { type AgreedState, createAgreedStateFold, placementIdOf } from '../proto
 import { ClusterChange } from '../protocol/cluster-change.ts'
 import { ForceOrder } from '../protocol/force-order.ts'
 import { LEVELS } from '../protocol/levels.ts'
-import { membershipStorageError } from '../storage/open.ts'
+import { membershipStorageError } from '../storage/directory/open.ts'
 import { type DataDirectory, openDataDirectory, recordDamage } from './data-directory.ts'
 import { startable, wrapDetector } from './detector.ts'
 import type { NodeEvents } from './events.ts'

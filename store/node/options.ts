@@ -15,7 +15,7 @@ import { LEASE_MS_MAX } from '../replication/protocol/lease-messages.ts'
 import type { PartitionHostOptions } from '../partitions/host.ts'
 import { checkAddress, checkListenAddress } from '../protocol/address.ts'
 import { RESERVED_TAGS } from '../protocol/force-order.ts'
-import type { Identity } from '../storage/layout.ts'
+import type { Identity } from '../storage/database/layout.ts'
 
 /**
  * The first argument of `startNode` and `createNode`. Every node needs a `directory`. To bootstrap a cluster, set

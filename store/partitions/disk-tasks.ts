@@ -14,10 +14,10 @@ import type { TransferChunk, Effect, EntriesSpec, Ticket } from '../replication/
 import type { StoredValues } from '../log/item-block.ts'
 import type { ReplicaInput } from '../replication/state/host.ts'
 import { damageIn } from '../storage/checksum.ts'
-import type { Deleter } from '../storage/deleter.ts'
-import type { StoreReader } from '../storage/reader.ts'
-import { isLongRead, KEYS_PER_REQUEST_MAX, type KeyReadRequest, requestsOf } from '../storage/key-reader.ts'
-import { ReadCost } from '../storage/read-cost.ts'
+import type { Deleter } from '../storage/database/deleter.ts'
+import type { StoreReader } from '../storage/reads/reader.ts'
+import { isLongRead, KEYS_PER_REQUEST_MAX, type KeyReadRequest, requestsOf } from '../storage/reads/key-reader.ts'
+import { ReadCost } from '../storage/reads/read-cost.ts'
 import { isTransient, retryTransient } from '../storage/disk-errors.ts'
 
 type DiskEffect = Effect & {

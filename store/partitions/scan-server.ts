@@ -7,7 +7,8 @@
  *    valid read lease does that at no cost. Otherwise the node sends one lease request per peer, and each response
  *    confirms all partitions that the peer follows. A partition is probed on its own only if that fails.
  * 2. Queue. Only a few pages are read at a time, so that scans leave room for gets and puts.
- * 3. Read. The page shows the committed state of the confirmed partitions at one instant (storage/page-reader.ts).
+ * 3. Read. The page shows the committed state of the confirmed partitions at one instant
+ *    (storage/reads/page-reader.ts).
  *
  * A page cannot cover a partition while a transaction has a write lock in its range, because the transaction may have
  * committed elsewhere (rule X3). A scan that meets a lock fences off its range in all its partitions, which keeps new
@@ -29,7 +30,7 @@ import type { ReplicaResponse, Ticket } from '../replication/protocol/effects.ts
 import type { Replica } from '../replication/replica.ts'
 import type { Leases } from '../replication/state/leases.ts'
 import { definiteError } from '../replication/state/rejections.ts'
-import type { PageSource } from '../storage/page-reader.ts'
+import type { PageSource } from '../storage/reads/page-reader.ts'
 
 /** Maximum number of pages being read. It leaves one of libuv's four threads free for gets and for the log. */
 export const PAGES_AT_ONCE_MAX = 3

@@ -14,7 +14,7 @@ export const FORMAT_VERSIONS = Object.freeze({
   client: 6,
   /** Stored, and sent in views and configuration snapshots: the encoded agreed state (agreed-state.ts). */
   agreedState: 2,
-  /** Stored: the layout of a data directory (../storage/layout.ts). */
+  /** Stored: the layout of a data directory (../storage/database/layout.ts). */
   layout: 5,
   /** The oldest layout that is still migrated when a directory is opened. */
   layoutOldest: 2,

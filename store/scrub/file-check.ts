@@ -7,8 +7,8 @@
 import { count } from '../../membership/base/index.ts'
 import type { Damage } from '../protocol/scrub-messages.ts'
 import type { StorageEngine } from '../storage/engine.ts'
-import type { Pace } from '../storage/level-tables.ts'
-import { segmentName } from '../storage/segment-store.ts'
+import type { Pace } from '../storage/leveldb/level-tables.ts'
+import { segmentName } from '../storage/segments/segment-store.ts'
 
 export type FileDamage = Pick<Damage, 'kind' | 'message' | 'state'>
 

@@ -11,7 +11,7 @@ import type { ReplicaData } from '../log/replica-data.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import { successor } from '../protocol/key-range.ts'
 import type { ScrubMessage } from '../protocol/scrub-messages.ts'
-import { type Inspector, type ItemRange, keyHashOf } from '../storage/inspector.ts'
+import { type Inspector, type ItemRange, keyHashOf } from '../storage/reads/inspector.ts'
 import type { ReplicaPage } from './tally.ts'
 
 /** A request is repeated after this long without a response. */

@@ -17,7 +17,7 @@ import type { ComparisonFindings, HandoverCheck } from '../replication/protocol/
 import { checksumOf, damaged, isCorruption } from '../storage/checksum.ts'
 import { diskErrorIn, diskMessage } from '../storage/disk-errors.ts'
 import type { StorageEngine } from '../storage/engine.ts'
-import type { Pace } from '../storage/level-tables.ts'
+import type { Pace } from '../storage/leveldb/level-tables.ts'
 import { Comparison } from './comparison.ts'
 import { DamageLog } from './damage-log.ts'
 import { checkFiles, type FileDamage } from './file-check.ts'

@@ -28,8 +28,8 @@ import {
   rebalanceStatsKey,
   type Pointer,
   ranges
-} from '../../store/storage/layout.ts'
-import { isLogSegment, segmentName } from '../../store/storage/segment-store.ts'
+} from '../../store/storage/database/layout.ts'
+import { isLogSegment, segmentName } from '../../store/storage/segments/segment-store.ts'
 import { type CoterieNode, levelStorage, setAside } from '../../store/start.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { compareReplicas } from '../../store/testing/verify/replica-comparison.ts'

@@ -51,9 +51,9 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
   snapshots: [
     ['dead for # seconds', 'protocol/snapshot-messages.ts', 'pinIdleMs', 1000],
     ['# open snapshots', 'protocol/snapshot-messages.ts', 'pinsMax'],
-    ['up to # MiB', 'storage/pins.ts', 'PINS_BYTES_MAX', MIB]
+    ['up to # MiB', 'storage/reads/pins.ts', 'PINS_BYTES_MAX', MIB]
   ],
-  'storage-engines': [['adds up to # bytes', 'storage/storage-check.ts', 'PREFIX_BYTES']],
+  'storage-engines': [['adds up to # bytes', 'storage/directory/storage-check.ts', 'PREFIX_BYTES']],
   transactions: [
     ['at most # steps', 'protocol/wire-limits.ts', 'transactionStepsMax'],
     ['# MiB of keys and values', 'protocol/wire-limits.ts', 'transactionBytesMax', MIB],

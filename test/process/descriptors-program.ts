@@ -9,8 +9,8 @@ import { silentLog } from 'coterie/membership'
 import { connect, startNode } from 'coterie'
 import { REPLICATION_DEFAULTS } from '../../store/node/options.ts'
 import { levelStorage } from '../../store/start.ts'
-import { LOG_BYTES } from '../../store/storage/batch-chain.ts'
-import { segmentBytesFor } from '../../store/storage/retention.ts'
+import { LOG_BYTES } from '../../store/storage/database/batch-chain.ts'
+import { segmentBytesFor } from '../../store/storage/segments/retention.ts'
 
 const [directory = '', segments] = process.argv.slice(2)
 /** As a plugin, LevelDB also holds the segments and all values. */

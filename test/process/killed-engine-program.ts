@@ -12,8 +12,8 @@ import type { DurableState } from '../../store/log/store-writes.ts'
 import { NO_BALLOT } from '../../store/log/entries.ts'
 import { decodeBody, encodeBody } from '../../store/log/entry-codec.ts'
 import { levelStorage } from '../../store/start.ts'
-import { openStore } from '../../store/storage/open.ts'
-import { SegmentFiles } from '../../store/storage/segment-files.ts'
+import { openStore } from '../../store/storage/directory/open.ts'
+import { SegmentFiles } from '../../store/storage/segments/segment-files.ts'
 
 const [directory = ''] = process.argv.slice(2)
 const COPY = 1

@@ -5,10 +5,10 @@
  */
 import { createSystemClock, createSystemRandom, silentLog } from '../../membership/index.ts'
 import { REPLICATION_DEFAULTS } from '../../store/node/options.ts'
-import { levelStorage } from '../../store/storage/level-storage.ts'
-import { openStore } from '../../store/storage/open.ts'
-import { SegmentFiles } from '../../store/storage/segment-files.ts'
-import type { SegmentAppender } from '../../store/storage/segment-store.ts'
+import { levelStorage } from '../../store/storage/leveldb/level-storage.ts'
+import { openStore } from '../../store/storage/directory/open.ts'
+import { SegmentFiles } from '../../store/storage/segments/segment-files.ts'
+import type { SegmentAppender } from '../../store/storage/segments/segment-store.ts'
 import { CLUSTER_NAME } from './layout-2-contents.ts'
 
 const directory = process.argv[2]!

@@ -1,7 +1,7 @@
 /**
  * A node starts on a directory of layout 2 that was killed with unapplied entries (layout-2-contents.ts). Its data,
  * TTLs, watch cursors and retry records must all survive, also if the migration is killed.
- * test/unit/store/storage/migration.test.ts interrupts every step in the simulator.
+ * test/unit/store/storage/directory/migration.test.ts interrupts every step in the simulator.
  */
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -17,8 +17,8 @@ import { createSystemClock, createWebSocketTransport, silentLog } from '../../me
 import { connect } from '../../store/client/connect.ts'
 import type { OperationId } from '../../store/protocol/client-messages.ts'
 import { levelStorage, startNode } from '../../store/start.ts'
-import { BINARY } from '../../store/storage/layout.ts'
-import { parseSegmentName } from '../../store/storage/segment-store.ts'
+import { BINARY } from '../../store/storage/database/layout.ts'
+import { parseSegmentName } from '../../store/storage/segments/segment-store.ts'
 import {
   type ClientMemory,
   CLUSTER_NAME,

@@ -13,8 +13,8 @@ import type { DecidedPart } from '../../protocol/snapshot-messages.ts'
 import { remainingMs } from '../../replication/leader/expiry.ts'
 import type { LockedPart } from '../../replication/leader/transactions/participant.ts'
 import type { ReplicaResponse } from '../../replication/protocol/effects.ts'
-import type { PartitionKey, Pin } from '../../storage/pin.ts'
-import type { Pins } from '../../storage/pins.ts'
+import type { PartitionKey, Pin } from '../../storage/reads/pin.ts'
+import type { Pins } from '../../storage/reads/pins.ts'
 import type { HeldPartition } from './holds.ts'
 
 /** A page of a backup ends at this many items or bytes. Encoding a larger page would delay other requests. */

@@ -10,8 +10,8 @@
  *
  * **Removal.** An expired value exists until an entry that removes it commits, like any deletion (rule S10). Reads
  * never consult a clock to hide a value. The leader finds expired values in the expiry index on disk
- * (../../storage/reader.ts). Its records may be stale, so a key is removed only if it still has the recorded version at
- * the end of the log.
+ * (../../storage/reads/reader.ts). Its records may be stale, so a key is removed only if it still has the recorded
+ * version at the end of the log.
  *
  * No value is missed. The index is searched up to `time` only after every entry logged by then is applied, and later
  * entries expire after `time`. That also holds for a put with `keepTtl`, because an expired value is removed before

@@ -5,7 +5,7 @@
  */
 import { MemoryLevel } from 'memory-level'
 import { type Database, SeededRandom, type StorageFactory } from '../../../membership/environment/index.ts'
-import { checkDatabase, selfTestStorage } from '../../storage/storage-check.ts'
+import { checkDatabase, selfTestStorage } from '../../storage/directory/storage-check.ts'
 import { type Filled, withDefaults } from '../../../membership/base/index.ts'
 import { optionChecks } from '../../checks.ts'
 import { type Check, runChecks } from './check.ts'

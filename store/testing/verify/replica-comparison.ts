@@ -14,7 +14,7 @@ import { StoreError } from '../../errors.ts'
 import { encodeBody } from '../../log/entry-codec.ts'
 import { changedKeysOf, type Entry, type Group, operationName } from '../../log/entries.ts'
 import { isExpiring } from '../../protocol/ephemeral-records.ts'
-import type { StoredPartition } from '../../storage/partition-loader.ts'
+import type { StoredPartition } from '../../storage/directory/partition-loader.ts'
 import { hex, expiryRecord, type StoppedDirectory, type StoredValue } from './stopped-directory.ts'
 
 /** A stopped node. */

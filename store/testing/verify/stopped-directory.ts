@@ -15,10 +15,10 @@ import { REPLICATION_DEFAULTS } from '../../node/options.ts'
 import { levelStorage } from '../../start.ts'
 import { damaged } from '../../storage/checksum.ts'
 import type { StorageEngine } from '../../storage/engine.ts'
-import { BINARY, replicaRange, decodeExpiring, decodeIdentity, identityKey } from '../../storage/layout.ts'
-import { checkLevel, openDatabase, openEngine } from '../../storage/open.ts'
-import { SegmentFiles } from '../../storage/segment-files.ts'
-import { replicaRecordsIn, type StoredPartition } from '../../storage/partition-loader.ts'
+import { BINARY, replicaRange, decodeExpiring, decodeIdentity, identityKey } from '../../storage/database/layout.ts'
+import { checkLevel, openDatabase, openEngine } from '../../storage/directory/open.ts'
+import { SegmentFiles } from '../../storage/segments/segment-files.ts'
+import { replicaRecordsIn, type StoredPartition } from '../../storage/directory/partition-loader.ts'
 
 export interface StoredValue {
   /** The log index of the write. */

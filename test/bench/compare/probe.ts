@@ -111,8 +111,8 @@ async function installCounters(): Promise<void> {
   countPeerMessages(await prototypeOf('PeerChannel', 'store/peers/channel'))
   countCalls('transportMessages', await prototypeOf('Connection', ...connection), 'send')
   countCalls('socketFrames', WebSocket.prototype, 'send')
-  countWalRecords(await prototypeOf('FrameBuilder', 'store/storage/frames'))
-  countCalls('walFrames', await prototypeOf('Wal', 'store/storage/wal'), 'append')
+  countWalRecords(await prototypeOf('FrameBuilder', 'store/storage/wal/frames', 'store/storage/frames'))
+  countCalls('walFrames', await prototypeOf('Wal', 'store/storage/wal/wal', 'store/storage/wal'), 'append')
 }
 
 /** Returns a function that returns the bytes allocated since: the heap's growth, plus what was collected meanwhile. */

@@ -17,7 +17,7 @@ interface Mechanism extends Pick<Mutant, 'file' | 'find' | 'replace'> {
 
 const MECHANISMS = Object.freeze({
   prefetch: {
-    file: 'store/storage/segment-reader.ts',
+    file: 'store/storage/reads/segment-reader.ts',
     find: 'reads.length < BULK_READS_MIN',
     replace: 'true',
     scenario: coldMove
@@ -29,7 +29,7 @@ const MECHANISMS = Object.freeze({
     scenario: slowReads
   },
   'bit-correction': {
-    file: 'store/storage/level-tables.ts',
+    file: 'store/storage/leveldb/level-tables.ts',
     find: 'const bit = flippedBit(table, handle)',
     replace: 'const bit = undefined',
     scenario: flippedBit

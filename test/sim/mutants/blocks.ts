@@ -256,7 +256,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'recovery reads the runs that were not logged',
     rule: 'S17',
-    file: 'store/storage/frames.ts',
+    file: 'store/storage/wal/frames.ts',
     find: 'if (cursor.dataId !== NOT_LOGGED) while',
     replace: 'while',
     test: CODEC

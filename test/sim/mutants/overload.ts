@@ -50,7 +50,7 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
   {
     ...SIMULATED,
     name: 'overload: cancelled reads go to the disk',
-    file: 'store/storage/key-reader.ts',
+    file: 'store/storage/reads/key-reader.ts',
     find: 'list.isCancelled?.() === true',
     replace: 'false'
   },

@@ -152,7 +152,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   ephemeral(
     'E1',
     'a page of lasting keys has them',
-    'store/storage/page-reader.ts',
+    'store/storage/reads/page-reader.ts',
     "scan.only === 'lasting'",
     'false',
     LASTING

@@ -263,7 +263,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'keys with the same fingerprint are confused',
     rule: 'S2',
-    file: 'store/storage/applied-items.ts',
+    file: 'store/storage/wal/applied-items.ts',
     find: ' || !sameKey(writes[index]!.key, key)',
     replace: '',
     test: 'test/unit/store/log/encoded-log.test.ts'

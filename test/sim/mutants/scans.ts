@@ -2,7 +2,7 @@
 import type { Mutant } from './mutant.ts'
 
 const SERVER = { file: 'store/partitions/scan-server.ts', test: 'test/unit/store/partitions/scan-server.test.ts' }
-const READER = { file: 'store/storage/page-reader.ts', test: 'test/unit/store/storage/page-reader.test.ts' }
+const READER = { file: 'store/storage/reads/page-reader.ts', test: 'test/unit/store/storage/reads/page-reader.test.ts' }
 const MERGE = { file: 'store/client/scan.ts', test: 'test/unit/store/client/scan.test.ts' }
 
 export const SCAN_MUTANTS: readonly Mutant[] = [
@@ -82,7 +82,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ...READER,
     name: 'scan: a checkpoint overtakes a page',
     rule: 'S10',
-    file: 'store/storage/store-index.ts',
+    file: 'store/storage/database/store-index.ts',
     find: 'await earlierReads',
     replace: ''
   },
@@ -90,7 +90,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ...READER,
     name: 'scan: a page lacks the memtable that is being checkpointed',
     rule: 'S10',
-    file: 'store/storage/store-index.ts',
+    file: 'store/storage/database/store-index.ts',
     find: 'this.#frozen?.memtable.copyTo([]) ?? []',
     replace: '[]'
   },
@@ -98,17 +98,17 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ...READER,
     name: 'scan: deleting a key from one replica removes it from the key index for all',
     rule: 'S8',
-    file: 'store/storage/key-index.ts',
+    file: 'store/storage/database/key-index.ts',
     find: 'entry.partition !== partition || entry.dataId !== dataId',
     replace: 'entry.partition !== partition'
   },
   {
     name: 'scan: a migration keeps the key index of an interrupted attempt',
     rule: 'S8',
-    file: 'store/storage/migration.ts',
+    file: 'store/storage/directory/migration.ts',
     find: 'await deleteRange(database, clock, ranges.index)',
     replace: '',
-    test: 'test/unit/store/storage/migration.test.ts'
+    test: 'test/unit/store/storage/directory/migration.test.ts'
   },
   {
     ...MERGE,

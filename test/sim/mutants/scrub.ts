@@ -52,7 +52,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'scrub: the mark is lost in a restart',
     rule: 'D3',
-    file: 'store/storage/layout.ts',
+    file: 'store/storage/database/layout.ts',
     find: 'if (state.isDamaged === true) record.damaged = true',
     replace: '',
     test: SCRUB
@@ -172,10 +172,10 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'scrub: LevelDB opens a damaged table',
     rule: 'D4',
-    file: 'store/storage/level-storage.ts',
+    file: 'store/storage/leveldb/level-storage.ts',
     find: 'if (remaining !== undefined) throw',
     replace: 'if (remaining === null) throw',
-    test: 'test/unit/store/storage/level-tables.test.ts'
+    test: 'test/unit/store/storage/leveldb/level-tables.test.ts'
   },
   {
     name: 'scrub: a damaged store stops while another member of its group is absent',

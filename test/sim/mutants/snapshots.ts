@@ -2,7 +2,7 @@
 import type { Mutant } from './mutant.ts'
 
 const SIMULATED = 'test/sim/store/snapshots.test.ts'
-const PINS = 'test/unit/store/storage/pin.test.ts'
+const PINS = 'test/unit/store/storage/reads/pin.test.ts'
 const HOLDS = 'store/partitions/snapshots/holds.ts'
 const SERVER = 'store/partitions/snapshots/snapshot-server.ts'
 const PINNED = 'store/partitions/snapshots/pinned-partitions.ts'
@@ -39,7 +39,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
   mutant(
     'B3',
     'a pin lacks the memtable',
-    'store/storage/pin.ts',
+    'store/storage/reads/pin.ts',
     'index.bufferedChanges()',
     'index.bufferedChanges().slice(0, 0)',
     PINS
@@ -47,14 +47,14 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
   mutant(
     'B3',
     'a pin reads the current database after its replica has moved',
-    'store/storage/pin.ts',
+    'store/storage/reads/pin.ts',
     'recordsOf(database, this.#snapshot)',
     'recordsOf(database)'
   ),
   mutant(
     'B3',
     'the undo log misses new keys',
-    'store/storage/pins.ts',
+    'store/storage/reads/pins.ts',
     'if (pin.mayRead(key)) pin.undo!',
     'if (pin.mayRead(key) && records[index] !== undefined) pin.undo!',
     PINS

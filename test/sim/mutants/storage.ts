@@ -5,14 +5,14 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the writer continues after a failed write',
     rule: 'S8',
-    file: 'store/storage/writer.ts',
+    file: 'store/storage/wal/writer.ts',
     find: '      this.#stopped = true\nthis.#components.failed(error)\nreturn\n',
     replace: '\n'
   },
   {
     name: 'storage: commits are not synced',
     rule: 'S8',
-    file: 'store/storage/writer.ts',
+    file: 'store/storage/wal/writer.ts',
     find: 'journal.commit(sync)',
     replace: 'journal.commit(false)',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -27,7 +27,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: old entries keep their values beyond the log budget',
     rule: 'S2',
-    file: 'store/storage/retention.ts',
+    file: 'store/storage/segments/retention.ts',
     find: '(isUrgent || garbage >= budget)',
     replace: 'isUrgent',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -35,7 +35,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a snapshot omits expiry times',
     rule: 'S6',
-    file: 'store/storage/reader.ts',
+    file: 'store/storage/reads/reader.ts',
     find: 'value.length, seq, expires)',
     replace: 'value.length, seq)',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -43,7 +43,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a failed start binds the directory to its cluster name',
     rule: 'S13',
-    file: 'store/storage/open.ts',
+    file: 'store/storage/directory/open.ts',
     find: 'known.clusterId === undefined ? { ...known, clusterName } : known',
     replace: 'known',
     test: 'test/bad-input/wrong-cluster.test.ts'
@@ -51,7 +51,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: reads and checkpoints miss the frames that wait to be indexed',
     rule: 'S10',
-    file: 'store/storage/frame-backlog.ts',
+    file: 'store/storage/database/frame-backlog.ts',
     find: 'if (frames.length === 0) return',
     replace: 'if (frames.length < 2) return',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -59,7 +59,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a checkpoint does not sync the log',
     rule: 'S8',
-    file: 'store/storage/store-index.ts',
+    file: 'store/storage/database/store-index.ts',
     find: ', this.#components.syncLog()])',
     replace: '])',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -67,7 +67,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a segment ends without a sync',
     rule: 'S8',
-    file: 'store/storage/wal.ts',
+    file: 'store/storage/wal/wal.ts',
     find: '[sync || isLast, this.hasUnsynced]',
     replace: '[sync, this.hasUnsynced]',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -75,7 +75,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a synced frame does not cover the frames before it',
     rule: 'S8',
-    file: 'store/storage/wal.ts',
+    file: 'store/storage/wal/wal.ts',
     find: 'if (isSynced && hadUnsynced) await appender.sync()',
     replace: '',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -83,7 +83,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: damage before a synced frame is truncated as a torn tail',
     rule: 'S8',
-    file: 'store/storage/wal.ts',
+    file: 'store/storage/wal/wal.ts',
     find: ' || wasSynced(bytes, { salt, ...position })',
     replace: '',
     test: 'test/unit/store/storage/engine-faults.test.ts'
@@ -99,7 +99,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a truncation does not reach into earlier segments after a restart',
     rule: 'S8',
-    file: 'store/storage/log-index.ts',
+    file: 'store/storage/database/log-index.ts',
     find: 'this.#start(log, segment, from)',
     replace: '',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -115,7 +115,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the collector does not announce that values are gone',
     rule: 'S8',
-    file: 'store/storage/collector.ts',
+    file: 'store/storage/segments/collector.ts',
     find: 'for (const entry of index.logs.lastEntriesIn(segment)) dropValues(entry)',
     replace: '',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -123,7 +123,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the collector moves an overwritten value',
     rule: 'S8',
-    file: 'store/storage/collector.ts',
+    file: 'store/storage/segments/collector.ts',
     find: ' && pointer.segment === from && pointer.offset === offset',
     replace: '',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -131,7 +131,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the collector does not sync the values that it moves',
     rule: 'S8',
-    file: 'store/storage/collector.ts',
+    file: 'store/storage/segments/collector.ts',
     find: 'start, false), true)',
     replace: 'start, false), false)',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -139,7 +139,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the collector does not wait for a checkpoint',
     rule: 'S8',
-    file: 'store/storage/collector.ts',
+    file: 'store/storage/segments/collector.ts',
     find: 'await index.checkpoint()',
     replace: '',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -155,32 +155,32 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the migration commits before it copies the logs',
     rule: 'S8',
-    file: 'store/storage/open.ts',
+    file: 'store/storage/directory/open.ts',
     find: 'await createLog(engineComponents, options)',
     replace:
       'await translateWriteErrors(directory, writeIdentity(database, identity)); await createLog(engineComponents, options)',
-    test: 'test/unit/store/storage/migration.test.ts'
+    test: 'test/unit/store/storage/directory/migration.test.ts'
   },
   {
     name: 'storage: the migration skips unapplied entries',
     rule: 'S8',
-    file: 'store/storage/migration.ts',
+    file: 'store/storage/directory/migration.ts',
     find: 'next: compactedIndex + 1, last })',
     replace: 'next: compactedIndex + 1, last: applied })',
-    test: 'test/unit/store/storage/migration.test.ts'
+    test: 'test/unit/store/storage/directory/migration.test.ts'
   },
   {
     name: 'storage: the migration keeps the leftovers of an interrupted attempt',
     rule: 'S8',
-    file: 'store/storage/migration.ts',
+    file: 'store/storage/directory/migration.ts',
     find: '  await discardLog(components)\n',
     replace: '',
-    test: 'test/unit/store/storage/migration.test.ts'
+    test: 'test/unit/store/storage/directory/migration.test.ts'
   },
   {
     name: 'storage: recovery applies the first entry that was logged at an index',
     rule: 'S2',
-    file: 'store/storage/entry-finder.ts',
+    file: 'store/storage/wal/entry-finder.ts',
     find: 'this.#replayed.get(key)!.set(seq,',
     replace: 'if (!this.#replayed.get(key)!.has(seq)) this.#replayed.get(key)!.set(seq,',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -188,7 +188,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: recovery applies a stored entry that a later segment has replaced',
     rule: 'S2',
-    file: 'store/storage/entry-finder.ts',
+    file: 'store/storage/wal/entry-finder.ts',
     find: 'seq >= from && seq < end',
     replace: 'seq >= from',
     test: 'test/unit/store/storage/engine-faults.test.ts'
@@ -196,7 +196,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: recovery looks for the entries of records that the checkpoint covers',
     rule: 'S8',
-    file: 'store/storage/entry-finder.ts',
+    file: 'store/storage/wal/entry-finder.ts',
     find: 'if (!isNew) return []',
     replace: '',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -204,7 +204,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: recovery misses an entry that the first frame of a segment applies',
     rule: 'S8',
-    file: 'store/storage/entry-finder.ts',
+    file: 'store/storage/wal/entry-finder.ts',
     find: 'if (replayed !== undefined) return replayed',
     replace:
       'if (replayed !== undefined) { if (this.#components.table.get(replayed.segment) === undefined) throw damaged("an entry is missing"); return replayed }',
@@ -213,7 +213,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: recovery logs the runs that a follower has not taken',
     rule: 'S17',
-    file: 'store/storage/frames.ts',
+    file: 'store/storage/wal/frames.ts',
     find: 'if (cursor.dataId !== NOT_LOGGED) while',
     replace: 'while',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -221,7 +221,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: an applied record is written at level 1',
     rule: 'U2',
-    file: 'store/storage/journal.ts',
+    file: 'store/storage/wal/journal.ts',
     find: 'this.level >= BLOCK_LEVEL ?',
     replace: 'true ?',
     test: 'test/unit/store/storage/engine-faults.test.ts'
@@ -229,7 +229,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the collector finds no values in entries with TTLs or results',
     rule: 'S8',
-    file: 'store/storage/collector.ts',
+    file: 'store/storage/segments/collector.ts',
     find: 'if (bodyEnd - bodyStart < valueBytesMin) return',
     replace: 'if (bodyEnd - bodyStart < valueBytesMin || frame[bodyStart] === 0) return',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -237,7 +237,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the memtable drops the expiry record of a value that keeps its expiry time',
     rule: 'S6',
-    file: 'store/storage/memtable.ts',
+    file: 'store/storage/database/memtable.ts',
     find: 'if (!isExpiring(expires)) return',
     replace: 'if (!isExpiring(expires) || expires === expiredBefore) return',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -248,31 +248,31 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/storage/checksum.ts',
     find: ' ^ checksum) >>> 0',
     replace: ') >>> 0',
-    test: 'test/unit/store/storage/large-values.test.ts'
+    test: 'test/unit/store/storage/wal/large-values.test.ts'
   },
   {
     name: 'storage: very large values are hashed once at level 1',
     rule: 'U2',
-    file: 'store/storage/journal.ts',
+    file: 'store/storage/wal/journal.ts',
     find: 'this.level >= BLOCK_LEVEL && form.complete',
     replace: 'form.complete',
-    test: 'test/unit/store/storage/large-values.test.ts'
+    test: 'test/unit/store/storage/wal/large-values.test.ts'
   },
   {
     name: 'storage: a deletion does not wait for a checkpoint',
     rule: 'S6',
-    file: 'store/storage/deleter.ts',
+    file: 'store/storage/database/deleter.ts',
     find: 'await this.#components.index.checkpoint()',
     replace: '',
-    test: 'test/unit/store/storage/deleter.test.ts'
+    test: 'test/unit/store/storage/database/deleter.test.ts'
   },
   {
     name: 'storage: a deletion skips the rest of a replica that takes several steps',
     rule: 'S6',
-    file: 'store/storage/deleter.ts',
+    file: 'store/storage/database/deleter.ts',
     find: 'if (rest.length > 0)',
     replace: 'if (rest.length > 3)',
-    test: 'test/unit/store/storage/deleter.test.ts'
+    test: 'test/unit/store/storage/database/deleter.test.ts'
   },
   {
     name: 'storage: a restart does not finish deletions',
@@ -280,7 +280,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/storage/engine.ts',
     find: 'await this.deleter.run()',
     replace: '',
-    test: 'test/unit/store/storage/deleter.test.ts'
+    test: 'test/unit/store/storage/database/deleter.test.ts'
   },
   {
     name: 'storage: deletions wait although the disk is short of space',
@@ -288,7 +288,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/storage/engine.ts',
     find: 'return this.#isShortOfSpace || this.#replicas === 0',
     replace: 'return this.#replicas === 0',
-    test: 'test/unit/store/storage/deleter.test.ts'
+    test: 'test/unit/store/storage/database/deleter.test.ts'
   },
   {
     name: 'storage: deletions wait although the node has no replica left',
@@ -296,7 +296,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/storage/engine.ts',
     find: 'return this.#isShortOfSpace || this.#replicas === 0',
     replace: 'return this.#isShortOfSpace',
-    test: 'test/unit/store/storage/deleter.test.ts'
+    test: 'test/unit/store/storage/database/deleter.test.ts'
   },
   {
     name: 'storage: deletions ignore the work limit',
@@ -317,7 +317,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the highest key of a replica is overwritten without a read',
     rule: 'S8',
-    file: 'store/storage/stored-replicas.ts',
+    file: 'store/storage/database/stored-replicas.ts',
     find: 'name <= highest',
     replace: 'name < highest',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -325,15 +325,15 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the key index forgets the other replica of a partition',
     rule: 'S8',
-    file: 'store/storage/stored-replicas.ts',
+    file: 'store/storage/database/stored-replicas.ts',
     find: '?.size === 1',
     replace: '?.size !== 0',
-    test: 'test/unit/store/storage/deleter.test.ts'
+    test: 'test/unit/store/storage/database/deleter.test.ts'
   },
   {
     name: 'storage: a restart takes the stored replicas for empty',
     rule: 'S8',
-    file: 'store/storage/stored-replicas.ts',
+    file: 'store/storage/database/stored-replicas.ts',
     find: '[[dataId, UNKNOWN]]',
     replace: '[[dataId, UNKNOWN.slice(1)]]',
     test: 'test/unit/store/storage/engine-crashes.test.ts'

@@ -73,7 +73,7 @@ export const UPGRADE_MUTANTS: readonly Mutant[] = [
   {
     name: 'upgrade: an old release opens a directory of a higher level',
     rule: 'U5',
-    file: 'store/storage/open.ts',
+    file: 'store/storage/directory/open.ts',
     find: 'checkLevel(directory, known, levels)',
     replace: '',
     test: SIMULATION

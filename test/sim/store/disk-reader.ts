@@ -12,7 +12,7 @@ import type { Entry } from '../../../store/log/entries.ts'
 import { decodeBody } from '../../../store/log/entry-codec.ts'
 import { type Item, unpackItems } from '../../../store/log/item-block.ts'
 import { entryOf, readSummaries } from '../../../store/log/entry-summary.ts'
-import { frameAt, isLastFrame, saltOf, visitFrame } from '../../../store/storage/frames.ts'
+import { frameAt, isLastFrame, saltOf, visitFrame } from '../../../store/storage/wal/frames.ts'
 import {
   checkpointKey,
   chunkKey,
@@ -39,12 +39,12 @@ import {
   stateKey,
   userKeyLength,
   userKeyOf
-} from '../../../store/storage/layout.ts'
-import { weightOf } from '../../../store/storage/segment-table.ts'
-import type { Checkpoint } from '../../../store/storage/store-index.ts'
-import { positionAfter, type WalPosition } from '../../../store/storage/wal.ts'
+} from '../../../store/storage/database/layout.ts'
+import { weightOf } from '../../../store/storage/segments/segment-table.ts'
+import type { Checkpoint } from '../../../store/storage/database/store-index.ts'
+import { positionAfter, type WalPosition } from '../../../store/storage/wal/wal.ts'
 import { SortedMap } from '../../../store/testing/world/sorted-map.ts'
-import { keyIndexProblem } from '../../unit/store/storage/page-harness.ts'
+import { keyIndexProblem } from '../../unit/store/storage/reads/page-harness.ts'
 import { hex } from './committed-history.ts'
 
 interface Change {

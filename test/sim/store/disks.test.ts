@@ -6,7 +6,7 @@
  * for the next start, or not while the store closes.
  */
 import { describe, expect, test } from 'vitest'
-import { replicaRange, userKeyOf } from '../../../store/storage/layout.ts'
+import { replicaRange, userKeyOf } from '../../../store/storage/database/layout.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { addressOf, StoreCluster } from './cluster.ts'
 

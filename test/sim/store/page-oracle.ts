@@ -13,7 +13,7 @@ import { isEphemeral } from '../../../store/protocol/ephemeral-records.ts'
 import { isInternalKey, isListedKey } from '../../../store/protocol/internal-keys.ts'
 import { isWithin, upTo } from '../../../store/protocol/key-range.ts'
 import { NOT_COVERED, type Page, type ScanSpec } from '../../../store/protocol/scan-messages.ts'
-import { unpackPage } from '../../unit/store/storage/page-harness.ts'
+import { unpackPage } from '../../unit/store/storage/reads/page-harness.ts'
 import { hex } from './committed-history.ts'
 import type { StoreOracle } from './oracle.ts'
 

@@ -10,7 +10,7 @@ import { Follower } from '../../../store/replication/follower.ts'
 import type { Replica } from '../../../store/replication/replica.ts'
 import { Handover } from '../../../store/replication/transfer/handover.ts'
 import { isExpendable, ReplaceableDamage } from '../../../store/scrub/replacement.ts'
-import { Inspector } from '../../../store/storage/inspector.ts'
+import { Inspector } from '../../../store/storage/reads/inspector.ts'
 import {
   dataKey,
   decodeValue,
@@ -20,7 +20,7 @@ import {
   replicaRange,
   endOfChunk,
   segmentOf
-} from '../../../store/storage/layout.ts'
+} from '../../../store/storage/database/layout.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 import { runStoreScenario } from './scenario.ts'

@@ -6,8 +6,8 @@
  */
 import type { Clock, Database } from '../../../membership/environment/environment.ts'
 import type { SeededRandom } from '../../../membership/environment/seeded-random.ts'
-import { DatabaseSegments } from '../../../store/storage/database-segments.ts'
-import type { SegmentAppender } from '../../../store/storage/segment-store.ts'
+import { DatabaseSegments } from '../../../store/storage/segments/database-segments.ts'
+import type { SegmentAppender } from '../../../store/storage/segments/segment-store.ts'
 
 /** The share of frames that reach the disk in two steps. */
 const SPLIT_PROBABILITY = 0.2

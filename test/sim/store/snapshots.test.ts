@@ -16,7 +16,7 @@ import { decodeCallBlock, isCallBlock } from '../../../store/node/call-block.ts'
 import { decodeRecords } from '../../../store/protocol/backup-page.ts'
 import type { TwoPhaseMessage } from '../../../store/protocol/client-messages.ts'
 import { SNAPSHOT_LIMITS } from '../../../store/protocol/snapshot-messages.ts'
-import { ranges } from '../../../store/storage/layout.ts'
+import { ranges } from '../../../store/storage/database/layout.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 import { StoreDisks } from './disks.ts'
 

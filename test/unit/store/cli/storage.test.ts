@@ -11,8 +11,8 @@ import { engineFilesOf, loadStorage } from '../../../../store/cli/storage.ts'
 import { lmdbStorage } from '../../../../store/engines/lmdb.ts'
 import { loadPeer } from '../../../../store/engines/peer.ts'
 import { sqliteStorage } from '../../../../store/engines/sqlite.ts'
-import { levelStorage } from '../../../../store/storage/level-storage.ts'
-import { setAside } from '../../../../store/storage/set-aside.ts'
+import { levelStorage } from '../../../../store/storage/leveldb/level-storage.ts'
+import { setAside } from '../../../../store/storage/directory/set-aside.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'coterie-storage-'))
 afterAll(() => {

@@ -20,7 +20,7 @@ import {
   withoutValues
 } from '../../../../store/log/entries.ts'
 import { LogMemory } from '../../../../store/log/log-memory.ts'
-import { BINARY, endOfChunk, ranges } from '../../../../store/storage/layout.ts'
+import { BINARY, endOfChunk, ranges } from '../../../../store/storage/database/layout.ts'
 import { commit, memoryDatabase, opened } from '../storage/store-harness.ts'
 
 /** A number used as an identifier. */

@@ -7,7 +7,7 @@ import { BLOCK_BYTES, NOT_LOGGED } from '../../../../store/log/entry-block.ts'
 import { decodeBody, encodeBody } from '../../../../store/log/entry-codec.ts'
 import { storedForm } from '../../../../store/log/entry-summary.ts'
 import { WIRE_LIMITS } from '../../../../store/protocol/client-messages.ts'
-import { entryChecksum, FrameBuilder, visitFrame } from '../../../../store/storage/frames.ts'
+import { entryChecksum, FrameBuilder, visitFrame } from '../../../../store/storage/wal/frames.ts'
 import { scaled } from '../../../effort.ts'
 import {
   blockOf,

@@ -11,7 +11,7 @@ import { STUCK_MS } from '../../../../store/replication/leader/transactions/lock
 import { EVERYTHING } from '../../../../store/protocol/key-range.ts'
 import type { ReplicaResponse } from '../../../../store/replication/protocol/effects.ts'
 import type { LeaseMessage } from '../../../../store/replication/protocol/lease-messages.ts'
-import type { PageSource } from '../../../../store/storage/page-reader.ts'
+import type { PageSource } from '../../../../store/storage/reads/page-reader.ts'
 import { ManualClock } from '../client/fixture.ts'
 import { bytes, id, of, put, ReplicaNet } from '../replication/replica-harness.ts'
 

@@ -16,8 +16,8 @@ import { type Item, packItems, unpackItems } from '../../../../store/log/item-bl
 import { decodeGroupMessage } from '../../../../store/replication/protocol/messages.ts'
 import type { GroupMessage } from '../../../../store/replication/protocol/messages.ts'
 import { entryOf, readSummaries, storedForm, SummaryWriter } from '../../../../store/log/entry-summary.ts'
-import { Journal } from '../../../../store/storage/journal.ts'
-import { rebalanceStatsKey } from '../../../../store/storage/layout.ts'
+import { Journal } from '../../../../store/storage/wal/journal.ts'
+import { rebalanceStatsKey } from '../../../../store/storage/database/layout.ts'
 import { ballot as ballotOf, of, ReplicaNet } from './replica-harness.ts'
 import { commit, memoryDatabase, opened } from '../storage/store-harness.ts'
 

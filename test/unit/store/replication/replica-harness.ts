@@ -45,7 +45,7 @@ import type { ReplicaInput } from '../../../../store/replication/state/host.ts'
 import type { Absence, PartitionView, ReplicaOptions } from '../../../../store/replication/state/replica-state.ts'
 import { Replica } from '../../../../store/replication/replica.ts'
 import { Closing } from '../../../../store/replication/state/closing.ts'
-import { itemsOf } from '../../../../store/storage/applied-items.ts'
+import { itemsOf } from '../../../../store/storage/wal/applied-items.ts'
 
 export const id = (name: string): StoreId => name as StoreId
 export const bytes = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text))

@@ -16,8 +16,8 @@ import { compacted, type Entry, isKeysOnly, plainEntry, withoutValues } from '..
 import { BlockWriter } from '../../../../store/log/entry-block.ts'
 import { type Item, unpackItems } from '../../../../store/log/item-block.ts'
 import { BLOCK_LEVEL, FIRST_LEVEL } from '../../../../store/protocol/levels.ts'
-import { pagesOf } from '../../../../store/storage/batches.ts'
-import { DatabaseSegments } from '../../../../store/storage/database-segments.ts'
+import { pagesOf } from '../../../../store/storage/database/batches.ts'
+import { DatabaseSegments } from '../../../../store/storage/segments/database-segments.ts'
 import {
   BINARY,
   replicaKey,
@@ -28,9 +28,9 @@ import {
   ranges,
   segmentOf,
   userKeyLength
-} from '../../../../store/storage/layout.ts'
-import { weightOf } from '../../../../store/storage/segment-table.ts'
-import { StoreWriter } from '../../../../store/storage/writer.ts'
+} from '../../../../store/storage/database/layout.ts'
+import { weightOf } from '../../../../store/storage/segments/segment-table.ts'
+import { StoreWriter } from '../../../../store/storage/wal/writer.ts'
 import { seedsToRun } from '../../../effort.ts'
 import { EngineHost, PLACES, type RunningStore, type SegmentPlace } from './engine-host.ts'
 import {
@@ -43,7 +43,7 @@ import {
   stateOf,
   Step
 } from './engine-model.ts'
-import { keyIndexProblem, readRange } from './page-harness.ts'
+import { keyIndexProblem, readRange } from './reads/page-harness.ts'
 
 const PARTITIONS = [0, 1, 2]
 const RESTARTS = 10

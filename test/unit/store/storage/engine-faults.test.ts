@@ -9,9 +9,9 @@ import type { DurableState, StoreWrite } from '../../../../store/log/store-write
 import { ERA_NUMBERS, NO_BALLOT } from '../../../../store/log/entries.ts'
 import { retainedBody } from '../../../../store/log/entry-codec.ts'
 import { BLOCK_LEVEL, FIRST_LEVEL } from '../../../../store/protocol/levels.ts'
-import { frameAt, saltOf, visitFrame } from '../../../../store/storage/frames.ts'
-import { chunkKey, encodeRecord, identityKey } from '../../../../store/storage/layout.ts'
-import { readSegment } from '../../../../store/storage/wal.ts'
+import { frameAt, saltOf, visitFrame } from '../../../../store/storage/wal/frames.ts'
+import { chunkKey, encodeRecord, identityKey } from '../../../../store/storage/database/layout.ts'
+import { readSegment } from '../../../../store/storage/wal/wal.ts'
 import { EngineHost, PLACES, type RunningStore, type SegmentPlace } from './engine-host.ts'
 import { NO_COPIES, stateOf } from './engine-model.ts'
 

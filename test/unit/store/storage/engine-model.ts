@@ -21,7 +21,7 @@ import { type BlockWriter, NOT_LOGGED } from '../../../../store/log/entry-block.
 import { retainedBody } from '../../../../store/log/entry-codec.ts'
 import { type Item, packItems } from '../../../../store/log/item-block.ts'
 import { packDedupRecords, summaryOf } from '../../../../store/log/entry-summary.ts'
-import { HASHED_BYTES_MIN } from '../../../../store/storage/logged-entries.ts'
+import { HASHED_BYTES_MIN } from '../../../../store/storage/wal/logged-entries.ts'
 
 export interface ReplicaModel {
   readonly number: number

@@ -14,7 +14,7 @@ import {
   type SegmentAppender,
   segmentName,
   type SegmentStore
-} from '../../../../store/storage/segment-store.ts'
+} from '../../../../store/storage/segments/segment-store.ts'
 
 interface Write {
   readonly offset: number

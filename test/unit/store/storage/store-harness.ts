@@ -5,10 +5,10 @@ import { SeededRandom } from '../../../../membership/environment/seeded-random.t
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { BodyBytes } from '../../../../store/log/body-bytes.ts'
 import type { StoreWrite } from '../../../../store/log/store-writes.ts'
-import { DatabaseSegments } from '../../../../store/storage/database-segments.ts'
+import { DatabaseSegments } from '../../../../store/storage/segments/database-segments.ts'
 import type { StorageEngine } from '../../../../store/storage/engine.ts'
-import { type OpenedStore, type OpenOptions, openStore } from '../../../../store/storage/open.ts'
-import { SegmentReader } from '../../../../store/storage/segment-reader.ts'
+import { type OpenedStore, type OpenOptions, openStore } from '../../../../store/storage/directory/open.ts'
+import { SegmentReader } from '../../../../store/storage/reads/segment-reader.ts'
 
 /** A frozen clock. */
 export const STILL: Clock = { now: () => 0, wallNow: () => 0, setTimer: () => () => {} }

@@ -7,7 +7,7 @@ import { type Database, silentLog, type StorageFactory } from '../../../../../me
 import { lmdbStorage } from '../../../../../store/engines/lmdb.ts'
 import { sqliteStorage } from '../../../../../store/engines/sqlite.ts'
 import { type Client, connect, type CoterieNode, startNode } from '../../../../../store/index.ts'
-import { levelStorage } from '../../../../../store/storage/level-storage.ts'
+import { levelStorage } from '../../../../../store/storage/leveldb/level-storage.ts'
 import { memoryDatabase } from '../../storage/store-harness.ts'
 
 const withCode = (code: string): Error => expect.objectContaining({ code }) as Error

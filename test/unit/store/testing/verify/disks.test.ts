@@ -22,8 +22,8 @@ import {
   LAYOUT_VERSION,
   logKey,
   ranges
-} from '../../../../../store/storage/layout.ts'
-import { openEngine } from '../../../../../store/storage/open.ts'
+} from '../../../../../store/storage/database/layout.ts'
+import { openEngine } from '../../../../../store/storage/directory/open.ts'
 import { compareReplicas, type ReplicaComparison } from '../../../../../store/testing/verify/replica-comparison.ts'
 import { StoppedDirectory } from '../../../../../store/testing/verify/stopped-directory.ts'
 import { retryRecordsOf } from '../../replication/replica-harness.ts'

@@ -1,0 +1,121 @@
+/**
+ * Batched reads and writes on a node's database.
+ *
+ * Owns: the iterators that it opens, each of which is closed when its read finishes.
+ */
+import type { AbstractSnapshot } from 'abstract-level'
+import type { Clock, Database } from '../../../membership/environment/index.ts'
+import { isBusy, retryTransient } from '../disk-errors.ts'
+import { BINARY } from './layout.ts'
+
+/** A record to write. A value of null deletes the key. */
+export type DatabaseChange = readonly [key: Uint8Array, value: Uint8Array | null]
+export interface ReadBounds {
+  readonly reverse?: boolean
+  readonly limit?: number
+  /** If false, only keys are read. */
+  readonly values?: boolean
+  /** Whether to keep the blocks that are read in LevelDB's cache. */
+  readonly fillCache?: boolean
+  readonly snapshot?: AbstractSnapshot
+}
+export type DatabaseRecord = [key: Uint8Array, value: Uint8Array]
+
+export type KeyBounds = ({ readonly gte: Uint8Array } | { readonly gt: Uint8Array }) & { readonly lt: Uint8Array }
+
+/**
+ * Records per database call. The count adapts to the record sizes seen so far, because an engine may ignore
+ * `highWaterMarkBytes`.
+ */
+const RECORDS_PER_CALL = Object.freeze({ first: 128 as number, max: 1024 })
+
+/** The most records that a large update handles in one turn of the event loop. That takes about a millisecond. */
+export const SLICE_RECORDS = 512
+
+/**
+ * Wraps a write error in an error without a code, because open.ts treats an unexplained database I/O error as a sign of
+ * damaged data.
+ */
+export const writeError = (cause: unknown): Error =>
+  new Error(cause instanceof Error ? cause.message : String(cause), { cause })
+
+const NONE = Object.freeze({})
+
+export const nextTurn = (clock: Clock): Promise<void> =>
+  new Promise(resolve => {
+    if (clock.afterTurn === undefined) resolve()
+    else clock.afterTurn(resolve)
+  })
+
+/** Writes changes atomically. Retries while the database is locked, since such a failed write has no effect. */
+export async function writeBatch(
+  database: Database,
+  clock: Clock,
+  changes: readonly DatabaseChange[],
+  sync: boolean
+): Promise<void> {
+  // A chained batch takes a third of the time of an array batch, because each operation goes straight to the database.
+  const write = async (): Promise<void> => {
+    const batch = database.batch()
+    // Options double the cost of an operation.
+    const options = database.keyEncoding().name === 'view' && database.valueEncoding().name === 'view' ? NONE : BINARY
+    for (let index = 0; index < changes.length; index++) {
+      if (index > 0 && index % (2 * SLICE_RECORDS) === 0) await nextTurn(clock)
+      const [key, value] = changes[index]!
+      if (value === null) batch.del(key, options)
+      else batch.put(key, value, options)
+    }
+    await batch.write({ sync } as object)
+  }
+  try {
+    await write()
+  } catch (error) {
+    if (!isBusy(error)) throw writeError(error)
+    await retryTransient(clock, write)
+  }
+}
+
+/** Yields the records of a range in pages of up to about `bytesMax` bytes, all from one database snapshot. */
+export async function* pagesOf(
+  database: Database,
+  range: KeyBounds & ReadBounds,
+  bytesMax = 1024 * 1024
+): AsyncGenerator<DatabaseRecord[]> {
+  let count = RECORDS_PER_CALL.first
+  const iterator = database.iterator<Uint8Array, Uint8Array>({
+    ...range,
+    ...BINARY,
+    highWaterMarkBytes: bytesMax
+  } as object)
+  try {
+    for (let page; (page = await iterator.nextv(count)).length > 0; ) {
+      const bytes = page.reduce(
+        (sum, [key, value]) => sum + key.length + (range.values === false ? 0 : value.length),
+        0
+      )
+      count = Math.max(1, Math.min(RECORDS_PER_CALL.max, 2 * count, Math.floor((bytesMax / bytes) * page.length)))
+      yield page
+    }
+  } finally {
+    await iterator.close()
+  }
+}
+
+/** Deletes a range durably. `clear` does not sync. */
+export async function deleteRange(database: Database, clock: Clock, range: KeyBounds): Promise<void> {
+  for (let rest = range; ; ) {
+    const keys = await database.keys<Uint8Array>({ ...rest, limit: 10_000, keyEncoding: 'view' }).all()
+    if (keys.length === 0) return
+    // Starting over would step through all tombstones written so far, which takes quadratic time.
+    rest = { gt: keys.at(-1)!, lt: range.lt }
+    await writeBatch(
+      database,
+      clock,
+      keys.map(key => [key, null]),
+      true
+    )
+  }
+}
+
+export const hasRecords = async (database: Database, range: KeyBounds): Promise<boolean> =>
+  (await database.keys<Uint8Array>({ ...range, limit: 1, keyEncoding: 'view' }).all()).length > 0

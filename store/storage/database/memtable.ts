@@ -1,0 +1,210 @@
+/**
+ * Holds the records that are in the write-ahead log but not yet in the database. Only the latest change to each key is
+ * kept.
+ *
+ * Data and expiry records are grouped by replica. A checkpoint therefore reads and writes neighboring keys together.
+ *
+ * Applied items wait here for seconds, and many are overwritten before anything reads them. So they are packed into one
+ * buffer, which the garbage collector need not move, and become records with keys and checksums only on demand.
+ *
+ * Pure.
+ */
+import { asBuffer } from '../../../membership/base/index.ts'
+import { read16, read32, write32 } from '../../log/big-endian.ts'
+import { ByteWriter } from '../../log/byte-writer.ts'
+import { isExpiring } from '../../protocol/ephemeral-records.ts'
+import { type KeyRange, keyText } from '../../protocol/key-range.ts'
+import type { DatabaseChange } from './batches.ts'
+import { CHECKSUM_BYTES, writeChecksum } from '../checksum.ts'
+import {
+  dataKeyOfText,
+  encodeExpiring,
+  expiresIn,
+  expiryKey,
+  isDataKey,
+  isExpiryKey,
+  type Pointer,
+  replicaKey,
+  USER_KEY_START,
+  valueBytes,
+  writeValue
+} from './layout.ts'
+
+/**
+ * The changes of one kind and replica, by `nameOf` their keys. A number is the offset of a packed item:
+ * `<length:4> <data record without its checksum>`, with a length of 0 for a deletion.
+ */
+type Group = Map<string, DatabaseChange | number>
+
+type Slice = Readonly<Record<'added' | 'others', DatabaseChange[]>>
+
+const LENGTH_BYTES = 4
+
+/** The group of the records that belong to no replica's data. */
+const OTHERS = -1
+/** A replica's data records are in the group with its `replicaKey`. */
+const expiryGroup = (replica: number): number => OTHERS - 1 - replica
+
+function groupOf(key: Uint8Array): number {
+  if (!isDataKey(key) && !isExpiryKey(key)) return OTHERS
+  const replica = replicaKey(read16(key, 1), read32(key, 3))
+  return isDataKey(key) ? replica : expiryGroup(replica)
+}
+
+const nameOf = (key: Uint8Array): string => asBuffer(key).toString('latin1', isDataKey(key) ? USER_KEY_START : 0)
+
+export class Memtable {
+  readonly #groups = new Map<number, Group>()
+  readonly #packed = new ByteWriter(0)
+  /** The size of the keys, and of the records that are not packed. */
+  #otherBytes = 0
+  /** The number of keys. */
+  size = 0
+  /** The number of changes added, including changes that were later replaced. */
+  added = 0
+
+  /** The approximate memory of the keys and records. An item that has been read is also still packed. */
+  get bytes(): number {
+    return this.#packed.length + this.#otherBytes
+  }
+
+  /** Takes ownership of `key` and `record`, which must not be modified afterwards. A null record deletes the key. */
+  set(key: Uint8Array, record: Uint8Array | null): void {
+    const [group, name] = [this.#group(groupOf(key)), nameOf(key)]
+    this.#replacing(group.get(name), key.length)
+    this.#otherBytes += record?.length ?? 0
+    group.set(name, [key, record])
+  }
+
+  /**
+   * Copies an item and, if it expires, adds a record of the expiry index. Null deletes the item.
+   * @param name the user's key, as `keyText` returns it
+   */
+  setItem(
+    partition: number,
+    dataId: number,
+    name: string,
+    seq: number,
+    value: Uint8Array | Pointer | null,
+    expires?: number
+  ): void {
+    const group = this.#group(replicaKey(partition, dataId))
+    const packed = this.#packed
+    const before = group.get(name)
+    const expiredBefore = before === undefined ? undefined : this.#expiryOf(before)
+    const length = value === null ? 0 : valueBytes(value, expires)
+    const fits = typeof before === 'number' && read32(packed.bytes, before) >= length
+    const at = fits ? before : packed.reserve(LENGTH_BYTES + length)
+    write32(packed.bytes, at, length)
+    if (value !== null) writeValue(packed.bytes, at + LENGTH_BYTES, seq, value, expires)
+    this.#replacing(before, USER_KEY_START + name.length)
+    if (!fits) group.set(name, at)
+    if (expiredBefore === undefined && expires === undefined) return
+    const userKey = Buffer.from(name, 'latin1')
+    // Readers would ignore the index record of the replaced value, so the database need not get it.
+    if (expiredBefore !== undefined) this.#forget(expiryKey(partition, dataId, expiredBefore, userKey))
+    if (!isExpiring(expires)) return
+    const expiring = expiryKey(partition, dataId, expires, userKey)
+    this.set(expiring, encodeExpiring(expiring, seq))
+  }
+
+  #group(id: number): Group {
+    let group = this.#groups.get(id)
+    if (group === undefined) this.#groups.set(id, (group = new Map() as Group))
+    return group
+  }
+
+  /** Counts a change to a key that had the change `before`. */
+  #replacing(before: DatabaseChange | number | undefined, keyBytes: number): void {
+    this.added++
+    if (before === undefined) {
+      this.size++
+      this.#otherBytes += keyBytes
+    } else if (typeof before !== 'number') this.#otherBytes -= before[1]?.length ?? 0
+  }
+
+  #expiryOf(change: DatabaseChange | number): number | undefined {
+    if (typeof change !== 'number') return change[1] === null ? undefined : expiresIn(change[1])
+    const { bytes } = this.#packed
+    return read32(bytes, change) === 0 ? undefined : expiresIn(bytes, change + LENGTH_BYTES)
+  }
+
+  #forget(key: Uint8Array): void {
+    const change = this.get(key)
+    if (change === undefined) return
+    this.#groups.get(groupOf(key))!.delete(nameOf(key))
+    this.size--
+    this.#otherBytes -= key.length + (change[1]?.length ?? 0)
+  }
+
+  get(key: Uint8Array): DatabaseChange | undefined {
+    const id = groupOf(key)
+    const group = this.#groups.get(id)
+    if (group === undefined) return undefined
+    const name = nameOf(key)
+    const change = group.get(name)
+    return typeof change === 'number' ? this.#unpack(id, group, name, change) : change
+  }
+
+  /** Replaces a packed item with its record, so that later reads need not build it again. */
+  #unpack(replica: number, group: Group, name: string, at: number): DatabaseChange {
+    const { bytes } = this.#packed
+    const key = dataKeyOfText(replica, name)
+    const length = read32(bytes, at)
+    let record: Buffer | null = null
+    if (length > 0) {
+      record = Buffer.allocUnsafe(length + CHECKSUM_BYTES)
+      bytes.copy(record, 0, at + LENGTH_BYTES, at + LENGTH_BYTES + length)
+      writeChecksum(key, record)
+      this.#otherBytes += record.length
+    }
+    const change: DatabaseChange = [key, record]
+    group.set(name, change)
+    return change
+  }
+
+  hasChangesOf(partition: number, dataId: number): boolean {
+    const replica = replicaKey(partition, dataId)
+    return this.#groups.has(replica) || this.#groups.has(expiryGroup(replica))
+  }
+
+  /**
+   * Yields all changes, up to `count` at a time. The memtable must not change meanwhile.
+   * @param isNew called once for each change to a data record, to sort it into `added` or `others`
+   */
+  *slices(count: number, isNew: (partition: number, dataId: number, name: string) => boolean): Generator<Slice> {
+    let slice: Slice = { added: [], others: [] }
+    for (const [id, group] of this.#groups) {
+      const [partition, dataId] = [id % 0x1_0000, Math.floor(id / 0x1_0000)]
+      for (const [name, change] of group) {
+        const changes = id > OTHERS && isNew(partition, dataId, name) ? slice.added : slice.others
+        changes.push(typeof change === 'number' ? this.#unpack(id, group, name, change) : change)
+        if (slice.added.length + slice.others.length < count) continue
+        yield slice
+        slice = { added: [], others: [] }
+      }
+    }
+    if (slice.added.length + slice.others.length > 0) yield slice
+  }
+
+  /** Appends the changes to a range of one replica's data to `changes`, and returns that array. */
+  copyRangeTo(changes: DatabaseChange[], partition: number, dataId: number, range: KeyRange): DatabaseChange[] {
+    const id = replicaKey(partition, dataId)
+    const group = this.#groups.get(id)
+    const [from, to] = [keyText(range.from), range.to === null ? null : keyText(range.to)]
+    group?.forEach((change, name) => {
+      if (name >= from && (to === null || name < to))
+        changes.push(typeof change === 'number' ? this.#unpack(id, group, name, change) : change)
+    })
+    return changes
+  }
+
+  /** Appends all changes to `changes`, and returns that array. */
+  copyTo(changes: DatabaseChange[]): DatabaseChange[] {
+    for (const [id, group] of this.#groups)
+      group.forEach((change, name) => {
+        changes.push(typeof change === 'number' ? this.#unpack(id, group, name, change) : change)
+      })
+    return changes
+  }
+}

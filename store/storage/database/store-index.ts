@@ -1,0 +1,447 @@
+/**
+ * Keeps the database up to date with the write-ahead log.
+ *
+ * Each log frame is applied to a memtable and to the log index. A checkpoint syncs the log, then writes the memtable
+ * and its own log position in one synced batch. The database therefore always reflects a durable prefix of the log, and
+ * recovery replays the rest through the same code. Point reads and scans merge the memtable with the database.
+ * Full transfers and expiry wait for a checkpoint if their replica has changes in the memtable.
+ *
+ * Database updates run one at a time. Each reads the records that it replaces, which keeps the live byte counts and the
+ * key index (key-index.ts) exact. It skips the reads whose result is known (stored-replicas.ts).
+ *
+ * Owns: all database writes while the node runs, except for the identity, membership's records and
+ * database-segments.ts.
+ */
+import type { Clock, Database } from '../../../membership/environment/index.ts'
+import { EncodedWrite, forEachChange } from '../../log/encoded-write.ts'
+import { ItemCursor } from '../../log/item-block.ts'
+import { readSummaries } from '../../log/entry-summary.ts'
+import { type KeyRange, keyText } from '../../protocol/key-range.ts'
+import type { BatchChain } from './batch-chain.ts'
+import { type DatabaseChange, nextTurn, SLICE_RECORDS, writeBatch } from './batches.ts'
+import { checksumOf, unlessDamaged } from '../checksum.ts'
+import type { Compactor } from './compactor.ts'
+import { retryTransient } from '../disk-errors.ts'
+import { FrameBacklog } from './frame-backlog.ts'
+import { type FrameVisitor, isLastFrame, visitFrame } from '../wal/frames.ts'
+import { type IndexEdit, indexChanges, sizeClassOf } from './key-index.ts'
+import {
+  batchKey,
+  BINARY,
+  checkpointKey,
+  decodeValue,
+  encodeBatch,
+  encodeRecord,
+  inlineLength,
+  isDataKey,
+  pointerIn,
+  userKeyLength
+} from './layout.ts'
+import { LogIndex } from './log-index.ts'
+import { type AppliedEntries, changesIn, changesOf, pointerInto } from '../wal/logged-entries.ts'
+import { Memtable } from './memtable.ts'
+import { type SegmentTable, weightOf } from '../segments/segment-table.ts'
+import { StoredReplicas } from './stored-replicas.ts'
+import { positionAfter, type WalPosition } from '../wal/wal.ts'
+
+/**
+ * A checkpoint is due when the memtable reaches this many keys or bytes, or when the log has moved on to a new segment.
+ * The larger a checkpoint, the more often a key is overwritten before it costs the database anything.
+ */
+const DUE = Object.freeze({ keys: 32 * 1024, bytes: 8 * 1024 * 1024 })
+/** A checkpoint is also due when this much time has passed with fewer changes than this. */
+const QUIET = Object.freeze({ changes: 2048, ms: 1000 })
+/** Every page of a scan examines the memtable, so a scan makes a checkpoint due if it finds this many keys there. */
+const SCANNED_KEYS_MAX = 4096
+/**
+ * The log waits for a checkpoint at this multiple of `DUE`, or when it is this many segments ahead. That bounds memory
+ * use and recovery time.
+ */
+const BACKLOG = Object.freeze({ factor: 2, segments: 4 })
+
+/** The `c` record: the log position that the database reflects, and the data totals at that position. */
+export interface Checkpoint extends WalPosition {
+  /** The total size of all replicas' keys and values. */
+  readonly liveBytes: number
+  /** The total size of the data records, in which a large value counts only as a pointer. */
+  readonly recordBytes: number
+}
+
+export interface StoreIndexComponents {
+  readonly database: Database
+  readonly clock: Clock
+  readonly batches: BatchChain
+  readonly segments: SegmentTable
+  readonly compactor: Compactor
+  /** See `SegmentStore`. */
+  readonly valueBytesMin: number
+  /** Makes every applied frame durable. */
+  readonly syncLog: () => Promise<void>
+  /** Called before each batch, which waits for the result. */
+  readonly beforeWrite: (changes: readonly DatabaseChange[], read: DatabaseUpdate['read']) => Promise<void> | undefined
+}
+
+/** One atomic update of the database. */
+export interface DatabaseUpdate {
+  /** Reads records as they are before this update. */
+  read(keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]>
+  /**
+   * Writes a record, or deletes it if `after` is null.
+   * @param before the record that the database currently has for the key
+   */
+  replace(key: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | null): void
+}
+
+/** A database batch under construction. */
+interface PendingBatch {
+  readonly changes: DatabaseChange[]
+  readonly indexEdits: IndexEdit[]
+}
+
+export class StoreIndex {
+  readonly segments: SegmentTable
+  readonly stored = new StoredReplicas()
+  readonly #components: StoreIndexComponents
+  /** These two lack the frames in the backlog, so read them through `logs` and `#memtable`. */
+  readonly #logIndex = new LogIndex()
+  #changes = new Memtable()
+  readonly #backlog = new FrameBacklog((frame, position, applied) => {
+    visitFrame(frame, this.#visitor(frame, position, applied, true))
+  })
+  /** The memtable being written, and a promise for that write. */
+  #frozen: { readonly memtable: Memtable; readonly written: Promise<void> } | undefined
+  /** A checkpoint that is queued but has not started. */
+  #queued: Promise<void> | undefined
+  /** The tail of the update queue. After one update fails, all later updates fail with the same error (rule S8). */
+  #updates = Promise.resolve()
+  /** The position that the database reflects, or will once the current update is written. */
+  #checkpointed: WalPosition
+  /** The position after the last frame that was applied. */
+  #applied: WalPosition
+  /**
+   * When the next checkpoint is due by time, and the memtable's `added` when that was set. Undefined if no frame has
+   * been applied since the last checkpoint.
+   */
+  #due: { readonly at: number; readonly added: number } | undefined
+  /** True if a scan has found the memtable too large. */
+  #slowsScans = false
+  /** The reads in progress that writes to the database must wait for; see `readStable`. */
+  readonly #stableReads = new Set<Promise<unknown>>()
+  #liveBytes: number
+  #recordBytes: number
+
+  constructor(components: StoreIndexComponents, { segment, offset, liveBytes, recordBytes }: Checkpoint) {
+    this.#components = components
+    this.segments = components.segments
+    this.#checkpointed = this.#applied = { segment, offset }
+    this.#liveBytes = liveBytes
+    this.#recordBytes = recordBytes
+  }
+
+  /** As of the last checkpoint; see `Checkpoint`. */
+  get liveBytes(): number {
+    return this.#liveBytes
+  }
+  get recordBytes(): number {
+    return this.#recordBytes
+  }
+
+  /** The log index of all frames so far. Get it again after an `await`. */
+  get logs(): LogIndex {
+    this.#backlog.drain()
+    return this.#logIndex
+  }
+
+  get #memtable(): Memtable {
+    this.#backlog.drain()
+    return this.#changes
+  }
+
+  /** False for a frame that recovery replays although the checkpoint covers it. */
+  isNew({ segment, offset }: WalPosition): boolean {
+    return segment > this.#applied.segment || offset >= this.#applied.offset
+  }
+
+  /**
+   * Applies a log frame, or only its summaries if it is not new.
+   * @param applied the entries of each `applied` record in a new frame
+   */
+  apply(frame: Buffer, position: WalPosition, applied: readonly AppliedEntries[]): void {
+    const { segment, offset } = position
+    const now = this.#components.clock.now()
+    const isNew = this.isNew(position)
+    if (isNew) this.#backlog.add(frame, position, applied)
+    else visitFrame(frame, this.#visitor(frame, position, applied, false))
+    this.segments.appended(now, segment, offset + frame.length)
+    if (!isNew) return
+    this.#applied = positionAfter(position, frame.length, isLastFrame(frame))
+    const { added } = this.#changes
+    if (this.#due === undefined || added - this.#due.added >= QUIET.changes) this.#due = { at: now + QUIET.ms, added }
+  }
+
+  #visitor(
+    frame: Buffer,
+    { segment, offset }: WalPosition,
+    applied: readonly AppliedEntries[],
+    withData: boolean
+  ): FrameVisitor {
+    const logs = this.#logIndex
+    let runs = 0
+    return {
+      entry: (partition, dataId, { seq, ballot, lacksOutcome, summaryStart, summaryEnd, bodyStart, bodyEnd }) => {
+        const summaries = logs.append(partition, dataId, segment, seq)
+        if (summaryStart === summaryEnd) summaries.addOrdinary(ballot, offset + bodyStart, frame, bodyStart, bodyEnd)
+        else
+          summaries.add({
+            ballot,
+            offset: offset + bodyStart,
+            length: bodyEnd - bodyStart,
+            lacksOutcome,
+            body: frame.subarray(summaryStart, summaryEnd)
+          })
+      },
+      truncate: (partition, dataId, from) => {
+        logs.truncate(partition, dataId, segment, from)
+      },
+      drop: (partition, dataId, to) => {
+        logs.drop(partition, dataId, to)
+      },
+      summaries: (partition, dataId, first, block) => {
+        for (const summary of readSummaries(block, first))
+          logs.append(partition, dataId, segment, summary.seq).add(summary)
+      },
+      items: (partition, dataId, block, start) => {
+        if (withData) this.#applyItems(partition, dataId, block, { segment, offset: offset + start })
+      },
+      applied: (partition, dataId, first) => {
+        if (withData) this.#applyEntries(partition, dataId, first, applied[runs++]!)
+      },
+      change: (key, record) => {
+        if (withData) this.#changes.set(Buffer.from(key), record === null ? null : Buffer.from(record))
+      }
+    }
+  }
+
+  #applyItems(partition: number, dataId: number, block: Buffer, { segment, offset }: WalPosition): void {
+    for (const cursor = new ItemCursor(block); cursor.next(); ) {
+      const { keyStart, valueStart, end, seq, expires } = cursor
+      const bytes = block.subarray(valueStart, end)
+      const { length } = bytes
+      const value =
+        length < this.#components.valueBytesMin
+          ? bytes
+          : { segment, offset: offset + valueStart, length, checksum: checksumOf(bytes) }
+      this.#changes.setItem(partition, dataId, block.toString('latin1', keyStart, valueStart), seq, value, expires)
+    }
+  }
+
+  #applyEntries(partition: number, dataId: number, first: number, entries: AppliedEntries): void {
+    let seq = first
+    for (const entry of entries) {
+      if (entry instanceof EncodedWrite) this.#applyWrite(partition, dataId, seq++, entry)
+      else this.#applyEntry(partition, dataId, seq++, entry)
+    }
+  }
+
+  /** Like `#applyEntry`, without decoding the write. */
+  #applyWrite(partition: number, dataId: number, seq: number, { block, start }: EncodedWrite): void {
+    forEachChange(block.bytes, start, (keyStart, keyEnd, valueStart, valueEnd) => {
+      const value = valueStart === keyEnd ? null : block.view(valueStart, valueEnd)
+      this.#changes.setItem(partition, dataId, block.bytes.toString('latin1', keyStart, keyEnd), seq, value)
+    })
+  }
+
+  #applyEntry(partition: number, dataId: number, seq: number, entry: AppliedEntries[number]): void {
+    for (const change of entry.kind === 'logged' ? changesIn(entry.bytes) : changesOf(entry)) {
+      const name = keyText(change.key)
+      if (change.kind === 'del') this.#changes.setItem(partition, dataId, name, seq, null)
+      else {
+        const { value, expires } = change
+        const isLarge = entry.kind === 'logged' && value.length >= this.#components.valueBytesMin
+        this.#changes.setItem(partition, dataId, name, seq, isLarge ? pointerInto(entry, value) : value, expires)
+      }
+    }
+  }
+
+  /** Returns a key's latest change, if the database may not have it yet. */
+  buffered(key: Uint8Array): DatabaseChange | undefined {
+    return this.#memtable.get(key) ?? this.#frozen?.memtable.get(key)
+  }
+
+  /** Resolves when the database has all of a replica's applied changes. Returns undefined if it already does. */
+  flushReplica(partition: number, dataId: number): Promise<void> | undefined {
+    if (this.#memtable.hasChangesOf(partition, dataId)) return this.checkpoint()
+    return this.#frozen?.memtable.hasChangesOf(partition, dataId) === true ? this.#frozen.written : undefined
+  }
+
+  /** Like `bufferedChanges`, for a range of one replica's data. */
+  bufferedRange(partition: number, dataId: number, range: KeyRange): DatabaseChange[] {
+    const older = this.#frozen?.memtable.copyRangeTo([], partition, dataId, range) ?? []
+    const olderCount = older.length
+    const changes = this.#memtable.copyRangeTo(older, partition, dataId, range)
+    if (changes.length - olderCount >= SCANNED_KEYS_MAX) this.#slowsScans = true
+    return changes
+  }
+
+  /** The changes that the database may not have yet. If a key occurs twice, the later change is the newer one. */
+  bufferedChanges(): DatabaseChange[] {
+    if (this.#memtable.size >= SCANNED_KEYS_MAX) this.#slowsScans = true
+    return this.#memtable.copyTo(this.#frozen?.memtable.copyTo([]) ?? [])
+  }
+
+  /**
+   * Runs `read` now, and keeps newer changes out of the database until it settles. The database may receive what
+   * `bufferedChanges` returns at this moment, but nothing later. So any number of requests to the database, overlaid
+   * with these changes, see one state. This works with every engine, whereas few engines can share a snapshot between
+   * an iterator and `getMany`.
+   *
+   * `read` must be short and must not wait for an update.
+   */
+  async readStable<Result>(read: () => Promise<Result>): Promise<Result> {
+    const result = read()
+    this.#stableReads.add(result)
+    try {
+      return await result
+    } finally {
+      this.#stableReads.delete(result)
+    }
+  }
+
+  #isBehind(factor: number, segments: number): boolean {
+    const { size, bytes } = this.#changes
+    return (
+      size >= factor * DUE.keys ||
+      bytes >= factor * DUE.bytes ||
+      this.#applied.segment - this.#checkpointed.segment >= segments
+    )
+  }
+
+  isCheckpointDue(now: number): boolean {
+    if (this.#queued !== undefined || this.#due === undefined) return false
+    return now >= this.#due.at || this.#slowsScans || this.#isBehind(1, 1)
+  }
+
+  /** True if the log should wait for a checkpoint before it accepts more writes. */
+  get isBacklogged(): boolean {
+    return this.#isBehind(BACKLOG.factor, BACKLOG.segments)
+  }
+
+  /** Resolves when everything applied so far is durable in the database. */
+  checkpoint(): Promise<void> {
+    if (this.#queued !== undefined) return this.#queued
+    const written: Promise<void> = (this.#queued = this.#enqueue(async () => {
+      this.#queued = undefined
+      if (this.#due === undefined) return
+      const memtable = this.#memtable
+      this.#frozen = { memtable, written }
+      this.#changes = new Memtable()
+      this.#due = undefined
+      this.#slowsScans = false
+      await this.#writeCheckpoint(memtable)
+      this.#frozen = undefined
+    }))
+    return written
+  }
+
+  async #writeCheckpoint(memtable: Memtable): Promise<void> {
+    for (let { segment } = this.#checkpointed; segment <= this.#applied.segment; segment++) this.segments.touch(segment)
+    this.#checkpointed = this.#applied
+    const { changes, written } = this.logs.takeChanges(this.#applied.segment)
+    const batch: PendingBatch = { changes, indexEdits: [] }
+    const earlierReads = Promise.allSettled([...this.#stableReads])
+    await Promise.all([this.#addChanges(batch, memtable), this.#components.syncLog()])
+    await this.#write(batch, earlierReads)
+    written()
+  }
+
+  /** Adds changes to a batch in slices, between which the event loop runs. */
+  async #addChanges(batch: PendingBatch, memtable: Memtable): Promise<void> {
+    for (const { added, others } of memtable.slices(SLICE_RECORDS, this.stored.add.bind(this.stored))) {
+      for (const change of added) this.#replace(batch, change[0], undefined, change[1])
+      const data: DatabaseChange[] = []
+      for (const change of others) (isDataKey(change[0]) ? data : batch.changes).push(change)
+      if (data.length === 0 && memtable.size > SLICE_RECORDS) await nextTurn(this.#components.clock)
+      const before = await this.#read(data.map(change => change[0]))
+      data.forEach((change, index) => {
+        this.#replace(batch, change[0], before[index], change[1])
+      })
+    }
+  }
+
+  /** Runs `work` while nothing else changes the database, then writes its changes durably. */
+  update(work: (update: DatabaseUpdate) => Promise<void> | void): Promise<void> {
+    return this.#enqueue(async () => {
+      const batch: PendingBatch = { changes: [], indexEdits: [] }
+      const earlierReads = Promise.allSettled([...this.#stableReads])
+      await work({
+        read: keys => this.#read(keys),
+        replace: (key, before, after) => {
+          this.#replace(batch, key, before, after)
+        }
+      })
+      if (batch.changes.length > 0 || this.segments.hasChanges) await this.#write(batch, earlierReads)
+    })
+  }
+
+  #enqueue(work: () => Promise<void>): Promise<void> {
+    return (this.#updates = this.#updates.then(work))
+  }
+
+  async #read(keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {
+    const { database, clock } = this.#components
+    return keys.length === 0
+      ? []
+      : await retryTransient(clock, () => database.getMany<Uint8Array, Uint8Array>(keys, BINARY))
+  }
+
+  #replace(batch: PendingBatch, key: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | null): void {
+    if (before === undefined && after === null) return
+    batch.changes.push([key, after])
+    if (isDataKey(key)) {
+      const sizeClass = sizeClassOf(after)
+      if (sizeClass !== sizeClassOf(before)) batch.indexEdits.push({ dataKey: key, sizeClass })
+      // A damaged record must stay deletable, or its replica could not be rebuilt. Its bytes then remain counted as live.
+      if (before !== undefined && unlessDamaged(() => decodeValue(key, before)) !== undefined)
+        this.#count(key, before, -1)
+      if (after !== null) this.#count(key, after, 1)
+    }
+    // A record that shrinks a lot counts as a deletion, since its small successors would not trigger a compaction.
+    if (before !== undefined && (after === null || before.length > 4 * after.length)) {
+      this.#components.compactor.deleted(this.#components.clock.now(), key, key, 1, key.length + before.length)
+    }
+  }
+
+  #count(key: Uint8Array, record: Uint8Array, sign: 1 | -1): void {
+    const pointer = pointerIn(record)
+    this.#liveBytes += sign * (userKeyLength(key) + (pointer?.length ?? inlineLength(record)))
+    this.#recordBytes += sign * (key.length + record.length)
+    if (pointer !== undefined) this.segments.count(pointer.segment, sign * weightOf(userKeyLength(key), pointer))
+  }
+
+  /** @param earlierReads settles when the stable reads that must not see this batch have ended */
+  async #write({ changes, indexEdits }: PendingBatch, earlierReads: Promise<unknown>): Promise<void> {
+    const { database, clock, batches, compactor } = this.#components
+    const read = (keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> =>
+      keys.length === 0 && indexEdits.length > SLICE_RECORDS ? nextTurn(clock).then(() => []) : this.#read(keys)
+    for (const change of await indexChanges(indexEdits, read, partition => this.stored.hasOneReplica(partition))) {
+      changes.push(change)
+      if (change[1] === null) compactor.deletedFromIndex(clock.now(), change[0])
+    }
+    const checkpoint: Checkpoint = { ...this.#checkpointed, liveBytes: this.#liveBytes, recordBytes: this.#recordBytes }
+    for (const change of this.segments.takeChanges()) changes.push(change)
+    changes.push([checkpointKey, encodeRecord(checkpointKey, checkpoint)])
+    const { number, expired } = batches.append(
+      changes.reduce((bytes, [key, record]) => bytes + key.length + (record?.length ?? 0), 0)
+    )
+    changes.push([batchKey(number), encodeBatch(number, batches.oldest)])
+    for (const old of expired) changes.push([batchKey(old), null])
+    await this.#components.beforeWrite(changes, keys => this.#read(keys))
+    await earlierReads
+    await writeBatch(database, clock, changes, true)
+  }
+
+  /** Resolves when no update is in progress. Failures are reported to the caller of the update. */
+  async idle(): Promise<void> {
+    await Promise.allSettled([this.#updates])
+  }
+}

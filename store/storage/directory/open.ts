@@ -1,0 +1,345 @@
+/**
+ * Opens a data directory: reads its identity, migrates an older layout, recovers the storage engine, and loads every
+ * partition.
+ *
+ * Rule S8: every record must match its checksum, every replica's log must be contiguous up to its applied index, and no
+ * batch may be missing before a later batch. Any violation is reported as damage, because LevelDB silently skips
+ * corrupt records in its log.
+ *
+ * Rule R3: every start first increments the incarnation durably.
+ *
+ * If the last run acknowledged unsynced writes and the machine has rebooted since, every partition is durably marked as
+ * possibly missing entries (see replication/leader/candidacy.ts).
+ *
+ * The caller owns the returned engine.
+ */
+import { RELEASE_VERSION } from '../../../membership/base/index.ts'
+import type { Database, Environment } from '../../../membership/environment/index.ts'
+import { StoreError } from '../../errors.ts'
+import { describeLevels, type LevelRange, LEVELS } from '../../protocol/levels.ts'
+import type { Durability } from '../../replication/protocol/effects.ts'
+import { BatchChain, checkBatchNumbers } from '../database/batch-chain.ts'
+import { hasRecords } from '../database/batches.ts'
+import { damaged, isCorruption } from '../checksum.ts'
+import { DatabaseSegments } from '../segments/database-segments.ts'
+import { diskErrorIn, diskMessage, isBusy } from '../disk-errors.ts'
+import { type EngineOptions, StorageEngine } from '../engine.ts'
+import { writeIdentity } from './identity.ts'
+import {
+  batchKey,
+  BINARY,
+  decodeBatch,
+  decodeIdentity,
+  encodeBatch,
+  encodeRecord,
+  type Identity,
+  identityKey,
+  LAYOUT_VERSION,
+  numberOfBatch,
+  ranges,
+  stateKey,
+  stateRecord
+} from '../database/layout.ts'
+import { createLog, KEY_INDEX_LAYOUT, migrate, removeOldLog } from './migration.ts'
+import type { SegmentStore } from '../segments/segment-store.ts'
+import type { StoredPartition } from './partition-loader.ts'
+
+/** Access to segments that are stored as files rather than in the database. */
+export interface SegmentFilesAccess {
+  readonly open: (directory: string) => SegmentStore
+  /** False for a storage plugin, which uses files only if an earlier run with the default storage created them. */
+  readonly isPreferred: boolean
+}
+
+export interface OpenComponents extends Pick<Environment, 'clock' | 'random' | 'log'> {
+  readonly database: Database
+  /** If undefined, the segments are stored in the database. */
+  readonly segmentFiles?: SegmentFilesAccess | undefined
+  /** See database-segments.ts. */
+  readonly syncEarlier?: (() => Promise<void>) | undefined
+}
+
+/** How this run acknowledges writes, and which boot of the machine it belongs to. */
+export interface RunSettings {
+  readonly durability: Durability
+  /** Undefined if the boot ID is unknown, in which case any start may follow a power failure. */
+  readonly bootId: string | undefined
+}
+
+export interface OpenOptions extends EngineOptions, RunSettings {
+  readonly directory: string
+  readonly clusterName: string
+  /** @default the levels of this release */
+  readonly levels?: LevelRange
+}
+
+export interface OpenedStore {
+  readonly identity: Identity
+  readonly engine: StorageEngine
+  readonly partitions: ReadonlyMap<number, StoredPartition>
+}
+
+/**
+ * @throws {StoreError} STORE_DIRECTORY_LOCKED if another process has the directory open
+ * @throws {StoreError} STORE_DIRECTORY_INVALID if it belongs to another cluster, needs a higher level or cannot be
+ * opened
+ * @throws {StoreError} STORE_DIRECTORY_DAMAGED
+ */
+export async function openStore(components: OpenComponents, options: OpenOptions): Promise<OpenedStore> {
+  const { database } = components
+  const { directory } = options
+  await openDatabase(database, directory)
+  return await translateReadErrors(directory, async () => {
+    const { identity: started, engine } = await openEngine(
+      components,
+      options,
+      await startIdentity(components, options)
+    )
+    try {
+      const { identity, partitions } = await beginRun(database, directory, started, await engine.load(), options)
+      await translateWriteErrors(directory, engine.deleteOrphans(await engine.orphanedReplicas()))
+      return { identity, engine, partitions }
+    } catch (error) {
+      await engine.close(false)
+      throw error
+    }
+  })
+}
+
+/**
+ * Migrates an older layout or creates the write-ahead log of a new directory, then recovers the engine.
+ *
+ * @returns the engine and the updated identity
+ */
+export async function openEngine(
+  components: Omit<OpenComponents, 'random'>,
+  options: EngineOptions & { readonly directory: string },
+  before: Identity
+): Promise<{ identity: Identity; engine: StorageEngine }> {
+  const { database, clock, log, segmentFiles } = components
+  const { directory } = options
+  const place = before.segments ?? (segmentFiles?.isPreferred === true ? 'files' : 'database')
+  const segments = place === 'files' ? segmentFiles?.open(directory) : new DatabaseSegments(components)
+  if (segments === undefined) {
+    throw new StoreError(
+      'STORE_DIRECTORY_INVALID',
+      `${directory} keeps its log in files, which this node cannot read: start it with startNode or createNode`
+    )
+  }
+  const batches = new BatchChain(await checkBatches(database, directory))
+  const engineComponents = { database, segments, clock, log, directory, storeId: before.storeId, batches }
+  const identity: Identity = { ...before, version: LAYOUT_VERSION, segments: place }
+  const hasLog = before.segments !== undefined
+  const isOld = before.version < LAYOUT_VERSION
+  // A new directory writes no frame before its identity names the segments, and `createLog` would delete the frames.
+  // Only the migration from layout 2 writes frames earlier.
+  if (!hasLog && before.version > 2 && [...(await segments.list()).values()].some(size => size > 0))
+    throw damaged('its database is older than its write-ahead log')
+  if (before.version < KEY_INDEX_LAYOUT) await migrate(engineComponents, options, before.version, hasLog)
+  else if (!hasLog) await createLog(engineComponents, options)
+  // This write commits the migration.
+  if (isOld || !hasLog) await translateWriteErrors(directory, writeIdentity(database, identity))
+  await translateWriteErrors(directory, removeOldLog(engineComponents))
+  if (isOld)
+    log.warn(
+      { directory },
+      `migrated the data directory to layout ${LAYOUT_VERSION}; earlier releases can no longer open it`
+    )
+  return { identity, engine: await StorageEngine.open(engineComponents, options) }
+}
+
+const cannotOpen = (directory: string, reason: Error, cause: unknown): StoreError =>
+  new StoreError('STORE_DIRECTORY_INVALID', `cannot open ${directory}: ${diskMessage(reason)}`, { cause })
+
+/**
+ * True if a read error may indicate damaged files. LevelDB has no specific code for a truncated table, so all its
+ * errors count. A bug in another engine, or a file that it cannot open, is no reason to abandon the data.
+ */
+function mayBeDamage(error: unknown): boolean {
+  const { code } = error as { code?: unknown }
+  return isCorruption(error) || (typeof code === 'string' && code.startsWith('LEVEL_'))
+}
+
+/**
+ * Runs a read during startup and translates its errors. LevelDB opens a directory with damaged tables and fails only
+ * when they are read. It reports a truncated table as an I/O error.
+ * @throws {StoreError} STORE_DIRECTORY_INVALID if the error does not indicate damage, and otherwise
+ * STORE_DIRECTORY_DAMAGED
+ */
+export async function translateReadErrors<Result>(directory: string, read: () => Promise<Result>): Promise<Result> {
+  try {
+    return await read()
+  } catch (error) {
+    if (error instanceof StoreError) throw error
+    if (diskErrorIn(error) !== undefined || !mayBeDamage(error)) throw cannotOpen(directory, error as Error, error)
+    throw damaged(`${directory} cannot be read: ${(error as Error).message}`, error)
+  }
+}
+
+/**
+ * Translates an error that membership hit while reading or writing its records. For a disk error it is unknown which of
+ * the two failed.
+ */
+export function membershipStorageError(directory: string, error: Error): StoreError {
+  for (let cause: unknown = error; cause instanceof Error; cause = cause.cause) {
+    // The records are intact, but conflict with this node's options.
+    if (cause instanceof StoreError && cause.code === 'STORE_INVALID_OPTIONS') return cause
+    // The records are of a level that the identity does not have yet.
+    if (cause instanceof StoreError && cause.code === 'STORE_NOT_SUPPORTED') return cannotOpen(directory, cause, error)
+    if ((cause as { code?: unknown }).code === 'LEVEL_IO_ERROR' || diskErrorIn(cause) !== undefined)
+      return cannotOpen(directory, cause, error)
+  }
+  return damaged(`${directory} cannot be read: ${error.message}`, error)
+}
+
+/**
+ * Awaits a write and translates its errors. A write that fails on a full disk says nothing about the data, so it must
+ * not be reported as damage, which would get the directory replaced.
+ */
+async function translateWriteErrors(directory: string, write: Promise<void>): Promise<void> {
+  try {
+    await write
+  } catch (error) {
+    throw error instanceof StoreError || isCorruption(error) ? error : cannotOpen(directory, error as Error, error)
+  }
+}
+
+/**
+ * Opens the database if it is not open yet. On return this process has exclusive access, so no earlier process is still
+ * using the directory.
+ * @throws {StoreError} STORE_DIRECTORY_LOCKED, STORE_DIRECTORY_INVALID, STORE_DIRECTORY_DAMAGED
+ */
+export async function openDatabase(database: Database, directory: string): Promise<void> {
+  try {
+    await database.open()
+  } catch (error) {
+    const cause = (error as { cause?: Error & { code?: string } }).cause
+    // The error comes from the storage's own file check.
+    if (cause instanceof StoreError) throw cause
+    if (cause?.code === 'LEVEL_LOCKED' || isBusy(error)) {
+      // LevelDB and RocksDB use this wording if the database is open in the same process.
+      const isThisProcess = /held by (?:current )?process/.test((cause ?? (error as Error)).message)
+      throw new StoreError(
+        'STORE_DIRECTORY_LOCKED',
+        `another ${isThisProcess ? 'node in this process' : 'process'} has ${directory} open: stop it first, ` +
+          'or give this node a directory of its own',
+        { cause: error }
+      )
+    }
+    if (isCorruption(error))
+      throw damaged(`${directory} cannot be opened: ${((cause ?? error) as Error).message}`, error)
+    throw cannotOpen(directory, cause instanceof Error ? cause : (error as Error), error)
+  }
+}
+
+/**
+ * Call this before reading any other record. A record of a higher level would look like damage.
+ * @throws {StoreError} STORE_DIRECTORY_INVALID if the directory may contain such records
+ */
+export function checkLevel(directory: string, { level }: Identity, levels: LevelRange = LEVELS): void {
+  if (level === undefined || level <= levels.max) return
+  throw new StoreError(
+    'STORE_DIRECTORY_INVALID',
+    `${directory} belongs to a cluster at level ${level}, but Coterie ${RELEASE_VERSION} supports only ${describeLevels(levels)}: ` +
+      'install the release that the other nodes run; a node cannot be rolled back after coterie upgrade'
+  )
+}
+
+async function startIdentity(
+  { database, random, segmentFiles }: OpenComponents,
+  { directory, clusterName, levels }: OpenOptions
+): Promise<Identity> {
+  const stored = (await database.get(identityKey, BINARY)) as Uint8Array | undefined
+  // The identity is the first record that is ever written, and nothing deletes it.
+  if (stored === undefined) {
+    const files = segmentFiles?.isPreferred === true ? (await segmentFiles.open(directory).list()).size : 0
+    if (files > 0 || (await hasRecords(database, ranges.states)) || (await hasRecords(database, ranges.batches)))
+      throw damaged('its identity is missing')
+  }
+  const known: Identity =
+    stored === undefined
+      ? {
+          version: LAYOUT_VERSION,
+          storeId: random.id(),
+          clusterName,
+          clusterId: undefined,
+          incarnation: 0,
+          addresses: []
+        }
+      : decodeIdentity(stored)
+  checkLevel(directory, known, levels)
+  // A directory that never joined a cluster is not bound to the cluster name, which may have been mistyped.
+  const before = known.clusterId === undefined ? { ...known, clusterName } : known
+  if (before.clusterName !== clusterName) {
+    throw new StoreError(
+      'STORE_DIRECTORY_INVALID',
+      `${directory} belongs to cluster '${before.clusterName}', not to '${clusterName}'`
+    )
+  }
+  if (before.damage !== undefined) throw damaged(`an earlier run found that ${before.damage}`)
+  const identity: Identity = { ...before, incarnation: before.incarnation + 1 }
+  await translateWriteErrors(directory, writeIdentity(database, identity))
+  return identity
+}
+
+/**
+ * Returns the marker that stays in the identity while the node runs, and tells the next start whether writes may be
+ * missing.
+ */
+const unsyncedIn = ({ durability, bootId = '' }: RunSettings): Pick<Identity, 'unsynced'> =>
+  durability === 'os' ? { unsynced: bootId } : {}
+
+/**
+ * Marks a partition as possibly missing acknowledged entries. Only members of the replica group are marked, since no
+ * other acks count.
+ */
+function markIncomplete(stored: StoredPartition, { storeId }: Identity): StoredPartition {
+  const member = stored.state.group?.members.some(member => member === storeId) === true
+  return member ? { ...stored, state: { ...stored.state, mayLackEntries: true } } : stored
+}
+
+/**
+ * In one batch, records how this run acknowledges writes, and marks every partition if the last run may have lost
+ * acknowledged writes.
+ */
+async function beginRun(
+  database: Database,
+  directory: string,
+  started: Identity,
+  found: ReadonlyMap<number, StoredPartition>,
+  run: RunSettings
+): Promise<{ identity: Identity; partitions: ReadonlyMap<number, StoredPartition> }> {
+  const { unsynced, ...rest } = started
+  const identity: Identity = { ...rest, ...unsyncedIn(run) }
+  const mayHaveLostWrites = unsynced !== undefined && (run.bootId === undefined || unsynced !== run.bootId)
+  if (identity.unsynced === unsynced && !mayHaveLostWrites) return { identity, partitions: found }
+  const partitions = new Map(
+    [...found].map(([partition, stored]) => [partition, mayHaveLostWrites ? markIncomplete(stored, identity) : stored])
+  )
+  const batch = database.batch()
+  batch.put(identityKey, encodeRecord(identityKey, identity), BINARY)
+  if (mayHaveLostWrites)
+    for (const [partition, { state }] of partitions)
+      batch.put(stateKey(partition), encodeRecord(stateKey(partition), stateRecord(state)), BINARY)
+  await translateWriteErrors(directory, batch.write({ sync: true } as object))
+  return { identity, partitions }
+}
+
+/** Checks the batch numbers, then deletes all but the last, since LevelDB has flushed its logs to tables by now. */
+async function checkBatches(database: Database, directory: string): Promise<number> {
+  const numbers = (await database.keys<Uint8Array>({ ...ranges.batches, keyEncoding: 'view' }).all()).map(numberOfBatch)
+  const last = numbers.at(-1) ?? 0
+  if (last > 0)
+    checkBatchNumbers(numbers, decodeBatch(last, (await database.get(batchKey(last), BINARY)) as Uint8Array))
+  if (last === 0 && (await hasRecords(database, ranges.states)))
+    throw damaged('the number of the last batch is missing')
+  if (numbers.length > 1) {
+    const options = { ...BINARY, sync: true }
+    await translateWriteErrors(directory, database.put(batchKey(last), encodeBatch(last, last), options))
+  }
+  await translateWriteErrors(
+    directory,
+    database.clear({ gte: ranges.batches.gte, lt: batchKey(last), keyEncoding: 'view' })
+  )
+  return last
+}

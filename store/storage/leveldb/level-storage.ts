@@ -1,0 +1,248 @@
+/**
+ * The default storage: LevelDB with extra safeguards. It checks the directory before opening it (level-directory.ts,
+ * level-tables.ts), and retries writes that fail because no file descriptor is free.
+ *
+ * LevelDB starts a new log every 16 MiB. If it cannot open that log, it has written none of the batch, so a retry is
+ * safe. If it cannot open a table in the background, however, it fails all later writes until it is reopened. The
+ * retries then time out and the node stops.
+ *
+ * A LevelDB iterator skips unreadable tables and blocks, and reports the error only when it reaches its end. Here an
+ * iterator that is closed early also reports the error, so that an incomplete result is never mistaken for a complete
+ * result.
+ *
+ * Owns: the file descriptors that it briefly reserves before LevelDB opens.
+ */
+import { closeSync, existsSync, openSync, realpathSync } from 'node:fs'
+import { basename, dirname, join, resolve } from 'node:path'
+import { createRequire } from 'node:module'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import type { Level } from 'level'
+import { createRealClock, type Database, type StorageFactory } from '../../../membership/environment/index.ts'
+import { StoreError } from '../../errors.ts'
+import { createDirectory } from '../../files.ts'
+import { LOG_BYTES } from '../database/batch-chain.ts'
+import { damaged } from '../checksum.ts'
+import { diskMessage, retryTransient } from '../disk-errors.ts'
+import { whileHidden } from './foreign-files.ts'
+import { checkLevelDirectory } from './level-directory.ts'
+import { LevelModes } from './level-modes.ts'
+import { type Pace, type TableDamage, type VerifiesTables, verifyLevelTables } from './level-tables.ts'
+
+/**
+ * How many file descriptors must be free before LevelDB opens. That is more than enough for its lock, info log, log,
+ * manifest and a few tables. LevelDB would silently skip a log that it could not open.
+ */
+const DESCRIPTORS_MIN = 16
+
+type Write<Options = unknown> = (options: Options) => Promise<void>
+
+interface IteratorHooks {
+  _next(): Promise<unknown>
+  _nextv(size: number, options: object): Promise<unknown[]>
+  _seek(target: Uint8Array, options: object): void
+  _close(): Promise<void>
+}
+
+interface RangeOptions {
+  readonly gt?: Uint8Array
+  readonly gte?: Uint8Array
+  readonly lt?: Uint8Array
+  readonly lte?: Uint8Array
+  readonly reverse?: boolean
+  /** -1 for no limit. */
+  readonly limit?: number
+}
+
+/** The private methods that abstract-level calls on an implementation. Its types omit them. */
+interface LevelHooks {
+  _open(options: object): Promise<void>
+  _close(): Promise<void>
+  _put(key: unknown, value: unknown, options: object): Promise<void>
+  _del(key: unknown, options: object): Promise<void>
+  _batch(operations: unknown[], options: object): Promise<void>
+  _chainedBatch(): { _write: Write<object> }
+  _iterator(options: RangeOptions): IteratorHooks
+}
+
+type HookedLevel = new (
+  ...parameters: ConstructorParameters<typeof Level<Uint8Array, Uint8Array>>
+) => Level<Uint8Array, Uint8Array> & LevelHooks
+
+/** Loads LevelDB on first use, so that a program that only connects needs no native code. */
+const loadLevel = (): HookedLevel => (createRequire(import.meta.url)('level') as { Level: HookedLevel }).Level
+
+const EMPTY = Buffer.alloc(0)
+/** Sorts after every key in the database. */
+const LAST = Buffer.alloc(8, 0xff)
+
+/** Returns a seek target that puts an iterator at the end of its range. */
+function endOf({ gt, gte, lt, lte, reverse = false }: RangeOptions): Uint8Array {
+  if (lte !== undefined) return Buffer.concat([lte, Buffer.alloc(1)])
+  return lt ?? gt ?? (reverse && gte !== undefined ? EMPTY : LAST)
+}
+
+/** Makes an iterator that is closed early seek to its end first, which is where LevelDB reports skipped tables. */
+function reportingSkips(iterator: IteratorHooks, options: RangeOptions, isOpen: () => boolean): IteratorHooks {
+  const next = iterator._next.bind(iterator)
+  const nextv = iterator._nextv.bind(iterator)
+  const close = iterator._close.bind(iterator)
+  let ended = true
+  let left = options.limit === undefined || options.limit < 0 ? Infinity : options.limit
+  iterator._next = async () => {
+    // If `next` throws, the caller has seen the error, and `_close` need not check again.
+    ended = true
+    const entry = await next()
+    ended = entry === undefined
+    return entry
+  }
+  iterator._nextv = async (size, nextOptions) => {
+    ended = true
+    // Requesting one entry beyond the limit makes the iterator reach its end in the same thread pool call.
+    const entries = await nextv(size < left ? size : size + 1, nextOptions)
+    left -= entries.length
+    ended = entries.length === 0
+    return entries
+  }
+  iterator._close = async () => {
+    try {
+      if (ended || !isOpen()) return
+      if (left > 0) iterator._seek(endOf(options), {})
+      await nextv(1, {})
+    } finally {
+      await close()
+    }
+  }
+  return iterator
+}
+
+/** @throws {StoreError} STORE_DIRECTORY_INVALID if too few file descriptors are free */
+function checkFreeDescriptors(directory: string): void {
+  const taken: number[] = []
+  try {
+    while (taken.length < DESCRIPTORS_MIN) taken.push(openSync(directory, 'r'))
+  } catch (cause) {
+    throw new StoreError('STORE_DIRECTORY_INVALID', `cannot open ${directory}: ${diskMessage(cause as Error)}`, {
+      cause
+    })
+  } finally {
+    for (const descriptor of taken) closeSync(descriptor)
+  }
+}
+
+/**
+ * Verifies the tables of a database before it is opened, and describes the flipped bits that were corrected.
+ * @throws {StoreError} STORE_DIRECTORY_DAMAGED if a table has other damage
+ */
+async function requireIntactTables(directory: string): Promise<string[]> {
+  const found = await verifyLevelTables(directory, async () => {
+    await nextTurn()
+  })
+  const remaining = found.find(({ isCorrected }) => !isCorrected)
+  if (remaining !== undefined) throw damaged(`${directory}: ${remaining.message}`)
+  return found.map(({ message }) => message)
+}
+
+/**
+ * Returns true if a process has the database open. The probe sets `errorIfExists` without `createIfMissing`, so it
+ * cannot change any data.
+ */
+async function isLocked(directory: string): Promise<boolean> {
+  if (!existsSync(join(directory, 'LOCK'))) return false
+  const database = new (loadLevel())(directory, { createIfMissing: false, errorIfExists: true })
+  try {
+    await database.open()
+  } catch (error) {
+    return ((error as Error).cause as { code?: unknown } | undefined)?.code === 'LEVEL_LOCKED'
+  }
+  await database.close()
+  return false
+}
+
+type LevelConstructor = new (...parameters: ConstructorParameters<HookedLevel>) => object
+
+const defineStoreLevel = (): LevelConstructor =>
+  class StoreLevel extends loadLevel() implements VerifiesTables {
+    correctedAtOpen: readonly string[] = []
+    readonly #clock = createRealClock()
+    #modes: LevelModes | undefined
+
+    override async _open(options: object): Promise<void> {
+      const foreign = await checkLevelDirectory(this.location, () => isLocked(this.location))
+      createDirectory(this.location)
+      checkFreeDescriptors(this.location)
+      this.correctedAtOpen = await requireIntactTables(this.location)
+      this.#modes = await LevelModes.before(this.location)
+      await whileHidden(this.location, foreign, () => super._open(options))
+      await this.#modes.start()
+    }
+
+    override async _close(): Promise<void> {
+      await super._close()
+      await this.#modes?.close()
+    }
+
+    verifyTables(pace: Pace): Promise<TableDamage[]> {
+      return verifyLevelTables(this.location, pace)
+    }
+
+    override _put(key: unknown, value: unknown, options: object): Promise<void> {
+      return retryTransient(this.#clock, () => super._put(key, value, options))
+    }
+
+    override _del(key: unknown, options: object): Promise<void> {
+      return retryTransient(this.#clock, () => super._del(key, options))
+    }
+
+    override _batch(operations: unknown[], options: object): Promise<void> {
+      return retryTransient(this.#clock, () => super._batch(operations, options))
+    }
+
+    override _chainedBatch(): { _write: Write<object> } {
+      const batch = super._chainedBatch()
+      const write = batch._write.bind(batch)
+      batch._write = options => retryTransient(this.#clock, () => write(options))
+      return batch
+    }
+
+    override _iterator(options: RangeOptions): IteratorHooks {
+      return reportingSkips(super._iterator(options), options, () => this.status === 'open')
+    }
+  }
+
+let StoreLevel: LevelConstructor | undefined
+
+/**
+ * Resolves a directory to its real path, which stays valid if the working directory changes. LevelDB detects a second
+ * open within a process by comparing paths, so each directory must have a single path.
+ */
+function realPathOf(directory: string): string {
+  const path = resolve(directory)
+  try {
+    return realpathSync(path)
+  } catch {
+    // The directory does not exist yet, or is inaccessible, which the open will report.
+    return join(realpathSync(dirname(path)), basename(path))
+  }
+}
+
+/**
+ * The default storage plugin, which keeps a node's data in LevelDB.
+ * @throws {StoreError} STORE_DIRECTORY_INVALID if the directory cannot be created
+ */
+export const levelStorage: StorageFactory = directory => {
+  StoreLevel ??= defineStoreLevel()
+  try {
+    createDirectory(dirname(resolve(directory)))
+    return new StoreLevel(realPathOf(directory), {
+      keyEncoding: 'view',
+      valueEncoding: 'view',
+      writeBufferSize: LOG_BYTES
+    }) as unknown as Database
+  } catch (cause) {
+    throw new StoreError(
+      'STORE_DIRECTORY_INVALID',
+      `cannot create the directory of ${directory}: ${diskMessage(cause as Error)}`,
+      { cause }
+    )
+  }
+}

@@ -1,0 +1,215 @@
+/**
+ * Verifies the block checksums of LevelDB's tables by reading the files directly.
+ *
+ * LevelDB does not verify these checksums on reads. A damaged block can hide keys, or fail an assertion and abort the
+ * process. So tables are verified before LevelDB opens them, and before the scrubber reads through LevelDB.
+ *
+ * A block has a CRC-32C, which also locates a single flipped bit. Such a bit is corrected in the file. Random damage
+ * looks like a single flip with a probability of about 1 in 100,000 for a block of 4 KiB, and the checksums of the
+ * records in the block still apply then. LevelDB documents the format of its tables.
+ *
+ * Owns: the files that it opens, each of which is closed before the next.
+ */
+import { open, readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { ByteReader } from '../../../membership/base/index.ts'
+import { readLevelManifest } from './level-manifest.ts'
+
+/** The result for a table that had wrong checksums. */
+export interface TableDamage {
+  readonly message: string
+  /** True if the file is intact again. */
+  readonly isCorrected: boolean
+}
+
+/** Called with the number of bytes read since the last call. Reading continues when it resolves. */
+export type Pace = (bytes: number) => Promise<void>
+
+/** A database that can verify its own files. */
+export interface VerifiesTables {
+  /** Describes the flipped bits that were corrected when the database was opened. */
+  readonly correctedAtOpen: readonly string[]
+  verifyTables(pace: Pace): Promise<TableDamage[]>
+}
+
+const FOOTER_BYTES = 48
+const MAGIC = Buffer.from('57fb808b247547db', 'hex')
+/** Each block is followed by its compression type and its checksum. */
+const TRAILER_BYTES = 5
+const SNAPPY = 1
+/** `pace` is called after about this many bytes. */
+const STEP_BYTES = 512 * 1024
+
+/** CRC-32C, reflected. */
+const POLYNOMIAL = 0x82f6_3b78
+const nextBit = (crc: number): number => (crc & 1 ? POLYNOMIAL ^ (crc >>> 1) : crc >>> 1)
+
+/** Four tables of 256 entries, to process four bytes at a time. */
+const CRC_TABLES = Int32Array.from({ length: 1024 }, (_, index) => {
+  let crc = index & 0xff
+  for (let bit = 0; bit < 8 * (1 + (index >> 8)); bit++) crc = nextBit(crc)
+  return crc
+})
+
+function crcOf(bytes: Buffer, start: number, end: number): number {
+  let crc = -1
+  let at = start
+  for (; at + 4 <= end; at += 4) {
+    crc ^= bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)
+    crc =
+      CRC_TABLES[768 + (crc & 0xff)]! ^
+      CRC_TABLES[512 + ((crc >>> 8) & 0xff)]! ^
+      CRC_TABLES[256 + ((crc >>> 16) & 0xff)]! ^
+      CRC_TABLES[crc >>> 24]!
+  }
+  for (; at < end; at++) crc = CRC_TABLES[(crc ^ bytes[at]!) & 0xff]! ^ (crc >>> 8)
+  return ~crc
+}
+
+/** LevelDB stores a checksum rotated and offset. */
+const MASK_OFFSET = 0xa282_ead8
+const masked = (crc: number): number => (((crc >>> 15) | (crc << 17)) + MASK_OFFSET) | 0
+const unmasked = (stored: number): number => ((stored - MASK_OFFSET) >>> 17) | ((stored - MASK_OFFSET) << 15)
+
+/** A block's place in the file, without its trailer. */
+interface BlockHandle {
+  readonly offset: number
+  readonly size: number
+}
+
+/** @throws {RangeError} at the end of the bytes */
+const readNumber = (reader: ByteReader): number => reader.varint(Infinity)
+
+const readHandle = (reader: ByteReader): BlockHandle => ({ offset: readNumber(reader), size: readNumber(reader) })
+
+/** Decompresses Snappy's raw format. The input has passed its checksum. */
+function decompress(input: Buffer): Buffer {
+  const header = new ByteReader(input)
+  const output = Buffer.alloc(readNumber(header))
+  for (let at = header.position, end = 0; at < input.length; ) {
+    const tag = input[at++]!
+    const kind = tag & 3
+    if (kind === 0) {
+      const lengthBytes = Math.max(0, (tag >> 2) - 59)
+      const length = 1 + (lengthBytes === 0 ? tag >> 2 : input.readUIntLE(at, lengthBytes))
+      at += lengthBytes + length
+      end += input.copy(output, end, at - length, at)
+      continue
+    }
+    const distanceBytes = kind === 3 ? 4 : kind
+    const distance = input.readUIntLE(at, distanceBytes) + (kind === 1 ? (tag >> 5) << 8 : 0)
+    at += distanceBytes
+    // The source may overlap the target, so copy byte by byte.
+    for (let left = kind === 1 ? 4 + ((tag >> 2) & 7) : 1 + (tag >> 2); left > 0; left--, end++)
+      output[end] = output[end - distance]!
+  }
+  return output
+}
+
+/** Lists the blocks that an index block or a metaindex block points to. */
+function handlesIn(table: Buffer, { offset, size }: BlockHandle): BlockHandle[] {
+  const stored = table.subarray(offset, offset + size)
+  const block = table[offset + size] === SNAPPY ? decompress(stored) : stored
+  const end = block.length - 4 * (1 + block.readUInt32LE(block.length - 4))
+  const handles: BlockHandle[] = []
+  for (const reader = new ByteReader(block); reader.position < end; ) {
+    const [, keyBytes] = [readNumber(reader), readNumber(reader), readNumber(reader)]
+    reader.position += keyBytes
+    handles.push(readHandle(reader))
+  }
+  return handles
+}
+
+/** Returns the number of the bit in the file whose flip explains a block's wrong checksum, if there is such a bit. */
+function flippedBit(table: Buffer, { offset, size }: BlockHandle): number | undefined {
+  const end = offset + size + 1
+  const [crc, stored] = [crcOf(table, offset, end), table.readInt32LE(end)]
+  const inChecksum = masked(crc) ^ stored
+  if ((inChecksum & (inChecksum - 1)) === 0) return 8 * end + 31 - Math.clz32(inChecksum)
+  // A CRC is linear, so a flip changes it by an amount that depends only on the bit's distance from the end.
+  const difference = crc ^ unmasked(stored)
+  for (let bit = 8 * end - 1, change = nextBit(1); bit >= 8 * offset; bit--, change = nextBit(change))
+    if (change === difference) return bit
+  return undefined
+}
+
+/**
+ * Verifies all blocks of a table, and corrects single flipped bits in `table`.
+ * @returns the offsets of the corrected bytes, or a description of damage that cannot be corrected
+ */
+async function verifyBlocks(table: Buffer, pace: Pace): Promise<number[] | string> {
+  const footer = table.length - FOOTER_BYTES
+  if (footer < 0 || !table.subarray(-MAGIC.length).equals(MAGIC)) return 'has an invalid footer'
+  const corrected: number[] = []
+  const isIntact = (handle: BlockHandle): boolean => {
+    const end = handle.offset + handle.size + 1
+    if (!(end + TRAILER_BYTES - 1 <= footer)) return false
+    if (masked(crcOf(table, handle.offset, end)) === table.readInt32LE(end)) return true
+    const bit = flippedBit(table, handle)
+    if (bit === undefined) return false
+    const byte = Math.floor(bit / 8)
+    table[byte]! ^= 1 << (bit % 8)
+    corrected.push(byte)
+    return true
+  }
+  const reader = new ByteReader(table.subarray(footer))
+  let unpaced = 0
+  try {
+    for (const index of [readHandle(reader), readHandle(reader)]) {
+      if (!isIntact(index)) return 'has an index block that does not match its checksum'
+      for (const block of handlesIn(table, index)) {
+        if (!isIntact(block)) return `has a block at offset ${block.offset} that does not match its checksum`
+        unpaced += block.size
+        if (unpaced < STEP_BYTES) continue
+        await pace(unpaced)
+        unpaced = 0
+      }
+    }
+  } catch (error) {
+    if (error instanceof RangeError) return 'has an invalid index'
+    throw error
+  }
+  await pace(unpaced)
+  return corrected
+}
+
+/** Returns undefined for a file that LevelDB has deleted meanwhile. */
+async function unlessDeleted<Result>(work: Promise<Result>): Promise<Result | undefined> {
+  try {
+    return await work
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
+    throw error
+  }
+}
+
+async function writeBytes(path: string, table: Buffer, offsets: readonly number[]): Promise<void> {
+  const file = await open(path, 'r+')
+  try {
+    for (const offset of offsets) await file.write(table, offset, 1, offset)
+    await file.datasync()
+  } finally {
+    await file.close()
+  }
+}
+
+/** Verifies the tables of a directory's current manifest. The database may be open. */
+export async function verifyLevelTables(directory: string, pace: Pace): Promise<TableDamage[]> {
+  const current = await unlessDeleted(readFile(join(directory, 'CURRENT'), 'latin1'))
+  const manifest = current === undefined ? undefined : await unlessDeleted(readFile(join(directory, current.trim())))
+  const found: TableDamage[] = []
+  // level-directory.ts and LevelDB itself report a missing or invalid manifest.
+  for (const number of (manifest === undefined ? undefined : readLevelManifest(manifest))?.tables.keys() ?? []) {
+    const name = `${String(number).padStart(6, '0')}.ldb`
+    const path = join(directory, name)
+    const table = await unlessDeleted(readFile(path))
+    if (table === undefined) continue
+    const result = await verifyBlocks(table, pace)
+    if (typeof result === 'string') found.push({ message: `${name} ${result}`, isCorrected: false })
+    else if (result.length > 0) {
+      await unlessDeleted(writeBytes(path, table, result))
+      found.push({ message: `${name} had a flipped bit at offset ${result.join(', ')}`, isCorrected: true })
+    }
+  }
+  return found
+}

@@ -1,0 +1,343 @@
+/**
+ * Reads one page of a scan from any number of replicas.
+ *
+ * A committed change is in one of three layers: in a replica's unapplied entries, in the memtable, or in the database.
+ * The reader captures the first two when the read starts, and `StoreIndex.readStable` keeps anything newer out of the
+ * database. So a page is exactly the committed state at its start, and it never waits for a checkpoint.
+ *
+ * Keys come from the key index (key-index.ts), and their records are then looked up in the data. A page of a single
+ * replica reads the data directly, which is already in key order.
+ *
+ * Owns the iterators that it opens. Each is closed before the page is returned.
+ */
+import type { Clock } from '../../../membership/environment/index.ts'
+import { copyBytes } from '../../log/byte-writer.ts'
+import { isEphemeral } from '../../protocol/ephemeral-records.ts'
+import { isInternalKey, isListedKey } from '../../protocol/internal-keys.ts'
+import { after, before, compareKeys, isEmpty, isWithin, type KeyRange, rest, upTo } from '../../protocol/key-range.ts'
+import type { Page, PageContents, PageSpec } from '../../protocol/scan-messages.ts'
+import type { DatabaseRecord, KeyBounds, ReadBounds } from '../database/batches.ts'
+import { damaged } from '../checksum.ts'
+import { decodeIndexRecord, recordBytesMax } from '../database/key-index.ts'
+import {
+  replicaOf,
+  replicaRange,
+  dataKey,
+  decodeValue,
+  indexKey,
+  isDataKey,
+  isPointer,
+  ranges,
+  type DataRecord,
+  userKeyOf,
+  userKeyOfIndex
+} from '../database/layout.ts'
+import { ReadCost } from './read-cost.ts'
+import type { RecordSource } from './record-source.ts'
+import { readOf, type SegmentRead, type SegmentReader } from './segment-reader.ts'
+import type { StoreIndex } from '../database/store-index.ts'
+
+/** A page stops examining keys at this number, however few of them it could use. */
+const EXAMINED_MAX = 16_384
+/**
+ * Each key that turns out to be deleted or internal lets a page examine this many more. The keys around it that belong
+ * to followers are probably deleted too, which this node does not know until it applies their entries.
+ */
+const EXTRA_PER_DEAD_KEY = 4
+/** Maximum bytes of data records that one request to the database may return, unless it is a single record. */
+const LOOKUP_BYTES_MAX = 4 * 1024 * 1024
+
+/** Up to this many small records are read on the event loop while that is fast. A thread would cost more. */
+const SYNC_LOOKUPS_MAX = 64
+
+/** A change that the database may lack. A null value is a deletion. */
+export interface PageChange {
+  readonly key: Uint8Array
+  readonly seq: number
+  readonly value: DataRecord['value'] | null
+  readonly expires?: number | undefined
+}
+
+/** The replicas that a page covers, as they are when the read starts. */
+export interface PageSource {
+  readonly partitions: readonly number[]
+  /** Indexed by partition: the ID of the replica's data. Undefined for partitions that are not covered. */
+  readonly dataIds: readonly (number | undefined)[]
+  /** The unapplied changes within the range, for the partitions that have any. */
+  readonly unapplied: readonly { readonly partition: number; readonly changes: readonly PageChange[] }[]
+  /** Converts the partition time at which a value expires to its remaining TTL. */
+  readonly remainingMs: (partition: number, expires: number) => number
+}
+
+type MemtableView = Pick<StoreIndex, 'readStable' | 'bufferedRange' | 'bufferedChanges'>
+
+/** A key of a covered replica. `stored` is null for a deletion, and undefined until the data record has been read. */
+interface Candidate {
+  readonly key: Uint8Array
+  readonly partition: number
+  readonly sizeClass: number
+  stored: DataRecord | null | undefined
+}
+
+/** The result of reading the first keys of a range from the database. */
+interface Step {
+  readonly candidates: Candidate[]
+  /** The number of keys read, including those of replicas that are not covered. */
+  readonly examined: number
+  /** Where the next step starts; null at the end of the range. */
+  readonly next: Uint8Array | null
+  /** True if the step read enough bytes to fill the page. */
+  readonly isFull: boolean
+}
+
+/** Items, and where the range continues after them. */
+interface Selection extends Pick<Page, 'next' | 'nextBytes'> {
+  readonly items: readonly Candidate[]
+}
+
+export class PageReader {
+  readonly #records: RecordSource
+  readonly #index: MemtableView
+  readonly #segments: SegmentReader
+  readonly #clock: Clock
+  readonly #cost = new ReadCost()
+
+  constructor(records: RecordSource, index: MemtableView, segments: SegmentReader, clock: Clock) {
+    this.#clock = clock
+    this.#records = records
+    this.#index = index
+    this.#segments = segments
+  }
+
+  /**
+   * Call this in the same turn in which `source` was captured.
+   *
+   * @throws {StoreError} STORE_DIRECTORY_DAMAGED
+   */
+  read(scan: PageSpec, source: PageSource): Promise<PageContents> {
+    return this.#segments.protect(async () => {
+      const selection = await this.#index.readStable(async () => {
+        const found = await this.#findKeys(scan, source, this.#captureChanges(scan, source))
+        return scan.returns === 'count' ? found : await this.#fillPage(scan, source, found)
+      })
+      return await this.#pack(scan, source, selection)
+    })
+  }
+
+  /** Captures the changes that the database may lack. The result lists those within a range, from oldest to newest. */
+  #captureChanges(scan: KeyRange, { partitions, dataIds, unapplied }: PageSource): (range: KeyRange) => Candidate[] {
+    const [first] = partitions
+    const buffered =
+      partitions.length === 1
+        ? this.#index.bufferedRange(first!, dataIds[first!]!, scan)
+        : this.#index.bufferedChanges()
+    return range => {
+      const changes: Candidate[] = []
+      for (const [fullKey, record] of buffered) {
+        if (!isDataKey(fullKey)) continue
+        const { partition, dataId } = replicaOf(fullKey)
+        if (dataIds[partition] !== dataId) continue
+        const key = userKeyOf(fullKey)
+        if (isWithin(key, range))
+          changes.push({ key, partition, sizeClass: 0, stored: record === null ? null : decodeValue(fullKey, record) })
+      }
+      for (const { partition, changes: ofPartition } of unapplied) {
+        for (const change of ofPartition) {
+          const { key, value } = change
+          if (isWithin(key, range))
+            changes.push({ key, partition, sizeClass: 0, stored: value === null ? null : (change as DataRecord) })
+        }
+      }
+      return changes
+    }
+  }
+
+  /** Finds the first keys of the range that exist in the covered replicas. */
+  async #findKeys(scan: PageSpec, source: PageSource, changesIn: (range: KeyRange) => Candidate[]): Promise<Selection> {
+    const { reverse, limit } = scan
+    const isHidden = scan.only === 'records' ? (key: Uint8Array) => !isListedKey(key) : isInternalKey
+    const items: Candidate[] = []
+    let examined = 0
+    let allowed = limit
+    for (let range: KeyRange = scan; ; ) {
+      const count = Math.min(Math.max(allowed - examined, examined), EXAMINED_MAX - examined)
+      const step =
+        source.partitions.length === 1
+          ? await this.#stepThroughData(scan, source, range, count)
+          : await this.#stepThroughIndex(scan, source, range, count)
+      const changes = changesIn(upTo(range, reverse, step.next))
+      examined += step.examined
+      for (const candidate of overlay(step.candidates, changes, reverse)) {
+        if (candidate.stored === null || isHidden(candidate.key)) allowed += EXTRA_PER_DEAD_KEY
+        else items.push(candidate)
+      }
+      if (items.length > limit && scan.returns !== 'count')
+        return { items: items.slice(0, limit), next: before(items[limit]!.key, reverse) }
+      if (step.next === null || isEmpty((range = rest(range, reverse, step.next)))) return { items, next: null }
+      if (step.isFull || items.length >= limit || examined >= Math.min(allowed, EXAMINED_MAX))
+        return { items, next: step.next }
+    }
+  }
+
+  async #stepThroughIndex(
+    { reverse }: PageSpec,
+    { dataIds }: PageSource,
+    range: KeyRange,
+    limit: number
+  ): Promise<Step> {
+    const bounds = { gte: indexKey(range.from), lt: range.to === null ? ranges.index.lt : indexKey(range.to) }
+    const candidates: Candidate[] = []
+    const { count, last, isCut } = await this.#visit(
+      { ...bounds, reverse, limit, fillCache: true },
+      LOOKUP_BYTES_MAX,
+      ([key, record]) => {
+        for (const { partition, dataId: replica, sizeClass } of decodeIndexRecord(key, record)) {
+          if (dataIds[partition] === replica)
+            candidates.push({ key: userKeyOfIndex(key), partition, sizeClass, stored: undefined })
+        }
+      }
+    )
+    const next = count === limit || isCut ? after(userKeyOfIndex(last!), reverse) : null
+    return { candidates, examined: count, next, isFull: isCut }
+  }
+
+  async #stepThroughData(scan: PageSpec, source: PageSource, range: KeyRange, limit: number): Promise<Step> {
+    const { reverse } = scan
+    const partition = source.partitions[0]!
+    const dataId = source.dataIds[partition]!
+    const gte = dataKey(partition, dataId, range.from)
+    const lt = range.to === null ? replicaRange('data', partition, dataId).lt : dataKey(partition, dataId, range.to)
+    const values = scan.returns === 'entries'
+    const bytesMax = values ? scan.bytesMax : LOOKUP_BYTES_MAX
+    const candidates: Candidate[] = []
+    const { count, last, isCut } = await this.#visit({ gte, lt, reverse, limit, values }, bytesMax, ([key, record]) => {
+      candidates.push({
+        key: userKeyOf(key),
+        partition,
+        sizeClass: 0,
+        stored: values ? decodeValue(key, record) : undefined
+      })
+    })
+    const next = count === limit || isCut ? after(userKeyOf(last!), reverse) : null
+    return { candidates, examined: count, next, isFull: isCut }
+  }
+
+  /** Passes the records of a range to `visit`. `isCut` is true if it stopped because they had `bytesMax` bytes. */
+  async #visit(
+    options: KeyBounds & ReadBounds,
+    bytesMax: number,
+    visit: (record: DatabaseRecord) => void
+  ): Promise<{ count: number; last: Uint8Array | undefined; isCut: boolean }> {
+    let [count, bytes] = [0, 0]
+    let last: Uint8Array | undefined
+    for await (const records of this.#records.pages(options, bytesMax)) {
+      for (const record of records) {
+        visit(record)
+        bytes += record[0].length + ((record[1] as Uint8Array | undefined)?.length ?? 0)
+      }
+      count += records.length
+      last = records.at(-1)![0]
+      if (bytes >= bytesMax) return { count, last, isCut: true }
+    }
+    return { count, last, isCut: false }
+  }
+
+  /**
+   * Reads the data records of the keys if values are wanted, and ends the page before the first item that does not fit.
+   */
+  async #fillPage(scan: PageSpec, source: PageSource, found: Selection): Promise<Selection> {
+    const { items } = found
+    const hasValues = scan.returns === 'entries'
+    let bytes = 0
+    for (let index = 0; index < items.length; index++) {
+      const item = items[index]!
+      if (hasValues && item.stored === undefined) await this.#lookUp(source, items, index)
+      const itemBytes = item.key.length + (hasValues ? item.stored!.value.length : 0)
+      bytes += itemBytes
+      if (bytes > scan.bytesMax)
+        return { items: items.slice(0, index), next: before(item.key, scan.reverse), nextBytes: itemBytes }
+    }
+    return found
+  }
+
+  /** Reads the missing data records of the items from `start` on, as many as one request may return. */
+  async #lookUp({ dataIds }: PageSource, items: readonly Candidate[], start: number): Promise<void> {
+    const missing: Candidate[] = []
+    for (let index = start, bytes = 0; index < items.length; index++) {
+      const item = items[index]!
+      if (item.stored !== undefined) continue
+      bytes += recordBytesMax(item.sizeClass)
+      if (bytes > LOOKUP_BYTES_MAX && missing.length > 0) break
+      missing.push(item)
+    }
+    const keys = missing.map(({ key, partition }) => dataKey(partition, dataIds[partition]!, key))
+    const isSmall = keys.length <= SYNC_LOOKUPS_MAX && missing.every(({ sizeClass }) => sizeClass === 0)
+    const records = isSmall ? this.#getWhileFast(keys) : []
+    if (records.length < keys.length) records.push(...(await this.#records.getMany(keys.slice(records.length))))
+    missing.forEach((item, index) => {
+      const record = records[index]
+      if (record === undefined)
+        throw damaged(`the key index lists a key that partition ${item.partition} does not have`)
+      item.stored = decodeValue(keys[index]!, record)
+    })
+  }
+
+  /** Reads the first records on the event loop, until reads turn out to be slow (read-cost.ts). */
+  #getWhileFast(keys: readonly Uint8Array[]): (Uint8Array | undefined)[] {
+    const records: (Uint8Array | undefined)[] = []
+    const { getSync } = this.#records
+    if (getSync === undefined) return records
+    for (let now = this.#clock.now(); records.length < keys.length && this.#cost.isFast(now); ) {
+      records.push(getSync(keys[records.length]!))
+      const before = now
+      now = this.#clock.now()
+      this.#cost.record(now, now - before)
+    }
+    return records
+  }
+
+  /** Copies the items into one buffer. Large values are read into it straight from their segments. */
+  async #pack(scan: PageSpec, source: PageSource, { items: all, ...end }: Selection): Promise<PageContents> {
+    const items = scan.only === 'lasting' ? all.filter(({ stored }) => !isEphemeral(stored?.expires)) : all
+    const hasValues = scan.returns === 'entries'
+    const packed = scan.returns === 'count' ? [] : items
+    const lengths: number[] = []
+    for (const { key, stored } of packed) {
+      lengths.push(key.length)
+      if (hasValues) lengths.push(stored!.value.length)
+    }
+    const bytes = Buffer.allocUnsafe(lengths.reduce((sum, length) => sum + length, 0))
+    const reads: SegmentRead[] = []
+    let at = 0
+    for (const { key, stored } of packed) {
+      at = copyBytes(bytes, at, key)
+      if (!hasValues) continue
+      const { value } = stored!
+      if (isPointer(value)) reads.push(readOf(value, bytes.subarray(at, at + value.length)))
+      else copyBytes(bytes, at, value)
+      at += value.length
+    }
+    await this.#segments.readAll(reads)
+    const page = { count: items.length, bytes, lengths, ...end }
+    if (scan.ttls !== true) return page
+    const ttlsMs = packed.map(({ partition, stored }) =>
+      stored?.expires === undefined ? 0 : source.remainingMs(partition, stored.expires)
+    )
+    return { ...page, ttlsMs }
+  }
+}
+
+/**
+ * Applies changes to the keys that the database returned.
+ *
+ * @param stored in scan order
+ * @param changes from oldest to newest
+ * @returns the newest state of each key, in scan order
+ */
+function overlay(stored: Candidate[], changes: readonly Candidate[], reverse: boolean): Candidate[] {
+  if (changes.length === 0) return stored
+  const direction = reverse ? -1 : 1
+  // The sort is stable, so the last candidate with a given key is the newest.
+  const all = stored.concat(changes).sort((a, b) => direction * compareKeys(a.key, b.key))
+  return all.filter(({ key }, index) => index === all.length - 1 || compareKeys(key, all[index + 1]!.key) !== 0)
+}

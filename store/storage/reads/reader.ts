@@ -1,0 +1,204 @@
+/**
+ * The entry point for reading replica data: keys, pages, chunks of full transfers, logs and the expiry index.
+ *
+ * Owns: the iterators that it opens, each of which is closed before its result is returned.
+ */
+import { Semaphore } from '../../../membership/base/index.ts'
+import type { Clock, Database } from '../../../membership/environment/index.ts'
+import { copyBytes } from '../../log/byte-writer.ts'
+import type { TransferChunk, ChunkSpec, EntriesSpec, ExpiryRecord } from '../../replication/protocol/effects.ts'
+import { ITEM_HEADER_BYTES, type StoredValues, writeItemHead } from '../../log/item-block.ts'
+import type { Entry } from '../../log/entries.ts'
+import { NO_DEDUP_RECORDS } from '../../log/entry-summary.ts'
+import type { KeyBounds } from '../database/batches.ts'
+import { KeyReader, type KeyReadRequest } from './key-reader.ts'
+import {
+  BINARY,
+  replicaRange,
+  dataKey,
+  decodeExpiring,
+  decodeValue,
+  expiryKey,
+  isPointer,
+  type DataRecord,
+  userKeyLength,
+  userKeyOf
+} from '../database/layout.ts'
+import { LogReader } from './log-reader.ts'
+import { PageReader } from './page-reader.ts'
+import { recordsOf } from './record-source.ts'
+import { readOf, type SegmentRead, type SegmentReader } from './segment-reader.ts'
+import type { StoreIndex } from '../database/store-index.ts'
+
+/**
+ * Limits concurrent log reads. When a node returns, hundreds of leaders may read the entries that it missed at once.
+ */
+const LOG_READS_AT_ONCE_MAX = 4
+/** Limits concurrent chunk reads. Each takes milliseconds of event loop time, which delays client requests. */
+const CHUNK_READS_AT_ONCE_MAX = 2
+/** The most records per database call when reading a chunk. */
+const CHUNK_RECORDS_MAX = 1024
+
+export class StoreReader {
+  readonly logs: LogReader
+  readonly pages: PageReader
+  readonly #database: Database
+  readonly #index: StoreIndex
+  readonly #segments: SegmentReader
+  readonly #keys: KeyReader
+  readonly #logReads = new Semaphore(LOG_READS_AT_ONCE_MAX)
+  readonly #chunkReads = new Semaphore(CHUNK_READS_AT_ONCE_MAX)
+  #chunks = 0
+  /**
+   * The mean item size in the last chunk, used to size database calls. The database sees only pointers, so it cannot
+   * tell when a chunk is full.
+   */
+  #itemBytes = 16 * 1024
+
+  constructor(database: Database, index: StoreIndex, segments: SegmentReader, clock: Clock) {
+    this.#database = database
+    this.#index = index
+    this.#segments = segments
+    this.#keys = new KeyReader(database, index, segments)
+    this.pages = new PageReader(recordsOf(database), index, segments, clock)
+    this.logs = new LogReader(database, index, segments)
+  }
+
+  /** The number of chunks read since startup. */
+  get chunks(): number {
+    return this.#chunks
+  }
+
+  /** True if `fetchSync` can be used. Not every database can read synchronously. */
+  get readsSynchronously(): boolean {
+    return this.#keys.readsSynchronously
+  }
+
+  /** Reads the values of keys synchronously, on the event loop. */
+  fetchSync(wanted: KeyReadRequest): StoredValues {
+    return this.#keys.readSync(wanted)
+  }
+
+  /**
+   * Reads keys from any replicas in one request. With large values it returns only the leading lists. See
+   * `KeyReader.read`.
+   */
+  fetch(wanted: readonly KeyReadRequest[]): Promise<StoredValues[]> {
+    return this.#keys.read(wanted)
+  }
+
+  /** Reads the leading keys of a long list (`isLongRead`), until their values reach `bytesMax`. */
+  fetchFirst(wanted: KeyReadRequest): Promise<StoredValues> {
+    return this.#keys.readInParts(wanted)
+  }
+
+  /**
+   * Reads a chunk of a full transfer.
+   * @throws {StoreError} STORE_DIRECTORY_DAMAGED
+   */
+  async chunk(partition: number, dataId: number, { after, bytesMax, retries }: ChunkSpec): Promise<TransferChunk> {
+    await this.#index.flushReplica(partition, dataId)
+    return await this.#chunkReads.use(async () => {
+      const { items, done } = await this.#segments.protect(() => this.#items(partition, dataId, after, bytesMax))
+      this.#chunks++
+      if (retries === undefined) return { items, done, retries: NO_DEDUP_RECORDS }
+      return { items, done, retries: await this.logs.retryRecords(partition, dataId, retries.from, retries.to) }
+    })
+  }
+
+  /** Reads the records of a chunk, and returns them with their encoded size. */
+  async #records(
+    range: KeyBounds,
+    bytesMax: number
+  ): Promise<{ found: { key: Uint8Array; stored: DataRecord }[]; bytes: number }> {
+    const iterator = this.#database.iterator<Uint8Array, Uint8Array>({
+      ...range,
+      ...BINARY,
+      highWaterMarkBytes: bytesMax
+    } as object)
+    const found = []
+    let bytes = 0
+    try {
+      while (bytes < bytesMax) {
+        const page = await iterator.nextv(
+          Math.min(CHUNK_RECORDS_MAX, 1 + Math.ceil((bytesMax - bytes) / this.#itemBytes))
+        )
+        if (page.length === 0) break
+        for (const [key, record] of page) {
+          if (bytes >= bytesMax) break
+          const stored = decodeValue(key, record)
+          found.push({ key, stored })
+          bytes += ITEM_HEADER_BYTES + userKeyLength(key) + stored.value.length
+        }
+        this.#itemBytes = bytes / found.length
+      }
+    } finally {
+      await iterator.close()
+    }
+    return { found, bytes }
+  }
+
+  async #items(
+    partition: number,
+    dataId: number,
+    after: Uint8Array | null,
+    bytesMax: number
+  ): Promise<Omit<TransferChunk, 'retries'>> {
+    const { gte, lt } = replicaRange('data', partition, dataId)
+    const { found, bytes } = await this.#records(
+      after === null ? { gte, lt } : { gt: dataKey(partition, dataId, after), lt },
+      bytesMax
+    )
+    const items = Buffer.allocUnsafe(bytes)
+    const reads: SegmentRead[] = []
+    let at = 0
+    for (const {
+      key,
+      stored: { value, seq, expires }
+    } of found) {
+      at = writeItemHead(items, at, userKeyOf(key), value.length, seq, expires)
+      if (isPointer(value)) reads.push(readOf(value, items.subarray(at, at + value.length)))
+      else copyBytes(items, at, value)
+      at += value.length
+    }
+    await this.#segments.readAll(reads)
+    return { items, done: bytes < bytesMax }
+  }
+
+  /**
+   * See `LogReader.entries`.
+   * @throws {Error} if `stop` was called first
+   */
+  entries(partition: number, dataId: number, wanted: EntriesSpec): Promise<Entry[]> {
+    return this.#logReads.use(() => this.logs.entries(partition, dataId, wanted))
+  }
+
+  /**
+   * Reads up to `limit` records of the expiry index in time order, starting after `after`, or at the beginning if it is
+   * null.
+   *
+   * An index record is written in the same batch as its value, and is not updated when the value is overwritten or
+   * deleted. It carries the value's version, and readers ignore it if the key now has a different version. It is
+   * removed once all values up to its time have been deleted. As a result, a write needs no read, and nodes need not
+   * track expiring values in memory.
+   */
+  async expiring(
+    partition: number,
+    dataId: number,
+    after: ExpiryRecord | null,
+    limit: number
+  ): Promise<ExpiryRecord[]> {
+    await this.#index.flushReplica(partition, dataId)
+    const { gte, lt } = replicaRange('expiry', partition, dataId)
+    const range = after === null ? { gte, lt } : { gt: expiryKey(partition, dataId, after.expires, after.key), lt }
+    const records = await this.#database.iterator<Uint8Array, Uint8Array>({ ...range, limit, ...BINARY }).all()
+    return records.map(([key, record]) => decodeExpiring(key, record))
+  }
+
+  /** Starts no more reads. Queued reads fail. */
+  stop(): void {
+    this.#keys.stop()
+    this.#logReads.stop()
+    this.#chunkReads.stop()
+  }
+}

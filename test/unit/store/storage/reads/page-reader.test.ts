@@ -1,0 +1,166 @@
+/**
+ * Pages of a storage engine, compared with a sorted map: changes in the database, in the memtable and in unapplied
+ * entries, with other replicas' keys in between. engine-crashes.test.ts reads pages during crashes and collections.
+ */
+import fc from 'fast-check'
+import { describe, expect, test, vi } from 'vitest'
+import type { Database } from '../../../../../membership/environment/index.ts'
+import { BodyBytes } from '../../../../../store/log/body-bytes.ts'
+import { isEmpty, isWithin } from '../../../../../store/protocol/key-range.ts'
+import type { StorageEngine } from '../../../../../store/storage/engine.ts'
+import { BINARY, dataKey } from '../../../../../store/storage/database/layout.ts'
+import type { PageContents } from '../../../../../store/protocol/scan-messages.ts'
+import { scaled } from '../../../../effort.ts'
+import { keyIndexProblem, readPage, readRange, unpackPage } from './page-harness.ts'
+import { memoryDatabase, opened } from '../store-harness.ts'
+
+type Write = readonly [key: string, value: string | null]
+
+const bytes = (text: string): Buffer => Buffer.from(text, 'latin1')
+const texts = (items: Buffer[][]): string[] => items.map(item => item.map(part => part.toString('latin1')).join('='))
+/** Partitions 0 and 1 are covered, and 2 is only followed. */
+const COVERED = new Map([
+  [0, 1],
+  [1, 1]
+])
+const partitionOf = (key: string): number => bytes(key).reduce((sum, byte) => sum + byte, key.length) % 3
+const numbered = (count: number, value: string | null): Write[] =>
+  Array.from({ length: count }, (_, index) => [`key ${String(index).padStart(4, '0')}`, value])
+
+async function open(): Promise<{ database: Database; engine: StorageEngine }> {
+  const database = memoryDatabase()
+  // Synchronous reads would bypass the `getMany` that these tests observe.
+  Object.assign(database.supports, { getSync: false })
+  return { database, engine: (await opened(database, { logDiskBytes: 2 ** 30 })).engine }
+}
+
+/** Writes to the log and the memtable. */
+async function write(engine: StorageEngine, writes: readonly Write[], dataId = 1): Promise<void> {
+  for (const [key, value] of writes) {
+    const item = { kind: 'item', dataId, key: bytes(key), value: value === null ? null : bytes(value), seq: 1 } as const
+    engine.journal.add(partitionOf(key), [item], new BodyBytes())
+  }
+  await engine.journal.commit(true)
+}
+
+async function store(engine: StorageEngine, writes: readonly Write[], dataId = 1): Promise<void> {
+  await write(engine, writes, dataId)
+  await engine.checkpoint()
+}
+
+test('the pages of a range have exactly its keys, whichever layers their changes are in', async () => {
+  const key = fc.string({ unit: fc.constantFrom('a', 'b', '\0', '\xff'), maxLength: 3 })
+  const writes = fc.array(fc.tuple(key, fc.option(fc.constantFrom('', '1', '22'), { freq: 3 })), {
+    maxLength: 30,
+    size: 'max'
+  })
+  const request = fc.record({
+    from: key.map(bytes),
+    to: fc.option(key.map(bytes), { freq: 2 }),
+    reverse: fc.boolean(),
+    returns: fc.constantFrom('entries' as const, 'keys' as const),
+    limit: fc.constantFrom(1, 2, 5, 100),
+    bytesMax: fc.constantFrom(0, 6, 1000)
+  })
+  const property = fc.asyncProperty(
+    fc.tuple(writes, writes, writes, writes),
+    request,
+    fc.boolean(),
+    async (layers, scan, isSingle) => {
+      fc.pre(!isEmpty(scan))
+      const [stored, otherReplica, buffered, unapplied] = layers
+      const { database, engine } = await open()
+      await store(engine, stored)
+      await store(engine, otherReplica, 2)
+      await write(engine, buffered)
+      await write(
+        engine,
+        otherReplica.slice(0, 3).map(([key]) => [key, 'other']),
+        2
+      )
+      const replicas = isSingle ? new Map([[0, 1]]) : COVERED
+      const changes = [...replicas.keys()].map(partition => ({
+        partition,
+        changes: [...new Map(unapplied)]
+          .filter(([key]) => partitionOf(key) === partition)
+          .map(([key, value]) => ({ key: bytes(key), value: value === null ? null : bytes(value), seq: 2 }))
+      }))
+      const expected = [...new Map([...stored, ...buffered, ...unapplied])]
+        .filter(([key, value]) => value !== null && replicas.has(partitionOf(key)) && isWithin(bytes(key), scan))
+        .sort(([a], [b]) => (a < b === scan.reverse ? 1 : -1))
+        .map(([key, value]) => (scan.returns === 'keys' ? key : `${key}=${value}`))
+      expect(texts(await readRange(engine, replicas, scan, changes))).toEqual(expected)
+      const counted = await readPage(engine, replicas, { ...scan, returns: 'count', limit: 1000 }, changes)
+      expect(counted).toMatchObject({ count: expected.length, lengths: [], next: null })
+      engine.deleter.add(0, 2)
+      await engine.deleter.run()
+      expect(keyIndexProblem(await database.iterator<Uint8Array, Uint8Array>(BINARY).all())).toBeUndefined()
+    }
+  )
+  await fc.assert(property, { numRuns: scaled(600) })
+})
+
+test('a checkpoint waits for a page that started before it, so the page sees none of its changes', async () => {
+  const { database, engine } = await open()
+  await store(engine, numbered(6, 'old'))
+  const getMany = database.getMany.bind(database)
+  /** Resolves, when the page looks up its records, with a function that lets it continue. */
+  const stalled = new Promise<() => void>(onStall => {
+    vi.spyOn(database, 'getMany').mockImplementationOnce(async (keys, options) => {
+      await new Promise<void>(onStall)
+      return await getMany(keys, options)
+    })
+  })
+  const valuesOf = async (read: Promise<PageContents>): Promise<Set<string>> =>
+    new Set(unpackPage(await read, 'entries').map(([, value]) => value!.toString()))
+  const page = readPage(engine, COVERED)
+  const resume = await stalled
+  await write(engine, numbered(6, 'new'))
+  const checkpoint = engine.checkpoint()
+  // A database in memory needs only a few turns for a checkpoint that does not wait.
+  for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate)
+  expect(await valuesOf(readPage(engine, COVERED)), 'a page that starts meanwhile').toEqual(new Set(['new']))
+  resume()
+  expect(await valuesOf(page)).toEqual(new Set(['old']))
+  await checkpoint
+})
+
+describe('the work for a page', () => {
+  test('is one iterator and one lookup, and no write, although the memtable has changes', async () => {
+    const { database, engine } = await open()
+    await store(engine, numbered(300, 'v'))
+    await write(engine, numbered(2, 'changed'))
+    const calls = (['iterator', 'getMany', 'batch'] as const).map(name => vi.spyOn(database, name))
+    const page = await readPage(engine, COVERED, { limit: 10 })
+    expect(page.count).toBe(numbered(10, '').filter(([key]) => COVERED.has(partitionOf(key))).length)
+    expect(calls.map(({ mock }) => mock.calls.length)).toEqual([1, 1, 0])
+    await readPage(engine, COVERED, { returns: 'keys' })
+    await readPage(engine, new Map([[0, 1]]))
+    expect(calls[1]).toHaveBeenCalledTimes(1)
+  })
+
+  test('skips keys that were just deleted, instead of returning empty pages', async () => {
+    const { engine } = await open()
+    await store(engine, numbered(600, 'v'))
+    await write(engine, numbered(500, null))
+    expect((await readPage(engine, COVERED, { limit: 5 })).count).toBeGreaterThan(0)
+  })
+
+  test('loads few large values beyond the page, even if they follow small ones', async () => {
+    const { database, engine } = await open()
+    await store(engine, numbered(60, 'small'))
+    await store(engine, numbered(60, 'x'.repeat(100_000)).slice(10))
+    const getMany = vi.spyOn(database, 'getMany')
+    const page = await readPage(engine, COVERED, { bytesMax: 1000 })
+    expect(page.nextBytes).toBe(100_008)
+    expect(getMany.mock.calls.flatMap(([keys]) => keys).length).toBeLessThanOrEqual(page.count + 4)
+  })
+})
+
+test('an indexed key without a data record is reported as damage', async () => {
+  const { database, engine } = await open()
+  const [key] = numbered(3, '').find(([key]) => partitionOf(key) === 0)!
+  await store(engine, [[key, 'v']])
+  await database.del(dataKey(0, 1, bytes(key)), BINARY)
+  await expect(readPage(engine, COVERED)).rejects.toMatchObject({ code: 'STORE_DIRECTORY_DAMAGED' })
+})

@@ -1,0 +1,50 @@
+/**
+ * Prefetching of segments: only after enough slow reads, one segment at a time, and not again while it is likely to be
+ * cached.
+ */
+import { expect, test } from 'vitest'
+import { Prefetcher } from '../../../../../store/storage/reads/prefetcher.ts'
+import type { SegmentStore } from '../../../../../store/storage/segments/segment-store.ts'
+
+const MIB = 2 ** 20
+
+function prefetching(sizes: Map<number, number>): {
+  missed: (now: number, segment: number, count: number) => Promise<void>
+  reads: string[]
+} {
+  const reads: string[] = []
+  const read = (segment: number, offset: number): Promise<number> =>
+    Promise.resolve(reads.push(`${segment}@${offset / MIB}`))
+  const prefetcher = new Prefetcher({ read } as unknown as SegmentStore, segment => sizes.get(segment))
+  const missed = async (now: number, segment: number, count: number): Promise<void> => {
+    await Promise.all(
+      Array.from({ length: count }, async () => {
+        await prefetcher.missed(now, segment)
+      })
+    )
+  }
+  return { missed, reads }
+}
+
+test('prefetches a segment after one slow read per 128 KiB, and again only much later', async () => {
+  const { missed, reads } = prefetching(new Map([[1, 16 * MIB]]))
+  await missed(0, 1, 127)
+  expect(reads).toEqual([])
+  await missed(0, 1, 1)
+  await missed(1000, 1, 1000)
+  expect(reads).toEqual(['1@0', '1@8'])
+  await missed(60_000, 1, 128)
+  expect(reads).toHaveLength(4)
+})
+
+test('prefetches one segment at a time, and skips small and collected segments', async () => {
+  const { missed, reads } = prefetching(
+    new Map([
+      [1, 16 * MIB],
+      [2, 16 * MIB],
+      [3, 1000]
+    ])
+  )
+  await Promise.all([1, 2, 3, 4].map(segment => missed(0, segment, 128)))
+  expect(reads).toEqual(['1@0', '1@8', '2@0', '2@8'])
+})
