@@ -9,7 +9,7 @@
 import { abandonIfPromise, messageOf } from './environment/user-callbacks.ts'
 import type { DetectorFactory } from './detection/detector.ts'
 import type { BroadcasterFactory } from './dissemination/broadcaster.ts'
-import type { Checks } from './base/checks.ts'
+import type { Checks } from './base/validation.ts'
 import {
   type ClusterId,
   foundingConfiguration,

@@ -9,9 +9,9 @@
  * the caller starts and closes it.
  */
 import { EventEmitter } from 'node:events'
-import type { Optional } from './base/checks.ts'
+import type { Optional } from './base/validation.ts'
 import { MembershipError } from './base/errors.ts'
-import { optionChecks } from './base/option-checks.ts'
+import { optionChecks } from './base/option-validation.ts'
 import { openDespiteFakeTimers } from './environment/system.ts'
 import { emitGuarded } from './environment/user-callbacks.ts'
 import { whenAborted } from './base/when-aborted.ts'

@@ -4,7 +4,7 @@
  * Pure.
  */
 import type { Counters } from './protocol/counters.ts'
-import { optionChecks } from './base/option-checks.ts'
+import { optionChecks } from './base/option-validation.ts'
 import type { TransportTraffic } from './transport/websocket/traffic.ts'
 
 /** Counters that start at 0 and never decrease, even when the process rejoins. */

@@ -9,7 +9,7 @@
 import { compareText } from '../membership/base/index.ts'
 import type { Metadata, StoreId } from '../membership/model/index.ts'
 import { beginStep, emptyTable, finishStep } from './step.ts'
-import { checkStrategy, misspelledNameProblem, optionChecks } from './checks.ts'
+import { checkStrategy, misspelledNameProblem, optionChecks } from './validation.ts'
 import { RingError } from './errors.ts'
 import { foldPlacement } from './fold-placement.ts'
 import type { PartitionIndex } from './partition.ts'

@@ -7,7 +7,7 @@
  *
  * Pure.
  */
-import { optionChecks, describeValue } from './checks.ts'
+import { optionChecks, describeValue } from './validation.ts'
 import { hash16 } from './hash.ts'
 
 declare const brand: unique symbol

@@ -12,7 +12,7 @@
  */
 import type { Filled } from '../membership/base/index.ts'
 import type { Configuration, Fold, Member, StoreId } from '../membership/model/index.ts'
-import { checkStrategy, optionChecks } from './checks.ts'
+import { checkStrategy, optionChecks } from './validation.ts'
 import { RingError } from './errors.ts'
 import { checkPartitionCount, type PartitionIndex } from './partition.ts'
 

@@ -4,7 +4,7 @@
  * Pure.
  */
 import type { StoreId } from '../membership/model/index.ts'
-import { checkPlacement } from './checks.ts'
+import { checkPlacement } from './validation.ts'
 import { RingError } from './errors.ts'
 import type { PartitionIndex } from './partition.ts'
 import type { Placement } from './placement.ts'

@@ -8,7 +8,7 @@
  *
  * Pure.
  */
-import { checkStrategy, optionChecks } from './checks.ts'
+import { checkStrategy, optionChecks } from './validation.ts'
 import { RingError } from './errors.ts'
 import type { PartitionIndex } from './partition.ts'
 import { type PlacementStrategy, REPLICAS_MAX, type Roster } from './placement.ts'

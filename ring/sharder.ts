@@ -4,7 +4,7 @@
  * Pure, apart from the callbacks, which are called synchronously.
  */
 import type { StoreId } from '../membership/model/index.ts'
-import { checkPlacement, checkStrategy, configurationChecks, optionChecks } from './checks.ts'
+import { checkPlacement, checkStrategy, configurationChecks, optionChecks } from './validation.ts'
 import { RingError } from './errors.ts'
 import { foldPlacement, type FoldState } from './fold-placement.ts'
 import type { PartitionIndex } from './partition.ts'

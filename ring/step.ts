@@ -7,7 +7,7 @@
  *
  * Pure.
  */
-import { configurationChecks, optionChecks } from './checks.ts'
+import { configurationChecks, optionChecks } from './validation.ts'
 import { RingError } from './errors.ts'
 import { Draft } from './draft.ts'
 import { checkPartitionCount } from './partition.ts'

@@ -8,7 +8,7 @@
  */
 import { compareText } from '../membership/base/index.ts'
 import type { StoreId } from '../membership/model/index.ts'
-import { configurationChecks, describeValue } from './checks.ts'
+import { configurationChecks, describeValue } from './validation.ts'
 import { RingError } from './errors.ts'
 import { seedOf } from './hash.ts'
 import type { Roster } from './placement.ts'

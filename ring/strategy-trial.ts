@@ -9,7 +9,7 @@
  */
 import { createHash } from 'node:crypto'
 import type { StoreId } from '../membership/model/index.ts'
-import { checkStrategy } from './checks.ts'
+import { checkStrategy } from './validation.ts'
 import { RingError } from './errors.ts'
 import { foldPlacement } from './fold-placement.ts'
 import type { PartitionIndex } from './partition.ts'

@@ -8,7 +8,7 @@
  */
 import type { StoreId } from '../membership/model/index.ts'
 import { StateReader, StateWriter } from './bytes.ts'
-import { describeValue } from './checks.ts'
+import { describeValue } from './validation.ts'
 import { RingError } from './errors.ts'
 import { seedOf } from './hash.ts'
 import { isPartitionCount, PARTITIONS_MAX } from './partition.ts'

@@ -6,7 +6,7 @@
 import { createHash } from 'node:crypto'
 import { compareText } from '../membership/base/index.ts'
 import type { StoreId } from '../membership/model/index.ts'
-import { optionChecks, describeValue } from './checks.ts'
+import { optionChecks, describeValue } from './validation.ts'
 import type { PartitionIndex } from './partition.ts'
 import type { Placement, Violation } from './placement.ts'
 import { isActive, type StoreRecord, zoneIndexes } from './stores.ts'

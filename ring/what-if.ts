@@ -5,7 +5,7 @@
  * Pure.
  */
 import type { StoreId } from '../membership/model/index.ts'
-import { checkPlacement, checkStrategy, configurationChecks, elementsOf, optionChecks } from './checks.ts'
+import { checkPlacement, checkStrategy, configurationChecks, elementsOf, optionChecks } from './validation.ts'
 import { RingError } from './errors.ts'
 import { foldPlacement, type FoldState } from './fold-placement.ts'
 import type { PartitionIndex } from './partition.ts'

@@ -17,7 +17,7 @@ import {
 import { type Fold, StandIn } from '../membership/index.ts'
 import { createWebSocketTransport, isExposedAt, NODE_GUARDS, reloadingTls } from '../membership/transport/index.ts'
 import { resolveNodeAccess, transportOptionsOf } from './access/node-access.ts'
-import { optionChecks, refuseUnknownNames } from './checks.ts'
+import { optionChecks, refuseUnknownNames } from './validation.ts'
 import { HttpServer } from './http/server.ts'
 import { startable, wrapDetector } from './node/detector.ts'
 import { openDiskGauge, openPluginDiskGauge } from './node/disk-gauge.ts'
@@ -43,7 +43,7 @@ import { guardLevelDirectory, guardPluginDirectory } from './storage/directory/e
 import { levelStorage } from './storage/leveldb/level-storage.ts'
 import { readBootId, syncLevelLogs, syncPluginLogs } from './storage/directory/power-loss.ts'
 import { SegmentFiles } from './storage/segments/segment-files.ts'
-import { selfTestStorage } from './storage/directory/storage-check.ts'
+import { selfTestStorage } from './storage/directory/self-test.ts'
 import { lockStore } from './storage/directory/store-lock.ts'
 
 export type { CoterieNode, KillableNode } from './system-node.ts'

@@ -5,7 +5,7 @@
  */
 import type { Log, Transport } from '../membership/environment/index.ts'
 import { accessOf } from './access/gate.ts'
-import { callSignal } from './checks.ts'
+import { callSignal } from './validation.ts'
 import type { Client } from './client/client.ts'
 import type { AnyCommands } from './client/commands.ts'
 import type { ConnectOptions } from './client/connect.ts'

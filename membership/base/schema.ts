@@ -20,7 +20,7 @@
  *
  * Pure.
  */
-import { checks, describeValue } from './checks.ts'
+import { checks, describeValue } from './validation.ts'
 
 export interface Schema<Value> {
   /**

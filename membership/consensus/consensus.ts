@@ -13,8 +13,8 @@
  *
  * Pure: time is an argument, and jitter comes from hashes of member IDs.
  */
-import { withDefaults } from '../base/checks.ts'
-import { optionChecks } from '../base/option-checks.ts'
+import { withDefaults } from '../base/validation.ts'
+import { optionChecks } from '../base/option-validation.ts'
 import {
   type ConsensusBallot,
   type ConsensusMessage,

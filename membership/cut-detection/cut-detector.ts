@@ -24,10 +24,10 @@ import {
   type MemberId,
   type Update
 } from '../model/configuration.ts'
-import { withDefaults } from '../base/checks.ts'
+import { withDefaults } from '../base/validation.ts'
 import type { Address } from '../environment/environment.ts'
 import { MembershipError } from '../base/errors.ts'
-import { optionChecks } from '../base/option-checks.ts'
+import { optionChecks } from '../base/option-validation.ts'
 import type { Overlay } from '../model/overlay.ts'
 import type { TallyExplanation } from '../protocol/view-change.ts'
 import { bySubject, type Tally } from './tally.ts'

@@ -19,8 +19,8 @@
  *
  * Pure: time is an argument.
  */
-import type { Filled } from '../base/checks.ts'
-import { optionChecks } from '../base/option-checks.ts'
+import type { Filled } from '../base/validation.ts'
+import { optionChecks } from '../base/option-validation.ts'
 import type { Member } from '../model/configuration.ts'
 import type { MembershipTuning } from '../model/options.ts'
 import type { Detector, DetectorFactory, LinkEvidence } from './detector.ts'

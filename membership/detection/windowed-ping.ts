@@ -6,7 +6,7 @@
  *
  * Pure: time is an argument.
  */
-import { optionChecks } from '../base/option-checks.ts'
+import { optionChecks } from '../base/option-validation.ts'
 import type { Member } from '../model/configuration.ts'
 import type { MembershipTuning } from '../model/options.ts'
 import type { Detector, DetectorFactory, LinkEvidence } from './detector.ts'

@@ -5,7 +5,7 @@
  *
  * Pure: time is an argument, and messages go through the `send` function given to the factory.
  */
-import { optionChecks } from '../base/option-checks.ts'
+import { optionChecks } from '../base/option-validation.ts'
 import type { MemberId } from '../model/configuration.ts'
 import type { Alerts, ConsensusEnvelope } from '../protocol/messages.ts'
 import type { MembershipTuning } from '../model/options.ts'

@@ -16,7 +16,7 @@
  * Pure: time is an argument.
  */
 import { backoff } from '../base/backoff.ts'
-import { optionChecks } from '../base/option-checks.ts'
+import { optionChecks } from '../base/option-validation.ts'
 import type { ConsensusBallot, ConsensusMessage } from '../protocol/consensus-messages.ts'
 import { createBitmap, hasBit, isBitmapOf, mergeBits, type Bitmap } from '../model/bitmap.ts'
 import {

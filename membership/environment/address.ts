@@ -3,7 +3,7 @@
  *
  * Pure.
  */
-import { describeValue } from '../base/checks.ts'
+import { describeValue } from '../base/validation.ts'
 import type { Address } from './environment.ts'
 import { TransportError } from '../base/errors.ts'
 

@@ -16,7 +16,7 @@
 import { lookup as lookupByCallback } from 'node:dns'
 import { readFile } from 'node:fs/promises'
 import { formatAddress, isAddress, parseAddress, type SeedGroup } from './address.ts'
-import { describeValue } from '../base/checks.ts'
+import { describeValue } from '../base/validation.ts'
 import type { Address, Clock, HostLookup } from './environment.ts'
 import { splitLines, decodeText } from '../base/text-file.ts'
 import { messageOf } from './user-callbacks.ts'

@@ -5,8 +5,8 @@
  * Owns real timers.
  */
 import { randomBytes } from 'node:crypto'
-import { type Optional, describeValue } from '../base/checks.ts'
-import { optionChecks } from '../base/option-checks.ts'
+import { type Optional, describeValue } from '../base/validation.ts'
+import { optionChecks } from '../base/option-validation.ts'
 import type { Clock, Database, Environment, Log, Random } from './environment.ts'
 import { realTimers, type Timers } from './real-timers.ts'
 

@@ -4,7 +4,7 @@
  * all at once.
  */
 import type { EventEmitter } from 'node:events'
-import { describeValue } from '../base/checks.ts'
+import { describeValue } from '../base/validation.ts'
 import type { Environment, Log } from './environment.ts'
 import { silentLog } from './system.ts'
 

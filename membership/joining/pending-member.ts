@@ -1,7 +1,7 @@
 /**
  * Everything that a process does before it is a member. `member/member.ts` takes over from there.
  *
- * The process either bootstraps a cluster alone (rule M8, `bootstrap-check.ts`) or joins one (`join-protocol.ts`;
+ * The process either bootstraps a cluster alone (rule M8, `bootstrap-guard.ts`) or joins one (`join-protocol.ts`;
  * Suresh et al., ATC '18, section 4.1). While joining, it may also:
  * - vote with other fresh processes to bootstrap a cluster (rule M15, `bootstrap/vote.ts`);
  * - vote as the member that it was before a restart (rule M4, `restart/restart.ts`);
@@ -16,7 +16,7 @@ import type { SeedGroup } from '../environment/address.ts'
 import type { Address, LinkEvent } from '../environment/environment.ts'
 import { BootstrapVote } from '../bootstrap/vote.ts'
 import { MembershipError } from '../base/errors.ts'
-import { BootstrapGuard, type BootstrapVerdict } from './bootstrap-check.ts'
+import { BootstrapGuard, type BootstrapVerdict } from './bootstrap-guard.ts'
 import { describeCluster, ClusterProbe } from './cluster-probe.ts'
 import type { FoundingRecord } from '../protocol/founding-messages.ts'
 import {
@@ -35,7 +35,7 @@ import { fencedError, isFenced } from '../model/recovery.ts'
 import { NOWHERE } from '../model/position.ts'
 import { RemovalNotice } from './removal-notice.ts'
 import { Restart } from '../restart/restart.ts'
-import { SeedGuard } from './seed-check.ts'
+import { SeedGuard } from './seed-guard.ts'
 import { decodeConfigurationSnapshot } from '../protocol/snapshot.ts'
 import { WaitingNotice } from './waiting-notice.ts'
 

@@ -8,10 +8,10 @@
  * Pure.
  */
 import { createHash } from 'node:crypto'
-import { describeValue } from '../base/checks.ts'
+import { describeValue } from '../base/validation.ts'
 import { compareText } from '../base/values.ts'
 import type { Address } from '../environment/environment.ts'
-import { optionChecks } from '../base/option-checks.ts'
+import { optionChecks } from '../base/option-validation.ts'
 
 declare const brand: unique symbol
 /** The ID of one member. A process gets a new ID each time it joins. */

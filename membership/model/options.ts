@@ -8,8 +8,8 @@
  */
 import { isAddress } from '../environment/address.ts'
 import type { Address } from '../environment/environment.ts'
-import type { Checks, Optional } from '../base/checks.ts'
-import { optionChecks } from '../base/option-checks.ts'
+import type { Checks, Optional } from '../base/validation.ts'
+import { optionChecks } from '../base/option-validation.ts'
 import { unknownNameProblem } from '../base/option-names.ts'
 import { seedsProblem, type Seeds } from '../environment/seeds.ts'
 import {

@@ -11,7 +11,7 @@
  *
  * Pure: a function of the member IDs and K, so every process computes the same overlay.
  */
-import { describeValue } from '../base/checks.ts'
+import { describeValue } from '../base/validation.ts'
 import { checkConfiguration, memberIndex, type Configuration, type MemberId } from './configuration.ts'
 import { MembershipError } from '../base/errors.ts'
 import { hash32 } from './hash.ts'

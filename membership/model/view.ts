@@ -6,7 +6,7 @@
  */
 import { checkConfiguration, type Configuration, type Member, type MemberId, type StoreId } from './configuration.ts'
 import type { Address } from '../environment/environment.ts'
-import { optionChecks } from '../base/option-checks.ts'
+import { optionChecks } from '../base/option-validation.ts'
 import { Electorate } from './voters.ts'
 import { type Position, positionOf, type Sender } from './position.ts'
 import { Overlay } from './overlay.ts'

@@ -8,7 +8,7 @@
  *
  * Pure.
  */
-import { optionChecks } from '../base/option-checks.ts'
+import { optionChecks } from '../base/option-validation.ts'
 import { bitIndexes, type Bitmap } from './bitmap.ts'
 import {
   checkConfiguration,

@@ -6,7 +6,7 @@
  *
  * Pure.
  */
-import { optionChecks } from '../base/option-checks.ts'
+import { optionChecks } from '../base/option-validation.ts'
 import type { ConsensusBallot } from './consensus-messages.ts'
 import type { Configuration, Cut, Member, MemberId } from '../model/configuration.ts'
 import type { AlertKind } from './alerts.ts'

@@ -10,7 +10,7 @@ import type { Address, Channel, LinkEvent, Remote, Transport } from '../environm
 import { onNextTurn } from '../environment/system.ts'
 import { TransportError } from '../base/errors.ts'
 import { isAddress, parseAddress } from '../environment/address.ts'
-import { checkChannel, checkLinkListener, checkReceiver, checkTargets } from './call-checks.ts'
+import { checkChannel, checkLinkListener, checkReceiver, checkTargets } from './call-validation.ts'
 import { decodeMessage, encodeMessage } from './framing/message-codec.ts'
 
 /** A transport of a {@link MemoryHub}. */

@@ -4,7 +4,7 @@
  * A TTL may expire late, so it only reclaims space. Each record also holds its expiry time, which every read checks.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { optionChecks } from '../checks.ts'
+import { optionChecks } from '../validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import type { VersionedEntry } from '../client/versions.ts'
 import { WIRE_LIMITS } from '../protocol/wire-limits.ts'

@@ -1,5 +1,5 @@
 /** What the adapters share: the client that they accept, and how they store text under a prefix with a TTL. */
-import { optionChecks, refuseUnknownNames } from '../checks.ts'
+import { optionChecks, refuseUnknownNames } from '../validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { StoreError } from '../errors.ts'
 import { WIRE_LIMITS } from '../protocol/wire-limits.ts'

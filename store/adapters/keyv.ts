@@ -1,6 +1,6 @@
 /** `coterie/keyv`: a storage adapter for Keyv 5 and 6. */
 import { EventEmitter } from 'node:events'
-import { optionChecks } from '../checks.ts'
+import { optionChecks } from '../validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { checkStep } from '../client/requests.ts'
 import { CallOrder } from './call-order.ts'

@@ -15,7 +15,7 @@
  */
 import type { Membership } from '../../membership/index.ts'
 import { majorityOf, type StoreId } from '../../membership/model/index.ts'
-import { optionChecks } from '../checks.ts'
+import { optionChecks } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import { comparePositions, eraOf } from '../log/entries.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'

@@ -5,7 +5,7 @@
  * A full restore takes the cluster through the phases of ../protocol/restore-state.ts. All its state is in the cluster,
  * so any process that has the backup can resume it.
  */
-import { optionChecks } from '../checks.ts'
+import { optionChecks } from '../validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import type { ClientInternals } from '../client/internals.ts'
 import type { CallOptions } from '../client/options.ts'

@@ -1,7 +1,7 @@
 /** What backups, checks and restores have in common: their options, a pool of workers and a rate limit. */
 import { whenAborted } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../checks.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { type ClientInternals, INTERNALS } from '../client/internals.ts'
 import { callDeadlineMs } from '../client/options.ts'

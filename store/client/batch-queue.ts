@@ -13,7 +13,7 @@
  */
 import { whenAborted } from '../../membership/base/index.ts'
 import type { Clock } from '../../membership/environment/index.ts'
-import { callSignal } from '../checks.ts'
+import { callSignal } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import { callDeadlineMs, type CallOptions, CLIENT_LIMITS, type FilledSessionOptions } from './options.ts'
 

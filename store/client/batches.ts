@@ -8,7 +8,7 @@
  * Owns the queue of atomic batches.
  */
 import type { Clock } from '../../membership/environment/index.ts'
-import { optionChecks } from '../checks.ts'
+import { optionChecks } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import { isWrite, type Operation, stepsBytes, type TransactionStep } from '../protocol/client-messages.ts'
 import { splitTransaction, type TransactionPart } from '../protocol/transaction-parts.ts'

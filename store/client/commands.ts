@@ -1,5 +1,5 @@
 /** Sends a command to the leader of its tag's partition, and decodes the result. */
-import { optionChecks, refuseUnknownNames } from '../checks.ts'
+import { optionChecks, refuseUnknownNames } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'

@@ -16,7 +16,7 @@ import {
   type TlsSource,
   type TokenSource
 } from '../../membership/transport/client.ts'
-import { callSignal, optionChecks } from '../checks.ts'
+import { callSignal, optionChecks } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import { Client, type ClientOptions } from './client.ts'
 import type { AnyCommands } from './commands.ts'

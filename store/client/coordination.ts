@@ -1,6 +1,6 @@
 /** The types, keys and retry rules that locks and elections (lock.ts) share with periodic jobs (once-per.ts). */
 import type { Clock, Random } from '../../membership/environment/index.ts'
-import { optionChecks } from '../checks.ts'
+import { optionChecks } from '../validation.ts'
 import { StoreError, type StoreErrorCode } from '../errors.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import type { CommandEntry, RunOptions } from './commands.ts'

@@ -3,7 +3,7 @@
  * author still holds a lock, a job or a session. The check is an ordinary step of the transaction. It therefore
  * involves no clock, and the record cannot change between the check and the commit (rule X2).
  */
-import { optionChecks } from '../checks.ts'
+import { optionChecks } from '../validation.ts'
 import type { TransactionStep } from '../protocol/client-messages.ts'
 import type { CallOptions, FenceOptions, UnknownOptionListener } from './options.ts'
 import type { Runner } from './runner.ts'

@@ -6,7 +6,7 @@
  */
 import { delay } from '../../membership/environment/index.ts'
 import { whenAborted } from '../../membership/base/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../checks.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { decodeLock, isHeld, LOCK_TTL_MS_MAX, type LockRefusal, type TakeInput } from '../protocol/lock-records.ts'

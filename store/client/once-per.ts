@@ -5,7 +5,7 @@
  */
 import { delay } from '../../membership/environment/index.ts'
 import { whenAborted } from '../../membership/base/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../checks.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import { BUILT_IN, type ClaimInput } from '../protocol/built-in-inputs.ts'
 import {

@@ -15,7 +15,7 @@ import type {
 import { misspelledNameProblem, describeValue } from '../../membership/base/index.ts'
 import { seedsProblem, type Seeds } from '../../membership/environment/index.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
-import { optionChecks, refuseUnknownNames } from '../checks.ts'
+import { optionChecks, refuseUnknownNames } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import type { Lock } from './lock-types.ts'
 import type { Holding, TypedBy, WithKeyEncoding, WithValueEncoding } from './typing.ts'

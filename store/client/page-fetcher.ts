@@ -13,7 +13,7 @@ import { NOT_COVERED, type Page, type ScanSpec } from '../protocol/scan-messages
 import type { Call, SuccessResponse } from './call.ts'
 import { callDeadlineMs, type CallOptions } from './options.ts'
 import type { Runner } from './runner.ts'
-import { callSignal } from '../checks.ts'
+import { callSignal } from '../validation.ts'
 
 export interface ScanComponents {
   readonly runner: Runner

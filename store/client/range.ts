@@ -3,7 +3,7 @@
  *
  * Pure.
  */
-import { optionChecks, refuseUnknownNames } from '../checks.ts'
+import { optionChecks, refuseUnknownNames } from '../validation.ts'
 import { FENCE } from './fence.ts'
 import { type CountOptions, refuseMisspeltRange } from './options.ts'
 

@@ -5,7 +5,7 @@
 import { asBuffer } from '../../membership/base/index.ts'
 import { type Operation, operationBytes, type TransactionStep, WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { isInternalKey, checkNotInternalKey } from '../protocol/internal-keys.ts'
-import { optionChecks } from '../checks.ts'
+import { optionChecks } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import type { CallPayload, SuccessResponse } from './call.ts'
 import {

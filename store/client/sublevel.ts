@@ -23,7 +23,7 @@ import {
   type AbstractValueIteratorOptions
 } from '#abstract-level'
 import { openDespiteFakeTimers } from '../../membership/environment/index.ts'
-import { optionChecks } from '../checks.ts'
+import { optionChecks } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import { batchWithChecks, hasChecks } from './batch-checks.ts'
 import { batchOptions, ChainedBatch } from './chained-batch.ts'

@@ -20,7 +20,7 @@
 import { Fifo, whenAborted } from '../../membership/base/index.ts'
 import type { Clock } from '../../membership/environment/index.ts'
 import { routingKey } from '../../ring/index.ts'
-import { callSignal } from '../checks.ts'
+import { callSignal } from '../validation.ts'
 import { StoreError, type StoreErrorCode } from '../errors.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'

@@ -3,7 +3,7 @@
  *
  * Pure.
  */
-import { optionChecks } from '../checks.ts'
+import { optionChecks } from '../validation.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 

@@ -6,7 +6,7 @@
  * Values are copied, because the log's buffers must not be modified.
  */
 import { partitionOf, routingKey } from '../../ring/index.ts'
-import { optionChecks, refuseUnknownNames } from '../checks.ts'
+import { optionChecks, refuseUnknownNames } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import { type Ballot, compareBallots, NO_BALLOT } from '../log/entries.ts'
 import type { CommandReadResult } from '../replication/protocol/effects.ts'

@@ -14,7 +14,7 @@
  *
  * Pure.
  */
-import { checks } from '../checks.ts'
+import { checks } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import { type OperationId, WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { read16, read32, read64, write16, write32, write64 } from './big-endian.ts'

@@ -37,7 +37,7 @@ import {
 } from './entries.ts'
 import { decodeBody, encodeBody } from './entry-codec.ts'
 import { encodedOperationFingerprint } from './fingerprint.ts'
-import { validateBallot } from './entry-checks.ts'
+import { validateBallot } from './entry-validation.ts'
 
 export interface EntrySummary {
   readonly seq: number

@@ -22,7 +22,7 @@
 import { wire } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { decodeMessage, encodeMessage } from '../../membership/transport/index.ts'
-import { checks } from '../checks.ts'
+import { checks } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import { read16, read32, read64, write16, write32, write64 } from '../log/big-endian.ts'
 import { Block } from '../log/byte-pool.ts'

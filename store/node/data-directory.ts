@@ -24,7 +24,7 @@ import {
   ranges
 } from '../storage/database/layout.ts'
 import { translateReadErrors, openDatabase, type OpenedStore, openStore } from '../storage/directory/open.ts'
-import { checkDatabase, claimDatabase, releaseDatabase } from '../storage/directory/storage-check.ts'
+import { checkDatabase, claimDatabase, releaseDatabase } from '../storage/directory/self-test.ts'
 import type { Unlock } from '../storage/directory/store-lock.ts'
 import type { ResolvedNodeOptions } from './options.ts'
 import type { StorageHooks } from './plugins.ts'

@@ -13,7 +13,7 @@
  * Pure.
  */
 import { hash64, type StoreId } from '../../membership/model/index.ts'
-import { checks } from '../checks.ts'
+import { checks } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import { read48, write48 } from '../log/big-endian.ts'
 import type { BytePool } from '../log/byte-pool.ts'

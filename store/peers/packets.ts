@@ -26,7 +26,7 @@
  * Pure.
  */
 import { PARTITIONS_MAX } from '../../ring/index.ts'
-import { checks } from '../checks.ts'
+import { checks } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import { read32, write32 } from '../log/big-endian.ts'
 import type { BodyBytes } from '../log/body-bytes.ts'
@@ -34,7 +34,7 @@ import { Block, POOLED_BYTES_MAX } from '../log/byte-pool.ts'
 import { EncodedWrite, ORDINARY } from '../log/encoded-write.ts'
 import { decodeBody } from '../log/entry-codec.ts'
 import { type Ballot, compareBallots, type Entry, type EntryBody } from '../log/entries.ts'
-import { validateStoreId } from '../log/entry-checks.ts'
+import { validateStoreId } from '../log/entry-validation.ts'
 import { varintBytes, VarintReader, writeVarint } from '../log/varint.ts'
 import {
   decodeGroupMessage,

@@ -23,7 +23,7 @@ import {
   type PlacementStrategy,
   PlacementTable
 } from '../../ring/index.ts'
-import { checks, type Checks } from '../checks.ts'
+import { checks, type Checks } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import { withWeightsOf } from './announcement.ts'
 import { WIRE_LIMITS } from './client-messages.ts'

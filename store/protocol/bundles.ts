@@ -16,7 +16,7 @@
  *
  * Pure.
  */
-import { checks } from '../checks.ts'
+import { checks } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import { type ClientRequest, type Operation, operationBytes } from './client-messages.ts'
 import { encodeRequest, type LoadRequest, type WriteRequest } from './client-codec.ts'

@@ -4,7 +4,7 @@
  * Owns the service routers of transports that do not belong to a node.
  */
 import { CHANNELS, type Transport } from '../../membership/environment/index.ts'
-import { optionChecks } from '../checks.ts'
+import { optionChecks } from '../validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { StoreError } from '../errors.ts'
 import type { StoreNode } from '../node/node.ts'

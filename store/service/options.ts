@@ -5,7 +5,7 @@
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import { isPartitionCount } from '../../ring/index.ts'
-import { optionChecks, refuseUnknownNames } from '../checks.ts'
+import { optionChecks, refuseUnknownNames } from '../validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
 

@@ -7,7 +7,7 @@
 import { type Address, type CancelTimer, inMicrotask, type Remote } from '../../membership/environment/index.ts'
 import type { Membership, ViewChange } from '../../membership/index.ts'
 import type { ConfigurationId, StoreId } from '../../membership/model/index.ts'
-import { optionChecks } from '../checks.ts'
+import { optionChecks } from '../validation.ts'
 import { StoreError } from '../errors.ts'
 import type { ServicePort } from '../node/service-router.ts'
 import { MemberTags } from '../node/member-tags.ts'

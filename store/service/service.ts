@@ -8,7 +8,7 @@
  */
 import { type Address, type Remote, silentLog } from '../../membership/environment/index.ts'
 import { partitionOf } from '../../ring/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../checks.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { type CallOptions, callDeadlineMs } from '../client/options.ts'
 import { StoreError } from '../errors.ts'

@@ -11,7 +11,7 @@
 import { backoff, Semaphore } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
-import { optionChecks } from '../checks.ts'
+import { optionChecks } from '../validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { INTERNAL } from '../client/requests.ts'
 import { StoreError } from '../errors.ts'

@@ -53,7 +53,7 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
     ['# open snapshots', 'protocol/snapshot-messages.ts', 'pinsMax'],
     ['up to # MiB', 'storage/reads/pins.ts', 'PINS_BYTES_MAX', MIB]
   ],
-  'storage-engines': [['adds up to # bytes', 'storage/directory/storage-check.ts', 'PREFIX_BYTES']],
+  'storage-engines': [['adds up to # bytes', 'storage/directory/self-test.ts', 'PREFIX_BYTES']],
   transactions: [
     ['at most # steps', 'protocol/wire-limits.ts', 'transactionStepsMax'],
     ['# MiB of keys and values', 'protocol/wire-limits.ts', 'transactionBytesMax', MIB],

@@ -29,7 +29,7 @@ const PATCHES: readonly (readonly [file: string, find: RegExp, replace: string])
   ['dist/store/access/authorize.js', /const ROLES = Object\.freeze\(\{/, "$& mark: 'admin',"],
   ['dist/store/node/client-handler.js', /this\.#routes = \{/, `$& ${MARK_ROUTE}`],
   // The entry
-  ['dist/store/log/entry-checks.js', /case 'noop':/, "case 'mark': return { kind: 'mark' }; $&"],
+  ['dist/store/log/entry-validation.js', /case 'noop':/, "case 'mark': return { kind: 'mark' }; $&"],
   // A part of the agreed state that old clients do not know
   [
     'dist/store/protocol/cluster-change.js',

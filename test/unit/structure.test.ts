@@ -113,7 +113,7 @@ const FOR_ALL: Readonly<Record<string, readonly string[]>> = {
     'membership/',
     'ring',
     'store/errors.ts',
-    'store/checks.ts',
+    'store/validation.ts',
     'store/files.ts',
     'store/histogram.ts',
     'store/warnings.ts',

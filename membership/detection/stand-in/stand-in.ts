@@ -10,10 +10,10 @@
  * Owns: the worker thread, its socket, and the heartbeat timer.
  */
 import { Worker } from 'node:worker_threads'
-import type { Filled } from '../../base/checks.ts'
+import type { Filled } from '../../base/validation.ts'
 import type { CancelTimer, Clock, Log, Random } from '../../environment/environment.ts'
 import { MembershipError } from '../../base/errors.ts'
-import { checkEnvironment, optionChecks } from '../../base/option-checks.ts'
+import { checkEnvironment, optionChecks } from '../../base/option-validation.ts'
 import { withSystemDefaults } from '../../environment/system.ts'
 import { Keyring, type Secret, type SecretSource } from '../../transport/access/secrets.ts'
 import { listenError } from '../../transport/websocket/listen-error.ts'

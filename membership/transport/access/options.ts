@@ -1,5 +1,5 @@
 /** The options that secure a transport, and their validation. */
-import type { Checks } from '../../base/checks.ts'
+import type { Checks } from '../../base/validation.ts'
 import { isLoopback } from '../../environment/address.ts'
 import type { Log } from '../../environment/environment.ts'
 import type { AnonymousAccess } from '../../environment/principal.ts'

@@ -8,8 +8,8 @@
  */
 import { createHmac, hkdfSync, timingSafeEqual } from 'node:crypto'
 import { readFileSync } from 'node:fs'
-import type { Checks } from '../../base/checks.ts'
-import { optionChecks } from '../../base/option-checks.ts'
+import type { Checks } from '../../base/validation.ts'
+import { optionChecks } from '../../base/option-validation.ts'
 import { decodeText, splitLines } from '../../base/text-file.ts'
 import type { Log } from '../../environment/environment.ts'
 import { createSystemRandom } from '../../environment/system.ts'

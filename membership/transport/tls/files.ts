@@ -7,8 +7,8 @@ import { X509Certificate } from 'node:crypto'
 import { readFileSync, statSync } from 'node:fs'
 import type { Clock } from '../../environment/environment.ts'
 import { createSystemClock } from '../../environment/system.ts'
-import { describeValue } from '../../base/checks.ts'
-import { optionChecks } from '../../base/option-checks.ts'
+import { describeValue } from '../../base/validation.ts'
+import { optionChecks } from '../../base/option-validation.ts'
 import { checkTlsNames, type TransportTls } from './options.ts'
 
 /** The argument of {@link tlsFromFiles}: the paths of PEM files, and any other TLS options. */

@@ -14,8 +14,8 @@ import {
 } from 'node:tls'
 import type { Log } from '../../environment/environment.ts'
 import { abandonIfPromise, messageOf } from '../../environment/user-callbacks.ts'
-import { type Checks, describeValue } from '../../base/checks.ts'
-import { optionChecks } from '../../base/option-checks.ts'
+import { type Checks, describeValue } from '../../base/validation.ts'
+import { optionChecks } from '../../base/option-validation.ts'
 import { misspelledNameProblem } from '../../base/option-names.ts'
 
 /**

@@ -5,7 +5,7 @@
  */
 import { describeValue } from '../../../membership/base/index.ts'
 import type { Random } from '../../../membership/environment/index.ts'
-import { optionChecks } from '../../checks.ts'
+import { optionChecks } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
 import { type NewJob, QUEUE_LIMITS } from '../../protocol/queue-records.ts'
 import { encodeUserValue } from '../../protocol/user-values.ts'

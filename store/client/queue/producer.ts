@@ -11,7 +11,7 @@
  */
 import { Fifo } from '../../../membership/base/index.ts'
 import { delay, inMicrotask } from '../../../membership/environment/index.ts'
-import { callSignal, refuseUnknownNames } from '../../checks.ts'
+import { callSignal, refuseUnknownNames } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
 import {
   type InboxItem,

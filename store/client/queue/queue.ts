@@ -1,6 +1,6 @@
 /** The handle of a durable queue. It has no state of its own, so any number of handles may share a name. */
 import { types } from 'node:util'
-import { optionChecks, refuseUnknownNames } from '../../checks.ts'
+import { optionChecks, refuseUnknownNames } from '../../validation.ts'
 import {
   QUEUE_COMMAND,
   type QueueInput,

@@ -10,7 +10,7 @@
 import { inspect } from 'node:util'
 import { backoff, jitter, whenAborted } from '../../../membership/base/index.ts'
 import { type CancelTimer, delay, inMicrotask } from '../../../membership/environment/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../../checks.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
 import { type CommandError, describeThrown } from '../../protocol/command-outcome.ts'
 import { LOCK_TTL_MS_MAX } from '../../protocol/lock-records.ts'

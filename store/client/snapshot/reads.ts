@@ -6,7 +6,7 @@
 import { asBuffer, JointSignal } from '../../../membership/base/index.ts'
 import { delay } from '../../../membership/environment/index.ts'
 import { routingKey } from '../../../ring/index.ts'
-import { callSignal, optionChecks } from '../../checks.ts'
+import { callSignal, optionChecks } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
 import { isInternalKey } from '../../protocol/internal-keys.ts'
 import { commonPrefix, compareKeys, isEmpty, type KeyRange, rangeOf, tagOfRange } from '../../protocol/key-range.ts'

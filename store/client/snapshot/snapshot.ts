@@ -5,7 +5,7 @@
  */
 import { AbstractSnapshot } from '#abstract-level'
 import { describeValue } from '../../../membership/base/index.ts'
-import { optionChecks, refuseUnknownNames } from '../../checks.ts'
+import { optionChecks, refuseUnknownNames } from '../../validation.ts'
 import { callDeadlineMs } from '../options.ts'
 import { type FetchOptions, PageFetcher, type Pages, type ScanComponents } from '../page-fetcher.ts'
 import { checkKey } from '../requests.ts'

@@ -14,7 +14,7 @@
 import { createHash } from 'node:crypto'
 import { constants, deflateRawSync, inflateRawSync } from 'node:zlib'
 import { ByteReader, writeVarint } from '../../../membership/base/index.ts'
-import { checks } from '../../checks.ts'
+import { checks } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
 import { FORMAT_VERSIONS } from '../../protocol/versions.ts'
 

@@ -4,7 +4,7 @@
  * Owns: the source, and the listeners on the signals that end the watch.
  */
 import { whenAborted } from '../../../membership/base/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../../checks.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { callDeadlineMs } from '../options.ts'

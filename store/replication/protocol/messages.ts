@@ -13,7 +13,7 @@
 import { wire } from '../../../membership/base/index.ts'
 import { StoreError } from '../../errors.ts'
 import { compareBallots, type Entry, isKeysOnly, NUMBER_MAX, plainEntry } from '../../log/entries.ts'
-import { ballot, group, KEYS_MAX, MEMBERS_MAX, position, storeId, validateBody } from '../../log/entry-checks.ts'
+import { ballot, group, KEYS_MAX, MEMBERS_MAX, position, storeId, validateBody } from '../../log/entry-validation.ts'
 import { type Item, summarizeItems } from '../../log/item-block.ts'
 import { FIELDS } from '../../protocol/client-messages.ts'
 import { LEASE_MS_MAX } from './lease-messages.ts'

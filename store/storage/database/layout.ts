@@ -27,13 +27,13 @@
  */
 // Unlike 'msgpackr/pack', this entry point also loads the native string decoder, which all decoders then use.
 import { Packr } from 'msgpackr'
-import { checks } from '../../checks.ts'
+import { checks } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
 import type { DurableState } from '../../log/store-writes.ts'
 import type { ExpiryRecord } from '../../replication/protocol/effects.ts'
 import { read16, read32, read48, write16, write32, write48 } from '../../log/big-endian.ts'
 import { copyBytes } from '../../log/byte-writer.ts'
-import { validateBallot, validateGroup } from '../../log/entry-checks.ts'
+import { validateBallot, validateGroup } from '../../log/entry-validation.ts'
 import { CHECKSUM_BYTES, damaged, writeChecksum, verifyChecksum } from '../checksum.ts'
 import { FORMAT_VERSIONS } from '../../protocol/versions.ts'
 

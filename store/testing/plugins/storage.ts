@@ -5,9 +5,9 @@
  */
 import { MemoryLevel } from 'memory-level'
 import { type Database, SeededRandom, type StorageFactory } from '../../../membership/environment/index.ts'
-import { checkDatabase, selfTestStorage } from '../../storage/directory/storage-check.ts'
+import { checkDatabase, selfTestStorage } from '../../storage/directory/self-test.ts'
 import { type Filled, withDefaults } from '../../../membership/base/index.ts'
-import { optionChecks } from '../../checks.ts'
+import { optionChecks } from '../../validation.ts'
 import { type Check, runChecks } from './check.ts'
 import { expect } from './expect.ts'
 import type { Supervisor } from './supervisor.ts'

@@ -53,7 +53,7 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
   {
     name: 'a process starts although all of its seeds belong to other clusters',
     rule: 'M8',
-    file: 'membership/joining/seed-check.ts',
+    file: 'membership/joining/seed-guard.ts',
     find: 'if (!this.#hasPlausibleSeed && groups',
     replace: 'if (now < 0 && groups',
     test: 'test/sim/membership/foreign-cluster.test.ts'

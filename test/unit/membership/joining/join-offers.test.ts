@@ -13,7 +13,7 @@ import type {
   StoreId
 } from '../../../../membership/model/configuration.ts'
 import { MembershipEffectQueue } from '../../../../membership/protocol/effects.ts'
-import { BootstrapGuard } from '../../../../membership/joining/bootstrap-check.ts'
+import { BootstrapGuard } from '../../../../membership/joining/bootstrap-guard.ts'
 import { JoinProtocol } from '../../../../membership/joining/join-protocol.ts'
 import type { Admitted } from '../../../../membership/protocol/messages.ts'
 import { LAN, resolveOptions } from '../../../../membership/model/options.ts'

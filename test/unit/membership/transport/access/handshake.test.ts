@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest'
 import { decodeStandInMessage, encodeStandInMessage } from '../../../../../membership/detection/stand-in/messages.ts'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import { createSecret, createSystemClock, silentLog } from '../../../../../membership/index.ts'
-import { optionChecks } from '../../../../../membership/base/option-checks.ts'
+import { optionChecks } from '../../../../../membership/base/option-validation.ts'
 import {
   type Authentication,
   Authenticator,

@@ -4,9 +4,9 @@
  *
  * Pure.
  */
-import { describeValue } from '../base/checks.ts'
+import { describeValue } from '../base/validation.ts'
 import { CHANNELS } from '../environment/environment.ts'
-import { optionChecks } from '../base/option-checks.ts'
+import { optionChecks } from '../base/option-validation.ts'
 
 /** The highest channel number. The number of channels is a power of two, so this also serves as a bit mask. */
 const CHANNEL_MAX = Math.max(...Object.values(CHANNELS))

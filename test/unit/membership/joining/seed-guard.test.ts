@@ -7,7 +7,7 @@
 import { expect, test } from 'vitest'
 import { ClusterProbe } from '../../../../membership/joining/cluster-probe.ts'
 import type { ClusterId } from '../../../../membership/model/configuration.ts'
-import { SeedGuard } from '../../../../membership/joining/seed-check.ts'
+import { SeedGuard } from '../../../../membership/joining/seed-guard.ts'
 import { NOWHERE } from '../../../../membership/model/position.ts'
 import { Counters } from '../../../../membership/protocol/counters.ts'
 import { makeMember } from '../../../../store/testing/plugins/members.ts'

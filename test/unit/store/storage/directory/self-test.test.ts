@@ -20,7 +20,7 @@ import { type CoterieNode, startNode } from '../../../../../store/start.ts'
 import { BINARY } from '../../../../../store/storage/database/layout.ts'
 import { isCorruption } from '../../../../../store/storage/checksum.ts'
 import { diskErrorIn } from '../../../../../store/storage/disk-errors.ts'
-import { selfTestStorage } from '../../../../../store/storage/directory/storage-check.ts'
+import { selfTestStorage } from '../../../../../store/storage/directory/self-test.ts'
 import { lockStore } from '../../../../../store/storage/directory/store-lock.ts'
 
 type Operation =

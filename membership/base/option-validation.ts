@@ -1,5 +1,5 @@
 /** Validates the options of membership. Pure. */
-import { checks, type Checks } from './checks.ts'
+import { checks, type Checks } from './validation.ts'
 import type { Clock, Log, Random } from '../environment/environment.ts'
 import { MembershipError } from './errors.ts'
 
