@@ -30,7 +30,7 @@ export type { AnnouncementStatus } from './admin/announcement-timer.ts'
 export type { BurstStatus } from './admin/burst.ts'
 export type { ClusterChange, Controls } from './protocol/cluster-change.ts'
 export { Client, type ClientOptions, type ClientSublevel, type SublevelMethods } from './client/client.ts'
-export type { CheckProgress, CheckReport, ClusterCheckOptions } from './client/check.ts'
+export type { CheckProgress, CheckReport, ClusterCheckOptions } from './client/scrub.ts'
 export type { Damage } from './protocol/scrub-messages.ts'
 export type { ScrubStatus } from './admin/scrub-status.ts'
 export { type ClientComponents } from './client/components.ts'
@@ -53,8 +53,8 @@ export type {
   Commands,
   CommandStore
 } from './commands/command.ts'
-export type { Lock } from './client/lock-types.ts'
-export { type LockOptions, type OnceOptions, type JobContext, type Turn } from './client/coordination.ts'
+export type { Lock } from './client/locks/lock-types.ts'
+export { type LockOptions, type OnceOptions, type JobContext, type Turn } from './client/locks/coordination.ts'
 export type {
   AnySublevel,
   Transaction,

@@ -17,7 +17,7 @@ export const LONG_FILES = [
   'test/unit/store/cli/planned-changes',
   'test/unit/store/access/{cluster,rotation}',
   'test/unit/membership/dissemination/broadcaster-conformance',
-  'test/unit/store/{client/{lockout-cluster,quadstore},large-transactions,testing/cluster}',
+  'test/unit/store/{client/{routing/lockout-cluster,quadstore},large-transactions,testing/cluster}',
   'test/unit/store/storage/{engine-crashes,leveldb/level-directory,directory/migration}'
 ].map(pattern => `${pattern}.test.ts`)
 

@@ -9,7 +9,7 @@
 import { RELEASE_VERSION } from '../../membership/base/index.ts'
 import type { AnyClient } from '../client/client.ts'
 import type { ClientInternals } from '../client/internals.ts'
-import { readState } from '../client/router.ts'
+import { readState } from '../client/routing/router.ts'
 import { takeClusterSnapshot } from '../client/snapshot/backup-snapshot.ts'
 import type { ClusterSnapshot } from '../client/snapshot/cluster-snapshot.ts'
 import { StoreError } from '../errors.ts'

@@ -1,7 +1,7 @@
 /** Reads and changes the agreed state of a restore (../protocol/restore-state.ts) through any member of the cluster. */
 import { delay } from '../../membership/environment/index.ts'
 import type { ClientInternals } from '../client/internals.ts'
-import { readState } from '../client/router.ts'
+import { readState } from '../client/routing/router.ts'
 import { StoreError, type StoreErrorCode } from '../errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import type { RestoreChange, RestoreState } from '../protocol/restore-state.ts'

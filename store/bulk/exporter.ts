@@ -7,10 +7,10 @@
  *
  * Owns: the snapshot while `items` runs.
  */
-import { countKeys } from '../client/count.ts'
-import { type FetchOptions, PageFetcher, type Pages, type ScanComponents } from '../client/page-fetcher.ts'
-import type { Runner } from '../client/runner.ts'
-import { MergedScan, type ScanItem } from '../client/scan.ts'
+import { countKeys } from '../client/ranges/count.ts'
+import { type FetchOptions, PageFetcher, type Pages, type ScanComponents } from '../client/ranges/page-fetcher.ts'
+import type { Runner } from '../client/calls/runner.ts'
+import { MergedScan, type ScanItem } from '../client/ranges/scan.ts'
 import type { PinSet } from '../client/snapshot/pin-set.ts'
 import { SnapshotPages } from '../client/snapshot/reads.ts'
 import { takeSnapshot } from '../client/snapshot/take.ts'

@@ -8,9 +8,9 @@ import { createSystemClock, createSystemRandom, silentLog } from '../../membersh
 import { createWebSocketTransport, type TlsSource, type TokenSource } from '../../membership/transport/index.ts'
 import { checkAddress } from '../protocol/address.ts'
 import type { Client } from '../client/client.ts'
-import type { AdminCallBody, ChangeBody } from '../client/call.ts'
+import type { AdminCallBody, ChangeBody } from '../client/calls/call.ts'
 import { callDeadlineMs, fillSessionOptions } from '../client/options.ts'
-import type { Runner } from '../client/runner.ts'
+import type { Runner } from '../client/calls/runner.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { StoreError } from '../errors.ts'
 import type { NodeReport } from '../admin/cluster-health.ts'
@@ -106,7 +106,7 @@ async function queryNodes<T>(
   target: ClusterTarget,
   body: AdminCallBody
 ): Promise<NodeResult<T>[]> {
-  const { isChange } = await import('../client/call.ts')
+  const { isChange } = await import('../client/calls/call.ts')
   return await withRunner(nodes, target, async runner => {
     // Without a quorum there may be no view. Such an order names its configuration instead.
     if (isChange(body) && (body.kind !== 'force' || body.force.recovery === undefined))
@@ -151,7 +151,7 @@ export async function withRunner<T>(
   const clock = createSystemClock()
   const transport = createWebSocketTransport({ clock, log: silentLog, tls, token })
   await transport.start()
-  const { Runner } = await import('../client/runner.ts')
+  const { Runner } = await import('../client/calls/runner.ts')
   const runner = new Runner(
     { transport, clock, random: createSystemRandom(), log: silentLog },
     fillSessionOptions({ seeds: nodes, deadlineMs })

@@ -7,7 +7,7 @@ import { type CommandError, decodeOutcome, encodeInput } from '../protocol/comma
 import type { WarnOnce } from '../warnings.ts'
 import type { CallOptions } from './options.ts'
 import { checkKey } from './requests.ts'
-import type { Runner } from './runner.ts'
+import type { Runner } from './calls/runner.ts'
 
 export interface RunOptions extends CallOptions {
   /**

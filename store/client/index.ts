@@ -2,7 +2,7 @@
 /// <reference types="node" preserve="true" />
 export { tlsFromFiles } from '../../membership/transport/client.ts'
 export { Client, type ClientOptions, type ClientSublevel, type SublevelMethods } from './client.ts'
-export type { CheckProgress, CheckReport, ClusterCheckOptions } from './check.ts'
+export type { CheckProgress, CheckReport, ClusterCheckOptions } from './scrub.ts'
 export type { Damage } from '../protocol/scrub-messages.ts'
 export { type ClientComponents } from './components.ts'
 export { connect, type ConnectOptions } from './connect.ts'
@@ -15,8 +15,8 @@ export {
   type CommandResult,
   type RunOptions
 } from './commands.ts'
-export type { Lock } from './lock-types.ts'
-export { type LockOptions, type OnceOptions, type JobContext, type Turn } from './coordination.ts'
+export type { Lock } from './locks/lock-types.ts'
+export { type LockOptions, type OnceOptions, type JobContext, type Turn } from './locks/coordination.ts'
 export type {
   AnySublevel,
   Transaction,

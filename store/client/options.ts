@@ -17,7 +17,7 @@ import { seedsProblem, type Seeds } from '../../membership/environment/index.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { optionChecks, refuseUnknownNames } from '../validation.ts'
 import { StoreError } from '../errors.ts'
-import type { Lock } from './lock-types.ts'
+import type { Lock } from './locks/lock-types.ts'
 import type { Holding, TypedBy, WithKeyEncoding, WithValueEncoding } from './typing.ts'
 
 /** The options that every operation accepts. */

@@ -8,7 +8,7 @@ import { featureRefusal, RECORDS_LEVEL } from '../protocol/levels.ts'
 import { type Page, PAGE_BYTES_MAX, type ScanSpec } from '../protocol/scan-messages.ts'
 import { callDeadlineMs, type CallOptions } from './options.ts'
 import { INTERNAL, readOne } from './requests.ts'
-import type { Runner } from './runner.ts'
+import type { Runner } from './calls/runner.ts'
 import { VERSIONS } from './versions.ts'
 
 /**

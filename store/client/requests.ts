@@ -7,7 +7,7 @@ import { type Operation, operationBytes, type TransactionStep, WIRE_LIMITS } fro
 import { isInternalKey, checkNotInternalKey } from '../protocol/internal-keys.ts'
 import { optionChecks } from '../validation.ts'
 import { StoreError } from '../errors.ts'
-import type { CallPayload, SuccessResponse } from './call.ts'
+import type { CallPayload, SuccessResponse } from './calls/call.ts'
 import {
   callConsistency,
   type CallOptions,
@@ -19,7 +19,7 @@ import {
   ttlOf,
   type UnknownOptionListener
 } from './options.ts'
-import type { Runner } from './runner.ts'
+import type { Runner } from './calls/runner.ts'
 import { TTLS, type Versioned, VERSIONS } from './versions.ts'
 
 export type Bytes = Buffer | Uint8Array

@@ -5,7 +5,7 @@
  * not know about versions, so the options carry an empty array, which the client fills (requests.ts).
  */
 import { optionChecks } from '../validation.ts'
-import { ignoredOptionsOf } from './ignored-options.ts'
+import { ignoredOptionsOf } from './writes/ignored-options.ts'
 
 /** A value with its version, as returned by `getEntry`. */
 export interface VersionedEntry<V> {

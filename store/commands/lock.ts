@@ -1,6 +1,6 @@
 /**
  * The command behind locks and elections: a lease with a first-come, first-served queue. The client side is in
- * ../client/lock.ts.
+ * ../client/locks/lock.ts.
  *
  * A lock consists of a record with a TTL and, while there are waiters, a queue. The record has four states:
  *

@@ -4,7 +4,7 @@
  */
 import type { Client } from '../client/client.ts'
 import { BYTES_MAX } from '../client/requests.ts'
-import type { ScanItem } from '../client/scan.ts'
+import type { ScanItem } from '../client/ranges/scan.ts'
 import type { VersionedEntry } from '../client/versions.ts'
 import { StoreError } from '../errors.ts'
 import { WIRE_LIMITS } from '../protocol/wire-limits.ts'

@@ -17,7 +17,7 @@ type Fact = readonly [phrase: string, path: string, name: string, unit?: number]
 
 const FACTS: Readonly<Record<string, readonly Fact[]>> = {
   adapters: [['exceed # KiB', 'protocol/wire-limits.ts', 'keyBytesMax', 1024]],
-  'ephemeral-keys': [['heartbeat every # seconds', 'client/ephemeral-keys.ts', 'HEARTBEAT_MS', 1000]],
+  'ephemeral-keys': [['heartbeat every # seconds', 'client/writes/ephemeral-keys.ts', 'HEARTBEAT_MS', 1000]],
   'import-export': [
     ['first # million distinct keys', 'bulk/seen-keys.ts', 'SEEN_KEYS_MAX', 1_000_000],
     ['first # KiB', 'bulk/reader.ts', 'HEAD_BYTES', 1024],
@@ -26,7 +26,7 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
     ['records or # MiB', 'bulk/importer.ts', 'BATCH_BYTES_MAX', MIB],
     ['`--deadline` (# s)', 'cli/commands/import.ts', 'BATCH_DEADLINE_MS', 1000]
   ],
-  locks: [['`ttlMs`, # seconds by default', 'client/lock.ts', 'TTL_MS', 1000]],
+  locks: [['`ttlMs`, # seconds by default', 'client/locks/lock.ts', 'TTL_MS', 1000]],
   plugins: [['stalled for # seconds', 'testing/plugins/supervisor.ts', 'STALL_MS', 1000]],
   queues: [
     ['up to # MiB', 'protocol/queue-records.ts', 'valueBytesMax', MIB],
@@ -36,7 +36,7 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
     ['about # ms before', 'client/queue/lookahead.ts', 'LOOKAHEAD_MS'],
     ['one of # shards', 'protocol/queue-records.ts', 'SHARDS']
   ],
-  ranges: [['at most # MiB', 'client/scan.ts', 'SCAN_BYTES_MAX', MIB]],
+  ranges: [['at most # MiB', 'client/ranges/scan.ts', 'SCAN_BYTES_MAX', MIB]],
   'reading-and-writing': [['deadline, # seconds by default', 'client/options.ts', 'deadlineMs', 1000]],
   services: [
     ['`leaseMs` (# seconds by default)', 'service/options.ts', 'leaseMs', 1000],
@@ -57,8 +57,8 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
   transactions: [
     ['at most # steps', 'protocol/wire-limits.ts', 'transactionStepsMax'],
     ['# MiB of keys and values', 'protocol/wire-limits.ts', 'transactionBytesMax', MIB],
-    ['grows by # ms', 'client/batch-queue.ts', 'partMs'],
-    ['beyond the first #.', 'client/batch-queue.ts', 'freeParts']
+    ['grows by # ms', 'client/writes/batch-queue.ts', 'partMs'],
+    ['beyond the first #.', 'client/writes/batch-queue.ts', 'freeParts']
   ],
   watches: [
     ['at most # characters', 'client/watch/cursor.ts', 'CURSOR_LENGTH_MAX'],

@@ -76,7 +76,7 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `up to ${count(SERVICE_LIMITS.partitionsMax)}; ${store('service/options', 'SERVICE_DEFAULTS.partitions')} by default`,
     `100 ms to ${hours(store('protocol/lock-records', 'LOCK_TTL_MS_MAX'))} hour`,
     `${count(store('commands/lock', 'QUEUE_LENGTH_MAX'))} waiters`,
-    `${count(store('client/waiter-group', 'ADMITTED_MAX'))} per client`,
+    `${count(store('client/locks/waiter-group', 'ADMITTED_MAX'))} per client`,
     `Queue name | 1 to ${QUEUE_LIMITS.nameLengthMax} characters`,
     `An ID of 1 to ${QUEUE_LIMITS.idLengthMax} characters`,
     `a value of ${size(QUEUE_LIMITS.valueBytesMax)}, a delay of ${years(QUEUE_LIMITS.delayMsMax)} years`,

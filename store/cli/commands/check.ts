@@ -1,7 +1,7 @@
 /** `coterie check`: verifies all data in the cluster now, reports damage, and waits for its repair. */
 import { binarySize, count, list, number } from '../../../membership/base/index.ts'
 import { DAMAGE_ADVICE } from '../../admin/scrub-status.ts'
-import type { CheckProgress, CheckReport } from '../../client/check.ts'
+import type { CheckProgress, CheckReport } from '../../client/scrub.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../command.ts'
 import { parseTarget, withClient } from '../connection.ts'
 import { fitLine, ProgressBar } from '../progress-bar.ts'

@@ -1,6 +1,6 @@
 /** `coterie scan`, `count` and `watch`: print a range of keys, its size, or the changes to it. */
 import type { Client } from '../../client/client.ts'
-import type { ScanItem } from '../../client/scan.ts'
+import type { ScanItem } from '../../client/ranges/scan.ts'
 import type { SyncEvent } from '../../client/watch/events.ts'
 import { StoreError } from '../../errors.ts'
 import { jsonField } from '../../../membership/base/index.ts'

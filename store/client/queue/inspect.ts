@@ -23,7 +23,7 @@ import { decodeUserValue } from '../../protocol/user-values.ts'
 import type { CallOptions } from '../options.ts'
 import { recordPages } from '../records.ts'
 import { INTERNAL, readMany } from '../requests.ts'
-import type { Runner } from '../runner.ts'
+import type { Runner } from '../calls/runner.ts'
 import type { JobInfo, JobState, QueueCounts } from './types.ts'
 
 const PAGE_RECORDS = 1024

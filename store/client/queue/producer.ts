@@ -28,10 +28,10 @@ import {
 } from '../../protocol/queue-records.ts'
 import type { WarnOnce } from '../../warnings.ts'
 import { runCommand } from '../commands.ts'
-import { isTransient, RETRY_MS } from '../coordination.ts'
+import { isTransient, RETRY_MS } from '../locks/coordination.ts'
 import { CALL_NAMES, callDeadlineMs, type CallOptions } from '../options.ts'
 import { awaitShared, requireLevel, writeRecords } from '../records.ts'
-import type { Runner } from '../runner.ts'
+import type { Runner } from '../calls/runner.ts'
 import type { TransactionRun } from '../transactions/run.ts'
 import { checkQueueName, JOB_NAMES, type JobOptions, newJob } from './job-options.ts'
 

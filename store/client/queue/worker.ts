@@ -23,9 +23,9 @@ import {
   SHARDS
 } from '../../protocol/queue-records.ts'
 import { decodeUserValue } from '../../protocol/user-values.ts'
-import { type CoordinationComponents, isTransient, RETRY_MS } from '../coordination.ts'
-import { startLease } from '../held-lock.ts'
-import type { Runner } from '../runner.ts'
+import { type CoordinationComponents, isTransient, RETRY_MS } from '../locks/coordination.ts'
+import { startLease } from '../locks/held-lock.ts'
+import type { Runner } from '../calls/runner.ts'
 import { ShardReader } from './inspect.ts'
 import { Lookahead, LOOKAHEAD_MS } from './lookahead.ts'
 import { QueueNews } from './news.ts'

@@ -4,7 +4,7 @@
  * Owns nothing: the snapshot owns its pins until it is closed.
  */
 import { createHash } from 'node:crypto'
-import type { Runner } from '../runner.ts'
+import type { Runner } from '../calls/runner.ts'
 import type { ClusterSnapshot, ClusterSnapshotOptions } from './cluster-snapshot.ts'
 import type { RemotePin } from './pin-set.ts'
 import { takeSnapshot } from './take.ts'

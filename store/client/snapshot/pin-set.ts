@@ -6,9 +6,9 @@
 import type { Address, CancelTimer } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../errors.ts'
 import { SNAPSHOT_LIMITS, type SnapshotResult, type SnapshotStep } from '../../protocol/snapshot-messages.ts'
-import type { SnapshotCallBody, SuccessResponse } from '../call.ts'
+import type { SnapshotCallBody, SuccessResponse } from '../calls/call.ts'
 import type { CallOptions } from '../options.ts'
-import type { Runner } from '../runner.ts'
+import type { Runner } from '../calls/runner.ts'
 
 /** Two renewals in a row may be lost without losing a pin. */
 const RENEW_MS = SNAPSHOT_LIMITS.pinIdleMs / 4

@@ -6,7 +6,7 @@
  */
 import { StoreError } from '../../errors.ts'
 import { keyText } from '../../protocol/key-range.ts'
-import type { Runner } from '../runner.ts'
+import type { Runner } from '../calls/runner.ts'
 import type { PinSet } from './pin-set.ts'
 import type { SnapshotSource } from './reads.ts'
 import { takeSnapshot } from './take.ts'

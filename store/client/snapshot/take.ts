@@ -20,7 +20,7 @@ import {
   type SnapshotResult,
   type SnapshotStep
 } from '../../protocol/snapshot-messages.ts'
-import type { Runner } from '../runner.ts'
+import type { Runner } from '../calls/runner.ts'
 import { closeAt, PinSet, type RemotePin, requestStep } from './pin-set.ts'
 
 /** How long a round waits for the nodes that it needs. A release includes the confirmation of leaders, and a sync. */

@@ -10,8 +10,8 @@
  */
 import type { CancelTimer, Clock } from '../../../membership/environment/index.ts'
 import { isInternalKey } from '../../protocol/internal-keys.ts'
-import type { Call } from '../call.ts'
-import type { WriteOrderHost } from '../write-order.ts'
+import type { Call } from '../calls/call.ts'
+import type { WriteOrderHost } from '../writes/write-order.ts'
 
 export interface Barrier {
   /** The only partition that the snapshot has, if it is limited to a tag. */

@@ -9,7 +9,7 @@ import { stepsBytes, type TransactionStep } from '../../protocol/client-messages
 import { splitTransaction, type TransactionPart } from '../../protocol/transaction-parts.ts'
 import { WIRE_LIMITS } from '../../protocol/wire-limits.ts'
 import type { CallOptions } from '../options.ts'
-import type { Runner } from '../runner.ts'
+import type { Runner } from '../calls/runner.ts'
 
 /** The checks per `validate` request. This many stay below `transactionBytesMax` even with the largest bounds. */
 const CHECKS_PER_REQUEST_MAX = 1000

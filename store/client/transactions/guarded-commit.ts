@@ -1,5 +1,5 @@
 /**
- * Commits steps together with the checks of their fences (../fence.ts), and ties ephemeral puts to the client's
+ * Commits steps together with the checks of their fences (../writes/fence.ts), and ties ephemeral puts to the client's
  * session. If a fence has only been renewed, the same steps are committed again with a new check. That is safe because
  * the failed attempt is in the home's log, and can never commit (rule X6).
  *
@@ -8,10 +8,10 @@
 import { StoreError } from '../../errors.ts'
 import type { TransactionStep } from '../../protocol/client-messages.ts'
 import { splitTransaction } from '../../protocol/transaction-parts.ts'
-import type { EphemeralKeys } from '../ephemeral-keys.ts'
-import type { Fence } from '../fence.ts'
+import type { EphemeralKeys } from '../writes/ephemeral-keys.ts'
+import type { Fence } from '../writes/fence.ts'
 import type { CallOptions } from '../options.ts'
-import type { Runner } from '../runner.ts'
+import type { Runner } from '../calls/runner.ts'
 import { type Commit, commit, sizeProblem } from './commit.ts'
 
 interface GuardedCommit extends Omit<Commit, 'parts'> {

@@ -22,7 +22,7 @@ import {
   upTo
 } from '../../protocol/key-range.ts'
 import type { Page } from '../../protocol/scan-messages.ts'
-import type { IteratorOptions } from '../iterator.ts'
+import type { IteratorOptions } from '../ranges/iterator.ts'
 import type { ConsumedRange, KnownKey } from './read-set.ts'
 import type { TransactionRun } from './run.ts'
 

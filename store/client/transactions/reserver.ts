@@ -10,7 +10,7 @@ import { isWrite, stepsBytes, type TransactionStep } from '../../protocol/client
 import { splitTransaction } from '../../protocol/transaction-parts.ts'
 import { WIRE_LIMITS } from '../../protocol/wire-limits.ts'
 import type { CallOptions } from '../options.ts'
-import type { Runner } from '../runner.ts'
+import type { Runner } from '../calls/runner.ts'
 import { sizeProblem } from './commit.ts'
 
 /** A reservation lasts this long, plus twice the duration of the last run. It expires only if its client is gone. */

@@ -9,9 +9,9 @@
 import type { Address, Clock, Log } from '../../../membership/environment/index.ts'
 import type { StoreError } from '../../errors.ts'
 import { type WatchRequest, watchRequests, type WatchResponse, watchResponses } from '../../protocol/watch-messages.ts'
-import { Call } from '../call.ts'
+import { Call } from '../calls/call.ts'
 import type { FilledSessionOptions } from '../options.ts'
-import type { Router } from '../router.ts'
+import type { Router } from '../routing/router.ts'
 
 /** The way to a node: direct, or through a relay if the client cannot reach it. */
 export interface Route {

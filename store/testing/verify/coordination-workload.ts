@@ -11,7 +11,7 @@
  */
 import type { Clock, Random } from '../../../membership/environment/index.ts'
 import type { Client } from '../../client/client.ts'
-import type { Lock } from '../../client/lock-types.ts'
+import type { Lock } from '../../client/locks/lock-types.ts'
 import { isStoreError } from './installed-release.ts'
 
 interface CoordinationWorkloadComponents {

@@ -5,26 +5,26 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   {
     name: 'a client accepts responses from another cluster',
     rule: 'S13',
-    file: 'store/client/router.ts',
+    file: 'store/client/routing/router.ts',
     find: 'return cluster !== this.#cluster && ',
     replace: 'return cluster < 0 && ',
-    test: 'test/unit/store/client/cluster.test.ts'
+    test: 'test/unit/store/client/routing/cluster.test.ts'
   },
   {
     name: 'a client accepts the cluster of the first seed that responds',
     rule: 'S13',
-    file: 'store/client/view-updates.ts',
+    file: 'store/client/routing/view-updates.ts',
     find: 'if (hasJustFailed) continue',
     replace: 'if (hasJustFailed || seed !== from) continue',
-    test: 'test/unit/store/client/cluster.test.ts'
+    test: 'test/unit/store/client/routing/cluster.test.ts'
   },
   {
     name: 'a client does not list its unreachable nodes',
     rule: 'S4',
-    file: 'store/client/relays.ts',
+    file: 'store/client/routing/relays.ts',
     find: 'if (unreachable.length === 0) return undefined',
     replace: 'if (unreachable.length >= 0) return undefined',
-    test: 'test/unit/store/client/relays.test.ts'
+    test: 'test/unit/store/client/routing/relays.test.ts'
   },
   {
     name: 'a held lock is granted to another client',
@@ -32,15 +32,15 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'store/commands/lock.ts',
     find: 'if (!isHeld(record) && (this.#queue[0]',
     replace: 'if ((this.#queue[0]',
-    test: 'test/unit/store/client/locks.test.ts'
+    test: 'test/unit/store/client/locks/locks.test.ts'
   },
   {
     name: 'a held lock is not renewed',
     rule: 'S10',
-    file: 'store/client/held-lock.ts',
+    file: 'store/client/locks/held-lock.ts',
     find: 'version) this.#hold(leftMs)',
     replace: 'version)',
-    test: 'test/unit/store/client/locks.test.ts'
+    test: 'test/unit/store/client/locks/locks.test.ts'
   },
   {
     name: 'a free lock is granted out of order',
@@ -85,7 +85,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   {
     name: 'all waiters act at once when a lock expires',
     rule: 'queue',
-    file: 'store/client/waiter-group.ts',
+    file: 'store/client/locks/waiter-group.ts',
     find: 'const still = due.groupsAhead > 0 ? await this.#findDue(signal) : due',
     replace: 'const still = due',
     test: 'test/sim/store/locks.test.ts'
@@ -96,7 +96,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'store/commands/claim.ts',
     find: 'last?.claimant === claimant',
     replace: 'last !== undefined',
-    test: 'test/unit/store/client/locks.test.ts'
+    test: 'test/unit/store/client/locks/locks.test.ts'
   },
   {
     name: 'the error of a command is returned without being logged',

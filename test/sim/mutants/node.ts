@@ -100,10 +100,10 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a write in the outbox is sent although the client counts it as never sent',
     rule: 'S9',
-    file: 'store/client/runner.ts',
+    file: 'store/client/calls/runner.ts',
     find: 'this.#outbox.discard(event.address)',
     replace: '',
-    test: 'test/unit/store/client/outbox.test.ts'
+    test: 'test/unit/store/client/calls/outbox.test.ts'
   },
   {
     name: 'a stalled partition holds back the other responses of a load',
@@ -116,7 +116,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a load is sent although its deadline comes before the first check',
     rule: 'S9',
-    file: 'store/client/attempts.ts',
+    file: 'store/client/calls/attempts.ts',
     find: 'return hasTime && ',
     replace: 'return ',
     test: 'test/sim/store/loads.test.ts'
@@ -124,31 +124,31 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a later write can overtake a load',
     rule: 'S9',
-    file: 'store/client/attempts.ts',
+    file: 'store/client/calls/attempts.ts',
     find: 'isOrdered ? ORDERED_STREAM : request',
     replace: 'load === undefined ? request : ORDERED_STREAM',
-    test: 'test/unit/store/client/loads.test.ts'
+    test: 'test/unit/store/client/writes/loads.test.ts'
   },
   {
     name: 'a large write can overtake a load',
     rule: 'S9',
-    file: 'store/client/write-order.ts',
+    file: 'store/client/writes/write-order.ts',
     find: 'call.isSmall && this.#host.isUnderway(earlier.call)',
     replace: 'this.#host.isUnderway(earlier.call)',
-    test: 'test/unit/store/client/loads.test.ts'
+    test: 'test/unit/store/client/writes/loads.test.ts'
   },
   {
     name: 'a large command can overtake a load',
     rule: 'S9',
-    file: 'store/client/write-order.ts',
+    file: 'store/client/writes/write-order.ts',
     find: 'if (!call.isSmall) this.#awaitTag(turn, payload.tag)',
     replace: '',
-    test: 'test/unit/store/client/loads.test.ts'
+    test: 'test/unit/store/client/writes/loads.test.ts'
   },
   {
     name: 'a load is sent at level 1',
     rule: 'U2',
-    file: 'store/client/attempts.ts',
+    file: 'store/client/calls/attempts.ts',
     find: ' && this.#router.level >= REQUEST_LEVELS.load!',
     replace: '',
     test: 'test/sim/store/loads.test.ts'

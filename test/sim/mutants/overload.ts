@@ -2,34 +2,34 @@
 import type { Mutant } from './mutant.ts'
 
 const SIMULATED = { rule: 'overload', test: 'test/sim/store/overload.test.ts' }
-const CLIENT = { rule: 'overload', test: 'test/unit/store/client/overload.test.ts' }
+const CLIENT = { rule: 'overload', test: 'test/unit/store/client/calls/overload.test.ts' }
 
 export const OVERLOAD_MUTANTS: readonly Mutant[] = [
   {
     ...CLIENT,
     name: 'overload: a client resends a request that is queued',
-    file: 'store/client/progress-checks.ts',
+    file: 'store/client/calls/progress-checks.ts',
     find: 'else this.start(now, attempt)',
     replace: "else attempt.progress = 'stalled'"
   },
   {
     ...CLIENT,
     name: 'overload: a client resends while a node works through its backlog',
-    file: 'store/client/progress-checks.ts',
+    file: 'store/client/calls/progress-checks.ts',
     find: 'if (now >= silentAt) return true',
     replace: 'if (now >= attempt.timeoutAt) return true'
   },
   {
     ...CLIENT,
     name: 'overload: one kind of call starves the others in a client',
-    file: 'store/client/call-limiter.ts',
+    file: 'store/client/calls/call-limiter.ts',
     find: ' || !this.#mayOvertake(lane)) continue',
     replace: ') continue'
   },
   {
     ...CLIENT,
     name: 'overload: a client keeps its window after missed deadlines',
-    file: 'store/client/session.ts',
+    file: 'store/client/calls/session.ts',
     find: 'if (this.#isAtBusyNode(call)) this.#limiter.congested(call)',
     replace: ''
   },

@@ -117,7 +117,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a client follows the lost nodes after a recovery',
     rule: 'S14',
-    file: 'store/client/router.ts',
+    file: 'store/client/routing/router.ts',
     find: 'if (Object.keys(view.addresses).some(storeId => this.#abandoned.has(storeId))) return false',
     replace: '',
     test: 'test/unit/store/admin/recovery.test.ts'
@@ -181,7 +181,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a client accepts a rolled-back partition silently',
     rule: 'S15',
-    file: 'store/client/attempts.ts',
+    file: 'store/client/calls/attempts.ts',
     find: 'call.seenIndex = this.#components.seenIndexes.get(call.partition) ?? 0',
     replace: 'call.seenIndex = 0',
     test: 'test/sim/store/file-snapshots.test.ts'

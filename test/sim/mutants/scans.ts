@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 
 const SERVER = { file: 'store/partitions/scan-server.ts', test: 'test/unit/store/partitions/scan-server.test.ts' }
 const READER = { file: 'store/storage/reads/page-reader.ts', test: 'test/unit/store/storage/reads/page-reader.test.ts' }
-const MERGE = { file: 'store/client/scan.ts', test: 'test/unit/store/client/scan.test.ts' }
+const MERGE = { file: 'store/client/ranges/scan.ts', test: 'test/unit/store/client/ranges/scan.test.ts' }
 
 export const SCAN_MUTANTS: readonly Mutant[] = [
   {
@@ -142,17 +142,17 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ...MERGE,
     name: 'scan: a count skips partitions that a page does not cover',
     rule: 'S10',
-    file: 'store/client/count.ts',
+    file: 'store/client/ranges/count.ts',
     find: 'unread.push({ partitions, from, to })',
     replace: 'void partitions'
   },
   {
     name: 'scan: a session read may be older than an earlier page',
     rule: 'S10',
-    file: 'store/client/attempts.ts',
+    file: 'store/client/calls/attempts.ts',
     find: 'this.observePosition(partition, logIndex)',
     replace: '',
-    test: 'test/unit/store/client/clear.test.ts'
+    test: 'test/unit/store/client/ranges/clear.test.ts'
   },
   {
     name: 'scan: a clear deletes keys beyond its prefix',
@@ -160,6 +160,6 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     file: 'store/protocol/key-range.ts',
     find: 'to: end !== null && isBelow(end, to) ? end : to',
     replace: 'to',
-    test: 'test/unit/store/client/iterator.test.ts'
+    test: 'test/unit/store/client/ranges/iterator.test.ts'
   }
 ]

@@ -56,7 +56,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     file: 'store/client/watch/links.ts',
     find: '0, Infinity, found',
     replace: '0, this.components.clock.now() + 2000, found',
-    test: 'test/unit/store/client/deadlines.test.ts'
+    test: 'test/unit/store/client/calls/deadlines.test.ts'
   },
   {
     name: 'watch: a watch never uses a relay',

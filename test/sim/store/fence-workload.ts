@@ -5,7 +5,7 @@
  * Owns the record of the writes that have committed or were refused.
  */
 import type { SeededRandom } from '../../../membership/environment/index.ts'
-import type { Lock } from '../../../store/client/lock-types.ts'
+import type { Lock } from '../../../store/client/locks/lock-types.ts'
 import type { EntryChange } from '../../../store/log/entries.ts'
 import { decodeLock, isHeld } from '../../../store/protocol/lock-records.ts'
 import type { Actor, Fail } from './actor.ts'

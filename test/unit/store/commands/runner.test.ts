@@ -7,7 +7,7 @@
 import { expect, test } from 'vitest'
 import type { Clock } from '../../../../membership/environment/environment.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
-import { Call } from '../../../../store/client/call.ts'
+import { Call } from '../../../../store/client/calls/call.ts'
 import { CommandRunner, type RunRequest } from '../../../../store/commands/runner.ts'
 import type { ReplicaResponse, Ticket } from '../../../../store/replication/protocol/effects.ts'
 import { NO_BALLOT } from '../../../../store/log/entries.ts'

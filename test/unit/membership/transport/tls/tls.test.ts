@@ -15,7 +15,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fillSessionOptions } from '../../../../../store/client/options.ts'
-import { Runner } from '../../../../../store/client/runner.ts'
+import { Runner } from '../../../../../store/client/calls/runner.ts'
 import { CLUSTER, EXPIRED, STRANGER } from './certificates.ts'
 
 const MUTUAL = { ...CLUSTER, ca: CLUSTER.cert, requestCert: true }

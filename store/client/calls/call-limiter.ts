@@ -1,0 +1,229 @@
+/**
+ * Limits the calls that a client has in flight, and queues the rest (../../docs/internals/overload.md).
+ *
+ * Each kind of call has its own lane. A free slot goes to the lane with the fewest calls in flight, so that a flood of
+ * one kind cannot starve the others. Each lane also has a congestion window, which shrinks while its calls miss their
+ * deadlines at a busy node. That moves the backlog from the node's sockets into the lane, where dropping it is free.
+ *
+ * A call that is backing off holds no slot, so that an unavailable partition does not block the others. The leader
+ * lookups of watches hold no slot either: they have no deadline, and there is at most one per partition.
+ *
+ * Pure.
+ */
+import { DeadlineQueue } from '../../../membership/base/index.ts'
+import { CallSet } from './call-collections.ts'
+import type { Call } from './call.ts'
+import type { FilledSessionOptions } from '../options.ts'
+
+type Limits = Pick<FilledSessionOptions, 'operationsInFlightMax' | 'bytesInFlightMax' | 'operationsWaitingMax'>
+
+/** More scans would exceed the number that a node queues. */
+const SCANS_IN_FLIGHT_MAX = 512
+/** More batch writes would add no throughput, and would delay the small requests behind them on the connection. */
+const BATCH_WRITES_IN_FLIGHT_MAX = 2048
+/** More transactions would mostly wait for each other's locks, and delay the messages that release them. */
+const TRANSACTIONS_IN_FLIGHT_MAX = 512
+const WINDOW_MIN = 16
+/** A window grows by this much per success, and shrinks by 1 per missed deadline. At most one call in 17 is wasted. */
+const WINDOW_GROWTH = 1 / 16
+
+class Lane {
+  readonly waiting = new DeadlineQueue<Call>()
+  readonly windowMax: number
+  /** The calls in flight that this lane may have. */
+  window: number
+  inFlight = 0
+
+  constructor(windowMax = Infinity) {
+    this.window = this.windowMax = windowMax
+  }
+}
+
+export class CallLimiter {
+  readonly #limits: Limits
+  /** The calls that have started and are not settled. Invariant: without lookups, at most twice the limit. */
+  readonly #running = new CallSet()
+  /** The running calls that are backing off, without lookups. */
+  readonly #inBackoff = new Set<Call>()
+  /** The number of lookups among the running calls. */
+  #lookups = 0
+  readonly #reads = new Lane()
+  readonly #writes = new Lane()
+  readonly #batches = new Lane(BATCH_WRITES_IN_FLIGHT_MAX)
+  readonly #scans = new Lane(SCANS_IN_FLIGHT_MAX)
+  readonly #commands = new Lane()
+  readonly #transactions = new Lane(TRANSACTIONS_IN_FLIGHT_MAX)
+  readonly #lanes = [this.#reads, this.#writes, this.#commands, this.#transactions, this.#scans, this.#batches]
+  #waiting = 0
+  /** The bytes of the calls in flight. Invariant: at most `bytesInFlightMax`, unless there is only one such call. */
+  #bytes = 0
+
+  constructor(limits: Limits) {
+    this.#limits = limits
+  }
+
+  /** The calls that have started and are not settled, including lookups and calls that are backing off. */
+  get running(): Iterable<Call> {
+    return this.#running
+  }
+
+  /** The number of calls that hold a slot. */
+  get inFlight(): number {
+    return this.#running.size - this.#lookups - this.#inBackoff.size
+  }
+
+  /** Returns the waiting and the running calls. */
+  all(): Call[] {
+    const calls: Call[] = []
+    for (const { waiting } of this.#lanes) for (const call of waiting) calls.push(call)
+    for (const call of this.#running) calls.push(call)
+    return calls
+  }
+
+  #laneOf({ payload }: Call): Lane {
+    switch (payload.kind) {
+      case 'write':
+        return payload.isBatch === true ? this.#batches : this.#writes
+      case 'scan':
+        return this.#scans
+      case 'run':
+        return this.#commands
+      case 'transaction':
+      case 'validate':
+        return this.#transactions
+      default:
+        return this.#reads
+    }
+  }
+
+  /** Accepts a new call, and returns whether it runs, waits, or is refused because too many calls are waiting. */
+  offer(now: number, call: Call): 'running' | 'waiting' | 'refused' {
+    if (call.payload.kind === 'lookup') {
+      this.#lookups++
+      this.#running.add(call)
+      return 'running'
+    }
+    const lane = this.#laneOf(call)
+    if (lane.waiting.size === 0 && this.#fits(lane, call) && (this.#waiting === 0 || this.#mayOvertake(lane))) {
+      this.#start(lane, call)
+      return 'running'
+    }
+    if (this.#waiting >= this.#limits.operationsWaitingMax) return 'refused'
+    this.#enqueue(now, lane, call)
+    return 'waiting'
+  }
+
+  /** Starts and returns the next waiting call, if there is room for it. */
+  next(now: number): Call | undefined {
+    if (this.#waiting === 0) return undefined
+    for (const lane of this.#lanes) {
+      const call = lane.waiting.peek(now)
+      if (call === undefined || !this.#fits(lane, call) || !this.#mayOvertake(lane)) continue
+      lane.waiting.delete(call)
+      this.#waiting--
+      this.#start(lane, call)
+      return call
+    }
+    return undefined
+  }
+
+  /**
+   * False if a lane with fewer calls in flight is waiting for a slot or for bytes. Reads overtake a lane that waits
+   * only for bytes, since they take almost none.
+   */
+  #mayOvertake(lane: Lane): boolean {
+    if (lane === this.#reads && this.inFlight + 1 < this.#limits.operationsInFlightMax) return true
+    return !this.#lanes.some(
+      ({ waiting, inFlight, window }) => waiting.size > 0 && inFlight < window && inFlight < lane.inFlight
+    )
+  }
+
+  /** Frees the slot of a running call that is backing off. */
+  backOff(call: Call): void {
+    if (call.payload.kind === 'lookup' || this.#inBackoff.has(call)) return
+    this.#inBackoff.add(call)
+    this.#release(this.#laneOf(call), call)
+  }
+
+  /** Ends a call's backoff. Returns false if the call has to wait for a slot. */
+  resume(now: number, call: Call): boolean {
+    if (!this.#inBackoff.delete(call)) return true
+    this.#running.delete(call)
+    const lane = this.#laneOf(call)
+    if (this.#fits(lane, call)) this.#start(lane, call)
+    else this.#enqueue(now, lane, call)
+    return this.#running.has(call)
+  }
+
+  /** Shrinks the window of a call's lane, because the call is about to miss its deadline at a busy node. */
+  congested(call: Call): void {
+    const lane = this.#laneOf(call)
+    lane.window = Math.max(WINDOW_MIN, Math.min(lane.window, lane.inFlight) - 1)
+  }
+
+  /** True if `call` is waiting in a lane whose window has shrunk, and `next` belongs to the same lane. */
+  isCongested(call: Call, next: Call): boolean {
+    const lane = this.#laneOf(call)
+    return call.state === 'waiting' && lane.window < lane.windowMax && lane === this.#laneOf(next)
+  }
+
+  /** Removes a settled call. */
+  end(call: Call, succeeded: boolean): void {
+    const lane = this.#laneOf(call)
+    if (!this.#running.delete(call)) {
+      if (lane.waiting.delete(call)) this.#waiting--
+    } else if (call.payload.kind === 'lookup') this.#lookups--
+    else if (!this.#inBackoff.delete(call)) this.#release(lane, call)
+    if (!succeeded || lane.window === lane.windowMax) return
+    const isIdle = lane.inFlight + lane.waiting.size === 0
+    lane.window = isIdle ? lane.windowMax : Math.min(lane.windowMax, lane.window + WINDOW_GROWTH)
+  }
+
+  #fits(lane: Lane, call: Call): boolean {
+    const { operationsInFlightMax, bytesInFlightMax } = this.#limits
+    if (lane.inFlight >= lane.window || this.#running.size - this.#lookups >= 2 * operationsInFlightMax) return false
+    const { inFlight } = this
+    return inFlight === 0 || (inFlight < operationsInFlightMax && this.#bytes + call.bytes <= bytesInFlightMax)
+  }
+
+  #enqueue(now: number, lane: Lane, call: Call): void {
+    lane.waiting.add(call, now, call.deadline)
+    this.#waiting++
+  }
+
+  #start(lane: Lane, call: Call): void {
+    this.#running.add(call)
+    lane.inFlight++
+    this.#bytes += call.bytes
+  }
+
+  #release(lane: Lane, call: Call): void {
+    lane.inFlight--
+    this.#bytes -= call.bytes
+  }
+
+  /** Throws if an invariant is broken. */
+  checkInvariants(): void {
+    const check = (holds: boolean, what: string): void => {
+      if (!holds) throw new Error(`client session: ${what}`)
+    }
+    const all = [...this.#running].filter(({ payload }) => payload.kind !== 'lookup')
+    check(this.#running.size - this.#lookups === all.length, 'lookups miscounted')
+    check(all.length <= 2 * this.#limits.operationsInFlightMax, 'more calls started than allowed')
+    for (const call of all)
+      check(
+        (call.state === 'backoff') === this.#inBackoff.has(call),
+        `a call in state ${call.state} that ${this.#inBackoff.has(call) ? 'counts' : 'does not count'} as backing off`
+      )
+    const calls = all.filter(call => !this.#inBackoff.has(call))
+    check(calls.length + this.#inBackoff.size === all.length, 'a call in backoff is not running')
+    check(calls.length <= this.#limits.operationsInFlightMax, 'more calls in flight than allowed')
+    check(this.#waiting <= this.#limits.operationsWaitingMax, 'more calls waiting than allowed')
+    check(this.#waiting === this.#lanes.reduce((sum, { waiting }) => sum + waiting.size, 0), 'waiting calls miscounted')
+    check(calls.length === this.#lanes.reduce((sum, { inFlight }) => sum + inFlight, 0), 'lanes miscounted')
+    let bytes = 0
+    for (const call of calls) bytes += call.bytes
+    check(bytes === this.#bytes, 'bytes in flight miscounted')
+    check(calls.length <= 1 || bytes <= this.#limits.bytesInFlightMax, 'more bytes in flight than allowed')
+  }
+}

@@ -1,0 +1,146 @@
+/**
+ * Decides whether an attempt without a response is queued at a working node or is lost, and cancels the attempts that
+ * are no longer needed (../../docs/internals/overload.md).
+ *
+ * Halfway through its timeout, an attempt is listed in a `check` message. If the node reports that it is working on the
+ * request, the timeout starts over. If it reports the request as stalled, or sends nothing at all, the attempt times
+ * out when it would have without the check. A node that keeps responding to other requests has not reached the check
+ * yet, so the attempt waits.
+ *
+ * Pure: time is an argument.
+ */
+import type { Address } from '../../../membership/environment/index.ts'
+import { ORDERED_STREAM } from '../../protocol/bundles.ts'
+import { type ClientRequest, SLOW_BYTES_PER_MS, WIRE_LIMITS } from '../../protocol/client-messages.ts'
+import type { Attempt, Call, ProgressResponse } from './call.ts'
+import type { NodeHealth } from '../routing/node-health.ts'
+import type { Router } from '../routing/router.ts'
+
+/** Checks are sent at multiples of this fraction of the timeout, so that many attempts share one message. */
+const CHECK_STEP = 1 / 8
+/** The fraction of the timeout that a node has to verify its leadership. The rest of the second half is for transit. */
+const VERIFY_SHARE = 3 / 8
+/** A timer that is this late shows that this process was blocked, so responses may be waiting in its sockets. */
+const BLOCKED_MS = 250
+
+/** The requests of a snapshot get this many timeouts. They may be queued at low priority, and have no other node. */
+const SNAPSHOT_TIMEOUTS = 3
+
+interface ProgressChecksComponents {
+  readonly router: Router
+  readonly health: NodeHealth
+  readonly nextRequest: () => number
+  readonly attemptOf: (request: number) => Attempt | undefined
+  readonly send: (to: Address, message: ClientRequest, stream: number) => void
+  readonly wakeCall: (call: Call, at: number) => void
+}
+
+export class ProgressChecks {
+  readonly #components: ProgressChecksComponents
+  readonly #timeoutMs: number
+  #toCheck: Attempt[] = []
+  #toCancel: Attempt[] = []
+
+  constructor(components: ProgressChecksComponents, attemptTimeoutMs: number) {
+    this.#components = components
+    this.#timeoutMs = attemptTimeoutMs
+  }
+
+  /** The timeout of a call's attempts, which includes the time to transfer a large request. */
+  timeoutMsOf(call: Call): number {
+    if (call.payload.kind === 'snapshot') return SNAPSHOT_TIMEOUTS * this.#timeoutMs
+    return this.#timeoutMs + Math.floor(call.bytes / SLOW_BYTES_PER_MS)
+  }
+
+  /** Starts or restarts the timeout of an attempt. */
+  start(now: number, attempt: Attempt): void {
+    attempt.timeoutAt = now + this.timeoutMsOf(attempt.call)
+    // Nodes track only the requests for partitions.
+    attempt.progress = attempt.call.address !== undefined ? 'stalled' : 'unchecked'
+    if (attempt.progress === 'stalled') return this.#wake(attempt, attempt.timeoutAt)
+    const stepMs = this.#timeoutMs * CHECK_STEP
+    this.#wake(attempt, Math.floor((attempt.timeoutAt - this.#timeoutMs / 2) / stepMs) * stepMs)
+  }
+
+  /** Handles an attempt whose wake time has passed. Returns true if it has timed out. */
+  hasTimedOut(now: number, attempt: Attempt): boolean {
+    if (attempt.progress === 'stalled') return true
+    const halfAt = now + this.#timeoutMs / 2
+    if (attempt.progress === 'unchecked' || now - attempt.call.wakeAt > BLOCKED_MS) {
+      attempt.timeoutAt = Math.max(attempt.timeoutAt, halfAt)
+    } else {
+      const silentAt = this.#components.health.respondedAtOf(attempt.to) + this.#timeoutMs
+      if (now >= silentAt) return true
+      attempt.timeoutAt = Math.min(silentAt, halfAt)
+    }
+    attempt.progress = 'checking'
+    this.#toCheck.push(attempt)
+    this.#wake(attempt, attempt.timeoutAt)
+    return false
+  }
+
+  /** Handles the response to a check. */
+  receive(now: number, { working, stalled }: ProgressResponse): void {
+    for (const attempt of this.#awaitingCheck(stalled)) attempt.progress = 'stalled'
+    for (const attempt of this.#awaitingCheck(working)) {
+      this.#components.health.responded(now, attempt.to)
+      // Another replica may serve a follower read sooner.
+      if (attempt.call.isFollowerRead) attempt.progress = 'stalled'
+      else this.start(now, attempt)
+    }
+  }
+
+  #awaitingCheck(requests: readonly number[]): Attempt[] {
+    return requests.flatMap(request => {
+      const attempt = this.#components.attemptOf(request)
+      return attempt?.progress === 'checking' && !attempt.abandoned ? [attempt] : []
+    })
+  }
+
+  /** Tells the node that the response to an attempt is no longer needed. */
+  cancel(attempt: Attempt): void {
+    if (attempt.call.address === undefined && !this.#components.health.needsConnecting(attempt.to))
+      this.#toCancel.push(attempt)
+  }
+
+  /** Sends the checks and cancellations that the current input has caused. */
+  flush(): void {
+    if (this.#toCheck.length + this.#toCancel.length === 0) return
+    const { router, nextRequest, send } = this.#components
+    const { cluster } = router
+    const waitMs = Math.min(WIRE_LIMITS.relayWaitMsMax, Math.ceil(this.#timeoutMs * VERIFY_SHARE))
+    for (const { to, requests, stream } of messagesFor(this.#toCancel))
+      send(to, { kind: 'cancel', request: nextRequest(), cluster, requests }, stream)
+    for (const { to, requests, stream } of messagesFor(this.#toCheck))
+      send(to, { kind: 'check', request: nextRequest(), cluster, requests, waitMs }, stream)
+    this.#toCheck = []
+    this.#toCancel = []
+  }
+
+  #wake({ call }: Attempt, at: number): void {
+    this.#components.wakeCall(call, Math.min(at, call.deadline))
+  }
+}
+
+interface RequestList {
+  readonly to: Address
+  readonly requests: number[]
+  readonly stream: number
+}
+
+/** Groups the request numbers of attempts into one list per message. */
+function messagesFor(attempts: readonly Attempt[]): RequestList[] {
+  const lists: RequestList[] = []
+  const shared = new Map<Address, RequestList>()
+  for (const { to, request, call } of attempts) {
+    // Other messages may overtake a large request, so its check is sent separately, in the request's stream.
+    const isLarge = !call.isSmall
+    const list = isLarge ? undefined : shared.get(to)
+    if (list !== undefined && list.requests.length < WIRE_LIMITS.listedRequestsMax) list.requests.push(request)
+    else {
+      lists.push({ to, requests: [request], stream: isLarge ? request : ORDERED_STREAM })
+      if (!isLarge) shared.set(to, lists.at(-1)!)
+    }
+  }
+  return lists
+}

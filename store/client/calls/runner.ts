@@ -1,0 +1,450 @@
+/**
+ * The I/O shell of a client's session. It performs the session's effects on a transport, wakes it when a timeout is
+ * due, and turns calls into promises.
+ *
+ * Owns one timer, the transport's receiver and link listener, and the listeners on callers' signals.
+ */
+import {
+  type Address,
+  type CancelTimer,
+  CHANNELS,
+  type Clock,
+  type HostLookup,
+  type Log,
+  type Random,
+  SeedList,
+  type Transport,
+  TimerSet
+} from '../../../membership/environment/index.ts'
+import { whenAborted } from '../../../membership/base/index.ts'
+import type { TransportAccess } from '../../../membership/transport/index.ts'
+import type { ClusterView, NodeResponse } from '../../protocol/client-messages.ts'
+import { decodeResponse, requestNumberOf } from '../../protocol/client-codec.ts'
+import { bundleRequests, type OutgoingRequest, unpackResponses } from '../../protocol/bundles.ts'
+import { isWatchResponse } from '../../protocol/watch-messages.ts'
+import { StoreError } from '../../errors.ts'
+import { type AdminCallBody, Call, type CallPayload, type SuccessResponse } from './call.ts'
+import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from '../options.ts'
+import { callSignal } from '../../validation.ts'
+import type { LockoutListener } from '../routing/lockout.ts'
+import { Outbox } from './outbox.ts'
+import type { Router } from '../routing/router.ts'
+import { SeedFinder } from '../routing/seed-finder.ts'
+import { Session, type SessionInput } from './session.ts'
+import { WriteGate } from '../snapshot/write-gate.ts'
+import { WatchLinks } from '../watch/links.ts'
+import { WriteOrder } from '../writes/write-order.ts'
+
+/** Maximum number of invalid messages that are logged. */
+const INVALID_LOGGED_MAX = 20
+/** Maximum number of rejections, and of unreachable seeds, that STORE_NO_SEED quotes. */
+const REASONS_QUOTED_MAX = 3
+
+interface RunnerComponents {
+  readonly transport: Transport
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Log
+  /**
+   * Resolves seeds that are host names.
+   * @default the resolver of the operating system
+   */
+  readonly lookup?: HostLookup | undefined
+  /**
+   * See `Session`.
+   * @default an empty map
+   */
+  readonly seenIndexes?: Map<number, number>
+}
+
+interface RefreshWaiter {
+  readonly resolve: (view: ClusterView) => void
+  readonly cancel: CancelTimer
+  readonly reject: (error: StoreError) => void
+}
+
+/** True if the transport gets its token from a function or a file, for each connection. */
+function hasRenewableToken(transport: Transport): boolean {
+  const token = (transport as { readonly access?: TransportAccess }).access?.authenticator.settings.token
+  return typeof token === 'function' || token?.startsWith('file:') === true
+}
+
+export class Runner {
+  readonly watches: WatchLinks
+  /** A call passes `order` and then `writes` before the session receives it. */
+  readonly order: WriteOrder
+  readonly writes: WriteGate
+  readonly random: Random
+  readonly #transport: Transport
+  readonly #clock: Clock
+  readonly #log: Log
+  readonly #options: FilledSessionOptions
+  readonly #session: Session
+  readonly #outbox = new Outbox((to, requests) => this.#send(to, requests))
+  readonly #unlisten: () => void
+  readonly #seeds: SeedFinder
+  #cancelTimer: CancelTimer | undefined
+  #timerAt = Infinity
+  readonly #refreshWaiters = new Set<RefreshWaiter>()
+  readonly #lockoutListeners = new Set<LockoutListener>()
+  readonly #timers: TimerSet
+  #invalidCount = 0
+  #closed = false
+
+  /** @param components.transport a started transport. The runner takes over its client channel. */
+  constructor(components: RunnerComponents, options: FilledSessionOptions) {
+    this.#transport = components.transport
+    this.#clock = components.clock
+    this.#timers = new TimerSet(components.clock)
+    this.#log = components.log
+    this.#options = options
+    this.#session = new Session(
+      {
+        random: components.random,
+        seenIndexes: components.seenIndexes ?? new Map<number, number>(),
+        isTokenRenewable: hasRenewableToken(components.transport)
+      },
+      options
+    )
+    this.random = components.random
+    const fail = (call: Call, error: StoreError): void => {
+      call.state = 'settled'
+      call.reject(error)
+      this.order.settled(call, error)
+    }
+    this.writes = new WriteGate(this.#clock, options.deadlineMs, {
+      submit: calls => this.#apply({ kind: 'submit', calls }),
+      fail
+    })
+    this.order = new WriteOrder(this.#clock, options, {
+      submit: calls => this.writes.pass(calls),
+      fail,
+      isUnderway: call => this.#session.isUnderway(call),
+      isCongested: (call, next) => this.#session.isCongested(call, next),
+      isRestoring: () => this.#session.isRestoring(this.#clock.now()),
+      deadlineError: call => this.#session.deadlineError(this.#clock.now(), call)
+    })
+    this.watches = this.#createWatchLinks()
+    this.#transport.receive(CHANNELS.client, (message, remote) => this.#receive(message, remote.address))
+    this.#seeds = new SeedFinder(new SeedList(options.seeds, components), components, {
+      found: seeds => {
+        this.#apply({ kind: 'seeds', seeds })
+      },
+      isWaiting: () => this.#refreshWaiters.size > 0
+    })
+    this.#unlisten = this.#transport.onLink(event => {
+      if (event.kind !== 'opened') {
+        this.#seeds.resolveSoon()
+        // The session may conclude that these requests never left the process, so they must not use a new connection.
+        this.#outbox.discard(event.address)
+      }
+      this.#apply({ kind: 'link', event })
+      if (event.kind !== 'opened') this.watches.disconnected(event.address)
+    })
+  }
+
+  #createWatchLinks(): WatchLinks {
+    return new WatchLinks({
+      clock: this.#clock,
+      log: this.#log,
+      router: this.router,
+      options: this.#options,
+      send: (to, message, stream) => {
+        if (this.#closed) return
+        if (this.#session.needsConnecting(to)) this.#transport.connect(to)
+        this.#transport.send(to, CHANNELS.client, message, stream)
+      },
+      submit: call => {
+        this.#apply({ kind: 'submit', calls: [call] })
+      },
+      abort: call => {
+        this.#apply({ kind: 'abort', calls: [call], reason: undefined })
+      },
+      deadlineError: call => this.#session.deadlineError(this.#clock.now(), call),
+      observe: (partition, position) => {
+        this.#session.observePosition(partition, position)
+      }
+    })
+  }
+
+  get router(): Router {
+    return this.#session.router
+  }
+
+  get clock(): Clock {
+    return this.#clock
+  }
+
+  /** Sets a timer that closing the runner cancels. */
+  setTimer(ms: number, fire: () => void): CancelTimer {
+    return this.#closed ? () => {} : this.#timers.set(ms, fire)
+  }
+
+  /** Listens for lockouts (lockout.ts), and returns a function that stops listening. */
+  onLockout(listener: LockoutListener): () => void {
+    this.#lockoutListeners.add(listener)
+    return () => this.#lockoutListeners.delete(listener)
+  }
+
+  /** The reason why the client cannot use any node now, unless that is only an outage. */
+  rejection(): StoreError | undefined {
+    const { rejection } = this.#session
+    return rejection && new StoreError(rejection.code, rejection.message)
+  }
+
+  /** Called when the node that created this client has been closed. */
+  nodeClosed(address: Address): void {
+    this.#apply({ kind: 'nodeClosed', address })
+  }
+
+  /** Records a committed log index that the client has seen, for session reads. */
+  observePosition(partition: number, logIndex: number): void {
+    this.#session.observePosition(partition, logIndex)
+  }
+
+  /**
+   * Performs one call.
+   * @param partition -1 for a request about a node
+   * @param bytes the size of its keys and values, for `bytesInFlightMax`
+   * @throws {StoreError} the errors that the methods of `Client` list
+   */
+  perform(
+    payload: CallPayload,
+    partition: number,
+    bytes: number,
+    options: CallOptions | undefined
+  ): Promise<SuccessResponse> {
+    return new Promise((resolve, reject) => {
+      const deadlineMs = callDeadlineMs(options, this.#options.deadlineMs)
+      const signal = callSignal(options)
+      const deadline = this.#clock.now() + deadlineMs
+      if (signal === undefined) {
+        this.order.pass([new Call(payload, partition, bytes, deadline, resolve, reject)], options)
+        return
+      }
+      const calls = [
+        new Call(
+          payload,
+          partition,
+          bytes,
+          deadline,
+          response => {
+            unlisten()
+            resolve(response)
+          },
+          error => {
+            unlisten()
+            reject(error)
+          }
+        )
+      ]
+      const unlisten = this.#abortOn(signal, calls)
+      this.order.pass(calls, options)
+    })
+  }
+
+  /**
+   * Sends a request about one node to that node, and returns the `status` of its response.
+   * @throws as `perform`
+   */
+  async ask(address: Address, body: AdminCallBody, options?: CallOptions): Promise<unknown> {
+    const response = await this.perform({ kind: 'admin', address, body }, -1, 0, options)
+    if (response.kind !== 'status') throw new Error(`invariant: an admin request was settled by '${response.kind}'`)
+    return response.status
+  }
+
+  /**
+   * Starts at least one call, all at once, so that writes to the same node share a message. Resolves when every call is
+   * settled.
+   * @returns the response or the error of each call
+   * @throws {StoreError} by rejection, before any call has started: STORE_INVALID_OPTIONS; STORE_ABORTED
+   */
+  performAll(
+    parts: readonly Pick<Call, 'payload' | 'partition' | 'bytes'>[],
+    options: CallOptions | undefined
+  ): Promise<(SuccessResponse | StoreError)[]> {
+    return new Promise(resolve => {
+      const deadline = this.#clock.now() + callDeadlineMs(options, this.#options.deadlineMs)
+      const signal = callSignal(options)
+      const outcomes = new Array<SuccessResponse | StoreError>(parts.length)
+      let left = parts.length
+      const calls = parts.map(({ payload, partition, bytes }, index) => {
+        const settle = (outcome: SuccessResponse | StoreError): void => {
+          outcomes[index] = outcome
+          if (--left > 0) return
+          unlisten?.()
+          resolve(outcomes)
+        }
+        return new Call(payload, partition, bytes, deadline, settle, settle)
+      })
+      const unlisten = signal === undefined ? undefined : this.#abortOn(signal, calls)
+      this.order.pass(calls, options)
+    })
+  }
+
+  /**
+   * Aborts the calls when the signal is aborted, and returns a function that removes the listener.
+   * @throws {StoreError} STORE_ABORTED if the signal is already aborted
+   */
+  #abortOn(signal: AbortSignal, calls: readonly Call[]): () => void {
+    if (signal.aborted)
+      throw new StoreError('STORE_ABORTED', 'the operation was aborted before it started', { cause: signal.reason })
+    return whenAborted(signal, () => {
+      this.#apply({ kind: 'abort', calls, reason: signal.reason })
+    })
+  }
+
+  /**
+   * Returns a function that returns the milliseconds left until the deadline, for an operation with several requests in
+   * sequence.
+   */
+  countdown(options: CallOptions | undefined): () => number {
+    const deadline = this.#clock.now() + callDeadlineMs(options, this.#options.deadlineMs)
+    return () => Math.max(1, Math.ceil(deadline - this.#clock.now()))
+  }
+
+  /**
+   * Requests a view from one node after another until one responds.
+   * @returns the newest view that this client knows
+   * @throws {StoreError} STORE_NO_SEED, STORE_WRONG_CLUSTER, STORE_NOT_SUPPORTED, STORE_CLOSED
+   */
+  refresh(deadlineMs: number): Promise<ClusterView> {
+    return new Promise((resolve, reject) => {
+      if (this.#closed) return reject(new StoreError('STORE_CLOSED', 'the client is closed'))
+      const waiter: RefreshWaiter = {
+        resolve,
+        reject,
+        cancel: this.#clock.setTimer(deadlineMs, () => {
+          // This may accept a first view although some seeds have not responded, which resolves the waiter.
+          if (this.#refreshWaiters.size === 1) this.#apply({ kind: 'refresh', isAwaited: false })
+          if (!this.#refreshWaiters.delete(waiter)) return
+          const rejection = this.rejection()
+          if (rejection?.code === 'STORE_UNAUTHENTICATED') return reject(rejection)
+          const rejections = this.#session.rejections.map(({ code, message }) => `${code}: ${message}`)
+          const details = [rejections, this.#session.seedFailures]
+            .flatMap(reasons => reasons.slice(0, REASONS_QUOTED_MAX))
+            .map(reason => `; ${reason}`)
+            .join('')
+          reject(
+            new StoreError(
+              'STORE_NO_SEED',
+              `no node returned a view of the cluster within ${deadlineMs} ms; seeds: ${this.#seeds.describe()}${details}`
+            )
+          )
+        })
+      }
+      this.#refreshWaiters.add(waiter)
+      this.#seeds.resolveSoon()
+      this.#apply({ kind: 'refresh', isAwaited: true })
+    })
+  }
+
+  /** @throws {Error} as `Session.checkInvariants` */
+  checkInvariants(): void {
+    this.#session.checkInvariants()
+  }
+
+  /** Fails every call with STORE_CLOSED. The caller closes the transport. */
+  close(): void {
+    this.#apply({ kind: 'close' })
+    this.#closed = true
+    this.#unlisten()
+    this.#seeds.close()
+    this.#timers.cancelAll()
+    this.#cancelTimer?.()
+    this.#giveUp(new StoreError('STORE_CLOSED', 'the client was closed'))
+  }
+
+  #receive(message: unknown, from: Address | undefined): void {
+    if (isWatchResponse(message)) return this.watches.receive(message)
+    const responses: NodeResponse[] = []
+    for (const response of unpackResponses(message)) {
+      try {
+        responses.push(decodeResponse(response))
+      } catch (error) {
+        if (++this.#invalidCount <= INVALID_LOGGED_MAX)
+          this.#log.warn({ error, count: this.#invalidCount }, 'a node sent an invalid response')
+        this.#apply({ kind: 'invalid', request: requestNumberOf(response) })
+      }
+    }
+    if (responses.length > 0) this.#apply({ kind: 'responses', responses, from })
+    this.watches.checkMembers()
+  }
+
+  #apply(input: SessionInput): void {
+    const effects = this.#session.apply(this.#clock.now(), input)
+    for (const effect of effects) {
+      switch (effect.kind) {
+        case 'send':
+          this.#outbox.add(effect.to, effect)
+          break
+        case 'settled':
+          effect.call.resolve(effect.response)
+          break
+        case 'failed':
+          effect.call.reject(effect.error)
+          break
+        case 'refreshed':
+          this.#onRefreshed(effect.view)
+          break
+        case 'gaveUp':
+          this.#giveUp(effect.error)
+          break
+        case 'lockedOut':
+          break
+        case 'invalidView':
+          this.#log.warn({ error: effect.error }, 'a node returned a view of the cluster that this client cannot use')
+          break
+      }
+    }
+    // Any other input may settle a call in the outbox, whose caller may then reuse its bytes.
+    if (input.kind === 'submit') this.#outbox.flushSoon()
+    else this.#outbox.flush()
+    this.#arm()
+    // Last, because these may submit further calls, whose requests must follow those above.
+    for (const effect of effects) {
+      if (effect.kind === 'settled') this.order.settled(effect.call)
+      else if (effect.kind === 'failed') this.order.settled(effect.call, effect.error)
+      else if (effect.kind === 'lockedOut') for (const listener of [...this.#lockoutListeners]) listener(effect.error)
+    }
+  }
+
+  #send(to: Address, requests: readonly OutgoingRequest[]): void {
+    // After a failure, the transport backs off and drops messages until it reconnects. Connect explicitly, so that the
+    // request is not lost.
+    if (this.#session.needsConnecting(to)) this.#transport.connect(to)
+    bundleRequests(requests, (message, stream) => {
+      this.#transport.send(to, CHANNELS.client, message, stream)
+    })
+  }
+
+  #onRefreshed(view: ClusterView): void {
+    for (const waiter of this.#refreshWaiters) {
+      waiter.cancel()
+      waiter.resolve(view)
+    }
+    this.#refreshWaiters.clear()
+  }
+
+  /** Fails all callers that are waiting for a view. */
+  #giveUp(error: StoreError): void {
+    for (const waiter of this.#refreshWaiters) {
+      waiter.cancel()
+      waiter.reject(error)
+    }
+    this.#refreshWaiters.clear()
+  }
+
+  /** Sets the timer. It is only ever moved earlier; when it fires, the next wake time is looked up. */
+  #arm(): void {
+    const at = this.#session.wakeAt
+    if (at >= this.#timerAt || this.#closed) return
+    this.#cancelTimer?.()
+    this.#timerAt = at
+    this.#cancelTimer = this.#clock.setTimer(Math.max(0, at - this.#clock.now()), () => {
+      this.#timerAt = Infinity
+      this.#cancelTimer = undefined
+      this.#apply({ kind: 'wake' })
+    })
+  }
+}

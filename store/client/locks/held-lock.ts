@@ -1,0 +1,184 @@
+/**
+ * A lock that has been granted. It renews itself, and aborts its signal before another client can acquire it.
+ *
+ * The lock's record has a TTL, and is renewed after each third of it. The leader counts the TTL from the arrival of a
+ * request. The holder counts only nine tenths of it, starting before it sends the request. So the holder's lease
+ * expires first, provided that the two clocks run at about the same rate.
+ *
+ * Fenced writes do not rely on that. They check the version of the record, which each renewal changes.
+ *
+ * Owns two timers, and listeners on the signals that release the lock.
+ */
+import { type Clock, delay } from '../../../membership/environment/index.ts'
+import { whenAborted } from '../../../membership/base/index.ts'
+import { StoreError } from '../../errors.ts'
+import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
+import { decodeLock, isHeld, type LockInput } from '../../protocol/lock-records.ts'
+import { wasAborted, watchfulSignal } from '../../watchful-signal.ts'
+import { type CoordinationComponents, isTransient, RETRY_MS } from './coordination.ts'
+import { FENCE, type Fence } from '../writes/fence.ts'
+import type { Lock } from './lock-types.ts'
+import { readRecord } from '../records.ts'
+
+const LEASE_FRACTION = 0.9
+const NOT_RENEWED = 'the lock was not renewed in time'
+
+interface LockHolder {
+  readonly key: string
+  readonly holder: string
+}
+
+/**
+ * Starts a lease. Call it before sending the request for the lease. The monotonic clock stops while a machine is
+ * suspended, so the lease also expires by the wall clock.
+ * @returns a function that returns the remaining milliseconds
+ */
+export function startLease(clock: Clock, ttlMs: number): () => number {
+  const [since, wallSince] = [clock.now(), clock.wallNow()]
+  return () => ttlMs * LEASE_FRACTION - Math.max(clock.now() - since, clock.wallNow() - wallSince)
+}
+
+/** Releases a lock, or leaves its queue. */
+async function release({ run }: CoordinationComponents, { key, holder }: LockHolder): Promise<void> {
+  await run(`${BUILT_IN}lock`, { key, holder, act: 'release' } satisfies LockInput, { tag: key })
+}
+
+/** Like `release`, but in the background. */
+export function abandon(components: CoordinationComponents, holder: LockHolder): void {
+  release(components, holder).catch(() => {
+    // The lock expires by itself, and a waiter is dropped from the queue when its turn comes.
+  })
+}
+
+const lockLost = (cause: StoreError): StoreError =>
+  new StoreError('LOCK_LOST', `the write had no effect, because its lock is no longer held: ${cause.message}`, {
+    cause
+  })
+
+export interface Grant extends LockHolder {
+  readonly ttlMs: number
+  readonly token: number
+  /** The result of `startLease`. */
+  readonly leftMs: () => number
+}
+
+export class HeldLock implements Lock {
+  readonly token: number
+  readonly signal: AbortSignal
+  readonly #components: CoordinationComponents
+  readonly #grant: Grant
+  readonly #ending = new AbortController()
+  readonly #unlisten: readonly (() => void)[]
+  #leftMs: () => number
+  /** The latest known version of the record, in which this caller was the holder. */
+  #version: number
+  #timers: readonly (() => void)[] = []
+
+  /** @param signals release the lock when aborted. None may be aborted yet. */
+  constructor(components: CoordinationComponents, grant: Grant, signals: readonly AbortSignal[]) {
+    this.#components = components
+    this.#grant = grant
+    this.#leftMs = grant.leftMs
+    this.token = this.#version = grant.token
+    this.signal = watchfulSignal(this.#ending.signal, () => {
+      if (this.#leftMs() <= 0) this.#abandon(NOT_RENEWED, components.rejection())
+    })
+    this.#unlisten = [
+      ...signals.map(signal => whenAborted(signal, () => this.#abandon('the lock was released'))),
+      components.onLockout(error => this.#fail(error))
+    ]
+    this.#hold(grant.leftMs)
+  }
+
+  get [FENCE](): Fence {
+    return this.#fence
+  }
+
+  readonly #fence: Fence = {
+    check: ({ router }) => {
+      if (router.view?.clusterId !== this.#components.clusterId)
+        throw new StoreError('STORE_INVALID_OPTIONS', 'the lock belongs to another cluster')
+      if (this.signal.aborted) throw lockLost(this.signal.reason as StoreError)
+      return { kind: 'check', key: Buffer.from(this.#grant.key), ifVersion: this.#version }
+    },
+    refresh: async (runner, { key, ifVersion }, options) => {
+      if (this.#version > ifVersion) return true
+      const { value, version } = await readRecord(runner, key, options)
+      const record = decodeLock(value?.toString())
+      if (isHeld(record) && record.holder === this.#grant.holder) this.#version = Math.max(this.#version, version)
+      else if (!wasAborted(this.signal)) this.#end('the lock has expired')
+      // The next check reports a lost lock.
+      return this.#version !== ifVersion || wasAborted(this.signal)
+    }
+  }
+
+  #hold(leftMs: () => number): void {
+    const { clock } = this.#components
+    this.#leftMs = leftMs
+    for (const cancel of this.#timers) cancel()
+    this.#timers = [
+      clock.setTimer(Math.max(0, leftMs()), () => {
+        this.#abandon(NOT_RENEWED, this.#components.rejection())
+      }),
+      clock.setTimer(Math.max(0, leftMs() - this.#grant.ttlMs * (LEASE_FRACTION - 1 / 3)), () => {
+        void this.#renew()
+      })
+    ]
+  }
+
+  async #renew(): Promise<void> {
+    if (this.signal.aborted) return
+    const { clock, run } = this.#components
+    const { key, holder, ttlMs } = this.#grant
+    const leftMs = startLease(clock, ttlMs)
+    try {
+      const deadlineMs = Math.max(1, Math.floor(this.#leftMs()))
+      const { value, version } = await run<boolean>(
+        `${BUILT_IN}lock`,
+        { key, holder, act: 'renew' } satisfies LockInput,
+        {
+          tag: key,
+          deadlineMs
+        }
+      )
+      if (wasAborted(this.signal)) return
+      if (!value) return this.#end('another client holds the lock')
+      this.#version = Math.max(this.#version, version)
+      this.#hold(leftMs)
+    } catch (error) {
+      if (!(error instanceof StoreError)) throw error
+      if (!isTransient(error) || this.#leftMs() <= RETRY_MS) return this.#fail(error)
+      await delay(clock, RETRY_MS, this.signal)
+      await this.#renew()
+    }
+  }
+
+  #fail(error: StoreError): void {
+    this.#abandon(`the lock could not be renewed: ${error.message}`, error)
+  }
+
+  /**
+   * Releases even a lock that seems lost. A renewal may have arrived, and waiters would otherwise have to wait for the
+   * TTL.
+   */
+  #abandon(reason: string, cause?: StoreError): void {
+    if (wasAborted(this.signal)) return
+    this.#end(reason, cause)
+    abandon(this.#components, this.#grant)
+  }
+
+  #end(reason: string, cause?: StoreError): void {
+    for (const cancel of [...this.#timers, ...this.#unlisten]) cancel()
+    this.#ending.abort(new StoreError('STORE_ABORTED', reason, { cause }))
+  }
+
+  async release(): Promise<void> {
+    if (this.signal.aborted) return
+    this.#end('the lock was released')
+    await release(this.#components, this.#grant)
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.release()
+  }
+}

@@ -1,0 +1,246 @@
+/**
+ * Acquires a lock or the leadership of an election. It sends `take` until that succeeds, and sleeps in the client's
+ * waiter group in between. ../../commands/lock.ts describes the protocol.
+ *
+ * Each call owns a timer for `waitMs`, listeners on its signals, and its place in the queue.
+ */
+import { delay } from '../../../membership/environment/index.ts'
+import { whenAborted } from '../../../membership/base/index.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
+import { StoreError } from '../../errors.ts'
+import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
+import { decodeLock, isHeld, LOCK_TTL_MS_MAX, type LockRefusal, type TakeInput } from '../../protocol/lock-records.ts'
+import {
+  type CoordinationComponents,
+  coordinationKey,
+  isTransient,
+  type LockOptions,
+  RETRY_MS
+} from './coordination.ts'
+import { abandon, type Grant, HeldLock, startLease } from './held-lock.ts'
+import type { Lock } from './lock-types.ts'
+import type { CallOptions } from '../options.ts'
+import { WaiterGroup, type WaiterGroups } from './waiter-group.ts'
+
+const TTL_MS = 10_000
+const LOCK_NAMES = Object.freeze(['ttlMs', 'waitMs', 'signal', 'value'])
+const QUEUE_FULL_RETRY_MS = 1000
+
+interface LockRequest {
+  readonly key: string
+  /** Describes the lock in error messages. */
+  readonly description: string
+  readonly ttlMs: number
+  readonly waitMs: number
+  readonly value: string
+  readonly signal: AbortSignal | undefined
+}
+
+/** @throws {StoreError} as `Client.lock` */
+export async function takeLock(
+  components: CoordinationComponents,
+  groups: WaiterGroups,
+  kind: 'lock' | 'elect',
+  name: string,
+  options: LockOptions = {}
+): Promise<Lock> {
+  refuseUnknownNames(options, LOCK_NAMES)
+  const key = coordinationKey(kind, name)
+  const { value = '', waitMs = Infinity } = options
+  const ttlMs = optionChecks.integer(options.ttlMs ?? TTL_MS, 'ttlMs', 100, LOCK_TTL_MS_MAX)
+  if (waitMs !== Infinity) optionChecks.integer(waitMs, 'waitMs', 0, Number.MAX_SAFE_INTEGER)
+  optionChecks.text(value, 'value', 1000)
+  const request = {
+    key,
+    description: `${kind === 'lock' ? 'lock' : 'leadership of'} '${name}'`,
+    ttlMs,
+    waitMs,
+    value,
+    signal: callSignal(options)
+  }
+
+  const group = groups.get(key) ?? new WaiterGroup(components, key)
+  groups.set(key, group)
+  const holder = group.enter()
+  try {
+    return await new LockCall(components, request, group, holder).run()
+  } finally {
+    if (group.leave(holder)) groups.delete(key)
+  }
+}
+
+/** Returns the `value` of the current leader, or undefined if there is no leader. */
+export async function readLeader(
+  { read }: CoordinationComponents,
+  name: string,
+  options: CallOptions | undefined
+): Promise<string | undefined> {
+  const record = decodeLock((await read([coordinationKey('elect', name)], options))[0])
+  return isHeld(record) ? record.value : undefined
+}
+
+/** One call of `lock` or `elect`. */
+class LockCall {
+  readonly #components: CoordinationComponents
+  readonly #request: LockRequest
+  readonly #group: WaiterGroup
+  readonly #holder: string
+  readonly #until: number
+  /** Aborted when the call has failed or is cancelled. */
+  readonly #calling = new AbortController()
+  /** Aborted together with `#calling`, and also when `waitMs` has passed. */
+  readonly #waiting = new AbortController()
+  #refusal: LockRefusal = { ticket: null, value: '' }
+  /** True if the cluster may have recorded this call as the holder or as a waiter. */
+  #mustRelease = false
+  #lockout: StoreError | undefined
+
+  constructor(components: CoordinationComponents, request: LockRequest, group: WaiterGroup, holder: string) {
+    this.#components = components
+    this.#request = request
+    this.#group = group
+    this.#holder = holder
+    this.#until = components.clock.now() + request.waitMs
+  }
+
+  async run(): Promise<Lock> {
+    const { clock, closing } = this.#components
+    const { waitMs, signal } = this.#request
+    const signals = signal === undefined ? [closing] : [closing, signal]
+    // Release synchronously, because a closing client waits only for the requests that have already started.
+    const cleanups = signals.map(source =>
+      whenAborted(source, () => {
+        this.#giveUp()
+      })
+    )
+    cleanups.push(
+      this.#components.onLockout(error => {
+        this.#lockout = error
+        this.#giveUp()
+      })
+    )
+    if (waitMs > 0 && waitMs < Infinity)
+      cleanups.push(
+        clock.setTimer(waitMs, () => {
+          this.#waiting.abort()
+        })
+      )
+    try {
+      this.#checkCancelled()
+      const grant = await this.#acquire()
+      this.#checkCancelled()
+      return new HeldLock(this.#components, grant, signals)
+    } catch (error) {
+      this.#giveUp()
+      throw error
+    } finally {
+      for (const cleanup of cleanups) cleanup()
+    }
+  }
+
+  async #acquire(): Promise<Grant> {
+    const { clock } = this.#components
+    const { key, ttlMs, waitMs, description } = this.#request
+    const [holder, waiting] = [this.#holder, this.#waiting.signal]
+    if (waitMs > 0 && !this.#group.isAdmitted(holder)) {
+      await this.#group.admission(holder, waiting)
+      this.#checkWaiting()
+    }
+    for (;;) {
+      const leftMs = startLease(clock, ttlMs)
+      const result = await this.#take()
+      if (result instanceof StoreError) {
+        if (!this.#isOver) await delay(clock, RETRY_MS, waiting)
+        this.#checkWaiting(result)
+      } else if (result.value !== true) {
+        this.#refusal = result.value
+        if (waitMs === 0) this.#mustRelease = false
+        this.#checkWaiting()
+        await (result.value.ticket === null
+          ? delay(clock, QUEUE_FULL_RETRY_MS, waiting)
+          : this.#group.sleep(holder, result.version, waiting))
+        this.#checkWaiting()
+      } else if (leftMs() > 0) {
+        return { key, holder, ttlMs, token: result.version, leftMs }
+      } else {
+        const message = `the cluster took so long to respond that the ${description} may already have expired: set ttlMs higher than ${ttlMs}`
+        this.#checkWaiting(new StoreError('STORE_DEADLINE_EXCEEDED', message, { definite: false }))
+      }
+    }
+  }
+
+  /** Returns the result, or a transient error. */
+  async #take(): Promise<{ readonly value: true | LockRefusal; readonly version: number } | StoreError> {
+    const { clock, run, attemptTimeoutMs } = this.#components
+    const { key, ttlMs, value, waitMs } = this.#request
+    const input: TakeInput = {
+      key,
+      holder: this.#holder,
+      act: 'take',
+      ttlMs,
+      value,
+      wait: waitMs > 0,
+      ticket: this.#refusal.ticket
+    }
+    const deadlineMs = Math.min(
+      this.#components.deadlineMs,
+      Math.max(attemptTimeoutMs, Math.ceil(this.#until - clock.now()))
+    )
+    const hadToRelease = this.#mustRelease
+    this.#mustRelease = true
+    try {
+      return await run<true | LockRefusal>(`${BUILT_IN}lock`, input, {
+        tag: key,
+        signal: this.#calling.signal,
+        deadlineMs
+      })
+    } catch (error) {
+      if (!(error instanceof StoreError)) throw error
+      if (error.definite) this.#mustRelease &&= hadToRelease
+      this.#checkCancelled(error.definite)
+      if (isTransient(error)) return error
+      throw error
+    }
+  }
+
+  get #isOver(): boolean {
+    return this.#waiting.signal.aborted || this.#components.clock.now() >= this.#until
+  }
+
+  /** @throws {StoreError} STORE_CLOSED; STORE_ABORTED; the error of a lockout */
+  #checkCancelled(definite = true): void {
+    const { signal, description } = this.#request
+    if (signal?.aborted === true)
+      throw new StoreError('STORE_ABORTED', `waiting for the ${description} was aborted by its signal`, {
+        definite,
+        cause: signal.reason
+      })
+    if (this.#components.closing.aborted) throw new StoreError('STORE_CLOSED', 'the client was closed', { definite })
+    if (this.#lockout !== undefined) throw new StoreError(this.#lockout.code, this.#lockout.message, { definite })
+  }
+
+  /**
+   * @param failure the error to throw if `waitMs` has passed
+   * @throws {StoreError} as `#checkCancelled`; STORE_DEADLINE_EXCEEDED
+   */
+  #checkWaiting(failure?: StoreError): void {
+    this.#checkCancelled()
+    if (!this.#isOver) return
+    const { description, waitMs } = this.#request
+    const holder = this.#refusal.value === '' ? 'another client' : this.#refusal.value
+    throw (
+      failure ??
+      new StoreError(
+        'STORE_DEADLINE_EXCEEDED',
+        `${holder} holds the ${description}${waitMs === 0 ? '' : `, and did not release it within ${waitMs} ms`}`
+      )
+    )
+  }
+
+  #giveUp(): void {
+    this.#calling.abort()
+    this.#waiting.abort()
+    if (this.#mustRelease) abandon(this.#components, { key: this.#request.key, holder: this.#holder })
+    this.#mustRelease = false
+  }
+}

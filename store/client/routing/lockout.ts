@@ -1,0 +1,71 @@
+/**
+ * Decides when a client is locked out of its cluster for good, so that operations without a deadline can end.
+ *
+ * An outage never counts, because the nodes may come back. A lockout needs evidence that they will not: every member has
+ * failed, and a member or a seed has rejected the client (node-health.ts). A rejection can pass too, as when a token
+ * function fails once or an address changes hands during a restart. So the evidence must last for the client's
+ * `deadlineMs`, while the client keeps asking for a view.
+ *
+ * Pure: time is an argument.
+ */
+import type { StoreError } from '../../errors.ts'
+import type { NodeHealth, Rejection } from './node-health.ts'
+import type { Router } from './router.ts'
+
+/** How often the nodes are asked for a view before the evidence counts. */
+const CHECKS = 10
+
+interface LockoutHost {
+  /** Asks the known nodes for a view. */
+  readonly refresh: (now: number) => void
+  readonly lockedOut: (rejection: Rejection) => void
+}
+
+/** Receives the error of a lockout. */
+export type LockoutListener = (error: StoreError) => void
+
+/** Returns the reason why the client cannot use any node now, unless that is only an outage. */
+export function findRejection({ members, seeds, view }: Router, health: NodeHealth): Rejection | undefined {
+  if (view === undefined || members.some(address => health.lastFailure(address) === undefined)) return undefined
+  for (const address of members) if (health.rejection(address) !== undefined) return health.rejection(address)
+  // That a seed was closed says nothing about the members.
+  return seeds.map(address => health.rejection(address)).find(found => found && found.code !== 'STORE_CLOSED')
+}
+
+export class Lockout {
+  /** When `review` must be called, at the latest. */
+  wakeAt = Infinity
+  readonly #router: Router
+  readonly #health: NodeHealth
+  readonly #patienceMs: number
+  readonly #host: LockoutHost
+  /** When the evidence was first seen. */
+  #since: number | undefined
+
+  constructor(router: Router, health: NodeHealth, patienceMs: number, host: LockoutHost) {
+    this.#router = router
+    this.#health = health
+    this.#patienceMs = patienceMs
+    this.#host = host
+  }
+
+  /** Called at `wakeAt`, and whenever a node may have failed. */
+  review(now: number): void {
+    const rejection = findRejection(this.#router, this.#health)
+    if (rejection === undefined) return this.reset()
+    if (this.#since === undefined || this.#health.respondedAt > this.#since) this.#since = now
+    const endsAt = this.#since + this.#patienceMs
+    if (now >= endsAt) {
+      this.reset()
+      return this.#host.lockedOut(rejection)
+    }
+    if (now >= this.wakeAt) this.#host.refresh(now)
+    else if (this.wakeAt < Infinity) return
+    this.wakeAt = Math.min(endsAt, now + this.#patienceMs / CHECKS)
+  }
+
+  reset(): void {
+    this.#since = undefined
+    this.wakeAt = Infinity
+  }
+}

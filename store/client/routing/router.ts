@@ -1,0 +1,306 @@
+/**
+ * Chooses the nodes for a request: the partition's leader if it is known, and otherwise the nodes that may be the
+ * leader.
+ *
+ * The agreed placement lists the replicas of each partition, and responses reveal which of them leads. Former replicas
+ * still serve a partition during a handover, so they are the last candidates. Addresses that have failed recently are
+ * tried after all others.
+ *
+ * Pure.
+ */
+import type { Address } from '../../../membership/environment/index.ts'
+import type { StoreId } from '../../../membership/model/index.ts'
+import { isPartitionCount, partitionOf, routingKey, type PartitionIndex, type Placement } from '../../../ring/index.ts'
+import { type AgreedState, decodeAgreedState } from '../../protocol/agreed-state.ts'
+import type { ClusterView } from '../../protocol/client-messages.ts'
+import { clusterNumber, NO_CLUSTER } from '../../protocol/cluster-number.ts'
+import { StoreError } from '../../errors.ts'
+import { commonPrefix, type KeyRange } from '../../protocol/key-range.ts'
+import { FIRST_LEVEL } from '../../protocol/levels.ts'
+import type { NodeHealth } from './node-health.ts'
+
+/** Maximum number of former members that are remembered. */
+const FORMER_MAX = 1000
+
+/**
+ * Decodes the agreed state in a view.
+ * @throws {StoreError} STORE_INVALID_MESSAGE
+ */
+export function readState(view: ClusterView): AgreedState {
+  const state = decodeAgreedState(view.state)
+  if (!isPartitionCount(state.partitions))
+    throw new StoreError('STORE_INVALID_MESSAGE', `a view with ${state.partitions} partitions`)
+  return state
+}
+
+export class Router {
+  /** The current addresses of the seeds. */
+  seeds: readonly Address[] = []
+  readonly #health: NodeHealth
+  #view: ClusterView | undefined
+  #cluster = NO_CLUSTER
+  /** Undefined before the genesis epoch, when nothing is stored yet (rule S1). */
+  #placement: Placement | undefined
+  #partitions = 0
+  #level = FIRST_LEVEL
+  /** The stores that forced recoveries have given up on. They get no requests, and their views are ignored. */
+  #abandoned: ReadonlySet<string> = new Set()
+  /** The addresses in the view, ordered by store ID. */
+  #members: readonly Address[] = []
+  #memberSet: ReadonlySet<Address> = new Set()
+  /** By partition, the last known leader. */
+  readonly #leaders = new Map<number, Address>()
+  /** The addresses of former members, oldest first. Invariant: size <= FORMER_MAX, and none belongs to a member. */
+  readonly #formerAddresses = new Set<Address>()
+  /** The last address of each store that has left, oldest first. */
+  readonly #lastAddressByStore = new Map<StoreId, Address>()
+
+  /** All partitions, grouped by their probable leaders. Undefined after a change to `#leaders` or to the view. */
+  #groups: readonly (readonly number[])[] | undefined
+  /** Counts the anchors that were chosen. */
+  #anchors = 0
+
+  constructor(health: NodeHealth) {
+    this.#health = health
+  }
+
+  /** The newest view that was installed. */
+  get view(): ClusterView | undefined {
+    return this.#view
+  }
+
+  /** The number of this client's cluster (cluster-number.ts); NO_CLUSTER before the first view. */
+  get cluster(): number {
+    return this.#cluster
+  }
+
+  /** True if this cluster number belongs to another cluster. A node that has not joined yet sends NO_CLUSTER. */
+  isForeign(cluster: number): boolean {
+    return cluster !== this.#cluster && cluster !== NO_CLUSTER && this.#cluster !== NO_CLUSTER
+  }
+
+  /** The cluster's level in the newest view. */
+  get level(): number {
+    return this.#level
+  }
+
+  get members(): readonly Address[] {
+    return this.#members
+  }
+
+  /** The addresses of former members, newest first. The cluster may have nodes there again. */
+  get former(): readonly Address[] {
+    return [...this.#formerAddresses].reverse()
+  }
+
+  /** True once the cluster has a placement, so that requests can be routed. */
+  get ready(): boolean {
+    return this.#placement !== undefined
+  }
+
+  /**
+   * Installs a view, unless it is older than the current view.
+   * @returns true if the view is newer
+   * @throws {StoreError} STORE_INVALID_MESSAGE if the view belongs to another cluster, or its state cannot be decoded
+   */
+  install(view: ClusterView): boolean {
+    const before = this.#view
+    if (before !== undefined && view.clusterId !== before.clusterId) {
+      throw new StoreError(
+        'STORE_INVALID_MESSAGE',
+        `a view of cluster ${view.clusterId}, but this client belongs to ${before.clusterId}`
+      )
+    }
+    // Such a view continues a history that a forced recovery has ended, whatever its epoch (rule S14).
+    if (Object.keys(view.addresses).some(storeId => this.#abandoned.has(storeId))) return false
+    if (before !== undefined && view.epoch <= before.epoch) {
+      // An old view may come from a node that was evicted during a network split. It has the addresses of the nodes on
+      // that side.
+      this.#recordDeparted(view, before)
+      return false
+    }
+    const state = readState(view)
+    if (before !== undefined && state.partitions !== this.#partitions) {
+      throw new StoreError(
+        'STORE_INVALID_MESSAGE',
+        `a view with ${state.partitions} partitions, but this cluster has ${this.#partitions}`
+      )
+    }
+    this.#view = view
+    this.#groups = undefined
+    this.#cluster = clusterNumber(view.clusterId)
+    this.#placement = state.placement
+    this.#abandoned = new Set(state.abandoned)
+    this.#partitions = state.partitions
+    this.#level = state.controls.level
+    const [membersBefore, memberSetBefore] = [this.#members, this.#memberSet]
+    this.#members = Object.keys(view.addresses)
+      .sort()
+      .map(storeId => view.addresses[storeId]!)
+    this.#memberSet = new Set(this.#members)
+    for (const address of this.#members) if (!memberSetBefore.has(address)) this.#health.joined(address)
+    for (const address of membersBefore) if (!this.#memberSet.has(address)) this.#formerAddresses.add(address)
+    for (const address of this.#formerAddresses)
+      if (this.#memberSet.has(address) || this.#formerAddresses.size > FORMER_MAX) this.#formerAddresses.delete(address)
+    if (before !== undefined) this.#recordDeparted(before, view)
+    for (const storeId of this.#lastAddressByStore.keys())
+      if (view.addresses[storeId] !== undefined || this.#abandoned.has(storeId))
+        this.#lastAddressByStore.delete(storeId)
+    for (const [partition, leader] of this.#leaders) if (!this.#memberSet.has(leader)) this.#leaders.delete(partition)
+    return true
+  }
+
+  /** Records the stores that are in the earlier view but not in the current view. */
+  #recordDeparted(earlier: ClusterView, current: ClusterView): void {
+    for (const [storeId, address] of Object.entries(earlier.addresses)) {
+      if (current.addresses[storeId] !== undefined) continue
+      this.#lastAddressByStore.delete(storeId as StoreId)
+      this.#lastAddressByStore.set(storeId as StoreId, address)
+      if (this.#lastAddressByStore.size > FORMER_MAX)
+        this.#lastAddressByStore.delete(this.#lastAddressByStore.keys().next().value!)
+    }
+  }
+
+  /**
+   * The last address of a store that has left. If it is only cut off, it may still serve partitions whose quorum is on
+   * its side.
+   */
+  departed(storeId: StoreId): Address | undefined {
+    return this.#lastAddressByStore.get(storeId)
+  }
+
+  isDeparted(address: Address): boolean {
+    return !this.isMember(address) && [...this.#lastAddressByStore.values()].includes(address)
+  }
+
+  isMember(address: Address): boolean {
+    return this.#memberSet.has(address)
+  }
+
+  /** The number of partitions. Needs a view. */
+  get partitions(): number {
+    return this.#partitions
+  }
+
+  /** The partition of a key. Needs a view. */
+  partitionOf(key: Uint8Array): number {
+    return partitionOf(key, this.#partitions)
+  }
+
+  /**
+   * The partitions that may have keys of a range, grouped by their probable leaders. That is a single partition if the
+   * range fixes the `{tag}`, and otherwise all. Needs a view.
+   */
+  groupsOf(range: KeyRange): readonly (readonly number[])[] {
+    const prefix = commonPrefix(range)
+    const hasTag = routingKey(prefix).length < prefix.length
+    if (hasTag) return [[this.partitionOf(prefix)]]
+    return (this.#groups ??= this.groupByLeader(Array.from({ length: this.#partitions }, (_, partition) => partition)))
+  }
+
+  /**
+   * Groups partitions by their last known leader, or else by their first replica that is in the cluster. An unreachable
+   * leader still gets its own group, because one relay or one successor probably serves many of its partitions.
+   */
+  groupByLeader(partitions: readonly number[]): number[][] {
+    const groups = new Map<Address | undefined, number[]>()
+    for (const partition of partitions) {
+      const leader = this.#leaders.get(partition) ?? this.#memberReplicas(partition)[0]
+      const group = groups.get(leader)
+      if (group === undefined) groups.set(leader, [partition])
+      else group.push(partition)
+    }
+    return [...groups.values()]
+  }
+
+  /**
+   * Chooses the partition by which a group's request is routed. It rotates, because a node's metrics charge the whole
+   * scan to that partition.
+   */
+  anchorOf(group: readonly number[]): number {
+    return group[this.#anchors++ % group.length]!
+  }
+
+  /** Estimates the fraction of partitions that a node replicates, given that it leads this many. */
+  shareHeld(partitionsLed: number): number {
+    const shareLed = Math.max(partitionsLed / this.#partitions, 1 / this.#members.length)
+    return Math.min(1, shareLed * Math.max(1, this.slots(0).length))
+  }
+
+  /** The partitions that may have keys with a prefix. Needs a view. */
+  partitionsOfPrefix(prefix: Uint8Array): number[] {
+    // All keys with a prefix that contains a whole tag are routed by that tag.
+    if (routingKey(prefix) !== prefix) return [this.partitionOf(prefix)]
+    return Array.from({ length: this.#partitions }, (_, partition) => partition)
+  }
+
+  /** The address to try first. Most requests need no other, so no list is built if the leader is known. */
+  first(partition: number): Address | undefined {
+    return this.leader(partition) ?? this.candidates(partition)[0]
+  }
+
+  /** The last known leader of the partition, unless it is suspect. */
+  leader(partition: number): Address | undefined {
+    const leader = this.#leaders.get(partition)
+    return leader === undefined || this.#health.isSuspect(leader) ? undefined : leader
+  }
+
+  /** All addresses that may serve the partition, best first and without duplicates. */
+  candidates(partition: number): Address[] {
+    const found = new Set<Address>()
+    const leader = this.#leaders.get(partition)
+    if (leader !== undefined) found.add(leader)
+    for (const storeId of this.#holders(partition)) {
+      const address = this.#view?.addresses[storeId]
+      if (address !== undefined) found.add(address)
+    }
+    if (!this.#health.hasSuspects) return [...found]
+    const all = [...found]
+    return [
+      ...all.filter(address => !this.#health.isSuspect(address)),
+      ...all.filter(address => this.#health.isSuspect(address))
+    ]
+  }
+
+  /** The addresses of the partition's replicas that are members and are not suspect. */
+  replicas(partition: number): Address[] {
+    return this.#memberReplicas(partition).filter(address => !this.#health.isSuspect(address))
+  }
+
+  /** The addresses of the partition's suspect replicas. */
+  suspects(partition: number): Address[] {
+    return this.#memberReplicas(partition).filter(address => this.#health.isSuspect(address))
+  }
+
+  #memberReplicas(partition: number): Address[] {
+    return this.slots(partition).flatMap(({ address }) => address ?? [])
+  }
+
+  /** The stores to which the placement assigns the partition. A store that is not a member has no address. */
+  slots(partition: number): { readonly storeId: StoreId; readonly address: Address | undefined }[] {
+    return (this.#placement?.seats(partition as PartitionIndex) ?? []).map(storeId => ({
+      storeId,
+      address: this.#view?.addresses[storeId]
+    }))
+  }
+
+  *#holders(partition: number): Generator<StoreId> {
+    if (this.#placement === undefined) return
+    yield* this.#placement.seats(partition as PartitionIndex)
+    yield* this.#placement.formerHolders(partition as PartitionIndex)
+  }
+
+  /** Records a node that responded as the partition's leader, or that a redirect named. */
+  learnLeader(partition: number, address: Address): void {
+    if (this.#leaders.get(partition) === address) return
+    this.#leaders.set(partition, address)
+    this.#groups = undefined
+  }
+
+  /** Records that a node does not lead the partition, or is unreachable. */
+  forgetLeader(partition: number, address: Address): void {
+    if (this.#leaders.get(partition) !== address) return
+    this.#leaders.delete(partition)
+    this.#groups = undefined
+  }
+}

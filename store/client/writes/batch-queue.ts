@@ -1,0 +1,136 @@
+/**
+ * Decides when a client sends its atomic batches across partitions.
+ *
+ * Such a batch takes two round trips, and costs two log entries per partition. Sent all at once, large batches would
+ * time out together. So a batch whose turn has come (write-order.ts) waits until few enough partitions have work in
+ * flight.
+ *
+ * Waiting behind batches that succeed is backpressure, not an outage. The client's default deadline therefore starts
+ * again whenever a batch commits, until a batch times out. A `deadlineMs` that was given to the call always counts from
+ * the call.
+ *
+ * Owns a timer and a signal listener for each waiting batch.
+ */
+import { whenAborted } from '../../../membership/base/index.ts'
+import type { Clock } from '../../../membership/environment/index.ts'
+import { callSignal } from '../../validation.ts'
+import { StoreError } from '../../errors.ts'
+import { callDeadlineMs, type CallOptions, CLIENT_LIMITS, type FilledSessionOptions } from '../options.ts'
+
+/** Maximum sum of the partitions of all batches in flight. A single batch may have more. */
+const PARTS_IN_FLIGHT_MAX = 1024
+
+/** A batch in many partitions is about three times the work of plain writes, so its default deadline is longer. */
+const WIDE_BATCH = Object.freeze({ freeParts: 64, partMs: 20 })
+
+type Limits = Pick<FilledSessionOptions, 'deadlineMs' | 'operationsWaitingMax'>
+
+interface QueuedBatch {
+  /** The number of its partitions. */
+  readonly parts: number
+  readonly start: () => void
+}
+
+export class BatchQueue {
+  readonly #clock: Clock
+  readonly #limits: Limits
+  /** In order of arrival. */
+  readonly #waiting = new Set<QueuedBatch>()
+  #partsInFlight = 0
+  #committedAt = -Infinity
+  #timedOutAt = -Infinity
+  /** How long the last successful batch was in flight. */
+  #commitMs = 0
+
+  constructor(clock: Clock, limits: Limits) {
+    this.#clock = clock
+    this.#limits = limits
+  }
+
+  /**
+   * Calls `send` with the remaining time when there is room for the batch.
+   * @param calledAt when its deadline starts
+   * @throws {StoreError} STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_OVERLOADED; STORE_INVALID_OPTIONS
+   */
+  async run<T>(
+    parts: number,
+    calledAt: number,
+    options: CallOptions | undefined,
+    send: (options: CallOptions) => Promise<T>
+  ): Promise<T> {
+    const extraMs = Math.max(0, parts - WIDE_BATCH.freeParts) * WIDE_BATCH.partMs
+    const deadlineMs = callDeadlineMs(options, Math.min(CLIENT_LIMITS.deadlineMaxMs, this.#limits.deadlineMs + extraMs))
+    const signal = callSignal(options)
+    const remainingMs = (): number => {
+      const isExtended = options?.deadlineMs === undefined && this.#timedOutAt < calledAt
+      const from = isExtended ? Math.max(calledAt, this.#committedAt) : calledAt
+      return Math.min(deadlineMs, Math.ceil(from + deadlineMs - this.#clock.now()))
+    }
+    const mustWait = this.#waiting.size > 0 || !this.#fits(parts)
+    if (mustWait) await this.#wait(parts, remainingMs, signal)
+    else this.#partsInFlight += parts
+    try {
+      const leftMs = remainingMs()
+      // In a long queue, every batch would otherwise be sent just before its deadline, and none would commit.
+      const isTooLate = leftMs <= Math.min(2 * this.#commitMs, deadlineMs / 2)
+      if (isTooLate && (mustWait || leftMs < deadlineMs)) throw new StoreError('STORE_DEADLINE_EXCEEDED', STILL_WAITING)
+      const sentAt = this.#clock.now()
+      const result = await send({ deadlineMs: Math.max(1, leftMs), signal })
+      this.#committedAt = this.#clock.now()
+      this.#commitMs = this.#committedAt - sentAt
+      return result
+    } catch (error) {
+      if (options?.deadlineMs === undefined && isTimeout(error)) this.#timedOutAt = this.#clock.now()
+      throw error
+    } finally {
+      this.#partsInFlight -= parts
+      this.#startWaiting()
+    }
+  }
+
+  #fits(parts: number): boolean {
+    return this.#partsInFlight === 0 || this.#partsInFlight + parts <= PARTS_IN_FLIGHT_MAX
+  }
+
+  /** Resolves once the batch counts as in flight. */
+  #wait(parts: number, remainingMs: () => number, signal: AbortSignal | undefined): Promise<void> {
+    const aborted = (): StoreError =>
+      new StoreError('STORE_ABORTED', 'the batch was aborted before it was sent', { cause: signal?.reason })
+    if (signal?.aborted === true) throw aborted()
+    if (this.#waiting.size >= this.#limits.operationsWaitingMax)
+      throw new StoreError('STORE_OVERLOADED', 'too many batches are waiting in this client: await some of them first')
+    return new Promise((resolve, reject) => {
+      const stop = (error?: StoreError): void => {
+        cancelTimer()
+        unlisten?.()
+        this.#waiting.delete(batch)
+        if (error === undefined) return resolve()
+        reject(error)
+        this.#startWaiting()
+      }
+      const onTimer = (): void => {
+        if (remainingMs() > 0) cancelTimer = this.#clock.setTimer(remainingMs(), onTimer)
+        else stop(new StoreError('STORE_DEADLINE_EXCEEDED', STILL_WAITING))
+      }
+      let cancelTimer = this.#clock.setTimer(remainingMs(), onTimer)
+      const unlisten = signal === undefined ? undefined : whenAborted(signal, () => stop(aborted()))
+      const batch = { parts, start: stop }
+      this.#waiting.add(batch)
+    })
+  }
+
+  #startWaiting(): void {
+    for (const next of this.#waiting) {
+      if (!this.#fits(next.parts)) break
+      this.#partsInFlight += next.parts
+      next.start()
+    }
+  }
+}
+
+const isTimeout = (error: unknown): boolean =>
+  error instanceof StoreError && (error.code === 'STORE_DEADLINE_EXCEEDED' || error.code === 'PARTITION_UNAVAILABLE')
+
+const STILL_WAITING =
+  'the batch was still waiting for earlier batches of this client near its deadline. ' +
+  'Start fewer at the same time, set a longer deadline, or use atomic: false for bulk loading'

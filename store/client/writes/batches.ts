@@ -1,0 +1,178 @@
+/**
+ * Writes the batches of a client, once their keys and values are bytes.
+ *
+ * A batch within one partition is a plain write. A batch across partitions, or with checks, a lock or an ephemeral
+ * key, is a transaction without reads. With `atomic: false`, or if it is too large for a transaction, it is one plain
+ * write per partition, and the writes to a node share a `load` request (../../protocol/bundles.ts).
+ *
+ * Owns the queue of atomic batches.
+ */
+import type { Clock } from '../../../membership/environment/index.ts'
+import { optionChecks } from '../../validation.ts'
+import { StoreError } from '../../errors.ts'
+import { isWrite, type Operation, stepsBytes, type TransactionStep } from '../../protocol/client-messages.ts'
+import { splitTransaction, type TransactionPart } from '../../protocol/transaction-parts.ts'
+import { WIRE_LIMITS } from '../../protocol/wire-limits.ts'
+import type { WarnOnce } from '../../warnings.ts'
+import { CHECKS, mergeChecks, type WithChecks } from './batch-checks.ts'
+import { BatchQueue } from './batch-queue.ts'
+import type { EphemeralKeys } from './ephemeral-keys.ts'
+import type { Fence } from './fence.ts'
+import type { IgnoredOptions } from './ignored-options.ts'
+import {
+  type BatchOptions,
+  type CallOptions,
+  CLIENT_LIMITS,
+  type FilledSessionOptions,
+  refuseMisspelt
+} from '../options.ts'
+import { type BatchEntry, type ByteWriteOptions, checkStep, operationOf } from '../requests.ts'
+import type { Runner } from '../calls/runner.ts'
+import { commit, sizeProblem, startTime } from '../transactions/commit.ts'
+import { commitGuarded, isGuarded } from '../transactions/guarded-commit.ts'
+import { VERSIONS } from '../versions.ts'
+
+export type ByteBatchOptions = ByteWriteOptions & BatchOptions & WithChecks
+
+/** The parts of an open client that a write needs. */
+export interface Writer {
+  readonly runner: Runner
+  readonly ephemeral: EphemeralKeys
+}
+
+type Send = (startedAt: number, options: CallOptions) => Promise<Map<number, number> | undefined>
+
+export class Batches {
+  readonly #clock: Clock
+  readonly #warn: WarnOnce
+  readonly #ignored: IgnoredOptions
+  readonly #queue: BatchQueue
+
+  constructor(clock: Clock, warn: WarnOnce, ignored: IgnoredOptions, options: FilledSessionOptions) {
+    this.#clock = clock
+    this.#warn = warn
+    this.#ignored = ignored
+    this.#queue = new BatchQueue(clock, options)
+  }
+
+  /** @throws {StoreError} as `Client.batch` */
+  async write(
+    { runner, ephemeral }: Writer,
+    entries: readonly BatchEntry[],
+    fences: ReadonlySet<Fence>,
+    options?: ByteBatchOptions
+  ): Promise<void> {
+    const { unknown } = this.#ignored
+    refuseMisspelt(options, unknown)
+    this.#ignored.hookOperations(entries, options)
+    const atomic = options?.atomic === undefined ? undefined : optionChecks.boolean(options.atomic, 'atomic')
+    // The caller's operations already have the conditions and TTL of the batch. Those that a hook added must not get
+    // them (chained-batch.ts).
+    const operations = entries.map(entry => operationOf(entry, unknown))
+    const checks = options?.[CHECKS] ?? []
+    const steps = checks.length === 0 ? operations : mergeChecks(operations, checks)
+    for (const step of steps) checkStep(step, options)
+    const parts = splitTransaction(steps, runner.router.partitions)
+    if (isGuarded(operations, fences)) {
+      if (atomic === false) optionChecks.fail('a batch with a lock or with ephemeral keys cannot have atomic: false')
+      return await this.#writeAtomically(runner, steps, parts, options, (startedAt, call) => {
+        const remainingMs = runner.countdown(call)
+        return commitGuarded(runner, ephemeral, { steps, fences, startedAt }, () => ({
+          ...call,
+          deadlineMs: remainingMs()
+        }))
+      })
+    }
+    if (parts.length <= 1 && checks.length === 0) return await writeParts(runner, parts, options)
+
+    const isConditional = checks.length > 0 || operations.some(({ ifVersion }) => ifVersion !== undefined)
+    if (atomic === false && parts.length > 1) {
+      if (isConditional) optionChecks.fail('a batch with conditions in several partitions cannot have atomic: false')
+      return await writeParts(runner, parts, options)
+    }
+    const problem = sizeProblem(steps)
+    if (problem === undefined)
+      return await this.#writeAtomically(runner, steps, parts, options, (startedAt, call) =>
+        commit(runner, { steps, parts, startedAt }, call)
+      )
+    if (atomic === true || isConditional)
+      throw new StoreError('TRANSACTION_TOO_LARGE', `the batch is too large to be atomic: ${problem}`)
+    this.#warn(
+      'large batch',
+      `a batch is too large to be atomic across partitions, so it is atomic only within each partition: ${problem}. ` +
+        'Pass atomic: false to accept that, or atomic: true to have such batches rejected'
+    )
+    await writeParts(runner, parts, options)
+  }
+
+  async #writeAtomically(
+    runner: Runner,
+    steps: readonly TransactionStep[],
+    parts: readonly TransactionPart[],
+    options: ByteBatchOptions | undefined,
+    send: Send
+  ): Promise<void> {
+    const startedAt = startTime(this.#clock)
+    const keys = steps.map(({ key }) => key)
+    const logIndexes = await runner.order.run(keys, options, since =>
+      this.#queue.run(parts.length, since, options, call => send(startedAt, call))
+    )
+    const versions = options?.[VERSIONS]
+    if (versions === undefined) return
+    if (logIndexes === undefined) {
+      const message =
+        'the batch was written, but its response was lost for so long that its versions are no longer known'
+      throw new StoreError('OPERATION_EXPIRED', message, { definite: false })
+    }
+    for (const { partition, indexes } of parts) {
+      for (const index of indexes) {
+        const step = steps[index]!
+        versions[index] = step.kind === 'check' ? step.ifVersion : logIndexes.get(partition)!
+      }
+    }
+  }
+}
+
+/** @throws {StoreError} STORE_INVALID_VALUE for too much in one partition */
+function checkPart(operations: number, bytes: number): void {
+  const refuse = (limit: string): never => {
+    throw new StoreError('STORE_INVALID_VALUE', `a batch has at most ${limit} for one partition`)
+  }
+  if (operations > WIRE_LIMITS.operationsPerWriteMax) refuse(`${WIRE_LIMITS.operationsPerWriteMax} operations`)
+  if (bytes > CLIENT_LIMITS.writeBytesMax) refuse(`${CLIENT_LIMITS.writeBytesMax} bytes`)
+}
+
+/**
+ * Writes each part with its own request, and waits for all of them.
+ * @throws {StoreError} one error for all partitions, definite only if nothing was written in any of them
+ */
+async function writeParts(
+  runner: Runner,
+  parts: readonly TransactionPart[],
+  options: ByteBatchOptions | undefined
+): Promise<void> {
+  if (parts.length === 0) return
+  const load = parts.length > 1 || options?.atomic === false ? Symbol('load') : undefined
+  const calls = parts.map(({ partition, steps }) => {
+    const operations: Operation[] = steps.filter(isWrite)
+    const bytes = stepsBytes(operations)
+    checkPart(operations.length, bytes)
+    return { payload: { kind: 'write', operations, isBatch: true, load } as const, partition, bytes }
+  })
+  const versions = options?.[VERSIONS]
+  const failures: StoreError[] = []
+  for (const [position, outcome] of (await runner.performAll(calls, options)).entries()) {
+    if (outcome instanceof StoreError) failures.push(outcome)
+    else if (versions !== undefined && outcome.kind === 'written')
+      for (const index of parts[position]!.indexes) versions[index] = outcome.seq
+  }
+  const [first] = failures
+  if (first === undefined) return
+  if (parts.length === 1) throw first
+  const definite = failures.length === parts.length && failures.every(failure => failure.definite)
+  throw new StoreError(
+    first.code,
+    `${failures.length} of the batch's ${parts.length} partitions failed; the first: ${first.message}`,
+    { definite, waitingFor: first.waitingFor, cause: failures.length === 1 ? first : new AggregateError(failures) }
+  )
+}

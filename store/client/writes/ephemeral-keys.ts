@@ -1,0 +1,237 @@
+/**
+ * The client's side of ephemeral keys (../../docs/internals/ephemeral-keys.md): it opens a session for the first such
+ * key, renews the session's lease, and ends it when the client closes. A node deletes the keys.
+ *
+ * Only the cluster decides that a session is over. Unlike the holder of a lock, the client keeps trying through an
+ * outage of any length, because the lease does not run while the cluster is down.
+ *
+ * Owns the current session and its heartbeat.
+ */
+import { backoff } from '../../../membership/base/index.ts'
+import { delay } from '../../../membership/environment/index.ts'
+import { StoreError } from '../../errors.ts'
+import type { TransactionStep } from '../../protocol/client-messages.ts'
+import { ENDED, leaseKey, OPEN, SESSION_MAX, stateKey, tieKey } from '../../protocol/ephemeral-records.ts'
+import { keyText } from '../../protocol/key-range.ts'
+import { splitTransaction } from '../../protocol/transaction-parts.ts'
+import { isTransient, RETRY_MS } from '../locks/coordination.ts'
+import type { Fence, FenceCheck } from './fence.ts'
+import type { CallOptions, FilledSessionOptions } from '../options.ts'
+import { awaitShared, readRecord, requireLevel, writeRecords } from '../records.ts'
+import { KEYS_ONLY, readMany } from '../requests.ts'
+import type { Runner } from '../calls/runner.ts'
+import { commit, startTime } from '../transactions/commit.ts'
+import { VERSIONS } from '../versions.ts'
+
+const LEASE_MS = 10_000
+const HEARTBEAT_MS = 2000
+/** Ties are first pruned at this number, and then whenever their number has doubled. */
+const PRUNE_FROM = 1000
+const PRUNE_BATCH = 1000
+
+const NO_VALUE = new Uint8Array(0)
+
+interface EphemeralKeysOwner {
+  readonly lost: (error: StoreError) => void
+  readonly warn: (message: string) => void
+}
+
+type Limits = Pick<FilledSessionOptions, 'deadlineMs' | 'attemptTimeoutMs'>
+
+export class EphemeralKeys {
+  readonly #runner: Runner
+  readonly #owner: EphemeralKeysOwner
+  readonly #limits: Limits
+  #opening: Promise<EphemeralSession> | undefined
+  #session: EphemeralSession | undefined
+  #isClosed = false
+
+  constructor(runner: Runner, owner: EphemeralKeysOwner, limits: Limits) {
+    this.#runner = runner
+    this.#owner = owner
+    this.#limits = limits
+  }
+
+  /** Returns the current session, and opens one if necessary. */
+  async session(options: CallOptions): Promise<EphemeralSession> {
+    const remainingMs = this.#runner.countdown(options)
+    while (!this.#isClosed) {
+      if (this.#session !== undefined) return this.#session
+      this.#opening ??= this.#open().finally(() => {
+        this.#opening = undefined
+      })
+      try {
+        await awaitShared(this.#runner, this.#opening, { ...options, deadlineMs: remainingMs() })
+      } catch (error) {
+        if (!isTransient(error) || remainingMs() <= RETRY_MS) throw error
+        await delay(this.#runner.clock, RETRY_MS)
+      }
+    }
+    throw new StoreError('STORE_CLOSED', 'the client was closed')
+  }
+
+  async #open(): Promise<EphemeralSession> {
+    const runner = this.#runner
+    await requireLevel(runner, 'an ephemeral key')
+    const number = 1 + (Number.parseInt(runner.random.id().slice(0, 13), 16) % SESSION_MAX)
+    const version = await writeRecords(runner, [
+      { kind: 'put', key: stateKey(number), value: OPEN, ifVersion: 0 },
+      { kind: 'put', key: leaseKey(number), value: NO_VALUE, ttlMs: LEASE_MS }
+    ]).catch((cause: StoreError) => {
+      // An empty session may have been opened, but the caller's write has not been sent.
+      throw new StoreError(cause.code, cause.message, { cause, waitingFor: cause.waitingFor })
+    })
+    const session = new EphemeralSession(runner, number, version, cause => {
+      this.#session = undefined
+      const reason = cause?.message ?? `the cluster received no heartbeat for ${LEASE_MS / 1000} s`
+      const message = `this client's ephemeral keys are lost, and must be written again: ${reason}`
+      if (!this.#isClosed) this.#owner.lost(new StoreError('EPHEMERAL_KEYS_LOST', message, { cause }))
+    })
+    if (!this.#isClosed) session.start()
+    return (this.#session = session)
+  }
+
+  /** Ends the session, and waits until its keys are deleted. */
+  async close(): Promise<void> {
+    this.#isClosed = true
+    try {
+      await this.#session?.end(this.#limits)
+    } catch (error) {
+      if (!(error instanceof StoreError)) throw error
+      this.#owner.warn(
+        `the client was closed before its ephemeral keys were deleted, so the cluster will delete them later: ${error.message}`
+      )
+    }
+  }
+}
+
+/** An ephemeral key that the client has written, with the versions of the key and of its tie. */
+interface Tie {
+  readonly key: Uint8Array
+  readonly version: number
+  readonly tieVersion: number
+}
+
+class EphemeralSession implements Fence {
+  readonly #runner: Runner
+  readonly #number: number
+  readonly #check: FenceCheck
+  readonly #onLost: (cause?: StoreError) => void
+  readonly #ties = new Map<string, Tie>()
+  /** Infinity while the ties are being pruned. */
+  #pruneAt = PRUNE_FROM
+  #cancelHeartbeat = (): void => {}
+  #isOver = false
+
+  constructor(runner: Runner, number: number, version: number, onLost: (cause?: StoreError) => void) {
+    this.#runner = runner
+    this.#number = number
+    this.#check = { kind: 'check', key: stateKey(number), ifVersion: version }
+    this.#onLost = onLost
+  }
+
+  start(inMs = HEARTBEAT_MS): void {
+    if (!this.#isOver) this.#cancelHeartbeat = this.#runner.setTimer(inMs, () => void this.#heartbeat())
+  }
+
+  async #heartbeat(): Promise<void> {
+    const runner = this.#runner
+    const steps = [this.#check, { kind: 'put', key: leaseKey(this.#number), value: NO_VALUE, ttlMs: LEASE_MS } as const]
+    const parts = splitTransaction(steps, runner.router.partitions)
+    try {
+      await commit(runner, { steps, parts, startedAt: startTime(runner.clock) }, { deadlineMs: LEASE_MS })
+    } catch (error) {
+      if (!(error instanceof StoreError)) throw error
+      if (error.code === 'CONDITION_FAILED') return this.#lose()
+      return error.code === 'TRANSACTION_CONFLICT' || isTransient(error) ? this.start(RETRY_MS) : this.#lose(error)
+    }
+    this.start()
+    if (this.#ties.size >= this.#pruneAt) await this.#prune()
+  }
+
+  #lose(cause?: StoreError): void {
+    if (this.#isOver) return
+    this.#isOver = true
+    this.#cancelHeartbeat()
+    this.#onLost(cause)
+  }
+
+  check(): FenceCheck {
+    return this.#check
+  }
+
+  /** If the session is lost, the write is repeated in a new one. */
+  async refresh(runner: Runner, { key, ifVersion }: FenceCheck, options: CallOptions): Promise<boolean> {
+    if (!this.#isOver && (await readRecord(runner, key, options)).version === ifVersion) return false
+    this.#lose()
+    return true
+  }
+
+  /** Sets the session number of the ephemeral puts, and appends a tie for each. */
+  tied(steps: readonly TransactionStep[]): TransactionStep[] {
+    const session = this.#number
+    const ties = steps.flatMap(step =>
+      'session' in step ? [{ kind: 'put', key: tieKey(session, step.key), value: step.key } as const] : []
+    )
+    return [...steps.map(step => ('session' in step ? { ...step, session } : step)), ...ties]
+  }
+
+  committed(steps: readonly TransactionStep[], logIndexes: ReadonlyMap<number, number>): void {
+    const versionOf = (key: Uint8Array): number => logIndexes.get(this.#runner.router.partitionOf(key))!
+    const tieVersion = versionOf(this.#check.key)
+    for (const step of steps) {
+      if (!('session' in step)) continue
+      const name = keyText(step.key)
+      // Responses can arrive out of order.
+      if ((this.#ties.get(name)?.tieVersion ?? 0) < tieVersion)
+        this.#ties.set(name, { key: Buffer.from(step.key), version: versionOf(step.key), tieVersion })
+    }
+  }
+
+  /** Deletes the ties of keys that have been deleted or taken over. A long-lived client would accumulate them. */
+  async #prune(): Promise<void> {
+    this.#pruneAt = Infinity
+    const all = [...this.#ties.values()]
+    try {
+      for (let from = 0; from < all.length && !this.#isOver; from += PRUNE_BATCH) {
+        const [ties, versions]: [Tie[], number[]] = [all.slice(from, from + PRUNE_BATCH), []]
+        await readMany(
+          this.#runner,
+          ties.map(({ key }) => key),
+          { [KEYS_ONLY]: true, [VERSIONS]: versions }
+        )
+        await Promise.all(ties.filter((tie, index) => tie.version !== versions[index]).map(tie => this.#untie(tie)))
+      }
+      this.#pruneAt = Math.max(PRUNE_FROM, 2 * this.#ties.size)
+    } catch (error) {
+      if (!(error instanceof StoreError)) throw error
+      // The next heartbeat tries again, or finds that the error is permanent.
+      this.#pruneAt = PRUNE_FROM
+    }
+  }
+
+  async #untie(tie: Tie): Promise<void> {
+    try {
+      await writeRecords(this.#runner, [{ kind: 'del', key: tieKey(this.#number, tie.key), ifVersion: tie.tieVersion }])
+    } catch (error) {
+      // If the tie has changed, the key has been written again.
+      if (!(error instanceof StoreError) || error.code !== 'CONDITION_FAILED') throw error
+    }
+    if (this.#ties.get(keyText(tie.key)) === tie) this.#ties.delete(keyText(tie.key))
+  }
+
+  async end({ deadlineMs, attemptTimeoutMs }: Limits): Promise<void> {
+    const runner = this.#runner
+    const { key } = this.#check
+    this.#isOver = true
+    this.#cancelHeartbeat()
+    const ending = [{ kind: 'put', key, value: ENDED } as const, { kind: 'del', key: leaseKey(this.#number) } as const]
+    await writeRecords(runner, ending, { deadlineMs: Math.min(deadlineMs, 3 * attemptTimeoutMs) })
+    const remainingMs = runner.countdown({ deadlineMs })
+    for (let attempt = 0; (await readRecord(runner, key, { deadlineMs: remainingMs() })).version > 0; attempt++) {
+      if (remainingMs() <= 1)
+        throw new StoreError('STORE_DEADLINE_EXCEEDED', `they were not gone after ${deadlineMs} ms`)
+      await delay(runner.clock, backoff(attempt, 5, RETRY_MS))
+    }
+  }
+}

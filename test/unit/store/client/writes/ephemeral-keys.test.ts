@@ -1,0 +1,148 @@
+import { expect, test } from 'vitest'
+import { INTERNALS } from '../../../../../store/client/internals.ts'
+import { recordPages } from '../../../../../store/client/records.ts'
+import type { Client } from '../../../../../store/index.ts'
+import { SESSIONS_PREFIX } from '../../../../../store/protocol/ephemeral-records.ts'
+import { prefixEnd } from '../../../../../store/protocol/key-range.ts'
+import { inWorld, range } from '../queue/world.ts'
+
+const EPHEMERAL = { ephemeral: true }
+const NODES = { nodes: ['a', 'b', 'c'] }
+
+/** Counts the records of all sessions. */
+async function records(db: Client): Promise<number> {
+  const from = SESSIONS_PREFIX.subarray(0, -2)
+  let count = 0
+  for await (const page of recordPages(
+    db[INTERNALS]().runner,
+    { from, to: prefixEnd(from) },
+    { returns: 'count', limit: 10_000 }
+  ))
+    count += page.count
+  return count
+}
+
+test('keys last as long as their client, and watchers see only the puts and the deletes', () =>
+  inWorld(async ({ world, db, connect, until }) => {
+    const watcher = db.watch('')
+    await watcher.ready()
+    const events: string[] = []
+    void (async () => {
+      for await (const { type, key } of watcher) events.push(`${type} ${key}`)
+    })()
+    const [closing, dying] = [await connect(), await connect()]
+    await closing.put('a', 'v', EPHEMERAL)
+    await dying.transaction(tx => tx.put('b', 'v', EPHEMERAL))
+    await world.sleep(100_000)
+    expect(await db.getEntry('a')).toEqual({ value: 'v', version: expect.any(Number) })
+    await closing.close()
+    expect(await db.keys().all()).toEqual(['b'])
+    const diedAt = world.now
+    world.crash(dying)
+    await until(() => events.length === 4)
+    expect(world.now - diedAt).toBeLessThan(12_000)
+    expect(events).toEqual(['put a', 'put b', 'del a', 'del b'])
+    await until(async () => (await records(db)) === 0)
+  }, NODES))
+
+test('any later write takes a key over', () =>
+  inWorld(async ({ db, connect }) => {
+    const [first, second] = [await connect(), await connect()]
+    const keys = ['plain', 'own', 'ephemeral', 'kept', 'counter', 'again', 'untouched']
+    await first.batch(
+      keys.map(key => ({ type: 'put', key, value: '1' })),
+      EPHEMERAL
+    )
+    await db.put('plain', '2')
+    await first.put('own', '2')
+    await second.put('ephemeral', '2', EPHEMERAL)
+    await db.put('kept', '2', { keepTtl: true })
+    await db.increment('counter')
+    await db.del('again')
+    await db.put('again', '2')
+    await expect(second.put('untouched', '2', { ...EPHEMERAL, ifAbsent: true })).rejects.toMatchObject({
+      code: 'CONDITION_FAILED'
+    })
+    await first.close()
+    expect(await db.keys().all()).toEqual(['again', 'counter', 'ephemeral', 'kept', 'own', 'plain'])
+    await second.close()
+    expect(await db.has('ephemeral')).toBe(false)
+  }))
+
+test('keys survive a restart of the whole cluster and a rebalance, and are still deleted afterwards', () =>
+  inWorld(async ({ world, db, connect, until, warnings }) => {
+    const owner = await connect()
+    await Promise.all(range(40).map(key => owner.put(`${key}`, 'v', EPHEMERAL)))
+    for (const name of NODES.nodes) world.crash(name, { power: true })
+    await world.sleep(60_000)
+    await Promise.all([...NODES.nodes, 'd', 'e'].map(name => world.startNode(name)))
+    await world.sleep(40_000)
+    expect(await db.count()).toBe(40)
+    expect(warnings.filter(text => text.includes('ephemeral'))).toEqual([])
+    world.crash(owner)
+    await until(async () => (await db.count()) === 0)
+  }, NODES))
+
+test('a client learns that its keys were lost, and can write them again', () =>
+  inWorld(async ({ world, db, connect, until }) => {
+    const owner = await connect()
+    const errors: unknown[] = []
+    owner.on('ephemeralLost', error => errors.push(error))
+    for (const losses of [1, 2]) {
+      await owner.put('key', 'v', EPHEMERAL)
+      world.pause(owner)
+      await until(async () => !(await db.has('key')))
+      world.resume(owner)
+      // The second time, a write notices the loss.
+      if (losses === 2) await owner.put('other', 'v', EPHEMERAL)
+      await until(() => errors.length === losses)
+    }
+    await world.sleep(30_000)
+    expect(errors).toMatchObject([{ code: 'EPHEMERAL_KEYS_LOST' }, { code: 'EPHEMERAL_KEYS_LOST' }])
+    expect(await db.keys().all()).toEqual(['other'])
+  }))
+
+test('a session forgets the keys that it no longer has', () =>
+  inWorld(async ({ db, connect, until }) => {
+    const owner = await connect()
+    await owner.batch(
+      range(1100).map(key => ({ type: 'put', key: `${key}`, value: '' })),
+      EPHEMERAL
+    )
+    await db.clear({ gte: '1' })
+    await until(async () => (await records(db)) === 3)
+    await owner.close()
+    expect(await db.count()).toBe(0)
+  }))
+
+test('an ephemeral key cannot have a TTL', () =>
+  inWorld(async ({ db }) => {
+    for (const ttl of [{ ttlMs: 5 }, { keepTtl: true }])
+      await expect(db.put('key', 'v', { ...EPHEMERAL, ...ttl })).rejects.toMatchObject({
+        code: 'STORE_INVALID_OPTIONS'
+      })
+  }))
+
+test('keys in an unavailable partition do not delay the deletion of others', () =>
+  inWorld(
+    async ({ world, db, connect, until, holderOf }) => {
+      const [large, small] = [await connect(), await connect()]
+      const keys = range(1000).map(number => `${number}`)
+      await large.batch(
+        keys.map(key => ({ type: 'put', key, value: '' })),
+        EPHEMERAL
+      )
+      const healthy = keys.find(key => holderOf(key) === holderOf(SESSIONS_PREFIX))!
+      await small.put(healthy, '', EPHEMERAL)
+      const lost = NODES.nodes.find(name => name !== holderOf(SESSIONS_PREFIX))!
+      for (const machine of [lost, large]) world.crash(machine)
+      await world.sleep(3000)
+      world.crash(small)
+      await world.sleep(12_000)
+      expect(await db.has(healthy)).toBe(false)
+      await world.startNode(lost)
+      await until(async () => (await records(db)) === 0)
+      expect(await db.count()).toBe(0)
+    },
+    { ...NODES, replicas: 1 }
+  ))

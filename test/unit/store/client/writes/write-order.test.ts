@@ -1,0 +1,192 @@
+/** One client's writes to a key take effect in the order of their calls, although they are not awaited. */
+import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
+import { INTERNALS } from '../../../../../store/client/internals.ts'
+import type { Client, Commands } from '../../../../../store/index.ts'
+import { startTestCluster, type TestCluster } from '../../../../../store/testing/index.ts'
+import { Fixture, type Sent, values, watch, withBase, write, written } from '../fixture.ts'
+
+const put = (key: string, value: string): { type: 'put'; key: string; value: string } => ({ type: 'put', key, value })
+
+describe('on a cluster', () => {
+  let cluster: TestCluster
+  let keys = 0
+  const commands: Commands = { set: (store, { key, value }: { key: string; value: string }) => store.put(key, value) }
+
+  beforeAll(async () => {
+    cluster = await startTestCluster({ nodes: 3, partitions: 8, plugins: { commands } })
+  })
+  afterAll(() => cluster.close())
+
+  const others = (): ReturnType<typeof put>[] => [1, 2, 3].map(() => put(`other/${keys++}`, ''))
+  /** Each way to write the key `k` of the sublevel `{tag}`, which is stored as `key`. */
+  const writers = (db: Client, tag: string, level = db.sublevel(`{${tag}}`), key = `${level.prefix}k`) => ({
+    put: (value: string) => db.put(key, value),
+    large: (value: string) => db.put(key, value.padEnd(200_000)),
+    del: () => db.del(key),
+    batch: (value: string) => db.batch([...others(), put(key, value)]),
+    loose: (value: string) => db.batch([...others(), put(key, value)], { atomic: false }),
+    chained: (value: string) => db.batch().put(`other/${keys++}`, '').put(key, value).write(),
+    sublevel: (value: string) => level.put('k', value),
+    increment: () => level.increment('k', 1000),
+    clear: () => level.clear(),
+    command: (value: string) => db.run('set', { key, value }, { tag })
+  })
+  type Kind = keyof ReturnType<typeof writers>
+
+  /** Starts the writes without awaiting any, and compares the result with that of running them one by one. */
+  async function expectInOrder(db: Client, kinds: readonly Kind[]): Promise<void> {
+    const tag = `t${keys++}`
+    const level = db.sublevel(`{${tag}}`)
+    if (db.status === 'open') await level.open()
+    const writer = writers(db, tag, level)
+    let expected: string | undefined
+    const writes = kinds.map((kind, index) => {
+      if (kind === 'increment') expected = String(Number(expected ?? 0) + 1000)
+      else expected = kind === 'del' || kind === 'clear' ? undefined : String(index)
+      return writer[kind](String(index))
+    })
+    await Promise.all(writes)
+    expect((await level.get('k'))?.trim(), kinds.join(', ')).toBe(expected)
+  }
+
+  const KINDS: Kind[] = ['put', 'large', 'del', 'batch', 'loose', 'chained', 'sublevel', 'increment', 'clear']
+  /** A padded value is not an integer. */
+  const isValid = (kinds: readonly Kind[]): boolean => !kinds.join().includes('large,increment')
+
+  test('every pair of writes', async () => {
+    const db = await cluster.connect({ deadlineMs: 60_000 })
+    const pairs = KINDS.flatMap(first => KINDS.map(second => [first, second]))
+    const commanded = KINDS.filter(kind => kind !== 'clear').map((first): Kind[] => [first, 'command', 'command'])
+    for (const kinds of [...pairs, ...commanded].filter(isValid)) await expectInOrder(db, kinds)
+  })
+
+  test.each([10_000, 2])('chains from a new client with %i requests in flight', async operationsInFlightMax => {
+    const db = await cluster.connect({ deadlineMs: 60_000, operationsInFlightMax })
+    const random = new SeededRandom(operationsInFlightMax)
+    const chain = (): Kind[] => Array.from({ length: 6 }, () => KINDS[Math.floor(random.next() * KINDS.length)]!)
+    const chains = Array.from({ length: 40 }, chain).filter(isValid)
+    await Promise.all(chains.map(kinds => expectInOrder(db, kinds)))
+    expect(db[INTERNALS]().runner.order.isEmpty).toBe(true)
+  })
+
+  test('before the client has opened', async () => {
+    const db = await cluster.connect({ deadlineMs: 60_000 })
+    await db.close()
+    const opened = db.open()
+    const level = db.sublevel('early')
+    await Promise.all([
+      opened,
+      ...[db.increment('a'), db.put('a', '7'), db.batch([...others(), put('b', '1')]), db.del('b')],
+      ...[level.put('c', '7'), level.increment('c')]
+    ])
+    expect(await db.getMany(['a', 'b', '!early!c'])).toEqual(['7', undefined, '8'])
+  })
+
+  test('a batch of checks is tested before a later write', async () => {
+    const db = await cluster.connect({ deadlineMs: 60_000 })
+    await Promise.all([db.batch([{ type: 'check', key: 'd', ifAbsent: true }]), db.put('d', '1')])
+    await Promise.all([db.batch().check('e', { ifAbsent: true }).write(), db.put('e', '1')])
+    expect(await db.getMany(['d', 'e'])).toEqual(['1', '1'])
+  })
+})
+
+describe('while an earlier write is pending', () => {
+  const kindsOf = (sent: Sent[]): string[] => sent.map(({ message }) => message.kind).filter(kind => kind !== 'view')
+  const valuesOf = (sent: Sent[]): string[] =>
+    sent.flatMap(one => write(one).operations.map(step => (step.kind === 'put' ? String(Buffer.from(step.value)) : '')))
+
+  /** A client whose atomic batch with the key `k` is in flight. */
+  async function withBatch(options = {}): Promise<{ fixture: Fixture; db: Client; sent: Sent }> {
+    const fixture = await withBase()
+    watch(fixture.client.batch([put('k', 'batch'), put('a', ''), put('b', '')], options))
+    await fixture.turn()
+    return { fixture, db: fixture.client, sent: fixture.takeOne('transaction') }
+  }
+
+  test('writes to other keys do not wait, even within the same tag', async () => {
+    const fixture = await Fixture.open()
+    watch(fixture.client.batch([put('{k}1', ''), put('a', ''), put('b', '')]))
+    watch(fixture.client.clear({ prefix: '{k}3' }))
+    for (const key of ['{k}1', '{k}2', '{k}3', 'k']) watch(fixture.client.put(key, key))
+    expect(valuesOf((await fixture.take()).filter(({ message }) => message.kind === 'write'))).toEqual(['{k}2', 'k'])
+  })
+
+  test('puts to one key are sent without waiting for each other, once the leader is known', async () => {
+    const fixture = await Fixture.open()
+    for (const value of ['1', '2', '3']) watch(fixture.client.put('k', value))
+    fixture.refuse(await fixture.one('write'), 'BASE_REQUIRED', { seq: 10 })
+    fixture.answer(await fixture.one('write'), written(11))
+    watch(fixture.client.put('k', '4'))
+    expect(valuesOf(await fixture.take())).toEqual(['2', '3', '4'])
+  })
+
+  test('a put does not overtake one that is repeated for its base', async () => {
+    const fixture = await Fixture.open()
+    watch(fixture.client.get('k'))
+    const read = await fixture.one('read')
+    watch(fixture.client.put('k', '1'))
+    const first = await fixture.one('write')
+    fixture.answer(read, values(10, null))
+    watch(fixture.client.put('k', '2'))
+    fixture.refuse(first, 'BASE_REQUIRED', { seq: 10 })
+    expect(valuesOf(await fixture.take())).toEqual(['1'])
+  })
+
+  test('a write that is aborted or late is not sent, and the next one keeps waiting', async () => {
+    const { fixture, db, sent } = await withBatch()
+    const abort = new AbortController()
+    const aborted = [
+      db.put('k', '1', { signal: abort.signal }),
+      db.batch([put('k', '2'), put('a', '')], { signal: abort.signal })
+    ].map(watch)
+    const late = watch(db.put('k', '3', { deadlineMs: 50 }))
+    watch(db.put('k', '4'))
+    abort.abort()
+    await fixture.clock.advance(50)
+    for (const { error } of aborted) expect(error).toMatchObject({ code: 'STORE_ABORTED', definite: true })
+    expect(late.error).toMatchObject({ code: 'STORE_DEADLINE_EXCEEDED', definite: true })
+    expect(await fixture.take()).toEqual([])
+    fixture.refuse(sent, 'STORE_FORBIDDEN')
+    expect(valuesOf(await fixture.take())).toEqual(['4'])
+  })
+
+  test('a put has its whole default deadline after a batch that timed out', async () => {
+    const { fixture, db } = await withBatch()
+    const later = watch(db.put('k', 'later'))
+    await fixture.clock.advance(10_500)
+    const sent = (await fixture.take()).findLast(({ message }) => message.kind === 'write')!
+    fixture.answer(sent, written(11))
+    await fixture.turn()
+    expect(later.state).toBe('done')
+  })
+
+  test('a longer deadline of the earlier write does not extend the default deadline', async () => {
+    const { fixture, db } = await withBatch({ deadlineMs: 60_000 })
+    const later = watch(db.put('k', 'later'))
+    await fixture.clock.advance(10_000)
+    expect(later.error).toMatchObject({ code: 'STORE_DEADLINE_EXCEEDED', definite: true })
+  })
+
+  test('a queue for an unavailable partition fails at one deadline, and names the outage', async () => {
+    const fixture = await Fixture.open(undefined, { deadlineMs: 500 })
+    fixture.transport.onSend = sent => queueMicrotask(() => fixture.refuse(sent, 'PARTITION_UNAVAILABLE'))
+    const writes = Array.from({ length: 20_000 }, () => watch(fixture.client.put('k', '')))
+    await fixture.turn()
+    await fixture.clock.advance(500)
+    expect(new Set(writes.map(({ error }) => (error as { code?: string } | undefined)?.code))).toEqual(
+      new Set(['PARTITION_UNAVAILABLE'])
+    )
+  })
+
+  test('closing fails the writes that wait, and their number is limited', async () => {
+    const fixture = await Fixture.open(undefined, { operationsInFlightMax: 1, operationsWaitingMax: 1 })
+    const db = fixture.client
+    const writes = [db.put('k', '1'), db.batch([put('k', '2'), put('a', '')]), db.del('k'), db.del('k')].map(watch)
+    expect(kindsOf(await fixture.take())).toEqual(['write'])
+    await db.close()
+    await fixture.turn()
+    const closed = { error: { code: 'STORE_CLOSED', definite: true } }
+    expect(writes).toMatchObject([closed, closed, closed, { error: { code: 'STORE_OVERLOADED' } }])
+  })
+})
