@@ -23,6 +23,7 @@ import { QUEUE_PARTS, queueBench } from './peers/queue.ts'
 import { TRANSACTION_PARTS, transactionsBench } from './peers/transactions.ts'
 import { placementBench } from './placement.ts'
 import { formationBench } from './processes/formation.ts'
+import { medianRows } from './samples.ts'
 import { inScratchDirectory } from './scratch.ts'
 import { backupBench } from './store/backup.ts'
 import { enginesBench } from './store/engines.ts'
@@ -96,6 +97,13 @@ function choicesOption<Name extends string>({ only }: Values, choices: readonly 
     if (name === undefined) throw new UsageError(`--only must be a list of ${choices.join(', ')}, not '${text}'`)
     return name
   })
+}
+
+/** Repeats a benchmark `--runs` times, and returns the medians of its rows. */
+async function medianOfRuns(values: Values, run: () => Promise<readonly object[]>): Promise<object[]> {
+  const runs: (readonly object[])[] = []
+  for (let left = integerOption(values, 'runs', 1); left > 0; left--) runs.push(await run())
+  return medianRows(runs)
 }
 
 async function rebalance(values: Values): Promise<readonly object[]> {
@@ -193,14 +201,16 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   },
   watches: {
     summary:
-      '100 watchers of all keys compared with etcd, and watchers in larger clusters (--only watchers|nodes, --n NODES,..., --seconds S)',
+      '100 watchers of all keys compared with etcd, and watchers in larger clusters (--only watchers|nodes, --n NODES,..., --seconds S, --runs N)',
     run: values =>
-      inScratchDirectory(() =>
-        watchesBench({
-          parts: choicesOption(values, WATCH_PARTS),
-          sizes: listOption(values),
-          windowMs: durationOption(values, 'seconds')
-        })
+      medianOfRuns(values, () =>
+        inScratchDirectory(() =>
+          watchesBench({
+            parts: choicesOption(values, WATCH_PARTS),
+            sizes: listOption(values),
+            windowMs: durationOption(values, 'seconds')
+          })
+        )
       )
   },
   scans: {
@@ -219,14 +229,16 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   },
   backup: {
     summary:
-      'backup compared with a scan, restore compared with a bulk load, client latency and incremental size (--gigabytes SIZE, --n VALUE_BYTES)',
+      'backup compared with a scan, restore compared with a bulk load, client latency and incremental size (--gigabytes SIZE, --n VALUE_BYTES, --runs N)',
     run: values =>
-      inScratchDirectory(() =>
-        backupBench({
-          bytes: values.gigabytes === undefined ? undefined : positiveNumber('gigabytes', values.gigabytes) * 1e9,
-          valueBytes: integerOption(values, 'n', undefined),
-          progress
-        })
+      medianOfRuns(values, () =>
+        inScratchDirectory(() =>
+          backupBench({
+            bytes: values.gigabytes === undefined ? undefined : positiveNumber('gigabytes', values.gigabytes) * 1e9,
+            valueBytes: integerOption(values, 'n', undefined),
+            progress
+          })
+        )
       )
   },
   idle: {
@@ -320,8 +332,8 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   },
   formation: {
     summary:
-      'how soon processes form a cluster, and agree on crashes (--n PROCESSES, --only vote to bootstrap by vote)',
-    run: async values => formationBench(integerOption(values, 'n', 100), values.only === 'vote')
+      'how soon processes form a cluster, and agree on crashes (--n PROCESSES, --only vote to bootstrap by vote, --runs N)',
+    run: values => medianOfRuns(values, () => formationBench(integerOption(values, 'n', 100), values.only === 'vote'))
   },
   namespaces: {
     summary: 'membership under real network faults; needs root (--n PROCESSES, --only TEXT, --detector NAME)',

@@ -29,8 +29,8 @@ export function ratio(value: number | undefined, divisor: number | undefined): n
 
 /**
  * Merges runs that produced the same rows in the same order. Each number becomes its median, except for counts of
- * errors, which are added up so that no failure is hidden. Texts that differ between runs are joined. Fields without a
- * value are left out.
+ * errors and of wrong removals, which are added up so that no failure is hidden. Texts that differ between runs are
+ * joined. Fields without a value are left out.
  */
 export function medianRows<Row extends object>(runs: readonly (readonly Row[])[]): Row[] {
   return runs[0]!.map((_, index) => {
@@ -39,7 +39,10 @@ export function medianRows<Row extends object>(runs: readonly (readonly Row[])[]
       [...new Set(entries.map(([name]) => name))].map(name => {
         const values = entries.filter(([other]) => other === name).map(([, value]) => value as unknown)
         if (!values.every(value => typeof value === 'number')) return [name, [...new Set(values)].join('; ')]
-        return [name, /errors$/i.test(name) ? values.reduce((sum, value) => sum + value) : rounded(median(values))]
+        return [
+          name,
+          /(errors|removals)$/i.test(name) ? values.reduce((sum, value) => sum + value) : rounded(median(values))
+        ]
       })
     ) as Row
   })
