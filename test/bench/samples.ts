@@ -41,7 +41,7 @@ export function medianRows<Row extends object>(runs: readonly (readonly Row[])[]
         if (!values.every(value => typeof value === 'number')) return [name, [...new Set(values)].join('; ')]
         return [
           name,
-          /(errors|removals)$/i.test(name) ? values.reduce((sum, value) => sum + value) : rounded(median(values))
+          /(errors|healthyRemovals)$/i.test(name) ? values.reduce((sum, value) => sum + value) : rounded(median(values))
         ]
       })
     ) as Row

@@ -16,6 +16,7 @@ test('runs are merged into medians, but an error in any run is kept', () => {
     [{ name: 'A', rate: 2, errors: 0 }]
   ]
   expect(medianRows(runs)).toEqual([{ name: 'A', rate: 2, errors: 4, causes: 'TIMEOUT' }])
+  expect(medianRows([0, 0, 1].map(healthyRemovals => [{ healthyRemovals }]))).toEqual([{ healthyRemovals: 1 }])
 })
 
 test('there is no ratio without a divisor', () => {
