@@ -1,7 +1,8 @@
 /**
- * Generates the fixture of killed-release.test.ts with the nodes and the client of release 0.2.0. After a build, run:
+ * Generates a fixture of killed-release.test.ts with the nodes and the client of this checkout, or of the release at
+ * COMMIT. From level 2 on, it includes jobs, an ephemeral key and a backup. After a build, run:
  *
- *     node dist/test/process/killed-release-program.js test/fixtures/killed-0.2.0.tar.gz
+ *     node dist/test/process/killed-release-program.js test/fixtures/killed-VERSION.tar.gz [COMMIT]
  *
  * The moment of the kill is left to chance, so it repeats the run until every directory holds unapplied entries and an
  * open transaction.
@@ -11,18 +12,19 @@ import { cp, writeFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import type * as Entries from '../../store/log/entries.ts'
+import { RECORDS_LEVEL } from '../../store/protocol/levels.ts'
 import { decodeRecord, isRecordKey, SLOT_COUNT_KEY } from '../../store/protocol/transaction-records.ts'
 import { loadRelease } from '../../store/testing/verify/installed-release.ts'
 import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
 import type * as Stopped from '../../store/testing/verify/stopped-directory.ts'
-import { NODES, PARTITIONS, writeUntilKilled } from './killed-release-workload.ts'
-import { buildRelease, COMMIT_0_2_0 } from './released-build.ts'
+import { NODES, PARTITIONS, writeRecords, writeUntilKilled } from './killed-release-workload.ts'
+import { buildRelease } from './released-build.ts'
 
 const ATTEMPTS_MAX = 20
 
-const [archive] = process.argv.slice(2).map(path => resolve(path))
+const [archive, commit] = process.argv.slice(2)
 if (archive === undefined) throw new Error('name the archive to write')
-const build = await buildRelease(COMMIT_0_2_0)
+const build = commit === undefined ? resolve('.') : await buildRelease(commit)
 const { cli, connect } = await loadRelease(build)
 const load = (path: string): Promise<unknown> => import(pathToFileURL(join(build, 'dist/store', path)).href)
 const { StoppedDirectory } = (await load('testing/verify/stopped-directory.js')) as typeof Stopped
@@ -52,8 +54,16 @@ async function generate(archive: string): Promise<boolean> {
   const cluster = await ProcessCluster.form({ nodes: NODES, partitions: PARTITIONS, cli, waitsForMissingNodes: true })
   try {
     const client = await connect([...cluster.addresses])
+    const { level = 0 } = await client.nodeStatus(cluster.address(0))
+    const extras = level >= RECORDS_LEVEL ? ['backup'] : []
+    const settle = async (): Promise<void> => {
+      await cluster.idle(client)
+      if (level < RECORDS_LEVEL) return
+      await writeRecords(client)
+      execFileSync(process.execPath, [cli, 'backup', join(cluster.root, 'backup'), '--node', cluster.address(0)])
+    }
     const acknowledged = await writeUntilKilled(client, 'old', {
-      settle: () => cluster.idle(client),
+      settle,
       kill: () => cluster.killAll()
     }).finally(() => client.close())
     const names = cluster.addresses.map((_, index) => `node-${index}`)
@@ -62,7 +72,8 @@ async function generate(archive: string): Promise<boolean> {
     if (found.some(counts => Object.values(counts).includes(0))) return false
     await writeFile(join(cluster.root, 'acknowledged.json'), JSON.stringify(acknowledged))
     // LevelDB's LOG names paths of the machine.
-    execFileSync('tar', ['-czf', archive, '--exclude', 'LOG*', '-C', cluster.root, 'acknowledged.json', ...names])
+    const members = ['acknowledged.json', ...names, ...extras]
+    execFileSync('tar', ['-czf', archive, '--exclude', 'LOG*', '-C', cluster.root, ...members])
     return true
   } finally {
     await cluster.close()

@@ -1,5 +1,5 @@
 /**
- * The writes in test/fixtures/killed-0.2.0.tar.gz, which killed-release-program.ts generates and killed-release.test.ts
+ * The writes in test/fixtures/killed-*.tar.gz, which killed-release-program.ts generates and killed-release.test.ts
  * opens. A *run* writes under its own name until the whole cluster is killed.
  */
 import type { Client } from 'coterie'
@@ -15,6 +15,7 @@ import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventual
 export const NODES = 3
 export const PARTITIONS = 8
 export const LONG_TTL_MS = 9 * 365 * 86_400_000
+const LONG_DELAY_MS = 5 * 365 * 86_400_000
 const SHORT_TTL_MS = 3000
 /** Writers of single keys, and as many of transactions. */
 const WRITERS = 4
@@ -39,6 +40,24 @@ export const fixedContents = (run: string): Record<string, string> => ({
   [`${run}/ttl/long`]: 'not soon',
   [`${run}/counter`]: '1'
 })
+
+/** The queue and the ephemeral key that `writeRecords` leaves behind. */
+export const QUEUE = 'mail'
+export const EPHEMERAL_KEY = 'online/writer'
+
+/** Writes the records of level 2: an ephemeral key, and a job whose ID and value are the name of its state. */
+export async function writeRecords(client: Client): Promise<void> {
+  const queue = client.queue<string>(QUEUE)
+  await queue.add('dead', { id: 'dead', attempts: 1 })
+  const failed = new AbortController()
+  await queue.work(() => Promise.reject(new Error('no such address')), {
+    signal: failed.signal,
+    onError: () => failed.abort()
+  })
+  await queue.add('delayed', { id: 'delayed', delayMs: LONG_DELAY_MS })
+  await queue.add('waiting', { id: 'waiting' })
+  await client.put(EPHEMERAL_KEY, 'here', { ephemeral: true })
+}
 
 /** The keys that one write of a series sets, all to the write's number. */
 export const keysOf = (series: string, number: number): string[] =>

@@ -1,6 +1,6 @@
 /**
- * The directories of a 0.2.0 cluster that was killed in the middle of writes open whole. They do so again after the
- * cluster has moved to the highest level and was killed once more.
+ * The directories of a released cluster that was killed in the middle of writes open whole. They do so again after the
+ * cluster has moved to the highest level and was killed once more. The backup of such a cluster can be restored.
  */
 import { execFile } from 'node:child_process'
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
@@ -11,18 +11,34 @@ import { expect, onTestFinished, test } from 'vitest'
 import { freePorts } from '../../examples/hundred-nodes/ports.ts'
 import type { Client } from '../../store/client/client.ts'
 import { connect } from '../../store/client/connect.ts'
-import { LEVELS } from '../../store/protocol/levels.ts'
+import { restore } from '../../store/index.ts'
+import { LEVELS, RECORDS_LEVEL } from '../../store/protocol/levels.ts'
+import { startTestCluster } from '../../store/testing/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { NodeProcess, runCli } from '../../store/testing/verify/node-process.ts'
 import {
   type Acknowledged,
+  EPHEMERAL_KEY,
   fixedContents,
   incrementOnce,
   keysOf,
   LONG_TTL_MS,
   NODES,
+  QUEUE,
   writeUntilKilled
 } from './killed-release-workload.ts'
+
+const RELEASES = [
+  { version: '0.2.0', level: 1 },
+  { version: '0.3.0', level: 2 }
+]
+
+async function unpack(version: string): Promise<string> {
+  const root = await mkdtemp(join(tmpdir(), 'coterie-killed-'))
+  onTestFinished(() => rm(root, { recursive: true, force: true }))
+  await promisify(execFile)('tar', ['-xzf', `test/fixtures/killed-${version}.tar.gz`, '-C', root])
+  return root
+}
 
 /** Starts the nodes at new addresses. */
 async function start(root: string): Promise<{ client: Client; address: string; kill: () => Promise<unknown> }> {
@@ -58,30 +74,64 @@ async function expectWhole(client: Client, run: string, acknowledged: Acknowledg
   return found
 }
 
-test('a killed cluster of 0.2.0 opens whole, moves to the highest level, and survives another kill', async () => {
-  const root = await mkdtemp(join(tmpdir(), 'coterie-killed-'))
-  onTestFinished(() => rm(root, { recursive: true, force: true }))
-  await promisify(execFile)('tar', ['-xzf', 'test/fixtures/killed-0.2.0.tar.gz', '-C', root])
-  const old = JSON.parse(await readFile(join(root, 'acknowledged.json'), 'utf8')) as Acknowledged
+/** Checks that every job of `writeRecords` is in its state, and that the key of the dead writer goes. */
+async function expectRecords(client: Client): Promise<void> {
+  const queue = client.queue(QUEUE)
+  for (const state of ['waiting', 'delayed', 'dead'])
+    expect(await queue.get(state)).toMatchObject({ state, value: state })
+  expect(await queue.counts()).toMatchObject({ waiting: 1, delayed: 1, running: 0, dead: 1 })
+  await expect.poll(() => client.get(EPHEMERAL_KEY)).toBeUndefined()
+}
 
-  const first = await start(root)
-  const recovered = await expectWhole(first.client, 'old', old)
-  const { stdout } = await runCli(['upgrade', '--node', first.address, '--deadline', `${WAIT_TIMEOUT_MS}ms`, '--json'])
-  expect(JSON.parse(stdout)).toMatchObject({ raised: true, from: 1, to: LEVELS.max })
-  const expectSameReplicas = async (client: Client): Promise<void> => {
-    expect(await client.check()).toMatchObject({ ok: true, damage: [] })
+test.each(RELEASES)(
+  'a killed cluster of $version opens whole, is upgraded, and survives another kill',
+  async release => {
+    const { version, level } = release
+    const root = await unpack(version)
+    const old = JSON.parse(await readFile(join(root, 'acknowledged.json'), 'utf8')) as Acknowledged
+
+    const first = await start(root)
+    const recovered = await expectWhole(first.client, 'old', old)
+    const { stdout } = await runCli([
+      'upgrade',
+      '--node',
+      first.address,
+      '--deadline',
+      `${WAIT_TIMEOUT_MS}ms`,
+      '--json'
+    ])
+    expect(JSON.parse(stdout)).toMatchObject({ raised: level < LEVELS.max, from: level, to: LEVELS.max })
+    const expectSameReplicas = async (client: Client): Promise<void> => {
+      expect(await client.check()).toMatchObject({ ok: true, damage: [] })
+    }
+    const later = await writeUntilKilled(first.client, 'new', {
+      settle: () => expectSameReplicas(first.client),
+      kill: first.kill
+    })
+
+    const { client, address } = await start(root)
+    expect(await client.nodeStatus(address)).toMatchObject({ level: LEVELS.max })
+    expect(await expectWhole(client, 'old', old)).toEqual(recovered)
+    await expectWhole(client, 'new', later)
+    if (level >= RECORDS_LEVEL) await expectRecords(client)
+    // No lock of an interrupted transaction is left.
+    const inFlight = Object.entries({ ...old, ...later }).flatMap(([series, count]) => keysOf(series, count))
+    await client.batch(inFlight.map(key => ({ type: 'del', key })))
+    await expectSameReplicas(client)
   }
-  const later = await writeUntilKilled(first.client, 'new', {
-    settle: () => expectSameReplicas(first.client),
-    kill: first.kill
-  })
+)
 
-  const { client, address } = await start(root)
-  expect(await client.nodeStatus(address)).toMatchObject({ level: LEVELS.max })
-  expect(await expectWhole(client, 'old', old)).toEqual(recovered)
-  await expectWhole(client, 'new', later)
-  // No lock of an interrupted transaction is left.
-  const inFlight = Object.entries({ ...old, ...later }).flatMap(([series, count]) => keysOf(series, count))
-  await client.batch(inFlight.map(key => ({ type: 'del', key })))
-  await expectSameReplicas(client)
+test('a backup of 0.3.0 is restored with its keys and jobs', async () => {
+  const root = await unpack('0.3.0')
+  const cluster = await startTestCluster({ partitions: 4 })
+  onTestFinished(() => cluster.close())
+  await restore(cluster.db, join(root, 'backup'), { keepTtl: true })
+  // The backup was taken before the run's last fixed writes.
+  const { 'old/ttl/long': _long, 'old/counter': _counter, ...early } = fixedContents('old')
+  expect(Object.fromEntries(await cluster.db.iterator().all())).toEqual({
+    ...early,
+    'old/deleted': 'deleted',
+    'old/large/late': 'overwritten'
+  })
+  await expectRecords(cluster.db)
 })

@@ -4,7 +4,7 @@
  * - fields.txt has the versions, the error codes, and the wire name, type and bounds of every field of every schema.
  * - bytes.txt has the bytes of a sample of every kind, which must be decoded and encoded as they were.
  *
- * `npm run record-formats` rewrites the fixtures of the highest level. Later releases may only add to a lower level's.
+ * `npm run record-formats` rewrites the fixtures of the highest level, unless it is released.
  */
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { resolve } from 'node:path'
@@ -21,6 +21,9 @@ import { MESSAGES } from './formats/messages.ts'
 import { RECORDS } from './formats/records.ts'
 import { kindPaths, sampleOf } from './formats/samples.ts'
 import { SCHEMAS } from './formats/schemas.ts'
+
+/** The highest level of the latest release. Its fixtures, and those of lower levels, are final. */
+const RELEASED_LEVEL = 2
 
 const ADVICE = `A message or disk record has changed.
 If you only renamed a field or kind, keep its wire name with wire.named('oldName', ...).
@@ -69,6 +72,7 @@ function plain(value: unknown): unknown {
 
 beforeAll(async () => {
   if (process.env['UPDATE_WIRE_FORMAT'] !== '1') return
+  if (LEVELS.max <= RELEASED_LEVEL) throw new Error(`level ${LEVELS.max} is released: raise LEVELS.max first`)
   const samples: string[] = []
   for (const [label, { name, schema, path }] of DERIVED)
     samples.push(`${label}: ${hex(encodeMessage(sampleOf(name, schema, path)))}`)
