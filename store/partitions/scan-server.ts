@@ -18,6 +18,9 @@
  * serve gets the usual redirect or error. Other partitions are left out of the page, and the client requests them
  * again.
  *
+ * Scans do not use leader-verifier.ts. Its probes grant no lease for the next scan and are not shared between requests,
+ * and a silent peer delays its fallback to reads for longer than a scan waits.
+ *
  * Owns the scans in progress and their timers.
  */
 import { type CancelTimer, type Clock, inMicrotask } from '../../membership/environment/index.ts'
