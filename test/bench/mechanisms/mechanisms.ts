@@ -49,7 +49,7 @@ export interface MechanismsOptions {
 }
 
 async function copyWithout(name: string, mechanism: Mechanism, root: string): Promise<void> {
-  for (const path of ['dist', 'package.json'])
+  for (const path of ['dist/membership', 'dist/ring', 'dist/store', 'package.json'])
     await cp(join(THIS_CHECKOUT, path), join(root, path), { recursive: true })
   await symlink(join(THIS_CHECKOUT, 'node_modules'), join(root, 'node_modules'))
   const built = join(root, 'dist', mechanism.file.replace(/\.ts$/, '.js'))

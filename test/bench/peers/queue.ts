@@ -3,6 +3,7 @@
  * take turns, round by round, and each figure is the median over the rounds.
  */
 import { setTimeout as delay } from 'node:timers/promises'
+import { eventually, WAIT_TIMEOUT_MS } from '../../../store/testing/verify/eventually.ts'
 import { randomBelow } from '../large/records.ts'
 import { median, medianRows, ratio } from '../samples.ts'
 import { closedLoop } from '../store/closed-loop.ts'
@@ -82,6 +83,8 @@ class Subject {
     await delay(this.#windowMs)
     const before = { done, ms: performance.now(), cpuMs: this.#cpuMs() }
     await delay(this.#windowMs)
+    // On a starved machine, a short window can pass without a job.
+    await eventually(WAIT_TIMEOUT_MS, () => Promise.resolve(done > before.done ? undefined : 'no job was done'))
     const jobs = done - before.done
     const result = {
       perSecond: (1000 * jobs) / (performance.now() - before.ms),
