@@ -71,8 +71,8 @@ async function generate(archive: string): Promise<boolean> {
     console.log(found)
     if (found.some(counts => Object.values(counts).includes(0))) return false
     await writeFile(join(cluster.root, 'acknowledged.json'), JSON.stringify(acknowledged))
-    // LevelDB's LOG names paths of the machine.
     const members = ['acknowledged.json', ...names, ...extras]
+    // LevelDB's LOG names paths of the machine.
     execFileSync('tar', ['-czf', archive, '--exclude', 'LOG*', '-C', cluster.root, ...members])
     return true
   } finally {

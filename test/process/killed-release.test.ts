@@ -74,7 +74,7 @@ async function expectWhole(client: Client, run: string, acknowledged: Acknowledg
   return found
 }
 
-/** Checks that every job of `writeRecords` is in its state, and that the key of the dead writer goes. */
+/** Checks that every job of `writeRecords` is in its state, and that its ephemeral key is deleted. */
 async function expectRecords(client: Client): Promise<void> {
   const queue = client.queue(QUEUE)
   for (const state of ['waiting', 'delayed', 'dead'])
