@@ -9,13 +9,16 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, onTestFinished, test } from 'vitest'
 import { freePorts } from '../../examples/hundred-nodes/ports.ts'
+import { partitionOf } from '../../ring/index.ts'
 import type { Client } from '../../store/client/client.ts'
 import { connect } from '../../store/client/connect.ts'
 import { restore } from '../../store/index.ts'
+import { plainEntry } from '../../store/log/entries.ts'
 import { LEVELS, RECORDS_LEVEL } from '../../store/protocol/levels.ts'
 import { startTestCluster } from '../../store/testing/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { NodeProcess, runCli } from '../../store/testing/verify/node-process.ts'
+import { StoppedDirectory } from '../../store/testing/verify/stopped-directory.ts'
 import {
   type Acknowledged,
   EPHEMERAL_KEY,
@@ -24,6 +27,7 @@ import {
   keysOf,
   LONG_TTL_MS,
   NODES,
+  PARTITIONS,
   QUEUE,
   writeUntilKilled
 } from './killed-release-workload.ts'
@@ -120,6 +124,15 @@ test.each(RELEASES)(
     await expectSameReplicas(client)
   }
 )
+
+test('the killed cluster of 0.3.0 holds the ephemeral key that its restart must delete', async () => {
+  const stopped = await StoppedDirectory.open(join(await unpack('0.3.0'), 'node-0'))
+  onTestFinished(() => stopped.close())
+  const key = Buffer.from(EPHEMERAL_KEY)
+  const { entries } = stopped.partitions.get(partitionOf(key, PARTITIONS))!
+  const operations = entries.map(plainEntry).flatMap(({ body }) => (body.kind === 'write' && body.operations) || [])
+  expect(operations.filter(operation => key.equals(operation.key)).map(({ kind }) => kind)).toEqual(['put'])
+})
 
 test('a backup of 0.3.0 is restored with its keys and jobs', async () => {
   const root = await unpack('0.3.0')
