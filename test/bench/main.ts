@@ -336,8 +336,9 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     run: values => medianOfRuns(values, () => formationBench(integerOption(values, 'n', 100), values.only === 'vote'))
   },
   namespaces: {
-    summary: 'membership under real network faults; needs root (--n PROCESSES, --only TEXT, --detector NAME)',
-    run: async values => namespaceBench(integerOption(values, 'n', 50), values.only, values.detector)
+    summary: 'membership under real network faults; needs root (--n PROCESSES, --only TEXT, --detector NAME, --runs N)',
+    run: values =>
+      medianOfRuns(values, () => namespaceBench(integerOption(values, 'n', 50), values.only, values.detector))
   },
   outage: {
     summary: 'how soon keys are writable after a network outage; needs root (--n NODES, --seconds S, --runs N)',
