@@ -9,7 +9,7 @@ import { type Client, type Importer, type InputRecord, readRecords, StoreError }
 import { createHash, randomBytes } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
-import type { Verification } from './load.ts'
+import { BATCH_DEADLINE_MS, type Verification } from './load.ts'
 import { type InputFile, KEYS_MAX } from './options.ts'
 
 /** Limits for one `getMany` call. */
@@ -99,7 +99,10 @@ export class Dataset {
     for (const slice of this.#slices()) {
       signal.throwIfAborted()
       try {
-        const values = await client.getMany<Buffer, Buffer>(slice.map(bytesOf), BYTES)
+        const values = await client.getMany<Buffer, Buffer>(slice.map(bytesOf), {
+          ...BYTES,
+          deadlineMs: BATCH_DEADLINE_MS
+        })
         for (const [index, expected] of slice.entries())
           verification[matches(expected, values[index]) ? 'verified' : 'lost']++
       } catch (error) {

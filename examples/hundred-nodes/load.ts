@@ -9,6 +9,8 @@ import type { Journal } from './journal.ts'
  */
 const BATCH_KEYS = 10_000
 const BATCHES_IN_FLIGHT = 1
+/** The first batch also makes the nodes connect to each other, which takes over 30 s on a slow machine. */
+export const BATCH_DEADLINE_MS = 120_000
 
 export interface Verification {
   /** Number of keys with the correct value. */
@@ -57,7 +59,7 @@ export async function writeAll(
     try {
       await client.batch(
         slice.map((key, index) => ({ type: 'put', key, value: writes[index]!.value })),
-        { atomic: false }
+        { atomic: false, deadlineMs: BATCH_DEADLINE_MS }
       )
       for (const write of writes) write.acknowledged()
       written += slice.length
@@ -80,7 +82,7 @@ export async function verifyAll(
   await inBatches(journal.keys, signal, async slice => {
     const judges = slice.map(key => journal.read(key))
     try {
-      const values = await client.getMany([...slice])
+      const values = await client.getMany([...slice], { deadlineMs: BATCH_DEADLINE_MS })
       for (const [index, judge] of judges.entries()) {
         if (judge(values[index]) === 'right') verification.verified++
         else verification.lost++

@@ -12,7 +12,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import type { Cluster } from './cluster.ts'
 import type { Dataset } from './dataset.ts'
 import type { Journal } from './journal.ts'
-import { type Verification, verifyAll, writeAll } from './load.ts'
+import { BATCH_DEADLINE_MS, type Verification, verifyAll, writeAll } from './load.ts'
 import type { NodeHandle } from './node-handle.ts'
 import type { Options } from './options.ts'
 import { type PlanTotals, planTotals } from './plan-totals.ts'
@@ -148,7 +148,7 @@ export async function load(context: DemoContext, client: Client): Promise<Loaded
 async function loadDataset(context: DemoContext, client: Client, dataset: Dataset): Promise<Loaded> {
   const { options, progress, signal } = context
   const { records, keys, bytes } = dataset
-  const importer = new Importer(client)
+  const importer = new Importer(client, { deadlineMs: BATCH_DEADLINE_MS })
   progress.step(() => `writing ${records} records from ${options.input!.path}: ${importer.progress.records}`)
   const startMs = performance.now()
   await dataset.write(importer, signal)
