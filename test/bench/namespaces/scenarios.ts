@@ -3,7 +3,7 @@
  * packet filter. It covers crashes, blocked ingress, lossy egress and flapping links. No healthy member may be removed,
  * with any detector.
  *
- * Run it as root: `npm run bench -- namespaces [--json]`. With fifty members it takes about four minutes per detector.
+ * Run it as root: `npm run bench -- namespaces [--json]`. With fifty members it takes about five minutes per detector.
  * `--detector NAME` selects a detector, and `--only TEXT` selects scenarios.
  */
 import { spawnSync } from 'node:child_process'
@@ -46,10 +46,12 @@ interface Scenario {
   readonly seconds: number
   /** The faulty members' firewall rules for a given second, or undefined for no change. */
   readonly rules?: (second: number) => readonly string[] | undefined
+  /** The rule that every healthy member gets for each faulty member's IP address. */
+  readonly peerRule?: (source: string) => string
 }
 
 const DROP_INGRESS = ['-A INPUT -i eth0 -j DROP']
-const LOSSY = ['-A OUTPUT -o eth0 -m statistic --mode random --probability 0.8 -j DROP']
+const DROP_MOST = '-m statistic --mode random --probability 0.8 -j DROP'
 const FLIP_SECONDS = 20
 
 const SCENARIOS: readonly Scenario[] = [
@@ -60,7 +62,19 @@ const SCENARIOS: readonly Scenario[] = [
     seconds: 30,
     rules: second => (second === 0 ? DROP_INGRESS : undefined)
   },
-  { name: '80 % of their packets lost', faulty: 1, seconds: 40, rules: second => (second === 0 ? LOSSY : undefined) },
+  {
+    name: '80 % of their packets lost in transit',
+    faulty: 1,
+    seconds: 40,
+    peerRule: source => `-A INPUT -s ${source} ${DROP_MOST}`
+  },
+  // The sender's TCP sees these drops, and does not back off as it does after a loss in transit.
+  {
+    name: '80 % of their packets dropped by their own firewall',
+    faulty: 1,
+    seconds: 40,
+    rules: second => (second === 0 ? [`-A OUTPUT -o eth0 ${DROP_MOST}`] : undefined)
+  },
   {
     name: `packets to them dropped for ${FLIP_SECONDS} s of every ${2 * FLIP_SECONDS} s`,
     faulty: 2,
@@ -95,7 +109,11 @@ async function run(scenario: Scenario, detector: DetectorName, members: number):
     const healthy = cluster.hosts.filter(host => !faulty.includes(host))
     const epoch = healthy[0]!.process.lines.at(-1)!.epoch
     const faultMs = Date.now()
-    if (scenario.rules === undefined) await Promise.all(faulty.map(({ process }) => process.kill()))
+    const { peerRule } = scenario
+    if (peerRule !== undefined) {
+      const rules = faulty.map(({ address }) => peerRule(address.split(':')[0]!))
+      for (const host of healthy) cluster.filter(host, rules)
+    } else if (scenario.rules === undefined) await Promise.all(faulty.map(({ process }) => process.kill()))
     let cutMs: number | undefined
     for (let second = 0; second < scenario.seconds; second++) {
       const rules = scenario.rules?.(second)
