@@ -97,7 +97,7 @@ const sizesOf = ({ distinctSizes: sizes }: Change): string =>
 export function formatSummary(summary: Summary, crashedSize: number): string {
   const { nodes, formation, load, join, crash, sameConfigurationsEverywhere, ok, problems, totalMs } = summary
   const row = (label: string, ...cells: string[]): string =>
-    `  ${label.padEnd(36)}${cells.map(cell => cell.padStart(18)).join('')}`
+    `  ${label.padEnd(36)}${cells.map(cell => `  ${cell}`.padStart(20)).join('')}`
   const both = (label: string, cell: (change: Change) => string): string => row(label, cell(join), cell(crash))
   const rate = (keys: number, ms: number): string => `${count(Math.round((keys / Math.max(ms, 1)) * 1000))} keys/s`
   return [
