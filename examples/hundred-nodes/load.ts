@@ -9,7 +9,7 @@ import type { Journal } from './journal.ts'
  */
 const BATCH_KEYS = 10_000
 const BATCHES_IN_FLIGHT = 1
-/** The first batch also makes the nodes connect to each other, which takes over 30 s on a slow machine. */
+/** Longer than the deadline of single operations, because a batch can take over 30 s on a slow machine. */
 export const BATCH_DEADLINE_MS = 120_000
 
 export interface Verification {
