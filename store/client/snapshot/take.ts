@@ -7,7 +7,7 @@
  *
  * An attempt that lacks a partition is void, and is repeated until the deadline. A snapshot of one tag needs a single
  * request, unless a transaction has locked one of its keys. The rounds then cover its partition and the homes of those
- * transactions (rule B9).
+ * transactions (rule B4).
  *
  * Owns: the holds and pins of the current attempt.
  */
