@@ -307,7 +307,9 @@ export const CLIENT_OPTIONS: OptionSpecs = Object.freeze({
     type: 'string',
     value: 'time',
     time: 'seconds',
-    help: 'timeout, such as 500ms or 30s (default 10s). It includes waiting for a node that is not listening yet'
+    help:
+      'timeout for each request, such as 500ms or 30s (default 10s). ' +
+      'It includes waiting for a node that is not listening yet'
   },
   'deadline-ms': { type: 'string', value: 'time', time: 'milliseconds', help: 'alias of --deadline' },
   token: {

@@ -37,7 +37,7 @@ export const tokenCommand: CliCommand = {
     read: repeatable('prefix', "allow reading, scanning and watching the keys with this prefix; '' for all keys"),
     write: repeatable(
       'prefix',
-      'allow writing and reading the keys with this prefix, and the locks, elections and jobs whose names have it'
+      'allow writing and reading keys with this prefix, and the locks, elections, jobs and queues whose names have it'
     ),
     run: repeatable('command', "allow running this server-side command; '*' for all"),
     monitor: { type: 'boolean', help: 'allow status reports, metrics and the dashboard' },

@@ -37,9 +37,9 @@ export const announceCommand: CliCommand = {
     nodes: {
       type: 'string',
       value: 'n',
-      help: 'wait until the cluster has n nodes, including those that are about to leave'
+      help: 'delay the rebalance until the cluster has n nodes, including those that are about to leave'
     },
-    leaving: { type: 'string', value: 'n', help: 'wait until n nodes are draining or drained' },
+    leaving: { type: 'string', value: 'n', help: 'delay the rebalance until n nodes are draining or drained' },
     timeout: {
       type: 'string',
       value: 'duration',

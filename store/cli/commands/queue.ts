@@ -40,7 +40,7 @@ const OPTIONS = {
     type: 'string',
     value: 'time',
     time: 'seconds',
-    help: 'add: delay before the second attempt, which doubles with each further one (default 1s)'
+    help: 'add: delay before the second attempt, which doubles with each further one, up to an hour (default 1s)'
   },
   all: { type: 'boolean', help: 'retry, delete: every dead letter of the queue' },
   yes: { type: 'boolean', help: 'delete --all: do not ask; required without a terminal' }

@@ -22,7 +22,9 @@ export const runCommand: CliCommand = {
     tag: {
       type: 'string',
       value: 'text',
-      help: 'the tag shared by the keys that the command uses: the tag bank covers the key bank and every key containing {bank}; required'
+      help:
+        'the tag shared by the keys that the command uses: ' +
+        'the tag bank covers the key bank and every key whose first tag is {bank}; required'
     },
     stdin: { type: 'boolean', help: 'read the input from standard input' }
   },

@@ -333,7 +333,7 @@ export const startCommand: CliCommand = {
       type: 'string',
       value: 'time',
       time: 'seconds',
-      help: 'timeout for joining the cluster, such as 90s (default 60s)'
+      help: 'timeout for joining the cluster, such as 90s (default 60s; with --expect, none until a cluster exists)'
     },
     'join-timeout-ms': { type: 'string', value: 'time', time: 'milliseconds', help: 'alias of --join-timeout' },
     preset: {
@@ -353,7 +353,7 @@ export const startCommand: CliCommand = {
     'connections-max': {
       type: 'string',
       value: 'n',
-      help: 'maximum number of open connections (default 10000, or fewer if the open file limit is low)'
+      help: 'maximum number of incoming connections (default 10000, or fewer if the open file limit is low)'
     },
     'allow-origin': {
       type: 'string',

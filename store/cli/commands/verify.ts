@@ -40,7 +40,7 @@ export const verifyCommand: CliCommand = {
     history: {
       type: 'string',
       value: 'file',
-      help: 'write every operation to this file as JSON Lines, for external checkers'
+      help: 'write the reads, writes and scans (not transactions) to this file as JSON Lines, for external checkers'
     },
     json: { type: 'boolean', help: 'print the report as one JSON object' }
   },
