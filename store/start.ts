@@ -85,6 +85,7 @@ export async function startNode(options: NodeOptions, plugins: StartPlugins = {}
 /**
  * Creates a node without starting it, so that you can add event listeners before you call `start()`.
  * @throws {StoreError} STORE_INVALID_OPTIONS
+ * @throws {TransportError} TRANSPORT_ADDRESS_INVALID if `listen` is a wildcard that needs `advertise`
  */
 export function createNode(options: NodeOptions, plugins: NodePlugins = {}): CoterieNode {
   const given = checkPlugins(plugins)

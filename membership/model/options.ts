@@ -71,8 +71,8 @@ export interface MembershipTuning {
    */
   readonly refusalProbeMs: number
   /**
-   * The window in which alerts are batched. A proposal also waits for one quiet window. A longer window merges more
-   * changes into one view change.
+   * The window in which alerts are batched. A proposal also waits for one quiet window, or for two if there are more
+   * than `unicastMembersMax` voters. A longer window merges more changes into one view change.
    * @default 100
    */
   readonly batchWindowMs: number

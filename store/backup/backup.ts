@@ -81,7 +81,7 @@ const WARNINGS_MAX = 10
  * @param directory a directory that is new, is empty or has an unfinished backup
  * @throws {StoreError} BACKUP_EXISTS if the directory has anything else; BACKUP_IO_FAILED, for example if the disk is
  * full; BACKUP_NOT_FOUND, BACKUP_DAMAGED, BACKUP_TOO_NEW or STORE_WRONG_CLUSTER for `from`; STORE_RESTORING;
- * STORE_ABORTED; STORE_INVALID_OPTIONS; and the errors of `Client.get`
+ * STORE_NO_SEED; STORE_ABORTED; STORE_INVALID_OPTIONS; and the errors of `Client.get`
  */
 export async function backup(db: AnyClient, directory: string, options: BackupOptions = {}): Promise<BackupResult> {
   checkPath(directory, 'the directory')

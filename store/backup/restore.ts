@@ -113,7 +113,7 @@ const CHECKPOINT_MS = 15_000
  * @param directory the directory of the backup
  * @throws {StoreError} STORE_NOT_EMPTY if the cluster has keys or jobs; STORE_CHANGE_REFUSED if another restore is
  * unfinished, if this restore was aborted, or if a service is running; STORE_INVALID_KEY if the cluster's storage engine
- * cannot store a key; the errors of {@link checkBackup} and of `Client.put`
+ * cannot store a key; STORE_NO_SEED; the errors of {@link checkBackup} and of `Client.put`
  */
 export async function restore(db: AnyClient, directory: string, options: RestoreOptions = {}): Promise<RestoreResult> {
   checkPath(directory, 'the directory')
@@ -132,8 +132,8 @@ export async function restore(db: AnyClient, directory: string, options: Restore
  * is still restoring fails.
  * @param db a client of the cluster
  * @returns false if no restore is unfinished, in which case nothing is changed
- * @throws {StoreError} STORE_CHANGE_REFUSED if the restore has just finished; STORE_DEADLINE_EXCEEDED; STORE_ABORTED;
- * STORE_INVALID_OPTIONS
+ * @throws {StoreError} STORE_CHANGE_REFUSED if the restore has just finished; STORE_NO_SEED; STORE_DEADLINE_EXCEEDED;
+ * STORE_ABORTED; STORE_INVALID_OPTIONS
  */
 export async function abortRestore(
   db: AnyClient,

@@ -11,8 +11,8 @@ import type { Runner } from './calls/runner.ts'
 
 export interface RunOptions extends CallOptions {
   /**
-   * Selects the partition. The command can use the keys that contain this `{tag}`, and the key that equals it. Commands
-   * with the same tag run one at a time.
+   * Selects the partition. The command can use the keys that have this as their first `{tag}`, and the key that equals
+   * it. Commands with the same tag run one at a time.
    */
   readonly tag: string | Uint8Array
 }

@@ -26,7 +26,7 @@ import { type EncodingOptions, type GivenEncoding, refuseUnknownOptions, type Ty
 export interface ConnectOptions<K = string, V = string> extends ClientOptions<K, V> {
   /**
    * Receives warnings that do not fail any operation, such as invalid responses.
-   * @default nothing is logged
+   * @default warnings about the application's use of the client become process warnings, and the rest are dropped
    */
   readonly log?: Log | undefined
   /**

@@ -235,7 +235,8 @@ export interface SessionOptions {
    */
   readonly seeds: Seeds
   /**
-   * The default time limit for an operation in milliseconds, including queueing and retries. From 1 to 2^31-1.
+   * The default time limit for an operation in milliseconds, including queueing and retries. From 1 to 2^31-1. For a
+   * write that waits behind this client's earlier writes to the same key, it starts when it is that write's turn.
    * @default 10000
    */
   readonly deadlineMs?: number | undefined

@@ -280,7 +280,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    * effect with `undrain()`.
    * @throws {MembershipError} MEMBERSHIP_INVALID_OPTIONS; MEMBERSHIP_NOT_STARTED if the node is not currently a member;
    * MEMBERSHIP_REMOVED if the cluster removed the node first; MEMBERSHIP_CLOSED
-   * @throws {StoreError} STORE_CLOSED
+   * @throws {StoreError} STORE_INVALID_OPTIONS for a reserved tag; STORE_CLOSED
    */
   async update(metadata: Optional<Metadata>, options: { signal?: AbortSignal | undefined } = {}): Promise<void> {
     refuseUnknownNames(options, SIGNAL_ONLY)

@@ -29,7 +29,8 @@ export interface NodeOptions extends AccessOptions {
   readonly listen?: string | undefined
   /**
    * The `host:port` that other nodes and clients connect to, if it differs from `listen`.
-   * @default `listen`. If `listen` is a wildcard such as 0.0.0.0 and the machine has exactly one address, that address.
+   * @default `listen`. If `listen` is a wildcard such as 0.0.0.0 with a port other than 0, and the machine has exactly
+   * one address, that address.
    */
   readonly advertise?: string | undefined
   /** The data directory. It is created if it does not exist. Each node needs its own. */

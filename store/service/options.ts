@@ -104,8 +104,9 @@ export interface ServiceOptions<Held = unknown, Message = any, Answer = unknown>
    * it returns. Its result is passed to `call` and `release` as `held`.
    *
    * If it throws, it is retried with backoff. From the eighth failure on it is also tried without `state`, in case the
-   * state is the cause. If it runs longer than both 30 leases and `deadlineMs`, `signal` is aborted and it is called
-   * again with a new token and twice the time limit.
+   * state is the cause, but only if it failed within 100 ms and not with one of Coterie's errors. If it runs longer
+   * than both 30 leases and `deadlineMs`, `signal` is aborted and it is called again with a new token and twice the
+   * time limit.
    */
   acquire(partition: number, context: AcquireContext): Held | Promise<Held>
   /**

@@ -201,7 +201,8 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
 
   /**
    * Releases all partitions and stops this instance. Resolves when the states have been handed over to the next owners,
-   * or saved in the store if no other process runs the service.
+   * or saved in the store if no other process runs the service. It also resolves if the cluster is unreachable, and the
+   * states are then lost.
    *
    * Running calls are allowed to finish. After four leases their `signal` is aborted, and one lease later they are
    * abandoned.
