@@ -50,6 +50,17 @@ export interface LeaveOptions {
 }
 
 const LEAVE_DEADLINE_MS = 10_000
+
+/**
+ * Validates the options of `leave`, and fills in the default.
+ * @throws {MembershipError} `MEMBERSHIP_INVALID_OPTIONS`
+ */
+export function checkLeaveOptions(options: LeaveOptions): { deadlineMs: number; signal: AbortSignal | undefined } {
+  optionChecks.names(options, ['deadlineMs', 'signal'])
+  const { deadlineMs = LEAVE_DEADLINE_MS } = options
+  optionChecks.number(deadlineMs, 'deadlineMs', 0)
+  return { deadlineMs, signal: optionChecks.signal(options.signal) }
+}
 const SIGNAL_ONLY = Object.freeze(['signal'])
 
 /** The events of a {@link Membership}. Its properties are already up to date when a listener runs. */
@@ -355,10 +366,7 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
    * @throws {MembershipError} `MEMBERSHIP_NOT_STARTED`, `MEMBERSHIP_CLOSED` or `MEMBERSHIP_LEAVE_TIMEOUT`.
    */
   async leave(options: LeaveOptions = {}): Promise<void> {
-    optionChecks.names(options, ['deadlineMs', 'signal'])
-    const { deadlineMs = LEAVE_DEADLINE_MS } = options
-    optionChecks.number(deadlineMs, 'deadlineMs', 0)
-    const signal = optionChecks.signal(options.signal)
+    const { deadlineMs, signal } = checkLeaveOptions(options)
     if (this.#status === 'closed') return
     if (this.#status === 'idle') this.#notStarted()
     if (this.#status === 'halted' || this.#leaving !== undefined) {

@@ -10,7 +10,8 @@
  */
 import { count } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
-import type { Membership } from '../../membership/index.ts'
+import { type Membership, MembershipError } from '../../membership/index.ts'
+import { membershipChecks } from '../../membership/internal.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex, Placement } from '../../ring/index.ts'
 import { StoreError } from '../errors.ts'
@@ -84,6 +85,12 @@ function partitionsNeeding(placement: Placement, self: StoreId): PartitionIndex[
   })
 }
 
+const waitAborted = (signal: AbortSignal): StoreError =>
+  new StoreError('STORE_ABORTED', 'the wait for the drain was aborted; the drain continues', {
+    definite: false,
+    cause: signal.reason
+  })
+
 export class Drain {
   readonly #components: DrainComponents
   /**
@@ -136,10 +143,28 @@ export class Drain {
   }
 
   async #removeWeight(signal: AbortSignal | undefined): Promise<void> {
+    if (membershipChecks.signal(signal)?.aborted === true)
+      throw new StoreError('STORE_ABORTED', 'the drain was aborted before it started', { cause: signal?.reason })
+    this.#weight ??= this.#components.membership.self.metadata.weight
+    try {
+      await this.#request(true, signal)
+    } catch (error) {
+      throw signal?.aborted === true && error === signal.reason ? waitAborted(signal) : error
+    }
+  }
+
+  /** Asks the cluster for weight 0, or for the saved weight. An abort ends the wait, but not the request. */
+  async #request(draining: boolean, signal: AbortSignal | undefined): Promise<void> {
     const { membership } = this.#components
-    this.#draining = true
-    this.#weight ??= membership.self.metadata.weight
-    await membership.update({ weight: 0 }, signal === undefined ? {} : { signal })
+    this.#draining = draining
+    try {
+      await membership.update({ weight: draining ? 0 : this.#weight }, { signal })
+    } catch (error) {
+      // A process that is not a member has lost all its requests, and rejoins with the last weight that was agreed.
+      if (error instanceof MembershipError && error !== signal?.reason)
+        this.#draining = membership.self.metadata.weight === 0 && this.#weight !== 0
+      throw error
+    }
   }
 
   /**
@@ -204,12 +229,7 @@ export class Drain {
   async #until(isDone: (status: DrainStatus) => boolean, signal: AbortSignal | undefined): Promise<void> {
     const { clock, stopped } = this.#components
     for (;;) {
-      if (signal?.aborted === true) {
-        throw new StoreError('STORE_ABORTED', 'the wait for the drain was aborted; the drain continues', {
-          definite: false,
-          cause: signal.reason
-        })
-      }
+      if (signal?.aborted === true) throw waitAborted(signal)
       if (stopped()) throw new StoreError('STORE_CLOSED', 'the node stopped before it was drained', { definite: false })
       const status = this.status()
       if (status.state === 'none') throw new StoreError('STORE_ABORTED', 'the drain was cancelled', { definite: false })
@@ -229,8 +249,8 @@ export class Drain {
 
   /** Restores the store's weight. Resolves when the cluster has agreed. */
   async cancel({ signal }: DrainOptions = {}): Promise<void> {
-    this.#draining = false
     if (this.#weight === undefined) return
-    await this.#components.membership.update({ weight: this.#weight }, signal === undefined ? {} : { signal })
+    membershipChecks.signal(signal)?.throwIfAborted()
+    await this.#request(false, signal)
   }
 }

@@ -5,6 +5,7 @@
 import { JointSignal } from '../../membership/base/index.ts'
 import { type Clock, delay, type Log } from '../../membership/environment/index.ts'
 import type { Membership } from '../../membership/index.ts'
+import { checkLeaveOptions } from '../../membership/internal.ts'
 import { StoreError } from '../errors.ts'
 import type { LeaveMode } from '../protocol/client-messages.ts'
 import type { Drain } from './drain.ts'
@@ -78,7 +79,9 @@ export class LeaveController {
       this.#skipDrainIfAsked(mode)
       throw new StoreError('STORE_CLOSED', 'this node is already leaving')
     }
-    if (mode === 'drained') await this.#drain(options.signal)
+    // An error from `membership.leave` would come after the drain, and would close the node.
+    const { signal } = checkLeaveOptions(options)
+    if (mode === 'drained') await this.#drain(signal)
     this.#status = { state: 'leaving' }
     try {
       await membership.leave(options)

@@ -7,6 +7,7 @@
  * kept.
  */
 import { expect, test } from 'vitest'
+import type { StoreNode } from '../../../store/node/node.ts'
 import { seedsToRun } from '../../effort.ts'
 import { addressOf, StoreCluster, type StoreClusterOptions } from './cluster.ts'
 
@@ -87,6 +88,72 @@ test('a drain can be cancelled, and a restart cancels it', async () => {
   expect(restarted.status().drain).toMatchObject({ state: 'none' })
   expect(restarted.status().partitions.seats).toBeGreaterThan(0)
   await cluster.compareData()
+})
+
+const weightOf = (node: StoreNode): number => node.membership.self.metadata.weight
+
+test('a drain or an undrain whose signal has already fired changes nothing', async () => {
+  const cluster = await formed()
+  const { simulation } = cluster
+  const node = cluster.nodes.get(1)!
+  const signal = AbortSignal.abort('too late')
+  const aborted = { code: 'STORE_ABORTED', definite: true, cause: 'too late' }
+  await simulation.settle(expect(node.drain({ signal })).rejects.toMatchObject(aborted))
+  await simulation.settle(expect(node.leave({ signal })).rejects.toMatchObject(aborted))
+  await simulation.settle(node.update({ weight: 2 }))
+  expect(weightOf(node)).toBe(2)
+
+  await simulation.settle(node.drain())
+  await simulation.settle(expect(node.undrain({ signal })).rejects.toBe('too late'))
+  await simulation.settle(node.update({ weight: 3 }))
+  expect(weightOf(node)).toBe(0)
+  await simulation.settle(node.undrain())
+  expect(weightOf(node)).toBe(3)
+})
+
+test('a drain continues if its signal fires before the cluster has agreed', async () => {
+  const cluster = await formed()
+  const { simulation } = cluster
+  const node = cluster.nodes.get(1)!
+  const caller = new AbortController()
+  const draining = node.drain({ signal: caller.signal })
+  caller.abort()
+  await simulation.settle(expect(draining).rejects.toMatchObject({ code: 'STORE_ABORTED', definite: false }))
+  await simulation.settle(node.update({ weight: 2 }))
+  const isDrained = (): boolean => node.status().drain!.state === 'drained'
+  expect(await simulation.run({ untilMs: simulation.nowMs + 60_000, until: isDrained, everyMs: 100 })).toBe('condition')
+})
+
+test('a node that is removed before its drain is agreed rejoins undrained, and can change its weight', async () => {
+  const cluster = await formed()
+  const { simulation } = cluster
+  const node = cluster.nodes.get(1)!
+  simulation.network.faults.partition([addressOf(1)], [0, 2, 3, 4].map(addressOf))
+  const removed = expect(node.drain()).rejects.toMatchObject({ code: 'MEMBERSHIP_REMOVED' })
+  await simulation.runFor(30_000)
+  simulation.network.faults.heal()
+  await simulation.settle(removed)
+  await cluster.rest(30_000)
+  expect(node.status()).toMatchObject({ membership: 'member', drain: { state: 'none' } })
+  await simulation.settle(node.update({ weight: 2 }))
+  expect(weightOf(node)).toBe(2)
+})
+
+test('a call with an invalid deadline or signal neither drains nor closes the node', async () => {
+  const cluster = await formed()
+  const { simulation } = cluster
+  const node = cluster.nodes.get(1)!
+  const { epoch } = node.status()
+  const invalid = { code: 'MEMBERSHIP_INVALID_OPTIONS' }
+  for (const drain of [true, false]) {
+    for (const options of [{ deadlineMs: -1 }, { deadlineMs: '5s' }, { signal: 'now' }])
+      await simulation.settle(expect(node.leave({ drain, ...(options as object) })).rejects.toMatchObject(invalid))
+  }
+  await simulation.settle(expect(node.drain({ signal: 'now' as never })).rejects.toMatchObject(invalid))
+  await cluster.rest()
+  expect(node.status()).toMatchObject({ state: 'ready', epoch, drain: { state: 'none' } })
+  await simulation.settle(node.update({ weight: 2 }))
+  expect(weightOf(node)).toBe(2)
 })
 
 test('with too few other nodes a drain fails and changes nothing, and leaving moves only leadership', async () => {
