@@ -300,7 +300,13 @@ export class StoreCluster {
     // Followers learn of and apply commits a little after the response, and a leader may log its own entries at any
     // time.
     await simulation.runFor(2000)
-    await simulation.run({ untilMs: simulation.nowMs + 10_000, until: () => this.#behind() === undefined, everyMs: 10 })
+    const catchUp = (): Promise<unknown> =>
+      simulation.run({ untilMs: simulation.nowMs + 10_000, until: () => this.#behind() === undefined, everyMs: 10 })
+    const earlier = this.#commits()
+    await catchUp()
+    // A leader sweeps its expiry index until the last TTL has passed, which may leave no quiet moment. Replicas that
+    // lack only such newer entries get a second wait.
+    if (this.#behind() !== undefined && this.#haveApplied(earlier)) await catchUp()
     const behind = this.#behind()
     if (behind !== undefined) throw new Error(`${behind}\n${simulation.failureReport()}`)
     for (const { storeId, replicas } of this.nodes.values()) {
@@ -310,13 +316,27 @@ export class StoreCluster {
     await this.#compareCopies()
   }
 
-  /** The first replica that lacks its leader's committed entries or commit index. */
-  #behind(): string | undefined {
+  /** The commit index of each partition that has a leader. */
+  #commits(): Map<number, number> {
     const commits = new Map<number, number>()
     for (const node of this.nodes.values()) {
       for (const [partition, { leader, data: copy }] of node.replicas)
         if (leader?.serving === true) commits.set(partition, copy!.commit)
     }
+    return commits
+  }
+
+  #haveApplied(commits: ReadonlyMap<number, number>): boolean {
+    return [...this.nodes.values()].every(({ replicas }) =>
+      [...replicas].every(
+        ([partition, { data: copy }]) => copy === undefined || copy.applied >= (commits.get(partition) ?? Infinity)
+      )
+    )
+  }
+
+  /** The first replica that lacks its leader's committed entries or commit index. */
+  #behind(): string | undefined {
+    const commits = this.#commits()
     for (const node of this.nodes.values()) {
       for (const [partition, { data: copy }] of node.replicas) {
         if (copy === undefined) continue
