@@ -95,7 +95,8 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
   OPERATION_EXPIRED: 'the write may have taken effect: read the key, and retry only if it did not',
   COMMAND_FAILED: 'nothing was changed: the message shows the error that the command threw',
   COMMAND_UNKNOWN: 'check the command name, and start all nodes with the same --commands module',
-  CONDITION_FAILED: 'read the key again with coterie get --json, and retry with its current version',
+  CONDITION_FAILED:
+    'read the key with coterie get --json; to change it anyway, retry with its version as the only condition',
   WATCH_TOO_OLD: 'add --initial, which prints the current keys and then the changes',
   STORE_RESTORING: checkStatus,
   STORE_NOT_EMPTY: "restore into a new cluster, or add --prefix '' to write only the keys that this cluster lacks",
@@ -130,9 +131,9 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
       ? 'restart the missing nodes and this node, then run coterie leave again'
       : checkStatus(context),
   TRANSPORT_ADDRESS_IN_USE:
-    'another process is using that port: stop it, or choose another port with --listen; port 0 picks a free port',
+    'another process is using that port: stop it, or choose another port with --listen or --http; port 0 picks a free port',
   TRANSPORT_ADDRESS_INVALID:
-    'set --listen to an address of this machine, such as 127.0.0.1:7000; if other nodes connect through a different address, pass that as --advertise',
+    'set --listen, and any --http, to an address of this machine, such as 127.0.0.1:7000; if other nodes connect through a different address, pass that as --advertise',
   TRANSPORT_ORIGIN_INVALID: 'write the origin as a browser sends it, such as https://example.org',
   TRANSPORT_MESSAGE_INVALID: REPORT,
   TRANSPORT_CLOSED: RETRY

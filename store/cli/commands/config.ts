@@ -75,7 +75,7 @@ export const configCommand: CliCommand = {
   usage: '',
   summary: 'validate and print the options that coterie start would use, with their sources',
   positionals: [0, 0],
-  options: startCommand.options,
+  options: { ...startCommand.options, json: { type: 'boolean', help: 'print the result as one JSON object' } },
   configurable: true,
   examples: ['coterie config --config node.json'],
   async run(given, terminal) {

@@ -31,7 +31,7 @@ export const rebalanceCommand: CliCommand = {
     rate: {
       type: 'string',
       value: 'bytes',
-      help: "the most that each node sends per second, from 256KiB to 2GiB; --rate default restores its own limit"
+      help: 'the most that each node sends per second, from 256KiB to 2GiB; --rate default restores its own limit'
     }
   },
   examples: ['coterie rebalance', 'coterie rebalance pause', 'coterie rebalance resume --rate 20MiB'],

@@ -278,7 +278,7 @@ export const statusCommand: CliCommand = {
       type: 'string',
       value: 'state',
       choices: Object.keys(GOALS),
-      help: 'first wait until the --node addresses have joined and the cluster is available (every key can be read and written), healthy, or balanced (healthy, and no data is moving). Fails after --deadline (default 5m)'
+      help: 'first wait until the --node addresses have joined and the cluster is available (every partition has a leader and a majority), healthy, or balanced (healthy, and no data is moving). Fails after --deadline (default 5m)'
     },
     'exit-code': {
       type: 'boolean',

@@ -113,6 +113,10 @@ describe('usage errors', () => {
     )
     const lost = new StoreError('PARTITION_UNAVAILABLE', 'x', { waitingFor: ['s1', 's2'] as never })
     expect(nextStep(lost, { command: 'get', node: 'a:1' })).toMatch(/^restart .* coterie status --node a:1$/)
+    for (const code of ['TRANSPORT_ADDRESS_IN_USE', 'TRANSPORT_ADDRESS_INVALID']) {
+      const failed = Object.assign(new Error('x'), { code })
+      expect(nextStep(failed, { command: 'start', node: 'a:1' }), 'either port may fail').toMatch(/--listen.*--http/)
+    }
     // The cause may be a full disk, and switching to another directory would abandon the data.
     expect(nextStep(new StoreError('STORE_DIRECTORY_INVALID', 'x'), { command: 'start', node: 'a:1' })).toMatch(
       /restart the node with this directory/
