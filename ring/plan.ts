@@ -33,7 +33,7 @@ export interface Plan {
   readonly moves: readonly Move[]
   /**
    * The minimum number of moves needed to give every store its share, rounded up or down. It considers only replica
-   * counts, so zone limits may require more.
+   * counts, so zone limits or unequal weights may require more.
    */
   readonly lowerBound: number
   /** The number of partitions whose preferred leader changes. */

@@ -126,7 +126,7 @@ export const STORE_ERROR_CODES = Object.freeze([
   'NOT_OWNER',
   /** Handled inside the client: the node does not lead the partition. */
   'NOT_LEADER',
-  /** Handled inside the client: the partition is about to get a new leader, so retry shortly. */
+  /** The cluster is still forming, or the partition is about to get a new leader. Reads and writes retry it. */
   'NOT_READY',
   /** Handled inside the client: its first write to a partition needs a base, which the response gives in `seq`. */
   'BASE_REQUIRED'
