@@ -13,7 +13,7 @@ import { type Clock, delay } from '../../membership/environment/index.ts'
 import { type Membership, MembershipError } from '../../membership/index.ts'
 import { membershipChecks } from '../../membership/internal.ts'
 import type { StoreId } from '../../membership/model/index.ts'
-import type { PartitionIndex, Placement } from '../../ring/index.ts'
+import type { Placement } from '../../ring/index.ts'
 import { StoreError } from '../errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import type { Replica } from '../replication/replica.ts'
@@ -76,13 +76,17 @@ function drainBlocker(
 export const tooFewHolders = (others: number, replicas: number): string =>
   `only ${count(others, 'other node')} in the cluster can take data, too few for ${count(replicas, 'replica')}; add a node, or start one that is missing`
 
-/** The partitions that would lose their majority without this store. */
-function partitionsNeeding(placement: Placement, self: StoreId): PartitionIndex[] {
+/** True if a group has no majority in `present` without this store. */
+const needs = (group: readonly StoreId[], self: StoreId, present: ReadonlySet<StoreId>): boolean =>
+  2 * group.filter(store => store !== self && present.has(store)).length <= group.length
+
+/** @throws {StoreError} STORE_TOO_FEW_STORES if the placement has partitions that need this store for a majority */
+function checkDispensable(placement: Placement, self: StoreId, definite: boolean): void {
   const present = new Set(placement.stores)
-  return placement.partitionsOf(self).filter(partition => {
-    const seats = placement.seats(partition)
-    return 2 * seats.filter(store => store !== self && present.has(store)).length <= seats.length
-  })
+  const needed = placement.partitionsOf(self).filter(partition => needs(placement.seats(partition), self, present))
+  if (needed.length === 0) return
+  const message = `${needed.length} partitions would become unavailable without this node; leave({ drain: false }) leaves anyway`
+  throw new StoreError('STORE_TOO_FEW_STORES', message, { definite })
 }
 
 const waitAborted = (signal: AbortSignal): StoreError =>
@@ -191,7 +195,8 @@ export class Drain {
   }
 
   /**
-   * Drains the node before it leaves. If too few other nodes can take its replicas, moves only the leadership.
+   * Drains the node before it leaves. If too few other nodes can take its replicas, moves only the leadership, and
+   * waits until each of its groups has a majority without it.
    * @throws {StoreError} STORE_TOO_FEW_STORES if partitions would become unavailable without this node
    */
   async beforeLeaving(options: DrainOptions): Promise<void> {
@@ -203,37 +208,54 @@ export class Drain {
       await this.waitUntilDrained(options)
       return
     }
-    const needed = partitionsNeeding(placement, self).length
-    if (needed > 0) {
-      throw new StoreError(
-        'STORE_TOO_FEW_STORES',
-        `${needed} partitions would become unavailable without this node; leave({ drain: false }) leaves anyway`
-      )
-    }
+    checkDispensable(placement, self, true)
     // A node that leaves with its replicas relies on the others staying. It cannot check that for the end of an
     // announcement, when all waiting nodes would leave together.
-    const isAnnounced = (): boolean => membership.state.controls.announcement !== undefined
-    if (isAnnounced()) {
+    if (this.#isAnnounced) {
       throw new StoreError(
         'STORE_TOO_FEW_STORES',
         'too few nodes would remain after the announced change: announce more nodes, or end the announcement'
       )
     }
+    // A store that departs from now on still counts, so that an operator can remove several nodes together.
+    const present = new Set(placement.stores)
     await this.#removeWeight(options.signal)
-    // The node may have learned of an announcement only now.
-    if (isAnnounced()) await this.waitUntilDrained(options)
-    else await this.#until(({ leading }) => leading === 0, options.signal)
+    const step = await this.#until(status => this.#nextStep(status, present), options.signal)
+    if (step === 'drain') await this.waitUntilDrained(options)
   }
 
-  /** Polls the status until `isDone` returns true or throws. */
-  async #until(isDone: (status: DrainStatus) => boolean, signal: AbortSignal | undefined): Promise<void> {
+  get #isAnnounced(): boolean {
+    return this.#components.membership.state.controls.announcement !== undefined
+  }
+
+  /**
+   * Decides whether a node that could not be drained may leave with its replicas. Returns false while it has to wait.
+   * @param present the stores that have been in the cluster since it began to leave; the current ones are added
+   * @throws {StoreError} STORE_TOO_FEW_STORES
+   */
+  #nextStep({ blocked, leading }: DrainStatus, present: Set<StoreId>): 'drain' | 'leave' | false {
+    const { self, replicas } = this.#components
+    const placement = this.#placement!
+    // Nodes may have joined or been announced meanwhile.
+    if (blocked === undefined || this.#isAnnounced) return 'drain'
+    for (const store of placement.stores) present.add(store)
+    // Until its handover, a group still includes a lost store that the placement has replaced.
+    if (![...replicas.values()].some(({ isMember, group }) => isMember && needs(group!.members, self, present)))
+      return leading === 0 ? 'leave' : false
+    checkDispensable(placement, self, false)
+    return false
+  }
+
+  /** Polls the status until `check` throws, or returns something other than false. */
+  async #until<T>(check: (status: DrainStatus) => T | false, signal: AbortSignal | undefined): Promise<T> {
     const { clock, stopped } = this.#components
     for (;;) {
       if (signal?.aborted === true) throw waitAborted(signal)
       if (stopped()) throw new StoreError('STORE_CLOSED', 'the node stopped before it was drained', { definite: false })
       const status = this.status()
       if (status.state === 'none') throw new StoreError('STORE_ABORTED', 'the drain was cancelled', { definite: false })
-      if (isDone(status)) return
+      const result = check(status)
+      if (result !== false) return result
       await delay(clock, POLL_MS)
     }
   }

@@ -50,6 +50,14 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     test: 'test/sim/store/drain.test.ts'
   },
   {
+    name: 'a node leaves although a group that awaits its handover needs it',
+    rule: 'S5',
+    file: 'store/admin/drain.ts',
+    find: 'isMember && needs(group!.members, self, present)',
+    replace: 'isMember && needs(group!.members, self, new Set(group!.members))',
+    test: 'test/sim/store/drain.test.ts'
+  },
+  {
     name: 'health: lost replicas count as rebuilt',
     rule: 'health',
     file: 'store/admin/partition-states.ts',
