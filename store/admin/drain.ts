@@ -8,15 +8,16 @@
  *
  * `Drain` reads the replicas but never changes them.
  */
-import { count } from '../../membership/base/index.ts'
+import { count, whenAborted } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
-import { type Membership, MembershipError } from '../../membership/index.ts'
+import type { Membership, ViewChange } from '../../membership/index.ts'
 import { membershipChecks } from '../../membership/internal.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { Placement } from '../../ring/index.ts'
 import { StoreError } from '../errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import type { Replica } from '../replication/replica.ts'
+import { LeaveCheck } from './leave-check.ts'
 import { DAMAGE_ADVICE } from './scrub-status.ts'
 
 /** The interval at which a drain is checked for completion. */
@@ -75,19 +76,6 @@ function drainBlocker(
 
 export const tooFewHolders = (others: number, replicas: number): string =>
   `only ${count(others, 'other node')} in the cluster can take data, too few for ${count(replicas, 'replica')}; add a node, or start one that is missing`
-
-/** True if a group has no majority in `present` without this store. */
-const needs = (group: readonly StoreId[], self: StoreId, present: ReadonlySet<StoreId>): boolean =>
-  2 * group.filter(store => store !== self && present.has(store)).length <= group.length
-
-/** @throws {StoreError} STORE_TOO_FEW_STORES if the placement has partitions that need this store for a majority */
-function checkDispensable(placement: Placement, self: StoreId, definite: boolean): void {
-  const present = new Set(placement.stores)
-  const needed = placement.partitionsOf(self).filter(partition => needs(placement.seats(partition), self, present))
-  if (needed.length === 0) return
-  const message = `${needed.length} partitions would become unavailable without this node; leave({ drain: false }) leaves anyway`
-  throw new StoreError('STORE_TOO_FEW_STORES', message, { definite })
-}
 
 const waitAborted = (signal: AbortSignal): StoreError =>
   new StoreError('STORE_ABORTED', 'the wait for the drain was aborted; the drain continues', {
@@ -150,25 +138,25 @@ export class Drain {
     if (membershipChecks.signal(signal)?.aborted === true)
       throw new StoreError('STORE_ABORTED', 'the drain was aborted before it started', { cause: signal?.reason })
     this.#weight ??= this.#components.membership.self.metadata.weight
-    try {
-      await this.#request(true, signal)
-    } catch (error) {
-      throw signal?.aborted === true && error === signal.reason ? waitAborted(signal) : error
-    }
+    await this.#request(true, signal, waitAborted)
   }
 
-  /** Asks the cluster for weight 0, or for the saved weight. An abort ends the wait, but not the request. */
-  async #request(draining: boolean, signal: AbortSignal | undefined): Promise<void> {
+  /**
+   * Asks the cluster for weight 0, or for the saved weight.
+   * @param signal ends the wait with `errorOf(signal)`, but not the request
+   */
+  #request(draining: boolean, signal: AbortSignal | undefined, errorOf: (signal: AbortSignal) => Error): Promise<void> {
     const { membership } = this.#components
     this.#draining = draining
-    try {
-      await membership.update({ weight: draining ? 0 : this.#weight }, { signal })
-    } catch (error) {
+    const agreed = membership.update({ weight: draining ? 0 : this.#weight }).catch((error: unknown) => {
       // A process that is not a member has lost all its requests, and rejoins with the last weight that was agreed.
-      if (error instanceof MembershipError && error !== signal?.reason)
-        this.#draining = membership.self.metadata.weight === 0 && this.#weight !== 0
+      this.#draining = membership.self.metadata.weight === 0 && this.#weight !== 0
       throw error
-    }
+    })
+    return new Promise((resolve, reject) => {
+      const unlisten = signal && whenAborted(signal, () => reject(errorOf(signal)))
+      agreed.then(resolve, reject).finally(unlisten)
+    })
   }
 
   /**
@@ -200,7 +188,7 @@ export class Drain {
    * @throws {StoreError} STORE_TOO_FEW_STORES if partitions would become unavailable without this node
    */
   async beforeLeaving(options: DrainOptions): Promise<void> {
-    const { self, membership } = this.#components
+    const { self, membership, replicas } = this.#components
     const placement = this.#placement
     if (placement === undefined || membership.configuration.members.length === 1) return
     if (drainBlocker(membership, self) === undefined) {
@@ -208,7 +196,8 @@ export class Drain {
       await this.waitUntilDrained(options)
       return
     }
-    checkDispensable(placement, self, true)
+    const check = new LeaveCheck(self, replicas)
+    check.checkPlacement(placement, { definite: true })
     // A node that leaves with its replicas relies on the others staying. It cannot check that for the end of an
     // announcement, when all waiting nodes would leave together.
     if (this.#isAnnounced) {
@@ -217,33 +206,28 @@ export class Drain {
         'too few nodes would remain after the announced change: announce more nodes, or end the announcement'
       )
     }
-    // A store that departs from now on still counts, so that an operator can remove several nodes together.
-    const present = new Set(placement.stores)
-    await this.#removeWeight(options.signal)
-    const step = await this.#until(status => this.#nextStep(status, present), options.signal)
-    if (step === 'drain') await this.waitUntilDrained(options)
+    const changeView = ({ configuration }: ViewChange<AgreedState>): void => check.changeView(configuration)
+    check.changeView(membership.configuration)
+    membership.on('view-change', changeView)
+    try {
+      await this.#removeWeight(options.signal)
+      const step = await this.#until(status => this.#nextStep(status, check), options.signal)
+      if (step === 'drain') await this.waitUntilDrained(options)
+    } finally {
+      membership.off('view-change', changeView)
+    }
   }
 
   get #isAnnounced(): boolean {
     return this.#components.membership.state.controls.announcement !== undefined
   }
 
-  /**
-   * Decides whether a node that could not be drained may leave with its replicas. Returns false while it has to wait.
-   * @param present the stores that have been in the cluster since it began to leave; the current ones are added
-   * @throws {StoreError} STORE_TOO_FEW_STORES
-   */
-  #nextStep({ blocked, leading }: DrainStatus, present: Set<StoreId>): 'drain' | 'leave' | false {
-    const { self, replicas } = this.#components
-    const placement = this.#placement!
+  /** What a leaving node that could not be drained does next; false while it has to wait. */
+  #nextStep({ blocked, leading }: DrainStatus, check: LeaveCheck): 'drain' | 'leave' | false {
+    const { clock, membership } = this.#components
     // Nodes may have joined or been announced meanwhile.
-    if (blocked === undefined || this.#isAnnounced) return 'drain'
-    for (const store of placement.stores) present.add(store)
-    // Until its handover, a group still includes a lost store that the placement has replaced.
-    if (![...replicas.values()].some(({ isMember, group }) => isMember && needs(group!.members, self, present)))
-      return leading === 0 ? 'leave' : false
-    checkDispensable(placement, self, false)
-    return false
+    if (this.#isAnnounced || (blocked === undefined && !membership.state.controls.isRebalancePaused)) return 'drain'
+    return check.isDispensable(clock.now(), this.#placement!) && leading === 0 ? 'leave' : false
   }
 
   /** Polls the status until `check` throws, or returns something other than false. */
@@ -273,6 +257,6 @@ export class Drain {
   async cancel({ signal }: DrainOptions = {}): Promise<void> {
     if (this.#weight === undefined) return
     membershipChecks.signal(signal)?.throwIfAborted()
-    await this.#request(false, signal)
+    await this.#request(false, signal, ({ reason }) => reason as Error)
   }
 }

@@ -52,10 +52,10 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a node leaves although a group that awaits its handover needs it',
     rule: 'S5',
-    file: 'store/admin/drain.ts',
-    find: 'isMember && needs(group!.members, self, present)',
-    replace: 'isMember && needs(group!.members, self, new Set(group!.members))',
-    test: 'test/sim/store/drain.test.ts'
+    file: 'store/admin/leave-check.ts',
+    find: 'if (needed.length === 0) return true',
+    replace: 'if (needed.length >= 0) return true',
+    test: 'test/sim/store/leave-check.test.ts'
   },
   {
     name: 'health: lost replicas count as rebuilt',

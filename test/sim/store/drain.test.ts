@@ -124,20 +124,25 @@ test('a drain continues if its signal fires before the cluster has agreed', asyn
   expect(await simulation.run({ untilMs: simulation.nowMs + 60_000, until: isDrained, everyMs: 100 })).toBe('condition')
 })
 
-test('a node that is removed before its drain is agreed rejoins undrained, and can change its weight', async () => {
-  const cluster = await formed()
-  const { simulation } = cluster
-  const node = cluster.nodes.get(1)!
-  simulation.network.faults.partition([addressOf(1)], [0, 2, 3, 4].map(addressOf))
-  const removed = expect(node.drain()).rejects.toMatchObject({ code: 'MEMBERSHIP_REMOVED' })
-  await simulation.runFor(30_000)
-  simulation.network.faults.heal()
-  await simulation.settle(removed)
-  await cluster.rest(30_000)
-  expect(node.status()).toMatchObject({ membership: 'member', drain: { state: 'none' } })
-  await simulation.settle(node.update({ weight: 2 }))
-  expect(weightOf(node)).toBe(2)
-})
+test.each(['MEMBERSHIP_REMOVED', 'STORE_ABORTED'])(
+  'a node that is removed before its drain is agreed rejoins undrained, and can change its weight, after %s',
+  async code => {
+    const cluster = await formed()
+    const { simulation } = cluster
+    const node = cluster.nodes.get(1)!
+    simulation.network.faults.partition([addressOf(1)], [0, 2, 3, 4].map(addressOf))
+    const caller = new AbortController()
+    const failed = expect(node.drain({ signal: caller.signal })).rejects.toMatchObject({ code })
+    if (code === 'STORE_ABORTED') caller.abort()
+    await simulation.runFor(30_000)
+    simulation.network.faults.heal()
+    await simulation.settle(failed)
+    await cluster.rest(30_000)
+    expect(node.status()).toMatchObject({ membership: 'member', drain: { state: 'none' } })
+    await simulation.settle(node.update({ weight: 2 }))
+    expect(weightOf(node)).toBe(2)
+  }
+)
 
 test('a call with an invalid deadline or signal neither drains nor closes the node', async () => {
   const cluster = await formed()
@@ -172,70 +177,6 @@ test('with too few other nodes a drain fails and changes nothing, and leaving mo
   const other = cluster.nodes.get(2)!
   await simulation.settle(expect(other.leave()).rejects.toMatchObject({ code: 'STORE_TOO_FEW_STORES' }))
   expect(other.status().membership).toBe('member')
-})
-
-test('two of three nodes can leave together', async () => {
-  const cluster = await formed({ size: 3 })
-  const { simulation, nodes } = cluster
-  const first = nodes.get(1)!.leave()
-  await simulation.runFor(150)
-  await simulation.settle(Promise.all([first, nodes.get(2)!.leave()]))
-  expect(nodes.get(0)!.status().members).toBe(1)
-})
-
-/**
- * Four nodes, one of which has crashed. The placement has replaced it, but its groups wait 20 s for its return. The
- * `leaver` is in one of these groups, and leads nothing.
- */
-async function afterCrash(): Promise<{ cluster: StoreCluster; leaver: number; other: number }> {
-  const cluster = await formed({ size: 4, partitions: 2, replication: { rereplicateAfterMs: 20_000 } })
-  const { simulation, nodes } = cluster
-  const [leaver, { replicas, storeId }] = [...nodes].find(([, node]) => node.status().drain!.leading === 0)!
-  const { members } = [...replicas.values()].find(({ isMember }) => isMember)!.group!
-  const [other, crashed] = members
-    .filter(store => store !== storeId)
-    .map(store => [...nodes].find(([, node]) => node.storeId === store)![0]) as [number, number]
-  cluster.crash(crashed)
-  const isRemoved = (): boolean => [...nodes.values()].every(node => node.status().members === 3)
-  expect(await simulation.run({ untilMs: simulation.nowMs + 15_000, until: isRemoved })).toBe('condition')
-  expect(nodes.get(leaver)!.status().drain).toMatchObject({ leading: 0 })
-  return { cluster, leaver, other }
-}
-
-test('a node that cannot be drained leaves only when every current group has a majority without it', async () => {
-  const { cluster, leaver } = await afterCrash()
-  const { simulation } = cluster
-  await simulation.settle(cluster.nodes.get(leaver)!.leave())
-  cluster.nodes.delete(leaver)
-  const client = cluster.client()
-  await simulation.settle(client.open())
-  const keys = Array.from({ length: KEYS }, (_, key) => `key ${key}`)
-  expect(await simulation.settle(client.getMany(keys))).toEqual(keys.map(() => 'x'.repeat(50)))
-  await simulation.settle(Promise.all(keys.map(key => client.put(key, 'later'))))
-})
-
-test('a node that waits to leave is drained after all if another node joins', async () => {
-  const { cluster, leaver } = await afterCrash()
-  const node = cluster.nodes.get(leaver)!
-  const left = node.leave()
-  await cluster.simulation.runFor(1000)
-  cluster.start(4)
-  await cluster.simulation.settle(left)
-  cluster.nodes.delete(leaver)
-  const groups = [...cluster.nodes.values()].flatMap(({ replicas }) =>
-    [...replicas.values()].flatMap(({ leader }) => (leader?.serving === true ? [leader.group] : []))
-  )
-  expect(groups.map(({ members }) => members.includes(node.storeId))).toEqual([false, false])
-})
-
-test('a node that waits to leave stays if another crash makes it indispensable', async () => {
-  const { cluster, leaver, other } = await afterCrash()
-  const node = cluster.nodes.get(leaver)!
-  const failed = expect(node.leave()).rejects.toMatchObject({ code: 'STORE_TOO_FEW_STORES', definite: false })
-  await cluster.simulation.runFor(1000)
-  cluster.crash(other)
-  await cluster.simulation.settle(failed)
-  expect(node.status().membership).toBe('member')
 })
 
 test('a drain that stalls because another store crashed reports it', async () => {
