@@ -16,7 +16,7 @@
  * when its previous process could have been running. That lease expires at `forgottenUntil`.
  *
  * The monotonic clock may stop while a machine is suspended, so a lease also expires by the wall clock. A forward jump
- * of the wall clock costs one leadership check, and a backward jump costs nothing.
+ * of the wall clock costs one leadership check. A backward jump is ignored, so that it cannot cancel out a suspend.
  *
  * Pure.
  */
@@ -77,6 +77,8 @@ export const RENEW_FRACTION = 1 / 3
  * useless.
  */
 const ASKED_MAX = 4
+/** The two clocks are read one after the other and are rounded, so a smaller difference is not a jump. */
+const JUMP_MS_MIN = 5
 
 /** A lease that another store granted to this one. */
 interface HeldLease {
@@ -84,7 +86,7 @@ interface HeldLease {
   readonly lease: number
   /** The expiry time on the monotonic clock. */
   readonly until: number
-  /** The wall clock minus the monotonic clock, at the time of the request. */
+  /** The offset between the clocks at the time of the request. */
   readonly offset: number
 }
 
@@ -109,7 +111,10 @@ export class Leases implements ReplicaLeases {
   readonly #uses = new Map<StoreId, LeaseUsage>()
   /** Numbers leases and requests. It starts at a random value, so that a restarted store does not reuse numbers. */
   #number: number
+  /** The wall clock minus the monotonic clock, as if the wall clock had never been set back. */
   #offset = 0
+  /** The sum of the wall clock's backward jumps. */
+  #setBackMs = 0
   /** No request is due before this time. */
   #dueAt = Infinity
 
@@ -125,7 +130,9 @@ export class Leases implements ReplicaLeases {
 
   /** Records both clocks. Must be called before any other method in a turn. */
   setClocks(now: number, wall: number): void {
-    this.#offset = wall - now
+    const offset = wall - now + this.#setBackMs
+    if (offset > this.#offset - JUMP_MS_MIN) this.#offset = offset
+    else this.#setBackMs += this.#offset - offset
   }
 
   /** Returns a number for a probe, which no earlier process of this store has used. */

@@ -86,6 +86,23 @@ describe('a lease between two stores', () => {
     }
   })
 
+  test.each([
+    ['after', [2000, 2000 - 600_000]],
+    ['before', [-600_000, 2000 - 600_000]]
+  ])('setting the wall clock back %s a suspend does not hide the suspend', (_when, offsets) => {
+    const { holder, ask } = asking()
+    holder.receive(1, B, new Leases(-5000, 9000, OPTIONS).receive(1, A, ask)!)
+    for (const offset of offsets) holder.setClocks(10, 10 + offset)
+    expect(holder.holds(10, B)).toBeUndefined()
+  })
+
+  test('the rounding of the wall clock does not add up', () => {
+    const { holder, ask } = asking()
+    holder.receive(1, B, new Leases(-5000, 9000, OPTIONS).receive(1, A, ask)!)
+    for (let now = 1; now < 940; now += 0.3) holder.setClocks(now, Math.floor(now))
+    expect(holder.holds(940, B)).toBeDefined()
+  })
+
   test('no lease is requested without reads, and renewals are a third of a lease apart under any load', () => {
     const { holder } = asking()
     let asked = 0
