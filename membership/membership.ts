@@ -50,6 +50,7 @@ export interface LeaveOptions {
 }
 
 const LEAVE_DEADLINE_MS = 10_000
+const SIGNAL_ONLY = Object.freeze(['signal'])
 
 /**
  * Validates the options of `leave`, and fills in the default.
@@ -61,7 +62,6 @@ export function checkLeaveOptions(options: LeaveOptions): { deadlineMs: number; 
   optionChecks.number(deadlineMs, 'deadlineMs', 0)
   return { deadlineMs, signal: optionChecks.signal(options.signal) }
 }
-const SIGNAL_ONLY = Object.freeze(['signal'])
 
 /** The events of a {@link Membership}. Its properties are already up to date when a listener runs. */
 export interface MembershipEvents<State> {
