@@ -6,7 +6,7 @@
  * counts from when it granted the lease or learned of the next configuration, and adds the bound (rule T7).
  *
  * The monotonic clock may stop while a machine is suspended, so a lease also expires when the wall clock has passed its
- * end. A forward jump of the wall clock ends a lease early. A backward jump has no effect.
+ * end. A forward jump of the wall clock ends a lease early.
  *
  * Pure.
  */
@@ -15,6 +15,7 @@
 export interface Moment {
   /** The monotonic clock. */
   readonly now: number
+  /** The wall clock without its backward jumps (`ForwardClock`). */
   readonly wall: number
 }
 

@@ -4,6 +4,7 @@
  *
  * Owns the protocol's timer, the pending quorum confirmation, and the state store.
  */
+import { ForwardClock } from '../../membership/base/index.ts'
 import { type Address, type CancelTimer, inMicrotask, type Remote } from '../../membership/environment/index.ts'
 import type { Membership, ViewChange } from '../../membership/index.ts'
 import type { ConfigurationId, StoreId } from '../../membership/model/index.ts'
@@ -75,6 +76,7 @@ export class OwnershipDriver {
   readonly #protocol: OwnershipProtocol
   readonly #tags: MemberTags
   readonly #announcement: ServiceAnnouncement
+  readonly #wallClock = new ForwardClock()
   #configurationId: ConfigurationId | undefined
   #addresses = new Map<StoreId, Address>()
   #isRunning = false
@@ -115,7 +117,8 @@ export class OwnershipDriver {
 
   get #moment(): Moment {
     const { clock } = this.#components.port
-    return { now: clock.now(), wall: clock.wallNow() }
+    const now = clock.now()
+    return { now, wall: this.#wallClock.read(now, clock.wallNow()) }
   }
 
   /** True if this process may act as the owner at this moment. Check immediately before acting. */

@@ -10,7 +10,7 @@
  * Owns two timers, and listeners on the signals that release the lock.
  */
 import { type Clock, delay } from '../../../membership/environment/index.ts'
-import { whenAborted } from '../../../membership/base/index.ts'
+import { ForwardClock, whenAborted } from '../../../membership/base/index.ts'
 import { StoreError } from '../../errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import { decodeLock, isHeld, type LockInput } from '../../protocol/lock-records.ts'
@@ -34,8 +34,13 @@ interface LockHolder {
  * @returns a function that returns the remaining milliseconds
  */
 export function startLease(clock: Clock, ttlMs: number): () => number {
-  const [since, wallSince] = [clock.now(), clock.wallNow()]
-  return () => ttlMs * LEASE_FRACTION - Math.max(clock.now() - since, clock.wallNow() - wallSince)
+  const wallClock = new ForwardClock()
+  const since = clock.now()
+  const wallSince = wallClock.read(since, clock.wallNow())
+  return () => {
+    const now = clock.now()
+    return ttlMs * LEASE_FRACTION - Math.max(now - since, wallClock.read(now, clock.wallNow()) - wallSince)
+  }
 }
 
 /** Releases a lock, or leaves its queue. */

@@ -20,6 +20,7 @@
  *
  * Pure.
  */
+import { ForwardClock } from '../../../membership/base/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { LeaseMessage } from '../protocol/lease-messages.ts'
 
@@ -77,8 +78,6 @@ export const RENEW_FRACTION = 1 / 3
  * useless.
  */
 const ASKED_MAX = 4
-/** The two clocks are read one after the other and are rounded, so a smaller difference is not a jump. */
-const JUMP_MS_MIN = 5
 
 /** A lease that another store granted to this one. */
 interface HeldLease {
@@ -113,8 +112,7 @@ export class Leases implements ReplicaLeases {
   #number: number
   /** The wall clock minus the monotonic clock, as if the wall clock had never been set back. */
   #offset = 0
-  /** The sum of the wall clock's backward jumps. */
-  #setBackMs = 0
+  readonly #wallClock = new ForwardClock()
   /** No request is due before this time. */
   #dueAt = Infinity
 
@@ -130,9 +128,7 @@ export class Leases implements ReplicaLeases {
 
   /** Records both clocks. Must be called before any other method in a turn. */
   setClocks(now: number, wall: number): void {
-    const offset = wall - now + this.#setBackMs
-    if (offset > this.#offset - JUMP_MS_MIN) this.#offset = offset
-    else this.#setBackMs += this.#offset - offset
+    this.#offset = this.#wallClock.read(now, wall) - now
   }
 
   /** Returns a number for a probe, which no earlier process of this store has used. */

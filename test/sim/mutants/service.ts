@@ -116,6 +116,14 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/service/leases.test.ts'
   },
   {
+    name: 'setting the wall clock back hides a suspend from an owner',
+    rule: 'T7',
+    file: 'store/service/ownership-driver.ts',
+    find: 'this.#wallClock.read(now, clock.wallNow())',
+    replace: 'clock.wallNow()',
+    test: 'test/sim/service/member-service.test.ts'
+  },
+  {
     name: 'a successor does not wait for the handover',
     rule: 'T8',
     file: 'store/service/ownership-protocol.ts',

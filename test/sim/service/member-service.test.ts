@@ -20,6 +20,25 @@ test.each(seedsToRun(30))(
   600_000
 )
 
+test('an owner whose wall clock was set back shortly before a suspend does not act on resuming', async () => {
+  for (const seed of seedsToRun(5)) {
+    const world = new MemberServiceCluster(seed, 3)
+    const { simulation } = world.cluster
+    await world.form()
+    await simulation.runFor(5000)
+    const host = simulation.host(addressOf(1))
+    const service = world.runs.get(addressOf(1))!.service!
+    host.setWallClock(-600_000)
+    expect(service.owned.size).toBeGreaterThan(0)
+    host.suspend()
+    await simulation.runFor(20_000)
+    host.resume()
+    expect([...service.owned]).toEqual([])
+    await world.allOwned()
+    world.cluster.finish()
+  }
+})
+
 describe('without faults', () => {
   test('a planned change leaves no partition without an owner for 50 ms, and loses no state', async () => {
     for (const seed of seedsToRun(20)) {

@@ -169,6 +169,18 @@ test.each(PAUSES)(
   }
 )
 
+test('setting the wall clock back does not hide a later suspend from a lock', async () => {
+  const { clock, components, asked } = nodes()
+  const taking = takeLock(components, new Map(), 'lock', 'l', { ttlMs: 300 })
+  asked.shift()!.answer(true)
+  const { signal } = await taking
+  const setBack = clock.wallNow() - 600_000
+  clock.wallNow = () => setBack
+  expect(signal.aborted).toBe(false)
+  clock.wallNow = () => setBack + 270
+  expect(signal.aborted).toBe(true)
+})
+
 test('a job stops on its signal, even while no node responds', async () => {
   const { components, asked } = nodes()
   const ending = new AbortController()

@@ -16,6 +16,7 @@ const [A, B] = [id('A'), id('B')]
 /** A holder that wanted B's lease at time 0, and its request. */
 function asking(): { holder: Leases; ask: LeaseMessage } {
   const holder = new Leases(0, 5000, OPTIONS)
+  holder.setClocks(0, 0)
   holder.use(0, B, 1)
   return { holder, ask: holder.due(0)[0]!.message }
 }
