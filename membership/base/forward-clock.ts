@@ -7,7 +7,7 @@
  * Pure.
  */
 
-/** The two clocks are read one after the other and are rounded, so a smaller difference is not a jump. */
+/** The wall clock is rounded, so a smaller difference is not a jump. */
 const JUMP_MS_MIN = 5
 
 export class ForwardClock {
@@ -16,11 +16,17 @@ export class ForwardClock {
   /** The sum of the backward jumps. */
   #setBackMs = 0
 
-  /** Takes a reading of both clocks, and returns what the wall clock would show if it had never been set back. */
-  read(now: number, wall: number): number {
-    const offset = wall + this.#setBackMs - now
-    if (offset > this.#offset - JUMP_MS_MIN) this.#offset = offset
-    else this.#setBackMs += this.#offset - offset
+  /**
+   * Returns what the wall clock would show if it had never been set back.
+   * @param before the monotonic clock just before `wall` was read
+   * @param after the monotonic clock just after. Without it, a pause between the readings is mistaken for a jump, which
+   * shortens the current leases by that much.
+   */
+  read(before: number, wall: number, after = before): number {
+    const lowest = wall + this.#setBackMs - after
+    const highest = wall + this.#setBackMs - before
+    if (highest <= this.#offset - JUMP_MS_MIN) this.#setBackMs += this.#offset - highest
+    else this.#offset = Math.min(Math.max(this.#offset, lowest), highest)
     return wall + this.#setBackMs
   }
 }

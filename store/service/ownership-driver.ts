@@ -118,7 +118,7 @@ export class OwnershipDriver {
   get #moment(): Moment {
     const { clock } = this.#components.port
     const now = clock.now()
-    return { now, wall: this.#wallClock.read(now, clock.wallNow()) }
+    return { now, wall: this.#wallClock.read(now, clock.wallNow(), clock.now()) }
   }
 
   /** True if this process may act as the owner at this moment. Check immediately before acting. */

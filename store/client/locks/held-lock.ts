@@ -28,19 +28,20 @@ interface LockHolder {
   readonly holder: string
 }
 
+/** Shared by all leases on a clock, so that a jump that one of them sees also counts for a renewal in flight. */
+const wallClocks = new WeakMap<Clock, ForwardClock>()
+
 /**
  * Starts a lease. Call it before sending the request for the lease. The monotonic clock stops while a machine is
  * suspended, so the lease also expires by the wall clock.
  * @returns a function that returns the remaining milliseconds
  */
 export function startLease(clock: Clock, ttlMs: number): () => number {
-  const wallClock = new ForwardClock()
-  const since = clock.now()
-  const wallSince = wallClock.read(since, clock.wallNow())
-  return () => {
-    const now = clock.now()
-    return ttlMs * LEASE_FRACTION - Math.max(now - since, wallClock.read(now, clock.wallNow()) - wallSince)
-  }
+  const wallClock = wallClocks.get(clock) ?? new ForwardClock()
+  wallClocks.set(clock, wallClock)
+  const wallNow = (): number => wallClock.read(clock.now(), clock.wallNow(), clock.now())
+  const [since, wallSince] = [clock.now(), wallNow()]
+  return () => ttlMs * LEASE_FRACTION - Math.max(clock.now() - since, wallNow() - wallSince)
 }
 
 /** Releases a lock, or leaves its queue. */

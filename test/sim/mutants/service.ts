@@ -119,7 +119,7 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
     name: 'setting the wall clock back hides a suspend from an owner',
     rule: 'T7',
     file: 'store/service/ownership-driver.ts',
-    find: 'this.#wallClock.read(now, clock.wallNow())',
+    find: 'this.#wallClock.read(now, clock.wallNow(), clock.now())',
     replace: 'clock.wallNow()',
     test: 'test/sim/service/member-service.test.ts'
   },

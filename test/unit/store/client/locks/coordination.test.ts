@@ -9,6 +9,7 @@ import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import { nextTurn } from '../../../../../membership/environment/system.ts'
 import type { CoordinationComponents } from '../../../../../store/client/locks/coordination.ts'
+import { startLease } from '../../../../../store/client/locks/held-lock.ts'
 import { takeLock } from '../../../../../store/client/locks/lock.ts'
 import { runOnce } from '../../../../../store/client/locks/once-per.ts'
 import type { CallOptions } from '../../../../../store/client/options.ts'
@@ -179,6 +180,16 @@ test('setting the wall clock back does not hide a later suspend from a lock', as
   expect(signal.aborted).toBe(false)
   clock.wallNow = () => setBack + 270
   expect(signal.aborted).toBe(true)
+})
+
+test('a lease that is not read sees a backward jump that another lease saw', () => {
+  const { clock } = nodes()
+  const [held, renewal] = [startLease(clock, 300), startLease(clock, 300)]
+  const setBack = clock.wallNow() - 600_000
+  clock.wallNow = () => setBack
+  expect(held()).toBe(270)
+  clock.wallNow = () => setBack + 270
+  expect(renewal()).toBe(0)
 })
 
 test('a job stops on its signal, even while no node responds', async () => {
