@@ -33,16 +33,22 @@ export class Disaster {
   readonly #voters: number
   #round = 0
 
-  private constructor(seed: number, size: number, voters: number, replicas: number) {
-    this.cluster = new StoreCluster({ seed, size, replicas, partitions: PARTITIONS })
+  private constructor(seed: number, size: number, voters: number, replicas: number, durability: 'sync' | 'os') {
+    this.cluster = new StoreCluster({ seed, size, replicas, durability, partitions: PARTITIONS })
     this.simulation = this.cluster.simulation
     this.client = this.cluster.client(4000)
     this.#voters = voters
   }
 
   /** Forms a cluster in which the first `voters` nodes vote, and writes every key. */
-  static async form(seed: number, size: number, voters = size, replicas = 3): Promise<Disaster> {
-    const disaster = new Disaster(seed, size, voters, replicas)
+  static async form(
+    seed: number,
+    size: number,
+    voters = size,
+    replicas = 3,
+    durability: 'sync' | 'os' = 'sync'
+  ): Promise<Disaster> {
+    const disaster = new Disaster(seed, size, voters, replicas, durability)
     const { cluster, simulation, client } = disaster
     cluster.start(0, { found: true, expect: size, partitions: PARTITIONS, replicas, seeds: [] })
     for (let index = 1; index < size; index++) disaster.start(index)

@@ -166,6 +166,19 @@ test('the controls survive a forced recovery and a restart of the whole cluster'
   expect(node.membership.state).toMatchObject({ controls, replicas: 2 })
 })
 
+test("with durability 'os', a power loss after another replica has left waits for a forced recovery", async () => {
+  const disaster = await Disaster.form(1, 3, 3, 3, 'os')
+  const { cluster, simulation } = disaster
+  await simulation.settle(disaster.nodes.get(2)!.leave())
+  disaster.crash(2)
+  disaster.crash(1, true)
+  disaster.start(1)
+  await simulation.settle(cluster.starts.get(1)!)
+  expect(await simulation.settle(disaster.write())).not.toEqual([])
+  await simulation.settle(disaster.apply(await disaster.followAdvice(0)))
+  await disaster.writeAll()
+})
+
 describe('the lost nodes', () => {
   test('are stopped after they have served with their old majority behind a partition', async () => {
     const disaster = await recoverOneOfThree(1)

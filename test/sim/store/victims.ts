@@ -22,6 +22,8 @@ export class Victims {
   readonly #down = new Set<number>()
   /** Nodes that lost power and may still lack entries that they acknowledged. */
   readonly #weak = new Set<number>()
+  /** The stores that have left for good. */
+  readonly #left = new Set<string>()
   /** Nodes whose next write fails. */
   readonly #failing = new Set<number>()
   /** Nodes whose disk is slow for a while. */
@@ -95,7 +97,7 @@ export class Victims {
 
   /**
    * Kills a process. With durability 'sync' its machine may also lose power. With 'os' it may do so only if no other
-   * store is still being repaired.
+   * store is still being repaired, and none has left one of its groups without a replacement.
    */
   crash(index: number, silent = false): void {
     const cluster = this.#cluster
@@ -105,11 +107,17 @@ export class Victims {
       if (node === undefined || this.busy.has(weak)) continue
       if ([...node.replicas.values()].every(({ state }) => !state.mayLackEntries)) this.#weak.delete(weak)
     }
-    const affordable =
-      cluster.options.durability === 'sync' || this.#weak.size === 0 || (this.#weak.size === 1 && this.#weak.has(index))
+    const isOnlyLoss = [...this.#weak].every(weak => weak === index) && !this.#sharesGroupWithLeaver(index)
+    const affordable = cluster.options.durability === 'sync' || isOnlyLoss
     if (affordable) this.#weak.add(index)
     if (affordable && cluster.options.durability === 'os') this.count('loss of what was not synced')
     cluster.crash(index, silent, { losesUnsynced: affordable })
+  }
+
+  /** A node leaves with its replicas if too few others can take them, and stays in their groups until a handover. */
+  #sharesGroupWithLeaver(index: number): boolean {
+    const replicas = [...(this.#cluster.nodes.get(index)?.replicas.values() ?? [])]
+    return replicas.some(({ isMember, group }) => isMember && group!.members.some(store => this.#left.has(store)))
   }
 
   /** Stops a process as SIGTERM does: it transfers its leaderships first, whatever else is happening. */
@@ -147,9 +155,9 @@ export class Victims {
   }
 
   /**
-   * @param options.keepsData true if the node may have the only replica of some entries. It then always drains, and
-   * returns if it fails to leave. That is necessary if other nodes may leave at the same time, or may have lost power
-   * without a sync.
+   * @param options.keepsData true if the node may have the only replica of some entries. It then drains if it
+   * can, and returns if it fails to leave. That is necessary if other nodes may leave at the same time, or may have
+   * lost power without a sync.
    */
   leave(index: number, { keepsData = this.#cluster.options.durability === 'os' } = {}): void {
     this.count('leave')
@@ -158,6 +166,7 @@ export class Victims {
     const node = cluster.nodes.get(index)!
     const done = (): void => {
       this.busy.delete(index)
+      this.#left.add(node.storeId)
       cluster.nodes.delete(index)
       cluster.simulation.host(addressOf(index)).crash()
     }
