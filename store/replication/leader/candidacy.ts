@@ -82,12 +82,19 @@ export class Candidacy {
     this.#promises.set(from, message)
   }
 
-  /** Requests promises from the live members that have not responded. */
+  /**
+   * Requests promises from the live members that have not responded. If there are none, the generation may have ended
+   * without this store, and no member would say so. The stores that the placement assigns know the later group.
+   */
   ask(): void {
     const { self } = this.#state
     const { group, view } = this.#term
-    for (const member of group.members)
-      if (member !== self && view.live.has(member) && !this.#promises.has(member)) this.askOne(member)
+    const isLivePeer = (store: StoreId): boolean => store !== self && view.live.has(store)
+    const silent = group.members.filter(member => isLivePeer(member) && !this.#promises.has(member))
+    for (const member of silent) this.askOne(member)
+    if (silent.length > 0) return
+    for (const store of view.slots.filter(isLivePeer))
+      this.#out.send(store, { kind: 'groupRequest', generation: group.generation })
   }
 
   askOne(member: StoreId): void {
