@@ -3,15 +3,16 @@
  *
  * Mutation caught: a partition without a majority is reported as waiting for its stop sign.
  */
-import { expect, test } from 'vitest'
+import { expect } from 'vitest'
 import { pendingHandovers } from '../../../../store/admin/rebalance-progress.ts'
-import { ReplicaNet } from '../replication/replica-harness.ts'
+import type { ReplicaNet } from '../replication/replica-harness.ts'
+import { createNet, test } from '../replication/routes.ts'
 
 const waits = (net: ReplicaNet, name: string): ReturnType<typeof pendingHandovers> =>
   pendingHandovers(net.now, [net.replica(name)])
 
 test('reports a partition without a majority as waiting for the missing stores', () => {
-  const net = new ReplicaNet('ABC')
+  const net = createNet('ABC')
   net.view(1, 'ABC', 'ABC')
   net.settle()
   net.view(2, 'ADE', 'ADE')

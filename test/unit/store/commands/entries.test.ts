@@ -6,17 +6,18 @@
  * committed values; its result is lost in a leader change, a full transfer, a delta, a compaction or an eviction
  * from memory.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import type { CommandReadResult } from '../../../../store/replication/protocol/effects.ts'
 import { compacted, type Entry, inheritedBallot, OUTCOME_KEPT_BYTES_MAX } from '../../../../store/log/entries.ts'
 import { entryOf, readSummaries } from '../../../../store/log/entry-summary.ts'
 import type { OperationId } from '../../../../store/protocol/client-messages.ts'
-import { bytes, of, put, ReplicaNet } from '../replication/replica-harness.ts'
+import { bytes, of, put, type ReplicaNet } from '../replication/replica-harness.ts'
+import { createNet, test } from '../replication/routes.ts'
 import { GROUP } from '../replication/module-harness.ts'
 import { commit, memoryDatabase, opened } from '../storage/store-harness.ts'
 
 function formed(options = {}): ReplicaNet {
-  const net = new ReplicaNet('ABC', options)
+  const net = createNet('ABC', options)
   net.view(1, 'ABC', 'ABC')
   net.settle()
   return net
@@ -141,7 +142,7 @@ describe('the result of a command (S9)', () => {
   })
 
   test('is read back when its entry has left memory', () => {
-    const net = new ReplicaNet('ABC')
+    const net = createNet('ABC')
     net.logMemoryBytesMax = 0
     net.view(1, 'ABC', 'ABC')
     net.settle()

@@ -6,14 +6,15 @@
  * fingerprint counts as a retry; old values are never dropped; startup loads whole logs
  * into memory.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { ArchivedLog } from '../../../../store/log/archived-log.ts'
 import { ReplicaData } from '../../../../store/log/replica-data.ts'
 import { type Ballot, compareBallots, type Entry, entryBytes, heapBytes } from '../../../../store/log/entries.ts'
 import { LogMemory } from '../../../../store/log/log-memory.ts'
 import { memoryDefaults, withMemoryDefaults } from '../../../../store/node/machine-memory.ts'
-import { ballot, id, of, put, ReplicaNet } from '../replication/replica-harness.ts'
+import { ballot, id, of, put, type ReplicaNet } from '../replication/replica-harness.ts'
+import { createNet, test } from '../replication/routes.ts'
 
 const KIB = 1024
 const OPTIONS = { logEntriesMax: 1000, logBytesMax: 2 ** 30 }
@@ -38,7 +39,7 @@ function logged(data: ReplicaData, count: number, value = 'value'): void {
 
 /** A group whose stores evict every entry that is on disk. */
 function formed(options = {}, logMemoryBytesMax = 0): ReplicaNet {
-  const net = new ReplicaNet('ABC', options)
+  const net = createNet('ABC', options)
   net.logMemoryBytesMax = logMemoryBytesMax
   net.view(1, 'ABC', 'ABC')
   net.settle()

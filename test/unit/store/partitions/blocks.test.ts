@@ -1,5 +1,5 @@
 /** How a node collects the runs of its partitions into blocks, and how it distributes the runs of a received block. */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
 import { BLOCK_BYTES, NOT_LOGGED } from '../../../../store/log/entry-block.ts'
 import type { PartitionLog } from '../../../../store/log/log.ts'
@@ -9,7 +9,8 @@ import type { BlockAck } from '../../../../store/peers/block-messages.ts'
 import type { Replica } from '../../../../store/replication/replica.ts'
 import type { PendingRun } from '../../../../store/replication/protocol/open-block.ts'
 import { blockOf, LEADER, logOf, received, type Run, runOf, runsOf, writeOf } from '../log/blocks.ts'
-import { ballot, id, ReplicaNet } from '../replication/replica-harness.ts'
+import { ballot, id } from '../replication/replica-harness.ts'
+import { createNet, test } from '../replication/routes.ts'
 
 const partitionsOf = (block: Uint8Array): string => String(runsOf(block).map(({ partition }) => partition))
 
@@ -232,7 +233,7 @@ describe('BlockSender', () => {
 describe('BlockReceiver', () => {
   /** A follower of A whose log holds A's no-op. */
   function follower(): Replica {
-    const net = new ReplicaNet('ABC')
+    const net = createNet('ABC')
     net.view(1, 'ABC', 'ABC')
     net.pass(500)
     return net.replica('B')

@@ -1,11 +1,12 @@
 /** The verifier of node A, over real replicas and leases. The test delivers its probes and completes its reads. */
-import { expect, test } from 'vitest'
+import { expect } from 'vitest'
 import { LeaderVerifier } from '../../../../store/partitions/leader-verifier.ts'
 import { ManualClock } from '../client/fixture.ts'
-import { id, ReplicaNet } from '../replication/replica-harness.ts'
+import { id } from '../replication/replica-harness.ts'
+import { createNet, test } from '../replication/routes.ts'
 
 function setUp() {
-  const net = new ReplicaNet('ABC', {}, { leaseMs: 800, leaseDriftPercent: 5, leaseReadsMin: 4 })
+  const net = createNet('ABC', {}, { leaseMs: 800, leaseDriftPercent: 5, leaseReadsMin: 4 })
   net.view(1, 'ABC', 'ABC')
   net.settle()
   const clock = new ManualClock()

@@ -2,7 +2,7 @@
  * How node A confirms its leadership for a scan, and how it queues scans. The replicas are real, and
  * the test delivers the lease messages and finishes the disk reads.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import { nextTurn } from '../../../../membership/environment/system.ts'
 import type { StoreId } from '../../../../membership/model/index.ts'
 import { CONFIRM_WAIT_MS, PAGES_AT_ONCE_MAX, SCANS_MAX, ScanServer } from '../../../../store/partitions/scan-server.ts'
@@ -13,7 +13,8 @@ import type { ReplicaResponse } from '../../../../store/replication/protocol/eff
 import type { LeaseMessage } from '../../../../store/replication/protocol/lease-messages.ts'
 import type { PageSource } from '../../../../store/storage/reads/page-reader.ts'
 import { ManualClock } from '../client/fixture.ts'
-import { bytes, id, of, put, ReplicaNet } from '../replication/replica-harness.ts'
+import { bytes, id, of, put, type ReplicaNet } from '../replication/replica-harness.ts'
+import { createNet, test } from '../replication/routes.ts'
 
 const [A, B] = [id('A'), id('B')]
 
@@ -33,7 +34,7 @@ class Node {
 
   /** Partitions 0 and 1 share one replica group, which A leads. A has no replica of partition 2. */
   constructor(leaseMs: number) {
-    const net = (this.net = new ReplicaNet('ABC', {}, { leaseMs, leaseDriftPercent: 5, leaseReadsMin: 1000 }))
+    const net = (this.net = createNet('ABC', {}, { leaseMs, leaseDriftPercent: 5, leaseReadsMin: 1000 }))
     net.view(1, 'ABC', 'ABC')
     net.settle()
     const leases = net.leases.get('A')!

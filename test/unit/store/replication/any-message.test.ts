@@ -7,7 +7,7 @@
  * leader's, are accepted.
  */
 import fc from 'fast-check'
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import type { StoreId } from '../../../../membership/model/configuration.ts'
 import { BodyBytes } from '../../../../store/log/body-bytes.ts'
 import { type EntryChange, type Entry, type EntryBody, type Group, NO_BALLOT } from '../../../../store/log/entries.ts'
@@ -18,7 +18,8 @@ import type { GroupMessage } from '../../../../store/replication/protocol/messag
 import { entryOf, readSummaries, storedForm, SummaryWriter } from '../../../../store/log/entry-summary.ts'
 import { Journal } from '../../../../store/storage/wal/journal.ts'
 import { rebalanceStatsKey } from '../../../../store/storage/database/layout.ts'
-import { ballot as ballotOf, of, ReplicaNet } from './replica-harness.ts'
+import { ballot as ballotOf, of, type ReplicaNet } from './replica-harness.ts'
+import { createNet, test } from './routes.ts'
 import { commit, memoryDatabase, opened } from '../storage/store-harness.ts'
 
 /** The highest number that fits into 6 bytes less two bits. */
@@ -237,7 +238,7 @@ function checkWrites(net: ReplicaNet): void {
 
 /** A leads ABC, and D is receiving a full transfer to replace C. Every store has some data. */
 function cluster(): ReplicaNet {
-  const net = new ReplicaNet('ABC', { logBytesMax: 300 })
+  const net = createNet('ABC', { logBytesMax: 300 })
   net.view(1, 'ABCD', 'ABC')
   net.settle()
   net.write('A', 'x', '1')
@@ -316,7 +317,7 @@ describe('a message', () => {
     const outcomes = { refused: 0, faults: 0, stored: 0 }
     await fc.assert(
       fc.asyncProperty(blocks, async ({ start, items, retries }) => {
-        const net = new ReplicaNet('A')
+        const net = createNet('A')
         net.view(1, 'AD', 'A')
         net.settle()
         net.write('A', 'x', '1')

@@ -40,8 +40,8 @@ export class BlockNet extends ReplicaNet {
   constructor(
     genesis: string,
     options: Partial<ReplicaOptions> = {},
-    durability: Durability = 'sync',
-    leases?: LeaseOptions
+    leases?: LeaseOptions,
+    durability: Durability = 'sync'
   ) {
     super(genesis, options, leases, durability)
     this.#isSynced = durability === 'sync'

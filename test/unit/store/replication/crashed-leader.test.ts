@@ -5,13 +5,14 @@
  * reconnects or moves stays crashed; every member becomes a candidate; a crashed store is chosen as the successor; a
  * follower's crash moves leadership.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import type { LinkEvent } from '../../../../membership/environment/environment.ts'
 import { CrashDetector } from '../../../../store/partitions/crash-detector.ts'
-import { id, of, ReplicaNet } from './replica-harness.ts'
+import { id, of, type ReplicaNet } from './replica-harness.ts'
+import { createNet, test } from './routes.ts'
 
 function formed(genesis = 'ABC'): ReplicaNet {
-  const net = new ReplicaNet(genesis)
+  const net = createNet(genesis)
   net.view(1, genesis, genesis)
   net.settle()
   return net
@@ -49,7 +50,7 @@ describe('a replica', () => {
   })
 
   test('that lacks data defers to a store that has it', () => {
-    const net = new ReplicaNet('ACDEF')
+    const net = createNet('ACDEF')
     net.view(1, 'ABCDEF', 'ACDEF')
     net.settle()
     net.write('A', 'x', '1')

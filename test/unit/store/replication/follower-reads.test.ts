@@ -4,13 +4,14 @@
  * Mutations caught: a replica that is behind serves the read; the response names the wrong index; catch-up entries are
  * read before they are on disk.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import type { Entry, Group } from '../../../../store/log/entries.ts'
-import { ballot, bytes, id, ReplicaNet } from './replica-harness.ts'
+import { ballot, bytes, id, type ReplicaNet } from './replica-harness.ts'
+import { createNet, test } from './routes.ts'
 
 /** A leads ABC. All stores know that x = 1 is committed, but only the leader knows that of x = 2. */
 function behind(): ReplicaNet {
-  const net = new ReplicaNet('ABC')
+  const net = createNet('ABC')
   net.view(1, 'ABC', 'ABC')
   net.settle()
   net.write('A', 'x', '1')

@@ -6,13 +6,14 @@
  * is durable; a confirmation does not wait for the disk; dropped appends are not resent to members that learn of the
  * generation late; entering a generation promises nothing.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import { inheritedBallot } from '../../../../store/log/entries.ts'
-import { type Matching, of, ReplicaNet } from './replica-harness.ts'
+import { type Matching, of, type ReplicaNet } from './replica-harness.ts'
+import { createNet, test } from './routes.ts'
 
 /** The placement of group ABC changes. A has committed the stop sign, but no other store knows that. */
 function stopped(slots: string, live = 'ABCD'): ReplicaNet {
-  const net = new ReplicaNet('ABC')
+  const net = createNet('ABC')
   net.view(1, 'ABC', 'ABC')
   net.settle()
   for (let i = 0; i < 5; i++) {

@@ -5,14 +5,15 @@
  * Mutations caught: a delta has no limit on keys or entries when it is planned or composed; dedup records have no
  * limit; a full transfer loses the partition time; an option allows too much.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import { encodeMessage } from '../../../../membership/transport/framing/message-codec.ts'
 import { ReplicaData } from '../../../../store/log/replica-data.ts'
 import { composeDelta, planDelta } from '../../../../store/log/delta.ts'
 import { type Entry, entryBytes, keysOnlyBytes, withoutValues } from '../../../../store/log/entries.ts'
 import { archiveDedupRecords, type DedupRecords, entryOf, readSummaries } from '../../../../store/log/entry-summary.ts'
 import { resolveNodeOptions } from '../../../../store/node/options.ts'
-import { ballot, bytes, of, ReplicaNet } from './replica-harness.ts'
+import { ballot, bytes, of, type ReplicaNet } from './replica-harness.ts'
+import { createNet, test } from './routes.ts'
 import { commit, memoryDatabase, opened } from '../storage/store-harness.ts'
 
 /** The maximum of `logEntriesMax`. */
@@ -78,7 +79,7 @@ describe('the dedup records of a full transfer', () => {
   })
 
   test('cover the longest configurable log, and carry the partition time of earlier entries', () => {
-    const net = new ReplicaNet('A', { ...LONG, batchEntriesMax: 512, batchBytesMax: 1024 * 1024, waitingMax: 10_000 })
+    const net = createNet('A', { ...LONG, batchEntriesMax: 512, batchBytesMax: 1024 * 1024, waitingMax: 10_000 })
     net.view(1, 'AB', 'A')
     net.pass(500)
     net.writeFor('A', 'readExpiryIndex', '1', 1_000_000)
@@ -196,7 +197,7 @@ function writeBatches(net: ReplicaNet, batches: number, keysEach: number, ticket
 }
 
 test('a store that missed many small keys gets a full transfer when it returns', () => {
-  const net = new ReplicaNet('ABC', {
+  const net = createNet('ABC', {
     logEntriesMax: 1024,
     logBytesMax: 20_000,
     chunkBytes: 256 * 1024,

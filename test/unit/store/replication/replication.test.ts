@@ -8,13 +8,14 @@
  * compaction counts unapplied entries; the window has no byte limit, or counts the next entry; truncated or compacted
  * entries still count as bytes.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import { ReplicaData } from '../../../../store/log/replica-data.ts'
 import { type Entry, entryBytes } from '../../../../store/log/entries.ts'
-import { ballot, id, of, ReplicaNet } from './replica-harness.ts'
+import { ballot, id, of, type ReplicaNet } from './replica-harness.ts'
+import { createNet, route, test } from './routes.ts'
 
 function formed(genesis = 'ABC', options = {}): ReplicaNet {
-  const net = new ReplicaNet(genesis, options)
+  const net = createNet(genesis, options)
   net.view(1, genesis, genesis)
   net.settle()
   return net
@@ -40,7 +41,7 @@ describe('writes (S2)', () => {
     expect(net.answer(ticket)).toBe('written 2')
   })
 
-  test('an entry is not acknowledged after a later promise, even if both became durable together', () => {
+  test('a later promise reports an entry that became durable with it, and an append is no longer acknowledged', () => {
     const net = formed()
     net.store('B').slow = true
     net.write('A', 'x', '1')
@@ -55,8 +56,10 @@ describe('writes (S2)', () => {
     const before = net.sent.length
     net.sync('B')
     net.settle()
-    expect(net.sent.slice(before).filter(of('appended', 'B', 'A'))).toEqual([])
-    expect(net.sent.slice(before).filter(of('promise', 'B', 'C'))).toHaveLength(1)
+    const sent = net.sent.slice(before)
+    expect(sent.filter(of('promise', 'B', 'C'))).toMatchObject([{ message: { last: { seq: 2 } } }])
+    // A block's ack describes the moment of the append (S17). That is safe, because the promise reports the entry.
+    expect(sent.filter(of('appended', 'B', 'A'))).toHaveLength(route() === 'blocks' ? 1 : 0)
   })
 
   test('only committed entries are applied', () => {

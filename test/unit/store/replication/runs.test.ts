@@ -10,7 +10,7 @@ import { ballot, type Envelope, id, of } from './replica-harness.ts'
 
 /** A group whose leader is A, and whose logs hold its no-op. */
 function started(options: Partial<ReplicaOptions> = {}, durability: Durability = 'sync'): BlockNet {
-  const net = new BlockNet('ABC', options, durability)
+  const net = new BlockNet('ABC', options, undefined, durability)
   net.view(1, 'ABC', 'ABC')
   net.pass(500)
   return net
@@ -30,7 +30,7 @@ function readsLocally(net: BlockNet, granters = 'BC'): boolean {
 
 /** Like `started`, and A holds leases from both followers. */
 function leased(): BlockNet {
-  const net = new BlockNet('ABC', {}, 'sync', LEASES)
+  const net = new BlockNet('ABC', {}, LEASES)
   net.view(1, 'ABC', 'ABC')
   net.pass(1200)
   expect(readsLocally(net)).toBe(true)

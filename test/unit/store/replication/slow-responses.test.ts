@@ -4,9 +4,10 @@
  *
  * Mutations caught: large values get no extra time, or only the first entry in flight does.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import { RetryTimer } from '../../../../store/replication/state/retry-timer.ts'
-import { type Envelope, of, OPTIONS, ReplicaNet } from './replica-harness.ts'
+import { type Envelope, of, OPTIONS, type ReplicaNet } from './replica-harness.ts'
+import { createNet, test } from './routes.ts'
 
 describe('RetryTimer', () => {
   test('waits twice the response time, but at least the minimum', () => {
@@ -72,7 +73,7 @@ function passSlowly(
 }
 
 function formed(): ReplicaNet {
-  const net = new ReplicaNet('ABC')
+  const net = createNet('ABC')
   net.view(1, 'ABC', 'ABC')
   net.settle()
   for (let i = 0; i < 30; i++) {

@@ -3,12 +3,13 @@
  *
  * Mutation caught: the expiry index is trimmed before the removals are synced.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import type { Durability } from '../../../../store/replication/protocol/effects.ts'
-import { brief, of, ReplicaNet } from './replica-harness.ts'
+import { brief, of, type ReplicaNet } from './replica-harness.ts'
+import { createNet, test } from './routes.ts'
 
 function formed(durability: Durability): ReplicaNet {
-  const net = new ReplicaNet('ABC', {}, undefined, durability)
+  const net = createNet('ABC', {}, undefined, durability)
   net.view(1, 'ABC', 'ABC')
   net.settle()
   net.pass(500)
@@ -164,7 +165,7 @@ describe('a stop sign', () => {
   })
 
   test('the expiry index is not trimmed before the removals are synced', () => {
-    const net = new ReplicaNet('A', {}, undefined, 'os')
+    const net = createNet('A', {}, undefined, 'os')
     net.view(1, 'A', 'A')
     net.settle()
     net.writeFor('A', 'x', '1', 100)

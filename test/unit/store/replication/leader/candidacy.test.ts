@@ -2,12 +2,13 @@
  * Elections with stores that lost power before syncing acknowledged entries: when their logs count, and when they count
  * again.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import type { StoreId } from '../../../../../membership/model/configuration.ts'
 import { isQuorum } from '../../../../../store/replication/leader/candidacy.ts'
 import { majorityOf } from '../../../../../membership/model/voters.ts'
 import { type Ballot, type Entry, inheritedBallot } from '../../../../../store/log/entries.ts'
-import { of, ReplicaNet } from '../replica-harness.ts'
+import { of, type ReplicaNet } from '../replica-harness.ts'
+import { createNet, test } from '../routes.ts'
 
 const sealed = (sure: number, doubted: number): { doubted?: true }[] => [
   ...Array.from({ length: sure }, () => ({})),
@@ -39,7 +40,7 @@ describe('promises form a quorum', () => {
 
 /** A group in which B is down and has lost an acknowledged entry that only A still has. */
 function bereft(): ReplicaNet {
-  const net = new ReplicaNet('ABC')
+  const net = createNet('ABC')
   net.view(1, 'ABC', 'ABC')
   net.settle()
   net.pass(500)

@@ -2,14 +2,15 @@
  * Conditional writes are evaluated in log order, get their response when they commit, and are idempotent (rules S9 and
  * S10).
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import type { Operation, OperationId } from '../../../../../store/protocol/client-messages.ts'
 import { Conditions } from '../../../../../store/replication/leader/conditions.ts'
 import { FakeHost, FakeTerm } from '../module-harness.ts'
-import { bytes, of, put, ReplicaNet } from '../replica-harness.ts'
+import { bytes, of, put, type ReplicaNet } from '../replica-harness.ts'
+import { createNet, test } from '../routes.ts'
 
 function formed(options = {}): ReplicaNet {
-  const net = new ReplicaNet('ABC', options)
+  const net = createNet('ABC', options)
   net.view(1, 'ABC', 'ABC')
   net.settle()
   return net

@@ -1,10 +1,11 @@
 /** A leader or candidate whose generation has ended without it, and which no member of its group will tell. */
-import { expect, test } from 'vitest'
+import { expect } from 'vitest'
 import type { GroupMessage } from '../../../../../store/replication/protocol/messages.ts'
-import { of, ReplicaNet } from '../replica-harness.ts'
+import { of, type ReplicaNet } from '../replica-harness.ts'
+import { createNet, test } from '../routes.ts'
 
 function formed(): ReplicaNet {
-  const net = new ReplicaNet('ABC')
+  const net = createNet('ABC')
   net.view(1, 'ABC', 'ABC')
   net.pass(500)
   net.write('A', 'x', '1')

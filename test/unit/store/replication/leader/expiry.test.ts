@@ -7,12 +7,13 @@
  * forgets the time; a delta omits expiry times.
  */
 import fc from 'fast-check'
-import { expect, test } from 'vitest'
+import { expect } from 'vitest'
 import { expiryOf } from '../../../../../store/replication/leader/expiry.ts'
-import { bytes, id, of, ReplicaNet } from '../replica-harness.ts'
+import { bytes, id, of, type ReplicaNet } from '../replica-harness.ts'
+import { createNet, test } from '../routes.ts'
 
 function formed(stores = 'ABC', options = {}): ReplicaNet {
-  const net = new ReplicaNet(stores, options)
+  const net = createNet(stores, options)
   net.view(1, stores, stores)
   net.settle()
   return net
@@ -253,6 +254,7 @@ test('a key that is rewritten with keepTtl all the time expires on time, and sta
   // No tick, so the leader has not looked for expired values.
   net.now += 500
   keep(net, 'x', '2', 500)
+  net.settle()
   expect([expiries(net), ttlOf(net, 'x')]).toEqual([['x='], 500])
   net.pass(1000)
   expect(net.data('B')).toEqual({})

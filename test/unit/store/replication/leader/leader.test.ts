@@ -6,9 +6,10 @@
  * lead is obeyed; the longest log or the candidate's own log is adopted; appends need not match; transfers run only
  * while serving; the first store of generation 0 requests promises; a promise reports truncated entries.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import { compareBallots, NO_BALLOT, type Entry } from '../../../../../store/log/entries.ts'
-import { ballot, of, put, ReplicaNet } from '../replica-harness.ts'
+import { ballot, of, put, type ReplicaNet } from '../replica-harness.ts'
+import { createNet, test } from '../routes.ts'
 
 const noop = (seq: number, by: ReturnType<typeof ballot>): Entry => ({ seq, ballot: by, body: { kind: 'noop' } })
 const write = (seq: number, by: ReturnType<typeof ballot>, key: string, value: string): Entry => ({
@@ -18,7 +19,7 @@ const write = (seq: number, by: ReturnType<typeof ballot>, key: string, value: s
 })
 
 function formed(genesis = 'ABC', options = {}): ReplicaNet {
-  const net = new ReplicaNet(genesis, options)
+  const net = createNet(genesis, options)
   net.view(1, genesis, genesis)
   net.settle()
   return net
@@ -34,7 +35,7 @@ describe('leader election (S4)', () => {
   })
 
   test('if the first store is absent, the next store collects promises, commits an entry and leads', () => {
-    const net = new ReplicaNet('ABC')
+    const net = createNet('ABC')
     net.view(2, 'BC', 'ABC', 'BC')
     net.settle()
     expect(net.leader).toBe('B')
@@ -178,7 +179,7 @@ describe('promises (S3, S4)', () => {
   })
 
   test('promises are not requested before the ballot is durable', () => {
-    const net = new ReplicaNet('ABC')
+    const net = createNet('ABC')
     net.view(1, 'ABC', 'ABC', 'BC')
     net.settle()
     net.store('B').slow = true
@@ -193,7 +194,7 @@ describe('promises (S3, S4)', () => {
 
 describe('log adoption (S3)', () => {
   test('the log with the highest last ballot wins over the longest, and its store is asked to lead', () => {
-    const net = new ReplicaNet('ABC')
+    const net = createNet('ABC')
     net.view(1, 'ABC', 'ABC', 'BC')
     // B has a longer history of an old ballot, C a shorter one of a newer.
     net.receive('A', 'B', {
@@ -232,7 +233,7 @@ describe('log adoption (S3)', () => {
   })
 
   test("figure 8: an entry of an older ballot on a majority is not committed before an entry of the leader's own is", () => {
-    const net = new ReplicaNet('ABCDE')
+    const net = createNet('ABCDE')
     net.view(1, 'ABCDE', 'ABCDE', 'BCDE')
     net.receive('A', 'B', {
       kind: 'append',

@@ -5,16 +5,17 @@
  * either; the transfer counts as done before the promise is sent, so the next leader waits for the lease; only one
  * store is asked to lead although it is closing too; a store waits although all others are closing.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import { Closing } from '../../../../../store/replication/state/closing.ts'
-import { id, of, ReplicaNet } from '../replica-harness.ts'
+import { id, of, type ReplicaNet } from '../replica-harness.ts'
+import { createNet, test } from '../routes.ts'
 
 const live = (incarnation: number): Map<ReturnType<typeof id>, number> =>
   new Map('ABC'.split('').map(store => [id(store), store === 'A' ? incarnation : 1]))
 
 /** A leads ABC, and each store knows which stores are closing. */
 function formed(): { net: ReplicaNet; closes: (...stores: string[]) => void } {
-  const net = new ReplicaNet('ABC', {}, { leaseMs: 1000, leaseDriftPercent: 5, leaseReadsMin: 1 })
+  const net = createNet('ABC', {}, { leaseMs: 1000, leaseDriftPercent: 5, leaseReadsMin: 1 })
   net.closing.changeView(live(1))
   net.view(1, 'ABC', 'ABC')
   net.settle()

@@ -5,10 +5,11 @@
  * compared; a restarted store assumes that it has granted nothing; the wall clock is ignored; the lease is not checked
  * again after a disk read; a new leader does not wait, or ignores drift.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import { Leases } from '../../../../../store/replication/state/leases.ts'
 import { LeaseMessage } from '../../../../../store/replication/protocol/lease-messages.ts'
-import { id, of, ReplicaNet } from '../replica-harness.ts'
+import { id, of, type ReplicaNet } from '../replica-harness.ts'
+import { createNet, test } from '../routes.ts'
 
 const OPTIONS = { leaseMs: 1000, leaseDriftPercent: 5, leaseReadsMin: 1 }
 const [A, B] = [id('A'), id('B')]
@@ -134,7 +135,7 @@ describe('a lease between two stores', () => {
 
 /** A group ABC that A leads, with leases of both others, and x = 1 on all disks. */
 function leased(): ReplicaNet {
-  const net = new ReplicaNet('ABC', {}, OPTIONS)
+  const net = createNet('ABC', {}, OPTIONS)
   net.view(1, 'ABC', 'ABC')
   net.settle()
   net.write('A', 'x', '1')
@@ -151,7 +152,7 @@ const confirms = (net: ReplicaNet): number => net.sent.filter(of('confirm')).len
 describe('reads under leases', () => {
   test('frequent reads of one partition trigger a lease, and rare reads do not', () => {
     const questions = (everyMs: number): number => {
-      const net = new ReplicaNet('ABC', {}, { leaseMs: 800, leaseDriftPercent: 5, leaseReadsMin: 4 })
+      const net = createNet('ABC', {}, { leaseMs: 800, leaseDriftPercent: 5, leaseReadsMin: 4 })
       net.view(1, 'ABC', 'ABC')
       net.settle()
       let asked = 0

@@ -1,10 +1,11 @@
 /** A receiver defers a transfer until its turn comes, unless the partition lacks redundancy (rule S18). */
-import { expect, test, vi } from 'vitest'
-import { of, ReplicaNet } from '../replica-harness.ts'
+import { expect, vi } from 'vitest'
+import { of, type ReplicaNet } from '../replica-harness.ts'
+import { createNet, test } from '../routes.ts'
 
 /** D replaces C, and defers its transfer. */
 function deferred(): ReplicaNet {
-  const net = new ReplicaNet('ABC')
+  const net = createNet('ABC')
   net.view(1, 'ABCD', 'ABC')
   net.settle()
   net.write('A', 'key', 'value')
@@ -61,7 +62,7 @@ test('a transfer stops waiting when the partition loses a replica', () => {
 
 /** D replaces C, and wants each chunk to wait. */
 function postponed(waitMs: number): ReplicaNet {
-  const net = new ReplicaNet('ABC')
+  const net = createNet('ABC')
   net.view(1, 'ABCD', 'ABC')
   net.settle()
   net.write('A', 'key', 'value')

@@ -6,7 +6,7 @@
  * counts as changing nothing; the delta's batch lacks unapplied entries; uncommitted entries stay; a delta has no size
  * limit; a replica at another index accepts a delta; a delta is read before it is on disk.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import type { Operation } from '../../../../../store/protocol/client-messages.ts'
 import { ReplicaData } from '../../../../../store/log/replica-data.ts'
@@ -15,7 +15,8 @@ import { type Entry, withoutValues } from '../../../../../store/log/entries.ts'
 import { keyText } from '../../../../../store/protocol/key-range.ts'
 import type { GroupMessage } from '../../../../../store/replication/protocol/messages.ts'
 import type { Item } from '../../../../../store/log/item-block.ts'
-import { ballot, brief, bytes, of, put, ReplicaNet } from '../replica-harness.ts'
+import { ballot, brief, bytes, of, put, type ReplicaNet } from '../replica-harness.ts'
+import { createNet, test } from '../routes.ts'
 import { appliedItems } from '../../log/applied-items.ts'
 
 type Data = Map<string, { value: Uint8Array; seq: number }>
@@ -106,7 +107,7 @@ describe('a delta', () => {
 
   /** Three stores with data; B is away and misses `later`. */
   function missing(later: (net: ReplicaNet) => void, options = {}): ReplicaNet {
-    const net = new ReplicaNet('ABC', { ...OPTIONS, ...options })
+    const net = createNet('ABC', { ...OPTIONS, ...options })
     net.view(1, 'ABC', 'ABC')
     net.settle()
     net.pass(500)
@@ -227,7 +228,7 @@ describe('a delta', () => {
   })
 
   test("replaces the receiver's uncommitted entries", () => {
-    const net = new ReplicaNet('BAC', OPTIONS)
+    const net = createNet('BAC', OPTIONS)
     net.view(1, 'ABC', 'BAC')
     net.settle()
     net.pass(500)

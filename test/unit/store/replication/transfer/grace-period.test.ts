@@ -5,13 +5,14 @@
  * Mutations caught: there is no grace period; a handover ignores it; the latest absence counts instead of the first; it
  * applies although one more failure would stop the partition; it stops transfers in progress.
  */
-import { describe, expect, test } from 'vitest'
-import { ReplicaNet } from '../replica-harness.ts'
+import { describe, expect } from 'vitest'
+import type { ReplicaNet } from '../replica-harness.ts'
+import { createNet, test } from '../routes.ts'
 
 const GRACE_MS = 10_000
 
 function formed(genesis: string, options = {}): ReplicaNet {
-  const net = new ReplicaNet(genesis, { rereplicateAfterMs: GRACE_MS, ...options })
+  const net = createNet(genesis, { rereplicateAfterMs: GRACE_MS, ...options })
   net.view(1, genesis, genesis)
   net.settle()
   for (let i = 0; i < 8; i++) {

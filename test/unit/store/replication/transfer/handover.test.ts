@@ -7,13 +7,14 @@
  * requests are repeated too often after a response or a rejection; catch-up entries are never compacted, or have no
  * window; the log drops entries that a receiver needs; a leader keeps leading while it receives a transfer.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import { unpackItems } from '../../../../../store/log/item-block.ts'
 import type { GroupMessage } from '../../../../../store/replication/protocol/messages.ts'
-import { ballot, of, ReplicaNet } from '../replica-harness.ts'
+import { ballot, of, type ReplicaNet } from '../replica-harness.ts'
+import { createNet, test } from '../routes.ts'
 
 function formed(genesis = 'ABC', options = {}): ReplicaNet {
-  const net = new ReplicaNet(genesis, options)
+  const net = createNet(genesis, options)
   net.view(1, genesis, genesis)
   net.settle()
   return net
@@ -622,7 +623,7 @@ describe('release (S5, S6)', () => {
   })
 
   test('the members of a group do not poll while they wait for its transfer', () => {
-    const net = new ReplicaNet('ABC')
+    const net = createNet('ABC')
     net.view(1, 'ABCD', 'ABC')
     net.settle()
     net.pass(1000)

@@ -1,7 +1,8 @@
 /** Interim groups: stores that cannot take a replica hold back only their own (rule S16). */
-import { expect, test, vi } from 'vitest'
+import { expect, vi } from 'vitest'
 import { nextMembers } from '../../../../../store/replication/transfer/next-group.ts'
-import { id, of, OPTIONS, ReplicaNet } from '../replica-harness.ts'
+import { id, of, OPTIONS, type ReplicaNet } from '../replica-harness.ts'
+import { createNet, test } from '../routes.ts'
 
 /** F and G are full, S and T are silent, and X is absent. */
 test.each([
@@ -28,7 +29,7 @@ test.each([
 })
 
 function raised(genesis: string, epoch: number, slots: string): ReplicaNet {
-  const net = new ReplicaNet(genesis)
+  const net = createNet(genesis)
   net.view(1, 'ABCDF', genesis)
   net.settle()
   net.write('A', 'key', 'value')

@@ -3,8 +3,9 @@
  *
  * Mutations caught: the store never checks again; it checks only its slot, or only its live data.
  */
-import { describe, expect, test } from 'vitest'
-import { type Envelope, of, ReplicaNet } from '../replica-harness.ts'
+import { describe, expect } from 'vitest'
+import { type Envelope, of, type ReplicaNet } from '../replica-harness.ts'
+import { createNet, test } from '../routes.ts'
 
 const write = (net: ReplicaNet, count: number, prefix: string): void => {
   for (let i = 0; i < count; i++) {
@@ -16,7 +17,7 @@ const write = (net: ReplicaNet, count: number, prefix: string): void => {
 }
 
 function formed(options = {}): ReplicaNet {
-  const net = new ReplicaNet('ABC', options)
+  const net = createNet('ABC', options)
   net.view(1, 'ABC', 'ABC')
   net.settle()
   return net
@@ -93,13 +94,14 @@ describe('the sender is gone, and its successor does not know yet that the last 
   function half(held: Parameters<ReplicaNet['settle']>[0]): ReplicaNet {
     const net = returningC()
     net.view(3, 'ABC', 'ABC')
-    const isFirst = of('transferAck', 'C')
-    net.pass(300, isFirst)
+    // The first chunk precedes the last entry, so that the entry travels apart from the chunks.
+    net.pass(300, oneChunk())
     const { last } = net.replica('A').data!.log
     const isNews = ({ to, message }: Envelope): boolean =>
       to === 'B' && message.kind === 'append' && message.commit > last
     net.write('A', 'last', 'value')
-    net.settle(envelope => isFirst(envelope) || isNews(envelope))
+    net.settle(envelope => of('chunk catchUp')(envelope) || isNews(envelope))
+    expect(net.wire.filter(of('catchUp', 'A', 'C'))).toHaveLength(1)
     net.settle(envelope => held!(envelope) || isNews(envelope))
     expect(net.replica('A').data!.commit).toBe(last + 1)
     expect(net.replica('B').data!.commit).toBe(last)

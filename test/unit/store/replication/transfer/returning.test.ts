@@ -2,12 +2,13 @@
  * Members and receivers that have restarted: the leader probes them again, and ignores what their earlier processes
  * acknowledged. Also covers how often a leader sends its commit index.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import type { StoreId } from '../../../../../membership/model/configuration.ts'
-import { of, OPTIONS, ReplicaNet } from '../replica-harness.ts'
+import { of, OPTIONS, type ReplicaNet } from '../replica-harness.ts'
+import { createNet, test } from '../routes.ts'
 
 function formed(genesis = 'ABC', options = {}): ReplicaNet {
-  const net = new ReplicaNet(genesis, options)
+  const net = createNet(genesis, options)
   net.view(1, genesis, genesis)
   net.settle()
   net.pass(500)

@@ -4,15 +4,16 @@
  *
  * Mutations caught: catch-up entries, a chunk or a delta are sent as soon as their entries commit.
  */
-import { expect, test } from 'vitest'
+import { expect } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
-import { type Matching, of, ReplicaNet } from '../replica-harness.ts'
+import { type Matching, of, type ReplicaNet } from '../replica-harness.ts'
+import { createNet, test } from '../routes.ts'
 
 /**
  * A leads ABC, and D is to receive a transfer. No handover follows, because the placement's other stores are absent.
  */
 function formed(options = {}): ReplicaNet {
-  const net = new ReplicaNet('ABC', options, undefined, 'os')
+  const net = createNet('ABC', options, undefined, 'os')
   net.view(1, 'ABC', 'ABC')
   net.settle()
   for (const key of ['a', 'b', 'c', 'd', 'e', 'f']) write(net, key)

@@ -1,7 +1,8 @@
 /** What the findings of a comparison allow (rule D6). */
-import { expect, test } from 'vitest'
+import { expect } from 'vitest'
 import { verdictOn } from '../../../../../store/replication/transfer/verification.ts'
-import { id, ReplicaNet } from '../replica-harness.ts'
+import { id } from '../replica-harness.ts'
+import { createNet, test } from '../routes.ts'
 
 /** A leads, X is absent, and N has a full transfer from A. */
 test.each([
@@ -43,7 +44,7 @@ test.each([
 )
 
 test('the store that a force chose releases no other replica before a handover has verified it', () => {
-  const net = new ReplicaNet('ABC')
+  const net = createNet('ABC')
   net.view(1, 'ABCD', 'ABC')
   net.settle()
   net.store('D').slow = true

@@ -7,7 +7,8 @@
 import type { OperationId, TransactionStep, TwoPhaseMessage } from '../../../../../../store/protocol/client-messages.ts'
 import type { Durability, ReplicaResponse } from '../../../../../../store/replication/protocol/effects.ts'
 import type { Request } from '../../../../../../store/replication/state/host.ts'
-import { bytes, of, ReplicaNet } from '../../replica-harness.ts'
+import { bytes, of, type ReplicaNet } from '../../replica-harness.ts'
+import { createNet } from '../../routes.ts'
 
 export const check = (key: string, ifVersion: number, since?: number): TransactionStep => ({
   kind: 'check',
@@ -54,7 +55,7 @@ export class Partitions {
 
   constructor(durability: Durability = 'sync') {
     const form = (partition: number): ReplicaNet => {
-      const net = new ReplicaNet('ABC', {}, undefined, durability)
+      const net = createNet('ABC', {}, undefined, durability)
       net.partition = partition
       net.view(1, 'ABC', 'ABC')
       net.settle()

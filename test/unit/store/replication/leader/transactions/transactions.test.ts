@@ -2,11 +2,12 @@
  * Stages the interleavings that the rules X1 to X12 of store/docs/internals/transactions.md prevent. Unless a test says
  * otherwise, a transaction writes `a` at its home and `b` at a participant.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect } from 'vitest'
 import { type TransactionStep, TwoPhaseMessage, WIRE_LIMITS } from '../../../../../../store/protocol/client-messages.ts'
 import { LOCK_WAIT_MS_MAX, STUCK_MS } from '../../../../../../store/replication/leader/transactions/locks.ts'
 import type { Durability } from '../../../../../../store/replication/protocol/effects.ts'
 import { bytes, of, OPTIONS, put } from '../../replica-harness.ts'
+import { test } from '../../routes.ts'
 import { check, checkRange, leaderOf, Partitions, TIMED_OUT } from './harness.ts'
 
 const BOTH = [put('a', 'new'), put('b', 'new')]

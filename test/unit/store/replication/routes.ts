@@ -1,0 +1,46 @@
+/**
+ * Runs replica tests on both routes that a write can take to its followers. Appends carry all writes at cluster level 1.
+ * At level 2 most travel in blocks, and appends remain for elections, large writes and catching up.
+ *
+ * Owns the route of the running test.
+ */
+import { beforeEach, describe, test as testOnce } from 'vitest'
+import { BlockNet } from './block-harness.ts'
+import { ReplicaNet } from './replica-harness.ts'
+
+const NETS = Object.freeze({ appends: ReplicaNet, blocks: BlockNet })
+
+type Route = keyof typeof NETS
+
+let current: Route | undefined
+
+/** Turns a function that declares a test into one that declares it for each route. */
+function onBothRoutes<Parameters extends unknown[]>(declare: (...parameters: Parameters) => void) {
+  return (...parameters: Parameters): void => {
+    for (const route of Object.keys(NETS) as Route[])
+      describe(`on ${route}`, () => {
+        beforeEach(() => {
+          current = route
+          return () => {
+            current = undefined
+          }
+        })
+        declare(...parameters)
+      })
+  }
+}
+
+/** Like Vitest's `test`, but runs the test once on each route. */
+export const test = Object.assign(onBothRoutes<[title: string, body: () => unknown, timeoutMs?: number]>(testOnce), {
+  each: ((cases: readonly unknown[]) => onBothRoutes(testOnce.each(cases))) as typeof testOnce.each
+})
+
+/** Returns the route of the running test. */
+export function route(): Route {
+  if (current === undefined) throw new Error('a test that uses replicas must be declared with the `test` of routes.ts')
+  return current
+}
+
+/** Creates a net on the route of the running test. */
+export const createNet = (...parameters: ConstructorParameters<typeof ReplicaNet>): ReplicaNet =>
+  new NETS[route()](...parameters)
