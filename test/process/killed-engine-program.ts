@@ -2,8 +2,8 @@
  * Writes to a storage engine with segment files until killed-writer.test.ts kills it. Segments are small, so the
  * collector is always running.
  *
- * On startup it checks that the data matches its log entries. It prints `opened SEQ`, and then `written SEQ` after each
- * synced entry.
+ * Its arguments are the directory and the cluster level. On startup it checks that the data matches its log entries. It
+ * prints `opened SEQ`, and then `written SEQ` after each synced entry.
  */
 import { writeSync } from 'node:fs'
 import { createSystemClock, createSystemRandom, silentLog } from '../../membership/environment/system.ts'
@@ -11,11 +11,13 @@ import { BodyBytes } from '../../store/log/body-bytes.ts'
 import type { DurableState } from '../../store/log/store-writes.ts'
 import { NO_BALLOT } from '../../store/log/entries.ts'
 import { decodeBody, encodeBody } from '../../store/log/entry-codec.ts'
+import { BLOCK_LEVEL } from '../../store/protocol/levels.ts'
 import { levelStorage } from '../../store/start.ts'
 import { openStore } from '../../store/storage/directory/open.ts'
 import { SegmentFiles } from '../../store/storage/segments/segment-files.ts'
 
-const [directory = ''] = process.argv.slice(2)
+const [directory = '', levelText] = process.argv.slice(2)
+const level = Number(levelText)
 const COPY = 1
 /** Every key is written again within this many entries, which is also the length of the log. */
 const PERIOD = 300
@@ -51,6 +53,7 @@ for (const seq of latest.values()) {
 }
 print(`opened ${last}`)
 
+engine.changeLevel(level)
 engine.start({
   dropValues() {},
   failed(error) {
@@ -84,7 +87,9 @@ for (let seq = last + 1; ; seq++) {
     [
       { kind: 'state', state },
       { kind: 'entry', dataId: COPY, entry: { seq, ballot: NO_BALLOT, body } },
-      { kind: 'item', dataId: COPY, key: keyOf(seq), value, seq },
+      level >= BLOCK_LEVEL
+        ? { kind: 'apply', dataId: COPY, first: seq, bodies: [body] }
+        : { kind: 'item', dataId: COPY, key: keyOf(seq), value, seq },
       { kind: 'dropEntries', dataId: COPY, to: floor }
     ],
     bodies

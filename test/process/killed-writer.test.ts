@@ -12,6 +12,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { SeededRandom } from '../../membership/environment/seeded-random.ts'
+import { BLOCK_LEVEL, FIRST_LEVEL } from '../../store/protocol/levels.ts'
 import { scaled } from '../effort.ts'
 import { tearTail } from './torn-tail.ts'
 
@@ -83,15 +84,15 @@ test(
   60_000 + KILLS * 10_000
 )
 
-test(
-  'a killed storage engine reopens with all synced data, even with a torn tail',
-  async () => {
+test.each([FIRST_LEVEL, BLOCK_LEVEL])(
+  'at level %i, a killed storage engine reopens with all synced data, even with a torn tail',
+  async level => {
     const random = new SeededRandom(Number(process.env.TEST_SEED ?? 1))
     let written = 0
     for (let kill = 0; kill < KILLS; kill++) {
       // The first run writes enough for the collector to start.
       const { lines, errors, signal } = await runUntilKilled(
-        [programOf('killed-engine'), root],
+        [programOf('killed-engine'), root, String(level)],
         (random.next() * LIFE_MS_MAX) / 2,
         kill === 0 ? 400 : 2
       )

@@ -94,7 +94,7 @@ class Scenario {
     this.#host = new EngineHost(seed, place, LOG_DISK_BYTES)
     this.#random = this.#host.simulation.random
     this.#syncedShare = seed % 2 === 0 ? 1 : 0.1
-    this.#level = seed % 3 === 0 ? BLOCK_LEVEL : FIRST_LEVEL
+    this.#level = seed % 3 === 0 ? FIRST_LEVEL : BLOCK_LEVEL
   }
 
   async run(): Promise<void> {
