@@ -56,8 +56,8 @@ export interface ReadOptions extends CallOptions {
 /** The option of a fenced write. */
 export interface FenceOptions {
   /**
-   * A lock or a leadership. The write takes effect only while it is still held, whatever the clocks and pauses.
-   * Otherwise it fails with LOCK_LOST.
+   * A lock, a leadership, or a copy of one. The write takes effect only while it is still held, whatever the clocks and
+   * pauses. Otherwise it fails with LOCK_LOST.
    */
   readonly lock?: Lock | undefined
 }

@@ -5,7 +5,7 @@
  * request. The holder counts only nine tenths of it, starting before it sends the request. So the holder's lease
  * expires first, provided that the two clocks run at about the same rate.
  *
- * Fenced writes do not rely on that. They check the version of the record, which each renewal changes.
+ * Fenced writes do not rely on that. They check the record itself (lock-fence.ts).
  *
  * Owns two timers, and listeners on the signals that release the lock.
  */
@@ -13,12 +13,11 @@ import { type Clock, delay } from '../../../membership/environment/index.ts'
 import { ForwardClock, whenAborted } from '../../../membership/base/index.ts'
 import { StoreError } from '../../errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
-import { decodeLock, isHeld, type LockInput } from '../../protocol/lock-records.ts'
+import type { LockInput } from '../../protocol/lock-records.ts'
 import { wasAborted, watchfulSignal } from '../../watchful-signal.ts'
 import { type CoordinationComponents, isTransient, RETRY_MS } from './coordination.ts'
-import { FENCE, type Fence } from '../writes/fence.ts'
+import { createLockFence, FENCE, type LockFence } from './lock-fence.ts'
 import type { Lock } from './lock-types.ts'
-import { readRecord } from '../records.ts'
 
 const LEASE_FRACTION = 0.9
 const NOT_RENEWED = 'the lock was not renewed in time'
@@ -56,11 +55,6 @@ export function abandon(components: CoordinationComponents, holder: LockHolder):
   })
 }
 
-const lockLost = (cause: StoreError): StoreError =>
-  new StoreError('LOCK_LOST', `the write had no effect, because its lock is no longer held: ${cause.message}`, {
-    cause
-  })
-
 export interface Grant extends LockHolder {
   readonly ttlMs: number
   readonly token: number
@@ -71,13 +65,14 @@ export interface Grant extends LockHolder {
 export class HeldLock implements Lock {
   readonly token: number
   readonly signal: AbortSignal
+  /** The id of the fence, for copies that keep only data. */
+  readonly fence: string
+  readonly [FENCE]: LockFence
   readonly #components: CoordinationComponents
   readonly #grant: Grant
   readonly #ending = new AbortController()
   readonly #unlisten: readonly (() => void)[]
   #leftMs: () => number
-  /** The latest known version of the record, in which this caller was the holder. */
-  #version: number
   #timers: readonly (() => void)[] = []
 
   /** @param signals release the lock when aborted. None may be aborted yet. */
@@ -85,37 +80,22 @@ export class HeldLock implements Lock {
     this.#components = components
     this.#grant = grant
     this.#leftMs = grant.leftMs
-    this.token = this.#version = grant.token
+    this.token = grant.token
     this.signal = watchfulSignal(this.#ending.signal, () => {
       if (this.#leftMs() <= 0) this.#abandon(NOT_RENEWED, components.rejection())
     })
+    this[FENCE] = createLockFence({ ...grant, clusterId: components.clusterId }, this.signal, () =>
+      this.#end('the lock has expired')
+    )
+    this.fence = this[FENCE].id
+    Object.defineProperty(this.signal, FENCE, { value: this[FENCE] })
+    // Bound for proxies and derived objects. If it were enumerable, `structuredClone` would refuse the lock.
+    Object.defineProperty(this, 'release', { value: this.release.bind(this), writable: true, configurable: true })
     this.#unlisten = [
       ...signals.map(signal => whenAborted(signal, () => this.#abandon('the lock was released'))),
       components.onLockout(error => this.#fail(error))
     ]
     this.#hold(grant.leftMs)
-  }
-
-  get [FENCE](): Fence {
-    return this.#fence
-  }
-
-  readonly #fence: Fence = {
-    check: ({ router }) => {
-      if (router.view?.clusterId !== this.#components.clusterId)
-        throw new StoreError('STORE_INVALID_OPTIONS', 'the lock belongs to another cluster')
-      if (this.signal.aborted) throw lockLost(this.signal.reason as StoreError)
-      return { kind: 'check', key: Buffer.from(this.#grant.key), ifVersion: this.#version }
-    },
-    refresh: async (runner, { key, ifVersion }, options) => {
-      if (this.#version > ifVersion) return true
-      const { value, version } = await readRecord(runner, key, options)
-      const record = decodeLock(value?.toString())
-      if (isHeld(record) && record.holder === this.#grant.holder) this.#version = Math.max(this.#version, version)
-      else if (!wasAborted(this.signal)) this.#end('the lock has expired')
-      // The next check reports a lost lock.
-      return this.#version !== ifVersion || wasAborted(this.signal)
-    }
   }
 
   #hold(leftMs: () => number): void {
@@ -148,8 +128,8 @@ export class HeldLock implements Lock {
         }
       )
       if (wasAborted(this.signal)) return
-      if (!value) return this.#end('another client holds the lock')
-      this.#version = Math.max(this.#version, version)
+      if (!value) return this.#end('the lock has expired')
+      this[FENCE].renewed(version)
       this.#hold(leftMs)
     } catch (error) {
       if (!(error instanceof StoreError)) throw error
@@ -184,7 +164,5 @@ export class HeldLock implements Lock {
     await release(this.#components, this.#grant)
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    await this.release()
-  }
+  readonly [Symbol.asyncDispose] = (): Promise<void> => this.release()
 }

@@ -20,11 +20,18 @@ import {
 import { abandon, type Grant, HeldLock, startLease } from './held-lock.ts'
 import type { Lock } from './lock-types.ts'
 import type { CallOptions } from '../options.ts'
-import { WaiterGroup, type WaiterGroups } from './waiter-group.ts'
+import { WaiterGroup } from './waiter-group.ts'
 
 const TTL_MS = 10_000
 const LOCK_NAMES = Object.freeze(['ttlMs', 'waitMs', 'signal', 'value'])
 const QUEUE_FULL_RETRY_MS = 1000
+
+/** The locks of one client, by their keys. */
+export interface ClientLocks {
+  /** A group is in the map while it has waiters. */
+  readonly groups: Map<string, WaiterGroup>
+  readonly held: Map<string, Lock>
+}
 
 interface LockRequest {
   readonly key: string
@@ -34,12 +41,14 @@ interface LockRequest {
   readonly waitMs: number
   readonly value: string
   readonly signal: AbortSignal | undefined
+  /** True if an earlier call of the same client holds the lock. */
+  readonly isHeldHere: () => boolean
 }
 
 /** @throws {StoreError} as `Client.lock` */
 export async function takeLock(
   components: CoordinationComponents,
-  groups: WaiterGroups,
+  { groups, held }: ClientLocks,
   kind: 'lock' | 'elect',
   name: string,
   options: LockOptions = {}
@@ -56,14 +65,20 @@ export async function takeLock(
     ttlMs,
     waitMs,
     value,
-    signal: callSignal(options)
+    signal: callSignal(options),
+    isHeldHere: () => held.get(key)?.signal.aborted === false
   }
 
   const group = groups.get(key) ?? new WaiterGroup(components, key)
   groups.set(key, group)
   const holder = group.enter()
   try {
-    return await new LockCall(components, request, group, holder).run()
+    const lock = await new LockCall(components, request, group, holder).run()
+    if (!lock.signal.aborted) held.set(key, lock)
+    whenAborted(lock.signal, () => {
+      if (held.get(key) === lock) held.delete(key)
+    })
+    return lock
   } finally {
     if (group.leave(holder)) groups.delete(key)
   }
@@ -226,14 +241,14 @@ class LockCall {
   #checkWaiting(failure?: StoreError): void {
     this.#checkCancelled()
     if (!this.#isOver) return
-    const { description, waitMs } = this.#request
-    const holder = this.#refusal.value === '' ? 'another client' : this.#refusal.value
-    throw (
-      failure ??
-      new StoreError(
-        'STORE_DEADLINE_EXCEEDED',
-        `${holder} holds the ${description}${waitMs === 0 ? '' : `, and did not release it within ${waitMs} ms`}`
-      )
+    if (failure !== undefined) throw failure
+    const { description, waitMs, isHeldHere } = this.#request
+    const fact = `holds the ${description}${waitMs === 0 ? '' : `, and did not release it within ${waitMs} ms`}`
+    throw new StoreError(
+      'STORE_DEADLINE_EXCEEDED',
+      isHeldHere()
+        ? `this client already ${fact}. Locks are not reentrant: pass the lock on instead of acquiring it again`
+        : `${this.#refusal.value === '' ? 'another client' : this.#refusal.value} ${fact}`
     )
   }
 

@@ -43,9 +43,6 @@ interface Sleeper {
   readonly fail: (error: unknown) => void
 }
 
-/** The groups of a client, by the key of their lock. A group is in the map while it has waiters. */
-export type WaiterGroups = Map<string, WaiterGroup>
-
 export class WaiterGroup {
   readonly #components: CoordinationComponents
   readonly #key: string

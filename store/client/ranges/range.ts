@@ -4,7 +4,7 @@
  * Pure.
  */
 import { optionChecks, refuseUnknownNames } from '../../validation.ts'
-import { FENCE } from '../writes/fence.ts'
+import { fenceOf } from '../locks/lock-fence.ts'
 import { type CountOptions, refuseMisspeltRange } from '../options.ts'
 
 /** A client or a sublevel. */
@@ -55,7 +55,7 @@ export function withEncodedPrefix<Options extends object>(db: KeyEncoder, option
 export function clearOptions<Options extends object>(db: KeyEncoder, options: Options | undefined): Options {
   if (options != null && Object.hasOwn(options, 'prefix') && (options as { prefix?: unknown }).prefix === undefined)
     optionChecks.fail('prefix is undefined: leave it out to clear keys with any prefix')
-  if ((options as { lock?: Record<symbol, unknown> } | undefined)?.lock?.[FENCE] !== undefined)
+  if (fenceOf((options as { lock?: unknown } | undefined)?.lock) !== undefined)
     optionChecks.fail('clear cannot be fenced by a lock: delete the keys in batches instead')
   refuseMisspeltRange(options)
   // Other options stay as they are, because the `clear` event reports them.

@@ -33,9 +33,10 @@ export async function commitGuarded(
   { steps: given, fences: givenFences, ...order }: GuardedCommit,
   options: () => CallOptions
 ): Promise<Map<number, number> | undefined> {
+  const distinct = [...new Map(Array.from(givenFences, fence => [fence.id ?? fence, fence])).values()]
   for (;;) {
     const session = given.some(step => 'session' in step) ? await ephemeral.session(options()) : undefined
-    const fences = session === undefined ? [...givenFences] : [...givenFences, session]
+    const fences = session === undefined ? distinct : [...distinct, session]
     const checks = fences.map(fence => fence.check(runner))
     const steps = [...(session?.tied(given) ?? given), ...checks]
     const problem = sizeProblem(steps)

@@ -19,7 +19,9 @@ import { StoreError } from '../../errors.ts'
 import type { Operation } from '../../protocol/client-messages.ts'
 import { AGE_RANKS, ageOf, splitTransaction } from '../../protocol/transaction-parts.ts'
 import type { EphemeralKeys } from '../writes/ephemeral-keys.ts'
-import { type Fence, fencesOf } from '../writes/fence.ts'
+import type { Fence } from '../writes/fence.ts'
+import { ignoredOptionsOf } from '../writes/ignored-options.ts'
+import { transactionFences } from '../locks/lock-fence.ts'
 import { CALL_NAMES, callDeadlineMs, type CallOptions } from '../options.ts'
 import type { Producer } from '../queue/producer.ts'
 import type { Runner } from '../calls/runner.ts'
@@ -81,7 +83,7 @@ export class RetryLoop<T> {
   ) {
     optionChecks.callable(body, 'the first argument of transaction', 'reads and writes through its argument')
     refuseUnknownNames(options ?? undefined, TRANSACTION_NAMES)
-    this.#fences = fencesOf([options ?? undefined])
+    this.#fences = transactionFences(options ?? undefined, ignoredOptionsOf(components.client).unknown)
     this.#companion = companion
     this.#components = components
     this.#body = body

@@ -57,7 +57,8 @@ export class IgnoredOptions {
 
   /** Examines an option that the client does not know. */
   readonly unknown = (name: string, value: unknown): void => {
-    const meaning = value == null ? undefined : NEWER_OPTIONS.get(name)
+    // `lock: null` probably stands for a lock that was not acquired.
+    const meaning = value === undefined || (value === null && name !== 'lock') ? undefined : NEWER_OPTIONS.get(name)
     if (meaning !== undefined)
       return this.#warn(`option ${name}`, `the option '${name}' of a write is ignored: ${meaning}`)
     if (value == null || this.#seen.has(name) || this.#seen.size >= NAMES_MAX || KNOWN_NAMES.includes(name)) return

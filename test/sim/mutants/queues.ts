@@ -11,7 +11,7 @@ const WORKER = 'store/client/queue/worker.ts'
 const NEWS = 'store/client/queue/news.ts'
 const RETRY_LOOP = 'store/client/transactions/retry-loop.ts'
 const GUARDED = 'store/client/transactions/guarded-commit.ts'
-const HELD_LOCK = 'store/client/locks/held-lock.ts'
+const LOCK_FENCE = 'store/client/locks/lock-fence.ts'
 const SESSION = 'store/client/writes/ephemeral-keys.ts'
 const REAPER = 'store/node/session-reaper.ts'
 const LEADER = 'store/replication/leader'
@@ -121,22 +121,16 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs('ahead', 'jobs wait behind a slow handler', WORKER, 'now >= this.#stalledAt', 'now < 0', LOOKAHEAD),
 
   fence('F1', 'a commit has no checks', GUARDED, '?? given), ...checks]', '?? given)]', FENCES),
-  fence(
-    'F1',
-    "a write adopts the next holder's version",
-    HELD_LOCK,
-    '&& record.holder === this.#grant.holder',
-    '',
-    RACES
-  ),
+  fence('F1', "a write adopts the next holder's version", LOCK_FENCE, '&& record.holder === holder', '', RACES),
   fence(
     'F1',
     'a renewal fails a write',
-    HELD_LOCK,
-    'if (this.#version > ifVersion) return true',
-    "if (this.#version > ifVersion) this.#end('the lock has expired')",
+    LOCK_FENCE,
+    'if (known > ifVersion) return true',
+    'if (known > ifVersion) expire()',
     FENCES
   ),
+  fence('F1', 'a clone of a lock does not fence', LOCK_FENCE, '?? fenceWithId(given?.fence)', '', FENCES),
 
   ephemeral(
     'E1',
@@ -157,7 +151,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'false',
     LASTING
   ),
-  ephemeral('E2', 'a put does not check its session', GUARDED, '[...givenFences, session]', '[...givenFences]', RACES),
+  ephemeral('E2', 'a put does not check its session', GUARDED, '[...distinct, session]', 'distinct', RACES),
   ephemeral('E2', 'a put has no tie', SESSION, ', ...ties]', ']', SIMULATED),
   ephemeral('E2', 'a heartbeat does not check its session', SESSION, '[this.#check, {', '[{', EPHEMERAL),
   ephemeral(

@@ -69,7 +69,9 @@ function nodes(): Nodes {
 
 test('gives up after waitMs if every grant arrives too late', async () => {
   const { clock, components, asked } = nodes()
-  const taken = watch(takeLock(components, new Map(), 'lock', 'slow', { ttlMs: 100, waitMs: 250 }))
+  const taken = watch(
+    takeLock(components, { groups: new Map(), held: new Map() }, 'lock', 'slow', { ttlMs: 100, waitMs: 250 })
+  )
   const acts: unknown[] = []
   for (let round = 0; round < 10 && taken.state === 'pending'; round++) {
     await clock.advance(95)
@@ -93,7 +95,7 @@ const WAITS = [
 
 test.each(WAITS)('with a waitMs of %s, nodes have %i ms to respond', async (waitMs, deadlineMs) => {
   const { components, asked } = nodes()
-  const taking = takeLock(components, new Map(), 'lock', 'l', { waitMs })
+  const taking = takeLock(components, { groups: new Map(), held: new Map() }, 'lock', 'l', { waitMs })
   await nextTurn()
   expect(asked).toMatchObject([{ act: 'take', deadlineMs }])
   asked.shift()!.answer(true)
@@ -103,7 +105,9 @@ test.each(WAITS)('with a waitMs of %s, nodes have %i ms to respond', async (wait
 test('releases a lock that may have been acquired after the wait was aborted', async () => {
   const { components, asked } = nodes()
   const ending = new AbortController()
-  const taken = watch(takeLock(components, new Map(), 'lock', 'l', { signal: ending.signal }))
+  const taken = watch(
+    takeLock(components, { groups: new Map(), held: new Map() }, 'lock', 'l', { signal: ending.signal })
+  )
   await nextTurn()
   expect(asked.splice(0).map(({ act }) => act)).toEqual(['take'])
   ending.abort()
@@ -115,7 +119,7 @@ test('releases a lock that may have been acquired after the wait was aborted', a
 test('releases the lock if the signal is aborted just after the grant', async () => {
   const { components, asked } = nodes()
   const ending = new AbortController()
-  const taking = takeLock(components, new Map(), 'lock', 'l', { signal: ending.signal })
+  const taking = takeLock(components, { groups: new Map(), held: new Map() }, 'lock', 'l', { signal: ending.signal })
   await nextTurn()
   asked.shift()!.answer(true)
   ending.abort()
@@ -127,7 +131,7 @@ test('releases the lock if the signal is aborted just after the grant', async ()
 
 test('releases a lock that was not renewed in time, since the renewal may have arrived', async () => {
   const { clock, components, asked } = nodes()
-  const taking = takeLock(components, new Map(), 'lock', 'l', { ttlMs: 300 })
+  const taking = takeLock(components, { groups: new Map(), held: new Map() }, 'lock', 'l', { ttlMs: 300 })
   await nextTurn()
   asked.shift()!.answer(true)
   const lock = await taking
@@ -155,7 +159,7 @@ test.each(PAUSES)(
   '%s reports a lock that expired during a suspend, by %s, before any timer fires',
   async (property, reading) => {
     const { clock, components, asked } = nodes()
-    const taking = takeLock(components, new Map(), 'lock', 'l', { ttlMs: 300 })
+    const taking = takeLock(components, { groups: new Map(), held: new Map() }, 'lock', 'l', { ttlMs: 300 })
     asked.shift()!.answer(true)
     const { signal } = await taking
     expect([signal.aborted, signal.reason]).toEqual([false, undefined])
@@ -172,7 +176,7 @@ test.each(PAUSES)(
 
 test('setting the wall clock back does not hide a later suspend from a lock', async () => {
   const { clock, components, asked } = nodes()
-  const taking = takeLock(components, new Map(), 'lock', 'l', { ttlMs: 300 })
+  const taking = takeLock(components, { groups: new Map(), held: new Map() }, 'lock', 'l', { ttlMs: 300 })
   asked.shift()!.answer(true)
   const { signal } = await taking
   const setBack = clock.wallNow() - 600_000

@@ -93,6 +93,16 @@ describe('a lock', () => {
     await next.release()
   })
 
+  test('is not reentrant, and a call that waits for its own client says so', async () => {
+    const own = await ada!.lock('own', { value: 'ada' })
+    await expect(ada!.lock('own', { waitMs: 0 })).rejects.toThrow(/^this client already holds the lock 'own'\. /)
+    await expect(ada!.lock('own', { waitMs: 50 })).rejects.toThrow(/^this client already .* within 50 ms/)
+    await own.release()
+    const other = await ben!.lock('own')
+    await expect(ada!.lock('own', { waitMs: 0 })).rejects.toThrow(/^another client holds the lock 'own'$/)
+    await other.release()
+  })
+
   test('is released when its client closes, whatever its TTL', async () => {
     const closed = await connect([node.address])
     const lock = await closed.lock('closed', { ttlMs: 3_600_000 })

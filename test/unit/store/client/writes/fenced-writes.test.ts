@@ -17,6 +17,8 @@ const WRITES: Record<string, (db: Client, lock: Lock) => Promise<unknown>> = {
   'a check of a batch': (db, lock) =>
     db.batch([{ type: 'check', key: 'x', ifAbsent: true, lock } as never, { type: 'put', key: 'key', value: 'new' }]),
   'a chained batch': (db, lock) => db.batch().put('key', 'new').write({ lock }),
+  'an operation of a chained batch': (db, lock) => db.batch().put('key', 'new', { lock }).write(),
+  delEntry: (db, lock) => db.delEntry('key', { lock }),
   'a sublevel': (db, lock) => db.sublevel('s').put('key', 'new', { lock }),
   'a batch of a sublevel': (db, lock) => db.sublevel('s').batch([{ type: 'put', key: 'key', value: 'new' }], { lock }),
   transaction: (db, lock) => db.transaction(async tx => tx.put('key', `${await tx.get('key')}+`), { lock }),
@@ -53,6 +55,86 @@ test.each(Object.entries(WRITES))('%s that is delayed until the lock has a new h
   })
 )
 
+const COPIES: Record<string, (lock: Lock) => Lock> = {
+  'a spread': lock => ({ ...lock }),
+  'a spread with another signal': lock => ({ ...lock, signal: new AbortController().signal }),
+  'Object.assign': lock => Object.assign({ worker: 'a' }, lock),
+  'Object.create': lock => Object.create(lock) as Lock,
+  'a proxy': lock => new Proxy(lock, {}),
+  'a wrapper': lock => ({
+    token: lock.token,
+    signal: lock.signal,
+    release: () => lock.release(),
+    [Symbol.asyncDispose]: () => lock.release()
+  }),
+  structuredClone: lock => structuredClone(lock),
+  JSON: lock => JSON.parse(JSON.stringify(lock)) as Lock
+}
+
+test.each(Object.entries(COPIES))('a copy by %s fences every kind of write', (_, copyOf) =>
+  inWorld(async ({ world, db, connect, warnings }) => {
+    const next = await connect()
+    for (const [index, write] of Object.values(WRITES).entries()) {
+      const kind = index % 2 === 0 ? 'lock' : 'elect'
+      const lock = await db[kind]('a name', { ttlMs: 900 })
+      const copy = copyOf(lock)
+      await db.put('key', 'old')
+      // Long enough for a renewal.
+      await world.sleep(400)
+      await write(db, copy)
+      expect(await db.iterator().all()).not.toEqual([['key', 'old']])
+      await expect(db.clear({ lock: copy } as never)).rejects.toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
+      await db.clear()
+      await lock.release()
+      const successor = await next[kind]('a name')
+      await next.put('key', 'next', { lock: successor })
+      await expect(write(db, copy)).rejects.toMatchObject(LOST)
+      expect(await db.iterator().all()).toEqual([['key', 'next']])
+      await successor.release()
+    }
+    expect(warnings).toEqual([])
+  })
+)
+
+test('a batch whose operations each have their own clone of a lock commits between renewals', () =>
+  inWorld(async ({ world, db }) => {
+    const lock = await db.lock('name', { ttlMs: 300 })
+    await world.sleep(200)
+    await db.batch(range(500).map(n => ({ type: 'put', key: `${n}`, value: '', lock: structuredClone(lock) })))
+    expect(await db.count()).toBe(500)
+  }))
+
+test('a proxy or a derived object releases the lock, and a spread disposes of it', () =>
+  inWorld(async ({ db }) => {
+    const ways = [
+      (lock: Lock) => new Proxy(lock, {}).release(),
+      (lock: Lock) => (Object.create(lock) as Lock).release(),
+      (lock: Lock) => ({ ...lock })[Symbol.asyncDispose]()
+    ]
+    for (const release of ways) {
+      await release(await db.elect('name', { value: 'a' }))
+      expect(await db.elected('name')).toBeUndefined()
+    }
+  }))
+
+test.each([null, false])('every kind of write warns about lock: %s, and none about undefined', missing =>
+  inWorld(async ({ connect, warnings }) => {
+    for (const [name, write] of Object.entries(WRITES)) {
+      const db = await connect()
+      await write(db, undefined as never)
+      expect(warnings, name).toEqual([])
+      await write(db, missing as never)
+      expect(warnings.splice(0), name).toEqual([expect.stringContaining("the option 'lock' of a write is ignored")])
+    }
+  })
+)
+
+test('a lock in place of the options of a write is reported', () =>
+  inWorld(async ({ db, warnings }) => {
+    await db.put('key', 'new', await db.lock('name'))
+    expect(warnings).toEqual([expect.stringContaining('use lock, with the result of db.lock()')])
+  }))
+
 test('renewals neither fail fenced writes nor run a transaction twice', () =>
   inWorld(
     async ({ world, db }) => {
@@ -86,7 +168,7 @@ test('a condition keeps its index, and a mistaken lock is refused or reported', 
     for (const { reason } of (await Promise.allSettled(refused)) as PromiseRejectedResult[])
       expect(reason).toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
     // Release 0.2.0 left these options to hooks.
-    for (const other of [false, 'name', lock.token, { ...lock }, Promise.resolve(lock)]) {
+    for (const other of [false, 'name', lock.token, { token: lock.token, fence: 'wood' }, Promise.resolve(lock)]) {
       await db.put('a', '', { lock: other as never })
       await db.batch([operations[0]!], { lock: other as never })
     }
