@@ -134,7 +134,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
     )
   }
 
-  /** Tells a client when this node is closed, so that its watches and locks do not wait for the node forever. */
+  /** Tells a client when this node is closed, so that it can explain why its watches and locks wait. */
   #adopt<K, V, C>(client: Client<K, V, C>): Client<K, V, C> {
     const { address } = this
     const notify = (): void => client[INTERNALS]().runner.nodeClosed(address)

@@ -26,6 +26,7 @@ import { StoreError } from '../../errors.ts'
 import { type AdminCallBody, Call, type CallPayload, type SuccessResponse } from './call.ts'
 import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from '../options.ts'
 import { callSignal } from '../../validation.ts'
+import { createWarnOnce, type WarnOnce } from '../../warnings.ts'
 import type { LockoutListener } from '../routing/lockout.ts'
 import { Outbox } from './outbox.ts'
 import type { Router } from '../routing/router.ts'
@@ -78,6 +79,7 @@ export class Runner {
   readonly #transport: Transport
   readonly #clock: Clock
   readonly #log: Log
+  readonly #warnOnce: WarnOnce
   readonly #options: FilledSessionOptions
   readonly #session: Session
   readonly #outbox = new Outbox((to, requests) => this.#send(to, requests))
@@ -97,6 +99,7 @@ export class Runner {
     this.#clock = components.clock
     this.#timers = new TimerSet(components.clock)
     this.#log = components.log
+    this.#warnOnce = createWarnOnce(components.log)
     this.#options = options
     this.#session = new Session(
       {
@@ -391,6 +394,12 @@ export class Runner {
           this.#giveUp(effect.error)
           break
         case 'lockedOut':
+          break
+        case 'orphaned':
+          this.#warnOnce(
+            'orphaned',
+            `${effect.message}. Watches, locks, jobs and workers wait until the node is started again: close the client to end them`
+          )
           break
         case 'invalidView':
           this.#log.warn({ error: effect.error }, 'a node returned a view of the cluster that this client cannot use')

@@ -55,6 +55,8 @@ type SessionEffect =
   | { readonly kind: 'gaveUp'; readonly error: StoreError }
   /** Operations without a deadline must end (lockout.ts). */
   | { readonly kind: 'lockedOut'; readonly error: StoreError }
+  /** The node that created this client has stayed closed, and no other node responds. */
+  | { readonly kind: 'orphaned'; readonly message: string }
 
 /** A node whose last request timed out counts as down after this many attempt timeouts without a response. */
 const SILENT_ATTEMPTS = 3
@@ -99,7 +101,8 @@ export class Session {
     this.#isTokenRenewable = components.isTokenRenewable ?? false
     this.#lockout = new Lockout(this.#router, this.#health, options.deadlineMs, {
       refresh: now => this.#views.suggest(now),
-      lockedOut: rejection => this.#onLockout(rejection)
+      lockedOut: rejection => this.#onLockout(rejection),
+      orphaned: ({ message }) => this.#effects.push({ kind: 'orphaned', message })
     })
     if (areStaticSeeds(options.seeds)) this.#router.seeds = options.seeds
     this.#limiter = new CallLimiter(options)

@@ -6,6 +6,9 @@
  * function fails once or an address changes hands during a restart. So the evidence must last for the client's
  * `deadlineMs`, while the client keeps asking for a view.
  *
+ * That the program has closed the client's own node is an outage too, because the program may start it again. If that
+ * lasts as long, the host is told, so that it can explain why operations wait.
+ *
  * Pure: time is an argument.
  */
 import type { StoreError } from '../../errors.ts'
@@ -19,17 +22,19 @@ interface LockoutHost {
   /** Asks the known nodes for a view. */
   readonly refresh: (now: number) => void
   readonly lockedOut: (rejection: Rejection) => void
+  readonly orphaned: (rejection: Rejection) => void
 }
 
 /** Receives the error of a lockout. */
 export type LockoutListener = (error: StoreError) => void
 
-/** Returns the reason why the client cannot use any node now, unless that is only an outage. */
+/** Returns the reason why the client cannot use any node now, if one is known. */
 export function findRejection({ members, seeds, view }: Router, health: NodeHealth): Rejection | undefined {
   if (view === undefined || members.some(address => health.lastFailure(address) === undefined)) return undefined
-  for (const address of members) if (health.rejection(address) !== undefined) return health.rejection(address)
+  const ofMembers = members.map(address => health.rejection(address))
+  const all = [...ofMembers, ...seeds.map(address => health.rejection(address))]
   // That a seed was closed says nothing about the members.
-  return seeds.map(address => health.rejection(address)).find(found => found && found.code !== 'STORE_CLOSED')
+  return all.find(found => found && found.code !== 'STORE_CLOSED') ?? ofMembers.find(found => found)
 }
 
 export class Lockout {
@@ -57,7 +62,7 @@ export class Lockout {
     const endsAt = this.#since + this.#patienceMs
     if (now >= endsAt) {
       this.reset()
-      return this.#host.lockedOut(rejection)
+      return rejection.code === 'STORE_CLOSED' ? this.#host.orphaned(rejection) : this.#host.lockedOut(rejection)
     }
     if (now >= this.wakeAt) this.#host.refresh(now)
     else if (this.wakeAt < Infinity) return

@@ -73,6 +73,10 @@ async function startOperations(db: Client) {
 
 describe.concurrent('a permanent failure ends every operation with its error', () => {
   const rebuild = (scene: Scene): Promise<void> => scene.restart({})
+  const replace = async (scene: Scene): Promise<void> => {
+    await scene.cluster.nodes[0]!.close()
+    await rebuild(scene)
+  }
   const changeSecret = (scene: Scene): Promise<void> =>
     scene.restart({ secretFile: scene.cluster.write('other', createSecret()) })
   const revoke = (scene: Scene): Promise<void> => scene.revoke()
@@ -86,10 +90,10 @@ describe.concurrent('a permanent failure ends every operation with its error', (
     ['the token is revoked', fixed, revoke, 'STORE_UNAUTHENTICATED'],
     ['a function keeps returning a revoked token', renewing, revoke, 'STORE_UNAUTHENTICATED'],
     [
-      'the node of an embedded client is closed',
+      'the node of an embedded client is closed, and replaced by a new cluster',
       embedded,
-      (scene: Scene) => scene.cluster.nodes[0]!.close(),
-      'STORE_CLOSED'
+      replace,
+      'STORE_WRONG_CLUSTER'
     ]
   ] as const)('%s', async ([, connect, fail, code], context) => {
     const scene = await Scene.start(context)
@@ -109,6 +113,21 @@ describe.concurrent('a permanent failure ends every operation with its error', (
 })
 
 describe.concurrent('a passing failure ends no operation', () => {
+  test('the node of an embedded client is closed for longer than the deadline, and started again', async context => {
+    const scene = await Scene.start(context)
+    const db = await scene.cluster.nodes[0]!.connect({ deadlineMs: DEADLINE_MS })
+    context.onTestFinished(() => db.close())
+    const { operations, finish } = await startOperations(db)
+    await scene.cluster.nodes[0]!.close()
+    await eventually(() => context.expect(scene.cluster.lines.join()).toContain('close the client to end them'))
+    await scene.restart()
+    context.expect(await db.get('key', { deadlineMs: HOUR_MS })).toBe('value')
+    const states = (): unknown[] => Object.values(operations).map(({ state, error }) => error ?? state)
+    context.expect(new Set(states())).toEqual(new Set(['pending']))
+    await finish()
+    await eventually(() => context.expect(new Set(states())).toEqual(new Set(['done'])))
+  })
+
   const throws = (): string => {
     throw new Error('the vault is sealed')
   }
