@@ -1,6 +1,5 @@
 /** `coterie/keyv`: a storage adapter for Keyv 5 and 6. */
 import { EventEmitter } from 'node:events'
-import { optionChecks } from '../validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { checkStep } from '../client/requests.ts'
 import { CallOrder } from './call-order.ts'
@@ -13,7 +12,7 @@ export type { PrefixOptions } from './keyspace.ts'
 const PAGE_KEYS = 1000
 
 const SHARED =
-  'Keyvs with different namespaces share one CoterieKeyv, which cannot tell them apart: create one for each'
+  'Keyvs with different namespaces share one CoterieKeyv, which cannot tell them apart. Every call, including clear(), uses the namespace that was set last: create one adapter for each Keyv'
 
 async function inPages<Item, Result>(items: Item[], handle: (page: Item[]) => Promise<Result[]>): Promise<Result[]> {
   const results: Result[] = []
@@ -31,6 +30,7 @@ export class CoterieKeyv extends EventEmitter {
   readonly #prefix: string
   readonly #order = new CallOrder()
   #namespace: string | undefined
+  #opts = { dialect: 'etcd' }
   #isKeyv5 = false
   /** The number of error listeners once the first Keyv has adopted this adapter. Every further Keyv adds one. */
   #listenersOfOneKeyv: number | undefined
@@ -51,7 +51,12 @@ export class CoterieKeyv extends EventEmitter {
   get opts(): { dialect: string } {
     this.#isKeyv5 = true
     this.#listenersOfOneKeyv ??= this.listenerCount('error')
-    return { dialect: 'etcd' }
+    return this.#opts
+  }
+
+  /** @internal */
+  set opts(opts: { dialect: string }) {
+    this.#opts = opts
   }
 
   /**
@@ -143,12 +148,8 @@ export class CoterieKeyv extends EventEmitter {
     return this.#isKeyv5 ? existed.every(Boolean) : existed
   }
 
-  /**
-   * Deletes the keys of the namespace.
-   * @throws {StoreError} STORE_INVALID_OPTIONS if Keyvs with different namespaces share this adapter
-   */
+  /** Deletes the keys of the namespace. If several Keyvs share this adapter, that is the one that was set last. */
   async clear(): Promise<void> {
-    if (this.#isShared) optionChecks.fail(`nothing was cleared, because ${SHARED}`)
     const prefix = this.#scope
     await this.#order.settled()
     await this.#db.clear({ keyEncoding: 'utf8', prefix })

@@ -94,3 +94,26 @@ test('only one of several adapters reports that it has deleted a key', async () 
   await new CoterieKeyv(db).set('token', 'value')
   expect((await times(10, () => new CoterieKeyv(db).delete('token'))).filter(Boolean)).toHaveLength(1)
 })
+
+test('an adapter that Keyvs share warns once, and clears the namespace that was set last', async () => {
+  const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+  const store = new CoterieKeyv(db)
+  /** Does what the constructor of Keyv 5 does. */
+  const adopt = (namespace: string): CoterieKeyv => {
+    store.on('error', () => {}).namespace = namespace
+    expect(store.opts.dialect).toBe('etcd')
+    return store
+  }
+  await adopt('ada').set('plan', 'free')
+  await adopt('ben').set('plan', 'paid')
+  await adopt('ada').clear()
+  expect([await adopt('ada').get('plan'), await adopt('ben').get('plan')]).toEqual([undefined, 'paid'])
+  expect(warn).toHaveBeenCalledOnce()
+})
+
+test('opts is a property that wrappers can extend or replace', () => {
+  const store = new CoterieKeyv(db)
+  Object.assign(store.opts, { url: 'a' })
+  store.opts = { ...store.opts, dialect: 'redis' }
+  expect(store.opts).toEqual({ url: 'a', dialect: 'redis' })
+})
