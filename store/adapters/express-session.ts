@@ -4,9 +4,11 @@
  * A TTL may expire late, so it only reclaims space. Each record also holds its expiry time, which every read checks.
  */
 import { isDeepStrictEqual } from 'node:util'
+import { silentLog } from '../../membership/environment/index.ts'
 import { optionChecks } from '../validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import type { VersionedEntry } from '../client/versions.ts'
+import { createWarnOnce } from '../warnings.ts'
 import { WIRE_LIMITS } from '../protocol/wire-limits.ts'
 import { CallOrder } from './call-order.ts'
 import { prefixOf, type PrefixOptions, succeeds, toTtlMs } from './keyspace.ts'
@@ -47,8 +49,10 @@ interface SessionRecord {
   readonly session: Session
 }
 
-/** The cookie of a session object when it was last loaded or saved. */
+/** The cookie of a session object when it was last loaded, saved or touched. */
 interface Origin {
+  readonly key: string
+  readonly expiry: number | undefined
   readonly stored: CookieSettings
   /** The same cookie in the object, with the defaults that express-session adds. */
   readonly loaded: CookieSettings
@@ -58,6 +62,9 @@ type Callback<Result> = (error: unknown, result?: Result) => void
 
 const RECORD = Object.freeze({ keyEncoding: 'utf8', valueEncoding: 'json' } as const)
 const DAY_MS = 86_400_000
+
+const TOUCH_IGNORED =
+  'touch left a session unchanged, because the object that it was given has other data and seems to be an outdated copy: pass only { cookie }, or the result of get'
 
 const isLive = (record: SessionRecord): boolean => record.expiresAt > Date.now()
 
@@ -85,6 +92,7 @@ class Sessions {
   readonly #prefix: string
   readonly #ttlMs: number
   readonly #order = new CallOrder()
+  readonly #warnOnce = createWarnOnce(silentLog)
   readonly #origins = new WeakMap<Session, Origin>()
 
   constructor(db: AnyClient, options: SessionStoreOptions) {
@@ -93,32 +101,41 @@ class Sessions {
     this.#db = db
   }
 
-  /**
-   * Notes the cookie of a session, so that `touch` can tell which request has changed it.
-   * @param source the result of `get` that the session is a copy of
-   */
-  remember(session: Session, source?: Session): Session {
-    const loaded = settingsOf(session.cookie)
-    this.#origins.set(session, { stored: (source && this.#origins.get(source))?.stored ?? loaded, loaded })
+  /** Notes the cookie of a session, so that `touch` can tell which request has changed it. */
+  #remember(key: string, session: Session, cookie = session.cookie): Session {
+    const settings = settingsOf(cookie)
+    this.#origins.set(session, { key, expiry: expiryOf(cookie), stored: settings, loaded: settings })
+    return session
+  }
+
+  /** Notes that a session is a copy of `source`, which `get` has returned. */
+  rememberCopy(session: Session, source: Session): Session {
+    const origin = this.#origins.get(source)
+    if (origin !== undefined) this.#origins.set(session, { ...origin, loaded: settingsOf(session.cookie) })
     return session
   }
 
   async get(id: string): Promise<Session | null> {
-    const entry = await this.#read(this.#prefix + id)
-    return entry === undefined ? null : this.remember(entry.value.session)
+    const key = this.#prefix + id
+    const entry = await this.#read(key)
+    return entry === undefined ? null : this.#remember(key, entry.value.session)
   }
 
   async set(id: string, session: Session): Promise<void> {
     const key = this.#prefix + id
-    const record = this.#recordOf(this.remember(session))
+    const record = this.#recordOf(this.#remember(key, session))
     await this.#order.write(key, () => this.#put(key, record))
   }
 
   /** Changes only the cookie. A request that merely renews it gives way to any change since it loaded the session. */
   async touch(id: string, session: Session): Promise<void> {
     const key = this.#prefix + id
-    const [given, origin] = [copyOf(session), this.#origins.get(session)]
+    const [given, known] = [copyOf(session), this.#origins.get(session)]
+    const origin = known?.key === key ? known : undefined
     const settings = settingsOf(given.cookie)
+    // express-session passes an instance of its class, and sets `originalMaxAge` in every cookie.
+    const isPlain = Object.getPrototypeOf(session) === Object.prototype
+    const isExplicit = !('originalMaxAge' in settings) || (origin === undefined && isPlain && haveSameData(given, {}))
     // A further round means that another request has changed the session, so some request always makes progress.
     for (let entry = await this.#read(key); entry !== undefined; entry = await this.#read(key)) {
       const stored = entry.value
@@ -126,10 +143,18 @@ class Sessions {
       const current = settingsOf(stored.session.cookie)
       // Without an origin, only different data shows that the session has been saved since it was loaded.
       const mayGiveWay = origin ? areSame(settings, origin.loaded) : !haveSameData(given, stored.session)
-      const isOutdated = !areSame(current, origin?.stored ?? settings) || record.expiresAt < stored.expiresAt
-      // express-session sets `originalMaxAge` in every cookie. Any other caller means the expiry that it passes.
-      if (mayGiveWay && isOutdated && 'originalMaxAge' in settings) return
-      if ((await succeeds(this.#put(key, record, entry.version))) || areSame(settings, current)) return
+      const wasRenewed = origin?.expiry === undefined || origin.expiry !== expiryOf(stored.session.cookie)
+      const isOutdated =
+        !areSame(current, origin?.stored ?? settings) || (wasRenewed && record.expiresAt < stored.expiresAt)
+      if (mayGiveWay && isOutdated && !isExplicit) {
+        if (origin === undefined && isPlain) this.#warnOnce('touch', TOUCH_IGNORED)
+        return
+      }
+      if (await succeeds(this.#put(key, record, entry.version))) {
+        if (origin !== undefined) this.#remember(key, session, record.session.cookie)
+        return
+      }
+      if (!isExplicit && areSame(settings, current)) return
     }
   }
 
@@ -213,7 +238,7 @@ export function createSessionStore(expressSession: unknown, db: AnyClient, optio
   // express-session copies the result of `get` into the object that it later passes to `touch`.
   const createSession = store.createSession?.bind(store)
   if (createSession !== undefined)
-    store.createSession = (request, source) => sessions.remember(createSession(request, source), source)
+    store.createSession = (request, source) => sessions.rememberCopy(createSession(request, source), source)
   return Object.assign(store, {
     get: (id: string, done?: Callback<Session | null>) => respond(sessions.get(id), done),
     set: (id: string, session: Session, done?: Callback<void>) => respond(sessions.set(id, session), done),

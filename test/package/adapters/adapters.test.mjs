@@ -97,14 +97,24 @@ describe.each([
     expect(results).toEqual(Keyv === Keyv6 ? [[true, false], [true]] : [false, true])
   })
 
-  test.each(['first', undefined])('the namespace %s cannot clear another one on the same adapter', async namespace => {
+  test.each(['first', undefined])('the namespace %s and another one on the same adapter get a warning', namespace => {
     const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
     const store = new CoterieKeyv(db, { prefix: name })
-    const [first, second] = [namespace, 'second'].map(namespace => new Keyv({ store, namespace, throwOnErrors: true }))
+    for (const each of [namespace, 'second', 'third']) new Keyv({ store, namespace: each })
     expect(warn).toHaveBeenCalledOnce()
-    await second.set('a', 1)
-    await expect(first.clear()).rejects.toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
-    expect(await second.get('a')).toBe(1)
+    expect(warn.mock.calls[0][0]).toContain('including clear()')
+  })
+
+  test('a Keyv that is created for each call on one adapter clears its own namespace', async () => {
+    vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+    const store = new CoterieKeyv(db, { prefix: name })
+    const cacheOf = namespace => new Keyv({ store, namespace, throwOnErrors: true })
+    const tenants = ['ada', 'ben', 'cy']
+    for (const tenant of tenants) await cacheOf(tenant).set('plan', tenant)
+    for (const tenant of ['ada', 'cy']) await cacheOf(tenant).clear()
+    const plans = []
+    for (const tenant of tenants) plans.push(await cacheOf(tenant).get('plan'))
+    expect(plans).toEqual([undefined, 'ben', undefined])
   })
 
   test('clear works after a change of the namespace, and for two Keyvs with the same one', async () => {
@@ -145,6 +155,14 @@ describe('express-session', () => {
     expect(await call(store, 'get', 'a')).toMatchObject({ cart: 2 })
     await Promise.all([call(store, 'touch', 'a', expiring(HOUR_MS)), call(store, 'destroy', 'a')])
     expect(await call(store, 'get', 'a')).toBeNull()
+  })
+
+  test('a direct touch with only a cookie sets the lifetime', async () => {
+    const store = createSessionStore(session, db)
+    await call(store, 'set', 'direct', { cookie: new session.Cookie({ maxAge: HOUR_MS }), user: 'ada' })
+    const cookie = new session.Cookie({ maxAge: 9 * HOUR_MS })
+    await call(store, 'touch', 'direct', { cookie })
+    expect(await call(store, 'get', 'direct')).toEqual(JSON.parse(JSON.stringify({ cookie, user: 'ada' })))
   })
 
   test.each(['/login', '/remember'])('a slow request does not undo the lifetime that %s has set', async path => {

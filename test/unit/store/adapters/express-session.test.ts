@@ -52,9 +52,47 @@ describe.each([
   })
 
   test('even if it passes a copy of the session', async () => {
+    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+    const store = createSessionStore({ Store }, db)
     await store.set('a', { cookie: lasting(after), user: 'ada' })
-    await store.touch('a', { cookie: lasting(before) })
+    await store.touch('a', Object.assign(new (class Request {})(), { cookie: lasting(before) }))
+    expect(warn).not.toHaveBeenCalled()
+    await store.touch('a', { cookie: lasting(before), user: 'guest' })
+    expect(warn).toHaveBeenCalledExactlyOnceWith(expect.stringContaining('outdated copy'), 'StoreWarning')
     expect((await load()).cookie!.originalMaxAge).toBe(after)
+  })
+
+  test('but a direct call with only a cookie sets the lifetime', async () => {
+    await store.set('a', { cookie: lasting(after), user: 'ada' })
+    const cookie = lasting(before)
+    await store.touch('a', { cookie })
+    expect(await store.get('a')).toEqual({ cookie, user: 'ada' })
+  })
+})
+
+describe('a touch of a session that nothing else has changed takes effect', () => {
+  test('if it only moves the expiry closer', async () => {
+    await store.set('a', { cookie: lasting(HOUR_MS), user: 'ada' })
+    const session = await load()
+    session.cookie!.expires = lasting(HOUR_MS / 2).expires!
+    await store.touch('a', session)
+    expect((await load()).cookie).toEqual(session.cookie)
+  })
+
+  test('if it takes back the lifetime of its own earlier touch', async () => {
+    await store.set('a', { cookie: lasting(HOUR_MS), user: 'ada' })
+    const session = await load()
+    await finish(session, 9 * HOUR_MS)
+    await finish(session, HOUR_MS)
+    expect((await load()).cookie).toEqual(session.cookie)
+  })
+
+  test('if its object was saved under another ID', async () => {
+    const session = { cookie: lasting(9 * HOUR_MS) }
+    await store.set('b', session)
+    await store.set('a', { cookie: lasting(HOUR_MS), user: 'ada' })
+    await store.touch('a', session)
+    expect(await store.get('a')).toEqual({ ...session, user: 'ada' })
   })
 })
 
