@@ -225,9 +225,10 @@ export function countUnsettled(statuses: readonly Pick<NodeStatus, 'partitions'>
 
 /**
  * True while a node lacks data that the cluster expects it to have. No other node should be stopped during that time.
+ * A new node is not expected to have the replicas that a pause holds back.
  */
-export const isCatchingUp = ({ partitions }: Pick<NodeStatus, 'partitions'>): boolean =>
-  partitions.incomplete + partitions.awaited > 0
+export const isCatchingUp = (status: Pick<NodeStatus, 'partitions' | 'rebalancePaused'>): boolean =>
+  status.partitions.incomplete > 0 || (status.partitions.awaited > 0 && status.rebalancePaused !== true)
 
 export type PlanSize = Pick<RebalanceStatus, 'moves' | 'lowerBound'>
 

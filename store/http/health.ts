@@ -2,7 +2,7 @@
  * Liveness and readiness probes.
  *
  * In a rolling restart the orchestrator stops the next node as soon as this one is ready, so a node is not ready until
- * it has its data.
+ * it has its data. It does not wait for replicas that a pause holds back, because their groups are complete without it.
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import type { Placement } from '../../ring/index.ts'
@@ -50,7 +50,7 @@ export function readiness(status: NodeStatus): ProbeResult {
       reason: `This node is still catching up on ${count(partitions.incomplete, 'partition')}. Do not restart another node yet.`
     }
   }
-  if (partitions.awaited > 0) {
+  if (partitions.awaited > 0 && status.rebalancePaused !== true) {
     return {
       ok: false,
       reason: `This node has yet to receive ${count(partitions.awaited, 'replica')}. Do not restart another node yet.`
@@ -83,6 +83,8 @@ function predecessorsOf(self: StoreId, placement: Placement): StoreId[] {
  * The replicas of a lost store are rebuilt on several nodes, not only on its replacement. A node that joined after a
  * store left therefore also waits until all of that store's replicas are rebuilt. The other nodes stay ready, so that a
  * load balancer still has targets.
+ *
+ * A pause does not hold back repairs, so a new node then waits while any partition lacks a replica.
  */
 export class ReadinessProbe {
   readonly #partitionStates: () => Promise<readonly PartitionState[]>
@@ -108,7 +110,8 @@ export class ReadinessProbe {
     const predecessors = predecessorsOf(status.storeId as StoreId, this.#placement).filter(
       store => !this.#rebuilt.has(store)
     )
-    if (predecessors.length === 0) return own
+    const mayRepair = status.partitions.awaited > 0
+    if (predecessors.length === 0 && !mayRepair) return own
     let partitionStates: readonly PartitionState[]
     try {
       partitionStates = await (this.#pendingQuery ??= this.#partitionStates().finally(() => {
@@ -119,7 +122,7 @@ export class ReadinessProbe {
       return { ok: false, reason: `The node cannot tell whether lost replicas have been rebuilt: ${error.message}` }
     }
     const lacking = partitionStates.filter(
-      ({ rebuilding, absent }) => rebuilding && absent.some(store => predecessors.includes(store))
+      ({ rebuilding, absent }) => rebuilding && (mayRepair || absent.some(store => predecessors.includes(store)))
     ).length
     if (lacking > 0) {
       return {

@@ -7,6 +7,7 @@
  */
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
+import { isCatchingUp } from '../../../store/admin/status.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { readiness, ReadinessProbe } from '../../../store/http/health.ts'
 import { checkHealth, expectHealthy, reportedHealth } from './health-check.ts'
@@ -102,6 +103,25 @@ test.each([
     expect(await unreadable(cluster, client)).toBe(0)
   }
 )
+
+test.each([
+  ['at once if it only takes a share', 3, 0],
+  ['once it has the replicas that were missing', 4, PARTITIONS]
+])('a node that joins during a pause is ready %s, and the cluster is then healthy', async (_, replicas, held) => {
+  const { cluster, client } = await formed({ size: 3, replication: THROTTLED })
+  for (const change of [{ kind: 'pauseRebalance' }, { kind: 'replicas', replicas }] as const)
+    await cluster.simulation.settle(cluster.nodes.get(0)!.configure(change))
+  const node = cluster.start(3)
+  const probe = new ReadinessProbe(() => Promise.resolve(reportedHealth(cluster)!.partitionStates))
+  node.on('view-change', ({ state }) => {
+    probe.changeView(state.placement)
+  })
+  await until(cluster, async () => (await probe.check(node.status())).ok)
+  expect([node.status().partitions.replicas, isCatchingUp(node.status())]).toEqual([held, false])
+  await expectHealthy(cluster)
+  await remove(cluster, 1)
+  expect(await unreadable(cluster, client)).toBe(0)
+})
 
 test.each([
   [7, 3, 3],
