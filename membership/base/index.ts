@@ -12,6 +12,7 @@ export { editDistance, misspelledNameProblem, unknownNameProblem } from './optio
 export { REFUSAL_PHRASES } from './refusal-phrases.ts'
 export * as wire from './schema.ts'
 export { Semaphore } from './semaphore.ts'
+export { addProperty, joinsMoreThan, makeSparse, objectWith } from './sparse.ts'
 export { splitLines, decodeText } from './text-file.ts'
 export { jsonField, parseDuration, DEFAULT_UNIT_MS } from './text-formats.ts'
 export { asBuffer, compareText } from './values.ts'

@@ -180,13 +180,24 @@ export interface JsonLogOptions {
   readonly fields?: Readonly<Record<string, unknown>> | undefined
 }
 
-/** Converts errors and big integers, which JSON.stringify would omit or reject. */
-function jsonValue(_name: string, value: unknown): unknown {
-  if (value instanceof Error) {
-    const { code } = value as { code?: unknown }
-    return { name: value.name, code, message: value.message, stack: value.stack, cause: value.cause }
+/** Maximum number of items of all arrays in one line. An application's error may contain any array, however long. */
+const LOGGED_ITEMS_MAX = 100_000
+
+/** Returns the replacer for one line. It converts errors and big integers, which JSON.stringify would omit or reject. */
+function jsonReplacer(): (name: string, value: unknown) => unknown {
+  let itemsLeft = LOGGED_ITEMS_MAX
+  return (_name, value) => {
+    if (value instanceof Error) {
+      const { code } = value as { code?: unknown }
+      return { name: value.name, code, message: value.message, stack: value.stack, cause: value.cause }
+    }
+    if (Array.isArray(value) || ArrayBuffer.isView(value)) {
+      const { length = 0 } = value as { readonly length?: number }
+      if (length > itemsLeft) return `a list of ${length} items`
+      itemsLeft -= length
+    }
+    return typeof value === 'bigint' ? value.toString() : value
   }
-  return typeof value === 'bigint' ? value.toString() : value
 }
 
 /**
@@ -213,7 +224,7 @@ export function createJsonLog(options: JsonLogOptions = {}): Log {
       const head = { time: new Date(Date.now()).toISOString(), level, message }
       let line: string
       try {
-        line = JSON.stringify({ ...head, ...commonFields, ...fields }, jsonValue)
+        line = JSON.stringify({ ...head, ...commonFields, ...fields }, jsonReplacer())
       } catch (error) {
         // A field cannot be serialized, for example because it is cyclic. The rest of the line is still written.
         line = JSON.stringify({ ...head, logError: String(error) })

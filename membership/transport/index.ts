@@ -1,5 +1,5 @@
 /** The transports and the message codec, as the other layers import them. */
-export { decodeMessage, encodeMessage, isMessage, VALUES_MAX } from './framing/message-codec.ts'
+export { decodeMessage, encodeMessage, isMessage, valuesIn, VALUES_MAX } from './framing/message-codec.ts'
 export { UNSEGMENTED_BYTES_MAX } from './framing/segments.ts'
 export { createMemoryHub, type MemoryHub } from './memory.ts'
 export { tlsFromFiles } from './tls/files.ts'

@@ -13,7 +13,7 @@
 import type { CancelTimer, Clock } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
 import { encodeFailure, encodeResult } from '../protocol/command-outcome.ts'
-import { decodeUserValue } from '../protocol/user-values.ts'
+import { decodeBuiltInInput, decodeUserValue } from '../protocol/user-values.ts'
 import type { WarnOnce } from '../warnings.ts'
 import type { BuiltInStore, Command, CommandStore } from './command.ts'
 import { attribute, contained, uncontained, withWatchdog } from './containment.ts'
@@ -114,8 +114,8 @@ export class Execution {
       }
       Object.assign(store, more)
     }
-    const call = async (): Promise<Uint8Array> =>
-      encodeResult(await command(store, decodeUserValue(input) as never), warn)
+    const decode = isUserCode ? decodeUserValue : decodeBuiltInInput
+    const call = async (): Promise<Uint8Array> => encodeResult(await command(store, decode(input) as never), warn)
     const called = this.#asUser(() => (hasWatchdog ? withWatchdog(timeoutMs, call) : { result: call() }))
     if (called === undefined) {
       this.#timeOut()

@@ -5,6 +5,7 @@
  * A range is read each time, and is checked at the commit up to the last key that was returned.
  * Values are copied, because the log's buffers must not be modified.
  */
+import { joinsMoreThan } from '../../membership/base/index.ts'
 import { partitionOf, routingKey } from '../../ring/index.ts'
 import { optionChecks, refuseUnknownNames } from '../validation.ts'
 import { StoreError } from '../errors.ts'
@@ -310,14 +311,32 @@ function decode(value: Uint8Array, encoding: CommandEncoding): unknown {
   }
 }
 
+const tooLarge = (): StoreError =>
+  new StoreError('STORE_INVALID_VALUE', `a value has at most ${WIRE_LIMITS.valueBytesMax} bytes, this one far more`)
+
+/** Refuses an array that is too long before its text is built. A command's input of a few bytes can contain one. */
+function textOf(value: unknown): string {
+  if (joinsMoreThan(value, 2 * WIRE_LIMITS.valueBytesMax)) throw tooLarge()
+  return String(value)
+}
+
+/** Like `textOf`. Each item of an array takes at least two bytes of JSON. */
+function jsonOf(value: unknown): string | undefined {
+  let items = 0
+  return JSON.stringify(value, (_name, item: unknown) => {
+    if (Array.isArray(item) && 2 * (items += item.length) > WIRE_LIMITS.valueBytesMax) throw tooLarge()
+    return item
+  })
+}
+
 function encode(value: unknown, encoding: CommandEncoding): Uint8Array {
   if (value === undefined || value === null)
     throw new StoreError('STORE_INVALID_VALUE', `a value cannot be ${String(value)}: delete the key instead`)
   const text =
     encoding === 'json'
-      ? (JSON.stringify(value) as string | undefined)
+      ? jsonOf(value)
       : typeof value === 'string' || !(value instanceof Uint8Array)
-        ? String(value)
+        ? textOf(value)
         : undefined
   if (encoding === 'json' && text === undefined)
     throw new StoreError('STORE_INVALID_VALUE', `a ${typeof value} cannot be encoded as JSON`)

@@ -32,6 +32,7 @@ import { createWarnOnce, type WarnOnce } from '../warnings.ts'
 import type { Command, Commands } from './command.ts'
 import { uncontained } from './containment.ts'
 import { Execution, type Outcome } from './execution.ts'
+import { decodedBytesOf, InputBudget } from './input-budget.ts'
 import { CommandRun, type CommandScope } from './run.ts'
 
 export type RunRequest = ClientRequest & { readonly kind: 'run' }
@@ -53,7 +54,7 @@ interface CommandRunnerComponents {
 interface CommandRunnerOptions {
   /** The time limit for one run of a command. */
   readonly timeoutMs: number
-  /** The limit on the uncommitted writes of all commands. A single command may exceed it. */
+  /** The limit on the uncommitted writes of all commands, and on their decoded inputs. One command may exceed it. */
   readonly bytesInFlightMax: number
 }
 
@@ -140,6 +141,7 @@ export class CommandRunner {
   readonly #lanes = new Map<string, Lane>()
   /** The runner's pending requests to replicas. Their tickets are negative, whereas client tickets are positive. */
   readonly #replicaRequests = new Map<Ticket, ReplicaRequest>()
+  readonly #inputs: InputBudget
   readonly #executions = new Set<Execution>()
   /** When a late error was last logged, by command name. */
   readonly #reportedAt = new Map<string, number>()
@@ -152,6 +154,7 @@ export class CommandRunner {
   constructor(components: CommandRunnerComponents, options: CommandRunnerOptions) {
     this.#components = components
     this.#options = options
+    this.#inputs = new InputBudget(components.clock, options.bytesInFlightMax)
     this.#commands = new Map(Object.entries(components.commands))
   }
 
@@ -264,6 +267,9 @@ export class CommandRunner {
 
   /** Runs a command once. Resolves when its entry is in the log, or when it has a response or has to run again. */
   async #runOnce(job: CommandJob): Promise<void> {
+    // Built-in commands never wait for memory, because leases depend on them.
+    const inputBytes = job.command.startsWith(BUILT_IN) ? 0 : decodedBytesOf(job.input)
+    if (inputBytes > 0) await this.#inputs.take(inputBytes)
     try {
       // An empty read checks the log first. If this is a retry of a command that has already run, it throws the stored
       // result.
@@ -278,6 +284,8 @@ export class CommandRunner {
     } catch (error) {
       if (!(error instanceof Interruption)) throw error
       this.#finish(job, error.response)
+    } finally {
+      if (inputBytes > 0) this.#inputs.release(inputBytes)
     }
   }
 
@@ -423,6 +431,7 @@ export class CommandRunner {
   /** Abandons all commands without responding, and runs no more. */
   stop(): void {
     this.#stopped = true
+    this.#inputs.stop()
     for (const execution of this.#executions) execution.abandon(new StoreError('STORE_CLOSED', 'the node has stopped'))
     this.#executions.clear()
     this.#replicaRequests.clear()

@@ -5,6 +5,7 @@
  *
  * Pure.
  */
+import { describeValue, joinsMoreThan } from '../../membership/base/index.ts'
 import { decodeMessage, encodeMessage } from '../../membership/transport/client.ts'
 import { StoreError } from '../errors.ts'
 import type { WarnOnce } from '../warnings.ts'
@@ -22,6 +23,8 @@ export type CommandOutcome = { readonly value: unknown } | { readonly error: Com
 
 /** Maximum number of characters of an error's name or code. Its message may have ten times as many. */
 const ERROR_TEXT_MAX = 200
+/** A longer array that is thrown is not converted to text. */
+const JOINED_ITEMS_MAX = 1_000_000
 
 /** A command without an input gets null. @throws {StoreError} STORE_INVALID_VALUE */
 export const encodeInput = (value: unknown, warn?: WarnOnce): Uint8Array =>
@@ -42,6 +45,10 @@ export function encodeFailure(thrown: unknown): Uint8Array {
   return encodeMessage({ error: describeThrown(thrown) })
 }
 
+/** A command may throw its input, and the text of a sparse array can take 500 MB. */
+const textOf = (value: unknown): string =>
+  joinsMoreThan(value, JOINED_ITEMS_MAX) ? describeValue(value) : String(value)
+
 /** Never throws, whatever getters or conversions the value has. */
 export function describeThrown(thrown: unknown): CommandError {
   try {
@@ -52,8 +59,8 @@ export function describeThrown(thrown: unknown): CommandError {
     } = Object(thrown) as { readonly name?: unknown; readonly message?: unknown; readonly code?: unknown }
     const coded = typeof code === 'string' ? { code: code.slice(0, ERROR_TEXT_MAX) } : {}
     return {
-      name: String(name).slice(0, ERROR_TEXT_MAX),
-      message: String(message).slice(0, 10 * ERROR_TEXT_MAX),
+      name: textOf(name).slice(0, ERROR_TEXT_MAX),
+      message: textOf(message).slice(0, 10 * ERROR_TEXT_MAX),
       ...coded
     }
   } catch {

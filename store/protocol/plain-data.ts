@@ -6,9 +6,15 @@
  * Pure.
  */
 import { types } from 'node:util'
+import { VALUES_MAX } from '../../membership/transport/client.ts'
 
 /** The `toJSON` of a direct instance of these classes is an ordinary property. */
 const BUILT_IN_CLASSES: readonly unknown[] = ['Object', 'Map', 'Set', 'Date', 'Error', 'RegExp', 'ArrayBuffer']
+
+/** @throws {TypeError} if no message can hold that many values */
+export function checkValueCount(count: number): void {
+  if (count > VALUES_MAX) throw new TypeError(`it contains more than ${VALUES_MAX} values`)
+}
 
 /** Converts `value` itself, but not the values that it contains. */
 export function toPlainData(value: unknown): unknown {
@@ -16,7 +22,11 @@ export function toPlainData(value: unknown): unknown {
   if (Object.is(value, -0)) return 0
   if (typeof value === 'bigint') return value >= -(2n ** 63n) && value < 2n ** 64n ? Number(value) : value
   if (typeof value !== 'object' && typeof value !== 'function') return value
-  if (Array.isArray(value)) return Array.from(value)
+  if (Array.isArray(value)) {
+    // Each hole becomes a value.
+    checkValueCount(value.length)
+    return Array.from(value)
+  }
   if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength)
   const { constructor, toJSON } = value as { readonly constructor?: unknown; readonly toJSON?: unknown }
   const type = typeof constructor === 'function' ? constructor.name : undefined

@@ -10,17 +10,26 @@
  *
  * The format is MessagePack. A value that MessagePack would alter is written as `{ [TAG]: kind, data }`.
  *
+ * Invariant: the memory of a decoded value depends only on its encoded size and on the number of values in it. It does
+ * not depend on any number in it, such as the length of a sparse array or an index (membership/base/sparse.ts).
+ *
  * Pure.
  */
 import { types } from 'node:util'
+import { addProperty, makeSparse, objectWith } from '../../membership/base/index.ts'
 import { decodeMessage, encodeMessage, VALUES_MAX } from '../../membership/transport/client.ts'
 import { StoreError } from '../errors.ts'
 import type { WarnOnce } from '../warnings.ts'
-import { toPlainData } from './plain-data.ts'
+import { checkValueCount, toPlainData } from './plain-data.ts'
 
 const TAG = '\0'
 /** The nesting limit of messages. It also ends the walk through a cycle. */
 const DEPTH_MAX = 64
+/**
+ * The walk ends after this many bytes of strings and binary data, which is twice the largest limit of a caller. A value
+ * that refers to one large string many times would otherwise be copied in full before it is refused.
+ */
+const WALKED_BYTES_MAX = 64 * 1024 * 1024
 /** The encoder writes the size of an object in 16 bits. */
 const FIELDS_MAX = 0xffff
 /** Matches strings that UTF-8 would alter, because they have an unpaired surrogate or start with a byte order mark. */
@@ -74,7 +83,7 @@ type Encoded =
   | { readonly problem: string; readonly cause: unknown }
 
 function encode(value: unknown, converts: boolean): Encoded {
-  const walk: Walk = { converts, path: [], values: 0, undefinedAt: undefined }
+  const walk: Walk = { converts, path: [], values: 0, bytes: 0, sparseNames: undefined, undefinedAt: undefined }
   try {
     return { bytes: encodeMessage(toWire(value, walk)), undefinedAt: walk.undefinedAt }
   } catch (cause) {
@@ -86,9 +95,21 @@ function encode(value: unknown, converts: boolean): Encoded {
  * Returns a value that shares no memory with `bytes`. @throws {StoreError} STORE_INVALID_MESSAGE if the bytes are not
  * an encoded value
  */
-export function decodeUserValue(bytes: Uint8Array): unknown {
+export const decodeUserValue = (bytes: Uint8Array): unknown => decode(bytes, untagged)
+
+/**
+ * Like `decodeUserValue`, for the input of a built-in command. No client sends a sparse array or a bigint there, and
+ * iterating or printing one could take minutes.
+ */
+export const decodeBuiltInInput = (bytes: Uint8Array): unknown =>
+  decode(bytes, (kind, data) => {
+    if (kind === 'array' || kind === 'bigint') throw new TypeError(`the tag '${kind}' is not allowed here`)
+    return untagged(kind, data)
+  })
+
+function decode(bytes: Uint8Array, untag: typeof untagged): unknown {
   try {
-    return fromWire(decodeMessage(bytes))
+    return fromWire(decodeMessage(bytes), untag)
   } catch (cause) {
     throw new StoreError('STORE_INVALID_MESSAGE', 'the bytes are not an encoded value', { cause })
   }
@@ -100,6 +121,10 @@ interface Walk {
   readonly converts: boolean
   readonly path: (string | number)[]
   values: number
+  /** A lower bound for the encoded size so far. */
+  bytes: number
+  /** The property names of the sparse arrays so far. Listing them can take time in proportion to the length. */
+  sparseNames: Map<object, string[]> | undefined
   /** The place of the first `undefined`. */
   undefinedAt: string | undefined
 }
@@ -110,8 +135,24 @@ const placeOf = ({ path }: Walk): string =>
 const tagged = (kind: string, data: unknown = null): unknown => ({ [TAG]: kind, data })
 const bytesOf = (view: ArrayBufferView): Uint8Array => new Uint8Array(view.buffer, view.byteOffset, view.byteLength)
 
+function countBytes<Data extends string | Uint8Array>(data: Data, walk: Walk): Data {
+  if ((walk.bytes += data.length) > WALKED_BYTES_MAX) throw new TypeError(`it is over ${WALKED_BYTES_MAX} bytes long`)
+  return data
+}
+
+/** The names of the properties to send. A dense array that is too long is refused before they are listed. */
+function namesOf(value: object, walk: Walk): string[] {
+  if (!Array.isArray(value)) return types.isTypedArray(value) ? [] : Object.keys(value)
+  const known = walk.sparseNames?.get(value)
+  if (known !== undefined) return known
+  if (value.length > VALUES_MAX) for (let index = 0; index in value; index++) checkValueCount(index + 1)
+  const names = Object.keys(value)
+  if (names.length < value.length) (walk.sparseNames ??= new Map()).set(value, names)
+  return names
+}
+
 function toWire(given: unknown, walk: Walk): unknown {
-  if (++walk.values > VALUES_MAX) throw new TypeError(`it contains more than ${VALUES_MAX} values`)
+  checkValueCount(++walk.values)
   const value = walk.converts ? toPlainData(given) : given
   switch (typeof value) {
     case 'boolean':
@@ -119,15 +160,18 @@ function toWire(given: unknown, walk: Walk): unknown {
     case 'number':
       return Object.is(value, -0) ? tagged('-0') : value
     case 'string':
-      return NOT_UTF8.test(value) ? tagged('utf16', Buffer.from(value, 'utf16le')) : value
+      return NOT_UTF8.test(countBytes(value, walk)) ? tagged('utf16', Buffer.from(value, 'utf16le')) : value
     case 'undefined':
       walk.undefinedAt ??= placeOf(walk)
       return tagged('undefined')
     case 'bigint':
-      return tagged('bigint', `${value < 0n ? '-' : '+'}0x${(value < 0n ? -value : value).toString(16)}`)
+      return tagged(
+        'bigint',
+        countBytes(`${value < 0n ? '-' : '+'}0x${(value < 0n ? -value : value).toString(16)}`, walk)
+      )
     case 'object':
       if (value === null) return null
-      return types.isUint8Array(value) ? bytesOf(value) : objectToWire(value, walk)
+      return types.isUint8Array(value) ? countBytes(bytesOf(value), walk) : objectToWire(value, walk)
     default:
       throw new TypeError(`a ${typeof value} is not data`)
   }
@@ -143,7 +187,7 @@ function objectToWire(value: object, walk: Walk): unknown {
     return wire
   }
   const fields = value as Record<string, unknown>
-  const names = Object.keys(types.isTypedArray(value) ? {} : value)
+  const names = namesOf(value, walk)
   const pairs = (): unknown[] => names.flatMap(name => [child(name, name), child(fields[name], name)])
   // Classes are compared by name, because test runners such as Jest give the application its own Object, Array and Map.
   const prototype = Object.getPrototypeOf(value) as object | null
@@ -159,14 +203,13 @@ function objectToWire(value: object, walk: Walk): unknown {
   if (type === null) return tagged('dictionary', pairs())
   if (type === 'Object') {
     const isSpecial = (name: string): boolean =>
-      name === TAG || name === '__proto__' || name === 'constructor' || NOT_UTF8.test(name)
+      name === TAG || name === '__proto__' || name === 'constructor' || NOT_UTF8.test(countBytes(name, walk))
     if (names.length > FIELDS_MAX || names.some(isSpecial)) return tagged('object', pairs())
-    const copy: Record<string, unknown> = {}
-    for (const name of names) copy[name] = child(fields[name], name)
-    return copy
+    return objectWith(names, name => child(fields[name], name))
   }
   if (names.length === 0) {
     if (type === 'Map' && types.isMap(value)) {
+      checkValueCount(2 * value.size)
       return tagged(
         'Map',
         [...value].flatMap(([key, item], index) => [
@@ -177,19 +220,27 @@ function objectToWire(value: object, walk: Walk): unknown {
     }
     if (type === 'Set' && types.isSet(value)) return tagged('Set', Array.from(value, child))
     if (type === 'Date' && types.isDate(value)) return tagged('Date', value.getTime())
-    if (type === 'ArrayBuffer' && types.isArrayBuffer(value)) return tagged(type, new Uint8Array(value))
-    if (TYPED_ARRAYS.has(type) && types.isTypedArray(value)) return tagged(type, bytesOf(value))
+    if (type === 'ArrayBuffer' && types.isArrayBuffer(value))
+      return tagged(type, countBytes(new Uint8Array(value), walk))
+    if (TYPED_ARRAYS.has(type) && types.isTypedArray(value)) return tagged(type, countBytes(bytesOf(value), walk))
   }
   throw new TypeError(`it contains an instance of ${type === '' ? 'an anonymous class' : type}`)
 }
 
 /** Replaces the tagged values within a freshly decoded message, in place. */
-function fromWire(wire: unknown): unknown {
+function fromWire(wire: unknown, untag: typeof untagged): unknown {
   if (typeof wire !== 'object' || wire === null || wire instanceof Uint8Array) return wire
-  if (Array.isArray(wire)) return wire.map(fromWire)
+  if (Array.isArray(wire)) {
+    for (let index = 0; index < wire.length; index++) wire[index] = fromWire(wire[index], untag)
+    return wire
+  }
   const fields = wire as Record<string, unknown>
-  if (TAG in fields) return untagged(fields[TAG], fromWire(fields['data']))
-  for (const name of Object.keys(fields)) fields[name] = fromWire(fields[name])
+  if (TAG in fields) {
+    const { data } = fields
+    // The data of a tag is never tagged itself. A Set of a sparse array, for example, would visit all its holes.
+    return untag(fields[TAG], Array.isArray(data) ? fromWire(data, untag) : data)
+  }
+  for (const name of Object.keys(fields)) fields[name] = fromWire(fields[name], untag)
   return fields
 }
 
@@ -208,17 +259,29 @@ function untagged(kind: unknown, data: unknown): unknown {
   }
   if (Array.isArray(data)) {
     if (kind === 'Set') return new Set(data)
-    const entries = Array.from(
-      { length: data.length / 2 },
-      (_, index) => data.slice(2 * index, 2 * index + 2) as [string, unknown]
-    )
-    if (kind === 'Map') return new Map(entries)
-    if (kind === 'object') return Object.fromEntries(entries)
-    if (kind === 'dictionary') return Object.setPrototypeOf(Object.fromEntries(entries), null)
-    if (kind === 'array') {
-      const { length, ...items } = Object.fromEntries(entries)
-      return Object.defineProperties([], { ...Object.getOwnPropertyDescriptors(items), length: { value: length } })
-    }
+    if (kind === 'array') return sparseArrayOf(data)
+    const keys = data.filter((_, index) => index % 2 === 0)
+    const valueOf = (_key: unknown, index: number): unknown => data[2 * index + 1]
+    if (kind === 'Map') return new Map(keys.map((key, index) => [key, valueOf(key, index)]))
+    if (kind === 'object') return objectWith(keys.map(nameOf), valueOf)
+    if (kind === 'dictionary') return Object.setPrototypeOf(objectWith(keys.map(nameOf), valueOf), null)
   }
   throw new TypeError('unknown tag')
+}
+
+/** Converting any other value to a name could take minutes. */
+function nameOf(key: unknown): string {
+  if (typeof key !== 'string') throw new TypeError('a property name is not a string')
+  return key
+}
+
+function sparseArrayOf([, length, ...pairs]: readonly unknown[]): unknown[] {
+  if (typeof length !== 'number') throw new TypeError('the length of an array is not a number')
+  const array = makeSparse<unknown[]>([])
+  for (let index = 0; index < pairs.length; index += 2) {
+    if (pairs[index] === 'length') throw new TypeError('an array has two lengths')
+    addProperty(array, nameOf(pairs[index]), pairs[index + 1])
+  }
+  array.length = length
+  return array
 }

@@ -10,12 +10,13 @@
  */
 import { Packr } from 'msgpackr/pack'
 import type { TransportErrorCode } from '../../base/errors.ts'
+import { objectWith } from '../../base/sparse.ts'
 
 /** Maximum nesting depth of arrays and objects. */
 const DEPTH_MAX = 64
 /**
- * Maximum number of values in one message, and in all small messages of a frame. The largest write has 100,000
- * operations of seven values each.
+ * Maximum number of values in one message, and in all small messages of a frame. Each takes at most about 200 bytes
+ * once decoded, besides its characters or bytes.
  */
 export const VALUES_MAX = 1_000_000
 
@@ -26,7 +27,7 @@ const HEAP = Object.freeze({
   byteArray: 200,
   /** For each byte of a string. One wide character doubles the size of all others. */
   character: 2,
-  /** A property name such as `1000` gives its object an array with room for 1,500 elements. */
+  /** A property name such as `1000` gives each copy of its object an array with room for 1,500 elements. */
   index: 16 * 1024
 })
 
@@ -35,6 +36,8 @@ const HEAP = Object.freeze({
 const OPTIONS = { useRecords: false, int64AsType: 'number', encodeUndefinedAsNil: true, mapsAsObjects: true } as const
 const packr = new Packr({ ...OPTIONS, copyBuffers: true })
 const viewPackr = new Packr(OPTIONS)
+/** For messages with property names that may be indexes. `toObjects` builds their objects compactly. */
+const mapPackr = new Packr({ ...OPTIONS, copyBuffers: true, mapsAsObjects: false })
 
 /**
  * Number of values left to read in each open array or object. Shared by all calls, because none of them is re-entered.
@@ -42,8 +45,8 @@ const viewPackr = new Packr(OPTIONS)
 const left = new Int32Array(DEPTH_MAX + 1)
 /** 1 for each open object, and 0 for each open array. */
 const isObject = new Uint8Array(DEPTH_MAX + 1)
-/** The number of values since `resetValueCount`, and the memory that is left. Shared for the same reason. */
-const counted = { values: 0, heapBytesLeft: Infinity }
+/** What `validateValue` has found since `resetValueCount`, and the memory that is left. Shared for the same reason. */
+const counted = { values: 0, hasIndex: false, heapBytesLeft: Infinity }
 
 /**
  * Resets the count of values. All calls of `validateValue` until the next reset share a budget of VALUES_MAX values,
@@ -51,6 +54,7 @@ const counted = { values: 0, heapBytesLeft: Infinity }
  */
 export function resetValueCount(heapBytesMax = Infinity): void {
   counted.values = 0
+  counted.hasIndex = false
   counted.heapBytesLeft = heapBytesMax
 }
 
@@ -72,7 +76,10 @@ export function validateValue(bytes: Uint8Array, start: number): number {
     }
     left[depth]!--
     if (position >= end) return -1
-    if ((isObject[depth]! & left[depth]!) === 1 && mayBeIndex(bytes, position)) heapBytes += HEAP.index
+    if ((isObject[depth]! & left[depth]!) === 1 && mayBeIndex(bytes, position)) {
+      heapBytes += HEAP.index
+      counted.hasIndex = true
+    }
     const token = bytes[position++]!
     const contents = position
     let elements = -1
@@ -149,10 +156,14 @@ export function validateValue(bytes: Uint8Array, start: number): number {
   }
 }
 
-/** False if the property name at this position is a short string that starts with an ASCII character above `9`. */
+/** False if the property name at this position is a string that certainly does not start with a digit. */
 function mayBeIndex(bytes: Uint8Array, position: number): boolean {
-  const first = bytes[position + 1] ?? 0
-  return bytes[position]! <= 0xa0 || bytes[position]! >= 0xc0 || first <= 0x39 || first >= 0x80
+  const token = bytes[position]!
+  const first = token > 0xa0 && token < 0xc0 ? bytes[position + 1] : token === 0xd9 ? bytes[position + 2] : undefined
+  if (first === undefined) return true
+  if (first < 0x80) return first >= 0x30 && first <= 0x39
+  // The other bytes can start an overlong encoding of a digit, or a byte order mark.
+  return first < 0xc2 || first === 0xe0 || first >= 0xef
 }
 
 /** Whether the bytes are exactly one valid value within `heapBytesMax`. Resets the count of values. */
@@ -160,6 +171,9 @@ export function isMessage(bytes: Uint8Array, heapBytesMax = Infinity): boolean {
   resetValueCount(heapBytesMax)
   return validateValue(bytes, 0) === bytes.length
 }
+
+/** The number of values in a message, including property names. 0 if it is invalid. Resets the count of values. */
+export const valuesIn = (bytes: Uint8Array): number => (isMessage(bytes) ? counted.values : 0)
 
 /** Adds the code TRANSPORT_MESSAGE_INVALID to an error. The error keeps its class, which callers test for. */
 const withCode = <Kind extends Error>(error: Kind): Kind =>
@@ -209,7 +223,7 @@ export function decodeMessage(bytes: Uint8Array): unknown {
   if (!(bytes instanceof Uint8Array) || !isMessage(bytes))
     throw withCode(new TypeError('The bytes are not a valid message'))
   try {
-    return packr.unpack(bytes) as unknown
+    return counted.hasIndex ? toObjects(mapPackr.unpack(bytes)) : packr.unpack(bytes)
   } catch (cause) {
     throw undecodable(cause)
   }
@@ -233,6 +247,7 @@ export const heapBytesLeft = (): number => counted.heapBytesLeft
  * copied. Smaller byte arrays are, so that they do not keep the whole buffer alive.
  */
 export function unpackOwned(bytes: Uint8Array): unknown {
+  if (counted.hasIndex) return unpackBetween(bytes, 0, bytes.length)
   return copySmallArrays(viewPackr.unpack(bytes), bytes.length / 2)
 }
 
@@ -250,19 +265,37 @@ function copySmallArrays(value: unknown, bytes: number): unknown {
   return fields
 }
 
-/** Decodes the value between two offsets, which `validateValue` must have accepted. */
+/** Replaces the Maps within a value with the objects that `packr` would have decoded. */
+function toObjects(value: unknown): unknown {
+  if (Array.isArray(value)) {
+    const list = value as unknown[]
+    for (let index = 0; index < list.length; index++) list[index] = toObjects(list[index])
+  }
+  if (!(value instanceof Map)) return value
+  const items: unknown[] = [...value.values()]
+  return objectWith(Array.from(value.keys(), propertyName), (_, index) => toObjects(items[index]))
+}
+
+function propertyName(key: unknown): string {
+  if (typeof key === 'object' && key !== null) throw new TypeError('a property name is not a string')
+  return key === '__proto__' ? '__proto_' : String(key)
+}
+
+/** Decodes the value between two offsets, which `validateValue` must have just accepted. */
 export function unpackBetween(bytes: Uint8Array, start: number, end: number): unknown {
   try {
-    return packr.unpack(bytes, { start, end }) as unknown
+    const range = { start, end }
+    return counted.hasIndex ? toObjects(mapPackr.unpack(bytes, range)) : packr.unpack(bytes, range)
   } catch (cause) {
     throw undecodable(cause)
   }
 }
 
-/** Decodes a sequence of values, all of which `validateValue` must have accepted. */
+/** Decodes a sequence of values, all of which `validateValue` must have just accepted. */
 export function unpackAll(bytes: Uint8Array): unknown[] {
+  if (bytes.length === 0) return []
   try {
-    return bytes.length === 0 ? [] : (packr.unpackMultiple(bytes) as unknown[])
+    return (counted.hasIndex ? toObjects(mapPackr.unpackMultiple(bytes)) : packr.unpackMultiple(bytes)) as unknown[]
   } catch (cause) {
     throw undecodable(cause)
   }

@@ -124,8 +124,7 @@ export class ShardReader {
 
   /** Returns the jobs in the order of their list. Those in the inbox come last. */
   async *list(list: JobState): AsyncGenerator<JobInfo, void> {
-    const read = async (ids: readonly string[]): Promise<JobInfo[]> =>
-      (await this.jobs(ids)).flatMap(job => (job?.state === list ? [job] : []))
+    const read = (ids: readonly string[]): Promise<Iterable<JobInfo>> => this.jobs(ids, list)
     if (list === 'running') {
       for await (const page of this.#pages(rangeOf(this.#prefix + PATHS.worker('')), 'entries', LISTED_JOBS))
         for (const [, record] of entriesOf(page))
@@ -138,15 +137,9 @@ export class ShardReader {
     for (const [id] of (await this.state()).inbox) yield* await read([id])
   }
 
-  async jobs(ids: readonly string[]): Promise<(JobInfo | undefined)[]> {
-    const found = await this.#read(ids.flatMap(id => [PATHS.job(id), PATHS.value(id)]))
-    return ids.map((id, index) => {
-      const [record, value] = [found[2 * index], found[2 * index + 1]]
-      if (record === undefined || value === undefined) return undefined
-      const { state: stored, delayMs, attempt, attempts, error } = parse<JobRecord>(record)
-      const state = stored !== 'new' ? stored : delayMs > 0 ? 'delayed' : 'waiting'
-      return { id, value: decodeUserValue(value), state, attempt, attempts, ...(error && { error }) }
-    })
+  /** Skips the jobs that do not exist, or are not in the state `only`. */
+  async jobs(ids: readonly string[], only?: JobState): Promise<Iterable<JobInfo>> {
+    return decodeJobs(ids, await this.#read(ids.flatMap(id => [PATHS.job(id), PATHS.value(id)])), only)
   }
 
   values(ids: readonly string[]): Promise<(Buffer | undefined)[]> {
@@ -160,5 +153,21 @@ export class ShardReader {
 
   #pages(range: KeyRange, returns: 'entries' | 'count', limit: number): ReturnType<typeof recordPages> {
     return recordPages(this.#runner, range, { returns, limit }, this.#options)
+  }
+}
+
+/** Decodes one job at a time, because a value can take 100 times its size. @param found each record and its value */
+function* decodeJobs(
+  ids: readonly string[],
+  found: readonly (Buffer | undefined)[],
+  only: JobState | undefined
+): Generator<JobInfo> {
+  for (const [index, id] of ids.entries()) {
+    const [record, value] = [found[2 * index], found[2 * index + 1]]
+    if (record === undefined || value === undefined) continue
+    const { state: stored, delayMs, attempt, attempts, error } = parse<JobRecord>(record)
+    const state = stored !== 'new' ? stored : delayMs > 0 ? 'delayed' : 'waiting'
+    if (state === (only ?? state))
+      yield { id, value: decodeUserValue(value), state, attempt, attempts, ...(error && { error }) }
   }
 }

@@ -3,7 +3,7 @@ import { deepStrictEqual } from 'node:assert'
 import { runInNewContext } from 'node:vm'
 import { expect, test } from 'vitest'
 import { decodeMessage, encodeMessage } from '../../../../membership/transport/framing/message-codec.ts'
-import { decodeUserValue, encodeUserValue } from '../../../../store/protocol/user-values.ts'
+import { decodeBuiltInInput, decodeUserValue, encodeUserValue } from '../../../../store/protocol/user-values.ts'
 
 const sent = (value: unknown): unknown => decodeUserValue(encodeUserValue(value, 'the value'))
 
@@ -29,6 +29,8 @@ test.each(
       Object.assign(new Array(2), { 1: 'b', name: 'c' }),
       /(?<x>a)/.exec('a')
     ],
+    'numbered properties': [{ 1000: { 7: 1, a: 2 } }, Object.assign([], { 0: 1, 2000: [2], [2 ** 32 - 2]: 3 })],
+    'an array with special names': Object.defineProperty([1], '__proto__', { value: 2, enumerable: true }),
     collections: new Map<unknown, unknown>([
       [1, new Set(['a', [1]])],
       ['1', new Map()],
@@ -135,12 +137,33 @@ test('rejects a value above the size limit', () => {
   )
 })
 
+test.each<[string, () => unknown]>([
+  ['bytes long', () => new Array<string>(500_000).fill('x'.repeat(1_000_000))],
+  ['bytes long', () => new Array<unknown>(300_000).fill({ ['x'.repeat(1_000_000)]: 1 })],
+  ['bytes long', () => new Array<Buffer>(500_000).fill(Buffer.alloc(1_000_000))],
+  ['more than 1000000 values', () => [new Cart(), new Array(2 ** 32 - 1)]]
+])('rejects a value that would expand before it is copied: %s', (message, create) => {
+  expect(() => encodeUserValue(create(), 'the value')).toThrow(message)
+})
+
+/** A sparse array that takes minutes to iterate. */
+const LONG = { '\0': 'array', data: ['length', 2 ** 32 - 1] }
+
+test('the input of a built-in command has no sparse arrays', () => {
+  expect(decodeBuiltInInput(encodeUserValue({ id: '\uFEFF' }, 'the input'))).toEqual({ id: '\uFEFF' })
+  expect(() => decodeBuiltInInput(encodeMessage({ inbox: LONG }))).toThrow('not an encoded value')
+})
+
 test('rejects malformed bytes', () => {
   const tags = [
     { '\0': 'RegExp', data: 'a' },
     { '\0': 'Float64Array', data: 1e9 },
     { '\0': 'Int32Array', data: Buffer.of(1) },
-    { '\0': 'Map' }
+    { '\0': 'Map' },
+    { '\0': 'Set', data: LONG },
+    { '\0': 'object', data: [LONG, 1] },
+    { '\0': 'array', data: ['length', LONG] },
+    { '\0': 'array', data: ['length', 1, 'length', LONG] }
   ]
   for (const bytes of [Uint8Array.of(0xc1), ...tags.map(encodeMessage)]) {
     expect(() => decodeUserValue(bytes)).toThrow(expect.objectContaining({ code: 'STORE_INVALID_MESSAGE' }))
