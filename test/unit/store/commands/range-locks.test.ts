@@ -1,7 +1,8 @@
 /** The ranges that a command has read respect the locks of transactions. */
-import { expect, test } from 'vitest'
+import { expect } from 'vitest'
 import { checkRange, Partitions } from '../replication/leader/transactions/harness.ts'
 import { bytes, put } from '../replication/replica-harness.ts'
+import { test } from '../replication/routes.ts'
 
 test('a command whose range has a locked key runs again after the finish', () => {
   const world = new Partitions()
