@@ -3,6 +3,7 @@
  *
  * Pure.
  */
+import { columnNames } from './csv-columns.ts'
 import { type Dialect, isNumber, splitRows, widthOf } from './csv-syntax.ts'
 import { lineBreaksIn } from './decoding.ts'
 import { InputError, quoted } from './input-error.ts'
@@ -76,8 +77,10 @@ function candidateOf(
   if (rows.length === 0) return undefined
   const uncommented = rows.filter(row => !isComment(row.raw))
   const width = commonWidth(uncommented.length > 1 ? uncommented : rows)
-  const hasNames = ({ cells }: SampleRow): boolean =>
-    names.every(name => cells.some(cell => cell.toLowerCase() === name.toLowerCase()))
+  const hasNames = ({ cells }: SampleRow): boolean => {
+    const columns = columnNames(cells.filter(cell => cell !== ''))
+    return names.every(name => columns.some(column => column.toLowerCase() === name.toLowerCase()))
+  }
   const named = names.length === 0 ? [] : rows.filter(hasNames)
   // A metadata line above the table may also contain a column name, but it is narrower than the table.
   const isTitle = (row: SampleRow): boolean =>

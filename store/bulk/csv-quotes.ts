@@ -3,19 +3,25 @@
  *
  * Spreadsheets quote TSV like CSV, but many programs write TSV without any quoting. There, a cell that happens to start
  * with `"` seems to run to the next quotation mark, over any number of rows. So the lines of such a row are also
- * compared with the header.
+ * compared with the header. If both readings fit, the rest of the file decides: it may show that its writer quotes.
  *
  * Pure.
  */
-import { CELLS_MAX, isNumber, type SplitRow, widthOf } from './csv-syntax.ts'
+import { CELLS_MAX, isNumber, type SplitRow, splitRows, widthOf } from './csv-syntax.ts'
 
 /**
  * - `plain`: no cell contains a delimiter or line break that could be misread.
  * - `quoted`: a cell does, and the lines cannot be rows.
  * - `doubtful`: the lines could be rows, but the quoted cell is more likely.
+ * - `either`: both readings fit the header. The lines are most likely rows, unless the file's writer quotes.
  * - `rows`: the lines are most likely rows.
  */
-export type QuotingVerdict = 'plain' | 'quoted' | 'doubtful' | 'rows'
+export type QuotingVerdict = 'plain' | 'quoted' | 'doubtful' | 'either' | 'rows'
+
+/** The evidence from which a writer is taken to quote. One row can give that much, for or against. */
+export const CONVINCING = 3
+/** Only the start of a cell, and only the first cells with quotation marks, are searched for in their row. */
+const EXAMINED = Object.freeze({ length: 1024, cells: 16 })
 
 /** @param width the number of columns */
 export function verdictOn({ cells, text }: SplitRow, delimiter: string, width: number): QuotingVerdict {
@@ -34,10 +40,40 @@ export function verdictOn({ cells, text }: SplitRow, delimiter: string, width: n
   // Both readings fit, so ask for more: lines that start alike, and no escaped quotation mark. Two lines of two cells
   // are too little evidence, unless they are numbered.
   const areAlike = kinds.size === 1 && (count > 2 || width > 2 || kinds.has('number'))
-  if (fit && hasLines && hasDelimiters && areAlike && !spanning.some(cell => cell.includes('"'))) return 'rows'
+  if (fit && hasLines && hasDelimiters && areAlike && !spanning.some(cell => cell.includes('"')))
+    return hasMixedLineBreaks(text) ? 'doubtful' : 'either'
   const mayBeRows = count > 0 && (hasDelimiters || width === 1) && (hasLines || !fitsHeader)
   return isTsv && mayBeRows ? 'doubtful' : 'quoted'
 }
+
+/**
+ * Weighs what a row of TSV says about its writer. One that quotes doubles every quotation mark in a cell, and one that
+ * does not leaves them as they are. A cell in quotation marks that needs none says little, as it may be a quotation.
+ */
+export function evidenceOf({ cells, text, stray }: SplitRow, verdict: QuotingVerdict): number {
+  if (!text.includes('"')) return 0
+  const marked = cells.filter(cell => cell.includes('"')).slice(0, EXAMINED.cells)
+  const isEscaped = (cell: string): boolean =>
+    text.includes(`"${cell.slice(0, EXAMINED.length).replaceAll('"', '""')}${cell.length > EXAMINED.length ? '' : '"'}`)
+  if (stray !== undefined || verdict === 'rows' || !marked.every(isEscaped)) return -CONVINCING
+  if (marked.length > 0 || verdict === 'quoted' || verdict === 'doubtful') return CONVINCING
+  return verdict === 'either' ? 0 : 1
+}
+
+/** Sums up the evidence in the first lines of a TSV file. */
+export function evidenceIn(sample: string, width: number): number {
+  let evidence = 0
+  for (const row of splitRows(Buffer.from(sample), 0, { delimiter: '\t', padded: false }, true)) {
+    // The sample may end inside a quoted cell.
+    if (row.stray === 'unclosed') break
+    evidence += evidenceOf(row, verdictOn(row, '\t', width))
+  }
+  return evidence
+}
+
+/** The rows of a file end alike, so another kind of line break, such as Excel's LF before CR LF, is inside a cell. */
+const hasMixedLineBreaks = (text: string): boolean =>
+  [/\r\n/, /\r(?!\n)/, /(?<!\r)\n/].filter(kind => kind.test(text)).length > 1
 
 interface Lines {
   /** The number of non-blank lines before the first one that is wider than the header. */

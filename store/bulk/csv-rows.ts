@@ -5,6 +5,7 @@
  * Pure.
  */
 import { count } from '../../membership/base/index.ts'
+import { columnNames, renamingNote } from './csv-columns.ts'
 import { isComment, type Layout, layoutOf, SEP_LINE } from './csv-layout.ts'
 import { type ScannedRow, scanRows } from './csv-scanner.ts'
 import { isNumber, widthOf } from './csv-syntax.ts'
@@ -14,6 +15,7 @@ import type { Row } from './row.ts'
 /** Notes about things that may occur in many rows, given their number. */
 const FINDINGS = Object.freeze({
   short: (rows: number) => `read the missing last fields of ${count(rows, 'short row')} as empty`,
+  unnamed: (rows: number) => `named the fields after the last named column by their number in ${count(rows, 'row')}`,
   comment: (rows: number) => `skipped ${count(rows, 'comment')} starting with #`,
   header: (rows: number) => `skipped ${count(rows, 'line')} repeating the header or the text above it`,
   otherHeader: (rows: number) => `read ${count(rows, 'row')} of column names in another order or case as data`,
@@ -57,11 +59,11 @@ export async function* csvRows(texts: AsyncIterable<string>, options: CsvOptions
     findings.get(finding)!.rows++
   }
   try {
-    for await (const row of scanRows(texts, layout, quoting)) {
+    for await (const row of scanRows(texts, layout, sample, quoting)) {
       if (row.cells.every(cell => cell.trim() === '' || cell === '\x1a')) continue
       if (table === undefined) {
         table = new Table(row, layout)
-        noteHeader(row, table.header, options)
+        noteHeader(row, table, options)
         continue
       }
       const skipped = table.reasonToSkip(row)
@@ -71,6 +73,7 @@ export async function* csvRows(texts: AsyncIterable<string>, options: CsvOptions
       }
       const record = table.recordOf(row, last)
       if (record.isShort === true) found('short', row)
+      if (widthOf(row.cells) > table.header.length) found('unnamed', row)
       if (row.doubt !== undefined) found(row.doubt, row)
       if (table.hasOnlyNames(row)) found('otherHeader', row)
       last = row
@@ -80,29 +83,31 @@ export async function* csvRows(texts: AsyncIterable<string>, options: CsvOptions
     for (const [finding, { line, rows }] of findings)
       note(`${FINDINGS[finding](rows)}, ${rows === 1 ? 'on' : 'the first on'} line ${line}`)
   }
-  if (table !== undefined) checkEnd(table.header, last, layout, options)
+  if (table !== undefined) checkEnd(table, last, layout, options)
 }
 
-function noteHeader({ line }: ScannedRow, header: readonly string[], { names, note }: CsvOptions): void {
-  const isConfirmed =
-    names.length > 0 && names.every(name => header.some(column => column.toLowerCase() === name.toLowerCase()))
+function noteHeader({ line }: ScannedRow, table: Table, { names, note }: CsvOptions): void {
+  const { header } = table
+  const isConfirmed = names.length > 0 && names.every(name => table.hasColumn(name))
   if (!isConfirmed && header.some(isNumber))
     note(`line ${line} is used as the header, although it looks like data: ${quotedList(header)}`)
   // Without this note, a file with no header would silently lose its first record.
   else if (names.length === 0) note(`line ${line} is used as the header: ${quotedList(header)}`)
+  const renaming = renamingNote(header, table.columns, names)
+  if (renaming !== undefined) note(renaming)
 }
 
 /** @param last the last data row @throws {InputError} */
 function checkEnd(
-  header: readonly string[],
+  table: Table,
   last: ScannedRow | undefined,
   layout: Layout,
   { names, isOptional, note }: CsvOptions
 ): void {
+  const { header } = table
   // The file has no data rows. Its "header" may be an error message that was saved instead of the data.
   if (last === undefined && !isOptional) {
-    const columns = header.map(name => name.toLowerCase())
-    const missing = names.find(name => !columns.includes(name.toLowerCase()))
+    const missing = names.find(name => !table.hasColumn(name))
     if (missing !== undefined)
       throw new InputError(
         layout.line,
@@ -121,20 +126,29 @@ function checkEnd(
 
 /** The columns of a file, which tell records from other rows. */
 class Table {
+  /** The names as the file has them, without trailing unnamed columns. */
   readonly header: readonly string[]
+  /** The names of the fields, one for each cell of the header's row. */
+  readonly columns: readonly string[]
   readonly #layout: Layout
   readonly #lowerCaseNames: ReadonlySet<string>
   /** The line ending of the header. */
   readonly #ending: string
   readonly #hasComments: boolean
 
-  /** @throws {InputError} */
   constructor(row: ScannedRow, layout: Layout) {
-    this.header = headerOf(row)
+    const names = row.cells.map(cell => cell.trim())
+    this.header = names.slice(0, widthOf(names))
+    this.columns = columnNames(names)
     this.#layout = layout
     this.#lowerCaseNames = new Set(this.header.map(name => name.toLowerCase()))
     this.#ending = row.ending
     this.#hasComments = layout.preamble.some(isComment)
+  }
+
+  /** Ignores case, and the names that unnamed columns get. */
+  hasColumn(name: string): boolean {
+    return this.header.some((given, index) => given !== '' && this.columns[index]!.toLowerCase() === name.toLowerCase())
   }
 
   reasonToSkip({ cells, text }: ScannedRow): 'header' | 'comment' | undefined {
@@ -163,7 +177,9 @@ class Table {
     const { header } = this
     const { line, cells } = row
     const isShort = cells.length < header.length
-    if (widthOf(cells) > header.length)
+    const width = Math.max(header.length, widthOf(cells))
+    // A value after the last name needs a column of its own. In a longer row, it has probably been pushed there.
+    if (width > header.length && cells.length > this.columns.length)
       throw this.#misfit(row, `a value that contains ${quoted(this.#layout.delimiter)} needs quotation marks`)
     // A CR in an unquoted cell splits its row in two.
     if (isShort && this.#ending !== '\r' && [row, previous].some(near => near?.ending === '\r'))
@@ -171,10 +187,9 @@ class Table {
     const fields = Object.create(null) as Record<string, string>
     // Build the JSON manually, because an object would move integer-like names such as "2024" to the front.
     const members: string[] = []
-    for (const [index, given] of header.entries()) {
-      const cell = cells[index] ?? ''
-      if (given === '' && cell === '') continue
-      const name = given || unnamed(index)
+    for (let index = 0; index < width; index++) {
+      const [name, cell] = [this.columns[index]!, cells[index] ?? '']
+      if (cell === '' && !header[index]) continue
       fields[name] = cell
       members.push(`${JSON.stringify(name)}:${JSON.stringify(cell)}`)
     }
@@ -189,17 +204,3 @@ class Table {
     )
   }
 }
-
-/** Returns the column names, without trailing unnamed columns. */
-function headerOf({ line, cells }: ScannedRow): string[] {
-  const names = cells.map(cell => cell.trim())
-  const seen = new Set<string>()
-  for (const [index, name] of names.entries()) {
-    if (name !== '' && seen.has(name))
-      throw new InputError(line, `the header has two columns named ${quoted(name)}; rename one of them`)
-    seen.add(name || unnamed(index))
-  }
-  return names.slice(0, names.findLastIndex(name => name !== '') + 1)
-}
-
-const unnamed = (index: number): string => `column${index + 1}`

@@ -6,7 +6,7 @@
  */
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import type { Layout } from './csv-layout.ts'
-import { verdictOn } from './csv-quotes.ts'
+import { CONVINCING, evidenceIn, evidenceOf, verdictOn } from './csv-quotes.ts'
 import { CELLS_MAX, lineAt, type SplitRow, splitRows, widthOf } from './csv-syntax.ts'
 import { lineBreaksIn } from './decoding.ts'
 import { InputError, quoted } from './input-error.ts'
@@ -30,15 +30,17 @@ interface Reading extends SplitRow {
 /**
  * Yields the rows from the header on, up to the first malformed row.
  * @param texts no text may end between a CR and its LF
+ * @param sample the start of the text
  * @param quoting whether quotation marks enclose cells; undefined to detect that in TSV
  * @throws {InputError} at that row
  */
 export async function* scanRows(
   texts: AsyncIterable<string>,
   layout: Layout,
+  sample: string,
   quoting: boolean | undefined
 ): AsyncGenerator<ScannedRow> {
-  const scanner = new Scanner(layout, quoting)
+  const scanner = new Scanner(layout, sample, quoting)
   try {
     for await (const text of texts) if (scanner.append(text)) yield* scanner.take(false)
   } catch (error) {
@@ -51,6 +53,7 @@ export async function* scanRows(
 
 class Scanner {
   readonly #layout: Layout
+  readonly #sample: string
   readonly #quoting: boolean | undefined
   /** The text that has not been returned yet. */
   #pending: Buffer[] = []
@@ -62,9 +65,13 @@ class Scanner {
   #width = 0
   /** True from the header of a TSV file on, until the file shows that its writer quotes cells. */
   #mayBeUnquoted = false
+  /** The evidence that the writer quotes: in the rows so far, and in the sample once that is needed. */
+  #evidence = 0
+  #sampleEvidence: number | undefined
 
-  constructor(layout: Layout, quoting: boolean | undefined) {
+  constructor(layout: Layout, sample: string, quoting: boolean | undefined) {
     this.#layout = layout
+    this.#sample = sample
     this.#quoting = quoting
   }
 
@@ -109,10 +116,16 @@ class Scanner {
     if (this.#quoting !== undefined || this.#width === 0) return row
     const verdict = verdictOn(row, this.#layout.delimiter, this.#width)
     if (verdict === 'quoted') this.#mayBeUnquoted = false
+    if (this.#mayBeUnquoted) this.#evidence += evidenceOf(row, verdict)
     if (verdict === 'quoted' || verdict === 'plain') return row
-    return verdict === 'rows' && this.#mayBeUnquoted
-      ? { ...lineAt(lines, start, this.#layout), doubt: 'text' }
-      : { ...row, doubt: 'joined' }
+    const areRows = this.#mayBeUnquoted && (verdict === 'rows' || (verdict === 'either' && !this.#writerQuotes()))
+    return areRows ? { ...lineAt(lines, start, this.#layout), doubt: 'text' } : { ...row, doubt: 'joined' }
+  }
+
+  #writerQuotes(): boolean {
+    return (
+      this.#evidence >= CONVINCING || (this.#sampleEvidence ??= evidenceIn(this.#sample, this.#width)) >= CONVINCING
+    )
   }
 
   /**
@@ -125,6 +138,7 @@ class Scanner {
       while (next.text.trim() === '' && next.end < lines.length) next = lineAt(lines, next.end, this.#layout)
       const isEnd = next.text.trim() === ''
       if (isEnd && !isLast) return undefined
+      this.#evidence -= CONVINCING
       if (isEnd || next.cells.length > 1 || this.#width === 1) return { ...row, doubt: 'text' }
     }
     if (row.stray === 'unclosed' && !isLast) throw this.#tooLarge()

@@ -53,6 +53,122 @@ describe('TSV without quoting', () => {
   })
 })
 
+describe('a quoted cell whose lines could be rows of TSV', () => {
+  const table = ['hosts', 'host\tport\nweb\t80\tpublic\ndb\t5432', 'ben']
+  /** Quotes only the cells that need it, as Python's csv module and spreadsheets do. */
+  const write = (rows: Rows, ending = '\n'): string =>
+    [['name', 'text', 'owner'], ...rows]
+      .map(row => row.map(cell => (/["\t\r\n]/.test(cell) ? quote(cell) : cell)).join('\t') + ending)
+      .join('')
+
+  test.each([
+    ['an earlier row doubles a quotation mark', [['a', 'say "hello"', 'ada'], table], '\n'],
+    ['a later row doubles one', [table, ['a', '5" nail', 'ada']], '\n'],
+    ['its own row doubles one', [[table[0]!, table[1]!, '"ben"']], '\n'],
+    ['a later cell can only be quoted', [table, ['a', 'one\ntwo', 'ada']], '\n'],
+    ['rows end with CR LF', [table], '\r\n']
+  ])('stays whole if %s', async (_name, rows, ending) => {
+    expect((await read(write(rows, ending))).rows).toEqual(rows)
+  })
+
+  test('stays whole if a row beyond the sample has doubled a quotation mark', async () => {
+    const rows = [['a', 'say "hello"', 'ada'], table]
+    expect((await read(padded(write(rows)))).rows).toEqual(rows)
+  })
+
+  test('stays whole if the writer quotes cells that do not need it', async () => {
+    const file = `${write([table])}${'a\t"two words"\tada\n'.repeat(3)}`
+    expect((await read(file)).rows).toEqual([table, ...rowsOf(...new Array<string>(3).fill('a|two words|ada'))])
+  })
+
+  test('is read as rows if other rows leave their quotation marks single', async () => {
+    const rows = rowsOf('1|5" nail|2', '2|"Hinge|40', '3|Pipe 12"|7')
+    expect((await read(`${tsv(rows)}4\t"a ""b"" c"\t1\n`)).rows).toEqual([...rows, ['4', 'a "b" c', '1']])
+  })
+
+  const word = fc.constantFrom('web', 'db', '80', 'two words')
+  const line = (cells: number): fc.Arbitrary<string> =>
+    fc.array(word, { minLength: cells, maxLength: cells }).map(words => words.join('\t'))
+
+  test('stays whole in any file that doubles a quotation mark or ends its rows with CR LF', async () => {
+    const lines = fc.tuple(line(2), fc.array(line(3), { maxLength: 2 }), line(2)).map(parts => parts.flat().join('\n'))
+    const rows = fc.array(fc.tuple(word, fc.oneof(word, lines), word), { minLength: 1, maxLength: 8 })
+    await fc.assert(
+      fc.asyncProperty(rows, fc.nat(8), async (rows, at) => {
+        expect((await read(write(rows, '\r\n'))).rows).toEqual(rows)
+        const marked = [...rows.slice(0, at), ['a', 'Pipe 12"', 'b'], ...rows.slice(at)]
+        expect((await read(write(marked))).rows).toEqual(marked)
+      }),
+      { seed: 1, numRuns: 100 }
+    )
+  })
+
+  test('is read as rows in any numbered file without quoting', async () => {
+    const cell = fc.oneof(word, fc.constantFrom('"Hinge', 'Pipe 12"', '5" nail', '"', 'say "hello"', '"Big" Ben'))
+    await fc.assert(
+      fc.asyncProperty(fc.array(fc.tuple(cell, cell), { minLength: 1, maxLength: 8 }), async cells => {
+        const rows = cells.map((row, index) => [`${index}`, ...row])
+        expect((await read(tsv(rows))).rows).toEqual(rows)
+      }),
+      { seed: 1, numRuns: 100 }
+    )
+  })
+})
+
+describe('column names', () => {
+  async function recordsOf(file: string, key = '${id}'): Promise<{ records: string[]; notes: string[] }> {
+    const result = { records: [] as string[], notes: [] as string[] }
+    const note = (text: string): number => result.notes.push(text)
+    for await (const record of readRecords(Readable.from([Buffer.from(file)]), { key, note }))
+      result.records.push(`${record.key.toString()} ${record.value.toString()}`)
+    return result
+  }
+
+  test.each([
+    ['id,a,a,a', 'id,a,a_2,a_3', 'column 3 as "a_2", column 4 as "a_3"'],
+    ['id,a, a,a_2', 'id,a,a_3,a_2', 'column 3 as "a_3"'],
+    ['id,a,a,A_2', 'id,a,a_3,A_2', 'column 3 as "a_3"'],
+    ['id,,column2,a', 'id,column2_2,column2,a', 'column 2 as "column2_2"'],
+    ['id,column3,,a', 'id,column3,column3_2,a', 'column 3 as "column3_2"'],
+    ['id,__proto__,__proto__,constructor', 'id,__proto__,__proto___2,constructor', 'column 3 as "__proto___2"']
+  ])('%s become %s', async (header, names, renamed) => {
+    const members = names.split(',').map((name, index) => `"${name}":"${'rxyz'[index]}"`)
+    expect(await recordsOf(`${header}\nr,x,y,z\n${header}\n`)).toEqual({
+      records: [`r {${members.join()}}`],
+      notes: [`the header repeats names, so records have ${renamed}`, expect.stringContaining('repeating the header')]
+    })
+  })
+
+  test('a key template can name either of two columns, also below a title', async () => {
+    const file = 'Export,of,orders\nid,a,id\nr,x,s\n'
+    const [first, second] = [await recordsOf(file), await recordsOf(file, '${id_2}')]
+    expect([first.records, second.records]).toEqual(['r', 's'].map(key => [`${key} {"id":"r","a":"x","id_2":"s"}`]))
+    expect(first.notes.at(-1)).toContain('the key uses the first column named "id"')
+  })
+
+  test('cells in unnamed last columns are kept', async () => {
+    expect(await recordsOf('id,a,,\nr,x,,\ns,y,,z\n')).toEqual({
+      records: ['r {"id":"r","a":"x"}', 's {"id":"s","a":"y","column4":"z"}'],
+      notes: ['named the fields after the last named column by their number in 1 row, on line 3']
+    })
+  })
+
+  test('any header keeps every cell, and the first column with each name keeps it', async () => {
+    const name = fc.constantFrom('', 'a', 'A', 'a_2', 'a_2_2', 'A_3', 'column2', 'column3', 'column3_2', '__proto__')
+    await fc.assert(
+      fc.asyncProperty(fc.array(name, { minLength: 1, maxLength: 8 }), async names => {
+        const header = ['id', ...names]
+        const cells = header.map((_, index) => `${index}`)
+        const { records } = await recordsOf(`${header.join()}\n${cells.join()}\n`)
+        const record = JSON.parse(records[0]!.slice(2)) as Record<string, string>
+        expect(Object.values(record)).toEqual(cells)
+        for (const given of names) if (given !== '') expect(record[given]).toBe(`${header.indexOf(given)}`)
+      }),
+      { seed: 1, numRuns: 100 }
+    )
+  })
+})
+
 describe('quoted cells', () => {
   test.each(['a\tb', 'a\nb', 'a\tb\tc\nd', 'a\r\n\r\nb\r', '"a"'])('keep %j in TSV', async cell => {
     expect(await read(tsv([['1', quote(cell), '7']]))).toEqual({ rows: [['1', cell, '7']], notes: [] })

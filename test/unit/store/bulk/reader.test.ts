@@ -201,7 +201,7 @@ test.each<[string, string | Buffer, InputOptions, number, RegExp]>([
   ['a long row', 'T\nid,a\n1,x\n2,y,z\n', ID, 1, /^line 4: the row has 3 fields.*needs quotation marks/],
   ['an unclosed quote', 'id,a\n1,x\n2,"y\n3,z\n', ID, 1, /^line 3: .*never closed/],
   ['a quote that swallows a row', 'id,a\n1,x\n2,"y\n3,"z"\n', ID, 1, /^line 3: a quotation mark is unmatched/],
-  ['two columns with one name', 'id,a,a\n1,2,3\n', ID, 0, /^line 1: .*two columns named "a"/],
+  ['a long row with a trailing delimiter', 'id,a,\n1,x,\n2,y,z,\n', ID, 1, /^line 3: the row has 4 fields/],
   ['an ambiguous delimiter', 'a,b;c\n1,2;3\n', { key: '${#}' }, 0, /^line 1: the delimiter could be "," or ";"/],
   ['an empty key', 'id,a\n1,x\n,y\n', ID, 1, /^line 3: the record has no key/],
   ['an unknown column', 'a,b\n1,2\n', ID, 0, /^line 2: the key needs the field "id", but the record has "a" and "b"/],
