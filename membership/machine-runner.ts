@@ -14,6 +14,7 @@ import { Counters } from './protocol/counters.ts'
 import type { DurableRecord, MembershipEffect } from './protocol/effects.ts'
 import type { DecodedConfigurationSnapshot } from './protocol/snapshot.ts'
 import { CHANNELS, type Address, type CancelTimer, type Environment, type Remote } from './environment/environment.ts'
+import { LogThrottle } from './environment/log-throttle.ts'
 import { MembershipError } from './base/errors.ts'
 import { type MembershipMessage, validateMessage, toWire } from './protocol/messages.ts'
 
@@ -37,6 +38,7 @@ export class MachineRunner<State> {
   stored: DecodedConfigurationSnapshot<State> | undefined
   readonly #storage: MemberStorage<State> | undefined
   readonly #host: MachineRunnerHost<State>
+  readonly #lines: LogThrottle
   #machine: MembershipMachine<State> | undefined
   /** Pending inputs. A listener that calls back during an input appends here instead of re-entering the machine. */
   readonly #inputs: { machine: MembershipMachine<State>; input: MachineInput }[] = []
@@ -57,6 +59,7 @@ export class MachineRunner<State> {
     this.#environment = environment
     this.#storage = storage
     this.#host = host
+    this.#lines = new LogThrottle(environment)
   }
 
   /** The current machine. Undefined before the start and while waiting to rejoin. */
@@ -133,7 +136,9 @@ export class MachineRunner<State> {
     } catch (error) {
       if (!(error instanceof MembershipError)) throw error
       this.counters.messagesRefused++
-      this.#environment.log.warn(
+      remote.reportInvalid?.()
+      this.#lines.write(
+        'warn',
         { from: remote.address, reason: error.message, next: ADVICE.matchVersions },
         'dropped an invalid message'
       )

@@ -99,6 +99,8 @@ export interface Remote {
   reply(message: unknown, stream?: number): void
   /** The number of bytes that wait to be delivered on that connection, for backpressure. 0 if it is closed. */
   queuedBytes(): number
+  /** @internal Reports that a message was malformed. A transport may disconnect a sender of many such messages. */
+  reportInvalid?(): void
 }
 
 /** A change in the connection to an address. */

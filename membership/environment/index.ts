@@ -33,5 +33,6 @@ export {
   silentLog
 } from './system.ts'
 export { TimerSet } from './timer-set.ts'
+export { LogThrottle } from './log-throttle.ts'
 export { abandonIfPromise, emitGuarded, guardedLog, withGuardedLog } from './user-callbacks.ts'
 export type { AnonymousAccess, Principal } from './principal.ts'

@@ -8,7 +8,7 @@ import { describeValue } from '../base/validation.ts'
 import type { Environment, Log } from './environment.ts'
 import { silentLog } from './system.ts'
 
-const isPromise = (value: unknown): value is PromiseLike<unknown> =>
+export const isPromise = (value: unknown): value is PromiseLike<unknown> =>
   typeof (value as PromiseLike<unknown> | undefined)?.then === 'function'
 
 /** Calls a function, which may be async, and passes its error to `failed`. */

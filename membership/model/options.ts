@@ -493,7 +493,7 @@ export function checkMetadata(metadata: Optional<Metadata>): Partial<Metadata> {
   record(metadata, 'metadata')
   const { zone, weight, tags, ...rest } = metadata
   const [unknown] = Object.keys(rest)
-  check(unknown === undefined, `unknown metadata field ${unknown}: put custom values in tags`)
+  check(unknown === undefined, `unknown metadata field ${unknown?.slice(0, 200)}: put custom values in tags`)
   check(
     zone === undefined || (typeof zone === 'string' && zone.length <= 128),
     'metadata.zone must be a string of at most 128 characters'
@@ -508,7 +508,7 @@ export function checkMetadata(metadata: Optional<Metadata>): Partial<Metadata> {
   for (const [name, value] of entries) {
     check(
       name.length <= 128 && typeof value === 'string' && value.length <= 512,
-      `metadata.tags.${name} must be a string of at most 512 characters`
+      `metadata.tags.${name.slice(0, 200)} must be a string of at most 512 characters`
     )
   }
   return {

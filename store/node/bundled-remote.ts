@@ -47,6 +47,10 @@ export class BundledRemote implements Remote {
     return this.#remote.queuedBytes()
   }
 
+  reportInvalid(): void {
+    this.#remote.reportInvalid?.()
+  }
+
   reply(response: unknown, stream?: number): void {
     this.#responses.push(response)
     this.#stream = stream

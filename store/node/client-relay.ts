@@ -181,6 +181,7 @@ export class Relay {
   }
 
   #onProgress(message: unknown, from: Address): void {
+    if (this.#forwarded.size === 0) return
     let working: readonly number[]
     try {
       ;({ working } = decodeResponse(message) as NodeResponse & { readonly kind: 'progress' })

@@ -24,8 +24,9 @@ export class Responder {
     this.budget = new ResponseBudget(queuedBytesMax)
   }
 
+  /** A client would discard a longer message as invalid, and retry the request until its deadline. */
   error(code: StoreErrorCode, message: string, definite = true): ReplicaErrorResponse {
-    return { kind: 'error', code, message, definite, epoch: this.epoch }
+    return { kind: 'error', code, message: message.slice(0, WIRE_LIMITS.textMax), definite, epoch: this.epoch }
   }
 
   /** Returns STORE_OVERLOADED if a response of this size cannot be queued for the client now. */

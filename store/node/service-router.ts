@@ -13,6 +13,7 @@ import {
   type Environment,
   type LinkEvent,
   type Log,
+  LogThrottle,
   type Random,
   type Remote
 } from '../../membership/environment/index.ts'
@@ -69,12 +70,14 @@ export class ServiceRouter {
   readonly #environment: Pick<Environment, 'transport' | 'log' | 'clock' | 'random'>
   readonly #receivers = new Map<string, ServiceReceiver>()
   readonly #gate: AccessGate
+  readonly #lines: LogThrottle
   #calls = 0
   #isClosed = false
 
   constructor(environment: Pick<Environment, 'transport' | 'log' | 'clock' | 'random'>) {
     this.#environment = environment
     this.#gate = new AccessGate(environment)
+    this.#lines = new LogThrottle(environment)
   }
 
   /** @throws {StoreError} STORE_INVALID_OPTIONS if the name is already in use; STORE_CLOSED */
@@ -140,7 +143,9 @@ export class ServiceRouter {
       message = validateServiceMessage(raw)
     } catch (error) {
       if (!(error instanceof StoreError)) throw error
-      this.#environment.log.warn(
+      remote.reportInvalid?.()
+      this.#lines.write(
+        'warn',
         { from: remote.connectionId, reason: error.message },
         'rejected an invalid service message'
       )

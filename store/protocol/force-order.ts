@@ -92,9 +92,9 @@ export const erasSkipped = (reached: number): number => Math.max(1, Math.floor((
 
 function encode({ epoch, abandoned, survivors, era }: ForceOrder): string {
   const stores = [...new Set(survivors.map(({ store }) => store))]
+  const indexes = new Map(stores.map((store, index) => [store, index]))
   const entries = survivors.map(
-    ({ partition, store, empty }) =>
-      `${partition.toString(36)}${empty ? '!' : ':'}${stores.indexOf(store).toString(36)}`
+    ({ partition, store, empty }) => `${partition.toString(36)}${empty ? '!' : ':'}${indexes.get(store)!.toString(36)}`
   )
   return [epoch, abandoned.join(), stores.join(), entries.join(), ...(era === undefined ? [] : [era])].join(';')
 }

@@ -14,6 +14,7 @@ import type { Client } from '../../store/client/client.ts'
 import { connect } from '../../store/client/connect.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { type Exit, NodeProcess } from '../../store/testing/verify/node-process.ts'
+import { deadAddress } from './nodes.ts'
 import { frame, HELLO, pack, piece, Stranger, tcp } from './stranger.ts'
 import { WIRE_VERSIONS } from '../../membership/base/versions.ts'
 
@@ -196,6 +197,40 @@ test.each([
   const stranger = await Stranger.connect(address)
   stranger.send(bytes)
   await stranger.whenClosed()
+  await expectServing()
+})
+
+const flood = (channel: number): Buffer => Buffer.alloc(2 * 999_000, frame(channel, null))
+const LONG_MESSAGE = frame(0, 'x'.repeat(1000))
+/** A delta that repeats the previous message, which has 1,003 bytes. */
+const REPEAT = Buffer.of(0x80, 0, 0x80 | (1003 & 0x7f), 1003 >> 7, 0, 0)
+
+test.each([
+  ['a million invalid membership messages', () => flood(0)],
+  ['a million invalid requests', () => flood(1)],
+  ['a million invalid envelopes', () => flood(2)],
+  ['deltas that yield a gigabyte', () => Buffer.concat([LONG_MESSAGE, Buffer.alloc(990_000 * REPEAT.length, REPEAT)])]
+])("a member's frame with %s closes the connection, with bounded CPU and memory", async (_name, create) => {
+  const member = await Stranger.connect(address, { ...HELLO, address: await deadAddress() })
+  member.send(create())
+  await member.whenClosed()
+  await expectServing()
+})
+
+const survivors = Array.from({ length: 65_536 }, (_, partition) => ({
+  partition,
+  store: `s${partition}`,
+  empty: false
+}))
+
+test.each([
+  ['numbered properties', () => ({ list: new Array<unknown>(100_000).fill({ 1000: 1 }) })],
+  ['an order that names 65,536 stores', () => ({ force: { epoch: 1, abandoned: ['s65535'], survivors } })]
+])("a member's request with %s is refused, with bounded CPU and memory", async (_name, create) => {
+  const member = await Stranger.connect(address, { ...HELLO, address: await deadAddress() })
+  member.send(frame(1, { kind: 'force', request: 1, cluster: 1, ...create() }))
+  expect(await member.answer(1)).toMatchObject({ code: 'STORE_INVALID_MESSAGE' })
+  member.close()
   await expectServing()
 })
 

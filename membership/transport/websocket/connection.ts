@@ -42,6 +42,7 @@ import { checkLength, encodeMessage } from '../framing/message-codec.ts'
 import type { SendQueue } from '../framing/send-queue.ts'
 import type { InboundBudget, OutboundBudget } from './client-memory.ts'
 import { ConnectionSocket, type SocketEvents } from './connection-socket.ts'
+import { Delivery } from './delivery.ts'
 import type { DialEvents } from './dial.ts'
 import { BYTES_PER_PING, type FrameContext, FrameExchange } from './frame-exchange.ts'
 import type { FrameMeter } from './frame-meter.ts'
@@ -162,6 +163,7 @@ export class Connection {
   readonly #owner: ConnectionOwner
   readonly #accepted: AcceptedFrom | undefined
   readonly #frames: FrameExchange
+  readonly #delivery: Delivery
   readonly #remotes = new Map<Channel, Remote>()
   readonly #end: ConnectionEnd = {
     code: undefined,
@@ -193,6 +195,10 @@ export class Connection {
   #hasReplied = false
   /** True if the WebSocket must be closed once the queue is empty. */
   #isLingering = false
+  /** True while the owner has stopped the reading. */
+  #isPaused = false
+  /** A WebSocket that has closed while messages from it are still waiting. */
+  #closedSocket: ConnectionSocket | undefined
 
   constructor(id: number, owner: ConnectionOwner, { dialled, key, migrates, accepted }: ConnectionOrigin = {}) {
     this.id = id
@@ -204,6 +210,17 @@ export class Connection {
     this.#frames = new FrameExchange(owner, {
       onFlushNeeded: () => owner.scheduleFlush(this),
       onRecovered: () => owner.onRecovered(this),
+      onViolation: reason => this.fail(reason)
+    })
+    this.#delivery = new Delivery(owner.clock, {
+      onMessage: (channel, message) => {
+        if (!this.#hasNodeRights && channel !== CHANNELS.client) this.#refuseChannel(channel)
+        else owner.onMessage(this, channel, message)
+      },
+      onBacklog: () => {
+        this.#updateReading()
+        if (this.#closedSocket !== undefined && this.#closedSocket === this.#socket) this.#onSocketClosed()
+      },
       onViolation: reason => this.fail(reason)
     })
   }
@@ -422,7 +439,9 @@ export class Connection {
             this.#owner.onReplyDropped(this, bytes.length)
         },
         // Even a client that reads promptly may leave BYTES_PER_PING unacknowledged.
-        queuedBytes: () => (this.#state === 'open' ? Math.max(this.queuedBytes, this.backlogBytes - BYTES_PER_PING) : 0)
+        queuedBytes: () =>
+          this.#state === 'open' ? Math.max(this.queuedBytes, this.backlogBytes - BYTES_PER_PING) : 0,
+        reportInvalid: () => this.#delivery.countInvalid()
       }
       this.#remotes.set(channel, remote)
     }
@@ -453,11 +472,16 @@ export class Connection {
         // The frame was invalid or too large. Terminate now, or the peer could delay the close.
         if (code?.startsWith('WS_ERR_') === true) this.fail(message)
       },
-      onClose: () => {
-        this.#isDetached = this.#state === 'open' && this.#owner.mayMove(this)
-        if (!this.#isDetached) this.#finishClose()
-      }
+      onClose: () => this.#onSocketClosed()
     }
+  }
+
+  /** The messages that arrived before the close are delivered first. */
+  #onSocketClosed(): void {
+    this.#closedSocket = this.#delivery.hasBacklog ? this.#socket : undefined
+    if (this.#closedSocket !== undefined) return
+    this.#isDetached = this.#state === 'open' && this.#owner.mayMove(this)
+    if (!this.#isDetached) this.#finishClose()
   }
 
   #onActivity(): void {
@@ -469,6 +493,7 @@ export class Connection {
     if (this.#state === 'closed') return
     this.#onActivity()
     if (!isBinary) return this.fail('sent a text frame')
+    const startedAt = this.#owner.clock.now()
     let values: unknown[]
     try {
       if (this.#state !== 'open' || this.#skipsHello) return this.#receiveHandshake(data)
@@ -477,11 +502,7 @@ export class Connection {
     } catch (error) {
       return error instanceof OtherVersionError ? this.#failVersion(error) : this.fail((error as Error).message)
     }
-    for (let index = 0; index < values.length && this.isOpen; index += 2) {
-      const channel = values[index] as Channel
-      if (!this.#hasNodeRights && channel !== CHANNELS.client) return this.#refuseChannel(channel)
-      this.#owner.onMessage(this, channel, values[index + 1])
-    }
+    this.#delivery.add(values, startedAt)
   }
 
   /** Rule A2. */
@@ -524,11 +545,18 @@ export class Connection {
 
   /** Stops reading from the socket. */
   pause(): void {
-    this.#socket?.pause()
+    this.#isPaused = true
+    this.#updateReading()
   }
 
   resume(): void {
-    this.#socket?.resume()
+    this.#isPaused = false
+    this.#updateReading()
+  }
+
+  #updateReading(): void {
+    if (this.#isPaused || this.#delivery.hasBacklog) this.#socket?.pause()
+    else this.#socket?.resume()
   }
 
   // Stalls and migration
@@ -578,6 +606,7 @@ export class Connection {
     this.#socket?.abandon()
     this.#socket = socket
     socket.redirect(this.#socketEvents())
+    if (this.#delivery.hasBacklog) socket.pause()
     this.#isDetached = false
     this.#skipsHello = false
     this.#onActivity()
@@ -639,6 +668,7 @@ export class Connection {
 
   #markClosed(): void {
     this.#state = 'closed'
+    this.#delivery.stop()
     this.#cancelHelloTimeout()
   }
 

@@ -9,8 +9,9 @@ import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { ADVICE } from '../../base/advice.ts'
 import type { Address, CancelTimer, Channel, LinkEvent, Remote, Transport } from '../../environment/environment.ts'
+import { LogThrottle } from '../../environment/log-throttle.ts'
 import { onNextTurn } from '../../environment/system.ts'
-import { callGuarded } from '../../environment/user-callbacks.ts'
+import { callGuarded, isPromise } from '../../environment/user-callbacks.ts'
 import { TransportError } from '../../base/errors.ts'
 import { formatAddress, parseAddress } from '../../environment/address.ts'
 import { Authenticator } from '../access/authenticator.ts'
@@ -73,7 +74,8 @@ export class WebSocketEndpoint implements WebSocketTransport {
   readonly #settings: WebSocketSettings
   readonly #createListener: CreateListener | undefined
   readonly #peers: Peers
-  readonly #receivers = new Map<Channel, (message: unknown, from: Remote) => void>()
+  readonly #lines: LogThrottle
+  readonly #receivers = new Map<Channel, (message: unknown, from: Remote) => unknown>()
   readonly #listeners = new Set<(event: LinkEvent) => void>()
   #state: 'new' | 'starting' | 'started' | 'closed' = 'new'
   #address: Address | undefined
@@ -84,6 +86,7 @@ export class WebSocketEndpoint implements WebSocketTransport {
   constructor(settings: WebSocketSettings, createListener?: CreateListener) {
     this.#createListener = createListener
     this.#settings = settings
+    this.#lines = new LogThrottle(settings)
     this.#address = settings.listen === undefined ? undefined : settings.advertise
     const authenticator = new Authenticator(settings, settings.access)
     const isExposed = settings.listen !== undefined && isExposedAt(settings.listen.host, settings.access, settings.tls)
@@ -234,7 +237,8 @@ export class WebSocketEndpoint implements WebSocketTransport {
   #queue(to: Address, channel: Channel, bytes: Uint8Array, stream: number): void {
     if (to === this.#address) onNextTurn(() => this.#deliverToSelf(channel, bytes))
     else if (!this.#peers.send(to, channel, bytes, stream)) {
-      this.#settings.log.warn(
+      this.#lines.write(
+        'warn',
         { to, queuedBytes: this.queuedBytes(to), next: ADVICE.overloaded },
         'dropped a message: too many bytes are queued for this peer'
       )
@@ -262,13 +266,16 @@ export class WebSocketEndpoint implements WebSocketTransport {
     const receiver = this.#state === 'closed' ? undefined : this.#receivers.get(channel)
     if (receiver === undefined) return
     try {
-      receiver(message, from)
+      const result = receiver(message, from)
+      if (isPromise(result)) result.then(undefined, (error: unknown) => this.#receiverFailed(error, channel, from))
     } catch (error) {
-      this.#settings.log.error(
-        { error, channel, from: from.address ?? from.connectionId, next: ADVICE.reportBug },
-        'a message receiver failed'
-      )
+      this.#receiverFailed(error, channel, from)
     }
+  }
+
+  #receiverFailed(error: unknown, channel: Channel, { address, connectionId }: Remote): void {
+    const fields = { error, channel, from: address ?? connectionId, next: ADVICE.reportBug }
+    this.#lines.write('error', fields, 'a message receiver failed')
   }
 
   kill(): void {

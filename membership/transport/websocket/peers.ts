@@ -19,6 +19,7 @@ import {
 } from '../../environment/environment.ts'
 import { onNextTurn } from '../../environment/system.ts'
 import { isAddress } from '../../environment/address.ts'
+import { LogThrottle } from '../../environment/log-throttle.ts'
 import type { Authenticator } from '../access/authenticator.ts'
 import { StallClock } from './stall-clock.ts'
 import { PING_TICKS, STALL_TICKS } from './stall-detector.ts'
@@ -83,6 +84,7 @@ export class Peers implements ConnectionOwner {
   readonly received = new TrafficCounter()
   readonly #settings: WebSocketSettings
   readonly #host: PeersHost
+  readonly #lines: LogThrottle
   readonly #run: string
   readonly #links = new LinkTable()
   /** All connections that are not closed yet, in any state. */
@@ -106,6 +108,7 @@ export class Peers implements ConnectionOwner {
     this.authenticator = authenticator
     this.#settings = settings
     this.#host = host
+    this.#lines = new LogThrottle(settings)
     this.clock = settings.clock
     this.stallClock = new StallClock(settings.clock, settings.answerTimeoutMs / STALL_TICKS)
     this.helloTimeoutMs = settings.helloTimeoutMs
@@ -472,7 +475,8 @@ export class Peers implements ConnectionOwner {
 
   onReplyDropped(connection: Connection, bytes: number): void {
     const { hello, id, queuedBytes } = connection
-    this.#settings.log.warn(
+    this.#lines.write(
+      'warn',
       { to: hello?.address ?? clientName(connection), connection: id, bytes, queuedBytes, next: ADVICE.overloaded },
       'dropped a reply: too many bytes are queued for this peer'
     )

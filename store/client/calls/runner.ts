@@ -12,6 +12,7 @@ import {
   type HostLookup,
   type Log,
   type Random,
+  type Remote,
   SeedList,
   type Transport,
   TimerSet
@@ -128,7 +129,7 @@ export class Runner {
       deadlineError: call => this.#session.deadlineError(this.#clock.now(), call)
     })
     this.watches = this.#createWatchLinks()
-    this.#transport.receive(CHANNELS.client, (message, remote) => this.#receive(message, remote.address))
+    this.#transport.receive(CHANNELS.client, (message, remote) => this.#receive(message, remote))
     this.#seeds = new SeedFinder(new SeedList(options.seeds, components), components, {
       found: seeds => {
         this.#apply({ kind: 'seeds', seeds })
@@ -358,19 +359,20 @@ export class Runner {
     this.#giveUp(new StoreError('STORE_CLOSED', 'the client was closed'))
   }
 
-  #receive(message: unknown, from: Address | undefined): void {
-    if (isWatchResponse(message)) return this.watches.receive(message)
+  #receive(message: unknown, remote: Remote): void {
+    if (isWatchResponse(message)) return this.watches.receive(message, remote)
     const responses: NodeResponse[] = []
     for (const response of unpackResponses(message)) {
       try {
         responses.push(decodeResponse(response))
       } catch (error) {
+        remote.reportInvalid?.()
         if (++this.#invalidCount <= INVALID_LOGGED_MAX)
           this.#log.warn({ error, count: this.#invalidCount }, 'a node sent an invalid response')
         this.#apply({ kind: 'invalid', request: requestNumberOf(response) })
       }
     }
-    if (responses.length > 0) this.#apply({ kind: 'responses', responses, from })
+    if (responses.length > 0) this.#apply({ kind: 'responses', responses, from: remote.address })
     this.watches.checkMembers()
   }
 

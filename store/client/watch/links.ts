@@ -6,7 +6,7 @@
  *
  * Owns: the table of open streams, and the lookups in flight.
  */
-import type { Address, Clock, Log } from '../../../membership/environment/index.ts'
+import type { Address, Clock, Log, Remote } from '../../../membership/environment/index.ts'
 import type { StoreError } from '../../errors.ts'
 import { type WatchRequest, watchRequests, type WatchResponse, watchResponses } from '../../protocol/watch-messages.ts'
 import { Call } from '../calls/call.ts'
@@ -75,12 +75,13 @@ export class WatchLinks {
   }
 
   /** Handles a message for which `isWatchResponse` is true. */
-  receive(message: unknown): void {
+  receive(message: unknown, remote: Remote): void {
     let response: WatchResponse
     try {
       response = watchResponses.decode(message)
     } catch (error) {
       // The stream treats the message as lost.
+      remote.reportInvalid?.()
       if (++this.#invalidMessages <= INVALID_LOGGED_MAX)
         this.components.log.warn({ error, count: this.#invalidMessages }, 'a node sent an invalid watch message')
       return

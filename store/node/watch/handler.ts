@@ -13,6 +13,7 @@ import {
   CHANNELS,
   type Environment,
   type LinkEvent,
+  LogThrottle,
   type Remote
 } from '../../../membership/environment/index.ts'
 import { AccessGate, type AccessRefusal } from '../../access/gate.ts'
@@ -74,6 +75,7 @@ export class WatchHandler {
   readonly #options: WatchHandlerOptions
   readonly #publisher: Publisher
   readonly #gate: AccessGate
+  readonly #lines: LogThrottle
   /** By connection and stream ID. */
   readonly #connections = new Map<number, Map<number, OpenStream>>()
   /** By the ID that the leader knows them under. */
@@ -86,6 +88,7 @@ export class WatchHandler {
 
   constructor(components: WatchHandlerComponents, options: WatchHandlerOptions) {
     this.#components = components
+    this.#lines = new LogThrottle(components.environment)
     this.#options = options
     this.#gate = new AccessGate(components.environment)
     this.#publisher = new Publisher({
@@ -121,7 +124,8 @@ export class WatchHandler {
     } catch (error) {
       if (!(error instanceof StoreError)) throw error
       const fields = { from: remote.connectionId, reason: error.message }
-      this.#components.environment.log.warn(fields, 'rejected an invalid watch message')
+      remote.reportInvalid?.()
+      this.#lines.write('warn', fields, 'rejected an invalid watch message')
       return true
     }
     if (decoded.kind === 'watchBatch' || decoded.kind === 'watchReset') this.#relayResponse(decoded, remote)

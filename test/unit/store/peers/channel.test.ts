@@ -60,7 +60,7 @@ class Stores {
     }
     this.marks.set(name, new WriteMarks({ run: 1, start: 0, mark: () => 0, stored: undefined, ...marks }))
     const channel = new PeerChannel({
-      environment: { transport, log } as unknown as Environment,
+      environment: { transport, log, clock: { now: () => 0 } } as unknown as Environment,
       self: name as StoreId,
       bodies: new BodyBytes(),
       marks: this.marks.get(name)!,
