@@ -13,7 +13,6 @@ import { hasNodeRights } from '../../membership/transport/index.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
 import { isSessionKey } from '../protocol/ephemeral-records.ts'
 import { commonPrefix, compareKeys, type KeyRange, prefixEnd } from '../protocol/key-range.ts'
-import { lockOfGroup } from '../protocol/lock-records.ts'
 import { NAMES_PREFIX, queueOfKey } from '../protocol/queue-records.ts'
 import type { EncodedPermissions } from './permissions.ts'
 
@@ -140,10 +139,8 @@ export class Grants {
     return { permission: access, action: `${access} ${range}, which must lie within one granted prefix` }
   }
 
-  /** Checks a watch or a listing. A waiter for a lock watches its wake keys. */
+  /** Checks a watch or a listing of users' keys. */
   prefix(prefix: Uint8Array): MissingPermission | undefined {
-    const lock = lockOfGroup(prefix)
-    if (lock !== undefined) return this.key('read', lock)
     if (hasPrefix(prefix, this.#prefixes.read)) return undefined
     return { permission: 'read', action: `read all keys with the prefix ${quote(prefix)}` }
   }

@@ -12,7 +12,7 @@ import { StoreError } from '../errors.ts'
 import { type Ballot, compareBallots, NO_BALLOT } from '../log/entries.ts'
 import type { CommandReadResult } from '../replication/protocol/effects.ts'
 import { type Operation, operationBytes, WIRE_LIMITS } from '../protocol/client-messages.ts'
-import { checkNotInternalKey } from '../protocol/internal-keys.ts'
+import { checkNotInternalKey, isInternalKey } from '../protocol/internal-keys.ts'
 import { clampRange } from '../protocol/key-limit.ts'
 import {
   after,
@@ -79,7 +79,7 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
   #spansLeaders = false
 
   /**
-   * @param hasInternalKeys true for the commands of locks, jobs and queues, which alone may use internal keys
+   * @param hasInternalKeys true for the commands of locks, jobs and queues, which use internal keys and no others
    * @param readKeys reads from the replica; rejects if this node cannot continue the command
    */
   constructor(scope: RunScope, hasInternalKeys: boolean, readKeys: ReadFromReplica) {
@@ -274,6 +274,9 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
     if (key.length > keyBytesMax)
       throw new StoreError('STORE_INVALID_KEY', `a key has at most ${keyBytesMax} bytes, this one ${key.length}`)
     if (!this.#hasInternalKeys) checkNotInternalKey(key)
+    // Such keys contain IDs from the input, and the caller's permission for a lock or a queue covers no user's key.
+    else if (!isInternalKey(key))
+      throw new StoreError('STORE_INVALID_KEY', 'the command of a lock, a job or a queue may use only its own records')
     if (partitionOf(key, partitions) === partition) return key
     throw new StoreError(
       'STORE_INVALID_KEY',

@@ -278,7 +278,7 @@ export class HttpHandler {
       '/scan',
       async (transfer, query, requireAccess) => {
         const keyQuery = keyQueryOf(query, transfer.request.url, ENTRIES_MAX)
-        requireAccess({ kind: 'httpScan', prefix: keyQuery.prefix })
+        requireAccess({ kind: 'httpPrefix', prefix: keyQuery.prefix })
         await this.#keys.serveEntries(transfer, client => scanPage(client, keyQuery, transfer.signal))
       }
     ],

@@ -4,8 +4,6 @@
  *
  * Pure.
  */
-import { isInternalKey } from './internal-keys.ts'
-
 export const LOCK_TTL_MS_MAX = 3_600_000
 
 /** `holder` identifies one call of `lock` or `elect`. `waiterId` creates it. */
@@ -70,10 +68,12 @@ export const wakeKey = (key: string, id: string): string => `${key}.wake/${id}`
  */
 export const groupWakeKey = (key: string, group: string): string => wakeKey(key, `${group}.`)
 
+const GROUP_WAKE_KEY = /^(coterie\.(?:lock|elect)\/\{[^{}]+\})\.wake\/[^{}.]+\.$/
+
 /** The key of the lock, if these bytes are a `groupWakeKey`. */
 export function lockOfGroup(prefix: Uint8Array): Uint8Array | undefined {
-  const suffix = isInternalKey(prefix) ? /\.wake\/[^{}.]+\.$/.exec(Buffer.from(prefix).toString('latin1')) : null
-  return suffix === null ? undefined : prefix.subarray(0, suffix.index)
+  const key = GROUP_WAKE_KEY.exec(Buffer.from(prefix).toString('latin1'))?.[1]
+  return key === undefined ? undefined : prefix.subarray(0, key.length)
 }
 
 const [ANSWERED, SUSPECT] = [1, 2]

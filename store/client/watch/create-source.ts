@@ -4,6 +4,8 @@
  * Owns nothing.
  */
 import { StoreError } from '../../errors.ts'
+import { lockOfGroup } from '../../protocol/lock-records.ts'
+import { isNewsPrefix } from '../../protocol/queue-records.ts'
 import { checkKey } from '../requests.ts'
 import { ChangeSource } from './change-source.ts'
 import type { WatchScope } from './cursor.ts'
@@ -46,8 +48,11 @@ export function startQueueFeed(
 /** @throws {StoreError} STORE_CLOSED while the client is opening; STORE_INVALID_KEY */
 export function createSource(links: WatchLinks, readRange: ReadRange, options: WatchSourceOptions): WatchSource {
   const { prefix, since, reserve, wake } = options
+  const scope = scopeOf(links, prefix)
+  // Nodes respond to these prefixes with the records of a lock or a queue, but users' keys can start with them too.
+  const selectsRecords = lockOfGroup(prefix) !== undefined || isNewsPrefix(prefix)
   const filled = {
-    scope: scopeOf(links, prefix),
+    scope: selectsRecords ? { ...scope, streamPrefix: prefix.subarray(0, -1) } : scope,
     since,
     reserve,
     wake,

@@ -35,6 +35,8 @@ const JOURNAL_STEPS_MIN = 256
 export interface WatchScope {
   readonly clusterId: string
   readonly prefix: Uint8Array
+  /** A shorter prefix that the streams use instead. The feed then skips the changes that lack the full prefix. */
+  readonly streamPrefix?: Uint8Array
   /** A single partition, or all partitions in order. */
   readonly partitions: readonly number[]
 }

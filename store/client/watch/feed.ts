@@ -151,10 +151,16 @@ export class ChangeFeed implements SubscriptionsOwner {
       }
       const change = segment.reader.next()
       // A cursor can point into the middle of an entry.
-      if (segment.reader.readOfEntry > this.#progress.skipOf(segment.index)) this.#head = change
-      else if (segment.reader.isEntryComplete) this.#advance(segment, change.seq)
+      const isNew = segment.reader.readOfEntry > this.#progress.skipOf(segment.index)
+      if (isNew && this.#isInScope(change.key)) this.#head = change
+      else if (isNew || segment.reader.isEntryComplete) this.#advance(segment, change.seq)
     }
     return this.#head
+  }
+
+  #isInScope(key: Uint8Array): boolean {
+    const { prefix, streamPrefix } = this.#options.scope
+    return streamPrefix === undefined || Buffer.compare(key.subarray(0, prefix.length), prefix) === 0
   }
 
   /** Consumes the change that `peek` has returned. */

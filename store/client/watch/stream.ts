@@ -68,7 +68,7 @@ export class ClientStream implements LinkedStream {
       kind: 'watchOpen',
       stream: this.#id,
       cluster: this.#links.components.router.cluster,
-      prefix: scope.prefix,
+      prefix: scope.streamPrefix ?? scope.prefix,
       heartbeatMs,
       credit: this.#credit,
       partitions,

@@ -11,7 +11,10 @@ import { lockOfGroup } from '../../protocol/lock-records.ts'
 import { type KeyChange, packEntry } from '../../protocol/packed-changes.ts'
 import { isNewsPrefix } from '../../protocol/queue-records.ts'
 
-/** Matches the keys with a prefix. Internal keys are hidden, except from a client that waits for a lock or for jobs. */
+/**
+ * Matches the users' keys with a prefix. The prefixes of a client that waits for a lock or for jobs match only the
+ * records of that lock or queue instead, because its permission covers nothing else.
+ */
 export class KeyFilter {
   readonly #prefix: Uint8Array
   /** The key of the lock, if the prefix is that of its wake keys. Such a watch also sees the lock expire. */
@@ -29,7 +32,7 @@ export class KeyFilter {
   matches(key: Uint8Array, hasExpired: boolean): boolean {
     if (this.#news !== undefined) return hasAt(key, key.indexOf(CLOSE_BRACE), this.#news) && isListedKey(key)
     if (this.#lock !== undefined && hasExpired && Buffer.compare(key, this.#lock) === 0) return true
-    return hasAt(key, 0, this.#prefix) && (this.#lock !== undefined || !isInternalKey(key))
+    return hasAt(key, 0, this.#prefix) && isInternalKey(key) === (this.#lock !== undefined)
   }
 }
 

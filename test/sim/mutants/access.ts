@@ -107,6 +107,22 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/access/cluster.test.ts'
   },
   {
+    name: "the watch of a lock's waiter shows users' keys",
+    rule: 'A3',
+    file: 'store/node/watch/entry-changes.ts',
+    find: 'isInternalKey(key) === (this.#lock !== undefined)',
+    replace: '(this.#lock !== undefined || !isInternalKey(key))',
+    test: 'test/unit/store/access/records.test.ts'
+  },
+  {
+    name: "the command of a lock or a queue may use users' keys",
+    rule: 'A4',
+    file: 'store/commands/run.ts',
+    find: 'else if (!isInternalKey(key))',
+    replace: 'else if (key.length === 0)',
+    test: 'test/unit/store/access/records.test.ts'
+  },
+  {
     name: 'a range may end beyond the prefix of its token',
     rule: 'A3',
     file: 'store/access/grants.ts',

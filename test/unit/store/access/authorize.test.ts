@@ -108,7 +108,8 @@ const TABLE: Record<GuardedRequest['kind'], readonly Case[]> = {
     [{ prefix: key }, READERS],
     [{ prefix: bytes('a') }, READERS_OF_ALL],
     [{ prefix: bytes('coterie.lock/{a/1}.wake/group.') }, READERS],
-    [{ prefix: bytes('coterie.lock/{z}.wake/group.') }, READERS_OF_ALL]
+    [{ prefix: bytes('coterie.lock/{z}.wake/group.') }, READERS_OF_ALL],
+    [{ prefix: bytes('{coterie.service.a}session/ephemeral/.wake/group.') }, READERS_OF_ALL]
   ],
   watchUpdate: [[{}, EVERY_CALLER]],
   watchClose: [[{}, EVERY_CALLER]],
@@ -130,8 +131,7 @@ const TABLE: Record<GuardedRequest['kind'], readonly Case[]> = {
   httpAnyKey: [[{}, [...READERS, 'elsewhere']]],
   httpRead: [[{ key }, READERS]],
   httpWrite: [[{ key }, WRITERS]],
-  httpPrefix: [[{ prefix: key }, READERS]],
-  httpScan: [
+  httpPrefix: [
     [{ prefix: key }, READERS],
     [{ prefix: bytes('a') }, READERS_OF_ALL],
     [{ prefix: bytes('coterie.lock/{a/1}.wake/group.') }, READERS_OF_ALL]
