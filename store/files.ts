@@ -2,7 +2,7 @@
  * Creates files and directories that only their owner can access, and makes their names durable. The modes of existing
  * files and directories are never changed.
  */
-import { closeSync, fsyncSync, mkdirSync, openSync } from 'node:fs'
+import { closeSync, fsyncSync, mkdirSync, openSync, readSync, writeSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 
@@ -14,6 +14,8 @@ export const PRIVATE_FILE = 0o600
  * and directories that this process may write to but not list.
  */
 const NO_DIRECTORY_SYNC: readonly unknown[] = Object.freeze(['EINVAL', 'ENOTSUP', 'EBADF', 'EPERM', 'EACCES'])
+
+const REWRITE_CHUNK_BYTES = 1024 * 1024
 
 /** The `code` of a thrown value, such as 'ENOENT'. */
 export const codeOf = (error: unknown): string | undefined => (error as NodeJS.ErrnoException | undefined)?.code
@@ -43,6 +45,22 @@ export function syncDirectorySync(path: string): void {
     if (!NO_DIRECTORY_SYNC.includes(codeOf(error))) throw error
   } finally {
     if (descriptor !== undefined) closeSync(descriptor)
+  }
+}
+
+/**
+ * Makes the contents of a file durable by writing them again, in place. After a failed sync, Linux returns the lost
+ * bytes from its cache until it evicts them, and another sync alone would not write them.
+ */
+export function rewriteFile(path: string): void {
+  const descriptor = openSync(path, 'r+')
+  try {
+    const chunk = Buffer.allocUnsafe(REWRITE_CHUNK_BYTES)
+    for (let offset = 0, count; (count = readSync(descriptor, chunk, 0, chunk.length, offset)) > 0; )
+      offset += writeSync(descriptor, chunk, 0, count, offset)
+    fsyncSync(descriptor)
+  } finally {
+    closeSync(descriptor)
   }
 }
 

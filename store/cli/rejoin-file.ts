@@ -11,7 +11,7 @@ import { closeSync, existsSync, fsyncSync, openSync, readFileSync, rmSync, write
 import { dirname, join } from 'node:path'
 import { isAddress } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
-import { PRIVATE_FILE, syncDirectorySync } from '../files.ts'
+import { PRIVATE_FILE, rewriteFile, syncDirectorySync } from '../files.ts'
 import { diskMessage } from '../storage/disk-errors.ts'
 
 export class RejoinFile {
@@ -24,7 +24,11 @@ export class RejoinFile {
   /** Returns the seeds, or undefined if no replacement is in progress. A crash may have left the list incomplete. */
   read(): string[] | undefined {
     if (!existsSync(this.#path)) return undefined
-    return this.#access(() => readFileSync(this.#path, 'utf8').split('\n').slice(0, -1).filter(isAddress))
+    return this.#access(() => {
+      // The process that wrote the file may have ended because it could not sync it.
+      rewriteFile(this.#path)
+      return readFileSync(this.#path, 'utf8').split('\n').slice(0, -1).filter(isAddress)
+    })
   }
 
   write(seeds: readonly string[]): void {

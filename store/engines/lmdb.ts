@@ -22,10 +22,23 @@ type Operation =
 /** Keys and values are buffers, and `getSync` and explicit snapshots are supported. */
 const MANIFEST = { encodings: { buffer: true }, getSync: true, explicitSnapshots: true }
 
+/** LMDB has no empty keys. Without a lower bound, `lmdb` before 3.4.3 skips the keys that start with a byte below 5. */
+const FIRST_KEY = Buffer.of(0)
+
+const OPEN_OPTIONS = Object.freeze({
+  // The implicit batch of each turn has a promise that no caller can reach, so its failure would end the process.
+  eventTurnBatching: false,
+  encoding: 'binary',
+  keyEncoding: 'binary',
+  pageSize: 8192,
+  // Each open snapshot and iterator may need a reader.
+  maxReaders: 512
+} as const)
+
 /** LMDB iterates from `start` to `end`, so a reverse range swaps the bounds. */
 function rangeOf({ gt, gte, lt, lte, reverse = false, limit = -1 }: Range): RangeOptions {
   const [low, high] = [
-    { key: gt ?? gte, isIn: gt === undefined },
+    { key: gt ?? gte ?? FIRST_KEY, isIn: gt === undefined },
     { key: lt ?? lte, isIn: lt === undefined }
   ]
   const [start, end] = reverse ? [high, low] : [low, high]
@@ -93,16 +106,11 @@ class LmdbLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   async _open(): Promise<void> {
     const path = `${this.#directory}/data.lmdb`
     for (const file of [path, `${path}-lock`]) createFile(file)
-    this.lmdb = this.#library.open({
-      path,
-      // The implicit batch of each turn has a promise that no caller can reach, so its failure would end the process.
-      eventTurnBatching: false,
-      encoding: 'binary',
-      keyEncoding: 'binary',
-      pageSize: 8192,
-      // Each open snapshot and iterator may need a reader.
-      maxReaders: 512
-    })
+    // Earlier releases overlapped syncs, and only that mode discards their unsynced transactions after a reboot.
+    await this.#library.open({ path, ...OPEN_OPTIONS }).close()
+    // An overlapping sync starts after its transaction is visible. If it fails, later transactions build on pages that
+    // never reach the disk.
+    this.lmdb = this.#library.open({ path, ...OPEN_OPTIONS, overlappingSync: false })
   }
 
   async _close(): Promise<void> {
@@ -120,31 +128,27 @@ class LmdbLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   _snapshot(options: object): AbstractSnapshot {
     return new LmdbSnapshot(this, options)
   }
-  async _put(key: Buffer, value: Buffer, options: object): Promise<void> {
-    await this._batch([{ type: 'put', key, value }], options)
+  async _put(key: Buffer, value: Buffer): Promise<void> {
+    await this._batch([{ type: 'put', key, value }])
   }
-  async _del(key: Buffer, options: object): Promise<void> {
-    await this._batch([{ type: 'del', key }], options)
+  async _del(key: Buffer): Promise<void> {
+    await this._batch([{ type: 'del', key }])
   }
 
-  async _batch(operations: readonly Operation[], { sync = false }: { readonly sync?: boolean }): Promise<void> {
+  /** Every batch is synced. */
+  async _batch(operations: readonly Operation[]): Promise<void> {
     await this.#transact(() => {
       for (const operation of operations) {
         if (operation.type === 'put') this.lmdb.putSync(operation.key, operation.value)
         else this.lmdb.removeSync(operation.key)
       }
     })
-    // The transaction is visible at this point, but is flushed to disk a little later.
-    if (sync) await this.lmdb.flushed
   }
 
   async _clear(range: Range): Promise<void> {
     if (range.snapshot != null) {
       const keys = await this.keys<Buffer>({ ...range, keyEncoding: 'buffer' }).all()
-      return await this._batch(
-        keys.map(key => ({ type: 'del', key })),
-        {}
-      )
+      return await this._batch(keys.map(key => ({ type: 'del', key })))
     }
     await this.#transact(() => {
       for (const key of [...this.lmdb.getKeys(rangeOf(range))]) this.lmdb.removeSync(key)

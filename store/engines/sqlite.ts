@@ -9,7 +9,7 @@
 import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel, AbstractSnapshot } from 'abstract-level'
 import type { Database, StorageFactory } from '../../membership/index.ts'
 import type Sqlite from 'libsql'
-import { createFile } from '../files.ts'
+import { createFile, rewriteFile } from '../files.ts'
 import { loadPeer } from './peer.ts'
 
 type Connection = InstanceType<typeof Sqlite>
@@ -86,6 +86,8 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   readonly #file: string
   readonly #readers: Connection[] = []
   #writer!: Connection
+  /** False while SQLite's log may have transactions whose sync has failed, in this process or an earlier one. */
+  #isLogTrusted = false
 
   constructor(library: typeof Sqlite, file: string) {
     super(MANIFEST, { keyEncoding: 'view', valueEncoding: 'view' })
@@ -97,6 +99,7 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
     // SQLite gives its other files the mode of this one.
     createFile(this.#file)
     this.#writer = new this.#Sqlite(this.#file)
+    this.#isLogTrusted = false
     // On macOS, only F_FULLFSYNC flushes the drive's cache.
     this.#writer.exec('PRAGMA fullfsync = ON')
     this.#writer.exec(
@@ -152,18 +155,33 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   }
 
   async _batch(operations: readonly Operation[], { sync = false }: { readonly sync?: boolean }): Promise<void> {
-    // FULL fsyncs at commit, which also makes all earlier transactions durable.
-    this.#writer.exec(`PRAGMA synchronous = ${sync ? 'FULL' : 'NORMAL'}`)
     const put = this.#writer.prepare('INSERT OR REPLACE INTO entries VALUES (?, ?)')
     const del = this.#writer.prepare('DELETE FROM entries WHERE key = ?')
-    this.#writer
-      .transaction(() => {
-        for (const operation of operations) {
-          if (operation.type === 'put') put.run([operation.key, operation.value])
-          else del.run([operation.key])
-        }
-      })
-      .immediate()
+    this.#transact(sync, () => {
+      for (const operation of operations) {
+        if (operation.type === 'put') put.run([operation.key, operation.value])
+        else del.run([operation.key])
+      }
+    })
+  }
+
+  #transact(sync: boolean, change: () => void): void {
+    const writer = this.#writer
+    // FULL fsyncs at commit, which also makes all earlier transactions durable.
+    writer.exec(`PRAGMA synchronous = ${sync ? 'FULL' : 'NORMAL'}; BEGIN IMMEDIATE`)
+    try {
+      // SQLite would append to a log that has a gap on the disk, and drop all that follows the gap after a reboot. The
+      // transaction keeps other processes from changing the log meanwhile.
+      if (!this.#isLogTrusted) rewriteFile(`${this.#file}-wal`)
+      change()
+      writer.exec('COMMIT')
+      this.#isLogTrusted = true
+    } catch (error) {
+      this.#isLogTrusted = false
+      // After most disk errors, SQLite has rolled back by itself.
+      if (writer.inTransaction) writer.exec('ROLLBACK')
+      throw error
+    }
   }
 
   async _clear(range: Range): Promise<void> {
@@ -176,7 +194,10 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
     }
     const { text, keys } = conditionOf(range)
     const limit = `ORDER BY key ${range.reverse === true ? 'DESC' : 'ASC'} LIMIT ${range.limit ?? -1}`
-    this.#writer.prepare(`DELETE FROM entries WHERE key IN (SELECT key FROM entries WHERE ${text} ${limit})`).run(keys)
+    const del = this.#writer.prepare(
+      `DELETE FROM entries WHERE key IN (SELECT key FROM entries WHERE ${text} ${limit})`
+    )
+    this.#transact(false, () => del.run(keys))
   }
 
   _iterator(range: Range): SqliteIterator {

@@ -133,7 +133,9 @@ export async function openDataDirectory(
  * directory at once. Otherwise the node could serve requests until it reads the damaged record again, and could report
  * that record as absent. A rollback is recorded too, because new writes would eventually hide it from the peers.
  */
-export async function recordDamage({ identity }: DataDirectory, error: unknown): Promise<void> {
+export async function recordDamage({ identity, engine }: DataDirectory, error: unknown): Promise<void> {
+  // The disk may well fail this write too. The directory stays usable, and `IdentityRecord` reports the error.
+  if (engine.hasFailedSync) void Promise.allSettled([identity.distrustRun()])
   if (error instanceof StoreError && error.code === 'STORE_ROLLED_BACK') await identity.update({ rolledBack: true })
   for (let cause = error; cause instanceof Error; cause = cause.cause) {
     if (cause instanceof StoreError && cause.code === 'STORE_DIRECTORY_DAMAGED') {

@@ -190,7 +190,10 @@ export async function guardPluginDirectory(directory: string): Promise<EngineGua
         changed(atCheck, await stampsIn(path)).length === 0
       )
         return
-      await changeMarker(path, marker => writeFile(marker, MARKER_TEXT, { mode: PRIVATE_FILE }))
+      await changeMarker(path, async marker => {
+        await writeFile(marker, MARKER_TEXT, { mode: PRIVATE_FILE })
+        await syncDirectory(path)
+      })
     }
   }
 }

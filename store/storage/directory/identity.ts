@@ -8,6 +8,9 @@ import type { Database } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../errors.ts'
 import { BINARY, encodeRecord, type Identity, identityKey } from '../database/layout.ts'
 
+/** Differs from every boot ID. */
+export const UNKNOWN_BOOT = ''
+
 /** Resolves when the record is durable. */
 export async function writeIdentity(database: Database, identity: Identity): Promise<void> {
   await database.put(identityKey, encodeRecord(identityKey, identity), { ...BINARY, sync: true } as object)
@@ -53,6 +56,11 @@ export class IdentityRecord {
     const { unsynced: _, ...identity } = this.#identity
     this.#identity = identity
     await this.update({})
+  }
+
+  /** Makes the next start assume that the writes which were acknowledged without a sync are lost, as after a reboot. */
+  async distrustRun(): Promise<void> {
+    if (this.#identity.unsynced !== undefined) await this.update({ unsynced: UNKNOWN_BOOT })
   }
 
   /** Resolves when no write is in progress. */

@@ -24,7 +24,7 @@ import { damaged, isCorruption } from '../checksum.ts'
 import { DatabaseSegments } from '../segments/database-segments.ts'
 import { diskErrorIn, diskMessage, isBusy } from '../disk-errors.ts'
 import { type EngineOptions, StorageEngine } from '../engine.ts'
-import { writeIdentity } from './identity.ts'
+import { UNKNOWN_BOOT, writeIdentity } from './identity.ts'
 import {
   batchKey,
   BINARY,
@@ -286,7 +286,7 @@ async function startIdentity(
  * Returns the marker that stays in the identity while the node runs, and tells the next start whether writes may be
  * missing.
  */
-const unsyncedIn = ({ durability, bootId = '' }: RunSettings): Pick<Identity, 'unsynced'> =>
+const unsyncedIn = ({ durability, bootId = UNKNOWN_BOOT }: RunSettings): Pick<Identity, 'unsynced'> =>
   durability === 'os' ? { unsynced: bootId } : {}
 
 /**

@@ -147,6 +147,17 @@ export class SegmentFiles implements SegmentStore {
     return new FileAppender(file, synchronous, size, Buffer.alloc(isLogSegment(segment) ? ZEROS.bytesMax : 0))
   }
 
+  async rewrite(segment: number, offset: number, bytes: Uint8Array): Promise<void> {
+    const file = await open(this.#path(segment), 'r+')
+    try {
+      for (let done = 0; done < bytes.length; )
+        done += (await file.write(bytes, done, bytes.length - done, offset + done)).bytesWritten
+      await file.datasync()
+    } finally {
+      await file.close()
+    }
+  }
+
   #reader(segment: number): Reader {
     let reader = this.#readers.get(segment)
     if (reader === undefined) {

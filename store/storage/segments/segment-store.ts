@@ -27,8 +27,16 @@ export interface SegmentStore {
   readonly valueBytesMin: number
   /** The size of every segment, by number. */
   list(): Promise<Map<number, number>>
-  /** Creates a segment, or truncates it to `size`. The segment and its first `size` bytes are durable on return. */
+  /**
+   * Creates a segment, or truncates it to `size`. The segment and its first `size` bytes are durable on return, except
+   * for bytes whose sync has failed.
+   */
   append(segment: number, size: number): Promise<SegmentAppender>
+  /**
+   * Overwrites a part of a segment with the bytes that were read from it, and makes them durable even if their sync has
+   * failed before. A store needs no such method if it never returns those bytes.
+   */
+  rewrite?(segment: number, offset: number, bytes: Uint8Array): Promise<void>
   /** Fills `target` from an offset. Returns the number of bytes read, which is less only at the end of the segment. */
   read(segment: number, offset: number, target: Uint8Array): Promise<number>
   readSync?(segment: number, offset: number, target: Uint8Array): number

@@ -241,6 +241,9 @@ function hashValuesOf(frame: Buffer): HashedValue[] | undefined {
 
 export const isLastFrame = (frame: Buffer): boolean => (frame[12]! & IS_LAST) !== 0
 
+/** The offset up to which the segment was durable when the frame was written. */
+export const syncedBefore = (frame: Buffer): number => read32(frame, 8)
+
 /** True if a later frame in the segment shows that the bytes at `place` had been synced. */
 export function wasSynced(bytes: Buffer, place: FramePlace): boolean {
   const magic = Buffer.allocUnsafe(4)

@@ -8,12 +8,16 @@
  * - Any other invalid frame is a torn tail, and the log is truncated there.
  * - If a segment ends with a last frame, the next segment must exist.
  *
+ * After a failed sync, Linux keeps the bytes in its cache and marks them clean. They can still be read, and the next
+ * sync succeeds without writing them. So no sync follows a failed one, and recovery writes again the frames that
+ * nothing shows to have been synced.
+ *
  * Owns: the appender of the newest segment.
  */
 import type { Clock } from '../../../membership/environment/index.ts'
 import { damaged } from '../checksum.ts'
 import { retryTransient } from '../disk-errors.ts'
-import { type FrameBuilder, frameAt, isLastFrame, wasSynced } from './frames.ts'
+import { type FrameBuilder, frameAt, isLastFrame, syncedBefore, wasSynced } from './frames.ts'
 import type { AppliedEntries } from './logged-entries.ts'
 import { isLogSegment, type SegmentAppender, segmentName, type SegmentStore } from '../segments/segment-store.ts'
 
@@ -51,6 +55,9 @@ export class Wal {
   #end: WalPosition
   /** The newest segment is durable up to this offset. Invariant: `#synced <= #end.offset`. */
   #synced: number
+  /** The latest sync. Syncs run one at a time, because only one of two overlapping syncs would report a failure. */
+  #syncs = Promise.resolve()
+  #hasFailedSync = false
 
   private constructor(components: WalComponents, appender: SegmentAppender, end: WalPosition) {
     this.#components = components
@@ -73,12 +80,16 @@ export class Wal {
   ): Promise<Wal> {
     const { segments, salt } = components
     let position: WalPosition = { segment: checkpoint.segment, offset: 0 }
+    /** The replayed frames that neither a later frame nor the checkpoint shows to have been synced. */
+    let unproven: (WalPosition & { readonly bytes: Buffer }) | undefined
     for (let segment = checkpoint.segment; position.segment === segment; segment++) {
       const size = sizes.get(segment)
       if (size === undefined) throw damaged(`${segmentName(segment)} is missing (it holds the latest writes)`)
       const bytes = await readSegment(segments, segment, size)
       for (let frame; position.segment === segment && (frame = frameAt(bytes, { salt, ...position })) !== undefined; ) {
         await replay(frame, position, bytes)
+        const offset = Math.max(syncedBefore(frame), segment === checkpoint.segment ? checkpoint.offset : 0)
+        unproven = { segment, offset, bytes: bytes.subarray(offset, position.offset + frame.length) }
         position = positionAfter(position, frame.length, isLastFrame(frame))
       }
       if (position.segment > segment) continue
@@ -92,9 +103,8 @@ export class Wal {
         )
       }
     }
-    // A process that was killed may have written a last frame without syncing it.
-    for (let segment = checkpoint.segment; segment < position.segment; segment++)
-      await (await segments.append(segment, sizes.get(segment)!)).close()
+    if (unproven !== undefined && unproven.bytes.length > 0)
+      await segments.rewrite?.(unproven.segment, unproven.offset, unproven.bytes)
     return new Wal(components, await segments.append(position.segment, position.offset), position)
   }
 
@@ -116,6 +126,11 @@ export class Wal {
     return this.#synced < this.#end.offset
   }
 
+  /** True if frames that have been written may be lost even without a power failure. */
+  get hasFailedSync(): boolean {
+    return this.#hasFailedSync
+  }
+
   /**
    * Appends a frame. Calls must not overlap.
    * @param sync whether to make this frame and all earlier frames durable
@@ -129,8 +144,7 @@ export class Wal {
     const [isSynced, hadUnsynced] = [sync || isLast, this.hasUnsynced]
     try {
       await appender.write(position.offset, frame, isSynced && !hadUnsynced)
-      if (isSynced && hadUnsynced) await appender.sync()
-      if (isSynced) this.#synced = position.offset
+      if (isSynced && hadUnsynced) await this.#sync(true)
       // Close before publishing the frame. Awaiting afterwards would let the collector act on the frame before the
       // caller has told the engine which entries are applied.
       if (isLast) await appender.close()
@@ -146,10 +160,25 @@ export class Wal {
 
   /** Makes every written frame durable. It may be called during an `append`. */
   async sync(): Promise<void> {
-    if (!this.hasUnsynced) return
-    const { segment, offset } = this.#end
-    await this.#appender.sync()
-    if (this.#end.segment === segment) this.#synced = Math.max(this.#synced, offset)
+    if (this.hasUnsynced) await this.#sync(false)
+  }
+
+  /**
+   * Once a sync has failed, all later calls fail with the same error.
+   * @param isAppending true if `append` has written a frame after `#end`
+   */
+  #sync(isAppending: boolean): Promise<void> {
+    return (this.#syncs = this.#syncs.then(async () => {
+      if (!isAppending && !this.hasUnsynced) return
+      const { offset } = this.#end
+      try {
+        await this.#appender.sync()
+      } catch (error) {
+        this.#hasFailedSync = true
+        throw error
+      }
+      this.#synced = offset
+    }))
   }
 
   close(): Promise<void> {

@@ -6,6 +6,9 @@
  * torn. A crash loses a random suffix of the batches written since the last sync. LevelDB can lose more when it rotates
  * its log, because syncing the new log does not sync the old log. `rotationProbability` simulates that.
  *
+ * After a failed sync, Linux keeps the bytes in its cache. The batches are rejected, and so are all later writes, as in
+ * LevelDB. They appear nevertheless when the directory is opened again, unless a power failure has removed them.
+ *
  * Owns: the contents of one directory. Time and randomness come from the simulation.
  */
 import type { SeededRandom } from '../../../membership/environment/index.ts'
@@ -116,6 +119,9 @@ export class Disk {
   #writing: Write[] = []
   #failures = 0
   #readFailures = 0
+  #failsNextSync = false
+  /** The batches of a failed sync, until the directory is opened again. */
+  #cached: (readonly DiskOperation[])[] | undefined
   #lockedBy: EventOwner | undefined
   #onIdle: (() => void)[] = []
 
@@ -141,6 +147,11 @@ export class Disk {
     this.#failures++
   }
 
+  /** Makes the next synced write fail, and all later writes. Its data may appear when the directory is opened again. */
+  failNextSync(): void {
+    this.#failsNextSync = true
+  }
+
   /** Makes the next read fail, whether it reads one value or part of a range. */
   failNextRead(): void {
     this.#readFailures++
@@ -158,6 +169,11 @@ export class Disk {
   lock(owner: EventOwner): boolean {
     if (this.#lockedBy?.alive === true) return false
     this.#lockedBy = owner
+    if (this.#cached !== undefined) {
+      this.#visible = this.#cached.reduce(apply, this.#visible)
+      this.#cached = undefined
+      this.#makeDurable()
+    }
     return true
   }
 
@@ -238,6 +254,11 @@ export class Disk {
       this.#scheduler.trace(this.name, `fails ${group.length} writes`)
       for (const write of group)
         write.reject(new StorageFault(`${this.name}: ${this.full ? 'no space left on device' : 'write failed'}`))
+    } else if (this.#cached !== undefined || (sync && this.#failsNextSync)) {
+      this.#failsNextSync = false
+      this.#cached ??= group.map(write => write.operations)
+      this.#scheduler.trace(this.name, `fails to sync ${group.length} writes`)
+      for (const write of group) write.reject(new StorageFault(`${this.name}: sync failed: Input/output error`))
     } else {
       if (this.#random.chance(this.#options.rotationProbability)) this.#rotate()
       for (const { operations } of group) {
@@ -294,7 +315,7 @@ export class Disk {
    */
   crash(losesUnsynced: boolean): void {
     const inFlight = [...this.#writing, ...this.#waiting].map(write => write.operations)
-    this.#log.push(...inFlight.slice(0, this.#random.below(inFlight.length + 1)))
+    this.#log.push(...(this.#cached ?? inFlight.slice(0, this.#random.below(inFlight.length + 1))))
     if (losesUnsynced) {
       const old = this.#oldLog?.batches ?? []
       const oldKept = this.#random.below(old.length + 1)
@@ -311,6 +332,8 @@ export class Disk {
     this.#onIdle = []
     this.#failures = 0
     this.#readFailures = 0
+    this.#failsNextSync = false
+    this.#cached = undefined
     this.#lockedBy = undefined
   }
 }

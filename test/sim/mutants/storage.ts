@@ -76,9 +76,25 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: 'storage: a synced frame does not cover the frames before it',
     rule: 'S8',
     file: 'store/storage/wal/wal.ts',
-    find: 'if (isSynced && hadUnsynced) await appender.sync()',
+    find: 'if (isSynced && hadUnsynced) await this.#sync(true)',
     replace: '',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
+  },
+  {
+    name: 'storage: recovery trusts a frame whose sync has failed',
+    rule: 'S8',
+    file: 'store/storage/wal/wal.ts',
+    find: 'unproven.bytes.length > 0',
+    replace: 'unproven.bytes.length < 0',
+    test: 'test/unit/store/storage/engine-crashes.test.ts'
+  },
+  {
+    name: 'storage: a sync counts although an overlapping sync has failed',
+    rule: 'S8',
+    file: 'store/storage/wal/wal.ts',
+    find: 'this.#syncs.then(',
+    replace: 'Promise.resolve().then(',
+    test: 'test/unit/store/storage/engine-faults.test.ts'
   },
   {
     name: 'storage: damage before a synced frame is truncated as a torn tail',

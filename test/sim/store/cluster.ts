@@ -13,13 +13,14 @@ import type { NodeOptions } from '../../../store/node/options.ts'
 import type { NodeComponents } from '../../../store/node/plugins.ts'
 import type { DiskGauge } from '../../../store/partitions/disk-monitor.ts'
 import { type LevelRange, LEVELS } from '../../../store/protocol/levels.ts'
+import type { Disk } from '../../../store/testing/world/disk.ts'
 import type { CrashOptions, SimulatedHost } from '../../../store/testing/world/host.ts'
 import { Simulation, type SimulationOptions } from '../../../store/testing/world/simulation.ts'
 import { BANK_COMMANDS } from './bank-commands.ts'
 import { StoreOracle } from './oracle.ts'
 import { type Listener, Wiretap } from './wiretap.ts'
 import { PageOracle } from './page-oracle.ts'
-import { SimulatedSegments } from './segments.ts'
+import { type SegmentWrite, SimulatedSegments } from './segments.ts'
 import { ViewMemory } from '../membership/view-memory.ts'
 
 export interface StoreClusterOptions extends SimulationOptions {
@@ -99,6 +100,8 @@ export class StoreCluster {
   readonly #addresses = new Map<StoreId, string>()
   /** The addresses of the nodes that have moved, by index. */
   readonly #moved = new Map<number, string>()
+  /** See segments.ts. */
+  readonly #onlyCached = new Map<Disk, Set<SegmentWrite>>()
   readonly #views = new ViewMemory()
   readonly #wiretap = new Wiretap()
   #clients = 0
@@ -165,7 +168,7 @@ export class StoreCluster {
       diskGauge
     }
     const node: StoreNode = new StoreNode(
-      this.options.segmentFiles === true ? this.#withSegmentFiles(components) : components,
+      this.options.segmentFiles === true ? this.#withSegmentFiles(components, host.disk('data')) : components,
       {
         directory: 'data',
         listen: this.addressOf(index),
@@ -206,10 +209,13 @@ export class StoreCluster {
     return node
   }
 
-  #withSegmentFiles(components: NodeComponents): NodeComponents {
+  #withSegmentFiles(components: NodeComponents, disk: Disk): NodeComponents {
     const { environment } = components
     const database = environment.storage('data')
-    const segments = new SimulatedSegments(database, environment.clock, this.simulation.random.fork('segments'))
+    const onlyCached = this.#onlyCached.get(disk) ?? new Set()
+    this.#onlyCached.set(disk, onlyCached)
+    const random = this.simulation.random.fork('segments')
+    const segments = new SimulatedSegments(database, environment.clock, random, onlyCached)
     return {
       ...components,
       environment: { ...environment, storage: () => database },

@@ -5,10 +5,11 @@
  * Mutations caught: a store continues after a failed write; checksums are not verified; detected damage is not recorded
  * for the next start, or not while the store closes.
  */
+import { once } from 'node:events'
 import { describe, expect, test } from 'vitest'
 import { replicaRange, userKeyOf } from '../../../store/storage/database/layout.ts'
 import type { Client } from '../../../store/client/client.ts'
-import { addressOf, StoreCluster } from './cluster.ts'
+import { addressOf, StoreCluster, type StoreClusterOptions } from './cluster.ts'
 
 const NODES = 4
 const KEYS = 30
@@ -19,8 +20,8 @@ interface Running {
   readonly client: Client
 }
 
-async function formed(seed: number): Promise<Running> {
-  const cluster = new StoreCluster({ seed, size: NODES, partitions: 4 })
+async function formed(seed: number, options: Partial<StoreClusterOptions> = {}): Promise<Running> {
+  const cluster = new StoreCluster({ seed, size: NODES, partitions: 4, ...options })
   await cluster.form()
   const client = cluster.client(30_000)
   await cluster.simulation.settle(client.open())
@@ -77,6 +78,52 @@ describe('a store whose disk fails', () => {
       }
     })
   }
+})
+
+describe('a store whose sync fails', () => {
+  async function restart({ cluster }: Running, victim: number, losesUnsynced: boolean): Promise<void> {
+    cluster.crash(victim, false, { losesUnsynced })
+    cluster.start(victim)
+    await cluster.simulation.settle(cluster.starts.get(victim)!)
+    await cluster.rest()
+  }
+
+  test.each([true, false])(
+    'restarts without a reboot, and survives the next one, with segmentFiles %s',
+    async segmentFiles => {
+      const running = await formed(40, { segmentFiles })
+      const { cluster } = running
+      for (let victim = 0; victim < NODES; victim++) {
+        cluster.mayFail.add(victim)
+        cluster.simulation.host(addressOf(victim)).disk('data').failNextSync()
+        await writeAll(running, 'second')
+        expect(cluster.failed.get(victim)).toMatchObject({ code: 'STORE_FAILED' })
+        await restart(running, victim, false)
+        await writeAll(running, 'third')
+        await restart(running, victim, true)
+        await expectAll(running, 'third')
+      }
+      await cluster.compareData()
+    }
+  )
+
+  test("with durability 'os' distrusts its unsynced writes, if it can still record that", async () => {
+    const running = await formed(41, { durability: 'os', size: 3 })
+    const { cluster } = running
+    await writeAll(running, 'second')
+    await cluster.simulation.runFor(100)
+    cluster.mayFail.add(0)
+    // The node is idle, so its next write is the sync of a checkpoint.
+    cluster.simulation.host(addressOf(0)).disk('data').failNextWrite()
+    await cluster.simulation.run({ until: () => cluster.failed.has(0) })
+    await cluster.simulation.runFor(100)
+    cluster.crash(0, false, { losesUnsynced: false })
+    const node = cluster.start(0)
+    await cluster.simulation.settle(once(node, 'opened'))
+    expect(cluster.doubts).toBe(true)
+    await cluster.rest()
+    await expectAll(running, 'second')
+  })
 })
 
 /** Ways to make a leader read from its disk. */

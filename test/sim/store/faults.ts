@@ -61,7 +61,7 @@ export class StoreFaults {
     } else if (choice === 9) {
       this.#hunt.lurk()
     } else if (choice === 12 && mayFail) {
-      victims.breakDisk(victim, 'failing write')
+      victims.breakDisk(victim, victim % 3 === 0 ? 'failing write' : 'failing sync')
     } else if (choice === 13 && mayFail) {
       victims.slowDisk(victim, random.between(20, 500), random.between(1000, 5000))
     } else if (choice === 14 && mayFail) {

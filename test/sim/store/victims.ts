@@ -14,6 +14,8 @@ import { addressOf, type StoreCluster } from './cluster.ts'
 const takenForDead = (error: unknown): boolean =>
   error instanceof MembershipError && (error.code === 'MEMBERSHIP_REMOVED' || error.code === 'MEMBERSHIP_NOT_STARTED')
 
+type DiskFault = 'failing write' | 'failing sync' | 'full disk'
+
 export class Victims {
   readonly #cluster: StoreCluster
   readonly #counts: Record<string, number> = {}
@@ -24,8 +26,8 @@ export class Victims {
   readonly #weak = new Set<number>()
   /** The stores that have left for good. */
   readonly #left = new Set<string>()
-  /** Nodes whose next write fails. */
-  readonly #failing = new Set<number>()
+  /** Nodes whose next write or sync fails. */
+  readonly #failing = new Map<number, DiskFault>()
   /** Nodes whose disk is slow for a while. */
   readonly #slow = new Set<number>()
   /** The drains that will be cancelled, by node. */
@@ -260,21 +262,31 @@ export class Victims {
   }
 
   /** Makes the store fail at its next write. The disk works again by the time its process exits. */
-  breakDisk(index: number, how: 'failing write' | 'full disk'): void {
+  breakDisk(index: number, how: DiskFault): void {
     this.count(how)
-    this.#failing.add(index)
+    this.#failing.set(index, how)
     this.#cluster.mayFail.add(index)
     if (how === 'full disk') this.#disk(index).full = true
+    else if (how === 'failing sync') this.#disk(index).failNextSync()
     else this.#disk(index).failNextWrite()
   }
 
   /** Stops the process of a store that has failed, a little later. */
   #failed(index: number): void {
     this.later(this.#cluster.simulation.random.between(0, 50), () => {
-      if (!this.#failing.delete(index)) return
-      this.#disk(index).full = false
-      this.crash(index)
+      if (this.#failing.has(index)) this.#endFailure(index)
     })
+  }
+
+  /** After a failed sync the machine keeps running, so that the next process finds what only its cache holds. */
+  #endFailure(index: number): void {
+    const keepsCache = this.#failing.get(index) === 'failing sync'
+    this.#failing.delete(index)
+    this.#disk(index).full = false
+    if (keepsCache) {
+      this.#down.add(index)
+      this.#cluster.crash(index, false, { losesUnsynced: false })
+    } else this.crash(index)
   }
 
   /** Ends all faults, and restarts the nodes that are down. */
@@ -283,11 +295,9 @@ export class Victims {
     for (const index of [...this.#paused]) this.#resume(index)
     for (const index of [...this.#slow]) this.#mendDisk(index)
     for (const index of [...this.#draining.keys()]) this.#undrain(index)
-    for (const index of [...this.#failing]) {
-      this.#failing.delete(index)
-      this.#disk(index).full = false
+    for (const index of [...this.#failing.keys()]) {
       this.#cluster.mayFail.delete(index)
-      this.crash(index)
+      this.#endFailure(index)
     }
     for (const index of [...this.#down]) this.restart(index)
   }

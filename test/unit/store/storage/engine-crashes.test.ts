@@ -1,6 +1,6 @@
 /**
- * Tests the storage engine against a model, with kills, power failures and full disks at random points, including
- * during recovery and collection.
+ * Tests the storage engine against a model, with kills, power failures, full disks and failed syncs at random points,
+ * including during recovery and collection.
  *
  * After each restart, the directory must match the model at some commit no older than the last durable ack. Each read
  * must return a state that existed while it ran. At the end, space must be reclaimed without further writes.
@@ -32,7 +32,7 @@ import {
 import { weightOf } from '../../../../store/storage/segments/segment-table.ts'
 import { StoreWriter } from '../../../../store/storage/wal/writer.ts'
 import { seedsToRun } from '../../../effort.ts'
-import { EngineHost, PLACES, type RunningStore, type SegmentPlace } from './engine-host.ts'
+import { type DiskFault, EngineHost, PLACES, type RunningStore, type SegmentPlace } from './engine-host.ts'
 import {
   type ReplicaModel,
   keysOf,
@@ -49,6 +49,7 @@ const PARTITIONS = [0, 1, 2]
 const RESTARTS = 10
 const LOG_DISK_BYTES = 6000
 const TICK_MS = 1000
+const FAULTS: readonly DiskFault[] = ['full disk', 'failed sync', 'failed sync']
 /** Each frame records the number of the last commit in it, so that the test knows which prefix was recovered. */
 const COMMIT_KEY = rebalanceStatsKey(1)
 
@@ -120,7 +121,8 @@ class Scenario {
   }
 
   async #interruptedStart(): Promise<void> {
-    await this.#host.interruptOpening(this.#random.below(40), this.#random.chance(0.3))
+    const random = this.#random
+    await this.#host.interruptOpening(random.below(40), random.chance(0.4) ? random.pick(FAULTS) : undefined)
     this.#crash()
   }
 
@@ -250,15 +252,15 @@ class Scenario {
     this.#writer.flush()
   }
 
-  /** Ends a run with a crash, a full disk or a clean shutdown. */
+  /** Ends a run with a crash, a disk error or a clean shutdown. */
   async #end(): Promise<void> {
     const way = this.#random.below(10)
-    if (way >= 3) {
+    if (way >= 5) {
       this.#crash()
       return
     }
     if (way > 0) {
-      this.#host.isFull = true
+      this.#host.breakDisk(this.#random.pick(FAULTS))
       await this.#host.runEvents(Infinity, () => this.#error !== undefined)
       assert.ok(
         !(this.#error instanceof StoreError || this.#error instanceof assert.AssertionError),
@@ -276,7 +278,8 @@ class Scenario {
     await simulation.settle(engine.close(isOrderly))
     assert.equal(files.openAppenders, 0)
     if (isOrderly) this.#synced = this.#written
-    this.#crash()
+    // A node that has failed is usually restarted without a reboot.
+    this.#crash(this.#random.chance(isOrderly ? 0.6 : 0.2))
   }
 
   /** Reads from the current replica, and checks that the result existed at some point during the read. */

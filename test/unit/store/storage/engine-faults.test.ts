@@ -124,6 +124,67 @@ test.each(PLACES)('with segments in %s, a write that fails during recovery is no
   }
 })
 
+/** Leaves entry 1 on the disk, and the other entries only in the page cache. */
+async function hostAfterFailedSync(seed: number, seqs: readonly number[]): Promise<EngineHost> {
+  const host = new EngineHost(seed, 'files', 6000)
+  const store = await open(host)
+  await commit(host, store, [entry(1)])
+  host.files.failsNextSync = true
+  const writes = seqs.map(seq => entry(seq))
+  await expect(commit(host, store, writes)).rejects.toMatchObject({ code: 'EIO' })
+  host.crash(false)
+  return host
+}
+
+const seqsIn = ({ partitions }: RunningStore): number[] => partitions.get(0)!.entries.map(({ seq }) => seq)
+
+test.each([
+  ['in the middle of a segment', [2]],
+  ['that ends a segment', [2, 3]]
+])('a frame %s whose sync has failed is durable once a recovery has finished', async (_where, seqs) => {
+  for (let events = 0; events < 40; events++) {
+    for (const fault of ['kill', 'power loss', 'failed sync'] as const) {
+      const host = await hostAfterFailedSync(events, seqs)
+      await host.interruptOpening(events, fault === 'failed sync' ? fault : undefined)
+      host.crash(fault === 'power loss')
+      const store = await open(host)
+      const recovered = seqsIn(store)
+      expect(fault === 'power loss' ? [[1], [1, ...seqs]] : [[1, ...seqs]]).toContainEqual(recovered)
+      await commit(host, store, [entry(recovered.length + 1)])
+      host.crash(true)
+      expect(seqsIn(await open(host))).toEqual([...recovered, recovered.length + 1])
+    }
+  }
+})
+
+test('recovery writes again only the last synced frame, and nothing that a checkpoint covers', async () => {
+  const host = new EngineHost(1, 'files', 2 ** 20)
+  const store = await open(host)
+  for (let seq = 1; seq < 8; seq++) await commit(host, store, [entry(seq)])
+  const before = host.files.sizes.get(1)!
+  await commit(host, store, [entry(8)])
+  for (let restart = 0; restart < 2; restart++) {
+    host.crash(false)
+    await open(host)
+    expect(host.files.rewrittenBytes).toBe(host.files.sizes.get(1)! - before)
+  }
+})
+
+test('no sync succeeds beside a failed one, or after it', async () => {
+  for (let seed = 1; seed <= 20; seed++) {
+    const host = new EngineHost(seed, 'files', 2 ** 20)
+    const { engine } = await open(host)
+    const write = (seq: number, sync: boolean): Promise<void> => {
+      engine.journal.add(0, [{ kind: 'state', state: STATE }, entry(seq)], new BodyBytes())
+      return engine.journal.commit(sync)!
+    }
+    await host.simulation.settle(write(1, false))
+    host.files.failsNextSync = true
+    const outcomes = await host.simulation.settle(Promise.allSettled([write(2, true), engine.checkpoint()]))
+    expect(outcomes.map(({ status }) => status)).toEqual(['rejected', 'rejected'])
+  }
+})
+
 test('the end of a segment is not visible to the collector before its commit resolves', async () => {
   const host = newHost()
   const {

@@ -15,6 +15,8 @@ import { SimulatedSegments } from './simulated-segments.ts'
 export type SegmentPlace = 'files' | 'database'
 export const PLACES: readonly SegmentPlace[] = ['files', 'database']
 
+export type DiskFault = 'full disk' | 'failed sync'
+
 export interface RunningStore extends OpenedStore {
   readonly database: Database
 }
@@ -45,8 +47,11 @@ export class EngineHost {
     return this.simulation.environment(HOST)
   }
 
-  set isFull(isFull: boolean) {
-    this.disk.full = this.files.isFull = isFull
+  /** The fault lasts until the next crash at most. */
+  breakDisk(fault: DiskFault): void {
+    if (fault === 'full disk') this.disk.full = this.files.isFull = true
+    else if (this.place === 'files' && this.simulation.random.chance(0.7)) this.files.failsNextSync = true
+    else this.disk.failNextSync()
   }
 
   /** Opens the directory as a node does. The caller runs the simulation. */
@@ -73,9 +78,9 @@ export class EngineHost {
 
   /**
    * Starts opening the directory, and stops after a number of events. The caller then kills the process.
-   * @param fillsDisk continues with a full disk instead, which may make the open fail but must never count as damage
+   * @param fault continues with this fault instead, which may make the open fail but must never count as damage
    */
-  async interruptOpening(events: number, fillsDisk: boolean): Promise<void> {
+  async interruptOpening(events: number, fault?: DiskFault): Promise<void> {
     const outcomes: unknown[] = []
     this.open().then(
       () => outcomes.push('open'),
@@ -83,18 +88,18 @@ export class EngineHost {
     )
     await this.runEvents(events, () => outcomes.length > 0)
     assert.equal(outcomes[0] ?? 'open', 'open')
-    if (!fillsDisk) return
-    this.isFull = true
+    if (fault === undefined) return
+    this.breakDisk(fault)
     await this.runEvents(Infinity, () => outcomes.length > 0)
     if (outcomes[0] === 'open') return
     assert.equal((outcomes[0] as StoreError).code, 'STORE_DIRECTORY_INVALID')
     assert.equal(this.files.openAppenders, 0)
   }
 
-  /** Kills the process or cuts the power. Afterwards the disk is no longer full. */
+  /** Kills the process or cuts the power. Afterwards the disk works again. */
   crash(losesPower: boolean): void {
     this.simulation.host(HOST).crash({ losesUnsynced: losesPower })
     this.files.crash(losesPower)
-    this.isFull = false
+    this.disk.full = this.files.isFull = this.files.failsNextSync = false
   }
 }

@@ -5,6 +5,9 @@
  * leaves holes. A removed file may reappear until the directory is synced. A write that fails may have written some of
  * its bytes.
  *
+ * A sync fails as on Linux. The bytes stay readable but are no longer dirty, so no later sync writes them, and a power
+ * loss removes them. Only one of several overlapping syncs reports the failure.
+ *
  * Owns the files, which outlive the processes that open them.
  */
 import type { Clock } from '../../../../membership/environment/environment.ts'
@@ -31,19 +34,29 @@ interface File {
 const DELAY_MS = Object.freeze({ usual: 2, stalled: 5000 })
 const STALL_PROBABILITY = 0.02
 
+const EMPTY = Buffer.alloc(0)
+
 const systemError = (code: string, segment: number): Error =>
   Object.assign(new Error(`${code}: ${segmentName(segment)}`), { code })
 
 function overwritten(content: Buffer, { offset, bytes }: Write): Buffer {
-  const result = Buffer.alloc(Math.max(content.length, offset + bytes.length))
-  content.copy(result)
+  const result = resized(content, Math.max(content.length, offset + bytes.length))
   bytes.copy(result, offset)
+  return result
+}
+
+function resized(content: Buffer, size: number): Buffer {
+  const result = Buffer.alloc(size)
+  content.copy(result)
   return result
 }
 
 export class SimulatedSegments {
   /** While true, writes and new files fail. */
   isFull = false
+  /** If true, the next sync that has bytes to write fails. */
+  failsNextSync = false
+  rewrittenBytes = 0
   /** Appenders that the running process has not closed. */
   openAppenders = 0
   /** Extra latency for reading and for closing a file, in milliseconds. */
@@ -125,13 +138,20 @@ export class SimulatedSegments {
       append: async (segment, size) => {
         await delay()
         if (this.isFull && !this.#files.has(segment)) throw systemError('ENOSPC', segment)
-        const content = Buffer.alloc(size)
-        this.#files.get(segment)?.content.copy(content)
-        const file: File = { content, durable: content, unsynced: [] }
+        const file = this.#files.get(segment) ?? { content: EMPTY, durable: EMPTY, unsynced: [] }
+        const isSynced = this.#writeBack(file, file.unsynced)
+        file.content = resized(file.content, size)
+        file.durable = resized(file.durable, size)
         this.#files.set(segment, file)
         this.#removed.clear()
         await delay()
+        if (!isSynced) throw systemError('EIO', segment)
         return this.#appender(segment, file, delay)
+      },
+      rewrite: async (segment, offset, bytes) => {
+        this.rewrittenBytes += bytes.length
+        const appender = this.#appender(segment, this.#files.get(segment)!, delay)
+        await appender.write(offset, bytes, true).finally(() => appender.close())
       },
       read: async (segment, offset, target) => {
         await delay(this.readMs)
@@ -149,13 +169,24 @@ export class SimulatedSegments {
     }
   }
 
+  /** Makes those of the writes durable that are still dirty. Returns false if that fails. */
+  #writeBack(file: File, writes: readonly Write[]): boolean {
+    const dirty = file.unsynced.filter(write => writes.includes(write))
+    const fails = this.failsNextSync && dirty.length > 0
+    for (const write of dirty) if (!fails || this.#random.chance(0.3)) file.durable = overwritten(file.durable, write)
+    file.unsynced = file.unsynced.filter(write => !dirty.includes(write))
+    if (fails) this.failsNextSync = false
+    return !fails
+  }
+
   #appender(segment: number, file: File, delay: (extraMs?: number) => Promise<void>): SegmentAppender {
     let isOpen = true
     const begin = (): Promise<void> => (isOpen ? delay() : Promise.reject(systemError('EBADF', segment)))
     const sync = async (writes: readonly Write[]): Promise<void> => {
       await begin()
-      for (const write of writes) file.durable = overwritten(file.durable, write)
-      file.unsynced = file.unsynced.filter(write => !writes.includes(write))
+      if (this.#writeBack(file, writes)) return
+      await delay()
+      throw systemError('EIO', segment)
     }
     this.openAppenders++
     return {

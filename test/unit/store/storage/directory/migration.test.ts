@@ -34,7 +34,7 @@ import { unpackLayout2 } from '../../../../process/layout-2-contents.ts'
 import { EngineHost, PLACES, type SegmentPlace } from '../engine-host.ts'
 import { keyIndexProblem } from '../reads/page-harness.ts'
 
-const FAULTS = ['kill', 'power loss', 'full disk'] as const
+const FAULTS = ['kill', 'power loss', 'full disk', 'failed sync'] as const
 
 let original: DatabaseRecord[]
 
@@ -129,6 +129,12 @@ async function pointsOfFailure(host: EngineHost, isEveryEvent = true): Promise<n
   return points
 }
 
+async function interrupt(host: EngineHost, event: number, fault: (typeof FAULTS)[number]): Promise<void> {
+  if (fault === 'full disk' || fault === 'failed sync') await host.interruptOpening(event - 1, fault)
+  else await host.interruptOpening(event)
+  host.crash(fault === 'power loss')
+}
+
 test('the fixture has layout 2, and unapplied entries', () => {
   expect(decodeIdentity(original.find(([key]) => Buffer.compare(key, identityKey) === 0)![1]).version).toBe(2)
   const applied = new Map(
@@ -145,8 +151,7 @@ describe.each(PLACES)('with segments in %s', place => {
     for (const event of await pointsOfFailure(hostWithLayout2(place))) {
       for (const fault of FAULTS) {
         const host = hostWithLayout2(place)
-        await host.interruptOpening(fault === 'full disk' ? event - 1 : event, fault === 'full disk')
-        host.crash(fault === 'power loss')
+        await interrupt(host, event, fault)
         const { version } = decodeIdentity(host.disk.content.get(identityKey)!)
         versions.add(version)
         if (version === 2) expectUnchanged(host, ['states', 'data', 'expiries', 'rebalanceStats', 'oldLogs'])
@@ -162,8 +167,7 @@ describe.each(PLACES)('with segments in %s', place => {
       for (const fault of FAULTS) {
         const host = await hostWithLayout3(place)
         const before = recordsOf(host)
-        await host.interruptOpening(fault === 'full disk' ? event - 1 : event, fault === 'full disk')
-        host.crash(fault === 'power loss')
+        await interrupt(host, event, fault)
         const { version } = decodeIdentity(host.disk.content.get(identityKey)!)
         versions.add(version)
         if (version === 3) expect(within(ranges.data, recordsOf(host))).toEqual(within(ranges.data, before))

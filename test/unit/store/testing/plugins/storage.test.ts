@@ -2,10 +2,12 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import type { RootDatabase } from 'lmdb'
 import { MemoryLevel } from 'memory-level'
-import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
 import { ENGINES } from '../../../../../examples/engines/index.ts'
 import type { Database, StorageFactory } from '../../../../../membership/environment/environment.ts'
+import { lmdbStorage } from '../../../../../store/engines/lmdb.ts'
 import { levelStorage } from '../../../../../store/start.ts'
 import { scaled } from '../../../../effort.ts'
 import { problemsOf } from '../../../../../store/testing/plugins/check.ts'
@@ -22,6 +24,21 @@ afterAll(async () => {
 
 test.each(Object.entries({ level: levelStorage, ...ENGINES }))('%s passes', async (_name, storage) => {
   await checkStorage(storage, { directory, seeds: scaled(5) })
+})
+
+test('the LMDB engine gives every range a lower bound, without which older releases of lmdb skip keys', async () => {
+  const database = lmdbStorage(join(directory, 'bounds')) as Database & { lmdb: RootDatabase }
+  await database.open()
+  const spies = [vi.spyOn(database.lmdb, 'getRange'), vi.spyOn(database.lmdb, 'getKeys')]
+  for (const reverse of [false, true]) {
+    await database.put(Buffer.of(0), Buffer.of(1))
+    expect(await database.keys({ reverse }).all()).toEqual([Buffer.of(0)])
+    await database.clear({ reverse })
+  }
+  const bounds = spies.flatMap(spy => spy.mock.calls.map(([range]) => (range!.reverse ? range!.end : range!.start)))
+  await database.close()
+  expect(bounds.length).toBeGreaterThanOrEqual(4)
+  for (const bound of bounds) expect(bound).toEqual(Buffer.of(0))
 })
 
 interface Range {

@@ -159,6 +159,18 @@ describe('a database in virtual time', () => {
     expect(await keys(db)).toEqual(['b'])
   })
 
+  test('after a failed sync, rejects all writes, and has the failed batch once it is reopened', async () => {
+    const { simulation, open, keys, disk } = host()
+    const db = open()
+    disk.failNextSync()
+    await simulation.settle(db.put(key('a'), key('x')))
+    await expect(simulation.settle(db.put(key('b'), key('x'), synced))).rejects.toThrow('sync failed')
+    await expect(simulation.settle(db.put(key('c'), key('x')))).rejects.toThrow('sync failed')
+    expect(await keys(db)).toEqual(['a'])
+    await simulation.settle(db.close())
+    expect(await keys(open())).toEqual(['a', 'b'])
+  })
+
   test('iterates over a snapshot', async () => {
     const { simulation, open } = host()
     const db = open()
