@@ -14,6 +14,7 @@ import { StoreError } from './errors.ts'
 import { StoreNode } from './node/node.ts'
 import type { NodeOptions } from './node/options.ts'
 import type { NodeComponents } from './node/plugins.ts'
+import { StartNotices } from './node/start-notices.ts'
 
 /** A node that runs in this process, as returned by `startNode` and `createNode`. */
 export interface CoterieNode extends StoreNode {
@@ -58,6 +59,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
   readonly #setup: SystemNodeSetup
   readonly #transport: Transport & { readonly kill?: () => void }
   readonly #log: Log
+  readonly #notices: StartNotices
   readonly #onClosed = new Set<() => void>()
   #wasStarted = false
 
@@ -66,6 +68,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
     this.#setup = setup
     this.#transport = components.environment.transport
     this.#log = components.environment.log
+    this.#notices = new StartNotices(components.environment)
     this.#http = setup.createHttpServer(this)
     // Programs pass these methods as callbacks, as in `process.once('SIGTERM', node.close)`.
     this.start = this.start.bind(this)
@@ -80,7 +83,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
     callSignal({ signal })
     this.#wasStarted = true
     try {
-      await this.#http?.listen()
+      await this.#notices.during('the HTTP server to listen', this.#http?.listen())
     } catch (error) {
       this.#wasStarted = false
       throw error

@@ -23,16 +23,20 @@ import {
   marksKey,
   ranges
 } from '../storage/database/layout.ts'
+import { type MembershipRecords, membershipRecords } from '../storage/database/membership-records.ts'
+import type { VerifiesTables } from '../storage/leveldb/level-tables.ts'
 import { translateReadErrors, openDatabase, type OpenedStore, openStore } from '../storage/directory/open.ts'
 import { checkDatabase, claimDatabase, releaseDatabase } from '../storage/directory/self-test.ts'
 import type { Unlock } from '../storage/directory/store-lock.ts'
 import type { ResolvedNodeOptions } from './options.ts'
 import type { StorageHooks } from './plugins.ts'
+import type { StartNotices } from './start-notices.ts'
 
 export interface DataDirectoryComponents {
   readonly environment: Environment
   readonly hooks: StorageHooks
   readonly levels: LevelRange
+  readonly notices: StartNotices
   /** Throws if the node was closed or its start was aborted. Called between the slow steps of opening. */
   readonly throwIfCancelled: () => void
   /** Called when the identity record cannot be written. */
@@ -51,6 +55,7 @@ export interface DataDirectory {
   readonly database: Database
   readonly engine: StorageEngine
   readonly identity: IdentityRecord
+  readonly membershipRecords: MembershipRecords
   readonly storeId: StoreId
   /** The partitions that were on disk at startup. */
   readonly partitions: OpenedStore['partitions']
@@ -72,58 +77,74 @@ export interface DataDirectory {
  * STORE_ROLLED_BACK
  */
 export async function openDataDirectory(
-  { environment, hooks, levels, throwIfCancelled, failed }: DataDirectoryComponents,
+  { environment, hooks, levels, notices, throwIfCancelled, failed }: DataDirectoryComponents,
   { directory, clusterName, durability, replication, restored }: ResolvedNodeOptions
 ): Promise<DataDirectory> {
   const { clock, random, log } = environment
   const { bootId, segmentFiles, syncEarlier, checkStorage, guardDirectory, lockStore, diskGauge } = hooks
   const openedAtMs = clock.wallNow()
+  const onFiles = <Result>(step: Result | Promise<Result>): Promise<Result> =>
+    notices.during(`the file system of ${directory}`, step)
+  const onEngine = <Result>(
+    action: string,
+    step: Result | Promise<Result>,
+    progress?: () => unknown
+  ): Promise<Result> => notices.during(`the storage engine to ${action} ${directory}`, step, progress)
+  const read = <Result>(step: () => Promise<Result>): Promise<Result> =>
+    onEngine('read', translateReadErrors(directory, step))
   // The guard has to inspect the directory first: an abstract-level database starts to open as soon as it is created.
-  const guard = guardDirectory === undefined ? undefined : await guardDirectory(directory)
+  const guard = guardDirectory === undefined ? undefined : await onFiles(guardDirectory(directory))
   const database = environment.storage(directory)
   checkDatabase(database, directory)
   claimDatabase(database, directory)
   const resources: Resources = { database }
   try {
-    await openDatabase(database, directory)
+    const verified = (): unknown => (database as Partial<VerifiesTables>).bytesVerifiedAtOpen
+    await onEngine('open', openDatabase(database, directory), verified)
     throwIfCancelled()
-    resources.unlock = await lockStore?.(database, directory)
-    const traits =
-      checkStorage === undefined
-        ? undefined
-        : await translateReadErrors(directory, () => checkStorage(database, directory))
-    if (guard !== undefined) await translateReadErrors(directory, () => guard.check(database))
+    resources.unlock = await onEngine('read', lockStore?.(database, directory))
+    const traits = await onEngine(
+      'finish its self-test in',
+      checkStorage && translateReadErrors(directory, () => checkStorage(database, directory))
+    )
+    if (guard !== undefined) await read(() => guard.check(database))
     const lockedAt = clock.now()
-    const store = await openStore(
-      { clock, random, log, database, segmentFiles, syncEarlier: syncEarlier && (() => syncEarlier(directory)) },
-      { directory, clusterName, levels, durability, bootId, logDiskBytes: replication.logDiskBytes }
+    const store = await onEngine(
+      'recover',
+      openStore(
+        { clock, random, log, database, segmentFiles, syncEarlier: syncEarlier && (() => syncEarlier(directory)) },
+        { directory, clusterName, levels, durability, bootId, logDiskBytes: replication.logDiskBytes }
+      )
     )
     resources.engine = store.engine
     if (traits?.hasBrokenSnapshots === true) store.engine.pins.avoidEngineSnapshots()
     resources.identity = new IdentityRecord(database, store.identity, failed)
     if (store.identity.rolledBack === true) {
       if (!restored) throw rolledBackError('an earlier start found')
-      await resources.identity.update({ rolledBack: false })
+      await onEngine('write to', resources.identity.update({ rolledBack: false }))
     }
     // The lock is named after the store ID, which a new directory did not have until now.
-    resources.unlock ??= await lockStore?.(database, directory)
-    if (guard !== undefined) await guard.mark()
-    await translateReadErrors(directory, async () => await hooks.saveDisplacedKeys?.(directory, database, store, log))
+    resources.unlock ??= await onEngine('read', lockStore?.(database, directory))
+    if (guard !== undefined) await onFiles(guard.mark())
+    await read(async () => await hooks.saveDisplacedKeys?.(directory, database, store, log))
     return {
       database,
       engine: store.engine,
       identity: resources.identity,
+      membershipRecords: membershipRecords(database, store.identity.clusterId !== undefined, call =>
+        onEngine('access the membership records in', call)
+      ),
       storeId: store.identity.storeId as StoreId,
       partitions: store.partitions,
-      rebalanceStats: await translateReadErrors(directory, () => readRebalanceStats(database)),
-      marks: await translateReadErrors(directory, () => readMarks(database, store)),
-      gauge: await diskGauge?.(directory, openedAtMs),
+      rebalanceStats: await read(() => readRebalanceStats(database)),
+      marks: await read(() => readMarks(database, store)),
+      gauge: await onFiles(diskGauge?.(directory, openedAtMs)),
       keyBytesMax: traits === undefined ? WIRE_LIMITS.keyBytesMax : traits.keyBytesMax,
       lockedAt,
       close: isClean => release(environment, resources, isClean)
     }
   } catch (error) {
-    await release(environment, resources, true)
+    await onEngine('close', release(environment, resources, true))
     throw error
   }
 }

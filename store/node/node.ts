@@ -36,6 +36,7 @@ import { ACCESS_OPTIONS, type NodeOptions, type ResolvedNodeOptions, resolveNode
 import { checkComponents, type NodeComponents, type StorageHooks } from './plugins.ts'
 import { type NodeOwner, type ResolvedPlugins, RunningNode } from './running-node.ts'
 import { type ServicePort, type ServiceReceiver, ServiceRouter } from './service-router.ts'
+import { StartNotices } from './start-notices.ts'
 
 const SIGNAL_ONLY = Object.freeze(['signal'])
 
@@ -71,6 +72,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   readonly #plugins: ResolvedPlugins
   readonly #storageHooks: StorageHooks
   readonly #services: ServiceRouter
+  readonly #notices: StartNotices
   #directory: DataDirectory | undefined
   #running: RunningNode | undefined
   #state: NodeStatus['state'] = 'joining'
@@ -123,6 +125,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     }
     this.#storageHooks = storageHooks
     this.#services = new ServiceRouter(this.#environment)
+    this.#notices = new StartNotices(this.#environment)
   }
 
   /**
@@ -187,7 +190,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
 
   /**
    * Opens the data directory, starts listening, and bootstraps or joins the cluster. Resolves when the node is a
-   * member. If the start fails, the node is closed.
+   * member. If the start fails, the node is closed. A step that makes no progress logs a warning that names it.
    *
    * A new cluster accepts data once it has its expected number of nodes, which the `ready` event signals. From then on,
    * each partition is served as soon as a majority of its replicas has confirmed its leader.
@@ -218,9 +221,11 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       this.#emit('opened')
       await this.#join(abortSignal)
     } catch (error) {
-      await this.#undoRefusedStart(error)
-      await this.close()
+      const closed = this.#undoRefusedStart(error).then(() => this.close())
+      await new StartNotices(this.#environment).during(`the node to close after an error (${String(error)})`, closed)
       throw error
+    } finally {
+      this.#notices.stop()
     }
   }
 
@@ -393,6 +398,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
 
   async #open(throwIfCancelled: () => void): Promise<void> {
     const environment = this.#environment
+    const notices = this.#notices
+    const { levels, detector } = this.#plugins
     const owner: NodeOwner = {
       status: () => this.status(),
       hasStopped: () => this.#state === 'failed' || this.#state === 'closed',
@@ -405,15 +412,18 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       close: () => this.close()
     }
     const directory = (this.#directory = await openDataDirectory(
-      { environment, hooks: this.#storageHooks, levels: this.#plugins.levels, throwIfCancelled, failed: owner.fail },
+      { environment, hooks: this.#storageHooks, levels, notices, throwIfCancelled, failed: owner.fail },
       this.#options
     ))
     throwIfCancelled()
-    await environment.transport.start()
-    await this.#plugins.detector.start()
-    const running = (this.#running = await RunningNode.start(
-      { environment, address: this.address, directory, plugins: this.#plugins, services: this.#services, owner },
-      this.#options
+    await notices.during('the transport to listen', environment.transport.start())
+    await notices.during('the failure detector to start', detector.start())
+    const running = (this.#running = await notices.during(
+      `the free space of ${this.#options.directory} to be measured`,
+      RunningNode.start(
+        { environment, address: this.address, directory, plugins: this.#plugins, services: this.#services, owner },
+        this.#options
+      )
     ))
     running.membership.on('view-change', change => {
       running.levelRecorder.changeView(change.state.controls, () => {
@@ -424,16 +434,19 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   }
 
   async #join(signal: AbortSignal | undefined): Promise<void> {
+    const { restored, directory } = this.#options
     try {
-      await this.membership.start(signal)
+      const joined = this.membership.start(signal)
+      await (restored ? this.#notices.during('a forced recovery: run coterie force --restored', joined) : joined)
     } catch (error) {
       // A node that fails while it joins closes its membership. Report the cause, not that consequence.
       if (this.#failure instanceof StoreError) throw this.#failure
       // Membership keeps its records in the data directory, so report a failure to read them as a directory error.
       if (!(error instanceof MembershipError) || error.code !== 'MEMBERSHIP_STORAGE_FAILED') throw error
-      throw membershipStorageError(this.#options.directory, error)
+      throw membershipStorageError(directory, error)
     }
-    await this.#requireRunning().levelRecorder.settled()
+    const { levelRecorder } = this.#requireRunning()
+    await this.#notices.during(`the storage engine to write to ${directory}`, levelRecorder.settled())
     if (this.#placementMismatch !== undefined) throw this.#placementMismatch
   }
 
@@ -497,6 +510,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
 
   async #close(): Promise<void> {
     this.#state = 'closed'
+    this.#notices.stop()
     // Wait for a start in progress, or its resources would stay open. `start` reports its error.
     if (this.#opening !== undefined) await this.#opening.catch(() => {})
     this.#running?.stopReporting()

@@ -295,7 +295,7 @@ export class RunningNode {
   #createMembership(): Membership<AgreedState> {
     const { environment, address, directory, plugins } = this.#components
     const { fold, detector, broadcaster } = plugins
-    const { database, identity } = directory
+    const { identity } = directory
     const options = membershipOptions(this.#options, identity.identity, {
       address,
       tags: this.#withNodeTags(this.#options.tags),
@@ -308,7 +308,7 @@ export class RunningNode {
         fold: restrictToLevels(fold, plugins.levels),
         detector: checkedDetectors(detector.detector(phiAccrual())),
         ...(broadcaster === undefined ? {} : { broadcaster: checkedBroadcasters(broadcaster) }),
-        storage: database.sublevel('membership', { keyEncoding: 'view', valueEncoding: 'view' }) as unknown as Database,
+        storage: directory.membershipRecords as unknown as Database,
         nextIncarnation: async () => {
           await identity.update({ incarnation: identity.identity.incarnation + 1 })
           return identity.identity.incarnation

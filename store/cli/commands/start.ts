@@ -14,6 +14,7 @@ import { NodeLog } from '../node-log.ts'
 import type { CoterieNode } from '../../start.ts'
 import type { NodeOptions } from '../../node/options.ts'
 import type { NodePlugins } from '../../node/plugins.ts'
+import { StartNotices } from '../../node/start-notices.ts'
 import { list } from '../../../membership/base/index.ts'
 import {
   type Arguments,
@@ -119,9 +120,11 @@ async function start(given: Arguments, terminal: Terminal): Promise<number> {
   for (const warning of addressWarnings(options)) log.warn({}, warning)
   checkRepair(given)
   const file = given.text('commands')
-  const commands = file === undefined ? {} : await loadCommands(file)
+  const notices = new StartNotices({ clock: createSystemClock(), log })
+  const commands = file === undefined ? {} : await notices.during(`the module ${file} to load`, loadCommands(file))
   const engine = given.text('storage')
-  const loaded = { commands, storage: await loadStorage(engine ?? 'level', options.directory) }
+  const storage = loadStorage(engine ?? 'level', options.directory)
+  const loaded = { commands, storage: await notices.during(`the storage ${engine ?? 'level'} to load`, storage) }
   const rejoin = new RejoinFile(options.directory)
   // The recorded addresses may be outdated by now, so `--seed` applies too.
   let seeds = rejoin.read()?.concat(given.texts('seed')).slice(-SEEDS_MAX)

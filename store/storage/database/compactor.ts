@@ -59,7 +59,8 @@ const INDEX_SAMPLE = 128
 
 const groupOf = (key: Uint8Array): string => keyText(isIndexKey(key) ? key : key.subarray(0, GROUP_BYTES))
 
-function compactable(database: Database & Partial<Compactable>): Compactable | undefined {
+/** Returns undefined unless the database has both methods. */
+export function compactable(database: Database & Partial<Compactable>): Compactable | undefined {
   return typeof database.compactRange === 'function' && typeof database.approximateSize === 'function'
     ? (database as Compactable)
     : undefined

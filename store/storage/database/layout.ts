@@ -21,7 +21,8 @@
  * `<segment:4> <offset:4> <length:4> <checksum:4>`.
  *
  * Numbers are big-endian, so keys sort numerically. Every record ends with a checksum of its key and value. Membership
- * keeps its records in a sublevel. Everything read from disk is validated like a message from the network.
+ * keeps its records under the prefix `!membership!`. Everything read from disk is validated like a message from the
+ * network.
  *
  * Pure.
  */

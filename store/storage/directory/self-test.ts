@@ -17,7 +17,7 @@ import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { BINARY } from '../database/layout.ts'
 import { recordsOf } from '../reads/record-source.ts'
 
-/** Cannot collide with real records, whose keys start with a letter or with a sublevel's `!`. */
+/** Cannot collide with real records, whose keys start with a letter or with membership's `!`. */
 const PROBE = '\0coterie probe'
 const PROBES = Object.freeze({ gte: Buffer.from(`${PROBE}\0`), lt: Buffer.from(`${PROBE}\xff`, 'latin1') })
 /** The longest prefix that the layout adds to a user's key, which is in the expiry index. */
@@ -28,18 +28,7 @@ const BATCH_KEYS = 100
 /** How often the atomicity test reads a batch while it is being written. */
 const READS_MAX = 100
 
-const METHODS = Object.freeze([
-  'open',
-  'close',
-  'get',
-  'getMany',
-  'put',
-  'batch',
-  'iterator',
-  'keys',
-  'clear',
-  'sublevel'
-] as const)
+const METHODS = Object.freeze(['open', 'close', 'get', 'getMany', 'put', 'batch', 'iterator', 'keys', 'clear'] as const)
 
 const probeKey = (...bytes: readonly number[]): Buffer => Buffer.concat([PROBES.gte, Buffer.from(bytes)])
 const isSame = (a: Uint8Array | undefined, b: Uint8Array): boolean =>

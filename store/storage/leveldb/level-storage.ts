@@ -133,10 +133,8 @@ function checkFreeDescriptors(directory: string): void {
  * Verifies the tables of a database before it is opened, and describes the flipped bits that were corrected.
  * @throws {StoreError} STORE_DIRECTORY_DAMAGED if a table has other damage
  */
-async function requireIntactTables(directory: string): Promise<string[]> {
-  const found = await verifyLevelTables(directory, async () => {
-    await nextTurn()
-  })
+async function requireIntactTables(directory: string, pace: Pace): Promise<string[]> {
+  const found = await verifyLevelTables(directory, pace)
   const remaining = found.find(({ isCorrected }) => !isCorrected)
   if (remaining !== undefined) throw damaged(`${directory}: ${remaining.message}`)
   return found.map(({ message }) => message)
@@ -163,6 +161,7 @@ type LevelConstructor = new (...parameters: ConstructorParameters<HookedLevel>) 
 const defineStoreLevel = (): LevelConstructor =>
   class StoreLevel extends loadLevel() implements VerifiesTables {
     correctedAtOpen: readonly string[] = []
+    bytesVerifiedAtOpen = 0
     readonly #clock = createRealClock()
     #modes: LevelModes | undefined
 
@@ -170,7 +169,10 @@ const defineStoreLevel = (): LevelConstructor =>
       const foreign = await checkLevelDirectory(this.location, () => isLocked(this.location))
       createDirectory(this.location)
       checkFreeDescriptors(this.location)
-      this.correctedAtOpen = await requireIntactTables(this.location)
+      this.correctedAtOpen = await requireIntactTables(this.location, async bytes => {
+        this.bytesVerifiedAtOpen += bytes
+        await nextTurn()
+      })
       this.#modes = await LevelModes.before(this.location)
       await whileHidden(this.location, foreign, () => super._open(options))
       await this.#modes.start()

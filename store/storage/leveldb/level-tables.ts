@@ -29,6 +29,8 @@ export type Pace = (bytes: number) => Promise<void>
 export interface VerifiesTables {
   /** Describes the flipped bits that were corrected when the database was opened. */
   readonly correctedAtOpen: readonly string[]
+  /** Grows while the database opens. */
+  readonly bytesVerifiedAtOpen: number
   verifyTables(pace: Pace): Promise<TableDamage[]>
 }
 

@@ -5,11 +5,14 @@
  */
 import { MemoryLevel } from 'memory-level'
 import { type Database, SeededRandom, type StorageFactory } from '../../../membership/environment/index.ts'
+import { compactable } from '../../storage/database/compactor.ts'
 import { checkDatabase, selfTestStorage } from '../../storage/directory/self-test.ts'
+import { recordsOf } from '../../storage/reads/record-source.ts'
 import { type Filled, withDefaults } from '../../../membership/base/index.ts'
 import { optionChecks } from '../../validation.ts'
 import { type Check, runChecks } from './check.ts'
 import { expect } from './expect.ts'
+import { runNodeOn } from './storage-node.ts'
 import type { Supervisor } from './supervisor.ts'
 
 /** Options for `checkStorage`. */
@@ -36,8 +39,11 @@ const LARGE_VALUE_BYTES = 4 * 1024 * 1024
 /** Exceeds the key limit of engines that have one, which is the only way for the suite to make a batch fail. */
 const HUGE_KEY_BYTES = 70_000
 const REOPENINGS = 5
+const CONCURRENT_CALLS = 16
 
 type Entries = readonly (readonly [Uint8Array, Uint8Array | undefined])[]
+
+type Operation = { type: 'put'; key: Uint8Array; value: Uint8Array } | { type: 'del'; key: Uint8Array }
 
 const bytes = (text: string): Buffer => Buffer.from(text)
 const texts = (entries: Entries): string[] =>
@@ -45,7 +51,37 @@ const texts = (entries: Entries): string[] =>
 const all = async (database: Database, range: object = {}): Promise<string[]> =>
   texts(await database.iterator<Uint8Array, Uint8Array>({ ...range, ...BYTES }).all())
 
+async function writeChained(database: Database, operations: readonly Operation[], options: object): Promise<void> {
+  const batch = database.batch()
+  for (const operation of operations) {
+    if (operation.type === 'put') batch.put(operation.key, operation.value, BYTES)
+    else batch.del(operation.key, BYTES)
+  }
+  await batch.write(options)
+}
+
+/** Reads a range in each of the ways that a node uses. */
+async function readEveryWay(database: Database, range: object, pageSize: number): Promise<object> {
+  const iterate = (options: object = {}) =>
+    database.iterator<Uint8Array, Uint8Array>({ ...range, ...BYTES, ...options })
+  const hex = (key: Uint8Array): string => Buffer.from(key).toString('hex')
+  const [single, paged]: [Uint8Array, Uint8Array][][] = [[], []]
+  for await (const entry of iterate()) single!.push(entry)
+  const pages = iterate({ highWaterMarkBytes: 1, fillCache: false })
+  for (let page; paged!.length <= single!.length && (page = await pages.nextv(pageSize)).length > 0; )
+    paged!.push(...page)
+  await pages.close()
+  return {
+    all: await all(database, range),
+    next: texts(single!),
+    nextv: texts(paged!),
+    keys: (await database.keys<Uint8Array>({ ...range, keyEncoding: 'view' }).all()).map(hex),
+    withoutValues: (await iterate({ values: false }).all()).map(([key]) => hex(key))
+  }
+}
+
 let runs = 0
+const newPlace = (directory: string): string => `${directory}/${process.pid}-${++runs}`
 
 /** Gives a rule its own directories, and closes the databases that it leaves open. */
 async function withDatabases(
@@ -53,7 +89,7 @@ async function withDatabases(
   supervisor: Supervisor,
   run: (open: (name: string) => Promise<Database>) => Promise<void>
 ): Promise<void> {
-  const place = `${directory}/${process.pid}-${++runs}`
+  const place = newPlace(directory)
   await run(async name => {
     const database = storage(`${place}-${name}`)
     checkDatabase(database, name)
@@ -88,7 +124,7 @@ class RandomInputs {
     }
   }
 
-  operations(step: number): ({ type: 'put'; key: Uint8Array; value: Uint8Array } | { type: 'del'; key: Uint8Array })[] {
+  operations(step: number): Operation[] {
     return Array.from({ length: 1 + this.below(5) }, (_, index) =>
       this.below(3) === 0
         ? { type: 'del', key: this.key() }
@@ -119,19 +155,24 @@ export const STORAGE_CHECKS: readonly Check<StorageSetting>[] = [
             const [choice, range] = [inputs.below(10), inputs.range()]
             if (choice < 4) {
               const operations = inputs.operations(step)
-              for (const each of [database, model])
-                await each.batch(operations, { ...BYTES, sync: step % 16 === 0 } as object)
+              const options = { ...BYTES, sync: step % 16 === 0 }
+              await model.batch(operations, options)
+              if (choice < 2) await database.batch(operations, options)
+              else await writeChained(database, operations, options)
             } else if (choice === 4) {
               for (const each of [database, model]) await each.clear({ ...range, keyEncoding: 'view' })
             } else if (choice < 8) {
-              expect(await all(database, range), `the entries of the range ${JSON.stringify(range)}`).toEqual(
-                await all(model, range)
-              )
+              const pageSize = 1 + inputs.below(8)
+              expect(
+                await readEveryWay(database, range, pageSize),
+                `the entries of the range ${JSON.stringify(range)}`
+              ).toEqual(await readEveryWay(model, range, pageSize))
             } else {
               const keys = [inputs.key(), inputs.key(), inputs.key()]
               const read = async (from: Database): Promise<string[]> => {
                 const values = (await from.getMany(keys, BYTES)) as (Uint8Array | undefined)[]
-                return texts(keys.map((key, index) => [key, values[index]] as const))
+                values.push((await from.get(keys[0]!, BYTES)) as Uint8Array | undefined)
+                return texts(values.map((value, index) => [keys[index % keys.length]!, value] as const))
               }
               expect(await read(database), 'the values of three keys').toEqual(await read(model))
             }
@@ -223,6 +264,48 @@ export const STORAGE_CHECKS: readonly Check<StorageSetting>[] = [
         await database.close()
         expect((await all(await open('iterating'))).length, 'number of entries after reopening').toBe(10)
       })
+  },
+  {
+    name: 'keeps all of many concurrent writes, while several iterators are open',
+    run: (setting, supervisor) =>
+      withDatabases(setting, supervisor, async open => {
+        const database = await open('concurrent')
+        const entries = Array.from(
+          { length: CONCURRENT_CALLS },
+          (_, index) => [Buffer.of(1, index), Buffer.of(index)] as const
+        )
+        const iterators = entries.map(() => database.iterator(BYTES))
+        await Promise.all(iterators.map(iterator => iterator.nextv(1)))
+        await Promise.all(
+          entries.map(([key, value]) => writeChained(database, [{ type: 'put', key, value }], { sync: true }))
+        )
+        await Promise.all(iterators.map(iterator => iterator.close()))
+        expect(await all(database), 'the entries').toEqual(texts(entries))
+      })
+  },
+  {
+    name: 'has a working getSync, approximateSize and compactRange, if it offers them',
+    run: (setting, supervisor) =>
+      withDatabases(setting, supervisor, async open => {
+        const database = await open('optional')
+        const [key, absent] = [bytes('key'), bytes('last')]
+        await database.put(key, bytes('value'), BYTES)
+        const { getSync } = recordsOf(database)
+        if (getSync !== undefined) {
+          expect(getSync(absent), 'the result of getSync for an absent key').toBe(undefined)
+          expect(texts([[key, getSync(key)]]), 'the result of getSync').toEqual(await all(database))
+        }
+        const able = compactable(database)
+        if (able === undefined) return
+        const size = await able.approximateSize(key, absent, { keyEncoding: 'view' })
+        expect(size >= 0, 'approximateSize resolves to a number of bytes').toBe(true)
+        await able.compactRange(key, absent, { keyEncoding: 'view' })
+        expect(await all(database), 'the entries after compactRange').toEqual(texts([[key, bytes('value')]]))
+      })
+  },
+  {
+    name: 'runs a node that writes, reads and restarts',
+    run: ({ storage, directory }, supervisor) => runNodeOn(storage, `${newPlace(directory)}-node`, supervisor)
   }
 ]
 
@@ -240,7 +323,7 @@ export function storageSetting(storage: StorageFactory, expectations: StorageExp
 }
 
 /**
- * Runs the conformance suite for a storage plugin. It takes a few seconds.
+ * Runs the conformance suite for a storage plugin, which includes running a node on it. It takes a few seconds.
  *
  * The suite cannot verify that a write with `sync` has reached the disk. To test that, cut the machine's power
  * during writes, or trace its system calls. Killing the process tests only crash recovery.

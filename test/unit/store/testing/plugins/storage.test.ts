@@ -72,6 +72,17 @@ function remembering(make: new (options: object) => object): StorageFactory {
   }
 }
 
+/** Like `remembering`, with some members replaced. */
+const altered = (members: (database: Database) => object): StorageFactory =>
+  remembering(
+    class extends Memory {
+      constructor(options: object) {
+        super(options)
+        Object.assign(this, members(this))
+      }
+    }
+  )
+
 const one = new Memory({ storeEncoding: 'view', keyEncoding: 'view', valueEncoding: 'view' })
 
 const FLAWS: readonly (readonly [what: string, rejectedBy: RegExp, storage: StorageFactory])[] = [
@@ -194,6 +205,67 @@ const FLAWS: readonly (readonly [what: string, rejectedBy: RegExp, storage: Stor
         }
       }
     )
+  ],
+  [
+    'drops the deletions of a chained batch',
+    /reference model/,
+    altered(database => {
+      const batch = database.batch.bind(database) as (...given: unknown[]) => object
+      const keep = function (this: object): object {
+        return this
+      }
+      return {
+        batch: (...given: unknown[]) => (given.length > 0 ? batch(...given) : Object.assign(batch(), { del: keep }))
+      }
+    })
+  ],
+  [
+    'ends an iterator at highWaterMarkBytes',
+    /reference model/,
+    remembering(
+      class extends Memory {
+        override _iterator(range: Range): object {
+          const iterator = super._iterator(range)
+          return 'highWaterMarkBytes' in range ? Object.assign(iterator, { _nextv: async () => [] }) : iterator
+        }
+      }
+    )
+  ],
+  [
+    'refuses a write while another is in progress',
+    /concurrent writes/,
+    remembering(
+      class extends Memory {
+        #isWriting = false
+        override async _batch(...parameters: Parameters<Hooks['_batch']>): Promise<void> {
+          if (this.#isWriting) throw new Error('cannot start a transaction within a transaction')
+          this.#isWriting = true
+          await super._batch(...parameters)
+          this.#isWriting = false
+        }
+      }
+    )
+  ],
+  ['declares a getSync that finds nothing', /if it offers them/, altered(() => ({ getSync: () => undefined }))],
+  [
+    'has a compactRange that wants a callback',
+    /if it offers them/,
+    altered(() => ({
+      approximateSize: async () => 0,
+      compactRange: (_start: unknown, _end: unknown, _options: unknown, done: () => void) => done()
+    }))
+  ],
+  ['is a wrapper without supports', /runs a node/, altered(() => ({ supports: undefined }))],
+  [
+    'reads only a few keys at once',
+    /runs a node/,
+    altered(database => {
+      const getMany = database.getMany.bind(database)
+      return {
+        getMany: (keys: Uint8Array[], options: object) =>
+          keys.length > 20 ? Promise.reject(new Error('too many variables')) : getMany(keys, options)
+      }
+    })
   ]
 ]
 
@@ -212,9 +284,16 @@ describe('the suite rejects', () => {
     await checkStorage(remembering(Memory))
   })
 
+  test.each([undefined, () => ({ get: () => new Promise(() => {}) })])(
+    'nothing for a sublevel() of %o',
+    async sublevel => {
+      await checkStorage(altered(() => ({ sublevel })))
+    }
+  )
+
   test('a broken storage with an error that lists the violations', async () => {
     await expect(checkStorage(() => one)).rejects.toThrow(
-      /^the storage plugin violates \d of 8 rules:\n(.*\n)*- keeps directories separate\n {2}the entries of the other directory: expected \[\], got \[.*\]/
+      /^the storage plugin violates \d of 11 rules:\n(.*\n)*- keeps directories separate\n {2}the entries of the other directory: expected \[\], got \[.*\]/
     )
   })
 })
