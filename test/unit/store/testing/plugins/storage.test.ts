@@ -78,7 +78,7 @@ const altered = (members: (database: Database) => object): StorageFactory =>
     class extends Memory {
       constructor(options: object) {
         super(options)
-        Object.assign(this, members(this))
+        Object.assign(this, members(this as unknown as Database))
       }
     }
   )
