@@ -54,7 +54,7 @@ export interface Health {
    * - `degraded`: every partition has a majority, but something needs attention or time.
    * - `unavailable`: some keys cannot be read or written.
    * - `waiting`: the cluster is still forming, and stores nothing yet.
-   * - `unknown`: no node responded.
+   * - `unknown`: no node responded, or the caller reaches too few nodes to tell.
    */
   readonly state: 'healthy' | 'degraded' | 'unavailable' | 'waiting' | 'unknown'
   /** One line that says either that the cluster is healthy, or what is wrong and what that means for clients. */

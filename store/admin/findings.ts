@@ -32,6 +32,8 @@ import type { NodeStatus } from './status.ts'
 export interface Finding {
   readonly kind: /** None of the queried nodes responded. */
     | 'no-answer'
+    /** The caller cannot reach members that another member reaches. */
+    | 'out-of-reach'
     /** Nodes have different configurations or placements, or belong to different clusters. */
     | 'conflict'
     /** A node has not joined yet. */

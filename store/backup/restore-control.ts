@@ -73,8 +73,10 @@ export class RestoreControl {
     const { runner, clock } = this.#client
     const { deadlineMs, signal } = this.#options
     for (; ; this.#member++) {
-      const { members } = runner.router
-      const address = members[this.#member % members.length]!
+      const { members, seeds } = runner.router
+      // Behind a tunnel, only a seed responds.
+      const nodes = [...new Set([members[0]!, ...seeds, ...members])]
+      const address = nodes[this.#member % nodes.length]!
       const options = { deadlineMs: Math.min(deadlineMs, MEMBER_TIMEOUT_MS), signal }
       try {
         const status = await runner.ask(address, { kind: 'configure', change }, options)

@@ -16,7 +16,7 @@ import { SnapshotPages } from '../client/snapshot/reads.ts'
 import { takeSnapshot } from '../client/snapshot/take.ts'
 import { StoreError } from '../errors.ts'
 import { tagOfRange } from '../protocol/key-range.ts'
-import { SNAPSHOT_LOST_ADVICE } from '../protocol/snapshot-messages.ts'
+import { SNAPSHOT_LOST_ADVICE, SNAPSHOT_NEEDS_LEADERS } from '../protocol/snapshot-messages.ts'
 
 const ITEMS_AT_ONCE = 1000
 /** After losing this many snapshots, an export continues without one. */
@@ -97,9 +97,10 @@ export class Exporter {
   }
 
   #giveUpMoment(reason: string): void {
+    const where = reason.includes(SNAPSHOT_NEEDS_LEADERS) ? 'on a machine that reaches every node' : 'again'
     if (this.#isConsistent)
       this.#options.warn(
-        `${reason}. The export continues, but its records may be from different moments: run it again if you need one moment`
+        `${reason}. The export continues, but its records may be from different moments: run it ${where} if you need one moment`
       )
     this.#isConsistent = false
   }

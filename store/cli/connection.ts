@@ -1,6 +1,6 @@
 /**
  * Connects CLI commands to a cluster. Data commands use a client. Admin commands query individual nodes, which need not
- * have joined yet.
+ * have joined yet. The status of a member that this machine cannot reach comes from a node that it does reach.
  *
  * Owns: the connections, for the duration of each call.
  */
@@ -15,21 +15,28 @@ import type { ClusterView } from '../protocol/client-messages.ts'
 import { StoreError } from '../errors.ts'
 import type { NodeReport } from '../admin/cluster-health.ts'
 import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
+import type { StatusReport } from '../admin/member-states.ts'
 import type { Survey } from '../admin/survey.ts'
 import type { NodeExplanation, NodeStatus } from '../admin/status.ts'
-import { type Arguments, DEFAULT_ADDRESS, type Terminal } from './command.ts'
-import { parseToken } from './options/access.ts'
+import { describeOutOfReach, OUT_OF_REACH_ADVICE, reachesMore } from '../admin/reach.ts'
+import { type Arguments, DEFAULT_ADDRESS, type Terminal, withAdvice } from './command.ts'
+import type { ReportOfNode } from './node-report.ts'
+import { parseMonitorToken, parseToken } from './options/access.ts'
 import { parseTls } from './options/tls.ts'
 import { unlessRefused, WaitNotice } from './refusal.ts'
 
 /** The nodes to contact and how to connect to them. */
 export interface ClusterTarget {
   readonly nodes: readonly string[]
+  /** The addresses that the user gave. They stay the same when a command turns to other `nodes`. */
+  readonly named?: readonly string[]
   readonly deadlineMs: number
   /** Only present on a terminal. */
   readonly notice?: WaitNotice | undefined
   readonly tls?: TlsSource | undefined
   readonly token?: TokenSource | undefined
+  /** A token that may be sent without encryption. */
+  readonly monitorToken?: TokenSource | undefined
 }
 
 /**
@@ -41,10 +48,12 @@ export function parseTarget(given: Arguments, terminal: Terminal): ClusterTarget
   const deadlineMs = given.time('deadline', 'deadline-ms')
   return {
     nodes,
+    named: nodes,
     deadlineMs: callDeadlineMs({ deadlineMs }, 10_000),
     notice: terminal.interactiveErrors === true ? new WaitNotice(nodes, line => terminal.error(line)) : undefined,
     tls: parseTls(given),
-    token: parseToken(given)
+    token: parseToken(given),
+    monitorToken: parseMonitorToken(given)
   }
 }
 
@@ -164,13 +173,91 @@ export async function withRunner<T>(
   }
 }
 
-/** Fetches each node's status, after applying `change` if given. Nodes that are still joining also respond. */
+/** Fetches each node's status from that node. Nodes that are still joining also respond. */
+export const fetchOwnStatuses = (nodes: readonly string[], target: ClusterTarget): Promise<NodeResult<NodeStatus>[]> =>
+  queryNodes<NodeStatus>(nodes, target, { kind: 'status' })
+
+/** The addresses at which nothing has responded, not even with a refusal. */
+export const silentIn = (reports: readonly (NodeResult<unknown> | NodeReport)[]): string[] =>
+  reports.flatMap(report => ('error' in report && report.error.code === 'STORE_DEADLINE_EXCEEDED' ? [report.node] : []))
+
+/** A named node that reaches members which this machine does not reach. */
+export interface Witness {
+  readonly node: string
+  /** Those members. Without a `report`, some of them may really be down. */
+  readonly outOfReach: readonly string[]
+  /** Undefined if the node does not serve its report to this command. */
+  readonly report: ReportOfNode | undefined
+}
+
+/**
+ * Asks the named nodes about members that have not responded to this command.
+ * @returns the statuses that they provide, by advertised address, and a witness if there is a sign that other members
+ * are running
+ */
+async function askNamedNodes(
+  silent: readonly string[],
+  target: ClusterTarget
+): Promise<{ readonly statuses: readonly StatusReport[]; readonly witness?: Witness }> {
+  const named = target.named?.filter(node => !silent.includes(node)) ?? []
+  if (silent.length === 0 || named.length === 0) return { statuses: [] }
+  // Earlier statuses do not show the failures that were detected while this command waited for the silent members.
+  const brief = { ...target, nodes: [], deadlineMs: Math.min(target.deadlineMs, STATUS_TIMEOUT_MS) }
+  const responses = (await fetchOwnStatuses(named, brief)).filter(response => 'status' in response)
+  const statuses = responses.map(({ status }) => ({ node: status.address, status }))
+  const others = silent.filter(member => statuses.every(({ node }) => node !== member))
+  const verdicts = statuses.map(({ status }) => reachesMore(status, status.members - others.length))
+  const index = verdicts.includes(true) ? verdicts.indexOf(true) : verdicts.indexOf(undefined)
+  if (others.length === 0 || index < 0) return { statuses }
+  const { node } = responses[index]!
+  const report = await (await import('./node-report.ts')).fetchReportOfNode(node, target)
+  if (report === undefined)
+    return verdicts[index] === true ? { statuses, witness: { node, outOfReach: others, report } } : { statuses }
+  const outOfReach = others.filter(member => report.statuses.some(({ node }) => node === member))
+  if (outOfReach.length === 0) return { statuses }
+  return { statuses: [...statuses, ...report.statuses], witness: { node, outOfReach, report } }
+}
+
+/** Returns a named node that reaches some of the members that have not responded to this command, if there is one. */
+export const findWitness = async (silent: readonly string[], target: ClusterTarget): Promise<Witness | undefined> =>
+  (await askNamedNodes(silent, target)).witness
+
+/** Like `findWitness`, for all members. @throws {StoreError} STORE_NO_SEED if no named node responds */
+export async function findMembersOutOfReach(target: ClusterTarget): Promise<Witness | undefined> {
+  const members = Object.values((await fetchView(target)).addresses).sort()
+  const brief = { ...target, deadlineMs: Math.min(target.deadlineMs, STATUS_TIMEOUT_MS) }
+  return await findWitness(silentIn(await fetchOwnStatuses(members, brief)), target)
+}
+
+/** The error for a command that needs a connection of its own to the members that are out of reach. */
+const outOfReachError = ({ node, outOfReach }: Witness): StoreError =>
+  withAdvice(new StoreError('STORE_DEADLINE_EXCEEDED', describeOutOfReach(outOfReach, node)), OUT_OF_REACH_ADVICE)
+
+export const isOutOfReach = (error: Error): boolean => 'next' in error && error.next === OUT_OF_REACH_ADVICE
+
+/**
+ * Fetches each node's status, after applying `change` if given. Nodes that are still joining also respond. The status
+ * of a member that only other nodes reach has no `inventory`.
+ */
 export async function fetchStatuses(
   nodes: readonly string[],
   target: ClusterTarget,
   change?: ChangeBody
 ): Promise<NodeResult<NodeStatus>[]> {
-  return await queryNodes<NodeStatus>(nodes, target, change ?? { kind: 'status' })
+  if (change !== undefined) return await queryNodes<NodeStatus>(nodes, target, change)
+  const results = await fetchOwnStatuses(nodes, target)
+  const silent = silentIn(results)
+  if (silent.every(node => target.named?.includes(node))) return results
+  const { statuses, witness } = await askNamedNodes(silent, target)
+  return results.map(result => {
+    const { node } = result
+    if (!silent.includes(node)) return result
+    const isOutOfReach = witness?.outOfReach.includes(node) === true
+    return (
+      statuses.find(report => report.node === node) ??
+      (isOutOfReach ? { node, error: outOfReachError(witness) } : result)
+    )
+  })
 }
 
 /** The statuses of the nodes that have responded. */
@@ -188,7 +275,10 @@ export async function respondingStatuses(
 
 /** Fetches each node's survey of its partitions. @throws {StoreError} if any node does not respond */
 export async function fetchSurveys(nodes: readonly string[], target: ClusterTarget): Promise<Survey[]> {
-  return (await queryNodes<Survey>(nodes, target, { kind: 'survey' })).map(unwrap)
+  const results = await queryNodes<Survey>(nodes, target, { kind: 'survey' })
+  const witness = await findWitness(silentIn(results), target)
+  if (witness !== undefined) throw outOfReachError(witness)
+  return results.map(unwrap)
 }
 
 /** Like `fetchStatuses` for the `--node` addresses, but throws the first error instead of returning it. */

@@ -1,14 +1,18 @@
 /** Explains a stalled or paused rebalance to the operator of a command that waits for it. */
+import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
 import { type Finding, pausedRebalance, rebalanceProgress } from '../admin/findings.ts'
 import { movementOf } from '../admin/movement.ts'
+import { OUT_OF_REACH_ADVICE } from '../admin/reach.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import { StoreError } from '../errors.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
-import type { Terminal } from './command.ts'
-import { type ClusterTarget, respondingStatuses } from './connection.ts'
+import { type Terminal, withAdvice } from './command.ts'
+import { type ClusterTarget, fetchStatuses, isOutOfReach, respondingStatuses, statusesIn } from './connection.ts'
 
 /** The minimum interval between two queries of all members. */
 const QUERY_MS = 5000
+/** A command stops waiting after this many queries in a row that have missed a running member. */
+const BLIND_QUERIES_MAX = 5
 
 export class StallWatch {
   readonly #addresses: ClusterView['addresses']
@@ -16,6 +20,7 @@ export class StallWatch {
   /** The reasons that have been printed. */
   readonly #printed = new Set<string>()
   #queriedAt = performance.now()
+  #blindQueries = 0
 
   /** @param terminal undefined to print nothing */
   constructor({ addresses }: Pick<ClusterView, 'addresses'>, terminal: Pick<Terminal, 'error'> | undefined) {
@@ -33,6 +38,19 @@ export class StallWatch {
     if (stall !== undefined && movementOf(statuses).moving.length === 0)
       throw new StoreError('STORE_CHANGE_REFUSED', `${stall.message}; ${stall.next}`, { definite: false })
     this.#print(statuses.filter(status => !damaged.includes(status)))
+  }
+
+  /**
+   * Fetches the statuses of the members that respond, for a command that needs all of them to see the end.
+   * @throws {StoreError} STORE_DEADLINE_EXCEEDED if a member stays out of reach although it is running
+   */
+  async statusesOf(members: readonly string[], target: ClusterTarget): Promise<NodeStatus[]> {
+    const results = await fetchStatuses(members, { ...target, deadlineMs: STATUS_TIMEOUT_MS })
+    const error = results.flatMap(result => ('error' in result ? [result.error] : [])).find(isOutOfReach)
+    this.#blindQueries = error === undefined ? 0 : this.#blindQueries + 1
+    if (this.#blindQueries < BLIND_QUERIES_MAX) return statusesIn(results)
+    const message = `the rebalance continues, but cannot be followed: ${error!.message}`
+    throw withAdvice(new StoreError('STORE_DEADLINE_EXCEEDED', message, { definite: false }), OUT_OF_REACH_ADVICE)
   }
 
   /** Now and then, prints the stalls of all members. A draining node also waits for partitions that others lead. */

@@ -79,6 +79,7 @@ export class ClusterCheck {
   readonly #unverified = new Map<string, string>()
   #progress: Pick<CheckProgress, 'phase' | 'done' | 'total'> = { phase: 'files', done: 0, total: 0 }
   #bytes = 0
+  #hasSilentNodes = false
 
   constructor(components: CheckComponents, options: ClusterCheckOptions & { readonly deadlineMs: number }) {
     this.#components = components
@@ -95,9 +96,10 @@ export class ClusterCheck {
       node,
       reason
     }))
+    const unled = `it has no leader${this.#hasSilentNodes ? ' that responds to this client' : ''}`
     for (let partition = 0; partition < partitions; partition++) {
       const result = this.#results.get(partition)
-      if (result?.outcome !== 'checked') unchecked.push({ partition, reason: result?.reason ?? 'it has no leader' })
+      if (result?.outcome !== 'checked') unchecked.push({ partition, reason: result?.reason ?? unled })
     }
     const damage = [...this.#damage.values()].map(found =>
       this.#isReplaced(found) && unchecked.length === 0 ? { ...found, state: 'repaired' as const } : found
@@ -199,6 +201,7 @@ export class ClusterCheck {
         status = (await runner.ask(address, { kind: 'scrub', job }, { deadlineMs, signal })) as ScrubJobStatus
       } catch (error) {
         if (!(error instanceof StoreError) || !NODE_ERRORS.has(error.code)) throw error
+        this.#hasSilentNodes ||= error.code === 'STORE_DEADLINE_EXCEEDED'
         return error.message
       }
       for (const result of status.results) onResult(result)

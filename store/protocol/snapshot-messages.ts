@@ -15,6 +15,9 @@ const { bytes, flag, integer, list, natural, object, optional, refine, union } =
 /** Ends the message of a SNAPSHOT_LOST error. An export removes it, so it must match what 0.2.0 nodes send. */
 export const SNAPSHOT_LOST_ADVICE = '. Take a new snapshot'
 
+/** Part of the message of a SNAPSHOT_FAILED error that is caused by the client's place in the network. */
+export const SNAPSHOT_NEEDS_LEADERS = 'a snapshot needs a direct connection to every leader'
+
 export const SNAPSHOT_LIMITS = Object.freeze({
   /** A hold expires after this time, unless a client with a slow network requests more. */
   holdMs: 250,

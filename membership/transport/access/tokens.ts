@@ -82,6 +82,12 @@ function checkedToken(text: unknown): SplitToken {
 export const readFixedToken = (source: string): SplitToken =>
   checkedToken(source.startsWith(FILE_PREFIX) ? readCredentialFile(source.slice(FILE_PREFIX.length)) : source)
 
+/** Returns the current token of a source as the text for an HTTP header. @throws {Error} as `readToken` */
+export async function readTokenText(source: TokenSource): Promise<string> {
+  const { claims, signature } = await readToken(source)
+  return `${TOKEN_PREFIX}${claims}.${Buffer.from(signature).toString()}`
+}
+
 /** Returns the current token of a source. @throws {Error} as `checkedToken`, or the error of the user's function */
 export const readToken = async (source: TokenSource): Promise<SplitToken> =>
   typeof source === 'string' ? readFixedToken(source) : checkedToken(await source())

@@ -1,10 +1,14 @@
 /** `coterie backup` and `coterie restore`. */
-import { count, duration, size } from '../../../membership/base/index.ts'
+import { count, duration, JointSignal, size } from '../../../membership/base/index.ts'
+import { createSystemClock, delay } from '../../../membership/environment/index.ts'
+import { describeOutOfReach, OUT_OF_REACH_ADVICE } from '../../admin/reach.ts'
 import type { BackupSummary } from '../../backup/check.ts'
 import { type BackupDamage, BackupDamagedError, describeFile } from '../../backup/damage.ts'
 import type { BackupProgress, ProgressListener } from '../../backup/progress.ts'
 import type { RestoreResult } from '../../backup/restore.ts'
 import { StoreError } from '../../errors.ts'
+import type { ClusterView } from '../../protocol/client-messages.ts'
+import { SNAPSHOT_NEEDS_LEADERS } from '../../protocol/snapshot-messages.ts'
 import {
   type Arguments,
   CLIENT_OPTIONS,
@@ -16,7 +20,7 @@ import {
   UsageError,
   withAdvice
 } from '../command.ts'
-import { parseTarget, withBytesClient } from '../connection.ts'
+import { type ClusterTarget, findMembersOutOfReach, parseTarget, withBytesClient } from '../connection.ts'
 import { fitLine, percentOf, ProgressBar } from '../progress-bar.ts'
 import { jsonLine } from '../text.ts'
 
@@ -69,9 +73,14 @@ export const backupCommand: CliCommand = {
     if (given.flag('check')) return await check(directory, given, terminal)
     const options = { ...sharedOptions(given), from: given.text('from') }
     const { backup } = await import('../../backup/backup.ts')
-    const { result, elapsedMs } = await withBytesClient(parseTarget(given, terminal), db =>
-      withProgress(terminal, progress => backup(db, directory, { ...options, ...progress })).catch((error: unknown) => {
+    const target = parseTarget(given, terminal)
+    const { result, elapsedMs } = await withBytesClient(target, db =>
+      withProgress(terminal, progress =>
+        unlessTunnelled(target, db.view!, progress, watched => backup(db, directory, { ...options, ...watched }))
+      ).catch((error: unknown) => {
         if (codeOf(error) === 'STORE_WRONG_CLUSTER') throw withAdvice(error as Error, 'run the command without --from')
+        if (codeOf(error) === 'SNAPSHOT_FAILED' && (error as Error).message.includes(SNAPSHOT_NEEDS_LEADERS))
+          throw withAdvice(error as Error, OUT_OF_REACH_ADVICE)
         throw resumable(error, 'run the same command again to resume the backup')
       })
     )
@@ -83,6 +92,51 @@ export const backupCommand: CliCommand = {
             `transferred ${size(result.transferredBytes)}, wrote ${size(result.writtenBytes)}`
     )
     return EXIT.ok
+  }
+}
+
+interface Supervision {
+  readonly signal: AbortSignal
+  readonly onProgress: ProgressListener
+}
+
+/**
+ * Runs a backup. If it has not begun within the timeout for connecting, and this machine reaches only the named nodes
+ * of a running cluster, it fails then, and not at the much later deadline of its snapshot.
+ */
+async function unlessTunnelled<Result>(
+  target: ClusterTarget,
+  { addresses }: ClusterView,
+  { signal, onProgress }: Supervision,
+  work: (supervision: Supervision) => Promise<Result>
+): Promise<Result> {
+  const [begun, tunnelled] = [new AbortController(), new AbortController()]
+  const watch = async (): Promise<void> => {
+    await delay(createSystemClock(), target.deadlineMs, begun.signal)
+    const witness = begun.signal.aborted ? undefined : await findMembersOutOfReach(target)
+    if (witness === undefined || begun.signal.aborted) return
+    if (witness.outOfReach.length + target.nodes.length < Object.keys(addresses).length) return
+    const message = `${describeOutOfReach(witness.outOfReach, witness.node)}, and ${SNAPSHOT_NEEDS_LEADERS}`
+    tunnelled.abort(new StoreError('SNAPSHOT_FAILED', message))
+  }
+  watch().catch((error: unknown) => {
+    // The backup reports an outage itself.
+    if (!(error instanceof StoreError)) tunnelled.abort(error)
+  })
+  try {
+    return await new JointSignal([signal, tunnelled.signal]).during(joint =>
+      work({
+        signal: joint,
+        onProgress: progress => {
+          begun.abort()
+          onProgress(progress)
+        }
+      })
+    )
+  } catch (error) {
+    throw tunnelled.signal.aborted ? tunnelled.signal.reason : error
+  } finally {
+    begun.abort()
   }
 }
 
@@ -181,7 +235,7 @@ export function progressText({ phase, keys, bytes, fraction, leftMs }: BackupPro
 /** Runs `work` with a listener for its progress, and with the signal that Ctrl-C aborts. */
 async function withProgress<Result>(
   terminal: Terminal,
-  work: (options: { readonly signal: AbortSignal; readonly onProgress: ProgressListener }) => Promise<Result>
+  work: (supervision: Supervision) => Promise<Result>
 ): Promise<{ readonly result: Result; readonly elapsedMs: number }> {
   const bar = new ProgressBar(terminal, PROGRESS_LINE_MS)
   const onProgress: ProgressListener = progress => bar.show(columns => progressText(progress, columns))

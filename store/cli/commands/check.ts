@@ -1,9 +1,10 @@
 /** `coterie check`: verifies all data in the cluster now, reports damage, and waits for its repair. */
 import { binarySize, count, list, number } from '../../../membership/base/index.ts'
+import { describeOutOfReach, OUT_OF_REACH_ADVICE } from '../../admin/reach.ts'
 import { DAMAGE_ADVICE } from '../../admin/scrub-status.ts'
 import type { CheckProgress, CheckReport } from '../../client/scrub.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../command.ts'
-import { parseTarget, withClient } from '../connection.ts'
+import { findMembersOutOfReach, parseTarget, withClient, type Witness } from '../connection.ts'
 import { fitLine, ProgressBar } from '../progress-bar.ts'
 import { jsonLine } from '../text.ts'
 
@@ -33,8 +34,15 @@ function uncheckedLines({ unchecked }: CheckReport): string[] {
 }
 
 /** Describes a report that is not ok, like an error. */
-function failureOf({ damage }: CheckReport): { code: string; message: string; next: string } {
+function failureOf(
+  { damage }: CheckReport,
+  witness: Witness | undefined
+): { code: string; message: string; next: string } {
   const open = damage.filter(({ state }) => state !== 'repaired')
+  if (open.length === 0 && witness !== undefined) {
+    const message = `some data could not be checked: ${describeOutOfReach(witness.outOfReach, witness.node)}`
+    return { code: 'CHECK_INCOMPLETE', message, next: OUT_OF_REACH_ADVICE }
+  }
   if (open.length === 0) {
     const next = 'run coterie status, start the nodes that are absent, and run the check again'
     return { code: 'CHECK_INCOMPLETE', message: 'some data could not be checked', next }
@@ -55,14 +63,15 @@ export const checkCommand: CliCommand = {
   options: CLIENT_OPTIONS,
   examples: ['coterie check', 'coterie check --json'],
   async run(given, terminal) {
-    const report = await withClient(parseTarget(given, terminal), client => {
+    const target = parseTarget(given, terminal)
+    const report = await withClient(target, client => {
       const bar = new ProgressBar(terminal, PROGRESS_LINE_MS)
       return client
         .check({ onProgress: progress => bar.show(columns => fitLine(progressText(progress), columns)) })
         .finally(() => bar.close())
     })
     const { ok, partitions, keys, bytes, damage } = report
-    const failure = ok ? undefined : failureOf(report)
+    const failure = ok ? undefined : failureOf(report, await findMembersOutOfReach(target))
     if (given.flag('json')) terminal.out(jsonLine({ ...report, ...failure }))
     else {
       for (const { state, message } of damage) terminal.out(`${state}: ${message}`)

@@ -10,7 +10,7 @@ import { countUnsettled } from '../../admin/status.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { countHolders, fetchPlacement, oneNodeOf } from '../cluster-controls.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../command.ts'
-import { type ClusterTarget, parseTarget, requireStatuses, respondingStatuses } from '../connection.ts'
+import { type ClusterTarget, parseTarget, requireStatuses } from '../connection.ts'
 import { changePrinter } from '../progress-bar.ts'
 import { StallWatch } from '../stall-watch.ts'
 import { jsonLine } from '../text.ts'
@@ -52,7 +52,7 @@ async function untilSettled(
   const printProgress = changePrinter(terminal)
   for (;;) {
     const { view, placement } = await fetchPlacement(members)
-    const responding = await respondingStatuses(Object.values(view.addresses), members)
+    const responding = await stalls.statusesOf(Object.values(view.addresses), members)
     const statuses = responding.filter(status => status.epoch >= epoch)
     const left = statuses.length === 0 ? placement.partitions : countUnsettled(statuses)
     if (left <= 0) return

@@ -6,12 +6,21 @@ import { createSystemClock } from '../../../membership/environment/index.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { disagreement, type Finding, type Health, type NodeReport } from '../../admin/cluster-health.ts'
 import { STATUS_TIMEOUT_MS, plainReport, reportCluster } from '../../admin/cluster-report.ts'
+import { reportedBy, unknownHealth } from '../../admin/reach.ts'
 import { StoreError } from '../../errors.ts'
 import { isCatchingUp, type NodeStatus } from '../../admin/status.ts'
 import { count, duration } from '../../../membership/base/index.ts'
 import { accessLines } from '../access-summary.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError, withAdvice } from '../command.ts'
-import { type ClusterTarget, fetchStatuses, fetchView, parseTarget, statusesIn } from '../connection.ts'
+import {
+  type ClusterTarget,
+  fetchOwnStatuses,
+  fetchView,
+  findWitness,
+  parseTarget,
+  silentIn,
+  statusesIn
+} from '../connection.ts'
 import { SPACE_HEAD, spaceCells } from '../space-columns.ts'
 import { definitionList, table } from '../table.ts'
 import { jsonLine } from '../text.ts'
@@ -47,19 +56,28 @@ interface Inspection {
 const isAccessError = ({ code }: { readonly code: string }): boolean =>
   code === 'STORE_UNAUTHENTICATED' || code === 'STORE_FORBIDDEN'
 
-/** Queries the named nodes and then the rest of their cluster, because health depends on every member. */
+/**
+ * Queries the named nodes and then the rest of their cluster, because health depends on every member. If a named node
+ * reaches members that this machine does not, its assessment counts.
+ */
 async function inspectCluster(target: ClusterTarget): Promise<Inspection> {
-  const named = await fetchStatuses(target.nodes, target)
+  const named = await fetchOwnStatuses(target.nodes, target)
   const refusal = named.find(report => 'error' in report && isAccessError(report.error))
   if (refusal !== undefined && 'error' in refusal && named.every(report => 'error' in report)) throw refusal.error
   const others = { ...target, deadlineMs: Math.min(target.deadlineMs, STATUS_TIMEOUT_MS) }
   const { nodes, health } = await reportCluster(
     await viewOf(named, others),
     named,
-    asked => fetchStatuses(asked, others),
+    asked => fetchOwnStatuses(asked, others),
     createSystemClock()
   )
-  return { named, all: nodes, health }
+  const witness = await findWitness(silentIn(nodes), others)
+  if (witness === undefined) return { named, all: nodes, health }
+  const { node, outOfReach, report } = witness
+  if (report === undefined) return { named, all: nodes, health: unknownHealth(node, health, outOfReach) }
+  const reported = new Map(report.statuses.map(answer => [answer.node, answer]))
+  const all = nodes.map(answer => ('error' in answer ? (reported.get(answer.node) ?? answer) : answer))
+  return { named, all, health: reportedBy(node, report.health, outOfReach) }
 }
 
 const isPendingMove = ({ kind, nodes }: Finding): boolean =>
@@ -282,7 +300,7 @@ export const statusCommand: CliCommand = {
     },
     'exit-code': {
       type: 'boolean',
-      help: `exit with ${EXIT.ok} if the cluster is healthy, ${EXIT.degraded} if it is degraded, ${EXIT.unavailable} if keys are unavailable, and ${EXIT.failed} if no node responds`
+      help: `exit with ${EXIT.ok} if the cluster is healthy, ${EXIT.degraded} if it is degraded, ${EXIT.unavailable} if keys are unavailable, and ${EXIT.failed} if its health is unknown`
     }
   },
   examples: ['coterie status', 'coterie status --node 127.0.0.1:7001 --verbose', 'coterie status --wait healthy'],

@@ -11,6 +11,7 @@ import type { NodeStatus } from '../../admin/status.ts'
 import { changeOf, planUpgrade, type UpgradePlan } from '../../admin/upgrade.ts'
 import { StoreError } from '../../errors.ts'
 import { describeLevels, describeOlderNodes } from '../../protocol/levels.ts'
+import { oneNodeOf } from '../cluster-controls.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../command.ts'
 import { type ClusterTarget, fetchView, parseTarget, requireStatuses, respondingStatuses } from '../connection.ts'
 import { table } from '../table.ts'
@@ -83,7 +84,7 @@ export const upgradeCommand: CliCommand = {
     const missing = [...absent].filter(address => !members.includes(address)).sort()
     const change = dryRun ? undefined : changeOf(plan)
     if (change !== undefined) {
-      await requireStatuses({ ...target, nodes: members.slice(0, 1) }, { kind: 'configure', change })
+      await requireStatuses(await oneNodeOf(target), { kind: 'configure', change })
       await waitForLevel({ ...target, nodes: members }, plan.to)
     }
     if (given.flag('json')) {

@@ -30,16 +30,28 @@ export const CREDENTIAL_OPTIONS = Object.freeze(['token', 'token-file', 'secret-
  */
 const createOwnTokenName = (): string => `secret-file/${createSystemRandom().id().slice(0, 16)}`
 
-/**
- * Returns the token of a client command. The command line takes precedence over the environment.
- * @throws {UsageError}; {StoreError} STORE_INVALID_OPTIONS
- */
-export function parseToken(given: Arguments): TokenSource | undefined {
+/** Leaves room for clocks that differ. */
+const MONITOR_TOKEN_TTL_MS = 300_000
+
+/** The option that supplies the credentials. The command line takes precedence over the environment. */
+function credentialOption(given: Arguments): (typeof CREDENTIAL_OPTIONS)[number] | undefined {
   const set = CREDENTIAL_OPTIONS.filter(name => given.text(name) !== undefined)
   const typed = set.filter(name => given.settings.some(one => one.name === name && one.source === 'command line'))
   if (typed.length > 1)
     throw new UsageError(`--${typed[0]} and --${typed[1]} cannot be combined`, 'pass only one of them')
-  const name = typed[0] ?? set[0]
+  return typed[0] ?? set[0]
+}
+
+/** If a client command has the secret, returns a function that signs a short-lived token for reports only. */
+export function parseMonitorToken(given: Arguments): TokenSource | undefined {
+  if (credentialOption(given) !== 'secret-file') return undefined
+  const secret = `file:${given.text('secret-file')!}`
+  return () => createToken(createOwnTokenName(), { secret, monitor: true, ttlMs: MONITOR_TOKEN_TTL_MS })
+}
+
+/** Returns the token of a client command. @throws {UsageError}; {StoreError} STORE_INVALID_OPTIONS */
+export function parseToken(given: Arguments): TokenSource | undefined {
+  const name = credentialOption(given)
   if (name === undefined) return undefined
   const text = given.text(name)!
   const ownName = createOwnTokenName()

@@ -11,12 +11,13 @@
  *
  * Owns: the holds and pins of the current attempt.
  */
-import { backoff, jitter, JointSignal } from '../../../membership/base/index.ts'
+import { backoff, jitter, JointSignal, list } from '../../../membership/base/index.ts'
 import { type Address, delay } from '../../../membership/environment/index.ts'
 import { StoreError, type StoreErrorCode } from '../../errors.ts'
 import {
   type DecidedPart,
   SNAPSHOT_LIMITS,
+  SNAPSHOT_NEEDS_LEADERS,
   type SnapshotResult,
   type SnapshotStep
 } from '../../protocol/snapshot-messages.ts'
@@ -63,6 +64,23 @@ class VoidAttempt {
   }
 }
 
+/** The cluster serves some partitions only through relays, which snapshots cannot use. */
+class OutOfReach extends VoidAttempt {
+  constructor(nodes: readonly Address[]) {
+    super(
+      `this client cannot reach ${list(nodes.toSorted())}, although other nodes can, and ${SNAPSHOT_NEEDS_LEADERS}`,
+      []
+    )
+  }
+}
+
+interface Located {
+  /** The nodes that claim to lead a needed partition. */
+  readonly leaders: ReadonlySet<Address>
+  /** A duration for the hold that suits the network. */
+  readonly holdMs: number
+}
+
 interface Round {
   readonly steps: ReadonlyMap<Address, SnapshotStep>
   readonly timeoutMs: number
@@ -77,10 +95,21 @@ interface Round {
  */
 export async function takeSnapshot(runner: Runner, options: TakeOptions): Promise<PinSet> {
   const { remainingMs, signal } = options
+  let earlier: VoidAttempt | undefined
   for (let attempts = 0; ; attempts++) {
     const attempt = new SnapshotAttempt(runner, options, attempts > 0)
-    const outcome = await attempt.run().finally(() => attempt.closeLeftovers())
+    let outcome: PinSet | VoidAttempt
+    try {
+      outcome = await attempt.run()
+    } catch (error) {
+      // An attempt that the deadline cuts short sees only nodes that do not respond.
+      throw earlier instanceof OutOfReach && remainingMs() <= 1 ? failed(earlier.reason) : error
+    } finally {
+      attempt.closeLeftovers()
+    }
     if (outcome instanceof PinSet) return outcome
+    if (earlier instanceof OutOfReach && remainingMs() <= 1) throw failed(earlier.reason)
+    earlier = outcome
     const delayMs = backoff(attempts, BACKOFF_MS.start, BACKOFF_MS.max, jitter(runner.random.next(), 0.5))
     if (remainingMs() > 1) await findLeaders(runner, outcome.missing, options)
     if (remainingMs() <= delayMs) throw failed(outcome.reason)
@@ -126,9 +155,11 @@ class SnapshotAttempt {
   async run(): Promise<PinSet | VoidAttempt> {
     const { tag } = this.#options
     const unlocked = tag === undefined ? undefined : await this.#pinTag(tag)
+    if (unlocked instanceof PinSet || (unlocked !== undefined && !this.#isRetry)) return unlocked
+    const located = await this.#locate()
+    if (located instanceof OutOfReach) return located
     if (unlocked !== undefined) return unlocked
-    const { leaders, holdMs } = await this.#locate()
-    const problem = await this.#hold(leaders, holdMs)
+    const problem = await this.#hold(located)
     if (problem !== undefined) return problem
     const takenAt = this.#runner.clock.wallNow()
     await this.#release()
@@ -152,28 +183,38 @@ class SnapshotAttempt {
     return isLocked ? undefined : this.#result(takenAt)
   }
 
-  /** Returns the nodes that claim to lead a needed partition, and a duration for the hold that suits the network. */
-  async #locate(): Promise<{ leaders: Set<Address>; holdMs: number }> {
+  async #locate(): Promise<Located | OutOfReach> {
     const runner = this.#runner
     const { clock } = runner
     const unled = new Set(this.#needed)
     const leaders = new Set<Address>()
-    const startedAt = clock.now()
-    let [roundMs, holdAt] = [0, startedAt]
-    await this.#round({
-      steps: this.#toCandidates(this.#needed, { kind: 'locate' }),
-      timeoutMs: ROUND_MS.locate,
-      receive: (address, result) => {
-        if (result.kind !== 'located' || !result.partitions.some(partition => this.#needed.has(partition))) return
-        for (const partition of result.partitions) unled.delete(partition)
-        leaders.add(address)
-        roundMs = clock.now() - startedAt
-        holdAt = Math.max(holdAt, clock.now() + result.waitMs)
-      },
-      // A deposed leader may have claimed a partition before its successor has responded.
-      patienceMs: () => (unled.size > 0 ? undefined : this.#isRetry ? STRAGGLERS_MS : 0)
-    })
+    const steps = this.#toCandidates(this.#needed, { kind: 'locate' })
+    const silent = new Set(steps.keys())
+    let [roundMs, holdAt] = [0, clock.now()]
+    const locate = (steps: Round['steps'], startedAt = clock.now()): Promise<void> =>
+      this.#round({
+        steps,
+        timeoutMs: ROUND_MS.locate,
+        receive: (address, result) => {
+          silent.delete(address)
+          if (result.kind !== 'located' || !result.partitions.some(partition => this.#needed.has(partition))) return
+          for (const partition of result.partitions) unled.delete(partition)
+          leaders.add(address)
+          roundMs = Math.max(roundMs, clock.now() - startedAt)
+          holdAt = Math.max(holdAt, clock.now() + result.waitMs)
+        },
+        // A deposed leader may have claimed a partition before its successor has responded.
+        patienceMs: () => (unled.size > 0 ? undefined : this.#isRetry ? STRAGGLERS_MS : 0)
+      })
+    await locate(steps)
     await findLeaders(runner, [...unled], this.#options)
+    if (unled.size > 0 && silent.size > 0) {
+      // The partitions are served now: by new leaders, or through relays. In that case a hold would only delay writes.
+      const candidates = this.#toCandidates(unled, { kind: 'locate' })
+      await locate(new Map([...candidates].filter(([address]) => !silent.has(address))))
+      const unreached = [...candidates.keys()].filter(address => silent.has(address))
+      if (unled.size > 0 && unreached.length > 0) return new OutOfReach(unreached)
+    }
     if (holdAt - clock.now() >= this.#options.remainingMs()) throw failed(THROTTLED)
     if (holdAt > clock.now()) await delay(runner.clock, holdAt - clock.now(), this.#options.signal)
     const { holdMs, holdMsMax } = SNAPSHOT_LIMITS
@@ -181,7 +222,7 @@ class SnapshotAttempt {
   }
 
   /** Returns undefined once all needed partitions are held. */
-  async #hold(leaders: ReadonlySet<Address>, holdMs: number): Promise<VoidAttempt | undefined> {
+  async #hold({ leaders, holdMs }: Located): Promise<VoidAttempt | undefined> {
     const { clock } = this.#runner
     const { tag } = this.#options
     const tagPartition = tag === undefined ? undefined : this.#runner.router.partitionOf(tag)

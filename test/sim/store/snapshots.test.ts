@@ -448,3 +448,25 @@ describe('an export', () => {
     ])
   })
 })
+
+test.each([
+  ['the cluster', false],
+  ['a tag', true]
+])('a snapshot of %s names the leaders that only a relay reaches, and holds nothing', async (_, hasTag) => {
+  const { transport, reader, keys, addressOf, settle, taken } = await formed()
+  const cutOff = addressOf(keys[0])
+  let holds = 0
+  const reconnect = keepBack(transport, (to, { step }) => {
+    if (step?.kind === 'hold') holds++
+    return to === cutOff
+  })
+  expect(await settle(reader.get(keys[0]))).toBe('old')
+  const tag = hasTag ? keys[0] : undefined
+  await expect(taken(tag)).rejects.toMatchObject({
+    code: 'SNAPSHOT_FAILED',
+    message: expect.stringContaining(`this client cannot reach ${cutOff}, although other nodes can`) as string
+  })
+  expect(holds).toBe(0)
+  reconnect()
+  await taken(tag)
+})
