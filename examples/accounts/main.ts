@@ -27,7 +27,8 @@ const TELLER_DELAY_MS = 10
 /** Delay between two faults. */
 const FAULT_DELAY_MS = 1000
 
-const NODE = fileURLToPath(new URL('./node.js', import.meta.url))
+/** The extension is .ts or .js, like that of this file. */
+const NODE = fileURLToPath(new URL(`./node${import.meta.url.slice(-3)}`, import.meta.url))
 const directory = await mkdtemp(join(tmpdir(), 'coterie-accounts-'))
 const processes = new Map<string, ChildProcess>()
 const addresses = new Map<string, string>()

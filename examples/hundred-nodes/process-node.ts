@@ -13,7 +13,8 @@ import type { Report } from './node-host.ts'
 /** How long a child may take to exit before it is killed. */
 const CLOSE_TIMEOUT_MS = 10_000
 
-const ENTRY = fileURLToPath(new URL('./node-process.js', import.meta.url))
+/** The extension is .ts or .js, like that of this file. */
+const ENTRY = fileURLToPath(new URL(`./node-process${import.meta.url.slice(-3)}`, import.meta.url))
 
 class ProcessNode implements NodeHandle {
   readonly spec: NodeSpec

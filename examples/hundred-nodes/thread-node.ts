@@ -11,7 +11,8 @@ import { HostLink } from './host-link.ts'
 import { type NodeHandle, NodeHistory, type NodeHosts, type NodeSpec } from './node-handle.ts'
 import type { Report } from './node-host.ts'
 
-const ENTRY = new URL('./node-thread.js', import.meta.url)
+/** The extension is .ts or .js, like that of this file. */
+const ENTRY = new URL(`./node-thread${import.meta.url.slice(-3)}`, import.meta.url)
 
 class Thread {
   readonly #worker: Worker

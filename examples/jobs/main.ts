@@ -19,7 +19,8 @@ import type { Invoice, Order } from './worker.ts'
 const ORDERS = 60
 const CUSTOMERS = 20
 
-const WORKER = fileURLToPath(new URL('./worker.js', import.meta.url))
+/** The extension is .ts or .js, like that of this file. */
+const WORKER = fileURLToPath(new URL(`./worker${import.meta.url.slice(-3)}`, import.meta.url))
 const directory = await mkdtemp(join(tmpdir(), 'coterie-jobs-'))
 const processes = new Map<string, ChildProcess>()
 const addresses: string[] = []

@@ -1,15 +1,15 @@
 /**
  * Every example prints what it should, exits with code 0 and leaves nothing behind.
  *
- * Uses the built programs; `npm test` builds them first.
+ * They run as a user's copies, in TypeScript, with the built package.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { describe, expect, test } from 'vitest'
+import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { ENGINES } from '../../examples/engines/index.ts'
 import { freePorts } from '../../examples/hundred-nodes/ports.ts'
-import { runProgram } from './run-program.ts'
+import { copyExamples, runCopy, runProgram } from './run-program.ts'
 
 const EXAMPLES: Readonly<Record<string, readonly (string | RegExp)[]>> = {
   'alternate-storage': ['three nodes keep their data in memory', 'it kept its data', '100 of 100 are correct'],
@@ -59,12 +59,35 @@ const EXAMPLES: Readonly<Record<string, readonly (string | RegExp)[]>> = {
   ]
 }
 
+let project: string
+
+beforeAll(async () => {
+  project = await mkdtemp(join(tmpdir(), 'coterie-test-project-'))
+  await copyExamples(project)
+})
+
+afterAll(() => rm(project, { recursive: true }))
+
 describe('the examples', () => {
   test.each(Object.entries(EXAMPLES))('%s', async (name, expected) => {
-    const run = await runProgram(`${name}.js`)
+    const run = await runCopy(project, `${name}.ts`)
     expect(run.stderr).toBe('')
     for (const text of expected) expect(run.stdout).toMatch(text)
     expect(run).toMatchObject({ code: 0, leftBehind: [], alive: [] })
+  })
+
+  test.each([
+    ['threads', []],
+    ['processes', ['--processes']]
+  ])('hundred-nodes starts its %s', async (_name, flags) => {
+    const tiny = ['--nodes', '3', '--join', '0', '--crash', '0', '--keys', '50', '--partitions', '16']
+    const run = await runCopy(project, 'hundred-nodes/main.ts', [...tiny, ...flags])
+    expect(run.stdout).toContain('All checks passed.')
+    expect(run).toMatchObject({ code: 0, stderr: '', leftBehind: [], alive: [] })
+  })
+
+  test('start their processes when they are built, too', async () => {
+    expect(await runProgram('run.js', ['accounts'])).toMatchObject({ code: 0, stderr: '', leftBehind: [], alive: [] })
   })
 
   test('can be run by name', async () => {
@@ -94,8 +117,9 @@ describe('the examples', () => {
         )
       }
       let visited: Promise<void> | undefined
-      const run = await runProgram(
-        'http-service.js',
+      const run = await runCopy(
+        project,
+        'http-service.ts',
         ['--directory', directory, '--port', String(port), '--nodes', nodes.join()],
         (child, output) => {
           if (visited === undefined && output.includes('serving notes at'))
