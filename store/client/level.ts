@@ -116,7 +116,7 @@ function finishBeforeClosing<K, V>(client: Client<K, V>): void {
  */
 export class CoterieLevel<K = string, V = string, C = AnyCommands> extends Client<K, V, C> {
   /** The location that was passed to the constructor. */
-  readonly location: string | Seeds
+  declare readonly location: string | Seeds
 
   /**
    * @param location seeds, separated by commas and optionally followed by `/name`; or a list or function as for
@@ -138,7 +138,8 @@ export class CoterieLevel<K = string, V = string, C = AnyCommands> extends Clien
     const client = this as unknown as Client<K, V>
     explainFailedOpening(client, client)
     finishBeforeClosing(client)
-    this.location = location
+    // A subclass may have an accessor of that name.
+    if (!Reflect.has(this, 'location')) this.location = location
     if (name !== '') return Object.assign(owningSublevel(client, name, session), { location }) as this
   }
 }

@@ -90,6 +90,14 @@ test.each(['', '/named'])('the location ADDRESS%s follows the last of overlappin
   expect([db.status, db.view]).toEqual(['closed', undefined])
 })
 
+test("a subclass keeps its own location", async () => {
+  class Located extends CoterieLevel {}
+  Object.defineProperty(Located.prototype, 'location', { get: () => 'its own' })
+  const db = new Located(node.address)
+  expect(db.location).toBe('its own')
+  await db.close()
+})
+
 test.each(['', '/named'])('closing the location ADDRESS%s finishes the calls in flight', async name => {
   const db = level(node.address + name)
   expect(db.location).toBe(node.address + name)
