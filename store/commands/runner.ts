@@ -4,7 +4,8 @@
  * Commands with the same tag run one at a time. The next command starts as soon as the previous command's entry is in
  * the log, before it is committed, and reads that entry's writes (see ../replication/leader/command-reads.ts). Such
  * commands therefore never conflict, and many of them share one round trip to the followers. Commands with different
- * tags run concurrently.
+ * tags run concurrently. A command that must wait for an earlier request of its client (client-order.ts) lets the
+ * commands of other clients pass.
  *
  * If a key that a command has read changes before the command's entry is logged, the command runs again. Reruns
  * continue for `RERUN_MS`. After that the client has to retry, so that the command does not block its tag.
@@ -29,6 +30,7 @@ import { QUEUE_COMMAND } from '../protocol/queue-records.ts'
 import type { PageSpec } from '../protocol/scan-messages.ts'
 import type { ExecutedCommand, Request } from '../replication/state/host.ts'
 import { createWarnOnce, type WarnOnce } from '../warnings.ts'
+import { type ClientOrder, STILL_BEHIND } from './client-order.ts'
 import type { Command, Commands } from './command.ts'
 import { uncontained } from './containment.ts'
 import { Execution, type Outcome } from './execution.ts'
@@ -41,11 +43,12 @@ interface CommandRunnerComponents {
   readonly commands: Commands
   readonly clock: Clock
   readonly log: Log
+  readonly order: ClientOrder
   /**
    * Sends a request to a partition's replica. The response arrives at `onResponse` or `onReadResult`, with the
-   * request's ticket.
+   * request's ticket. Returns true if the request was logged at once.
    */
-  readonly apply: (partition: number, request: Request) => void
+  readonly apply: (partition: number, request: Request) => boolean
   /** Responds to a client. */
   readonly respond: (ticket: Ticket, response: ReplicaResponse) => void
   readonly epoch: () => number
@@ -97,7 +100,7 @@ const isAbandoned = ({ tickets, cancelled }: CommandJob): boolean => cancelled.s
 interface Lane {
   readonly name: string
   readonly waiting: DeadlineQueue<CommandJob>
-  /** The commands that have to run again. They go first. */
+  /** The commands that have to run again, or have waited for their client's order. They go first. */
   readonly reruns: CommandJob[]
   /** The number of its commands that have no response yet. */
   jobs: number
@@ -233,13 +236,28 @@ export class CommandRunner {
   #advance(lane: Lane): void {
     if (lane.busy || this.#stopped) return
     const now = this.#components.clock.now()
-    const job = lane.reruns[0] ?? lane.waiting.peek(now)
+    const job = this.#nextJob(lane, now)
     if (job === undefined) return
     lane.busy = true
     if (!this.#countStart(now)) return this.#ready.add(lane, now, job.deadline)
     if (!lane.waiting.delete(job)) lane.reruns.shift()
     job.rerunsEndAt ??= now + RERUN_MS
     void this.#runOnce(job).then(() => this.#release(lane))
+  }
+
+  /** Returns the first command of a lane that may run. Those before it leave the lane until it is their turn. */
+  #nextJob(lane: Lane, now: number): CommandJob | undefined {
+    const { order } = this.#components
+    for (;;) {
+      const job = lane.reruns[0] ?? lane.waiting.peek(now)
+      if (job === undefined || !order.isBehind(job)) return job
+      if (!lane.waiting.delete(job)) lane.reruns.shift()
+      order.wait(job, isDue => {
+        if (!isDue) return this.#finish(job, this.#rejection('NOT_READY', STILL_BEHIND).response)
+        lane.reruns.push(job)
+        this.#advance(lane)
+      })
+    }
   }
 
   #release(lane: Lane): void {
@@ -394,13 +412,16 @@ export class CommandRunner {
         else this.#finish(job, response)
       }
     })
-    this.#components.apply(job.scope.partition, { kind: 'write', ticket, id: job.id, operations, command })
+    const { apply, order } = this.#components
+    if (apply(job.scope.partition, { kind: 'write', ticket, id: job.id, operations, command })) order.logged(job)
+    else if (this.#replicaRequests.has(ticket)) order.delayed(job)
   }
 
   /** Reruns a command whose reads were invalidated, ahead of the other commands with its tag. */
   #rerun(job: CommandJob): void {
     if (this.#components.clock.now() >= job.rerunsEndAt!) {
       const message = `other writes keep changing the keys that the command '${job.command}' reads: make it faster, or write those keys with commands of the same tag`
+      this.#components.order.delayed(job)
       this.#finish(job, this.#rejection('STORE_OVERLOADED', message).response)
       return
     }

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { createSystemClock, silentLog } from '../../../../membership/environment/index.ts'
+import { ClientOrder } from '../../../../store/commands/client-order.ts'
 import { CommandRunner } from '../../../../store/commands/runner.ts'
 import { NO_BALLOT } from '../../../../store/log/entries.ts'
 import { encodeInput } from '../../../../store/protocol/command-outcome.ts'
@@ -18,8 +19,10 @@ test('commands with many values in their inputs wait for memory in order, and ot
       },
       clock: createSystemClock(),
       log: silentLog,
+      order: new ClientOrder(createSystemClock()),
       apply: (_partition, { kind, ticket }) => {
         if (kind === 'commandRead') runner.onReadResult(ticket, { ballot: NO_BALLOT, values: [], versions: [] })
+        return kind === 'write'
       },
       respond: () => {},
       epoch: () => 1

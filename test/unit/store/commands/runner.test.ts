@@ -8,6 +8,7 @@ import { expect, test } from 'vitest'
 import type { Clock } from '../../../../membership/environment/environment.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { Call } from '../../../../store/client/calls/call.ts'
+import { ClientOrder } from '../../../../store/commands/client-order.ts'
 import { CommandRunner, type RunRequest } from '../../../../store/commands/runner.ts'
 import type { ReplicaResponse, Ticket } from '../../../../store/replication/protocol/effects.ts'
 import { NO_BALLOT } from '../../../../store/log/entries.ts'
@@ -51,8 +52,10 @@ function runnerWith(command: (value: string | undefined) => unknown): Played {
       commands: { test: async store => command(await store.get('k')) },
       clock: { now: () => time.now, setTimer: () => () => {} } as unknown as Clock,
       log: silentLog,
+      order: new ClientOrder({ setTimer: () => () => {} }),
       apply: (_partition, request) => {
         asked.push(request)
+        return true
       },
       respond: (ticket, answer) => {
         answers.set(ticket, answer)
@@ -165,8 +168,10 @@ test('an endless loop that may have blocked the previous leader is interrupted, 
       },
       clock,
       log: silentLog,
+      order: new ClientOrder({ setTimer: () => () => {} }),
       apply: (_, request) => {
         asked.push(request)
+        return true
       },
       respond: () => {},
       epoch: () => 1

@@ -1,0 +1,186 @@
+/**
+ * Makes a node log the writes and commands of one client in the order in which the client sent them (rule S19).
+ *
+ * A client sends a small write without waiting for its earlier ones. A leader logs most writes as they arrive, but one
+ * may have to wait for a disk read or a lock, or be sent again. Such a request takes a place here, and the client's later
+ * requests for its keys wait behind it. The keys of a user's command are unknown, so it waits for every place in its tag.
+ * Requests that are logged at once take no place.
+ *
+ * Operation numbers define the order, so waiting cannot form a cycle. It is not kept if a request is refused because the
+ * node is overloaded, or if the leader changes. The records of locks, queues and services are not ordered.
+ *
+ * Owns a timer for each place whose request is waiting or has been sent back.
+ */
+import { Fifo } from '../../membership/base/index.ts'
+import { type CancelTimer, type Clock, inMicrotask, TimerSet } from '../../membership/environment/index.ts'
+import { routingKey } from '../../ring/index.ts'
+import { BUILT_IN } from '../protocol/built-in-inputs.ts'
+import type { Operation, OperationId } from '../protocol/client-messages.ts'
+import { isInternalKey } from '../protocol/internal-keys.ts'
+import { keyText } from '../protocol/key-range.ts'
+import type { ReplicaResponse } from '../replication/protocol/effects.ts'
+
+/** As long as a request waits for a lock. It is then sent back, so that requests do not pile up behind a stuck one. */
+const WAIT_MS_MAX = 2000
+/** How long a place is kept for a request that was sent back. That is four times a client's longest default backoff. */
+const RETRY_MS_MAX = 1000
+
+export const STILL_BEHIND = 'the request is waiting for an earlier write of its client to the same key'
+
+export type OrderedRequest = { readonly id: OperationId } & (
+  | { readonly operations: readonly Operation[] }
+  | { readonly command: string; readonly tag: Uint8Array }
+)
+
+/** Called with true when it is the request's turn, and with false if it must be rejected with NOT_READY. */
+type Resume = (isDue: boolean) => void
+
+interface Place {
+  readonly line: Line
+  readonly number: number
+  readonly names: QueueNames
+  /** One for each attempt of the request that is waiting. */
+  waiters: Resume[]
+  cancelTimer: CancelTimer | undefined
+}
+
+/** The places of one client. */
+interface Line {
+  readonly client: string
+  readonly places: Map<number, Place>
+  /** By key and by tag. Invariant: each is sorted by number, and not empty. */
+  readonly queues: Map<string, Place[]>
+}
+
+interface QueueNames {
+  /** The queues in which a request must be the first, and all those that list it. */
+  readonly awaited: readonly string[]
+  readonly listed: readonly string[]
+}
+
+const keyName = (key: Uint8Array): string => `k${keyText(key)}`
+const tagName = (key: Uint8Array): string => `t${keyText(routingKey(key))}`
+
+function awaitedBy(request: OrderedRequest): string[] {
+  if ('operations' in request) return request.operations.map(({ key }) => keyName(key))
+  return [request.command.startsWith(BUILT_IN) ? keyName(request.tag) : tagName(request.tag)]
+}
+
+const isFirst = ({ queues }: Line, number: number, awaited: readonly string[]): boolean =>
+  awaited.every(name => (queues.get(name)?.[0]!.number ?? number) >= number)
+
+export class ClientOrder {
+  readonly #timers: TimerSet
+  readonly #lines = new Map<string, Line>()
+  /** The places that have moved to the front of a queue. */
+  readonly #advanced = new Fifo<Place>()
+  #isStopped = false
+
+  constructor(clock: Pick<Clock, 'setTimer'>) {
+    this.#timers = new TimerSet(clock)
+  }
+
+  /** True if no request has a place. */
+  get isEmpty(): boolean {
+    return this.#lines.size === 0
+  }
+
+  /** True if the request must `wait`. */
+  isBehind(request: OrderedRequest): boolean {
+    const line = this.isEmpty ? undefined : this.#lines.get(request.id.client)
+    return line !== undefined && !isFirst(line, request.id.number, awaitedBy(request))
+  }
+
+  /** Calls `resume` once, unless the node stops. The request keeps its place until it is logged or has a response. */
+  wait(request: OrderedRequest, resume: Resume): void {
+    const place = this.#enter(request)
+    if (place.waiters.push(resume) === 1) this.#setTimer(place, WAIT_MS_MAX, () => this.#resume(place, false))
+  }
+
+  /** Makes later requests wait for one that could not be logged at once. */
+  delayed(request: OrderedRequest): void {
+    const key = 'operations' in request ? request.operations[0]?.key : request.tag
+    if (key === undefined || isInternalKey(key) || this.#isStopped) return
+    const place = this.#enter(request)
+    if (place.waiters.length === 0) place.cancelTimer?.()
+  }
+
+  logged(request: OrderedRequest): void {
+    const place = this.#placeOf(request)
+    if (place?.waiters.length === 0) this.#leave(place)
+  }
+
+  /** Ends a request's place, or keeps it for a while if the client will send the request to this node again. */
+  responded(request: OrderedRequest, response: ReplicaResponse): void {
+    const code = response.kind === 'error' ? response.code : undefined
+    // A client that has not written to the partition for a while has an old base, and repeats the write with a new one.
+    if (code === 'OPERATION_EXPIRED') this.delayed(request)
+    const place = this.#placeOf(request)
+    if (place?.waiters.length !== 0) return
+    if (code === 'NOT_READY' || code === 'STORE_OVERLOADED' || code === 'OPERATION_EXPIRED')
+      this.#setTimer(place, RETRY_MS_MAX, () => this.#leave(place))
+    else this.#leave(place)
+  }
+
+  /** Drops all places without resuming their requests. */
+  stop(): void {
+    this.#isStopped = true
+    this.#timers.cancelAll()
+    this.#lines.clear()
+  }
+
+  #placeOf({ id }: OrderedRequest): Place | undefined {
+    return this.isEmpty ? undefined : this.#lines.get(id.client)?.places.get(id.number)
+  }
+
+  #enter(request: OrderedRequest): Place {
+    const known = this.#placeOf(request)
+    if (known !== undefined) return known
+    const { client, number } = request.id
+    const line: Line = this.#lines.get(client) ?? { client, places: new Map(), queues: new Map() }
+    const awaited = awaitedBy(request)
+    const keys = 'operations' in request ? request.operations.map(({ key }) => key) : [request.tag]
+    const listed = [...new Set([...awaited, ...keys.map(tagName)])]
+    const place: Place = { line, number, names: { awaited, listed }, waiters: [], cancelTimer: undefined }
+    this.#lines.set(client, line)
+    line.places.set(number, place)
+    for (const name of listed) {
+      const queue = line.queues.get(name) ?? []
+      queue.splice(queue.findLastIndex(earlier => earlier.number < number) + 1, 0, place)
+      line.queues.set(name, queue)
+    }
+    return place
+  }
+
+  #leave(place: Place): void {
+    const { line } = place
+    place.cancelTimer?.()
+    line.places.delete(place.number)
+    if (line.places.size === 0) this.#lines.delete(line.client)
+    for (const name of place.names.listed) {
+      const queue = line.queues.get(name)!
+      const index = queue.indexOf(place)
+      queue.splice(index, 1)
+      if (queue.length === 0) line.queues.delete(name)
+      if (index > 0 || (queue[0]?.waiters.length ?? 0) === 0) continue
+      // A response is one of a replica's effects, and the replica must not get its next input before all of them.
+      if (this.#advanced.size === 0) inMicrotask(() => this.#resumeAdvanced())
+      this.#advanced.push(queue[0]!)
+    }
+  }
+
+  #resumeAdvanced(): void {
+    for (let place; !this.#isStopped && (place = this.#advanced.peek()) !== undefined; this.#advanced.shift())
+      if (place.waiters.length > 0 && isFirst(place.line, place.number, place.names.awaited)) this.#resume(place, true)
+  }
+
+  #resume(place: Place, isDue: boolean): void {
+    place.cancelTimer?.()
+    for (const resume of place.waiters.splice(0)) resume(isDue)
+  }
+
+  #setTimer(place: Place, ms: number, fire: () => void): void {
+    place.cancelTimer?.()
+    place.cancelTimer = this.#timers.set(ms, fire)
+  }
+}
