@@ -5,7 +5,8 @@
  *
  * A write keeps its operation ID and its base (the partition's log index when it was first sent) across attempts, which
  * makes retries idempotent (rule S9). The base changes in one case only: if it is older than the dedup window and no
- * attempt can have taken effect, the write is resent with a new base instead of failing.
+ * attempt can have taken effect, the write is resent with a new base instead of failing. Writes to one key are resent in
+ * the order in which they were first sent (rule S19).
  *
  * Pure: time is an argument, and randomness is injected.
  */
@@ -37,6 +38,8 @@ const VISITED_MAX = 32
 const REBASES_MAX = 3
 /** After a load got no response, the client sends bundles for this long. They suit a slow link better. */
 const LOAD_PAUSE_MS = 60_000
+/** How often a write that must be resent looks whether the earlier writes to its keys have been. */
+const ORDER_POLL_MS = 10
 
 interface AttemptsComponents {
   readonly random: Random
@@ -355,6 +358,7 @@ export class Attempts {
     }
     const { payload, hasOperationId } = call
     if (hasOperationId) {
+      if (call.number !== undefined && wouldOvertake(call, to)) return this.#awaitEarlier(now, call)
       call.number ??= ++this.#writes
       // A write with base -1 has no effect, so the base can still be chosen now.
       if (call.base === -1) call.base = this.#baseIndexes.get(call.partition) ?? -1
@@ -429,14 +433,23 @@ export class Attempts {
 
   /** Delays a call that has tried all nodes, or whose node needs time. The backoff is exponential, with jitter. */
   #backOff(now: number, call: Call): void {
+    const { backoffStartMs, backoffMaxMs } = this.#options
+    const delayMs = backoff(call.backoffs, backoffStartMs, backoffMaxMs, jitter(this.#components.random.next(), 0.5))
+    call.backoffs++
+    this.#delay(now, call, now + delayMs)
+  }
+
+  /** All such calls look again at the same time, so that a chain of them is resent at once. */
+  #awaitEarlier(now: number, call: Call): void {
+    this.#delay(now, call, (Math.floor(now / ORDER_POLL_MS) + 1) * ORDER_POLL_MS)
+  }
+
+  #delay(now: number, call: Call, until: number): void {
     call.attempt = undefined
     call.visited = undefined
     call.hints = undefined
     call.state = 'backoff'
-    const { backoffStartMs, backoffMaxMs } = this.#options
-    const delayMs = backoff(call.backoffs, backoffStartMs, backoffMaxMs, jitter(this.#components.random.next(), 0.5))
-    call.backoffs++
-    this.#host.wakeCall(call, Math.min(now + delayMs, call.deadline))
+    this.#host.wakeCall(call, Math.min(until, call.deadline))
     if (!this.#router.ready) this.#host.suggestRefresh(now)
     this.#host.backedOff(now, call)
   }
@@ -592,4 +605,14 @@ export class Attempts {
     }
     check(attempts === this.#attempts.all().length, 'a settled call still has attempts')
   }
+}
+
+/** True unless each unsettled write that was sent before the call, and that it followed, is on its way to `to`. */
+function wouldOvertake({ turn, number }: Call, to: Address): boolean {
+  const earlier = new Set(turn?.followed)
+  for (const { call, followed = [] } of earlier) {
+    if (call!.state === 'settled') for (const one of followed) earlier.add(one)
+    else if ((call!.number ?? Infinity) < number! && call!.attempt?.to !== to) return true
+  }
+  return false
 }

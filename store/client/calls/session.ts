@@ -411,10 +411,11 @@ export class Session {
     this.#callsWakeAt = Infinity
     const calls = this.#limiter.all()
     this.#earliestWakeAt = now + Math.min(WAKE_INTERVAL_MS_MAX, Math.floor(calls.length / CALLS_PER_WAKE_MS))
-    for (const call of calls) {
-      if (call.state !== 'settled' && call.wakeAt <= now) this.#onCallDue(now, call)
+    // Writes are resent in the order of their numbers (rule S19).
+    const due = calls.filter(({ wakeAt }) => wakeAt <= now).sort((a, b) => (a.number ?? 0) - (b.number ?? 0))
+    for (const call of due) if (call.state !== 'settled' && call.wakeAt <= now) this.#onCallDue(now, call)
+    for (const call of calls)
       if (call.state !== 'settled' && call.wakeAt < this.#callsWakeAt) this.#callsWakeAt = call.wakeAt
-    }
     this.#startWaiting(now)
   }
 

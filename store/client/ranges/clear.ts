@@ -3,15 +3,22 @@
  *
  * It scans the keys in order, without values, and deletes them in rounds with one write per partition. A round has many
  * keys because they spread over all partitions, and small writes would cost more. A scan returns no key before every
- * partition has responded, so a clear that cannot read some partition has no effect.
+ * partition has responded, so the rounds of a clear that cannot read some partition have no effect.
+ *
+ * The client's later writes do not wait for the scan (../writes/write-order.ts). Their keys are cleared ahead of it, and
+ * the rounds leave them out. With a `limit`, only the scan can tell whether an existing key is to be deleted, so a write
+ * to such a key does wait.
  *
  * Owns nothing: `PageFetcher` makes the calls.
  */
 import { StoreError } from '../../errors.ts'
-import type { Operation } from '../../protocol/client-messages.ts'
+import { compareKeys, type KeyRange, keyText } from '../../protocol/key-range.ts'
 import type { CallOptions } from '../options.ts'
 import { type FetchOptions, PageFetcher, type ScanComponents } from './page-fetcher.ts'
-import { pagesFor } from '../snapshot/snapshot.ts'
+import { KEYS_ONLY, readMany } from '../requests.ts'
+import { readFromSnapshot } from '../snapshot/reads.ts'
+import { ClientSnapshot, pagesFor } from '../snapshot/snapshot.ts'
+import type { RangeWrite } from '../writes/write-order.ts'
 import { MergedScan, SCAN_BYTES_MAX } from './scan.ts'
 
 /** Maximum number of keys in one write. */
@@ -26,83 +33,186 @@ export interface ClearOptions extends FetchOptions {
   readonly limit: number
 }
 
-/** By partition, the deletions of each write. */
-type Round = Map<number, Operation[][]>
+/** By partition, the keys to delete. */
+type Round = Map<number, Uint8Array[]>
 
-class Clearing {
+class Clearing implements RangeWrite {
+  readonly range: KeyRange
+  readonly isLimited: boolean
   readonly #components: ScanComponents
+  readonly #options: ClearOptions
+  readonly #call: CallOptions
   readonly #pages: PageFetcher
   readonly #scan: MergedScan
+  /** By partition, the latest write of the rounds. */
+  readonly #sent = new Map<number, { readonly lastKey: Uint8Array; readonly write: Promise<void> }>()
+  /** The keys that later writes have claimed, and whether the rounds leave them out. */
+  readonly #claimed = new Map<string, boolean>()
+  readonly #claims = new Set<Promise<void>>()
+  readonly #failures: StoreError[] = []
+  /** Undefined once the rounds have ended. */
+  #endRounds: (() => void) | undefined
+  readonly #roundsEnded = new Promise<void>(resolve => {
+    this.#endRounds = resolve
+  })
   /** The number of keys that may still be deleted. 0 once the scan has ended. */
   #left: number
   #hasDeleted = false
 
   constructor(components: ScanComponents, options: ClearOptions) {
-    const { reverse, limit } = options
+    const { reverse, limit, deadlineMs, signal } = options
     this.#components = components
+    this.#options = options
+    this.#call = { deadlineMs, signal }
     this.#pages = new PageFetcher(components, options)
-    this.#left = limit >= 0 ? limit : Infinity
-    const { from, to } = this.#pages.range
-    const clears = from.length === 0 && to === null && limit < 0 ? 'all' : 'range'
+    this.range = this.#pages.range
+    this.isLimited = limit >= 0
+    this.#left = this.isLimited ? limit : Infinity
+    const clears = this.range.from.length === 0 && this.range.to === null && !this.isLimited ? 'all' : 'range'
     this.#scan = new MergedScan(pagesFor(components, options), { reverse, values: false, limit: this.#left, clears })
   }
 
-  run(options: CallOptions): Promise<void> {
-    return this.#components.runner.order.run(this.#pages.range, options, () => this.#deleteAll())
+  async run(): Promise<void> {
+    const { order } = this.#components.runner
+    // The claims belong to its turn, because a later clear with a limit must not count their keys.
+    await order.runClear(this, this.#call, () => this.#deleteAll().finally(() => this.#end())).catch(this.#record)
+    // It may have failed before its turn.
+    await this.#end()
+    if (this.#failures.length > 0) throw this.#error()
   }
+
+  async #end(): Promise<void> {
+    this.#endRounds?.()
+    this.#endRounds = undefined
+    await Promise.all(this.#claims)
+  }
+
+  readonly #record = (error: unknown): void => {
+    if (!(error instanceof StoreError)) throw error
+    this.#failures.push(error)
+  }
+
+  // The rounds
 
   async #deleteAll(): Promise<void> {
     while (this.#left > 0) {
-      const round = await this.#readRound().catch((error: unknown) => {
-        throw error instanceof StoreError ? this.#errorOf([error]) : error
-      })
-      while (round.size > 0) await this.#deleteNext(round)
+      const round = await this.#readRound()
+      while (round.size > 0) await this.#deleteNext(round, true)
     }
   }
 
   async #readRound(): Promise<Round> {
-    const { router } = this.#components.runner
     const round: Round = new Map()
-    for (let [keys, bytes] = [0, 0]; this.#left > 0 && keys < ROUND.keys && bytes < ROUND.bytes; ) {
+    for (let [count, bytes] = [0, 0]; this.#left > 0 && count < ROUND.keys && bytes < ROUND.bytes; ) {
       const items = await this.#scan.take(Math.min(WRITE_KEYS_MAX, this.#left))
-      this.#left = items.length === 0 ? 0 : this.#left - items.length
-      keys += items.length
-      for (const [key] of items) {
-        bytes += key.length
-        const partition = router.partitionOf(key)
-        const writes = round.get(partition) ?? []
-        round.set(partition, writes)
-        if ((writes.at(-1)?.length ?? WRITE_KEYS_MAX) === WRITE_KEYS_MAX) writes.push([])
-        writes.at(-1)!.push({ kind: 'del', key })
-      }
+      const keys = this.#unclaimed(items.map(([key]) => key))
+      this.#left = items.length === 0 ? 0 : this.#left - keys.length
+      count += keys.length
+      bytes += bytesOf(keys)
+      this.#addTo(round, keys)
     }
     return round
   }
 
-  /** Sends the next write of each partition, and removes these writes from the round. */
-  async #deleteNext(round: Round): Promise<void> {
-    const calls = Array.from(round, ([partition, writes]) => {
-      const operations = writes.shift()!
-      if (writes.length === 0) round.delete(partition)
-      const bytes = operations.reduce((sum, { key }) => sum + key.length, 0)
-      return { payload: { kind: 'write', operations, isBatch: true, isClear: true } as const, partition, bytes }
+  #unclaimed(keys: Uint8Array[]): Uint8Array[] {
+    return this.#claimed.size === 0 ? keys : keys.filter(key => this.#claimed.get(keyText(key)) !== true)
+  }
+
+  #addTo(round: Round, keys: readonly Uint8Array[]): Round {
+    for (const key of keys) {
+      const partition = this.#components.runner.router.partitionOf(key)
+      if (round.get(partition)?.push(key) === undefined) round.set(partition, [key])
+    }
+    return round
+  }
+
+  /** Sends the next write of each partition, and removes its keys from the round. */
+  async #deleteNext(round: Round, isOfScan: boolean): Promise<void> {
+    const failures: StoreError[] = []
+    const writes = Array.from(round, async ([partition, left]) => {
+      const next = left.splice(0, WRITE_KEYS_MAX)
+      if (left.length === 0) round.delete(partition)
+      const keys = isOfScan ? this.#unclaimed(next) : next
+      if (keys.length === 0) return
+      const write = this.#delete(partition, keys, failures)
+      if (isOfScan) this.#sent.set(partition, { lastKey: keys.at(-1)!, write })
+      await write
     })
-    const failures = (await this.#pages.performAll(calls)).filter(outcome => outcome instanceof StoreError)
-    if (failures.length < calls.length) this.#hasDeleted = true
-    if (failures.length > 0) throw this.#errorOf(failures)
+    await Promise.all(writes)
+    if (failures.length > 0) throw failures.find(({ definite }) => !definite) ?? failures[0]!
+  }
+
+  async #delete(partition: number, keys: readonly Uint8Array[], failures: StoreError[]): Promise<void> {
+    const operations = keys.map(key => ({ kind: 'del', key }) as const)
+    const payload = { kind: 'write', operations, isBatch: true, isClear: true } as const
+    const [outcome] = await this.#pages.performAll([{ payload, partition, bytes: bytesOf(keys) }])
+    if (outcome instanceof StoreError) failures.push(outcome)
+    else this.#hasDeleted = true
+  }
+
+  // The keys of later writes
+
+  claim(given: readonly Uint8Array[]): void {
+    if (this.#endRounds === undefined) return
+    // A later write may be aborted at any time, and its caller may then reuse the bytes.
+    const keys = given.filter(key => !this.#claimed.has(keyText(key))).map(key => Buffer.from(key))
+    if (keys.length === 0) return
+    const ahead = keys.filter(key => !this.#wasSent(key))
+    const behind = keys.filter(key => this.#wasSent(key))
+    this.#mark(keys, !this.isLimited)
+    const claim = this.#components.runner.order
+      .runClaim(keys, this.#call, () => this.#clearClaimed(ahead, behind))
+      .catch((error: unknown) => {
+        this.#mark(keys, true)
+        this.#record(error)
+      })
+      .finally(() => this.#claims.delete(claim))
+    this.#claims.add(claim)
+  }
+
+  #mark(keys: readonly Uint8Array[], isLeftOut: boolean): void {
+    for (const key of keys) this.#claimed.set(keyText(key), isLeftOut)
+  }
+
+  /** True if the rounds have passed the key. */
+  #wasSent(key: Uint8Array): boolean {
+    const sent = this.#sent.get(this.#components.runner.router.partitionOf(key))
+    return sent !== undefined && compareKeys(key, sent.lastKey) * (this.#options.reverse ? -1 : 1) <= 0
+  }
+
+  /** Resolves once the clear is done with these keys. It deletes only those that exist, because watches would see others. */
+  async #clearClaimed(ahead: readonly Uint8Array[], behind: readonly Uint8Array[]): Promise<void> {
+    const { runner } = this.#components
+    const { snapshot } = this.#options
+    const options = { ...this.#call, [KEYS_ONLY]: true } as const
+    const found = await (snapshot == null
+      ? readMany(runner, ahead, options)
+      : readFromSnapshot(ClientSnapshot.sourceOf(snapshot, runner), ahead, options))
+    const existing = ahead.filter((_, index) => found[index] !== undefined)
+    this.#mark(ahead, true)
+    if (this.isLimited && existing.length > 0) {
+      this.#mark(existing, false)
+      return await this.#roundsEnded
+    }
+    // With a limit, the rounds may have reached a key while it was read.
+    const inRounds = this.isLimited ? [...ahead, ...behind] : behind
+    for (const partition of this.#addTo(new Map(), inRounds).keys()) await this.#sent.get(partition)?.write
+    for (const round = this.#addTo(new Map(), existing); round.size > 0; ) await this.#deleteNext(round, false)
   }
 
   /** The first failure, as an error that is definite only if no key was deleted and none will be. */
-  #errorOf(failures: readonly StoreError[]): StoreError {
-    const first = failures[0]!
-    const definite = !this.#hasDeleted && failures.every(failure => failure.definite)
+  #error(): StoreError {
+    const first = this.#failures[0]!
+    const definite = !this.#hasDeleted && this.#failures.every(failure => failure.definite)
     if (definite === first.definite) return first
     const message = this.#hasDeleted ? `a part of the range is deleted already: ${first.message}` : first.message
     return new StoreError(first.code, message, { definite, waitingFor: first.waitingFor, cause: first })
   }
 }
 
+const bytesOf = (keys: readonly Uint8Array[]): number => keys.reduce((sum, key) => sum + key.length, 0)
+
 /** @throws {StoreError} as `Client.clear` */
 export async function clearRange(components: ScanComponents, options: ClearOptions): Promise<void> {
-  await new Clearing(components, options).run(options)
+  await new Clearing(components, options).run()
 }

@@ -1,7 +1,6 @@
 /** The place of one write in the order of a client's writes (write-order.ts). */
 import type { CancelTimer } from '../../../membership/environment/index.ts'
 import type { StoreError } from '../../errors.ts'
-import type { KeyRange } from '../../protocol/key-range.ts'
 import type { KeySlot } from './key-table.ts'
 
 /** The state of a write while it is held back. */
@@ -22,13 +21,13 @@ export class WriteTurn<Call> {
   /** Undefined for an atomic batch and for `clear`, which may take several requests. */
   readonly call: Call | undefined
   slots: readonly KeySlot<WriteTurn<Call>>[] = NO_SLOTS
-  /** Set for `clear`. */
-  range: KeyRange | undefined
   /** The tags under which `WriteOrder` has listed it. */
   tags: string[] | undefined
   /** The later writes that depend on it, and those of them that may not start yet. */
   successors: WriteTurn<Call>[] | undefined
   blocked: WriteTurn<Call>[] | undefined
+  /** The earlier writes that it did not wait for, until it has finished. They are all calls. */
+  followed: WriteTurn<Call>[] | undefined
   /** The number of earlier writes that keep it from starting. */
   blockers = 0
   /**

@@ -20,6 +20,7 @@ import { TRANSACTION_MUTANTS } from './transactions.ts'
 import { TRANSPORT_MUTANTS } from './transport.ts'
 import { UPGRADE_MUTANTS } from './upgrades.ts'
 import { WATCH_MUTANTS } from './watches.ts'
+import { WRITE_ORDER_MUTANTS } from './write-order.ts'
 
 export const MUTANTS: readonly Mutant[] = [
   ...ACCESS_MUTANTS,
@@ -41,5 +42,6 @@ export const MUTANTS: readonly Mutant[] = [
   ...TRANSACTION_MUTANTS,
   ...TRANSPORT_MUTANTS,
   ...UPGRADE_MUTANTS,
+  ...WRITE_ORDER_MUTANTS,
   ...WATCH_MUTANTS
 ]

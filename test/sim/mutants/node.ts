@@ -149,8 +149,8 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     name: 'a large command can overtake a load',
     rule: 'S9',
     file: 'store/client/writes/write-order.ts',
-    find: 'if (!call.isSmall) this.#awaitTag(turn, payload.tag)',
-    replace: '',
+    find: 'if (!turn.call!.isSmall)',
+    replace: 'if (false)',
     test: 'test/unit/store/client/writes/loads.test.ts'
   },
   {

@@ -1,0 +1,37 @@
+/** Mutants of the order of one client's writes (rule S19). */
+import type { Mutant } from './mutant.ts'
+
+const MODEL = 'test/sim/store/write-order.test.ts'
+const WAITS = 'test/sim/store/write-waits.test.ts'
+const PLACES = 'test/unit/store/commands/client-order.test.ts'
+const NODE = 'store/commands/client-order.ts'
+const CLIENT = 'store/client/writes/write-order.ts'
+const CLEAR = 'store/client/ranges/clear.ts'
+
+const mutant = (name: string, file: string, find: string, replace: string, test = MODEL): Mutant => ({
+  name: `write order: ${name}`,
+  rule: 'S19',
+  file,
+  find,
+  replace,
+  test
+})
+
+export const WRITE_ORDER_MUTANTS: readonly Mutant[] = [
+  mutant('a parked write is overtaken', 'store/node/data-handler.ts', 'this.#order.delayed(request)', 'void 0'),
+  mutant(
+    'a parked command is overtaken',
+    'store/commands/runner.ts',
+    'has(ticket)) order.delayed(job)',
+    'has(ticket)) void 0'
+  ),
+  mutant('a write that waited too long for a lock loses its place', NODE, "code === 'NOT_READY' ||", ''),
+  mutant('a write with an old base takes no place', NODE, 'this.delayed(request)', 'void 0', PLACES),
+  mutant('writes are resent in any order', 'store/client/calls/attempts.ts', '&& wouldOvertake(call, to)', '&& false'),
+  mutant('a command overtakes an increment in its tag', CLIENT, "call.payload.kind === 'run' ||", ''),
+  mutant('a command overtakes a clear of its tag', CLIENT, '|| sameKey(tagOfRange(range) ?? null, routing)', ''),
+  mutant('clears with limits run side by side', CLIENT, '(isLimited || clear.isLimited)', 'false'),
+  mutant('a clear deletes the keys of later writes', CLEAR, 'this.#claimed.size === 0 ?', 'true ?', WAITS),
+  mutant('a write overtakes a deletion in flight', CLEAR, 'await this.#sent.get(partition)?.write', 'void 0', WAITS),
+  mutant('a clear deletes a key twice', CLEAR, '!this.#wasSent(key)', 'true', WAITS)
+]

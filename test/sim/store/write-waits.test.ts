@@ -1,0 +1,109 @@
+/** Keeping the order of a client's writes (rule S19) makes them wait no longer than it must. Times are virtual. */
+import { expect, test } from 'vitest'
+import { partitionOf } from '../../../ring/index.ts'
+import type { Client } from '../../../store/index.ts'
+import { createTestWorld, type TestWorld } from '../../../store/testing/index.ts'
+
+const PARTITIONS = 4
+const KEYS = Array.from({ length: 12_000 }, (_, index) => `cache/${String(index).padStart(5, '0')}`)
+const ROUND_TRIP_MS = 40
+
+/** Runs `body` on a slow network, with one replica of each partition and the keys `filled`. */
+async function onCluster(filled: readonly string[], body: (db: Client, world: TestWorld) => Promise<void>) {
+  const world = createTestWorld(1)
+  await world.run(async () => {
+    await world.startCluster(['node-1', 'node-2', 'node-3'], { partitions: PARTITIONS, replicas: 1 })
+    const db = await world.connect()
+    await db.batch(
+      filled.map(key => ({ type: 'put', key, value: '7' })),
+      { atomic: false }
+    )
+    world.disturb({ latencyMs: ROUND_TRIP_MS }, 'client-1')
+    await body(db, world)
+  })
+}
+
+test('writes of every kind to one key share their round trips', () =>
+  onCluster(['{t}hot'], async (db, world) => {
+    const writes = {
+      put: () => db.put('{t}hot', '1'),
+      keepTtl: () => db.put('{t}cold', '1', { keepTtl: true }),
+      batch: (index: number) => db.batch(['{t}hot', `{t}${index}`].map(key => ({ type: 'put', key, value: '1' }))),
+      increment: () => db.increment('{t}counter')
+    }
+    for (const [kind, write] of Object.entries(writes)) {
+      const startedAt = world.now
+      await Promise.all(Array.from({ length: 200 }, (_, index) => write(index)))
+      expect(world.now - startedAt, kind).toBeLessThan(2 * ROUND_TRIP_MS)
+    }
+  }))
+
+test.each([{}, { reverse: true }])('writes follow a clear %o without waiting for it, at any time', options =>
+  onCluster(KEYS, async (db, world) => {
+    let isCleared = false
+    const clearing = db.clear({ prefix: 'cache/', ...options }).then(() => (isCleared = true))
+    const expected = new Map<string, string>()
+    const writes: Promise<void>[] = []
+    for (let index = 0; !isCleared; await world.sleep(2)) {
+      const key = KEYS[(++index * 7919) % KEYS.length]!
+      const startedAt = world.now
+      expected.set(key, '1')
+      const write = [() => db.put(key, '1'), () => db.put(key, '1', { ifAbsent: true }), () => db.increment(key)]
+      writes.push(write[index % 3]!().then(() => expect(world.now - startedAt).toBeLessThan(4 * ROUND_TRIP_MS)))
+    }
+    await Promise.all([clearing, ...writes])
+    expect(writes.length * 2, 'the clear took much longer than a write').toBeGreaterThan(7 * ROUND_TRIP_MS)
+    expect(new Map(await db.iterator().all())).toEqual(expected)
+  })
+)
+
+test.each([-1, 10])('a clear with limit %i that is stuck on one partition does not delay new keys in others', limit =>
+  onCluster(KEYS.slice(0, 100), async (db, world) => {
+    world.crash('node-3')
+    const isReadable = (key: string): Promise<boolean> =>
+      db.has(key, { deadlineMs: 1000 }).then(
+        () => true,
+        () => false
+      )
+    const readable = await Promise.all(KEYS.slice(100, 140).map(isReadable))
+    const [healthy, lost] = [true, false].map(value => KEYS[100 + readable.indexOf(value)]!) as [string, string]
+    expect(partitionOf(healthy, PARTITIONS)).not.toBe(partitionOf(lost, PARTITIONS))
+    const stuck = [db.put(lost, ''), db.clear({ limit })].map(write => write.catch((error: unknown) => error))
+    await db.put(healthy, 'new', { deadlineMs: 1000 })
+    expect(await Promise.all(stuck)).toMatchObject([{ definite: true }, { definite: true }])
+    expect(await db.get(healthy)).toBe('new')
+  })
+)
+
+test('a watch sees what it would see if the clear had been awaited', () =>
+  onCluster(['{t}old', '{t}refused'], async db => {
+    const watcher = await db.watch('{t}').ready()
+    const writes = [db.clear(), db.put('{t}new', ''), db.put('{t}old', ''), db.put('{t}refused', '', { ifVersion: 1 })]
+    expect((await Promise.allSettled(writes)).map(({ status }) => status).lastIndexOf('rejected')).toBe(3)
+    await db.put('{t}zz', '')
+    const seen: string[] = []
+    for await (const { key, type } of watcher) if (seen.push(`${key} ${type}`) > 0 && key === '{t}zz') break
+    const byKey = seen.toSorted((a, b) => a.split(' ')[0]!.localeCompare(b.split(' ')[0]!))
+    expect(byKey).toEqual(['{t}new put', '{t}old del', '{t}old put', '{t}refused del', '{t}zz put'])
+  }))
+
+test('a clear of a snapshot takes only the keys of that snapshot from later writes', () =>
+  onCluster(['before'], async db => {
+    const snapshot = db.snapshot()
+    await db.put('after', '7')
+    const results = await Promise.all([db.clear({ snapshot }), db.increment('before'), db.increment('after')])
+    expect(results).toEqual([undefined, 1, 8])
+    await snapshot.close()
+  }))
+
+test("a clear never deletes a key a second time, after another client's write", () =>
+  onCluster(KEYS, async (db, world) => {
+    const other = await world.connect()
+    let isCleared = false
+    const clearing = db.clear().then(() => (isCleared = true))
+    for (let looks = 0; looks < 10_000 && (await other.has(KEYS[0]!)); looks++);
+    await other.put(KEYS[0]!, '100')
+    expect(isCleared).toBe(false)
+    expect(await db.increment(KEYS[0]!)).toBe(101)
+    await clearing
+  }))
