@@ -38,7 +38,7 @@ const VISITED_MAX = 32
 const REBASES_MAX = 3
 /** After a load got no response, the client sends bundles for this long. They suit a slow link better. */
 const LOAD_PAUSE_MS = 60_000
-/** How often a write that must be resent looks whether the earlier writes to its keys have been. */
+/** How often a write looks whether the earlier writes to its keys have been resent. */
 const ORDER_POLL_MS = 10
 
 interface AttemptsComponents {
@@ -358,7 +358,7 @@ export class Attempts {
     }
     const { payload, hasOperationId } = call
     if (hasOperationId) {
-      if (call.number !== undefined && wouldOvertake(call, to)) return this.#awaitEarlier(now, call)
+      if (call.turn?.followed !== undefined && wouldOvertake(call, to)) return this.#awaitEarlier(now, call)
       call.number ??= ++this.#writes
       // A write with base -1 has no effect, so the base can still be chosen now.
       if (call.base === -1) call.base = this.#baseIndexes.get(call.partition) ?? -1
@@ -608,11 +608,11 @@ export class Attempts {
 }
 
 /** True unless each unsettled write that was sent before the call, and that it followed, is on its way to `to`. */
-function wouldOvertake({ turn, number }: Call, to: Address): boolean {
+function wouldOvertake({ turn, number = Infinity }: Call, to: Address): boolean {
   const earlier = new Set(turn?.followed)
   for (const { call, followed = [] } of earlier) {
     if (call!.state === 'settled') for (const one of followed) earlier.add(one)
-    else if ((call!.number ?? Infinity) < number! && call!.attempt?.to !== to) return true
+    else if ((call!.number ?? Infinity) < number && call!.attempt?.to !== to) return true
   }
   return false
 }

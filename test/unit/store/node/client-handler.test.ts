@@ -79,9 +79,10 @@ function service(bytesInFlightMax: number, answerBytesMax = 1000, level = 1): Se
     }
   } as unknown as Environment['transport']
   const environment = { transport, log: silentLog, clock: { now: () => 0, wallNow: () => 0 } as Environment['clock'] }
-  const replica = (): object => ({})
+  const log = { last: 0 }
+  const replica = (): object => ({ data: { log } })
   const apply = (_partition: number, { ticket }: { ticket: number }): void => {
-    taken.push(ticket)
+    log.last = taken.push(ticket)
   }
   const host = {
     replica,
