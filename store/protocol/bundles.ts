@@ -67,10 +67,13 @@ function packedBytes({ message, load }: OutgoingRequest): number {
   return bytes
 }
 
-/** Encodes a client's requests to one node into as few messages as possible, in order. */
+/**
+ * Encodes a client's requests to one node into as few messages as possible, in order.
+ * @param send receives each message, with the range of the requests that it contains
+ */
 export function bundleRequests(
   requests: readonly OutgoingRequest[],
-  send: (message: unknown, stream: number) => void
+  send: (message: unknown, stream: number, start: number, end: number) => void
 ): void {
   for (let start = 0, end = 0; start < requests.length; start = end) {
     const first = requests[end++]!
@@ -85,15 +88,20 @@ export function bundleRequests(
     const isPacked =
       end - start > 1 || (isPackable && load !== undefined && (message as WriteRequest).operations.length > 1)
     if (!isPacked) {
-      send(encodeRequest(message), stream)
+      send(encodeRequest(message), stream, start, end)
       continue
     }
     const { request, cluster, id, restore } = message as WriteRequest
     const packed = packWrites(requests.slice(start, end).map(({ message }) => message as WriteRequest))
-    if (load === undefined) send([WRITES, cluster, id.client, packed.numbers, packed.bytes], stream)
+    if (load === undefined) send([WRITES, cluster, id.client, packed.numbers, packed.bytes], stream, start, end)
     else {
       const marker = restore === undefined ? {} : { restore }
-      send(encodeRequest({ kind: 'load', request, cluster, client: id.client, ...marker, ...packed }), stream)
+      send(
+        encodeRequest({ kind: 'load', request, cluster, client: id.client, ...marker, ...packed }),
+        stream,
+        start,
+        end
+      )
     }
   }
 }

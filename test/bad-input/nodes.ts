@@ -10,6 +10,7 @@ import { join } from 'node:path'
 import type { Log } from '../../membership/environment/environment.ts'
 import { silentLog } from '../../membership/environment/system.ts'
 import type { NodeOptions } from '../../store/node/options.ts'
+import type { NodePlugins } from '../../store/node/plugins.ts'
 import { createNode, type CoterieNode } from '../../store/start.ts'
 
 export class Nodes {
@@ -45,17 +46,17 @@ export class Nodes {
   }
 
   /** Creates a node without starting it. */
-  create(options: Partial<NodeOptions> = {}): CoterieNode {
+  create(options: Partial<NodeOptions> = {}, plugins: NodePlugins = {}): CoterieNode {
     const node = createNode(
       { directory: this.directory(), ...options, membership: { preset: 'test', ...options.membership } },
-      { log: this.#log }
+      { log: this.#log, ...plugins }
     )
     this.#nodes.push(node)
     return node
   }
 
-  async start(options: Partial<NodeOptions> = {}): Promise<CoterieNode> {
-    const node = this.create(options)
+  async start(options: Partial<NodeOptions> = {}, plugins?: NodePlugins): Promise<CoterieNode> {
+    const node = this.create(options, plugins)
     await node.start()
     return node
   }

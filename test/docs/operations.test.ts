@@ -71,7 +71,7 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `${count(WIRE_LIMITS.commandKeysMax)} keys, ${size(WIRE_LIMITS.commandWriteBytesMax)} of writes`,
     `${size(store('commands/run', 'RANGE_BYTES_MAX'))} read from ranges`,
     `a result of ${size(WIRE_LIMITS.commandOutcomeBytesMax)}`,
-    `Service message or response | ${size(SERVICE_LIMITS.callBytesMax)}`,
+    `Service message with its key, or response | ${size(SERVICE_LIMITS.callBytesMax)} less 1 KiB`,
     `Service state, per partition | ${size(SERVICE_LIMITS.stateBytesMax)}`,
     `up to ${count(SERVICE_LIMITS.partitionsMax)}; ${store('service/options', 'SERVICE_DEFAULTS.partitions')} by default`,
     `100 ms to ${hours(store('protocol/lock-records', 'LOCK_TTL_MS_MAX'))} hour`,

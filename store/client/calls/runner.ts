@@ -10,7 +10,9 @@ import {
   CHANNELS,
   type Clock,
   type HostLookup,
+  inMicrotask,
   type Log,
+  LogThrottle,
   type Random,
   type Remote,
   SeedList,
@@ -80,6 +82,7 @@ export class Runner {
   readonly #transport: Transport
   readonly #clock: Clock
   readonly #log: Log
+  readonly #lines: LogThrottle
   readonly #warnOnce: WarnOnce
   readonly #options: FilledSessionOptions
   readonly #session: Session
@@ -100,6 +103,7 @@ export class Runner {
     this.#clock = components.clock
     this.#timers = new TimerSet(components.clock)
     this.#log = components.log
+    this.#lines = new LogThrottle(components)
     this.#warnOnce = createWarnOnce(components.log)
     this.#options = options
     this.#session = new Session(
@@ -155,8 +159,12 @@ export class Runner {
       options: this.#options,
       send: (to, message, stream) => {
         if (this.#closed) return
-        if (this.#session.needsConnecting(to)) this.#transport.connect(to)
-        this.#transport.send(to, CHANNELS.client, message, stream)
+        this.#connect(to)
+        try {
+          this.#transport.send(to, CHANNELS.client, message, stream)
+        } catch (error) {
+          this.#transportFailed(to, error)
+        }
       },
       submit: call => {
         this.#apply({ kind: 'submit', calls: [call] })
@@ -420,13 +428,38 @@ export class Runner {
     }
   }
 
+  /** Never throws. It may run in a timer, or for another call than those that it sends. */
   #send(to: Address, requests: readonly OutgoingRequest[]): void {
-    // After a failure, the transport backs off and drops messages until it reconnects. Connect explicitly, so that the
-    // request is not lost.
-    if (this.#session.needsConnecting(to)) this.#transport.connect(to)
-    bundleRequests(requests, (message, stream) => {
-      this.#transport.send(to, CHANNELS.client, message, stream)
+    this.#connect(to)
+    bundleRequests(requests, (message, stream, start, end) => {
+      try {
+        this.#transport.send(to, CHANNELS.client, message, stream)
+      } catch (error) {
+        if (!(error instanceof TypeError || error instanceof RangeError)) return this.#transportFailed(to, error)
+        const refused = requests.slice(start, end)
+        // The requests of a bundle may fit one by one.
+        if (refused.length > 1) for (const request of refused) this.#send(to, [request])
+        else
+          inMicrotask(() =>
+            this.#apply({ kind: 'unsendable', request: refused[0]!.message.request, reason: error.message })
+          )
+      }
     })
+  }
+
+  /** After a failure, the transport backs off and drops messages until it reconnects. So connect explicitly. */
+  #connect(to: Address): void {
+    if (!this.#session.needsConnecting(to)) return
+    try {
+      this.#transport.connect(to)
+    } catch (error) {
+      this.#transportFailed(to, error)
+    }
+  }
+
+  /** A custom transport has thrown an unexpected error. The message counts as lost, and is retried after its timeout. */
+  #transportFailed(to: Address, error: unknown): void {
+    this.#lines.write('error', { to, error }, 'the transport failed to send a request')
   }
 
   #onRefreshed(view: ClusterView): void {

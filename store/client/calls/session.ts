@@ -28,6 +28,8 @@ export type SessionInput =
   | { readonly kind: 'responses'; readonly responses: readonly NodeResponse[]; readonly from: Address | undefined }
   /** An invalid message has arrived. `request` is its request number, if it has one. */
   | { readonly kind: 'invalid'; readonly request: number | undefined }
+  /** The transport has refused a request, for example as too large. No part of it has left this process. */
+  | { readonly kind: 'unsendable'; readonly request: number; readonly reason: string }
   | { readonly kind: 'link'; readonly event: LinkEvent }
   | { readonly kind: 'abort'; readonly calls: readonly Call[]; readonly reason: unknown }
   /**
@@ -206,6 +208,9 @@ export class Session {
       case 'invalid':
         this.#onInvalid(now, input.request)
         break
+      case 'unsendable':
+        this.#onUnsendable(now, input.request, input.reason)
+        break
       case 'link':
         this.#onLink(now, input.event)
         break
@@ -323,6 +328,16 @@ export class Session {
     if (request === undefined || this.#views.receiveInvalid(now, request)) return
     const attempt = this.#attempts.get(request)
     if (attempt !== undefined && !attempt.abandoned) this.#attempts.lost(now, attempt.call)
+  }
+
+  /** Fails the call as if the node had rejected it, because every retry would be refused too. */
+  #onUnsendable(now: number, request: number, reason: string): void {
+    const attempt = this.#attempts.get(request)
+    if (attempt === undefined) return
+    const message = `the request cannot be sent: ${reason}`
+    const { cluster } = this.#router
+    const code = 'STORE_INVALID_VALUE'
+    this.#attempts.rejected(now, attempt, { kind: 'error', request, cluster, code, message, definite: true, epoch: 0 })
   }
 
   #onLink(now: number, event: LinkEvent): void {

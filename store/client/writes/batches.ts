@@ -8,8 +8,10 @@
  * Owns the queue of atomic batches.
  */
 import type { Clock } from '../../../membership/environment/index.ts'
+import { VALUES_MAX } from '../../../membership/transport/client.ts'
 import { optionChecks } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
+import { valuesOfWrite } from '../../protocol/client-codec.ts'
 import { isWrite, type Operation, stepsBytes, type TransactionStep } from '../../protocol/client-messages.ts'
 import { splitTransaction, type TransactionPart } from '../../protocol/transaction-parts.ts'
 import { WIRE_LIMITS } from '../../protocol/wire-limits.ts'
@@ -134,12 +136,16 @@ export class Batches {
 }
 
 /** @throws {StoreError} STORE_INVALID_VALUE for too much in one partition */
-function checkPart(operations: number, bytes: number): void {
-  const refuse = (limit: string): never => {
-    throw new StoreError('STORE_INVALID_VALUE', `a batch has at most ${limit} for one partition`)
+function checkPart(operations: readonly Operation[], bytes: number): void {
+  const refuse = (limit: string, reason = ''): never => {
+    throw new StoreError('STORE_INVALID_VALUE', `a batch has at most ${limit} for one partition${reason}`)
   }
-  if (operations > WIRE_LIMITS.operationsPerWriteMax) refuse(`${WIRE_LIMITS.operationsPerWriteMax} operations`)
+  if (operations.length > WIRE_LIMITS.operationsPerWriteMax) refuse(`${WIRE_LIMITS.operationsPerWriteMax} operations`)
   if (bytes > CLIENT_LIMITS.writeBytesMax) refuse(`${CLIENT_LIMITS.writeBytesMax} bytes`)
+  const values = valuesOfWrite(operations)
+  if (values <= VALUES_MAX) return
+  const fitting = Math.floor((operations.length * VALUES_MAX) / values / 1000) * 1000
+  refuse(`about ${fitting} operations`, ' if they have this many conditions and TTLs: split it')
 }
 
 /**
@@ -156,7 +162,7 @@ async function writeParts(
   const calls = parts.map(({ partition, steps }) => {
     const operations: Operation[] = steps.filter(isWrite)
     const bytes = stepsBytes(operations)
-    checkPart(operations.length, bytes)
+    checkPart(operations, bytes)
     return { payload: { kind: 'write', operations, isBatch: true, load } as const, partition, bytes }
   })
   const versions = options?.[VERSIONS]

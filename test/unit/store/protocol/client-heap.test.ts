@@ -3,8 +3,15 @@ import { expect, test } from 'vitest'
 import { CHANNELS } from '../../../../membership/index.ts'
 import { FRAME_BYTES_TARGET } from '../../../../membership/transport/framing/send-queue.ts'
 import { FrameDecoder } from '../../../../membership/transport/framing/frame-codec.ts'
-import { encodeMessage, heapBytesLeft, isMessage } from '../../../../membership/transport/framing/message-codec.ts'
+import {
+  encodeMessage,
+  heapBytesLeft,
+  isMessage,
+  valuesIn
+} from '../../../../membership/transport/framing/message-codec.ts'
 import { unpackWrites } from '../../../../store/protocol/bundles.ts'
+import { encodeRequest, valuesOfWrite } from '../../../../store/protocol/client-codec.ts'
+import type { Operation } from '../../../../store/protocol/client-messages.ts'
 import { CLIENT_HEAP_BYTES_MAX, WIRE_LIMITS } from '../../../../store/protocol/wire-limits.ts'
 
 const key = Uint8Array.of(1)
@@ -33,6 +40,17 @@ test.each([
 ])('%s do not fit', (_name, create) => {
   const bytes = encodeMessage(create())
   expect([isMessage(bytes), isMessage(bytes, CLIENT_HEAP_BYTES_MAX)]).toEqual([true, false])
+})
+
+test('a client counts the values of a write exactly, so it refuses no batch that it could send', () => {
+  const operations: Operation[] = [
+    { kind: 'del', key },
+    { kind: 'del', key, ifVersion: 1 },
+    { kind: 'put', key, value: key, ifVersion: 0, ttlMs: 1, keepTtl: true }
+  ]
+  const id = { client: 'c', number: 1, base: 0 }
+  const request = encodeRequest({ kind: 'write', request: 1, cluster: 1, partition: 0, id, operations })
+  expect(valuesOfWrite(operations)).toBe(valuesIn(encodeMessage(request)))
 })
 
 test('deltas count with the size of the messages that they yield', () => {
