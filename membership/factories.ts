@@ -6,7 +6,7 @@
  *
  * Pure.
  */
-import { abandonIfPromise, messageOf } from './environment/user-callbacks.ts'
+import { abandonIfPromise, messageOf } from './base/callbacks.ts'
 import type { DetectorFactory } from './detection/detector.ts'
 import type { BroadcasterFactory } from './dissemination/broadcaster.ts'
 import type { Checks } from './base/validation.ts'

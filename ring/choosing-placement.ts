@@ -6,7 +6,7 @@
  *
  * Pure, apart from the `failed` callback.
  */
-import { compareText } from '../membership/base/index.ts'
+import { abandonIfPromise, compareText, messageOf, unawaited } from '../membership/base/index.ts'
 import type { Metadata, StoreId } from '../membership/model/index.ts'
 import { beginStep, emptyTable, finishStep } from './step.ts'
 import { checkStrategy, misspelledNameProblem, optionChecks } from './validation.ts'
@@ -102,7 +102,8 @@ function checkOptions(options: ChoosingOptions): void {
  */
 export function choosingPlacement(options: ChoosingOptions): PlacementStrategy<PlacementTable> {
   checkOptions(options)
-  const { name, version = 1, usual = foldPlacement, failed = warn } = options
+  const { name, version = 1, usual = foldPlacement } = options
+  const failed = unawaited(`the function 'failed' of the placement ${name}`, options.failed ?? warn)
 
   function advance(previous: TableData, base: PlacementTable, configuration: Roster): PlacementTable {
     const step = beginStep(previous, configuration)
@@ -125,14 +126,14 @@ export function choosingPlacement(options: ChoosingOptions): PlacementStrategy<P
       try {
         const wanted: unknown =
           options.choose(partition, { stores, usual: base.seats(partition), partitions, replicas }) ?? []
+        if (abandonIfPromise(wanted)) throw new TypeError('choose must return an array, not a promise')
         if (!Array.isArray(wanted)) throw new TypeError('choose did not return an array')
         return wanted as StoreId[]
       } catch (cause) {
         if (hasFailed) return []
         hasFailed = true
-        const reason = cause instanceof Error ? cause.message : String(cause)
         const what = `the placement ${name} could not choose stores for partition ${partition} in epoch ${step.epoch}, so the fallback strategy placed it`
-        failed(new RingError('RING_CALLBACK_FAILED', `${what}: ${reason}`, { cause }))
+        failed(new RingError('RING_CALLBACK_FAILED', `${what}: ${messageOf(cause)}`, { cause }))
         return []
       }
     }

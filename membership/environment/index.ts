@@ -34,5 +34,5 @@ export {
 } from './system.ts'
 export { TimerSet } from './timer-set.ts'
 export { LogThrottle } from './log-throttle.ts'
-export { abandonIfPromise, emitGuarded, guardedLog, withGuardedLog } from './user-callbacks.ts'
+export { emitGuarded, guardedLog, withGuardedLog } from './user-callbacks.ts'
 export type { AnonymousAccess, Principal } from './principal.ts'

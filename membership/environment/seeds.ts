@@ -19,7 +19,7 @@ import { formatAddress, isAddress, parseAddress, type SeedGroup } from './addres
 import { describeValue } from '../base/validation.ts'
 import type { Address, Clock, HostLookup } from './environment.ts'
 import { splitLines, decodeText } from '../base/text-file.ts'
-import { messageOf } from './user-callbacks.ts'
+import { messageOf } from '../base/callbacks.ts'
 
 /**
  * A list of seeds, or a function that returns a list. The function is called again whenever more addresses might help.

@@ -229,7 +229,8 @@ export function createJsonLog(options: JsonLogOptions = {}): Log {
         // A field cannot be serialized, for example because it is cyclic. The rest of the line is still written.
         line = JSON.stringify({ ...head, logError: String(error) })
       }
-      write(line)
+      // `write` may be async, and `guardedLog` then handles its rejection.
+      return write(line)
     }
   }
   return { debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error') }

@@ -4,38 +4,9 @@
  * all at once.
  */
 import type { EventEmitter } from 'node:events'
-import { describeValue } from '../base/validation.ts'
+import { callGuarded } from '../base/callbacks.ts'
 import type { Environment, Log } from './environment.ts'
 import { silentLog } from './system.ts'
-
-export const isPromise = (value: unknown): value is PromiseLike<unknown> =>
-  typeof (value as PromiseLike<unknown> | undefined)?.then === 'function'
-
-/** Calls a function, which may be async, and passes its error to `failed`. */
-export function callGuarded(call: () => unknown, failed: (error: unknown) => void): void {
-  try {
-    const result = call()
-    if (isPromise(result)) result.then(undefined, failed)
-  } catch (error) {
-    failed(error)
-  }
-}
-
-/** The message of an error. The application's code can throw any value, even one that `String` rejects. */
-export function messageOf(thrown: unknown): string {
-  const { message = thrown } = (thrown ?? {}) as { readonly message?: unknown }
-  return typeof message === 'string' ? message : describeValue(thrown)
-}
-
-/**
- * True if a function that must be synchronous has returned a promise. The caller reports that as an error, so the
- * promise is abandoned, and its rejection does not end the process.
- */
-export function abandonIfPromise(result: unknown): boolean {
-  if (!isPromise(result)) return false
-  result.then(undefined, () => {})
-  return true
-}
 
 const guarded = new WeakSet<Log>([silentLog])
 

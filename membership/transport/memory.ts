@@ -8,6 +8,7 @@
  */
 import type { Address, Channel, LinkEvent, Remote, Transport } from '../environment/environment.ts'
 import { onNextTurn } from '../environment/system.ts'
+import { callGuarded, warningOf } from '../base/callbacks.ts'
 import { TransportError } from '../base/errors.ts'
 import { isAddress, parseAddress } from '../environment/address.ts'
 import { checkChannel, checkLinkListener, checkReceiver, checkTargets } from './call-validation.ts'
@@ -57,6 +58,8 @@ export function createMemoryHub(): MemoryHub {
 class HubTransport implements MemoryTransport {
   readonly address: Address | undefined
   readonly #listening: Map<Address, HubTransport>
+  readonly #receiverFailed = warningOf('a message receiver')
+  readonly #listenerFailed = warningOf('a link event listener')
   readonly #receivers = new Map<Channel, (message: unknown, from: Remote) => void>()
   readonly #listeners = new Set<(event: LinkEvent) => void>()
   /** Connections to listening peers, open or being opened. */
@@ -204,7 +207,8 @@ class HubTransport implements MemoryTransport {
   }
 
   #deliver(channel: Channel, bytes: Uint8Array, from: Remote): void {
-    if (this.#state !== 'closed') this.#receivers.get(channel)?.(decodeMessage(bytes), from)
+    if (this.#state === 'closed') return
+    callGuarded(() => this.#receivers.get(channel)?.(decodeMessage(bytes), from), this.#receiverFailed)
   }
 
   #closeEndpoint(endpoint: Endpoint, kind: 'closed' | 'refused' | 'unreachable'): void {
@@ -221,7 +225,7 @@ class HubTransport implements MemoryTransport {
       endpoint.peerAddress === undefined
         ? { kind, address: `client#${endpoint.id}`, connectionId: endpoint.id }
         : { kind, address: endpoint.peerAddress }
-    for (const listener of [...this.#listeners]) listener(event)
+    for (const listener of [...this.#listeners]) callGuarded(() => listener(event), this.#listenerFailed)
   }
 
   kill(): void {

@@ -1,5 +1,5 @@
 /** What backups, checks and restores have in common: their options, a pool of workers and a rate limit. */
-import { whenAborted } from '../../membership/base/index.ts'
+import { unawaited, whenAborted } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../validation.ts'
 import type { AnyClient } from '../client/client.ts'
@@ -41,7 +41,7 @@ export function checkOptions(options: GivenOptions, names: readonly string[]): B
       bytesPerSecond === undefined
         ? Infinity
         : optionChecks.integer(bytesPerSecond, 'bytesPerSecond', 1, Number.MAX_SAFE_INTEGER),
-    onProgress
+    onProgress: onProgress && unawaited('onProgress', onProgress)
   }
 }
 

@@ -5,7 +5,7 @@
  */
 import { StoreError } from '../errors.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
-import { asBuffer, count } from '../../membership/base/index.ts'
+import { asBuffer, count, unawaited } from '../../membership/base/index.ts'
 import { csvRows } from './csv-rows.ts'
 import { decode, encodingNamed, encodingOf, withUnixLines } from './decoding.ts'
 import { jsonRows } from './json-rows.ts'
@@ -90,8 +90,9 @@ export function readRecords(
   const [template, fallback] = [options.key, options.defaultKey].map(text =>
     text === undefined ? undefined : new KeyTemplate(text)
   )
-  const rows = rowsOf(source, { ...options, encoding }, template?.names ?? ['key', 'value'])
-  return recordsOf(rows, Buffer.from(options.prefix ?? ''), template, fallback, options.note ?? (() => {}))
+  const note = unawaited('note', options.note ?? (() => {}))
+  const rows = rowsOf(source, { ...options, encoding, note }, template?.names ?? ['key', 'value'])
+  return recordsOf(rows, Buffer.from(options.prefix ?? ''), template, fallback, note)
 }
 
 async function* recordsOf(

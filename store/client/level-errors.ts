@@ -4,6 +4,8 @@
  *
  * All of them are definite: they come from a read, or from validation before a write.
  */
+import type { EventEmitter } from 'node:events'
+import { isPromise, warningOf } from '../../membership/base/index.ts'
 
 /** Errors of event listeners. These belong to the application, and are thrown after a write has succeeded. */
 const listenerErrors = new WeakSet<Error>()
@@ -19,10 +21,31 @@ function rethrow(error: unknown): never {
   throw error
 }
 
-/** Rethrows the error of an event listener, which then stays as it is. */
-export function rethrowFromListener(error: unknown): never {
-  if (error instanceof Error) listenerErrors.add(error)
-  throw error
+/** Reports the first rejection of an async listener, by emitter and event. */
+const listenerWarnings = new WeakMap<EventEmitter, Map<string | symbol, (error: unknown) => void>>()
+
+/**
+ * Like `emit`. An error that a listener throws stays as it is. If an async listener rejects, the call that caused the
+ * event is over, so that becomes a process warning.
+ */
+export function callListeners(emitter: EventEmitter, event: string | symbol, args: readonly unknown[]): true {
+  try {
+    for (const listener of emitter.rawListeners(event)) {
+      const result: unknown = Reflect.apply(listener, emitter, args)
+      if (isPromise(result)) result.then(undefined, (error: unknown) => warnOfListener(emitter, event, error))
+    }
+  } catch (error) {
+    if (error instanceof Error) listenerErrors.add(error)
+    throw error
+  }
+  return true
+}
+
+function warnOfListener(emitter: EventEmitter, event: string | symbol, error: unknown): void {
+  const byEvent = listenerWarnings.get(emitter) ?? new Map<string | symbol, (error: unknown) => void>()
+  const warn = byEvent.get(event) ?? warningOf(`a listener of the event '${String(event)}'`)
+  listenerWarnings.set(emitter, byEvent.set(event, warn))
+  warn(error)
 }
 
 /** Wraps methods of an object or a prototype, so that their errors and rejections are completed. */

@@ -5,6 +5,7 @@
  * The nodes do the work in jobs, which this file starts and polls. A partition that was not compared completely, or is
  * being repaired, is requested again in the next pass.
  */
+import { unawaited } from '../../membership/base/index.ts'
 import { type Clock, delay, type Random } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
 import { decodeAgreedState } from '../protocol/agreed-state.ts'
@@ -83,7 +84,7 @@ export class ClusterCheck {
 
   constructor(components: CheckComponents, options: ClusterCheckOptions & { readonly deadlineMs: number }) {
     this.#components = components
-    this.#options = options
+    this.#options = { ...options, onProgress: options.onProgress && unawaited('onProgress', options.onProgress) }
   }
 
   async run(): Promise<CheckReport> {

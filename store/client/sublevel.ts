@@ -28,7 +28,7 @@ import { StoreError } from '../errors.ts'
 import { batchWithChecks, hasChecks } from './writes/batch-checks.ts'
 import { batchOptions, ChainedBatch } from './writes/chained-batch.ts'
 import { ignoredOptionsOf } from './writes/ignored-options.ts'
-import { completeErrors, LEVEL_METHODS, rethrowFromListener, withCompleteErrors } from './level-errors.ts'
+import { completeErrors, LEVEL_METHODS, callListeners, withCompleteErrors } from './level-errors.ts'
 import type { ClientBatchOperation, CountOptions, IncrementOptions, TouchOptions } from './options.ts'
 import { clearOptions, encodeCountOptions, storedKey, withEncodedPrefix } from './ranges/range.ts'
 import { type Snapshot, type SnapshotOptions, snapshotOptions } from './snapshot/snapshot.ts'
@@ -230,11 +230,8 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
 
   /** @internal Holds back the `write` events of a transaction until it has committed. */
   override emit(event: string | symbol, ...args: unknown[]): boolean {
-    try {
-      return TransactionRun.holdsBack(this, event, args[0]) || super.emit(event, ...args)
-    } catch (error) {
-      return rethrowFromListener(error)
-    }
+    if (TransactionRun.holdsBack(this, event, args[0])) return true
+    return this.listenerCount(event) === 0 ? super.emit(event, ...args) : callListeners(this, event, args)
   }
 
   async getEntry(key: K, options?: AbstractGetOptions<K, V>): Promise<VersionedEntry<V> | undefined> {

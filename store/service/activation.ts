@@ -15,9 +15,9 @@ import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
 import type { CallResult } from '../protocol/service-messages.ts'
 import { decodeUserValue, encodeUserValue } from '../protocol/user-values.ts'
 import type { WarnOnce } from '../warnings.ts'
+import { guardedSignal } from '../watchful-signal.ts'
 import { failure, failureOf, isLibraryError } from './call-failure.ts'
 import type { ResolvedServiceOptions, OwnershipContext } from './options.ts'
-import { ownershipSignal } from './ownership-signal.ts'
 
 interface ActivationComponents<Held> {
   readonly clock: Clock
@@ -102,7 +102,7 @@ export class Activation<Held> {
   constructor(components: ActivationComponents<Held>, options: ActivationOptions) {
     this.#components = components
     this.#options = options
-    const signal = ownershipSignal(
+    const signal = guardedSignal(
       this.#controller.signal,
       () => {
         if (!components.mayAct()) this.stop()

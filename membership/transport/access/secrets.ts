@@ -13,6 +13,7 @@ import { optionChecks } from '../../base/option-validation.ts'
 import { decodeText, splitLines } from '../../base/text-file.ts'
 import type { Log } from '../../environment/environment.ts'
 import { createSystemRandom } from '../../environment/system.ts'
+import { abandonIfPromise, messageOf } from '../../base/callbacks.ts'
 
 /**
  * The cluster secret: its text, `file:path` for a file that contains it, or a function that returns the text. Files and
@@ -101,6 +102,7 @@ function readSource(source: SecretSource): string {
   if (typeof source === 'string')
     return source.startsWith(FILE_PREFIX) ? readCredentialFile(source.slice(FILE_PREFIX.length)) : source
   const text: unknown = source()
+  if (abandonIfPromise(text)) throw new Error('its function must return a string, not a promise')
   if (typeof text !== 'string') throw new Error('its function must return a string')
   return text
 }
@@ -123,7 +125,7 @@ export class Keyring {
       this.#text = readSource(source)
       this.#secrets = parseSecrets(this.#text)
     } catch (error) {
-      throw checks.fail(`the secret cannot be used: ${(error as Error).message}. Create one with: coterie secret`)
+      throw checks.fail(`the secret cannot be used: ${messageOf(error)}. Create one with: coterie secret`)
     }
   }
 
@@ -143,7 +145,7 @@ export class Keyring {
       }
       this.#loggedReason = ''
     } catch (error) {
-      const reason = (error as Error).message
+      const reason = messageOf(error)
       if (reason !== this.#loggedReason)
         this.#log.error(
           { reason, next: 'repair the secret file' },

@@ -13,7 +13,7 @@ import {
   type TlsOptions
 } from 'node:tls'
 import type { Log } from '../../environment/environment.ts'
-import { abandonIfPromise, messageOf } from '../../environment/user-callbacks.ts'
+import { abandonIfPromise, messageOf } from '../../base/callbacks.ts'
 import { type Checks, describeValue } from '../../base/validation.ts'
 import { optionChecks } from '../../base/option-validation.ts'
 import { misspelledNameProblem } from '../../base/option-names.ts'

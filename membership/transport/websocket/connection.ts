@@ -18,7 +18,7 @@ import {
   type Clock,
   type Remote
 } from '../../environment/environment.ts'
-import { messageOf } from '../../environment/user-callbacks.ts'
+import { messageOf } from '../../base/callbacks.ts'
 import { onNextTurn } from '../../environment/system.ts'
 import {
   type Authentication,

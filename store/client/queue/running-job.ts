@@ -4,9 +4,10 @@
  *
  * Owns the job's signal.
  */
+import { warningOf } from '../../../membership/base/index.ts'
 import { StoreError } from '../../errors.ts'
 import { type Delivery, PATHS } from '../../protocol/queue-records.ts'
-import { wasAborted, watchfulSignal } from '../../watchful-signal.ts'
+import { guardedSignal, wasAborted } from '../../watchful-signal.ts'
 import type { Fence, FenceCheck } from '../writes/fence.ts'
 import type { CallOptions } from '../options.ts'
 import { readRecord } from '../records.ts'
@@ -69,7 +70,11 @@ export class RunningJob implements Fence {
     if (this.#ending !== undefined) return this.#ending.signal
     this.#ending = new AbortController()
     if (this.#reason !== undefined) this.#ending.abort(this.#reason)
-    return watchfulSignal(this.#ending.signal, () => void this.isAborted)
+    return guardedSignal(
+      this.#ending.signal,
+      () => void this.isAborted,
+      warningOf(`a listener of the signal of the job '${this.id}'`)
+    )
   }
 
   /** Calls the handler, and also waits for a transaction that it has not awaited. @throws the error of the attempt */

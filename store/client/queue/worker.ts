@@ -56,8 +56,14 @@ const RETRY_MS_MAX = 2000
 const TIMER_MS_MAX = 2 ** 31 - 1
 
 /** Handlers often throw plain objects, such as a response, whose fields are the only clue. */
-const describeFailure = (thrown: unknown): CommandError =>
-  describeThrown(typeof thrown === 'object' && thrown !== null && !('message' in thrown) ? inspect(thrown) : thrown)
+function describeFailure(thrown: unknown): CommandError {
+  try {
+    if (typeof thrown === 'object' && thrown !== null && !('message' in thrown)) return describeThrown(inspect(thrown))
+  } catch {
+    // The object has a getter or an `inspect` method that throws. `describeThrown` copes with that.
+  }
+  return describeThrown(thrown)
+}
 
 export class Worker {
   readonly #components: QueueComponents

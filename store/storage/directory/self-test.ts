@@ -9,7 +9,8 @@
  * Owns: the keys that start with `PROBE`, which it removes afterwards.
  */
 import { inspect } from 'node:util'
-import { abandonIfPromise, type Database, nextTurn } from '../../../membership/environment/index.ts'
+import { abandonIfPromise } from '../../../membership/base/index.ts'
+import { type Database, nextTurn } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../errors.ts'
 import { isCorruption } from '../checksum.ts'
 import { diskErrorIn } from '../disk-errors.ts'

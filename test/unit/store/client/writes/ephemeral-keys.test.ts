@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { INTERNALS } from '../../../../../store/client/internals.ts'
 import { recordPages } from '../../../../../store/client/records.ts'
 import type { Client } from '../../../../../store/index.ts'
@@ -100,6 +100,24 @@ test('a client learns that its keys were lost, and can write them again', () =>
     await world.sleep(30_000)
     expect(errors).toMatchObject([{ code: 'EPHEMERAL_KEYS_LOST' }, { code: 'EPHEMERAL_KEYS_LOST' }])
     expect(await db.keys().all()).toEqual(['other'])
+  }))
+
+test('a listener of ephemeralLost that throws causes a warning, and no uncaught exception', () =>
+  inWorld(async ({ world, db, connect, until }) => {
+    const emitWarning = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+    onTestFinished(() => emitWarning.mockRestore())
+    const owner = await connect()
+    owner.on('ephemeralLost', () => {
+      throw new Error('a bug')
+    })
+    await owner.put('key', 'v', EPHEMERAL)
+    world.pause(owner)
+    await until(async () => !(await db.has('key')))
+    world.resume(owner)
+    await until(() => emitWarning.mock.calls.length > 0)
+    expect(emitWarning.mock.calls).toEqual([
+      ["a listener of the event 'ephemeralLost' failed: a bug", 'CallbackWarning']
+    ])
   }))
 
 test('a session forgets the keys that it no longer has', () =>
