@@ -2,9 +2,9 @@
  * The fence of a lock or a leadership, and how a write finds it in its option `lock`. The fence checks the version of
  * the lock's record, which each renewal changes.
  *
- * A copy of a lock fences like the original. A copy that has kept the lock's symbols or its signal shares the original's
- * fence. JSON and structured clones keep only the fence's id, from which a new fence is made. That fence is not told of
- * renewals, and reads the record when its check fails.
+ * A copy of a lock fences like the original. A copy that has kept the lock's symbols or its signal shares the
+ * original's fence. JSON and structured clones keep only the fence's id, from which a new fence is made. That fence is
+ * not told of renewals, and reads the record when its check fails.
  */
 import { optionChecks } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
@@ -14,7 +14,7 @@ import type { FenceOptions, UnknownOptionListener } from '../options.ts'
 import { readRecord } from '../records.ts'
 import type { Fence } from '../writes/fence.ts'
 
-/** The property under which a lock and its signal have their fence. Locks may come from another copy of this package. */
+/** The key of the fence in a lock and in its signal. Locks may come from another copy of this package. */
 export const FENCE = Symbol.for('coterie.fence')
 
 const NO_FENCES: ReadonlySet<Fence> = new Set()
