@@ -236,7 +236,7 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
     const encoding = this.#encoding(options)
     const ttlMs = options?.ttlMs
     const expiring = ttlMs === undefined ? {} : { ttlMs: optionChecks.integer(ttlMs, 'ttlMs', 1, WIRE_LIMITS.ttlMsMax) }
-    const put = { kind: 'put', key: this.#key(key), value: encode(value, encoding) } as const
+    const put = { kind: 'put', key: this.#key(key), value: encode(value, encoding, this.#hasInternalKeys) } as const
     if (!optionChecks.boolean(options?.keepTtl ?? false, 'keepTtl')) {
       this.#write({ ...put, ...expiring })
       return
@@ -332,12 +332,13 @@ function jsonOf(value: unknown): string | undefined {
   })
 }
 
-function encode(value: unknown, encoding: CommandEncoding): Uint8Array {
+/** @param isRecord true for a record of a lock or a queue. It has no long arrays, and checking would slow it down. */
+function encode(value: unknown, encoding: CommandEncoding, isRecord: boolean): Uint8Array {
   if (value === undefined || value === null)
     throw new StoreError('STORE_INVALID_VALUE', `a value cannot be ${String(value)}: delete the key instead`)
   const text =
     encoding === 'json'
-      ? jsonOf(value)
+      ? (isRecord ? JSON.stringify : jsonOf)(value)
       : typeof value === 'string' || !(value instanceof Uint8Array)
         ? textOf(value)
         : undefined
