@@ -6,6 +6,7 @@
  * An iterator needs a snapshot while writes continue, so each iterator or explicit snapshot has its own connection with
  * a read transaction.
  */
+import { realpathSync } from 'node:fs'
 import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel, AbstractSnapshot } from 'abstract-level'
 import type { Database, StorageFactory } from '../../membership/index.ts'
 import type Sqlite from 'libsql'
@@ -86,6 +87,7 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   readonly #file: string
   readonly #readers: Connection[] = []
   #writer!: Connection
+  #logFile!: string
   /** False while SQLite's log may have transactions whose sync has failed, in this process or an earlier one. */
   #isLogTrusted = false
 
@@ -99,6 +101,8 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
     // SQLite gives its other files the mode of this one.
     createFile(this.#file)
     this.#writer = new this.#Sqlite(this.#file)
+    // SQLite follows symbolic links.
+    this.#logFile = `${realpathSync(this.#file)}-wal`
     this.#isLogTrusted = false
     // On macOS, only F_FULLFSYNC flushes the drive's cache.
     this.#writer.exec('PRAGMA fullfsync = ON')
@@ -172,7 +176,7 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
     try {
       // SQLite would append to a log that has a gap on the disk, and drop all that follows the gap after a reboot. The
       // transaction keeps other processes from changing the log meanwhile.
-      if (!this.#isLogTrusted) rewriteFile(`${this.#file}-wal`)
+      if (!this.#isLogTrusted) rewriteFile(this.#logFile)
       change()
       writer.exec('COMMIT')
       this.#isLogTrusted = true

@@ -1,5 +1,5 @@
 /** Runs the storage suite on the built-in engines, and tests that it rejects deliberately broken storages. */
-import { mkdtemp, rm } from 'node:fs/promises'
+import { mkdtemp, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { RootDatabase } from 'lmdb'
@@ -8,6 +8,7 @@ import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
 import { ENGINES } from '../../../../../examples/engines/index.ts'
 import type { Database, StorageFactory } from '../../../../../membership/environment/environment.ts'
 import { lmdbStorage } from '../../../../../store/engines/lmdb.ts'
+import { sqliteStorage } from '../../../../../store/engines/sqlite.ts'
 import { levelStorage } from '../../../../../store/start.ts'
 import { scaled } from '../../../../effort.ts'
 import { problemsOf } from '../../../../../store/testing/plugins/check.ts'
@@ -24,6 +25,16 @@ afterAll(async () => {
 
 test.each(Object.entries({ level: levelStorage, ...ENGINES }))('%s passes', async (_name, storage) => {
   await checkStorage(storage, { directory, seeds: scaled(5) })
+})
+
+test('the SQLite engine writes to a file behind a symbolic link', async () => {
+  const [linked, target] = [await mkdtemp(join(directory, 'linked-')), join(directory, 'elsewhere.sqlite')]
+  await writeFile(target, '')
+  await symlink(target, join(linked, 'data.sqlite'))
+  const database = sqliteStorage(linked) as Database
+  await database.put(Buffer.of(1), Buffer.of(2))
+  expect(await database.get(Buffer.of(1))).toEqual(Buffer.of(2))
+  await database.close()
 })
 
 test('the LMDB engine gives every range a lower bound, without which older releases of lmdb skip keys', async () => {
