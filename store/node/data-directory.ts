@@ -109,12 +109,22 @@ export async function openDataDirectory(
     )
     if (guard !== undefined) await read(() => guard.check(database))
     const lockedAt = clock.now()
+    let steps = 0
     const store = await onEngine(
       'recover',
       openStore(
-        { clock, random, log, database, segmentFiles, syncEarlier: syncEarlier && (() => syncEarlier(directory)) },
+        {
+          clock,
+          random,
+          log,
+          database,
+          segmentFiles,
+          syncEarlier: syncEarlier && (() => syncEarlier(directory)),
+          progressed: () => steps++
+        },
         { directory, clusterName, levels, durability, bootId, logDiskBytes: replication.logDiskBytes }
-      )
+      ),
+      () => steps
     )
     resources.engine = store.engine
     if (traits?.hasBrokenSnapshots === true) store.engine.pins.avoidEngineSnapshots()

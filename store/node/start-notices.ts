@@ -9,6 +9,7 @@ import { WaitingNotice } from '../../membership/internal.ts'
 
 /** A step that takes less time than this, or advances within it, is normal. */
 const QUIET_MS = 5000
+const CHECK_MS = 1000
 
 export class StartNotices {
   readonly #environment: Pick<Environment, 'clock' | 'log'>
@@ -22,7 +23,7 @@ export class StartNotices {
   /**
    * Watches a step, and returns its result.
    * @param what completes "waiting for"
-   * @param progress returns a number that changes while a long step advances
+   * @param progress returns a value that changes while a long step advances
    */
   during<Result>(what: string, step: Result | Promise<Result>, progress: () => unknown = () => 0): Promise<Result> {
     const result = Promise.resolve(step)
@@ -30,19 +31,19 @@ export class StartNotices {
     const { clock, log } = this.#environment
     const startedAt = clock.now()
     const notice = new WaitingNotice(startedAt)
-    let before = progress()
+    let advanced = { to: progress(), at: startedAt }
     const check = (): void => {
-      const [now, after] = [clock.now(), progress()]
-      if (after === before && notice.isDue(now))
+      const now = clock.now()
+      if (progress() !== advanced.to) advanced = { to: progress(), at: now }
+      if (now - advanced.at >= QUIET_MS && notice.isDue(now))
         log.warn({ seconds: Math.round((now - startedAt) / 1000) }, `the start is waiting for ${what}`)
-      before = after
-      this.#timers.set(result, clock.setTimer(QUIET_MS, check))
+      this.#timers.set(result, clock.setTimer(CHECK_MS, check))
     }
     const end = (): void => {
       this.#timers.get(result)?.()
       this.#timers.delete(result)
     }
-    this.#timers.set(result, clock.setTimer(QUIET_MS, check))
+    this.#timers.set(result, clock.setTimer(CHECK_MS, check))
     result.then(end, end)
     return result
   }

@@ -65,9 +65,11 @@ interface OldLog {
 }
 
 /** Returns a function that logs the progress of a step, at most once per `PROGRESS_MS`. */
-function progressReporter({ clock, log, directory }: MigrationComponents): (step: string, share: number) => void {
+function progressReporter(components: MigrationComponents): (step: string, share: number) => void {
+  const { clock, log, directory, progressed } = components
   let reportedAt = clock.now()
   return (step, share) => {
+    progressed?.()
     if (clock.now() - reportedAt < PROGRESS_MS) return
     reportedAt = clock.now()
     log.warn({ directory, step, percent: Math.floor(100 * share) }, MIGRATING)

@@ -57,6 +57,8 @@ export interface OpenComponents extends Pick<Environment, 'clock' | 'random' | '
   readonly segmentFiles?: SegmentFilesAccess | undefined
   /** See database-segments.ts. */
   readonly syncEarlier?: (() => Promise<void>) | undefined
+  /** See `EngineComponents`. */
+  readonly progressed?: (() => void) | undefined
 }
 
 /** How this run acknowledges writes, and which boot of the machine it belongs to. */
@@ -116,7 +118,7 @@ export async function openEngine(
   options: EngineOptions & { readonly directory: string },
   before: Identity
 ): Promise<{ identity: Identity; engine: StorageEngine }> {
-  const { database, clock, log, segmentFiles } = components
+  const { database, clock, log, segmentFiles, progressed } = components
   const { directory } = options
   const place = before.segments ?? (segmentFiles?.isPreferred === true ? 'files' : 'database')
   const segments = place === 'files' ? segmentFiles?.open(directory) : new DatabaseSegments(components)
@@ -127,7 +129,7 @@ export async function openEngine(
     )
   }
   const batches = new BatchChain(await checkBatches(database, directory))
-  const engineComponents = { database, segments, clock, log, directory, storeId: before.storeId, batches }
+  const engineComponents = { database, segments, clock, log, directory, storeId: before.storeId, batches, progressed }
   const identity: Identity = { ...before, version: LAYOUT_VERSION, segments: place }
   const hasLog = before.segments !== undefined
   const isOld = before.version < LAYOUT_VERSION

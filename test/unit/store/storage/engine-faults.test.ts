@@ -170,6 +170,16 @@ test('recovery writes again only the last synced frame, and nothing that a check
   }
 })
 
+test('recovery reports progress with every frame, so that the start stays quiet', async () => {
+  const host = new EngineHost(1, 'files', 2 ** 20)
+  const store = await open(host)
+  for (let seq = 1; seq <= 8; seq++) await commit(host, store, [entry(seq)])
+  host.crash(false)
+  let steps = 0
+  await host.simulation.settle(host.open(undefined, () => steps++))
+  expect(steps).toBeGreaterThanOrEqual(8)
+})
+
 test('no sync succeeds beside a failed one, or after it', async () => {
   for (let seed = 1; seed <= 20; seed++) {
     const host = new EngineHost(seed, 'files', 2 ** 20)

@@ -55,7 +55,7 @@ export class EngineHost {
   }
 
   /** Opens the directory as a node does. The caller runs the simulation. */
-  async open(log = this.environment.log): Promise<RunningStore> {
+  async open(log = this.environment.log, progressed?: () => void): Promise<RunningStore> {
     const { clock, random, storage } = this.environment
     const database = storage(DIRECTORY)
     const segmentFiles = { open: () => this.files.open(clock), isPreferred: this.place === 'files' }
@@ -67,7 +67,7 @@ export class EngineHost {
       bootId: undefined,
       logDiskBytes
     } as const
-    return { database, ...(await openStore({ clock, random, log, database, segmentFiles }, options)) }
+    return { database, ...(await openStore({ clock, random, log, database, segmentFiles, progressed }, options)) }
   }
 
   /** Runs at most `count` events, each of which is a timer or one step of an operation on the disk. */
