@@ -102,14 +102,12 @@ test('a client learns that its keys were lost, and can write them again', () =>
     expect(await db.keys().all()).toEqual(['other'])
   }))
 
-test('a listener of ephemeralLost that throws causes a warning, and no uncaught exception', () =>
+test('an async listener of ephemeralLost that rejects causes a warning, and no unhandled rejection', () =>
   inWorld(async ({ world, db, connect, until }) => {
     const emitWarning = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
     onTestFinished(() => emitWarning.mockRestore())
     const owner = await connect()
-    owner.on('ephemeralLost', () => {
-      throw new Error('a bug')
-    })
+    owner.on('ephemeralLost', (() => Promise.reject(new Error('a bug'))) as () => void)
     await owner.put('key', 'v', EPHEMERAL)
     world.pause(owner)
     await until(async () => !(await db.has('key')))
