@@ -239,10 +239,12 @@ export class ProgressReporter {
     const now = this.#clock.now()
     const sent = this.#host.schedule.status(now)
     const pending = pendingHandovers(now, this.#host.replicas.values())
-    const bytesLeft = pending.handovers.length === 0 ? 0 : this.#bytesLeft()
+    // A large chunk counts bit by bit as the rate limit pays for it. Otherwise the wait after it would look like a stall.
+    const unpaid = this.#host.schedule.rate.bytes.unpaid(now)
+    const bytesLeft = pending.handovers.length === 0 ? 0 : this.#bytesLeft() + unpaid
     // A transfer that its receiver defers is waiting for its turn too.
     const waiting = sent.waiting + pending.pending.deferred
-    return { ...sent, waiting, ...pending, ...this.#progress.measure(now, pending, sent.bytesSent, bytesLeft) }
+    return { ...sent, waiting, ...pending, ...this.#progress.measure(now, pending, sent.bytesSent - unpaid, bytesLeft) }
   }
 
   #bytesLeft(): number {

@@ -69,7 +69,7 @@ export class TransferRate {
     this.#bytes = byteLimit(bytesPerSecondMax)
   }
 
-  get bytes(): Pick<TokenBucket, 'available' | 'availableInMs'> {
+  get bytes(): Pick<TokenBucket, 'available' | 'availableInMs' | 'unpaid'> {
     return this.#bytes
   }
 
@@ -82,17 +82,27 @@ export class TransferRate {
     if (bytesPerSecondMax !== this.#bytes.options.rateMax) this.#bytes = byteLimit(bytesPerSecondMax)
   }
 
-  /** Counts bytes that were sent. */
+  /** Counts a delta or catch-up entries. However many were sent, they delay the next chunk by at most a second. */
   sent(now: number, bytes: number): void {
-    this.#adjust(now)
+    this.#count(now, bytes)
     this.#bytes.spend(now, bytes)
+  }
+
+  /** Counts a chunk. No other is sent until the rate has paid for it. */
+  sentChunk(now: number, bytes: number): void {
+    this.#count(now, bytes)
+    this.#bytes.charge(now, bytes)
+  }
+
+  #count(now: number, bytes: number): void {
+    this.adjust(now)
     this.#window.bytes += bytes
     this.#sent += bytes
   }
 
   /** Counts data that was read for a full transfer, written from one, or deleted. */
   worked(now: number, workload: Workload): void {
-    this.#adjust(now)
+    this.adjust(now)
     const workMs = workOf(workload)
     this.#work.spend(now, workMs)
     this.#window.workMs += workMs
@@ -100,18 +110,18 @@ export class TransferRate {
 
   /** Records the latency of a client's write. */
   answered(now: number, tookMs: number): void {
-    this.#adjust(now)
+    this.adjust(now)
     this.#window.writes++
     this.#window.latencyMs += tookMs
   }
 
   status(now: number): TransferRateStatus {
-    this.#adjust(now)
+    this.adjust(now)
     return { bytesPerSecond: this.#last.bytes, bytesPerSecondMax: Math.round(this.#bytes.rate), bytesSent: this.#sent }
   }
 
   /** Ends the current window if it is over, and adjusts the limits. */
-  #adjust(now: number): void {
+  adjust(now: number): void {
     const { start, bytes, workMs, writes, latencyMs } = this.#window
     if (now - start < WINDOW_MS) return
     const isSending = bytes + this.#last.bytes > 0

@@ -7,6 +7,11 @@
  * Other transfers may hold their permits for minutes under the work limit. So a repair *borrows* such a permit, and the
  * other transfers send nothing until every loan is returned.
  *
+ * A chunk ends with a whole value, so its size is known only once it has been read. A transfer therefore *reserves* the
+ * size that it expects before it reads. A larger chunk is sent only if the byte limit has room besides the other
+ * reservations. Otherwise it is dropped, and read again in its turn. So in any period, a node's chunks exceed the limit
+ * by at most the bucket's burst and one chunk.
+ *
  * Pure.
  */
 import type { StoreId } from '../../membership/model/index.ts'
@@ -43,6 +48,11 @@ export interface TransferClaim {
 /** The number of records that a chunk is assumed to have until it has been read. */
 const CHUNK_RECORDS = 1024
 
+/** A reservation leaves this much room for the record that crosses `chunkBytes`, so that few chunks are read twice. */
+const RESERVATION_FACTOR = 9 / 8
+/** With each smaller chunk, the expected size of a first chunk shrinks by at most this factor. */
+const EXPECTATION_DECAY = 0.9
+
 const compareClaims = (a: TransferClaim, b: TransferClaim): number =>
   a.liveReplicas - b.liveReplicas || Number(b.isRepair) - Number(a.isRepair) || a.rank - b.rank
 
@@ -53,6 +63,12 @@ export class TransferSchedule {
   readonly #waiting = new Map<object, TransferClaim>()
   /** The transfers whose next chunk is waiting for the rate limit. */
   readonly #throttled = new Map<object, TransferClaim>()
+  /** The bytes that are reserved for the chunks that are being read. */
+  readonly #reserved = new Map<object, number>()
+  /** The size of each transfer's latest chunk. */
+  readonly #chunkSizes = new Map<object, number>()
+  /** The expected size of a first chunk. It is small if replicas are, so that many are read at once at any rate. */
+  #firstChunkBytes: number | undefined
   #isPaused = false
   #placement: Placement | undefined
   /** By receiver and partition, for the receivers that have been looked up in this placement. */
@@ -134,6 +150,8 @@ export class TransferSchedule {
   /** Releases a permit, or withdraws the request for one. Returns false if the holder had neither. */
   release(holder: object): boolean {
     this.#throttled.delete(holder)
+    this.#reserved.delete(holder)
+    this.#chunkSizes.delete(holder)
     return this.#running.delete(holder) || this.#waiting.delete(holder)
   }
 
@@ -147,10 +165,40 @@ export class TransferSchedule {
 
   /** True if a chunk may be sent without waiting for its turn. */
   isUnthrottled(now: number, isRepair: boolean): boolean {
-    const { bytes, work } = this.rate
-    if (bytes.available(now) <= 0) return false
+    if (this.#room(now) <= 0) return false
     if (isRepair) return ![...this.#throttled.values()].some(claim => claim.isRepair)
-    return this.#throttled.size === 0 && this.#loans === 0 && work.available(now) > 0
+    return this.#throttled.size === 0 && this.#loans === 0 && this.rate.work.available(now) > 0
+  }
+
+  /** The bytes that are available and not reserved. */
+  #room(now: number): number {
+    let room = this.rate.bytes.available(now)
+    for (const bytes of this.#reserved.values()) room -= bytes
+    return room
+  }
+
+  /** Reserves bytes for the chunk that a transfer is about to read. Returns false if the byte limit has no room. */
+  reserve(holder: object, now: number): boolean {
+    this.#reserved.delete(holder)
+    if (this.#room(now) <= 0) return false
+    this.#reserved.set(holder, this.#reservationOf(holder))
+    return true
+  }
+
+  #reservationOf(holder: object): number {
+    return RESERVATION_FACTOR * (this.#chunkSizes.get(holder) ?? this.#firstChunkBytes ?? this.#options.chunkBytes)
+  }
+
+  /** Ends a reservation, and counts the chunk that was read. Returns false if that chunk must not be sent now. */
+  admit(holder: object, now: number, bytes: number): boolean {
+    const isReserved = bytes <= (this.#reserved.get(holder) ?? 0)
+    this.#reserved.delete(holder)
+    this.#chunkSizes.set(holder, bytes)
+    const decayed = EXPECTATION_DECAY * (this.#firstChunkBytes ?? 0)
+    this.#firstChunkBytes = Math.min(this.#options.chunkBytes, Math.max(bytes, decayed))
+    if (!isReserved && this.#room(now) <= 0) return false
+    this.rate.sentChunk(now, bytes)
+    return true
   }
 
   get hasThrottled(): boolean {
@@ -165,13 +213,19 @@ export class TransferSchedule {
   /** Removes and returns the most urgent throttled transfers: as many as the rate limits allow a chunk each. */
   takeThrottled(now: number): [holder: object, claim: TransferClaim][] {
     const { chunkBytes } = this.#options
-    const { bytes, work } = this.rate
+    // Nothing else may happen while a large chunk is paid for, and a lowered limit must still recover.
+    this.rate.adjust(now)
     const chunkWork = workOf({ bytes: chunkBytes, records: CHUNK_RECORDS, replicas: 1 })
-    let others = this.#loans > 0 ? 0 : Math.ceil(work.available(now) / chunkWork)
+    let others = this.#loans > 0 ? 0 : Math.ceil(this.rate.work.available(now) / chunkWork)
+    let room = this.#room(now)
     const taken = [...this.#throttled]
       .sort(([, a], [, b]) => compareClaims(a, b))
       .filter(([, { isRepair }]) => isRepair || others-- > 0)
-      .slice(0, Math.ceil(bytes.available(now) / chunkBytes))
+      .filter(([holder]) => {
+        const hasRoom = room > 0
+        room -= this.#reservationOf(holder)
+        return hasRoom
+      })
     for (const [holder] of taken) this.#throttled.delete(holder)
     return taken
   }

@@ -8,8 +8,10 @@ import { type CancelTimer, type Clock, inMicrotask } from '../../membership/envi
 import type { ScheduledTransfer, Transfers } from '../replication/state/replica-state.ts'
 import type { TransferClaim, TransferSchedule } from './transfer-schedule.ts'
 
-/** The shortest time between two rounds of chunks. A chunk counts against the limit only once it has been read. */
+/** The shortest time between two rounds of chunks. */
 const PACE_MS = 10
+/** The longest time between two rounds. The byte limit may rise while a large chunk is paid for. */
+const WAIT_MS_MAX = 1000
 /** Rounds are no further apart than this because of the work limit, since repairs do not wait for it. */
 const WORK_WAIT_MS_MAX = 50
 
@@ -44,11 +46,13 @@ export class TransferWaker {
         if (schedule.release(sender)) this.#offerPermits()
       },
       ready: (sender, now) => {
-        if (sender === this.#chosen || schedule.isUnthrottled(now, sender.isRepair)) return true
+        const hasTurn = sender === this.#chosen || schedule.isUnthrottled(now, sender.isRepair)
+        if (hasTurn && schedule.reserve(sender, now)) return true
         schedule.throttle(sender, this.#claim(partition, sender))
         this.#awaitRate(now)
         return false
       },
+      admit: (sender, now, bytes) => schedule.admit(sender, now, bytes),
       spend: (now, bytes) => {
         schedule.rate.sent(now, bytes)
       },
@@ -100,7 +104,11 @@ export class TransferWaker {
     if (this.#stopped) return
     const { schedule, clock, wake } = this.#components
     const { bytes, work } = schedule.rate
-    const waitMs = Math.max(PACE_MS, bytes.availableInMs(now), Math.min(work.availableInMs(now), WORK_WAIT_MS_MAX))
+    const waitMs = Math.max(
+      PACE_MS,
+      Math.min(bytes.availableInMs(now), WAIT_MS_MAX),
+      Math.min(work.availableInMs(now), WORK_WAIT_MS_MAX)
+    )
     this.#cancelTimer ??= clock.setTimer(waitMs, () => {
       this.#cancelTimer = undefined
       for (const [sender, { partition }] of schedule.takeThrottled(clock.now())) {

@@ -128,9 +128,11 @@ export interface Transfers {
   acquire(sender: ScheduledTransfer): boolean
   /** Releases the permit, or withdraws the request for one. */
   release(sender: ScheduledTransfer): void
-  /** True if the next chunk may be sent. Otherwise the replica gets a tick when it may. */
+  /** True if the next chunk may be read. Otherwise the replica gets a tick when it may. */
   ready(sender: ScheduledTransfer, now: number): boolean
-  /** Counts sent bytes against the byte limit. */
+  /** Counts a chunk that was read against the byte limit. Returns false if it is too large to be sent now. */
+  admit(sender: ScheduledTransfer, now: number, bytes: number): boolean
+  /** Counts a delta or catch-up entries against the byte limit. */
   spend(now: number, bytes: number): void
   /** Counts a chunk that was sent or received against the work limit. */
   worked(now: number, workload: Workload): void

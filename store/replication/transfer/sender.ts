@@ -537,10 +537,12 @@ export class TransferSender implements ScheduledTransfer {
     this.#chunkRead = undefined
     const { data, ballot } = this.#term
     const first = read.after === null
-    // The log has dropped values after `start`, so catch-up cannot continue from there. Restart the full transfer at a
-    // later index.
-    if (first && read.start < data.log.valuesCompactedIndex) {
-      this.#nextChunk = { after: null }
+    const { bytes, records } = summarizeItems(items)
+    // If the log has dropped values after `start`, catch-up cannot continue from there.
+    const isOutdated = first && read.start < data.log.valuesCompactedIndex
+    // The chunk is read again instead of being kept, because its turn may be minutes away.
+    if (!this.#state.transfers.admit(this, now, isOutdated ? 0 : bytes) || isOutdated) {
+      this.#nextChunk = this.#complete ? undefined : { after: read.after }
       this.#continue(now)
       return
     }
@@ -551,10 +553,8 @@ export class TransferSender implements ScheduledTransfer {
     if (first) this.#catchUp.pause()
     this.#hasSentFirstChunk ||= first
     this.#chunkBytes = items.length + retries.block.length
-    const { bytes, records } = summarizeItems(items)
     this.#state.transfers.worked(now, { bytes, records, replicas: first ? 1 : 0 })
     this.#sentBytes = (first ? 0 : this.#sentBytes) + bytes
-    this.#state.transfers.spend(now, bytes)
     this.#out.send(this.target, {
       kind: 'chunk',
       generation: this.#term.group.generation,

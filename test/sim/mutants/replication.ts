@@ -576,6 +576,22 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/partitions/transfer-schedule.test.ts'
   },
   {
+    name: 'the debt of a large chunk is forgiven',
+    rule: 'S11',
+    file: 'store/partitions/transfer-rate.ts',
+    find: 'this.#bytes.charge(now, bytes)',
+    replace: 'this.#bytes.spend(now, bytes)',
+    test: 'test/unit/store/partitions/byte-limit.test.ts'
+  },
+  {
+    name: 'a chunk is sent although it is larger than its reservation',
+    rule: 'S11',
+    file: 'store/partitions/transfer-schedule.ts',
+    find: 'if (!isReserved && this.#room(now) <= 0) return false',
+    replace: '',
+    test: 'test/sim/store/throttle.test.ts'
+  },
+  {
     name: 'transfers do not slow down for clients',
     rule: 'S11',
     file: 'store/partitions/transfer-rate.ts',

@@ -6,6 +6,8 @@
  */
 import { expect, test } from 'vitest'
 import type { TransfersStatus } from '../../../store/admin/rebalance-progress.ts'
+import { seedsToRun } from '../../effort.ts'
+import { logUniform, type Sent, worstExcess } from '../../unit/rate-model.ts'
 import { StoreCluster } from './cluster.ts'
 
 const PARTITIONS = 16
@@ -132,5 +134,34 @@ test('after a crash during a rebalance, partitions that lost a replica are trans
   })
   // Some stores had both kinds of transfer to choose from.
   expect(chosen).toBeGreaterThan(0)
+  await cluster.compareData()
+})
+
+test.each(seedsToRun(2))('seed %i: large values keep to the rate limit, and do not look like a stall', async seed => {
+  const replication = { transferBytesPerSecondMax: RATE, chunkBytes: 4096 }
+  const cluster = new StoreCluster({ seed, size: 1, replicas: 1, partitions: PARTITIONS, driftPercent: 0, replication })
+  await cluster.form()
+  const { simulation } = cluster
+  const client = cluster.client()
+  await simulation.settle(client.open())
+  const largest = 7 * RATE
+  for (let key = 0; key < 24; key++) {
+    const bytes = key % 2 === 0 ? largest : logUniform(simulation.random, 100, largest)
+    await simulation.settle(client.put(`key ${key}`, 'x'.repeat(bytes)))
+  }
+  await cluster.rest()
+  const sender = cluster.nodes.get(0)!
+  const sent: Sent[] = []
+  let before = sender.status().transfers.bytesSent
+  cluster.start(1)
+  await watched(cluster, () => {
+    const { bytesSent, standsStill } = sender.status().transfers
+    expect(standsStill).toBeUndefined()
+    if (bytesSent > before) sent.push({ atMs: simulation.nowMs, bytes: bytesSent - before })
+    before = bytesSent
+  })
+  expect(sent.reduce((sum, { bytes }) => sum + bytes, 0)).toBeGreaterThan(3 * largest)
+  // The samples are 100 ms apart.
+  expect(worstExcess(sent, RATE)).toBeLessThanOrEqual(1.1 * RATE + largest + PIECE_BYTES_MAX)
   await cluster.compareData()
 })

@@ -95,6 +95,7 @@ test('the reporter measures every second during handovers, and rarely when idle 
   const toldMs: number[] = []
   const handover = { waitsFor: () => (left > 0 ? { state: 'copying', stores: [D] } : undefined), bytesLeft: () => 0 }
   const schedule = {
+    rate: { bytes: { unpaid: () => 0 } },
     status: () => {
       measuredMs.push(clock.now())
       return { running: 0, waiting: 0, bytesPerSecond: 0, bytesPerSecondMax: 0, bytesSent: 0 }

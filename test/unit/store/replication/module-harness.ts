@@ -62,6 +62,7 @@ export class FakeHost implements ReplicaHost {
       acquire: () => true,
       release: () => {},
       ready: () => true,
+      admit: () => true,
       spend: () => {},
       worked: () => {}
     }

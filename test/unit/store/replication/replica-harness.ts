@@ -256,6 +256,7 @@ export class ReplicaNet {
       acquire: () => true,
       release: () => {},
       ready: () => true,
+      admit: () => true,
       spend: () => {},
       worked: () => {}
     }
