@@ -135,7 +135,11 @@ export class TransferSender implements ScheduledTransfer {
   #nextChunk: { readonly after: Uint8Array | null } | undefined
   /** Set while the next chunk has a wrong checksum. */
   #damage: { readonly state: 'comparing' | 'damaged'; readonly rereadAt: number } | undefined
-  #hasSentFirstChunk = false
+  /**
+   * True once a first chunk was sent to a receiver without usable data. Any other receiver may ignore the chunks, and
+   * complete the data that it has.
+   */
+  #isFromScratch = false
   /** The end of the grace period for which a tick has been requested. */
   #wakeAt: number | undefined
   /** Key and value bytes of the current full transfer that have been sent. */
@@ -208,7 +212,7 @@ export class TransferSender implements ScheduledTransfer {
 
   /** True if the receiver's replica came in a full transfer from this sender, and has no data of any other origin. */
   get isCopy(): boolean {
-    return this.#complete && this.#hasSentFirstChunk
+    return this.#complete && this.#isFromScratch
   }
 
   get #deltaBytesMax(): number {
@@ -551,7 +555,7 @@ export class TransferSender implements ScheduledTransfer {
     this.#round = this.#nextRound()
     this.#nextChunk = undefined
     if (first) this.#catchUp.pause()
-    this.#hasSentFirstChunk ||= first
+    this.#isFromScratch ||= first && this.#position < 0
     this.#chunkBytes = items.length + retries.block.length
     this.#state.transfers.worked(now, { bytes, records, replicas: first ? 1 : 0 })
     this.#sentBytes = (first ? 0 : this.#sentBytes) + bytes

@@ -101,9 +101,17 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     name: "verification: a receiver's old replica counts as a copy of the leader's",
     rule: 'D6',
     file: 'store/replication/transfer/sender.ts',
-    find: 'return this.#complete && this.#hasSentFirstChunk',
+    find: 'return this.#complete && this.#isFromScratch',
     replace: 'return this.#complete',
     test: SCRUB
+  },
+  {
+    name: 'verification: a receiver that ignores a first chunk counts as a copy',
+    rule: 'D6',
+    file: 'store/replication/transfer/sender.ts',
+    find: 'first && this.#position < 0',
+    replace: 'first',
+    test: 'test/unit/store/replication/transfer/copies.test.ts'
   },
   {
     name: 'verification: a forced store releases the other replicas at once',
