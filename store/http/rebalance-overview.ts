@@ -52,7 +52,20 @@ function unfinishedEpoch(stats: readonly RebalanceEntry[]): number | undefined {
 }
 
 /**
- * Summarizes the rebalance of the current epoch or, if that moves nothing, an earlier unfinished rebalance.
+ * Returns the latest epoch that planned moves, if all of them are accounted for. A node that has left has taken its
+ * counts with it.
+ */
+function finishedEpoch(stats: readonly RebalanceEntry[], doneAtSilent: (epoch: number) => number): number | undefined {
+  const last = stats.filter(({ moves }) => moves > 0).sort((a, b) => b.epoch - a.epoch)[0]
+  if (last === undefined) return undefined
+  const own = stats.filter(({ epoch }) => epoch === last.epoch)
+  const ended = sumOf(own, ({ done, superseded }) => done + superseded) + doneAtSilent(last.epoch)
+  return ended >= last.moves ? last.epoch : undefined
+}
+
+/**
+ * Summarizes the rebalance of the current epoch or, if that moves nothing, an earlier rebalance. Resuming, setting a
+ * rate and ending a drain are such view changes.
  * Rebalances that overlap are summarized as one.
  * @param doneAtSilent counts the finished moves of an epoch to the members that have no status
  */
@@ -64,7 +77,7 @@ export function rebalanceOf(
 ): RebalanceOverview | undefined {
   const all = statuses.flatMap(({ rebalances }) => rebalances)
   const hasMoves = all.some(({ epoch, moves }) => epoch === latest && moves > 0)
-  const epoch = hasMoves ? latest : unfinishedEpoch(all)
+  const epoch = hasMoves ? latest : (unfinishedEpoch(all) ?? finishedEpoch(all, doneAtSilent))
   if (epoch === undefined) return undefined
   const stats = all.filter(entry => entry.epoch === epoch)
   const uncounted = doneAtSilent(epoch)

@@ -210,6 +210,24 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     )
   })
 
+  test('keeps the result of a rebalance that was paused, and shows that an announcement holds the next', async () => {
+    const [first, last] = [nodes[0]!, nodes[3]!]
+    await first.configure({ kind: 'pauseRebalance' })
+    await last.update({ weight: 2 })
+    const complete = new RegExp(`Epoch ${last.status().epoch}: .*Rebalance complete\\..*to move(\\d+).*done\\1 `)
+    await shows('#rebalance').toContain('An operator has paused rebalancing.')
+    await first.configure({ kind: 'resumeRebalance' })
+    await shows('#rebalance').toMatch(complete)
+
+    await first.configure({ kind: 'announce', nodes: 5, timeoutMs: 600_000 })
+    await shows('#rebalance').toContain('Rebalance complete. Waiting: an announced change is not complete.')
+    await first.configure({ kind: 'endAnnouncement' })
+    await shows('#rebalance').not.toContain('announced')
+    expect(await text('#rebalance')).toMatch(complete)
+    await last.update({ weight: 1 })
+    await shows('#rebalance').toMatch(new RegExp(`Epoch ${last.status().epoch}: .*Rebalance complete`))
+  })
+
   test('shows the same number of moving partitions in every panel, and draws their moves', async () => {
     await alter(overview => {
       const targets = [0, 1].map(partition => {

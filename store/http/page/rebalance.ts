@@ -12,7 +12,7 @@ export interface RebalanceSummary {
 }
 
 /** Describes the overview's `activity`, for both the summary and the panel. */
-export function rebalanceSummary({ activity, moving, stalled, rebalance, stuck }: Overview): RebalanceSummary {
+export function rebalanceSummary({ activity, moving, stalled, rebalance, stuck, health }: Overview): RebalanceSummary {
   const { planned = 0, done = 0, superseded = 0 } = rebalance ?? {}
   const left = planned - done - superseded
   const progress = left > 0 ? `${Math.floor((100 * done) / (done + left))}%` : 'Running'
@@ -30,6 +30,8 @@ export function rebalanceSummary({ activity, moving, stalled, rebalance, stuck }
     case 'quorum':
       return { value: 'Waiting', note: 'a quorum is missing', tone: 'bad' }
     case 'idle':
+      if (left <= 0 && health.findings.some(({ kind }) => kind === 'announced'))
+        return { value: 'Waiting', note: 'an announced change is not complete', tone: '' }
       if (left <= 0) return { value: 'Idle', note: 'nothing is moving', tone: '' }
       // A partition without a quorum has no leader that could report its handover.
       return Object.keys(stuck).length > 0
@@ -44,13 +46,14 @@ const figure = (name: string, value: string, note = ''): TemplateResult =>
 export function rebalancePanel(overview: Overview): TemplateResult {
   const { rebalance, changes, activity, epoch: current } = overview
   const { value, note } = rebalanceSummary(overview)
+  const present = sentence(value === 'Waiting' ? `waiting: ${note}` : note)
   if (rebalance === undefined) {
     const text =
       current === 0
         ? 'This node has not joined a cluster yet.'
-        : activity === 'idle'
+        : value === 'Idle'
           ? 'Nothing is moving. The next rebalance will appear here.'
-          : sentence(note)
+          : present
     return html`<h2>Rebalance</h2><p class="quiet">${text}</p>`
   }
   const { epoch, planned, lowerBound, done, superseded, duplicates, bytes, bytesPerSecond, leftMs } = rebalance
@@ -64,7 +67,9 @@ export function rebalancePanel(overview: Overview): TemplateResult {
   const width = (replicas: number): string => `width: ${(100 * replicas) / Math.max(1, total)}%`
   const cause = change === undefined ? '' : `: ${whatChanged(change)}`
   const title = since === undefined ? `Epoch ${epoch}${cause}` : `Epochs ${since} to ${epoch} overlap`
-  const outcome = value === 'Idle' ? 'Rebalance complete.' : sentence(value === 'Waiting' ? `waiting: ${note}` : note)
+  // What the cluster does or waits for now may have nothing to do with an earlier rebalance.
+  const past = epoch < current && left === 0 && !isActive ? 'Rebalance complete. ' : ''
+  const outcome = value === 'Idle' ? 'Rebalance complete.' : past + present
   return html`
     <h2>Rebalance</h2>
     <p>${title}. ${outcome}</p>

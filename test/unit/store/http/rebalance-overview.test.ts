@@ -48,6 +48,12 @@ test('keeps showing an unfinished rebalance after a view change that moves nothi
   })
 })
 
+test('keeps showing a finished rebalance after view changes that move nothing, such as a resumption', () => {
+  const finished = (epoch: number) => stats(epoch, { ...joined, planned: 10, done: 10 })
+  const sender = [stats(2, joined), stats(3, joined), stats(4, {}), stats(5, {})]
+  expect(shown(5, sender, [finished(2), finished(3)])).toMatchObject({ epoch: 3, planned: 10, done: 10 })
+})
+
 test('shows no earlier rebalance once the moves to current members are done', () => {
   expect(shown(3, [stats(2, { ...joined, planned: 4, done: 4 }), stats(3, {})])).toBeUndefined()
 })
