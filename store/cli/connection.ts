@@ -98,6 +98,16 @@ export function withBytesClient<T>(
 export const fetchView = (target: ClusterTarget): Promise<ClusterView> =>
   withClient(target, client => Promise.resolve(client.view!))
 
+/** Fetches the cluster view from a node that has just responded. Returns undefined if it has exited since. */
+export async function viewAt(node: string, target: ClusterTarget): Promise<ClusterView | undefined> {
+  try {
+    return await fetchView({ ...target, nodes: [node] })
+  } catch (error) {
+    if (error instanceof StoreError && error.code === 'STORE_NO_SEED') return undefined
+    throw error
+  }
+}
+
 type NodeResult<T> =
   { readonly node: string; readonly status: T } | { readonly node: string; readonly error: StoreError }
 
@@ -206,13 +216,17 @@ async function askNamedNodes(
   const responses = (await fetchOwnStatuses(named, brief)).filter(response => 'status' in response)
   const statuses = responses.map(({ status }) => ({ node: status.address, status }))
   const others = silent.filter(member => statuses.every(({ node }) => node !== member))
-  const verdicts = statuses.map(({ status }) => reachesMore(status, status.members - others.length))
-  const index = verdicts.includes(true) ? verdicts.indexOf(true) : verdicts.indexOf(undefined)
-  if (others.length === 0 || index < 0) return { statuses }
-  const { node } = responses[index]!
+  const candidate = responses.find(({ status }) => reachesMore(status, status.members - others.length) !== false)
+  if (others.length === 0 || candidate === undefined) return { statuses }
+  const { node, status } = candidate
   const report = await (await import('./node-report.ts')).fetchReportOfNode(node, target)
-  if (report === undefined)
-    return verdicts[index] === true ? { statuses, witness: { node, outOfReach: others, report } } : { statuses }
+  if (report === undefined) {
+    // A node that has just been removed is silent too, and must not count against the members that were reached.
+    const view = await viewAt(node, brief)
+    const members = others.filter(other => Object.values(view?.addresses ?? {}).includes(other))
+    const isProven = view?.epoch === status.epoch && reachesMore(status, status.members - members.length) === true
+    return isProven ? { statuses, witness: { node, outOfReach: members, report } } : { statuses }
+  }
   const outOfReach = others.filter(member => report.statuses.some(({ node }) => node === member))
   if (outOfReach.length === 0) return { statuses }
   return { statuses: [...statuses, ...report.statuses], witness: { node, outOfReach, report } }

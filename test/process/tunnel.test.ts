@@ -12,6 +12,7 @@ import { describe, test, type TestContext } from 'vitest'
 import { parseAddress, silentLog } from '../../membership/environment/index.ts'
 import { createSecret, type TlsSource } from '../../membership/transport/index.ts'
 import type { Health } from '../../store/admin/cluster-health.ts'
+import { findWitness } from '../../store/cli/connection.ts'
 import { backup, createToken, type NodeOptions, type NodeStatus, startNode } from '../../store/index.ts'
 import { CLUSTER } from '../unit/membership/transport/tls/certificates.ts'
 import { ROOT } from '../unit/repository.ts'
@@ -149,6 +150,15 @@ describe.concurrent('behind a tunnel to one node', () => {
     expect(health.findings).toMatchObject([{ kind: 'out-of-reach', nodes: hidden }])
     for (const failed of await Promise.all([coterie('upgrade'), coterie('replicas', '2')]))
       expect([failed.code, failed.errors]).toEqual([1, expect.stringContaining(`next: ${ADVICE}`)])
+  })
+
+  test('a node that has been removed does not count as out of reach', async context => {
+    const { expect } = context
+    const { nodes } = await behindTunnel(context, 3, { http: false })
+    const [named, removed] = [[nodes[0]!.address], nodes[2]!.address]
+    await nodes[2]!.kill()
+    await expect.poll(() => nodes[0]!.status().members).toBe(2)
+    expect(await findWitness([removed], { nodes: named, named, deadlineMs: 10_000 })).toBeUndefined()
   })
 
   test("without TLS, the user's token is not sent", async context => {

@@ -15,11 +15,11 @@ import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError, withA
 import {
   type ClusterTarget,
   fetchOwnStatuses,
-  fetchView,
   findWitness,
   parseTarget,
   silentIn,
-  statusesIn
+  statusesIn,
+  viewAt
 } from '../connection.ts'
 import { SPACE_HEAD, spaceCells } from '../space-columns.ts'
 import { definitionList, table } from '../table.ts'
@@ -35,14 +35,7 @@ const WAIT_MS = 300_000
 async function viewOf(answers: readonly NodeReport[], target: ClusterTarget): Promise<ClusterView | undefined> {
   const members = answers.flatMap(answer => ('status' in answer && answer.status.epoch > 0 ? [answer] : []))
   const [newest] = members.sort((a, b) => b.status.epoch - a.status.epoch)
-  if (newest === undefined) return undefined
-  try {
-    return await fetchView({ ...target, nodes: [newest.node] })
-  } catch (error) {
-    // The node exited after reporting its status. The statuses already collected are still printed.
-    if (error instanceof StoreError && error.code === 'STORE_NO_SEED') return undefined
-    throw error
-  }
+  return newest === undefined ? undefined : await viewAt(newest.node, target)
 }
 
 interface Inspection {
