@@ -53,6 +53,8 @@ export class Departure<State> {
   /** Set once this member asked to leave. */
   #leaving: LeaveProtocol | undefined
   #stage: DepartureStage = 'staying'
+  /** Set while this member is alone: the previous configuration, and until when its members may wait for a response. */
+  #predecessor: { readonly view: View | undefined; readonly untilMs: number } | undefined
 
   constructor(tuning: MembershipTuning, out: MembershipEffectQueue<State>, history: ConfigurationHistory<State>) {
     this.#tuning = tuning
@@ -78,14 +80,15 @@ export class Departure<State> {
     if (this.#leaving !== undefined || this.#stage !== 'staying') return
     this.#leaving = new LeaveProtocol(this.#tuning, this.#out)
     this.#out.push({ kind: 'status', status: 'leaving' })
-    if (view?.size === 1) this.#finish()
+    if (view?.size === 1) this.#finishAsLast(now, view)
     else if (view !== undefined) this.#leaving.ask(now, view)
   }
 
   /** Enters a configuration that still contains this member, and repeats any request to leave. */
   enter(now: number, before: View | undefined, view: View): void {
+    this.#predecessor = view.size === 1 ? { view: before, untilMs: now + this.#tuning.probeIntervalMs } : undefined
     if (this.#leaving === undefined) return
-    if (view.size === 1) this.#finishAsLast(before, view)
+    if (view.size === 1) this.#finishAsLast(now, view)
     else this.#leaving.ask(now, view)
   }
 
@@ -128,10 +131,11 @@ export class Departure<State> {
   }
 
   /**
-   * Stops the last member. The members that left with it are waiting for proof that it knows of their removal, so it
-   * sends them the decision first.
+   * Stops the last member. The members that left with it or just before it are waiting for proof that it knows of their
+   * removal, so it sends them the decision first.
    */
-  #finishAsLast(before: View | undefined, { sender }: View): void {
+  #finishAsLast(now: number, { sender }: View): void {
+    const before = now <= (this.#predecessor?.untilMs ?? -Infinity) ? this.#predecessor!.view : undefined
     for (const { id, address } of before?.configuration.members ?? []) {
       if (id === sender.id) continue
       this.#out.send(address, this.#history.decisions(before!.position))
