@@ -1,22 +1,27 @@
 /** Has the cluster agree on a `ClusterChange` (rule C1, protocol/cluster-change.ts). */
 import { isDeepStrictEqual } from 'node:util'
-import type { Membership } from '../../membership/index.ts'
+import { type Membership, MembershipError } from '../../membership/index.ts'
 import { StoreError } from '../errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { type ClusterChange, controlsAfter, encodeProposal, levelRefusal } from '../protocol/cluster-change.ts'
 
 /** How often a change is proposed while competing changes win. */
 const PROPOSALS_MAX = 100
+/** How long a change that seems to be in effect already waits for a majority to confirm that. */
+const CONFIRM_MS = 2000
+
+type ConfiguredMembership = Pick<Membership<AgreedState>, 'state' | 'configuration' | 'confirm' | 'environment'>
 
 /**
- * Resolves when the change is in effect on this node, or immediately if it already is.
+ * Resolves when the change is in effect on this node. The caller must make one change at a time, because a member has
+ * only one change tag.
  * @param propose sets this member's change tag, and resolves when a configuration contains the tag or a later value
  * @throws {StoreError} STORE_CHANGE_REFUSED; STORE_UPGRADE_REQUIRED; NOT_READY if the cluster is still forming, or if
  * this node was removed
  * @throws {MembershipError} the errors of `Membership.update`
  */
 export async function configureCluster(
-  membership: Pick<Membership<AgreedState>, 'state' | 'configuration'>,
+  membership: ConfiguredMembership,
   change: ClusterChange,
   propose: (tag: string) => Promise<void>
 ): Promise<void> {
@@ -29,14 +34,45 @@ export async function configureCluster(
     if (refusal !== undefined) throw new StoreError(refusal.code, refusal.message)
     const wanted = controlsAfter(change, state, configuration)
     if (typeof wanted === 'string') throw new StoreError('STORE_CHANGE_REFUSED', wanted)
-    if (isDeepStrictEqual(wanted, state.controls)) return
     const { revision } = state.controls
+    if (isDeepStrictEqual(wanted, state.controls)) {
+      // This node may not have heard of a change that this one is meant to undo.
+      if (proposals === 0) await confirmBriefly(membership, change)
+      if (membership.state.controls.revision === revision) return
+      continue
+    }
     await propose(encodeProposal({ revision, change }))
     if (membership.state.controls.revision === revision) {
-      throw new StoreError('NOT_READY', 'this node is not a member, and will propose the change when it rejoins', {
+      throw new StoreError('NOT_READY', 'this node is not a member: repeat the change when it has rejoined', {
         definite: false
       })
     }
   }
   throw new StoreError('STORE_OVERLOADED', 'too many other changes are being made to the cluster: try again')
+}
+
+/**
+ * Brings this node's configuration up to date. Without a majority it only warns, because a repeated change succeeds
+ * even while the cluster has no quorum.
+ * @throws {StoreError} NOT_READY if this node is not a member
+ */
+async function confirmBriefly(membership: ConfiguredMembership, { kind }: ClusterChange): Promise<void> {
+  const { clock, log } = membership.environment
+  const timeout = new AbortController()
+  const cancel = clock.setTimer(CONFIRM_MS, () => timeout.abort())
+  try {
+    await membership.confirm({ signal: timeout.signal })
+  } catch (cause) {
+    if (timeout.signal.aborted) {
+      const next = 'repeat the change when this node reaches a majority of the members'
+      log.warn(
+        { change: kind, next },
+        'the change is already in effect on this node, but no majority has confirmed that'
+      )
+    } else if (cause instanceof MembershipError && cause.code !== 'MEMBERSHIP_CLOSED') {
+      throw new StoreError('NOT_READY', 'this node is not a member: repeat the change when it has rejoined', { cause })
+    } else throw cause
+  } finally {
+    cancel()
+  }
 }
