@@ -320,6 +320,14 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
   }
 
   /**
+   * The number of members that this process observes and that have missed a probe, whether or not they are suspected.
+   * @internal
+   */
+  get overdue(): number {
+    return this.#runner.machine?.edges?.overdue ?? 0
+  }
+
+  /**
    * The latest configuration in this process's storage, with its state. A restarted process has it before it is a
    * member again.
    * @internal

@@ -38,6 +38,8 @@ const WAKE_INTERVAL_MAX_MS = 50
  * subject may stay silent for as long again as the outage lasted.
  */
 const GRACE_INTERVALS_MAX = 60
+/** A subject has missed a probe if its last response is older than this many probe intervals. */
+const OVERDUE_INTERVALS = 1.5
 /** Probe intervals added to the grace period, because the two directions of a connection recover at different times. */
 const GRACE_INTERVALS = 2
 
@@ -68,6 +70,8 @@ export interface EdgeCounts {
   readonly observed: number
   readonly failing: number
   readonly faulty: number
+  /** Subjects that have missed a probe. A detector may take several seconds longer to count them as failing. */
+  readonly overdue: number
 }
 
 export class Monitor {
@@ -94,6 +98,8 @@ export class Monitor {
   #pollAtMs = Infinity
   /** True if a detector's verdict may have changed since the last `advance`. */
   #isDirty = true
+  /** The time of the last `advance`. */
+  #now = 0
 
   /** @param open the addresses with an open connection, kept up to date by the caller */
   constructor(factory: DetectorFactory, tuning: MembershipTuning, out: Mailbox, open: ReadonlySet<Address>) {
@@ -196,6 +202,7 @@ export class Monitor {
 
   /** Sends the probes that are due. Returns false if no verdict can have changed. */
   advance(now: number): boolean {
+    this.#now = now
     if (!this.#isDirty && now < this.nextAtMs) return false
     this.#isDirty = false
     this.#pollAtMs = Infinity
@@ -328,7 +335,9 @@ export class Monitor {
   }
 
   get counts(): EdgeCounts {
-    return { observed: this.#edges.size, failing: this.failing(), faulty: this.faulty().length }
+    const dueMs = this.#now - OVERDUE_INTERVALS * this.#tuning.probeIntervalMs
+    const overdue = [...this.#edges.keys()].filter(id => this.#contact.answeredMs(id) < dueMs).length
+    return { observed: this.#edges.size, failing: this.failing(), faulty: this.faulty().length, overdue }
   }
 
   /** The number of subjects whose latest probes or connections failed. */

@@ -10,14 +10,16 @@
  */
 import { count, whenAborted } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
-import type { Membership, ViewChange } from '../../membership/index.ts'
+import type { Membership } from '../../membership/index.ts'
 import { membershipChecks } from '../../membership/internal.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { Placement } from '../../ring/index.ts'
 import { StoreError } from '../errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
+import { heldWeightsOf } from '../protocol/announcement.ts'
 import type { Replica } from '../replication/replica.ts'
-import { LeaveCheck } from './leave-check.ts'
+import type { OwnWeight, SendWeight } from './own-weight.ts'
+import { drainShortage } from './remaining-nodes.ts'
 import { DAMAGE_ADVICE } from './scrub-status.ts'
 
 /** The interval at which a drain is checked for completion. */
@@ -42,6 +44,7 @@ export interface DrainStatus {
 
 export interface DrainComponents {
   readonly membership: Membership<AgreedState>
+  readonly weight: OwnWeight
   readonly clock: Clock
   readonly self: StoreId
   readonly replicas: ReadonlyMap<number, Replica>
@@ -57,26 +60,6 @@ export interface DrainOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-/**
- * Why the other nodes cannot take over all data; undefined if they can. With fewer of them than replicas, either a
- * group would have to shrink, which it never does (rule R2), or a group member is missing, and the old replicas must
- * stay until it is replaced. Nodes that an operator has announced count as if they had joined.
- */
-function drainBlocker(
-  { state, configuration: { members } }: Membership<AgreedState>,
-  self: StoreId
-): string | undefined {
-  const { placement, controls } = state
-  if (placement === undefined) return undefined
-  const announced = Math.max(0, (controls.announcement?.nodes ?? 0) - members.length)
-  const others = announced + members.filter(({ storeId, metadata }) => storeId !== self && metadata.weight > 0).length
-  if (others >= placement.replicas) return undefined
-  return tooFewHolders(others, placement.replicas)
-}
-
-export const tooFewHolders = (others: number, replicas: number): string =>
-  `only ${count(others, 'other node')} in the cluster can take data, too few for ${count(replicas, 'replica')}; add a node, or start one that is missing`
-
 const waitAborted = (signal: AbortSignal): StoreError =>
   new StoreError('STORE_ABORTED', 'the wait for the drain was aborted; the drain continues', {
     definite: false,
@@ -85,16 +68,8 @@ const waitAborted = (signal: AbortSignal): StoreError =>
 
 export class Drain {
   readonly #components: DrainComponents
-  /**
-   * The last weight that was requested other than by a drain; undefined if it is still the weight in the configuration.
-   * It has to be tracked here, because the cluster may not have agreed on the request yet.
-   */
-  #weight: number | undefined
-  /**
-   * True if the last request was to drain. A member's metadata changes all come from that member and are agreed in
-   * request order, so the last request wins even if requests overlap.
-   */
-  #draining = false
+  #wasRequested = false
+  #isFinal = false
 
   constructor(components: DrainComponents) {
     this.#components = components
@@ -119,61 +94,67 @@ export class Drain {
       ({ storeId, metadata }) => storeId === self && metadata.weight === 0
     )
     const state = isDraining ? (isDone ? 'drained' : 'draining') : 'none'
-    const blocked = state === 'draining' ? drainBlocker(membership, self) : undefined
+    const blocked = state === 'draining' ? this.shortage() : undefined
     return { state, leading, members, copies, ...(blocked === undefined ? {} : { blocked }) }
+  }
+
+  /** Why the other nodes cannot take over all data; undefined if they can. */
+  shortage(): string | undefined {
+    const { self, membership } = this.#components
+    const { placement, controls } = membership.state
+    if (placement === undefined) return undefined
+    const held = new Map(Object.entries(heldWeightsOf(placement, membership.configuration)))
+    return drainShortage({ placement, leaving: new Set([self]), announcement: controls.announcement, held })
+  }
+
+  /** True if an operator has asked for a drain, and not only for the node to leave. */
+  get wasRequested(): boolean {
+    return this.#wasRequested
   }
 
   /**
    * Sets this store's weight to 0. Resolves when the cluster has agreed; the data moves afterwards.
    * @throws {StoreError} STORE_TOO_FEW_STORES, in which case nothing was changed
    */
-  async start({ signal }: DrainOptions = {}): Promise<void> {
-    const { self, membership } = this.#components
-    const blocked = this.#placement?.partitionsOf(self).length === 0 ? undefined : drainBlocker(membership, self)
+  async start(options: DrainOptions = {}): Promise<void> {
+    const blocked = this.#placement?.partitionsOf(this.#components.self).length === 0 ? undefined : this.shortage()
     if (blocked !== undefined) throw new StoreError('STORE_TOO_FEW_STORES', `this node cannot be drained: ${blocked}`)
-    await this.#removeWeight(signal)
+    checkNotAborted(options)
+    this.#wasRequested = true
+    await this.removeWeight(options)
   }
 
-  async #removeWeight(signal: AbortSignal | undefined): Promise<void> {
-    if (membershipChecks.signal(signal)?.aborted === true)
-      throw new StoreError('STORE_ABORTED', 'the drain was aborted before it started', { cause: signal?.reason })
-    this.#weight ??= this.#components.membership.self.metadata.weight
-    await this.#request(true, signal, waitAborted)
+  /** Like `start`, however few nodes remain. */
+  async removeWeight(options: DrainOptions, send?: SendWeight): Promise<void> {
+    checkNotAborted(options)
+    await this.untilAgreed(this.#components.weight.drain(send), options)
   }
 
-  /**
-   * Asks the cluster for weight 0, or for the saved weight.
-   * @param signal ends the wait with `errorOf(signal)`, but not the request
-   */
-  #request(draining: boolean, signal: AbortSignal | undefined, errorOf: (signal: AbortSignal) => Error): Promise<void> {
-    const { membership } = this.#components
-    this.#draining = draining
-    const agreed = membership.update({ weight: draining ? 0 : this.#weight }).catch((error: unknown) => {
-      // A process that is not a member has lost all its requests, and rejoins with the last weight that was agreed.
-      this.#draining = membership.self.metadata.weight === 0 && this.#weight !== 0
-      throw error
-    })
-    return new Promise((resolve, reject) => {
-      const unlisten = signal && whenAborted(signal, () => reject(errorOf(signal)))
-      agreed.then(resolve, reject).finally(unlisten)
-    })
+  /** Waits for a change of this member's metadata. The signal ends the wait, but not the change. */
+  untilAgreed(change: Promise<void>, { signal }: DrainOptions): Promise<void> {
+    return unlessAborted(change, signal, waitAborted)
   }
 
   /**
    * Resolves when this store has no data left.
    * @throws {StoreError} the errors of `StoreNode.drain`
    */
-  async waitUntilDrained({ signal }: DrainOptions = {}): Promise<void> {
-    await this.#until(({ state, blocked }) => {
-      if (blocked !== undefined)
-        throw new StoreError('STORE_TOO_FEW_STORES', `the drain cannot finish: ${blocked}`, { definite: false })
-      this.#checkDamage()
-      return state === 'drained'
-    }, signal)
+  async waitUntilDrained(options: DrainOptions = {}): Promise<void> {
+    await this.until(status => {
+      this.checkShortage(status)
+      this.checkDamage()
+      return status.state === 'drained'
+    }, options)
+  }
+
+  /** @throws {StoreError} STORE_TOO_FEW_STORES if the drain cannot finish with the nodes that are there */
+  checkShortage({ blocked }: DrainStatus): void {
+    if (blocked !== undefined)
+      throw new StoreError('STORE_TOO_FEW_STORES', `the drain cannot finish: ${blocked}`, { definite: false })
   }
 
   /** @throws {StoreError} STORE_CHANGE_REFUSED if damage keeps every partition that this store leads from moving */
-  #checkDamage(): void {
+  checkDamage(): void {
     const { replicas, clock } = this.#components
     const led = [...replicas.values()].filter(({ isLeading }) => isLeading)
     if (led.length === 0 || !led.every(({ leader }) => leader!.handover.waitsFor(clock.now())?.state === 'damaged'))
@@ -182,56 +163,8 @@ export class Drain {
     throw new StoreError('STORE_CHANGE_REFUSED', message, { definite: false })
   }
 
-  /**
-   * Drains the node before it leaves. If too few other nodes can take its replicas, moves only the leadership, and
-   * waits until each of its groups has a majority without it.
-   * @throws {StoreError} STORE_TOO_FEW_STORES if partitions would become unavailable without this node
-   */
-  async beforeLeaving(options: DrainOptions): Promise<void> {
-    const { self, membership, replicas } = this.#components
-    const placement = this.#placement
-    if (placement === undefined || membership.configuration.members.length === 1) return
-    if (drainBlocker(membership, self) === undefined) {
-      await this.start(options)
-      await this.waitUntilDrained(options)
-      return
-    }
-    const check = new LeaveCheck(self, replicas)
-    check.checkPlacement(placement, { definite: true })
-    // A node that leaves with its replicas relies on the others staying. It cannot check that for the end of an
-    // announcement, when all waiting nodes would leave together.
-    if (this.#isAnnounced) {
-      throw new StoreError(
-        'STORE_TOO_FEW_STORES',
-        'too few nodes would remain after the announced change: announce more nodes, or end the announcement'
-      )
-    }
-    const changeView = ({ configuration }: ViewChange<AgreedState>): void => check.changeView(configuration)
-    check.changeView(membership.configuration)
-    membership.on('view-change', changeView)
-    try {
-      await this.#removeWeight(options.signal)
-      const step = await this.#until(status => this.#nextStep(status, check), options.signal)
-      if (step === 'drain') await this.waitUntilDrained(options)
-    } finally {
-      membership.off('view-change', changeView)
-    }
-  }
-
-  get #isAnnounced(): boolean {
-    return this.#components.membership.state.controls.announcement !== undefined
-  }
-
-  /** What a leaving node that could not be drained does next; false while it has to wait. */
-  #nextStep({ blocked, leading }: DrainStatus, check: LeaveCheck): 'drain' | 'leave' | false {
-    const { clock, membership } = this.#components
-    // Nodes may have joined or been announced meanwhile.
-    if (this.#isAnnounced || (blocked === undefined && !membership.state.controls.isRebalancePaused)) return 'drain'
-    return check.isDispensable(clock.now(), this.#placement!) && leading === 0 ? 'leave' : false
-  }
-
   /** Polls the status until `check` throws, or returns something other than false. */
-  async #until<T>(check: (status: DrainStatus) => T | false, signal: AbortSignal | undefined): Promise<T> {
+  async until<T>(check: (status: DrainStatus) => T | false, { signal }: DrainOptions): Promise<T> {
     const { clock, stopped } = this.#components
     for (;;) {
       if (signal?.aborted === true) throw waitAborted(signal)
@@ -244,19 +177,38 @@ export class Drain {
     }
   }
 
-  /**
-   * Records a newly requested weight. During a drain, `cancel` will apply it.
-   * @returns false if there is no drain, so that the caller has to apply the weight now
-   */
-  deferWeight(weight: number): boolean {
-    this.#weight = weight
-    return this.#draining
+  /** Refuses all later cancellations, because the node is about to leave. */
+  makeFinal(): void {
+    this.#isFinal = true
   }
 
-  /** Restores the store's weight. Resolves when the cluster has agreed. */
+  /**
+   * Restores the store's weight. Resolves when the cluster has agreed.
+   * @throws {StoreError} STORE_CLOSED if it is too late for that
+   */
   async cancel({ signal }: DrainOptions = {}): Promise<void> {
-    if (this.#weight === undefined) return
+    const { weight } = this.#components
+    if (this.#isFinal) throw new StoreError('STORE_CLOSED', 'the drain is over, and this node is leaving the cluster')
+    if (weight.isSettled && !weight.isDrained) return
     membershipChecks.signal(signal)?.throwIfAborted()
-    await this.#request(false, signal, ({ reason }) => reason as Error)
+    this.#wasRequested = false
+    await unlessAborted(weight.restore(), signal)
   }
+}
+
+function checkNotAborted({ signal }: DrainOptions): void {
+  if (membershipChecks.signal(signal)?.aborted === true)
+    throw new StoreError('STORE_ABORTED', 'the drain was aborted before it started', { cause: signal?.reason })
+}
+
+/** Settles like `work`, unless the signal fires first. That rejects with `errorOf(signal)`, and the work continues. */
+export function unlessAborted(
+  work: Promise<void>,
+  signal: AbortSignal | undefined,
+  errorOf = ({ reason }: AbortSignal): Error => reason as Error
+): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const unlisten = signal && whenAborted(signal, () => reject(errorOf(signal)))
+    work.then(resolve, reject).finally(unlisten)
+  })
 }

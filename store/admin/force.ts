@@ -255,13 +255,15 @@ function chooseSurvivor(
 
 /**
  * Has the cluster agree on an order. Resolves when the order has taken effect, or immediately if it already has.
+ * @param ownTags this member's tags, including changes that are not agreed yet
  * @throws {StoreError} STORE_FORCE_REFUSED, in which case the order had no effect
  * @throws {MembershipError} the errors of `Membership.update`
  */
 export async function applyForceOrder(
   membership: Membership<AgreedState>,
   order: ForceOrder,
-  signal?: AbortSignal
+  signal?: AbortSignal,
+  ownTags = membership.self.metadata.tags
 ): Promise<void> {
   if (inEffect(membership.state, order)) return
   const { epoch, members } = membership.configuration
@@ -273,7 +275,7 @@ export async function applyForceOrder(
   const present = members.find(({ storeId }) => order.abandoned.includes(storeId))
   if (present !== undefined)
     throw new StoreError('STORE_FORCE_REFUSED', `store ${present.storeId} is in the cluster: it is not lost`)
-  const tags = withOrder(membership.self.metadata.tags, order)
+  const tags = withOrder(ownTags, order)
   await membership.update({ tags }, signal === undefined ? {} : { signal })
   if (inEffect(membership.state, order)) return
   throw new StoreError(

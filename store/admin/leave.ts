@@ -1,6 +1,7 @@
 /**
- * Takes a node out of the cluster: drains it (drain.ts), so that leaving interrupts nothing, has the cluster remove it,
- * and closes it. This happens at most once per node, whether the local process or a remote operator requests it.
+ * Takes a node out of the cluster: drains it (leave-preparation.ts), so that leaving interrupts nothing, has the
+ * cluster remove it, and closes it. This happens at most once per node, whether the local process or a remote operator
+ * requests it.
  */
 import { JointSignal } from '../../membership/base/index.ts'
 import { type Clock, delay, type Log } from '../../membership/environment/index.ts'
@@ -8,7 +9,7 @@ import type { Membership } from '../../membership/index.ts'
 import { checkLeaveOptions } from '../../membership/internal.ts'
 import { StoreError } from '../errors.ts'
 import type { LeaveMode } from '../protocol/client-messages.ts'
-import type { Drain } from './drain.ts'
+import type { DrainOptions } from './drain.ts'
 
 /**
  * After leaving at a remote operator's request, the node keeps running this long so that the operator can read the
@@ -26,7 +27,7 @@ export interface LeavingStatus {
 
 export interface LeaveComponents {
   readonly membership: Pick<Membership<never>, 'leave'>
-  readonly drain: Pick<Drain, 'beforeLeaving'>
+  readonly drain: { beforeLeaving(options: DrainOptions): Promise<void> }
   readonly clock: Pick<Clock, 'setTimer'>
   readonly log: Log
   /** Called when the other members know that this node has left, just before it closes. */
@@ -126,6 +127,8 @@ export class LeaveController {
       if (skipDrain.signal.aborted && signal?.aborted !== true) return
       const { code, message } = error as { code?: unknown; message: string }
       this.#status = { state: 'failed', message, ...(typeof code === 'string' ? { code } : {}) }
+      // The caller's signal ends the call, but not another's request to leave now.
+      if (skipDrain.signal.aborted) this.request('now')
       throw error
     } finally {
       this.#skipDrain = undefined

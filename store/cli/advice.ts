@@ -86,7 +86,7 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
   STORE_DISK_FULL: ({ node }) =>
     `delete keys, free or add disk space, or add nodes; coterie status --node ${node} shows the free space of each node`,
   STORE_TOO_FEW_STORES: ({ command }) =>
-    `add a node or restart a missing one first${command === 'leave' ? '; with --now the node leaves anyway, and keys that depend on it become unavailable' : ''}`,
+    `add a node or restart a missing one first${command === 'leave' ? '; with --now the node leaves anyway, and keys that depend on it become unavailable; to dissolve the cluster, name all its nodes' : ''}`,
   STORE_FORCE_REFUSED: ({ node }) =>
     `coterie status --node ${node} shows the next step, and prints the exact command if a forced recovery is needed`,
   STORE_FAILED: 'fix the problem in the message, such as a full disk, and restart the node with the same directory',

@@ -1,8 +1,8 @@
 /** Reads and changes the controls of a cluster (../protocol/cluster-change.ts), for the commands that do so. */
-import type { Placement, PlacementTable } from '../../ring/index.ts'
+import type { PlacementTable } from '../../ring/index.ts'
 import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
 import { heldWeightsIn } from '../admin/announcement-timer.ts'
-import { tooFewHolders } from '../admin/drain.ts'
+import { countHolders, drainShortage } from '../admin/remaining-nodes.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { StoreError } from '../errors.ts'
 import { type AgreedState, decodeAgreedState } from '../protocol/agreed-state.ts'
@@ -25,20 +25,6 @@ export async function fetchPlacement(target: ClusterTarget): Promise<{ view: Clu
   const { placement } = decodeAgreedState(view.state)
   if (placement === undefined) throw new StoreError('NOT_READY', 'no partitions are assigned yet')
   return { view, placement }
-}
-
-/**
- * Counts the nodes that can hold data.
- * @param leaving the store IDs of nodes to leave out
- * @param held the weights that an announcement holds back, which replace those of the placement
- */
-export function countHolders(
-  placement: Placement,
-  leaving?: ReadonlySet<string>,
-  held?: ReadonlyMap<string, number>
-): number {
-  const holders = placement.stores.filter(store => (held?.get(store) ?? placement.weightOf(store)) > 0)
-  return holders.filter(store => leaving?.has(store) !== true).length
 }
 
 /** Narrows a target to one node that responds. The others may not have seen a change yet when that node has. */
@@ -68,10 +54,9 @@ export async function checkDrains(statuses: readonly NodeStatus[], target: Clust
   if (leaving.size < 2 || statuses.every(({ partitions }) => partitions.seats === 0)) return
   const { placement, controls } = await fetchState(target)
   if (placement === undefined) return
-  const announced = Math.max(0, (controls.announcement?.nodes ?? 0) - placement.stores.length)
-  const others = announced + countHolders(placement, leaving, heldWeightsIn(statuses, placement))
-  if (others >= placement.replicas) return
-  const reason = tooFewHolders(others, placement.replicas)
+  const held = heldWeightsIn(statuses, placement)
+  const reason = drainShortage({ placement, leaving, announcement: controls.announcement, held })
+  if (reason === undefined) return
   throw new StoreError('STORE_TOO_FEW_STORES', `these ${leaving.size} nodes cannot be drained: ${reason}`)
 }
 
@@ -86,12 +71,12 @@ export async function announceDrains(
   const statuses = await respondingStatuses(target.nodes, target)
   const [announced] = announcedChange(statuses)
   if (announced !== undefined) return terminal?.error(announced.message)
-  const added = new Set(statuses.filter(({ drain }) => drain?.state === 'none').map(({ storeId }) => storeId)).size
+  const added = new Set(statuses.filter(({ drain }) => drain?.state === 'none').map(({ storeId }) => storeId))
   const ready = statuses.filter(({ level, state }) => level >= PLANNED_CHANGE_LEVEL && state === 'ready')
-  if (added < 2 || ready.length < target.nodes.length) return
+  if (added.size < 2 || ready.length < target.nodes.length) return
   const node = { ...target, nodes: target.nodes.slice(0, 1) }
   const placement = (await fetchState(node)).placement!
-  const leaving = added + placement.stores.length - countHolders(placement)
-  if (placement.stores.length - leaving >= placement.replicas)
-    await configure(node, { kind: 'announce', leaving, timeoutMs: DRAINS_TIMEOUT_MS })
+  if (drainShortage({ placement, leaving: added }) !== undefined) return
+  const leaving = placement.stores.length - countHolders({ placement, leaving: added })
+  await configure(node, { kind: 'announce', leaving, timeoutMs: DRAINS_TIMEOUT_MS })
 }

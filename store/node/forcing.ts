@@ -13,6 +13,7 @@ import type { PartitionHost } from '../partitions/host.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import type { ForceOrder } from '../protocol/force-order.ts'
 import type { DataDirectory } from './data-directory.ts'
+import { MemberTags } from './member-tags.ts'
 import type { PlacementTracker } from './placement-tracker.ts'
 
 export interface ForcingComponents {
@@ -81,7 +82,8 @@ export class Forcing {
   /** See `StoreNode.force`. */
   async force(order: ForceOrder, signal?: AbortSignal): Promise<void> {
     const { membership, fold } = this.#components
-    if (order.recovery === undefined) return await applyForceOrder(membership, order, signal)
+    if (order.recovery === undefined)
+      return await applyForceOrder(membership, order, signal, MemberTags.of(membership).requested)
     signal?.throwIfAborted()
     await applyQuorumRecovery(membership, fold, order, order.recovery)
   }

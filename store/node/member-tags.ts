@@ -1,6 +1,6 @@
 /**
- * Maintains the tags in which a member announces its services (rule T1), its levels and its damage, and proposes
- * cluster changes (rule C1).
+ * Maintains the tags in which a member announces its services (rule T1), its levels, its damage and that it is
+ * leaving (rule C3), and proposes cluster changes (rule C1).
  *
  * Other members assign partitions to any member with such a tag, so a tag must not outlive its service. A single update
  * cannot guarantee that: each update replaces all of a member's tags, several services and the user's code all make
@@ -13,6 +13,7 @@ import { type Membership, MembershipError } from '../../membership/index.ts'
 import type { Metadata } from '../../membership/model/index.ts'
 import { CHANGE_TAG } from '../protocol/cluster-change.ts'
 import { RESERVED_TAGS } from '../protocol/force-order.ts'
+import { LEAVE_TAG } from '../protocol/leave-tag.ts'
 import { LEVELS_TAG, RECORDED_LEVEL_TAG } from '../protocol/levels.ts'
 import { EPOCH_TAG } from '../replication/transfer/next-group.ts'
 import { DAMAGED_TAG } from '../scrub/replacement.ts'
@@ -24,7 +25,14 @@ type Tags = Metadata['tags']
 /** On a node, a service's tag is this prefix followed by the service's name. */
 export const NODE_SERVICE_TAGS = `${RESERVED_TAGS}service.`
 
-const NODE_TAGS: readonly string[] = Object.freeze([CHANGE_TAG, DAMAGED_TAG, EPOCH_TAG, LEVELS_TAG, RECORDED_LEVEL_TAG])
+const NODE_TAGS: readonly string[] = Object.freeze([
+  CHANGE_TAG,
+  DAMAGED_TAG,
+  EPOCH_TAG,
+  LEAVE_TAG,
+  LEVELS_TAG,
+  RECORDED_LEVEL_TAG
+])
 
 /** Removes the tags that a node maintains itself, so that a program can pass a node's current tags back to `update`. */
 export const withoutNodeTags = (tags: Tags): Tags =>
@@ -76,6 +84,20 @@ export class MemberTags {
     }
   }
 
+  /**
+   * Sets or removes a tag in the same view change as `change`, and resolves when the cluster has agreed.
+   * @throws {MembershipError} the errors of `Membership.update`
+   */
+  setWith(name: string, value: string | undefined, change: Partial<Omit<Metadata, 'tags'>>): Promise<void> {
+    this.#wanted.set(name, value)
+    return this.#membership.update({ ...change, tags: this.requested })
+  }
+
+  /** The tags that this member has once its pending updates are agreed. An update must not go back to older ones. */
+  get requested(): Tags {
+    return this.#withWanted(this.#replacement ?? this.#membership.self.metadata.tags)
+  }
+
   /** Sets or removes a tag in the background. */
   setLater(name: string, value: string | undefined): void {
     this.#wanted.set(name, value)
@@ -86,13 +108,10 @@ export class MemberTags {
    * Like `Membership.update`, but preserves the service tags. Concurrent updates for services preserve `change.tags` in
    * turn.
    */
-  async update(
-    change: Partial<Metadata> & { readonly tags: Tags },
-    options: Parameters<TaggedMembership['update']>[1]
-  ): Promise<void> {
+  async update(change: Partial<Metadata> & { readonly tags: Tags }): Promise<void> {
     const tags = (this.#replacement = { ...change.tags })
     try {
-      await this.#membership.update({ ...change, tags: this.#withWanted(tags) }, options)
+      await this.#membership.update({ ...change, tags: this.#withWanted(tags) })
     } finally {
       if (this.#replacement === tags) this.#replacement = undefined
     }
@@ -120,10 +139,7 @@ export class MemberTags {
 
   async #update(): Promise<void> {
     try {
-      do
-        await this.#membership.update({
-          tags: this.#withWanted(this.#replacement ?? this.#membership.self.metadata.tags)
-        })
+      do await this.#membership.update({ tags: this.requested })
       while (!this.#isSettled)
     } finally {
       this.#updating = undefined

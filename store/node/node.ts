@@ -266,7 +266,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
 
   /**
    * Cancels a drain, whether or not it has finished. Resolves when the cluster has agreed; data moves back afterwards.
-   * @throws {StoreError} STORE_CLOSED
+   * @throws {StoreError} STORE_CLOSED, also if `leave` has finished the drain
    * @throws {MembershipError} the same codes as `update`
    */
   async undrain(options: DrainOptions = {}): Promise<void> {
@@ -282,7 +282,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    *
    * The change is not saved: after a restart, the node joins with the values in its options.
    * @param metadata the fields to change. `tags` replaces all of your tags. On a drained node, a new `weight` takes
-   * effect with `undrain()`.
+   * effect with `undrain()`, or if the cluster never agrees on the drain.
    * @throws {MembershipError} MEMBERSHIP_INVALID_OPTIONS; MEMBERSHIP_NOT_STARTED if the node is not currently a member;
    * MEMBERSHIP_REMOVED if the cluster removed the node first; MEMBERSHIP_CLOSED
    * @throws {StoreError} STORE_INVALID_OPTIONS for a reserved tag; STORE_CLOSED
@@ -294,7 +294,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
 
   /**
    * Changes a setting of the whole cluster in one view change. Resolves when the cluster has agreed. The change is
-   * durable and idempotent.
+   * durable and idempotent. Changes through one node take effect in the order of the calls.
    * @throws {StoreError} STORE_INVALID_OPTIONS; STORE_CHANGE_REFUSED if the state of the cluster does not allow the
    * change; STORE_UPGRADE_REQUIRED if its level is too low; NOT_READY if the cluster is still forming or this node is
    * not currently a member; STORE_CLOSED
@@ -364,7 +364,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    *
    * By default the node is drained first, however long that takes, so that no request is interrupted and no data has to
    * be re-replicated afterwards. If the other nodes are too few to hold all replicas, only leadership moves, and the
-   * partitions continue with one replica fewer. If the drain fails, the node keeps running. After any later error it is
+   * partitions continue with one replica fewer. Nodes that do so take turns, so that every partition keeps its
+   * majority, unless all members are leaving. If the drain fails, the node keeps running. After any later error it is
    * closed.
    * @param options.drain `false` leaves immediately. The cluster treats that like a crash, without the delay of failure
    * detection. Services still hand over their state, as in `close()`. Defaults to `true`.

@@ -7,7 +7,7 @@
  * Owns membership, the partition host, the client handler and their timers. The directory, the transport and the
  * detector belong to `StoreNode`.
  */
-import type { Optional } from '../../membership/base/index.ts'
+import { type Optional, Semaphore } from '../../membership/base/index.ts'
 import {
   type BroadcasterFactory,
   type Database,
@@ -17,13 +17,17 @@ import {
   phiAccrual,
   type ViewChange
 } from '../../membership/index.ts'
+import { membershipChecks } from '../../membership/internal.ts'
 import { checkMetadata, type ClusterId, type Metadata } from '../../membership/model/index.ts'
 import { accessOf } from '../access/gate.ts'
 import { AnnouncementTimer } from '../admin/announcement-timer.ts'
 import { configureCluster } from '../admin/configure.ts'
 import { FormationNotice } from '../admin/formation-notice.ts'
 import { summarizeReplicas } from '../admin/replica-summary.ts'
-import { Drain, type DrainOptions } from '../admin/drain.ts'
+import { Drain, type DrainOptions, unlessAborted } from '../admin/drain.ts'
+import { LeavePreparation } from '../admin/leave-preparation.ts'
+import { OwnWeight, type SendWeight } from '../admin/own-weight.ts'
+import { isDissolution } from '../admin/remaining-nodes.ts'
 import { LeaveController } from '../admin/leave.ts'
 import { ProgressReporter } from '../admin/rebalance-progress.ts'
 import { nodeExplanation, type NodeStatus } from '../admin/status.ts'
@@ -39,6 +43,7 @@ import {
 } from '../protocol/agreed-state.ts'
 import { CHANGE_TAG, type ClusterChange } from '../protocol/cluster-change.ts'
 import { keyLimitTags } from '../protocol/key-limit.ts'
+import { LEAVE_TAG, leavingStores } from '../protocol/leave-tag.ts'
 import { type LevelRange, levelTags, RECORDED_LEVEL_TAG } from '../protocol/levels.ts'
 import { EPOCH_TAG } from '../replication/transfer/next-group.ts'
 import { DAMAGED_TAG } from '../scrub/replacement.ts'
@@ -102,6 +107,9 @@ export class RunningNode {
   readonly startedAt: number
   readonly levelRecorder: LevelRecorder
   readonly #formation: FormationNotice
+  readonly #weight: OwnWeight
+  /** Cluster changes take effect in the order of their calls. */
+  readonly #configuring = new Semaphore(1)
   readonly #components: RunningNodeComponents
   readonly #options: ResolvedNodeOptions
 
@@ -178,8 +186,10 @@ export class RunningNode {
     const { membership } = this
     // A node that waits for its quorum accepts `force`, so it must refuse revoked tokens before it has a view.
     membership.onLoaded = state => accessOf(environment.transport)?.authenticator.setRevoked(state.controls.revoked)
+    this.#weight = new OwnWeight(membership)
     this.drain = new Drain({
       membership,
+      weight: this.#weight,
       clock,
       self,
       replicas: host.replicas,
@@ -226,6 +236,7 @@ export class RunningNode {
     this.#components.directory.marks.changeView(configuration.recovery?.epoch ?? 0, state.abandoned)
     this.clients.changeView(configuration, state)
     const rebalance = this.placement.changeView(change)
+    this.#weight.changeView()
     if (state.placement === undefined) {
       this.#formation.waits(configuration, state.expect)
     } else {
@@ -234,6 +245,10 @@ export class RunningNode {
       const turn = configuration.members.findIndex(member => member.storeId === storeId)
       this.announcement.changeView(state.controls.announcement, Math.max(0, turn))
       this.scrubber.changeView(configuration, state.partitions)
+      // Rule C3. Every member sees this configuration, so all of them leave, even one that has just given up.
+      const { placement, controls } = state
+      if (isDissolution({ placement, leaving: leavingStores(configuration), announcement: controls.announcement }))
+        this.leaving.request('now')
     }
     return rebalance
   }
@@ -243,20 +258,23 @@ export class RunningNode {
     const { weight, tags: givenTags, ...rest } = checkMetadata(metadata)
     const tags = givenTags === undefined ? undefined : withoutNodeTags(givenTags)
     refuseReservedTags(tags)
-    const setsWeight = weight !== undefined && !this.drain.deferWeight(weight)
-    const change = { ...rest, ...(setsWeight ? { weight } : {}) }
-    if (tags !== undefined) {
-      await MemberTags.of(this.membership).update({ ...change, tags: this.#withNodeTags(tags) }, options)
-    } else if (Object.keys(change).length > 0) {
-      await this.membership.update(change, options)
+    if (weight === undefined && tags === undefined && rest.zone === undefined) return
+    const signal = membershipChecks.signal(options.signal)
+    signal?.throwIfAborted()
+    const send: SendWeight = async agreedWeight => {
+      const change = { ...rest, ...agreedWeight }
+      if (tags !== undefined) await MemberTags.of(this.membership).update({ ...change, tags: this.#withNodeTags(tags) })
+      else if (Object.keys(change).length > 0) await this.membership.update(change)
     }
+    await unlessAborted(weight === undefined ? send({}) : this.#weight.set(weight, send), signal)
   }
 
   /** See `StoreNode.configure`. */
   async configure(change: ClusterChange): Promise<void> {
     const { membership } = this
     if (change.kind === 'replicas') this.#checkReplicas(change.replicas)
-    await configureCluster(membership, change, tag => MemberTags.of(membership).set(CHANGE_TAG, tag))
+    const propose = (tag: string): Promise<void> => MemberTags.of(membership).set(CHANGE_TAG, tag)
+    await this.#configuring.use(() => configureCluster(membership, change, propose))
   }
 
   /** @throws {StoreError} STORE_CHANGE_REFUSED if the placement plugin cannot place that many replicas */
@@ -342,7 +360,20 @@ export class RunningNode {
   }
 
   #createLeaveController(): LeaveController {
-    const { environment, services, owner } = this.#components
+    const { environment, directory, services, owner } = this.#components
+    const { membership, drain } = this
+    const preparation = new LeavePreparation({
+      membership,
+      clock: environment.clock,
+      self: directory.storeId,
+      replicas: this.host.replicas,
+      drain,
+      weight: this.#weight,
+      withTag: stage => change => MemberTags.of(membership).setWith(LEAVE_TAG, stage, change),
+      removeTag: () => {
+        MemberTags.of(membership).setLater(LEAVE_TAG, undefined)
+      }
+    })
     return new LeaveController({
       membership: {
         leave: async options => {
@@ -353,7 +384,7 @@ export class RunningNode {
       },
       drain: {
         beforeLeaving: async options => {
-          await this.drain.beforeLeaving(options)
+          await preparation.run(options)
           await services.closeServices(false)
         }
       },

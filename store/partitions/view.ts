@@ -14,7 +14,7 @@ export function partitionView(
   state: AgreedState,
   placement: Placement,
   partition: PartitionIndex,
-  { epoch, live, departed }: Pick<PartitionView, 'epoch' | 'live' | 'departed'>
+  { epoch, live, departed, leaving }: Pick<PartitionView, 'epoch' | 'live' | 'departed' | 'leaving'>
 ): PartitionView {
   const genesis = genesisGroup(state, partition)
   const [slots, slotEpochs] = [placement.seats(partition), placement.seatEpochs(partition)]
@@ -25,6 +25,7 @@ export function partitionView(
     epoch,
     live,
     departed,
+    leaving,
     slots,
     slotEpochs,
     zones: placement,

@@ -6,11 +6,14 @@
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
-import type { ClusterView } from '../../protocol/client-messages.ts'
+import type { ClusterView, LeaveMode } from '../../protocol/client-messages.ts'
 import { StoreError, STORE_ERROR_CODES, type StoreErrorCode } from '../../errors.ts'
 import { countUnsettled, type NodeStatus } from '../../admin/status.ts'
-import { count } from '../../../membership/base/index.ts'
-import { announceDrains, checkDrains, countHolders } from '../cluster-controls.ts'
+import { count, list, number } from '../../../membership/base/index.ts'
+import type { PlacementTable } from '../../../ring/index.ts'
+import { heldWeightsIn } from '../../admin/announcement-timer.ts'
+import { countHolders, countUnavailable, drainShortage, isDissolution } from '../../admin/remaining-nodes.ts'
+import { announceDrains, checkDrains } from '../cluster-controls.ts'
 import { CLIENT_OPTIONS, codeOf, type CliCommand, EXIT } from '../command.ts'
 import {
   type ClusterTarget,
@@ -45,20 +48,90 @@ function checkLeaving({ address, leaving }: NodeStatus): void {
 }
 
 /**
- * Returns a warning if too few nodes would remain to hold all replicas.
+ * Returns a warning if too few nodes would remain to hold all replicas, or for a majority.
  * @param leaving the store IDs of the nodes that are leaving
+ * @param held the weights that an announcement holds back
  */
-export function leaveWarning({ addresses, state }: ClusterView, leaving: ReadonlySet<string>): string | undefined {
+export function leaveWarning(
+  { state }: ClusterView,
+  leaving: ReadonlySet<string>,
+  mode: LeaveMode = 'drained',
+  held?: ReadonlyMap<string, number>
+): string | undefined {
   const { placement, controls } = decodeAgreedState(state)
   if (placement === undefined) return undefined
-  // The placement does not show the nodes that an announced change adds.
-  if ((controls.announcement?.nodes ?? 0) - leaving.size >= placement.replicas) return undefined
-  if (Object.keys(addresses).every(store => leaving.has(store))) {
+  const removal = { placement, leaving, announcement: controls.announcement, held }
+  if (mode === 'drained' && drainShortage(removal) === undefined) return undefined
+  if (placement.stores.every(store => leaving.has(store))) {
     return 'no nodes will remain, so nothing can be read; the data stays in the data directories'
   }
-  const others = countHolders(placement, leaving)
-  if (others >= placement.replicas) return undefined
-  return `every key will have ${count(others, 'replica')} instead of ${placement.replicas} until another node joins; consider starting a replacement first`
+  const unavailable = countUnavailable(placement, leaving, mode)
+  if (unavailable > 0)
+    return `${number(unavailable)} of ${count(placement.partitions, 'partition')} will be unavailable until these nodes return with their data directories`
+  if (drainShortage(removal) === undefined) return undefined
+  return `every key will have ${count(countHolders(removal), 'replica')} instead of ${placement.replicas} until another node joins; consider starting a replacement first`
+}
+
+/**
+ * Checks that the named nodes can leave together, before any of them does. Each node checks only for itself, so some
+ * would leave and the others be refused. Nodes of release 0.3.0 would all leave, so members that another command has
+ * asked to leave count too.
+ * @throws {StoreError} STORE_TOO_FEW_STORES
+ */
+async function checkMajorities(
+  named: readonly NodeStatus[],
+  { addresses }: ClusterView,
+  placement: PlacementTable,
+  target: ClusterTarget
+): Promise<void> {
+  const leaving = new Set(named.map(({ storeId }) => storeId))
+  if (named.every(({ partitions }) => partitions.seats === 0) || drainShortage({ placement, leaving }) === undefined)
+    return
+  const weightless = placement.stores.filter(store => !leaving.has(store) && placement.weightOf(store) === 0)
+  const statuses =
+    weightless.length === 0
+      ? []
+      : await respondingStatuses(
+          weightless.map(store => addresses[store]!),
+          target
+        )
+  const others = statuses.filter(status => status.leaving !== undefined && status.leaving.state !== 'failed')
+  const unavailable = countUnavailable(
+    placement,
+    new Set([...leaving, ...others.map(({ storeId }) => storeId)]),
+    'drained'
+  )
+  if (unavailable === 0) return
+  const names = (nodes: readonly NodeStatus[]): string => list(nodes.map(({ address }) => address))
+  const cause =
+    others.length === 0 ? '' : `, because ${names(others)} ${others.length === 1 ? 'is' : 'are'} leaving too`
+  const message = `${names(named)} could not leave the cluster: ${count(unavailable, 'partition')} would become unavailable${cause}`
+  throw new StoreError('STORE_TOO_FEW_STORES', message)
+}
+
+/**
+ * Decides how the named nodes leave, and what to warn about. If they are the whole cluster, a drain has no purpose.
+ * @throws {StoreError} STORE_TOO_FEW_STORES
+ */
+async function planLeave(
+  view: ClusterView,
+  target: ClusterTarget,
+  asked: LeaveMode
+): Promise<{ readonly mode: LeaveMode; readonly warning?: string | undefined }> {
+  const named = await requireStatuses(target)
+  const {
+    placement,
+    controls: { announcement }
+  } = decodeAgreedState(view.state)
+  if (placement === undefined) return { mode: asked }
+  const leaving = new Set(named.map(({ storeId }) => storeId))
+  const missing = new Set(named.flatMap(status => status.missing.map(({ storeId }) => storeId)))
+  const isWhole = leaving.size > 1 && isDissolution({ placement, leaving, announcement }, store => missing.has(store))
+  const mode = isWhole ? 'now' : asked
+  // Without an announcement, nodes may leave although too few remain for all replicas.
+  if (mode === 'drained')
+    await (announcement === undefined ? checkMajorities(named, view, placement, target) : checkDrains(named, target))
+  return { mode, warning: leaveWarning(view, leaving, mode, heldWeightsIn(named, placement)) }
 }
 
 /** Returns the subset of `stores` that are still members, according to a node of `target`. */
@@ -91,19 +164,15 @@ export const leaveCommand: CliCommand = {
     const notices = json ? undefined : terminal
     const view = await fetchView(target)
     const members = view.addresses
-    const named = await requireStatuses(target)
-    // Without an announcement, nodes may leave although too few remain.
-    if (!given.flag('now') && named.some(({ announcement }) => announcement !== undefined))
-      await checkDrains(named, target)
-    const loss = leaveWarning(view, new Set(named.map(({ storeId }) => storeId)))
+    const { mode, warning: loss } = await planLeave(view, target, given.flag('now') ? 'now' : 'drained')
     if (loss !== undefined && !json) {
       terminal.error(`warning: ${loss}`)
       const nodes = target.nodes.map(node => `--node ${node}`).join(' ')
-      if (!given.flag('now'))
+      if (mode === 'drained')
         terminal.error(`next: coterie drain --undo ${nodes} cancels this while the drain is still running`)
     }
-    if (!given.flag('now')) await announceDrains(target, notices)
-    const asked = await requireStatuses(target, { kind: 'leave', leave: given.flag('now') ? 'now' : 'drained' })
+    if (mode === 'drained') await announceDrains(target, notices)
+    const asked = await requireStatuses(target, { kind: 'leave', leave: mode })
     const stores = new Set<string>(asked.map(({ storeId }) => storeId))
     const others = Object.entries(members)
       .filter(([store]) => !stores.has(store))

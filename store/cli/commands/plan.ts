@@ -9,11 +9,12 @@ import { STATUS_TIMEOUT_MS } from '../../admin/cluster-report.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { StoreError } from '../../errors.ts'
 import { heldWeightsIn } from '../../admin/announcement-timer.ts'
-import { tooFewHolders } from '../../admin/drain.ts'
+import { drainShortage } from '../../admin/remaining-nodes.ts'
+import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import { forecastSpace } from '../../node/space-forecast.ts'
 import { binarySize, count } from '../../../membership/base/index.ts'
 import { withAdvice, type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
-import { countHolders, fetchPlacement } from '../cluster-controls.ts'
+import { fetchPlacement } from '../cluster-controls.ts'
 import { parseTarget, respondingStatuses } from '../connection.ts'
 import { SPACE_HEAD, spaceCells } from '../space-columns.ts'
 import { table } from '../table.ts'
@@ -174,9 +175,9 @@ export const planCommand: CliCommand = {
     }
     if (weights.size > 0)
       terminal.out(`this includes ${count(weights.size, 'change')} that the announcement holds back`)
-    const holders = countHolders(next)
-    if (drain.length > 0 && holders < next.replicas)
-      terminal.out(`warning: the drain would be refused: ${tooFewHolders(holders, next.replicas)}`)
+    const { announcement } = decodeAgreedState(view.state).controls
+    const shortage = drain.length === 0 ? undefined : drainShortage({ placement: next, announcement })
+    if (shortage !== undefined) terminal.out(`warning: the drain would be refused: ${shortage}`)
     if (bytes !== undefined) terminal.out(`about ${binarySize(bytes)} of live data would move`)
     for (const { storeId, neededBytes, roomBytes } of shortages) {
       terminal.out(

@@ -6,9 +6,10 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { count } from '../../../membership/base/index.ts'
 import { type PlacementTable, REPLICAS_MAX } from '../../../ring/index.ts'
+import { countHolders, drainShortage } from '../../admin/remaining-nodes.ts'
 import { countUnsettled } from '../../admin/status.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
-import { countHolders, fetchPlacement, oneNodeOf } from '../cluster-controls.ts'
+import { fetchPlacement, oneNodeOf } from '../cluster-controls.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../command.ts'
 import { type ClusterTarget, parseTarget, requireStatuses } from '../connection.ts'
 import { changePrinter } from '../progress-bar.ts'
@@ -30,8 +31,8 @@ export function parseReplicas(name: string, text: string): number {
 
 /** Warns if too few nodes can hold data for the number of replicas in a placement. */
 export function shortageWarning(placement: PlacementTable): string | undefined {
-  const nodes = countHolders(placement)
-  if (nodes >= placement.replicas) return undefined
+  if (drainShortage({ placement }) === undefined) return undefined
+  const nodes = countHolders({ placement })
   return `warning: only ${count(nodes, 'node')} can hold data, too few for ${placement.replicas} replicas; the remaining replicas are created when more nodes join`
 }
 

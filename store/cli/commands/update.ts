@@ -50,10 +50,13 @@ export const updateCommand: CliCommand = {
     }
   },
   async run(given, terminal) {
-    const statuses = await requireStatuses(parseTarget(given, terminal), {
-      kind: 'update',
-      update: parseChanges(given)
-    })
+    const target = parseTarget(given, terminal)
+    const update = parseChanges(given)
+    const statuses = await requireStatuses(target, { kind: 'update', update })
+    for (const { address, drain } of statuses) {
+      if ((update.weight ?? 0) > 0 && drain !== undefined && drain.state !== 'none')
+        terminal.error(`warning: ${address} is ${drain.state}, so the weight takes effect with coterie drain --undo`)
+    }
     if (given.flag('json'))
       terminal.out(
         jsonLine({

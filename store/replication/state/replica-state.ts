@@ -94,6 +94,8 @@ export interface PartitionView {
   readonly digest: string
   /** The absent stores that are still within their grace period. */
   readonly departed: ReadonlyMap<StoreId, Absence>
+  /** The stores that may leave with their replicas at any moment (rule C3). @default none */
+  readonly leaving?: ReadonlySet<StoreId> | undefined
   /** The first group of the history: generation 0, unless a restore has started a new history. */
   readonly genesis: Group
   /** The partition's latest forced recovery, if any (see ../generations.ts). */

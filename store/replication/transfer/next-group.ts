@@ -6,6 +6,9 @@
  * stays: a live one if possible, from the zone with the fewest members. So an interim group is never smaller than both
  * the current group and the placement.
  *
+ * A store that is about to leave has checked only the groups that it knows, so it does not count towards the majority of
+ * the next group (rule C3).
+ *
  * Pure.
  */
 import { majorityOf, type StoreId } from '../../../membership/model/index.ts'
@@ -25,10 +28,11 @@ export interface Joiners {
 /** Returns `view.slots` itself, the members of an interim group, or undefined if no change is useful yet. */
 export function nextMembers(
   { members }: Pick<Group, 'members'>,
-  { slots, live, zones }: Pick<PartitionView, 'slots' | 'live' | 'zones'>,
+  { slots, live, leaving, zones }: Pick<PartitionView, 'slots' | 'live' | 'leaving' | 'zones'>,
   joiners: Joiners
 ): readonly StoreId[] | undefined {
-  const countLive = (stores: readonly StoreId[]): number => stores.filter(store => live.has(store)).length
+  const countLive = (stores: readonly StoreId[]): number =>
+    stores.filter(store => live.has(store) && leaving?.has(store) !== true).length
   const added = slots.filter(store => !members.includes(store))
   const unable = added.filter(store => !live.has(store) || joiners.isFull(store) || joiners.isSilent(store))
   const able = slots.filter(store => !unable.includes(store))

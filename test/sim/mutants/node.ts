@@ -53,8 +53,40 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     name: 'a node leaves although a group that awaits its handover needs it',
     rule: 'S5',
     file: 'store/admin/leave-check.ts',
-    find: 'if (needed.length === 0) return true',
-    replace: 'if (needed.length >= 0) return true',
+    find: 'return needed.length === 0',
+    replace: 'return true',
+    test: 'test/sim/store/leave-check.test.ts'
+  },
+  {
+    name: 'two nodes leave with their replicas at the same time',
+    rule: 'C3',
+    file: 'store/admin/leave-check.ts',
+    find: "return hasClaim ? 'leave' : 'next'",
+    replace: "return 'leave'",
+    test: 'test/sim/store/operators.test.ts'
+  },
+  {
+    name: 'a handover counts on a node that has begun to leave',
+    rule: 'C3',
+    file: 'store/replication/transfer/next-group.ts',
+    find: ' && leaving?.has(store) !== true',
+    replace: '',
+    test: 'test/sim/store/leave-check.test.ts'
+  },
+  {
+    name: 'a node leaves while the cancellation of its drain is pending',
+    rule: 'C3',
+    file: 'store/admin/leave-preparation.ts',
+    find: 'if (!weight.isSettled) return false',
+    replace: '',
+    test: 'test/sim/store/leave-check.test.ts'
+  },
+  {
+    name: 'the members dissolve a cluster although a node is only down',
+    rule: 'C3',
+    file: 'store/admin/remaining-nodes.ts',
+    find: 'departedEpoch !== 0 && weight > 0',
+    replace: 'departedEpoch < 0 && weight > 0',
     test: 'test/sim/store/leave-check.test.ts'
   },
   {

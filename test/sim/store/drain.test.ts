@@ -144,6 +144,21 @@ test.each(['MEMBERSHIP_REMOVED', 'STORE_ABORTED'])(
   }
 )
 
+test('a weight that was accepted behind a drain takes effect if the drain fails', async () => {
+  const cluster = await formed()
+  const { simulation } = cluster
+  const node = cluster.nodes.get(1)!
+  simulation.network.faults.partition([addressOf(1)], [0, 2, 3, 4].map(addressOf))
+  const failed = expect(node.drain()).rejects.toMatchObject({ code: 'MEMBERSHIP_REMOVED' })
+  await simulation.settle(node.update({ weight: 2 }))
+  await simulation.runFor(30_000)
+  simulation.network.faults.heal()
+  await simulation.settle(failed)
+  await cluster.rest(30_000)
+  await simulation.runFor(1000)
+  expect(weightOf(node)).toBe(2)
+})
+
 test('a call with an invalid deadline or signal neither drains nor closes the node', async () => {
   const cluster = await formed()
   const { simulation } = cluster

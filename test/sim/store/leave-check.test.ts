@@ -1,4 +1,4 @@
-/** Leaving when too few nodes remain for a drain: the node takes its replicas along, but no partition's majority. */
+/** Leaving when too few nodes remain for a drain: a node takes its replicas along, but no majority (rule C3). */
 import { expect, test } from 'vitest'
 import { StoreCluster } from './cluster.ts'
 
@@ -94,16 +94,145 @@ test('the last member of a group stays, and names the forced recovery', async ()
   await simulation.settle(expect(leave()).rejects.toMatchObject({ ...REFUSED, message }))
 })
 
-test('two of three nodes can leave together', async () => {
-  const { cluster, simulation, leader, third, leave } = await formed(3)
-  await simulation.settle(Promise.all([leave(leader), leave()]))
-  expect(cluster.nodes.get(third)!.status().members).toBe(1)
+test('a node stays if another member of its group has just stopped responding', async () => {
+  const { cluster, simulation, third, leave, expectAvailable } = await formed(3)
+  cluster.crash(third, true)
+  await simulation.settle(expect(leave()).rejects.toMatchObject(REFUSED))
+  await expectAvailable()
 })
 
-test('two nodes can leave together, although one of them has to wait', async () => {
-  const { cluster, simulation, leader, third, members, leave, lose } = await formed(4)
+test('a node that was stalled earlier does not take the others for silent', async () => {
+  const { cluster, simulation, leaver, leave } = await formed(3)
+  const host = simulation.host(cluster.addressOf(leaver))
+  for (let stalls = 0; stalls < 4; stalls++) {
+    host.pause()
+    await simulation.runFor(2000)
+    host.resume()
+    await simulation.runFor(3000)
+  }
+  await simulation.settle(leave(), 5000)
+})
+
+const outcomes = async (calls: readonly Promise<void>[]): Promise<string[]> =>
+  (await Promise.allSettled(calls))
+    .map(result => (result.status === 'fulfilled' ? 'left' : (result.reason as { code: string }).code))
+    .sort()
+
+test.each([0, 100, 300, 500])('of two among three nodes that leave %i ms apart, one stays', async afterMs => {
+  const { cluster, simulation, leader, leave, expectAvailable } = await formed(3)
+  const first = leave(leader)
+  first.catch(() => {})
+  if (afterMs > 0) await simulation.runFor(afterMs)
+  expect(await simulation.settle(outcomes([first, leave()]))).toEqual([REFUSED.code, 'left'])
+  expect([...cluster.nodes.values()].map(({ membership }) => membership.self.metadata.weight)).toEqual([1, 1])
+  await expectAvailable()
+})
+
+test('of two nodes that leave after a crash, one stays', async () => {
+  const { cluster, simulation, third, members, leave, lose, expectAvailable } = await formed(4)
   const idle = [...cluster.nodes.keys()].find(index => !members().includes(index))!
   await lose(third)
-  await simulation.settle(Promise.all([leave(), leave(idle)]))
-  expect(cluster.nodes.get(leader)!.status().members).toBe(1)
+  expect(await simulation.settle(outcomes([leave(), leave(idle)]))).toEqual([REFUSED.code, 'left'])
+  await expectAvailable()
+})
+
+test.each([
+  [4, 2],
+  [5, 3]
+])('of %i nodes, %i can leave together', async (size, leaving) => {
+  const { simulation, leave, expectAvailable } = await formed(size)
+  await simulation.settle(Promise.all(Array.from({ length: leaving }, (_, index) => leave(index))))
+  await expectAvailable()
+})
+
+test('a node can leave beside a member that stays with weight 0', async () => {
+  const { cluster, simulation, third, leave, expectAvailable } = await formed(3)
+  await simulation.settle(cluster.nodes.get(third)!.update({ weight: 0 }))
+  await simulation.settle(leave())
+  await expectAvailable()
+})
+
+test('a node does not count on a member that leaves without taking turns, as in release 0.3.0', async () => {
+  const { cluster, simulation, third, leave } = await formed(3)
+  const old = cluster.nodes.get(third)!
+  const refused = expect(leave()).rejects.toMatchObject(REFUSED)
+  await simulation.settle(old.update({ weight: 0 }))
+  await simulation.runFor(3000)
+  await simulation.settle(old.leave({ drain: false }))
+  await simulation.settle(refused)
+})
+
+test.each([3, 4, 6])('all of %i nodes can leave together, and start again with their data', async size => {
+  const { cluster, simulation, leave, expectAvailable } = await formed(size)
+  const all = [...cluster.nodes.keys()]
+  await simulation.settle(Promise.all(all.map(index => leave(index))))
+  for (const index of all) cluster.crash(index)
+  for (const index of all) cluster.start(index)
+  await cluster.rest()
+  await expectAvailable()
+})
+
+test('the members do not dissolve the cluster while a node is down', async () => {
+  const { cluster, simulation, third, leave, lose, expectAvailable } = await formed(4)
+  await lose(third)
+  const results = await simulation.settle(outcomes([...cluster.nodes.keys()].map(index => leave(index))))
+  expect(results).toEqual([REFUSED.code, REFUSED.code, 'left'])
+  await expectAvailable()
+})
+
+test('the members do not dissolve the cluster if their announced replacements fail to arrive', async () => {
+  const { cluster, simulation, leave, expectAvailable } = await formed(3)
+  await simulation.settle(cluster.nodes.get(0)!.configure({ kind: 'announce', nodes: 6, timeoutMs: 5000 }))
+  await simulation.runFor(100)
+  expect(await simulation.settle(outcomes([0, 1, 2].map(index => leave(index))))).toEqual(Array(3).fill(REFUSED.code))
+  await expectAvailable()
+})
+
+test('a cancellation that is not agreed yet keeps a drained node from leaving', async () => {
+  const { cluster, simulation, leader, leave, expectAvailable } = await formed(4)
+  const node = cluster.nodes.get(leader)!
+  const aborted = expect(leave(leader)).rejects.toMatchObject({ code: 'STORE_ABORTED' })
+  await simulation.run({ untilMs: simulation.nowMs + 60_000, until: () => node.status().drain!.state === 'drained' })
+  await simulation.settle(Promise.all([node.undrain(), aborted]))
+  await cluster.rest()
+  await expectAvailable()
+})
+
+test('no handover makes a partition depend on a node that has begun to leave', async () => {
+  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 8 })
+  const { simulation, nodes } = cluster
+  await cluster.form()
+  const [stayer, weightless, leaver] = [nodes.get(0)!, nodes.get(1)!, nodes.get(2)!]
+  // Between its last check and its removal, a node closes its services. This one takes its time.
+  let close = (): void => {}
+  const closing = new Promise<void>(resolve => (close = resolve))
+  let isClosing = false
+  leaver.openService('slow', {
+    receive() {},
+    closed() {},
+    closing() {
+      isClosing = true
+      return closing
+    }
+  })
+  const left = leaver.leave()
+  expect(await simulation.run({ untilMs: simulation.nowMs + 30_000, until: () => isClosing })).toBe('condition')
+  await simulation.settle(expect(leaver.undrain()).rejects.toMatchObject({ code: 'STORE_CLOSED' }))
+  await simulation.settle(weightless.update({ weight: 0 }))
+  await simulation.settle(stayer.configure({ kind: 'replicas', replicas: 2 }))
+  await simulation.runFor(10_000)
+  close()
+  await simulation.settle(left)
+  await simulation.runFor(1000)
+  expect([stayer, weightless].map(node => node.status().partitions.unavailable)).toEqual([0, 0])
+})
+
+test('the last two members can leave one right after the other', async () => {
+  const cluster = new StoreCluster({ seed: 1, size: 2, partitions: 1, replicas: 1 })
+  const { simulation, nodes } = cluster
+  await cluster.form()
+  const first = nodes.get(0)!.leave()
+  simulation.network.faults.setEverywhere({ latencyMs: 20, jitterMs: 0 })
+  await simulation.run({ untilMs: simulation.nowMs + 30_000, until: () => nodes.get(1)!.status().members === 1 })
+  await simulation.settle(Promise.all([first, nodes.get(1)!.leave()]))
 })

@@ -264,3 +264,40 @@ test.each(seedsToRun(3))('random announcements and pauses keep every invariant u
   const { operations } = await runStoreScenario(seed, 12_000, 'sync', { beforeFault })
   expect(operations).toBeGreaterThan(0)
 })
+
+describe('a change that undoes another', () => {
+  const isPaused = ({ rebalancePaused }: { rebalancePaused?: true }): boolean => rebalancePaused === true
+
+  test('takes effect if the other is not agreed yet', async () => {
+    const { settle, last } = await formed(3)
+    await settle(Promise.all([last.configure({ kind: 'pauseRebalance' }), last.configure({ kind: 'resumeRebalance' })]))
+    expect(isPaused(last.status())).toBe(false)
+  })
+
+  test('takes effect through a node that has not heard of the other', async () => {
+    const { simulation, settle, nodes, statuses, last } = await formed(3)
+    const host = simulation.host(last.address)
+    host.pause()
+    await settle(nodes.get(0)!.configure({ kind: 'pauseRebalance' }))
+    const resumed = last.configure({ kind: 'resumeRebalance' })
+    host.resume()
+    await settle(resumed)
+    await simulation.runFor(1000)
+    expect(statuses().map(isPaused)).toEqual([false, false, false])
+  })
+
+  test('succeeds without a quorum if there is nothing to undo', async () => {
+    const { cluster, configure, last } = await formed(3)
+    for (const index of [0, 1]) cluster.crash(index)
+    await configure({ kind: 'resumeRebalance' })
+    expect(isPaused(last.status())).toBe(false)
+  })
+})
+
+test('a forced recovery does not take back tags that are not agreed yet', async () => {
+  const { settle, last } = await formed(3)
+  const tagged = last.update({ tags: { rack: '7' } })
+  const order = { epoch: last.status().epoch, abandoned: ['0'.repeat(32)], survivors: [] }
+  await settle(Promise.all([tagged, Promise.allSettled([last.force(order as never)])]))
+  expect(last.membership.self.metadata.tags).toMatchObject({ rack: '7' })
+})

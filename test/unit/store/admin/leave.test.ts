@@ -156,6 +156,16 @@ test('aborting stops the wait for the drain and keeps the node running', async (
   expect([made.departure.status?.state, made.calls]).toEqual(['failed', ['drain']])
 })
 
+test('a request to leave now is carried out although the caller of the drain aborts', async () => {
+  const made = bench()
+  const caller = new AbortController()
+  const failed = expect(made.departure.leave('drained', { signal: caller.signal })).rejects.toThrow('aborted')
+  caller.abort()
+  made.departure.request('now')
+  await failed
+  expect([made.departure.status, made.calls]).toEqual([{ state: 'leaving' }, ['drain', 'leave']])
+})
+
 test('a node closes and reports an error if the cluster does not confirm that it has left', async () => {
   for (const asked of ['call', 'wire']) {
     const made = bench()
