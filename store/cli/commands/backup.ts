@@ -21,6 +21,7 @@ import {
   withAdvice
 } from '../command.ts'
 import { type ClusterTarget, findMembersOutOfReach, parseTarget, withBytesClient } from '../connection.ts'
+import { parseBytesPerSecond } from '../options/rate.ts'
 import { fitLine, percentOf, ProgressBar } from '../progress-bar.ts'
 import { jsonLine } from '../text.ts'
 
@@ -71,7 +72,7 @@ export const backupCommand: CliCommand = {
   async run(given, terminal) {
     const [directory = ''] = given.positionals
     if (given.flag('check')) return await check(directory, given, terminal)
-    const options = { ...sharedOptions(given), from: given.text('from') }
+    const options = { ...sharedOptions(given, terminal), from: given.text('from') }
     const { backup } = await import('../../backup/backup.ts')
     const target = parseTarget(given, terminal)
     const { result, elapsedMs } = await withBytesClient(target, db =>
@@ -192,7 +193,7 @@ export const restoreCommand: CliCommand = {
     if (prefix !== undefined) refuseOptions(given, '--prefix', ['versions-above'])
     else if (overwrite) throw new UsageError('--overwrite needs --prefix', "use --prefix '' to select all keys")
     const options = {
-      ...sharedOptions(given),
+      ...sharedOptions(given, terminal),
       prefix,
       overwrite,
       keepTtl: given.flag('keep-ttl'),
@@ -272,7 +273,7 @@ async function abort(given: Arguments, terminal: Terminal): Promise<number> {
   refuseOptions(given, '--abort', ['prefix', 'overwrite', 'keep-ttl', 'skip-damaged', 'versions-above', 'rate'])
   if (given.positionals.length > 0) throw new UsageError('--abort takes no directory', 'run coterie restore --abort')
   const { abortRestore } = await import('../../backup/restore.ts')
-  const { deadlineMs } = sharedOptions(given)
+  const { deadlineMs } = sharedOptions(given, terminal)
   const aborted = await withBytesClient(parseTarget(given, terminal), db => abortRestore(db, { deadlineMs }))
   const text = aborted
     ? 'aborted the restore: its data is discarded, and the cluster serves applications again'
@@ -306,17 +307,15 @@ function refuseOptions(given: Arguments, mode: string, names: readonly string[])
   if (other !== undefined) throw new UsageError(`--${other.name} cannot be combined with ${mode}`)
 }
 
-const sharedOptions = (given: Arguments): { deadlineMs: number | undefined; bytesPerSecond: number | undefined } => ({
+const sharedOptions = (given: Arguments, terminal: Terminal): { deadlineMs: number | undefined; bytesPerSecond: number | undefined } => ({
   deadlineMs: given.time('deadline', 'deadline-ms'),
-  bytesPerSecond: parseRate(given.text('rate'))
+  bytesPerSecond: parseRate(given.text('rate'), terminal)
 })
 
-/** Parses a size such as `20MB`, `1.5 GiB/s` or `500k`. @throws {UsageError} */
-function parseRate(text: string | undefined): number | undefined {
-  if (text === undefined) return undefined
-  const [, amount, unit = '', binary] = /^(\d+(?:\.\d+)?) ?(?:([kmg])(i)?)?b?(?:\/s)?$/i.exec(text) ?? []
-  const power = unit === '' ? 0 : 1 + 'kmg'.indexOf(unit.toLowerCase())
-  const rate = Math.round(Number(amount) * (binary === undefined ? 1000 : 1024) ** power)
+/** @throws {UsageError} */
+function parseRate(text: string | undefined, terminal: Terminal): number | undefined {
+  if (text === undefined || text === 'default') return undefined
+  const rate = parseBytesPerSecond(text, message => terminal.error(`warning: ${message}`))
   if (rate >= 1000 && Number.isSafeInteger(rate)) return rate
   throw new UsageError(
     `--rate must be a size of at least 1kB, not '${text}'`,

@@ -4,14 +4,13 @@ import { type ClusterChange, TRANSFER_RATE_LIMITS } from '../../protocol/cluster
 import { configure, fetchState, oneNodeOf } from '../cluster-controls.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
 import { parseTarget } from '../connection.ts'
+import { parseBytesPerSecond } from '../options/rate.ts'
+import type { Warn } from '../options/values.ts'
 import { jsonLine } from '../text.ts'
 
 /** @returns bytes per second @throws {UsageError} */
-export function parseRate(text: string): number {
-  // A lower-case b would mean bits to many readers, so it is refused.
-  const [, digits, prefix = '', binary] = /^(\d+(?:\.\d+)?) ?(?:(?:([kKMG])(i)?)?B)?(?:\/s)?$/.exec(text) ?? []
-  const unit = (binary === undefined ? 1000 : 1024) ** ['', 'K', 'M', 'G'].indexOf(prefix.toUpperCase())
-  const bytes = Math.round(Number(digits) * unit)
+export function parseRate(text: string, warn?: Warn): number {
+  const bytes = parseBytesPerSecond(text, warn)
   const { min, max } = TRANSFER_RATE_LIMITS
   if (bytes >= min && bytes <= max) return bytes
   throw new UsageError(
@@ -30,7 +29,7 @@ export const rebalanceCommand: CliCommand = {
     ...CLIENT_OPTIONS,
     rate: {
       type: 'string',
-      value: 'bytes',
+      value: 'size',
       help: 'the most that each node sends per second, from 256KiB to 2GiB; --rate default restores its own limit'
     }
   },
@@ -40,9 +39,10 @@ export const rebalanceCommand: CliCommand = {
     if (action !== undefined && action !== 'pause' && action !== 'resume')
       throw new UsageError(`expected pause or resume, not '${action}'`, 'a rebalance starts by itself after a change')
     const rate = given.text('rate')
+    const warn: Warn = message => terminal.error(`warning: ${message}`)
     const changes: ClusterChange[] = []
     if (rate === 'default') changes.push({ kind: 'transferRate' })
-    else if (rate !== undefined) changes.push({ kind: 'transferRate', bytesPerSecond: parseRate(rate) })
+    else if (rate !== undefined) changes.push({ kind: 'transferRate', bytesPerSecond: parseRate(rate, warn) })
     if (action !== undefined) changes.push({ kind: action === 'pause' ? 'pauseRebalance' : 'resumeRebalance' })
     const node = await oneNodeOf(parseTarget(given, terminal))
     for (const change of changes) await configure(node, change)

@@ -139,7 +139,7 @@ test.each([
   'announce --end --leaving 1',
   'rebalance stop',
   'rebalance --rate 0',
-  'rebalance --rate 20Mb',
+  'rebalance --rate 20Mbit',
   'rebalance --rate 3GiB'
 ])('%s is a usage error', async line => {
   const terminal = { out() {}, error() {}, write() {}, input: () => Promise.resolve(new Uint8Array()) }
