@@ -13,6 +13,8 @@
 const RATE_MIN = 1 / 8
 /** Timers are always slightly late. Delays up to this are ignored. */
 const TOLERANCE_MS = 5
+/** The number of stalls that `realTimeOf` knows. */
+const STALLS_MAX = 256
 
 /** @internal */
 export class LocalClock {
@@ -21,6 +23,8 @@ export class LocalClock {
   #lastMs: number | undefined
   /** When the pending timer is due, in real time; Infinity if there is none. */
   #dueMs = Infinity
+  /** The latest stalls, oldest first: the local time at which each ended, and the time excluded before it. */
+  readonly #stalls: { readonly endMs: number; readonly lostBeforeMs: number }[] = []
 
   /** The total time excluded so far. */
   get lostMs(): number {
@@ -32,8 +36,17 @@ export class LocalClock {
     const lastMs = this.#lastMs ?? realMs
     this.#lastMs = realMs
     const lateMs = realMs - Math.max(this.#dueMs, lastMs)
-    if (lateMs > TOLERANCE_MS) this.#lostMs += Math.min(lateMs, (realMs - lastMs) * (1 - RATE_MIN))
+    if (lateMs > TOLERANCE_MS) {
+      const lostBeforeMs = this.#lostMs
+      this.#lostMs += Math.min(lateMs, (realMs - lastMs) * (1 - RATE_MIN))
+      if (this.#stalls.push({ endMs: realMs - this.#lostMs, lostBeforeMs }) > STALLS_MAX) this.#stalls.shift()
+    }
     return realMs - this.#lostMs
+  }
+
+  /** Converts a recent reading back to real time. Any time that leaves the machine must be converted. */
+  realTimeOf(localMs: number): number {
+    return localMs + (this.#stalls.find(({ endMs }) => endMs > localMs)?.lostBeforeMs ?? this.#lostMs)
   }
 
   /** Registers a timer for a local time, and returns the real time at which to fire it. */

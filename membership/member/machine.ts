@@ -22,6 +22,7 @@ import type { ClusterId, Configuration, Metadata } from '../model/configuration.
 import type { Counters } from '../protocol/counters.ts'
 import { MembershipEffectQueue, type MembershipEffect, type Peer } from '../protocol/effects.ts'
 import type { MembershipMessage } from '../protocol/messages.ts'
+import type { ViewChange } from '../protocol/view-change.ts'
 import { ActiveMember, type ProcessComponents } from './member.ts'
 
 /** An input of the machine. Inputs are applied one at a time, in order. */
@@ -102,6 +103,8 @@ export class MembershipMachine<State> {
     this.#handle(now, input)
     this.#advance(now)
     const effects = this.#out.drain()
+    for (const [index, effect] of effects.entries())
+      if (effect.kind === 'view-change') effects[index] = { ...effect, change: this.#inRealTime(effect.change) }
     for (const { kind } of effects)
       if (kind === 'removed' || kind === 'left' || kind === 'refused' || kind === 'spent' || kind === 'halt')
         this.#isOver = true
@@ -122,6 +125,20 @@ export class MembershipMachine<State> {
   /** @throws Error if an invariant is violated. */
   invariants(): void {
     this.#member?.invariants()
+  }
+
+  /** Callers compare the times of an explanation with their own clock, which includes this process's stalls. */
+  #inRealTime(change: ViewChange<State>): ViewChange<State> {
+    const { firstAlertAtMs, proposedAtMs, decidedAtMs } = change.reason
+    const convert = (localMs: number | undefined): number | undefined =>
+      localMs === undefined ? undefined : this.#clock.realTimeOf(localMs)
+    const reason = {
+      ...change.reason,
+      firstAlertAtMs: convert(firstAlertAtMs),
+      proposedAtMs: convert(proposedAtMs),
+      decidedAtMs: this.#clock.realTimeOf(decidedAtMs)
+    }
+    return { ...change, reason }
   }
 
   #handle(now: number, input: MachineInput): void {

@@ -27,6 +27,17 @@ describe('M10: lateness of the local loop stretches timeouts, at most eightfold'
     expect(clock.read(3000)).toBe(2000)
   })
 
+  test('converts each reading back to real time, whatever stalls came before or after it', () => {
+    const clock = new LocalClock()
+    const readings = [1000, 1100, 2500, 2600, 9000, 9001, 20_000].map(realMs => {
+      const localMs = clock.read(realMs)
+      clock.expect(localMs + 100)
+      return { realMs, localMs }
+    })
+    expect(clock.lostMs).toBeGreaterThan(10_000)
+    for (const { realMs, localMs } of readings) expect(clock.realTimeOf(localMs)).toBeCloseTo(realMs)
+  })
+
   test('runs at no less than an eighth of real time', () => {
     const clock = new LocalClock()
     clock.read(0)
