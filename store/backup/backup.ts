@@ -206,10 +206,10 @@ class Backup {
         snapshot,
         directory: this.#directory,
         signal,
-        received: async (bytes, totals) => {
+        rate: this.#rate,
+        received: (bytes, totals) => {
           this.#transferredBytes += bytes
           tally.advanced(partition, totals)
-          await this.#rate.spend(bytes, signal)
         },
         wrote: bytes => {
           this.#writtenBytes += bytes

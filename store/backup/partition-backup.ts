@@ -11,7 +11,7 @@
  * 3. Read everything. This is needed after a collision of fingerprints, or if the partition has lost writes.
  */
 import { createHash } from 'node:crypto'
-import type { ClusterSnapshot } from '../client/snapshot/cluster-snapshot.ts'
+import type { ClusterSnapshot, SnapshotPage } from '../client/snapshot/cluster-snapshot.ts'
 import { StoreError } from '../errors.ts'
 import {
   type BackupFilter,
@@ -30,6 +30,7 @@ import { DataFileWriter, locate, type LocatedFile } from './data-file.ts'
 import type { BackupDirectory } from './directory.ts'
 import { FILES_MAX, type PartitionEntry } from './manifest.ts'
 import { mergeFiles } from './merge.ts'
+import type { RateLimit } from './work.ts'
 
 /** A partition in an earlier backup, or in an earlier attempt at this backup. */
 export interface EarlierPartition {
@@ -41,8 +42,9 @@ export interface PartitionBackupComponents {
   readonly snapshot: ClusterSnapshot
   readonly directory: BackupDirectory
   readonly signal: AbortSignal
-  /** Called after each page, with its size on the network and the totals so far. It may wait, to limit the rate. */
-  readonly received: (bytes: number, totals: Totals) => Promise<void>
+  readonly rate: RateLimit
+  /** Called after each page, with its size on the network and the totals so far. */
+  readonly received: (bytes: number, totals: Totals) => void
   readonly wrote: (bytes: number) => void
 }
 
@@ -56,6 +58,10 @@ interface Contents extends Totals {
 const LATER_FILES_SHARE = 1 / 2
 /** They are also merged when the current records take less than this share of them, because tombstones are small. */
 const CURRENT_SHARE = 1 / 2
+
+/** The size of a page on the network. */
+const sizeOf = ({ page }: Pick<SnapshotPage, 'page'>): number =>
+  page.records.length + page.fingerprints.length + page.digest.length
 
 export class PartitionBackup {
   readonly #components: PartitionBackupComponents
@@ -110,18 +116,20 @@ export class PartitionBackup {
 
   /** Adds a file that turns `files` into the snapshot's contents. Returns undefined if a digest does not match. */
   async #fetch(files: readonly LocatedFile[], filter: BackupFilter): Promise<Contents | undefined> {
-    const { snapshot, directory, signal, received } = this.#components
+    const { snapshot, directory, signal, rate, received } = this.#components
     const writer = new DataFileWriter(directory.path, this.#partition)
     const earlier = new RecordCursor(files)
+    const readPage = (from: Uint8Array): Promise<SnapshotPage> =>
+      rate.read(() => snapshot.readPage(this.#partition, from, filter), sizeOf, signal)
     const totals = { keys: 0, bytes: 0, version: filter.since }
     try {
       for (let from: Uint8Array | null = EVERYTHING.from; from !== null; ) {
         signal.throwIfAborted()
-        const { page, next } = await snapshot.readPage(this.#partition, from, filter)
+        const { page, next } = await readPage(from)
         const difference = new PageDifference(page, filter, totals)
         for await (const records of earlier.before(next)) await writer.append(difference.compare(records))
         await writer.append(difference.rest())
-        await received(page.records.length + page.fingerprints.length + page.digest.length, totals)
+        received(sizeOf({ page }), totals)
         if (!difference.matches()) return undefined
         from = next
       }

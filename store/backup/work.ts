@@ -113,11 +113,37 @@ export class RateLimit {
   readonly #bytesPerSecond: number
   /** The time at which all bytes so far are paid for. */
   #paidAt: number
+  readonly #pages = { read: 0, inFlight: 0, largestBytes: 0 }
+  /** Wakes the workers that wait to read a page. */
+  readonly #waiting: (() => void)[] = []
 
   constructor(clock: Clock, bytesPerSecond: number) {
     this.#clock = clock
     this.#bytesPerSecond = bytesPerSecond
     this.#paidAt = clock.now()
+  }
+
+  /**
+   * Reads a page, and resolves when the rate has paid for it. Its size is not known in advance, so only as many pages
+   * are in flight as the rate pays for in a second if all are as large as the largest so far. That starts with one.
+   */
+  async read<Page>(read: () => Promise<Page>, bytesOf: (page: Page) => number, signal: AbortSignal): Promise<Page> {
+    if (this.#bytesPerSecond === Infinity) return await read()
+    const pages = this.#pages
+    while (pages.inFlight >= Math.max(1, Math.min(pages.read, Math.floor(this.#bytesPerSecond / pages.largestBytes))))
+      await new Promise<void>(resolve => this.#waiting.push(resolve))
+    pages.inFlight++
+    try {
+      signal.throwIfAborted()
+      const page = await read()
+      pages.read++
+      pages.largestBytes = Math.max(pages.largestBytes, bytesOf(page))
+      await this.spend(bytesOf(page), signal)
+      return page
+    } finally {
+      pages.inFlight--
+      for (const wake of this.#waiting.splice(0)) wake()
+    }
   }
 
   /** Resolves when the rate allows these bytes, or when the signal is aborted. */

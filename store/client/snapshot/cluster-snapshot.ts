@@ -6,7 +6,7 @@
 import type { BackupFilter, BackupPage } from '../../protocol/backup-page.ts'
 
 /** The items of one partition from a requested key up to `next`. */
-interface SnapshotPage {
+export interface SnapshotPage {
   readonly page: BackupPage
   /** The `from` of the next page. Null at the end of the partition. */
   readonly next: Uint8Array | null

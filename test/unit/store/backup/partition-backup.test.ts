@@ -1,6 +1,8 @@
 /** Incremental backups of one partition (rule B6), from a snapshot that is a plain map. */
 import { rmSync } from 'node:fs'
 import { describe, expect, test } from 'vitest'
+import { createSystemClock } from '../../../../membership/environment/index.ts'
+import { RateLimit } from '../../../../store/backup/work.ts'
 import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { locate } from '../../../../store/backup/data-file.ts'
 import { BackupDirectory } from '../../../../store/backup/directory.ts'
@@ -56,7 +58,8 @@ class Partition {
         snapshot: snapshot as ClusterSnapshot,
         directory,
         signal: new AbortController().signal,
-        received: count => Promise.resolve(void (bytes.received += count)),
+        rate: new RateLimit(createSystemClock(), Infinity),
+        received: count => void (bytes.received += count),
         wrote: count => void (bytes.written += count)
       },
       0
