@@ -15,8 +15,9 @@ import type { ClusterSnapshot } from '../client/snapshot/cluster-snapshot.ts'
 import { StoreError } from '../errors.ts'
 import { codeOf } from '../files.ts'
 import { type BackupSummary, summaryOf } from './check.ts'
+import { describeFile } from './damage.ts'
 import { BackupDirectory } from './directory.ts'
-import { type Manifest, type ManifestContents, type PartitionEntry, readManifest } from './manifest.ts'
+import { findManifest, type FoundManifest, type ManifestContents, type PartitionEntry } from './manifest.ts'
 import { type EarlierPartition, PartitionBackup, type Totals } from './partition-backup.ts'
 import { type BackupProgress, ProgressMeter } from './progress.ts'
 import {
@@ -93,7 +94,7 @@ export async function backup(db: AnyClient, directory: string, options: BackupOp
     const view = await client.runner.refresh(work.deadlineMs)
     if (isRestoring(readState(view).controls.restore)) throw new StoreError('STORE_RESTORING', RESTORE_UNFINISHED)
     const { clusterId } = view
-    const earlier = from === undefined ? undefined : { directory: from, manifest: await readManifest(from) }
+    const earlier = from === undefined ? undefined : { directory: from, ...(await findManifest(from)) }
     if (earlier !== undefined && earlier.manifest.clusterId !== clusterId) {
       const message = `${from} is a backup of another cluster (${earlier.manifest.clusterId}, not ${clusterId}): take a full backup first`
       throw new StoreError('STORE_WRONG_CLUSTER', message)
@@ -107,9 +108,8 @@ export async function backup(db: AnyClient, directory: string, options: BackupOp
   })
 }
 
-interface EarlierBackup {
+interface EarlierBackup extends FoundManifest {
   readonly directory: string
-  readonly manifest: Manifest
 }
 
 class Backup {
@@ -118,7 +118,7 @@ class Backup {
   readonly #earlier: EarlierBackup | undefined
   readonly #options: BackupWorkOptions
   readonly #rate: RateLimit
-  readonly #warnings: string[] = []
+  readonly #warnings: string[]
   #transferredBytes = 0
   #writtenBytes = 0
 
@@ -132,6 +132,7 @@ class Backup {
     this.#directory = directory
     this.#earlier = earlier
     this.#options = options
+    this.#warnings = earlier?.damagedFiles.map(describeFile) ?? []
     this.#rate = new RateLimit(client.clock, options.bytesPerSecond)
   }
 

@@ -2,7 +2,7 @@
 import { createRealClock } from '../../membership/environment/index.ts'
 import { type BackupDamage, BackupDamagedError, type DamagedBackupFile } from './damage.ts'
 import { locate, type LocatedFile, readDataFile } from './data-file.ts'
-import { type Manifest, readManifest } from './manifest.ts'
+import { findManifest, type FoundManifest, type Manifest } from './manifest.ts'
 import { mergeFiles } from './merge.ts'
 import { type BackupProgress, ProgressMeter } from './progress.ts'
 import { abortable, checkOptions, checkPath, inParallel, type BackupWorkOptions } from './work.ts'
@@ -38,7 +38,8 @@ export interface CheckBackupOptions {
 }
 
 /**
- * Reads every file of a backup and verifies its checksums. It needs no cluster.
+ * Reads every file of a backup and verifies its checksums. It needs no cluster. It also fails if only one of the two
+ * files of the manifest is damaged, although such a backup can be restored.
  * @param directory the directory of the backup
  * @throws {BackupDamagedError} BACKUP_DAMAGED, which lists every damaged file and the partitions that need them
  * @throws {StoreError} BACKUP_NOT_FOUND; BACKUP_TOO_NEW; BACKUP_IO_FAILED; STORE_ABORTED; STORE_INVALID_OPTIONS
@@ -47,10 +48,10 @@ export async function checkBackup(directory: string, options: CheckBackupOptions
   checkPath(directory, 'the directory')
   const work = checkOptions(options, ['signal', 'onProgress'])
   return await abortable(work.signal, 'the check', async () => {
-    const manifest = await readManifest(directory)
-    const damage = await findDamage(directory, manifest, work)
-    if (damage.damagedFiles.length > 0) throw new BackupDamagedError(damage)
-    return summaryOf(manifest)
+    const found = await findManifest(directory)
+    const damage = await findDamage(directory, found, work)
+    if (damage.damagedFiles.length > 0) throw new BackupDamagedError(damage, true)
+    return summaryOf(found.manifest)
   })
 }
 
@@ -64,7 +65,7 @@ export const filesOf = (directory: string, { partitions }: Manifest, partition: 
  */
 export async function findDamage(
   directory: string,
-  manifest: Manifest,
+  { manifest, damagedFiles: damagedManifests }: FoundManifest,
   { signal, onProgress }: BackupWorkOptions,
   inspect?: (key: Uint8Array) => void
 ): Promise<BackupDamage> {
@@ -93,7 +94,7 @@ export async function findDamage(
     }
   })
   return {
-    damagedFiles: damagedFiles.flat(),
+    damagedFiles: [...damagedFiles.flat(), ...damagedManifests],
     missingPartitions: manifest.partitions.flatMap(({ keys, bytes }, partition) =>
       damagedFiles[partition]!.length === 0 ? [] : { partition, keys, bytes }
     )

@@ -26,22 +26,25 @@ export interface MissingBackupPartition {
 
 /** All damage that was found in a backup. */
 export interface BackupDamage {
-  /** Every damaged file, in the order of the partitions. */
+  /** Every damaged file: the data files in the order of the partitions, and then those of the manifest. */
   readonly damagedFiles: readonly DamagedBackupFile[]
-  /** The partitions that need these files. It is empty if the damaged file is the manifest, which lists them. */
+  /** The partitions that need these files. It is empty if only files of the manifest are damaged. */
   readonly missingPartitions: readonly MissingBackupPartition[]
 }
 
+export const STILL_RESTORABLE = 'the other file of the manifest is intact, so the backup can still be restored'
+
 /** The error with the code `BACKUP_DAMAGED`. Its message names every damaged file. */
 export class BackupDamagedError extends StoreError implements BackupDamage {
-  /** Every damaged file, in the order of the partitions. */
+  /** Every damaged file: the data files in the order of the partitions, and then those of the manifest. */
   readonly damagedFiles: readonly DamagedBackupFile[]
-  /** The partitions that need these files. It is empty if the damaged file is the manifest, which lists them. */
+  /** The partitions that need these files. It is empty if only files of the manifest are damaged. */
   readonly missingPartitions: readonly MissingBackupPartition[]
 
   /** @internal */
-  constructor({ damagedFiles, missingPartitions }: BackupDamage) {
-    const lines = damagedFiles.map(describeFile)
+  constructor({ damagedFiles, missingPartitions }: BackupDamage, hasManifest = false) {
+    const note = hasManifest && missingPartitions.length === 0 ? `; ${STILL_RESTORABLE}` : ''
+    const lines = damagedFiles.map(file => describeFile(file) + note)
     super(
       'BACKUP_DAMAGED',
       lines.length === 1 ? lines[0]! : [`the backup has ${count(lines.length, 'damaged file')}:`, ...lines].join('\n- ')

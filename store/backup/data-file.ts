@@ -39,7 +39,7 @@ const BLOCK_BYTES = 256 * 1024
 /** More than BLOCK_BYTES plus the largest page. It keeps a corrupt length from causing a huge allocation. */
 const BLOCK_BYTES_MAX = 64 * 1024 * 1024
 
-const dataFileName = (partition: number, { sha256 }: DataFile): string =>
+export const dataFileName = (partition: number, { sha256 }: DataFile): string =>
   `${String(partition).padStart(5, '0')}-${sha256.slice(0, 16)}.data`
 
 export const isDataFileName = (name: string): boolean => /^\d{5}-[\da-f]{16}\.data$/.test(name)

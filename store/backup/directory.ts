@@ -23,6 +23,7 @@ import {
   encodeManifest,
   JOURNAL,
   MANIFEST,
+  MANIFEST_COPY,
   type Manifest,
   type ManifestContents,
   PartitionEntry
@@ -56,7 +57,7 @@ export class BackupDirectory {
         throw new StoreError('BACKUP_EXISTS', `${path} is a file, but a backup needs a directory`)
       createDirectory(path)
       const names = await readdir(path)
-      if (names.includes(MANIFEST)) throw alreadyFinished(path)
+      if (names.includes(MANIFEST) || names.includes(MANIFEST_COPY)) throw alreadyFinished(path)
       const others = names.filter(name => !HARMLESS_NAMES.has(name))
       if (others.length > 0 && !names.includes(JOURNAL))
         throw new StoreError('BACKUP_EXISTS', `${path} is not empty: it has ${list(others, 3)}`)
@@ -113,20 +114,21 @@ export class BackupDirectory {
     const files = contents.partitions.flatMap(({ files }, index) => files.map(file => locate(this.path, index, file)))
     for (const file of files) await checkSize(file)
     const { text, manifest } = encodeManifest(contents)
-    const [path, temporary] = [join(this.path, MANIFEST), temporaryPath(this.path)]
+    const [path, temporary, copy] = [join(this.path, MANIFEST), temporaryPath(this.path), temporaryPath(this.path)]
     await onFile('write', path, async () => {
       try {
-        await writeNewFile(temporary, () => [text])
+        for (const file of [temporary, copy]) await writeNewFile(file, () => [text])
         await syncDirectory(this.path)
         // Unlike a rename, a link fails if the manifest exists.
         if (!(await tryLink(temporary, path))) {
           if ((await ifExists(stat(path))) !== undefined) throw alreadyFinished(this.path)
           await rename(temporary, path)
         }
+        await rename(copy, join(this.path, MANIFEST_COPY))
       } catch (error) {
         throw codeOf(error) === 'EEXIST' ? alreadyFinished(this.path) : error
       } finally {
-        await rm(temporary, { force: true })
+        for (const file of [temporary, copy]) await rm(file, { force: true })
       }
       await syncDirectory(this.path)
       await this.close()
@@ -136,7 +138,7 @@ export class BackupDirectory {
           await rm(join(this.path, name), { force: true })
       }
     })
-    return { manifest, bytes: Buffer.byteLength(text) }
+    return { manifest, bytes: 2 * Buffer.byteLength(text) }
   }
 
   async close(): Promise<void> {

@@ -14,13 +14,25 @@ export async function onFile<T>(verb: 'read' | 'write', path: string, operation:
     return await operation()
   } catch (cause) {
     if (cause instanceof StoreError || codeOf(cause) === undefined) throw cause
-    // A bad sector. Unlike a missing permission, the user cannot fix it.
-    if (verb === 'read' && codeOf(cause) === 'EIO')
-      throw damaged(path, 'cannot be read: the disk reports an I/O error (EIO)')
+    const fault = verb === 'read' ? faultOf(cause as NodeJS.ErrnoException) : undefined
+    if (fault !== undefined) throw damaged(path, `cannot be read: ${fault}`)
     const isFull = codeOf(cause) === 'ENOSPC' || codeOf(cause) === 'EDQUOT'
     const reason = isFull ? `the disk is full (${codeOf(cause)})` : (cause as Error).message
     throw new StoreError('BACKUP_IO_FAILED', `cannot ${verb} ${path}: ${reason}`, { cause })
   }
+}
+
+/** Linux file systems report a wrong checksum or a corrupt inode with these numbers, which Node.js does not name. */
+const CORRUPTION_ERRNOS: ReadonlyMap<unknown, string> = new Map([
+  [-74, 'EBADMSG'],
+  [-117, 'EUCLEAN']
+])
+
+/** Describes an error of the medium. Unlike a missing permission, the user cannot fix it. */
+function faultOf({ code, errno }: NodeJS.ErrnoException): string | undefined {
+  if (code === 'EIO') return 'the disk reports an I/O error (EIO)'
+  const name = process.platform === 'linux' ? CORRUPTION_ERRNOS.get(errno) : undefined
+  return name === undefined ? undefined : `the file system reports corruption (${name})`
 }
 
 /** Resolves to undefined if the operation fails because a path does not exist. */

@@ -2,7 +2,9 @@
  * The manifest of a backup: a JSON file that describes the snapshot, and lists each data file with its checksum
  * (../docs/reference/backup-format.md).
  *
- * Rule B5. The manifest is written last, so a directory has a finished backup if and only if it has a manifest.
+ * Rule B5. The manifest is written after the data files, so a directory has a finished backup if and only if it has a
+ * manifest. No data file can be used without it, so it is stored twice. Releases up to 0.3.0 neither write nor read the
+ * copy.
  */
 import { createHash } from 'node:crypto'
 import { readdir, readFile, stat } from 'node:fs/promises'
@@ -11,11 +13,12 @@ import { decodeText, wire } from '../../membership/base/index.ts'
 import { PARTITIONS_MAX } from '../../ring/index.ts'
 import { StoreError } from '../errors.ts'
 import { FORMAT_VERSIONS } from '../protocol/versions.ts'
-import { damaged } from './damage.ts'
-import { DataFile, isDataFileName } from './data-file.ts'
+import { BackupDamagedError, type DamagedBackupFile, damaged } from './damage.ts'
+import { DataFile, dataFileName, isDataFileName } from './data-file.ts'
 import { ifExists, onFile } from './files.ts'
 
 export const MANIFEST = 'manifest.json'
+export const MANIFEST_COPY = 'manifest.copy.json'
 /** Exists while a backup is unfinished (directory.ts). */
 export const JOURNAL = 'unfinished.jsonl'
 
@@ -75,15 +78,65 @@ export function encodeManifest(contents: ManifestContents): { readonly text: str
   return { text: `${JSON.stringify({ ...fields, checksum })}\n`, manifest: { ...contents, checksum } }
 }
 
-/** @throws {StoreError} BACKUP_NOT_FOUND; BACKUP_DAMAGED; BACKUP_TOO_NEW; BACKUP_IO_FAILED */
-export async function readManifest(directory: string): Promise<Manifest> {
-  const path = join(directory, MANIFEST)
-  return await onFile('read', path, async () => {
-    const stats = await ifExists(stat(path))
-    if (stats === undefined) throw await absenceOf(directory)
-    if (!stats.isFile() || stats.size > MANIFEST_BYTES_MAX) throw damaged(path, 'is not a manifest')
-    return decodeManifest(await readFile(path), path)
-  })
+/** The manifest of a backup, from whichever of its two files is intact. */
+export interface FoundManifest {
+  readonly manifest: Manifest
+  /** The other file, if it is damaged. */
+  readonly damagedFiles: readonly DamagedBackupFile[]
+}
+
+/** @throws {StoreError} BACKUP_NOT_FOUND; BACKUP_DAMAGED unless one file is intact; BACKUP_TOO_NEW; BACKUP_IO_FAILED */
+export async function findManifest(directory: string): Promise<FoundManifest> {
+  const [path, copyPath] = [join(directory, MANIFEST), join(directory, MANIFEST_COPY)]
+  const [original, copy] = [await tryManifest(path), await tryManifest(copyPath)]
+  if (isManifest(original) && isManifest(copy) && filesIn(original).join() !== filesIn(copy).join()) {
+    const names = new Set(await onFile('read', directory, () => readdir(directory)))
+    const isWhole = (manifest: Manifest): boolean => filesIn(manifest).every(name => names.has(name))
+    // An incremental backup has the files of the earlier one too.
+    const copied = new Set(filesIn(copy))
+    const extendsOriginal = filesIn(original).every(name => copied.has(name))
+    const [manifest, other] =
+      isWhole(copy) && (extendsOriginal || !isWhole(original)) ? [copy, path] : [original, copyPath]
+    const problem = `describes another backup than ${other === path ? MANIFEST_COPY : MANIFEST}`
+    return { manifest, damagedFiles: [{ path: other, problem }] }
+  }
+  if (isManifest(original))
+    return { manifest: original, damagedFiles: copy instanceof StoreError ? [damageOf(copyPath, copy)] : [] }
+  if (isManifest(copy)) return { manifest: copy, damagedFiles: [damageOf(path, original)] }
+  if (copy === undefined) throw original ?? (await onFile('read', directory, () => absenceOf(directory)))
+  const other = [original, copy].find(error => error !== undefined && error.code !== 'BACKUP_DAMAGED')
+  const damagedFiles = [damageOf(path, original), damageOf(copyPath, copy)]
+  throw other ?? new BackupDamagedError({ damagedFiles, missingPartitions: [] })
+}
+
+/** @throws as `findManifest` */
+export const readManifest = async (directory: string): Promise<Manifest> => (await findManifest(directory)).manifest
+
+const isManifest = (result: Manifest | StoreError | undefined): result is Manifest =>
+  result !== undefined && !(result instanceof StoreError)
+
+const filesIn = ({ partitions }: Manifest): string[] =>
+  partitions.flatMap(({ files }, partition) => files.map(file => dataFileName(partition, file)))
+
+/** Next to an intact manifest, a file that claims a later format or cannot be read is damaged too. */
+function damageOf(path: string, error: StoreError | undefined): DamagedBackupFile {
+  if (error instanceof BackupDamagedError) return error.damagedFiles[0]!
+  return { path, problem: error === undefined ? 'is missing' : `cannot be used (${error.message})` }
+}
+
+/** Returns undefined if the file does not exist, and the error if it cannot be used. */
+async function tryManifest(path: string): Promise<Manifest | StoreError | undefined> {
+  try {
+    return await onFile('read', path, async () => {
+      const stats = await ifExists(stat(path))
+      if (stats === undefined) return undefined
+      if (!stats.isFile() || stats.size > MANIFEST_BYTES_MAX) throw damaged(path, 'is not a manifest')
+      return decodeManifest(await readFile(path), path)
+    })
+  } catch (error) {
+    if (error instanceof StoreError) return error
+    throw error
+  }
 }
 
 function decodeManifest(bytes: Buffer, path: string): Manifest {

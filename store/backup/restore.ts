@@ -17,7 +17,7 @@ import { PATHS, shardPrefix, SHARDS } from '../protocol/queue-records.ts'
 import { BASE_MAX, eraAbove, isRestoring, RESTORE_ENDED, type RestoreState } from '../protocol/restore-state.ts'
 import { type BackupSummary, findDamage, summaryOf } from './check.ts'
 import { type BackupDamage, BackupDamagedError } from './damage.ts'
-import { checksumOf, readManifest } from './manifest.ts'
+import { checksumOf, findManifest, type FoundManifest } from './manifest.ts'
 import type { BackupProgress } from './progress.ts'
 import { RestoreControl } from './restore-control.ts'
 import { restoreFloor } from './restore-floor.ts'
@@ -70,7 +70,10 @@ export interface RestoreOptions {
   readonly onProgress?: ((progress: BackupProgress) => void) | undefined
 }
 
-/** The result of {@link restore}. The counts cover this call, and not an earlier call that it resumed. */
+/**
+ * The result of {@link restore}. The counts cover this call, and not an earlier call that it resumed. Even a complete
+ * restore lists a damaged file of the manifest, if it has used the other.
+ */
 export interface RestoreResult extends BackupDamage {
   /** False if `skipDamaged` has left out partitions, which `missingPartitions` lists. */
   readonly complete: boolean
@@ -121,7 +124,7 @@ export async function restore(db: AnyClient, directory: string, options: Restore
   const { range, overwrite, keepTtl, skipDamaged, versionsAbove } = checkRestoreOptions(options)
   const client = await internalsOf(db)
   return await abortable(work.signal, 'the restore', async () => {
-    const source = { directory, manifest: await readManifest(directory), keepTtl, skipDamaged }
+    const source = { directory, ...(await findManifest(directory)), keepTtl, skipDamaged }
     const run = new Restore(db, client, source, work)
     return await (range === undefined ? run.intoEmptyCluster(versionsAbove) : run.intoRange(range, overwrite))
   })
@@ -189,7 +192,7 @@ async function hasJobs(runner: Runner, queue: string, options: CallOptions): Pro
 }
 
 /** A backup that has not been verified yet. */
-type UnverifiedSource = Omit<RestoreSource, 'skipped'> & { readonly skipDamaged: boolean }
+type UnverifiedSource = Omit<RestoreSource, 'skipped'> & FoundManifest & { readonly skipDamaged: boolean }
 
 class Restore {
   readonly #db: AnyClient
@@ -278,14 +281,14 @@ class Restore {
   async #verify(range: KeyRange | undefined): Promise<BackupDamage> {
     const { directory, manifest, skipDamaged } = this.#source
     const { keyBytesMax } = await this.#control.state()
-    const damage = await findDamage(directory, manifest, this.#options, key => {
+    const damage = await findDamage(directory, this.#source, this.#options, key => {
       if (key.length <= keyBytesMax || (range !== undefined && !isWithin(key, range))) return
       const message = `the backup has a key of ${key.length} bytes, but the storage engine of some nodes in this cluster allows at most ${keyBytesMax}`
       throw new StoreError('STORE_INVALID_KEY', message)
     })
     const missingKeys = damage.missingPartitions.reduce((sum, { keys }) => sum + keys, 0)
     const hasIntactKeys = missingKeys < summaryOf(manifest).keys
-    if (damage.damagedFiles.length > 0 && !(skipDamaged && hasIntactKeys)) throw new BackupDamagedError(damage)
+    if (damage.missingPartitions.length > 0 && !(skipDamaged && hasIntactKeys)) throw new BackupDamagedError(damage)
     return damage
   }
 

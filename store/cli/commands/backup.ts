@@ -3,7 +3,7 @@ import { count, duration, JointSignal, size } from '../../../membership/base/ind
 import { createSystemClock, delay } from '../../../membership/environment/index.ts'
 import { describeOutOfReach, OUT_OF_REACH_ADVICE } from '../../admin/reach.ts'
 import type { BackupSummary } from '../../backup/check.ts'
-import { type BackupDamage, BackupDamagedError, describeFile } from '../../backup/damage.ts'
+import { type BackupDamage, BackupDamagedError, describeFile, STILL_RESTORABLE } from '../../backup/damage.ts'
 import type { BackupProgress, ProgressListener } from '../../backup/progress.ts'
 import type { RestoreResult } from '../../backup/restore.ts'
 import { StoreError } from '../../errors.ts'
@@ -49,6 +49,8 @@ const RESUMABLE_CODES = new Set([
 const SKIP_ADVICE =
   'copy the damaged files again from an intact copy of this backup, or use another backup; ' +
   'coterie restore --skip-damaged restores only the intact partitions'
+
+const MANIFEST_ADVICE = 'manifest.json and manifest.copy.json should be equal: copy the intact one over the other'
 
 /** The time between progress lines if standard error is not a terminal. */
 const PROGRESS_LINE_MS = 10_000
@@ -217,7 +219,11 @@ export const restoreCommand: CliCommand = {
     )
     if (given.flag('json')) terminal.out(jsonLine({ ok: result.complete, directory, ...result, elapsedMs }))
     else for (const line of restoreLines(result, prefix !== undefined, elapsedMs)) terminal.out(line)
-    if (result.complete) return EXIT.ok
+    if (result.complete) {
+      for (const file of result.damagedFiles)
+        terminal.error(`warning: ${describeFile(file)}; the restore used the other file of the manifest`)
+      return EXIT.ok
+    }
     for (const line of damageLines(result)) terminal.error(line)
     terminal.error(`BACKUP_DAMAGED: the restore is incomplete: it left out ${describeMissing(result)}`)
     terminal.error(
@@ -261,7 +267,10 @@ function listDamage(error: unknown, terminal: Terminal, next: string | undefined
   if (!(error instanceof BackupDamagedError)) return error
   const { damagedFiles, missingPartitions } = error
   const details = { damagedFiles, missingPartitions }
-  if (missingPartitions.length === 0) return Object.assign(error, { details })
+  if (missingPartitions.length === 0) {
+    const repair = error.message.endsWith(STILL_RESTORABLE) ? { next: MANIFEST_ADVICE } : {}
+    return Object.assign(error, { details }, repair)
+  }
   for (const line of damageLines(error)) terminal.error(line)
   const message =
     `${describeFile(damagedFiles[0]!)}; ` +
@@ -307,7 +316,10 @@ function refuseOptions(given: Arguments, mode: string, names: readonly string[])
   if (other !== undefined) throw new UsageError(`--${other.name} cannot be combined with ${mode}`)
 }
 
-const sharedOptions = (given: Arguments, terminal: Terminal): { deadlineMs: number | undefined; bytesPerSecond: number | undefined } => ({
+const sharedOptions = (
+  given: Arguments,
+  terminal: Terminal
+): { deadlineMs: number | undefined; bytesPerSecond: number | undefined } => ({
   deadlineMs: given.time('deadline', 'deadline-ms'),
   bytesPerSecond: parseRate(given.text('rate'), terminal)
 })

@@ -24,6 +24,14 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     test: CHECK
   },
   {
+    name: 'a backup believes the manifest of another backup',
+    rule: 'B5',
+    file: 'store/backup/manifest.ts',
+    find: 'filesIn(original).join() !== filesIn(copy).join()',
+    replace: 'false',
+    test: 'test/unit/store/backup/manifest.test.ts'
+  },
+  {
     name: 'a restore writes before it has verified the backup',
     rule: 'B5',
     file: 'store/backup/restore.ts',

@@ -39,7 +39,10 @@ describe('backup', () => {
     const reports: BackupProgress[] = []
     const result = await backup(db, directory, { onProgress: progress => reports.push(progress) })
     expect(result).toMatchObject({ ...(await checkBackup(directory)), keys: KEYS, snapshots: 1, warnings: [] })
-    expect(readdirSync(directory).filter(name => !name.endsWith('.data'))).toEqual(['manifest.json'])
+    expect(readdirSync(directory).filter(name => !name.endsWith('.data'))).toEqual([
+      'manifest.copy.json',
+      'manifest.json'
+    ])
     expect(reports.at(-1)).toEqual({ phase: 'backup', keys: KEYS, bytes: result.bytes, fraction: 1, leftMs: 0 })
   })
 
@@ -82,14 +85,14 @@ describe('backup', () => {
     await expectCurrent(directory)
   })
 
-  test.each([10, 17])('reports a disk that is full at write %i, and resumes once it has room', async failing => {
+  test.each([10, 17, 18])('reports a disk that is full at write %i, and resumes once it has room', async failing => {
     const directory = newPath()
     const handle = await open(FIXTURE)
     const prototype = Object.getPrototypeOf(handle) as typeof handle
     await handle.close()
     const { writeFile } = prototype
     let writes = 0
-    // Each of the 16 partitions takes one write, and the manifest is next.
+    // Each of the 16 partitions takes one write, and the two files of the manifest are next.
     const spy = vi.spyOn(prototype, 'writeFile').mockImplementation(async function (this: typeof handle, data) {
       if (++writes >= failing) throw Object.assign(new Error('no space left on device'), { code: 'ENOSPC' })
       await writeFile.call(this, data)

@@ -113,6 +113,10 @@ test('an unreadable sector is damage, but a missing permission is not', async ()
   const failing = (code: string): Promise<void> =>
     onFile('read', 'file', () => Promise.reject(Object.assign(new Error(code), { code })))
   await expect(failing('EIO')).rejects.toMatchObject({ code: 'BACKUP_DAMAGED', damagedFiles: [{ path: 'file' }] })
+  const corrupt = Object.assign(new Error('unknown'), { code: 'Unknown system error -117', errno: -117 })
+  await expect(onFile('read', 'file', () => Promise.reject(corrupt))).rejects.toMatchObject({
+    code: process.platform === 'linux' ? 'BACKUP_DAMAGED' : 'BACKUP_IO_FAILED'
+  })
   await expect(failing('EACCES')).rejects.toMatchObject({ code: 'BACKUP_IO_FAILED' })
 })
 
@@ -185,6 +189,7 @@ describe('a restore with skipDamaged', () => {
     await expect(restore(db, directory, { skipDamaged })).rejects.toMatchObject({ code: 'BACKUP_DAMAGED' })
     const path = join(directory, 'manifest.json')
     truncate(path)
+    rmSync(join(directory, 'manifest.copy.json'))
     await expect(restore(db, directory, { skipDamaged })).rejects.toMatchObject({ damagedFiles: [{ path }] })
     expect(await abortRestore(db)).toBe(false)
   })
@@ -223,6 +228,21 @@ describe('the CLI', () => {
     expect(code).toBe(exitCode)
     expect(JSON.parse(out)).toMatchObject({ ok: false, ...fields, ...damage })
     for (const text of [...paths, 'partition 1 ', 'partition 3 ', 'BACKUP_DAMAGED: ']) expect(errors).toContain(text)
+  })
+
+  test('a damaged manifest fails the check with advice, and only causes a warning in a restore', async () => {
+    const { directory } = copy()
+    truncate(join(directory, 'manifest.json'))
+    const check = await coterie('backup', '--check', directory)
+    expect([check.code, check.errors]).toEqual([
+      1,
+      expect.stringMatching(/can still be restored\nnext: .* copy the intact/)
+    ])
+    const restored = await coterie('restore', directory, '--prefix=')
+    expect([restored.code, restored.errors]).toEqual([
+      0,
+      expect.stringMatching(/^warning: .*manifest.json is truncated/)
+    ])
   })
 
   test('--skip-damaged exits with 0 if the backup is intact', async () => {
