@@ -65,6 +65,41 @@ test('a drain of too many nodes drains none', async () => {
   expect(nodes.map(node => node.status().drain!.state)).toEqual(['none', 'none', 'none', 'none'])
 })
 
+const flagsOf = (nodes: readonly CoterieNode[]): string[] => nodes.flatMap(({ address }) => ['--node', address])
+
+test('leave refuses two of three nodes and changes nothing, and with --now says what is lost', async () => {
+  const { nodes, coterie } = await formed(3)
+  const { epoch } = nodes[0]!.status()
+  const { code, text } = await coterie('leave', ...flagsOf(nodes.slice(1)))
+  expect([code, text]).toEqual([1, expect.stringMatching(/^STORE_TOO_FEW_STORES: .* 16 partitions would become unav/)])
+  expect(nodes.map(node => node.status().epoch)).toEqual([epoch, epoch, epoch])
+  const forced = await coterie('leave', '--now', ...flagsOf(nodes.slice(1)))
+  expect(forced).toEqual({ code: 0, text: expect.stringContaining('16 of 16 partitions will be unavailable') })
+})
+
+test('leave removes two of four nodes, and then the last two', async () => {
+  const { nodes, coterie } = await formed(4)
+  const first = await coterie('leave', ...flagsOf(nodes.slice(2)))
+  expect(first).toEqual({ code: 0, text: expect.stringContaining('2 replicas instead of 3') })
+  expect(nodes.slice(0, 2).map(node => node.status().partitions.unavailable)).toEqual([0, 0])
+  const last = await coterie('leave', ...flagsOf(nodes.slice(0, 2)))
+  expect(last).toEqual({ code: 0, text: expect.stringContaining('no nodes will remain') })
+})
+
+test('leave does not dissolve a cluster whose third node is down', async () => {
+  const { nodes, coterie } = await formed(3)
+  await nodes[2]!.close()
+  await expect.poll(() => nodes.slice(0, 2).map(node => node.status().members)).toEqual([2, 2])
+  const { code, text } = await coterie('leave', ...flagsOf(nodes.slice(0, 2)))
+  expect([code, text]).toEqual([1, expect.stringContaining('STORE_TOO_FEW_STORES')])
+})
+
+test('update says that the weight of a drained node waits', async () => {
+  const { nodes, coterie } = await formed(4)
+  await nodes[0]!.drain()
+  expect((await coterie('update', '--weight', '2')).text).toContain('takes effect with coterie drain --undo')
+})
+
 test('a drain of several nodes does not start while one of them does not respond', async () => {
   const { nodes, coterie } = await formed(5)
   const pair = nodes.slice(3).flatMap(({ address }) => ['--node', address])
@@ -81,6 +116,13 @@ test('plan includes the joins that an announcement holds back', async () => {
   const { moves } = JSON.parse((await coterie('plan', '--join', '1', '--json')).text)
   await join()
   await expect.poll(() => rebalances).toEqual([moves])
+})
+
+test('plan counts announced nodes, as a drain does', async () => {
+  const { nodes, coterie } = await formed(3)
+  await coterie('announce', '--nodes', '4')
+  expect((await coterie('plan', '--drain', nodes[0]!.address)).text).not.toContain('would be refused')
+  expect((await coterie('drain', '--no-wait')).code).toBe(0)
 })
 
 test('a misspelled rate is refused instead of removing the limit', async () => {
