@@ -1,13 +1,11 @@
 /**
- * Creates files and directories that only their owner can access, and makes their names durable. The modes of existing
- * files and directories are never changed.
+ * Creates files and directories with the modes of file-modes.ts, and makes them durable. The modes of existing files
+ * and directories are never changed.
  */
-import { closeSync, fsyncSync, mkdirSync, openSync, readSync, writeSync } from 'node:fs'
+import { closeSync, existsSync, fsyncSync, mkdirSync, openSync, readSync, writeSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
-
-export const PRIVATE_DIRECTORY = 0o700
-export const PRIVATE_FILE = 0o600
+import { modesIn } from './file-modes.ts'
 
 /**
  * Errors from directories that cannot be synced: network shares, folders that a Windows host shares with a container,
@@ -64,21 +62,21 @@ export function rewriteFile(path: string): void {
   }
 }
 
-/** Durably creates a private directory and its parents, unless they exist. */
+/** Durably creates a directory and its parents, unless they exist. */
 export function createDirectory(directory: string): void {
   const path = resolve(directory)
-  const first = mkdirSync(path, { recursive: true, mode: PRIVATE_DIRECTORY })
+  const first = mkdirSync(path, { recursive: true, mode: existsSync(path) ? undefined : modesIn(path).directory })
   if (first === undefined) return
   for (let created = path; created.length >= first.length; created = dirname(created))
     syncDirectorySync(dirname(created))
 }
 
-/** Durably creates an empty private file, unless it exists. A library that opens it later keeps its mode. */
+/** Durably creates an empty file, unless it exists. A library that opens it later keeps its mode. */
 export function createFile(path: string): void {
   createDirectory(dirname(path))
   try {
     // An existing file must not be opened: closing it would release this process's POSIX locks on it.
-    closeSync(openSync(path, 'wx', PRIVATE_FILE))
+    if (!existsSync(path)) closeSync(openSync(path, 'wx', modesIn(dirname(path)).file))
   } catch (error) {
     if (codeOf(error) !== 'EEXIST') throw error
   }

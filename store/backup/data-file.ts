@@ -14,7 +14,6 @@ import { createHash } from 'node:crypto'
 import { type FileHandle, open, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { h64Raw, number, wire } from '../../membership/base/index.ts'
-import { PRIVATE_FILE } from '../files.ts'
 import { type BackupRecord, decodeRecords } from '../protocol/backup-page.ts'
 import { FORMAT_VERSIONS } from '../protocol/versions.ts'
 import { damaged } from './damage.ts'
@@ -55,6 +54,7 @@ export class DataFileWriter {
   readonly #directory: string
   readonly #partition: number
   readonly #path: string
+  readonly #mode: number
   readonly #hash = createHash('sha256')
   /** Undefined until the first block is written. */
   #handle: FileHandle | undefined
@@ -62,8 +62,9 @@ export class DataFileWriter {
   #blockBytes = 0
   #fileBytes = 0
 
-  constructor(directory: string, partition: number) {
+  constructor(directory: string, partition: number, mode: number) {
     this.#directory = directory
+    this.#mode = mode
     this.#partition = partition
     this.#path = temporaryPath(directory)
   }
@@ -87,7 +88,7 @@ export class DataFileWriter {
     this.#fileBytes += bytes.length
     this.#hash.update(bytes)
     await onFile('write', this.#path, async () => {
-      this.#handle ??= await open(this.#path, 'wx', PRIVATE_FILE)
+      this.#handle ??= await open(this.#path, 'wx', this.#mode)
       await this.#handle.writeFile(bytes)
     })
   }

@@ -10,12 +10,13 @@
  *
  * Owns the journal's file handle, until `close`.
  */
-import { createReadStream } from 'node:fs'
+import { createReadStream, type Stats } from 'node:fs'
 import { type FileHandle, link, open, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { list, wire } from '../../membership/base/index.ts'
 import { StoreError } from '../errors.ts'
-import { codeOf, createDirectory, PRIVATE_FILE, syncDirectory } from '../files.ts'
+import { modesIn } from '../file-modes.ts'
+import { codeOf, createDirectory, syncDirectory } from '../files.ts'
 import { checkSize, isDataFileName, locate, type LocatedFile } from './data-file.ts'
 import { ifExists, isTemporaryName, onFile, temporaryPath } from './files.ts'
 import {
@@ -45,6 +46,8 @@ const NO_LINK_CODES = new Set<unknown>(['EXDEV', 'EPERM', 'EMLINK', 'ENOTSUP', '
 /** Its methods throw BACKUP_IO_FAILED. */
 export class BackupDirectory {
   readonly path: string
+  /** The mode with which to create files. */
+  readonly fileMode: number
   /** The latest complete entry of each partition, from this run or an earlier run. */
   readonly entries: Map<number, PartitionEntry>
   readonly #clusterId: string
@@ -63,13 +66,21 @@ export class BackupDirectory {
         throw new StoreError('BACKUP_EXISTS', `${path} is not empty: it has ${list(others, 3)}`)
       for (const name of names.filter(isTemporaryName)) await rm(join(path, name), { force: true })
       const text = (await ifExists(readFile(join(path, JOURNAL), 'utf8'))) ?? ''
-      const journal = await open(join(path, JOURNAL), 'a', PRIVATE_FILE)
-      return new BackupDirectory(path, clusterId, journal, entriesOf(text, clusterId))
+      const fileMode = modesIn(path).file
+      const journal = await open(join(path, JOURNAL), 'a', fileMode)
+      return new BackupDirectory(path, fileMode, clusterId, journal, entriesOf(text, clusterId))
     })
   }
 
-  private constructor(path: string, clusterId: string, journal: FileHandle, entries: Map<number, PartitionEntry>) {
+  private constructor(
+    path: string,
+    fileMode: number,
+    clusterId: string,
+    journal: FileHandle,
+    entries: Map<number, PartitionEntry>
+  ) {
     this.path = path
+    this.fileMode = fileMode
     this.#clusterId = clusterId
     this.#journal = journal
     this.entries = entries
@@ -94,9 +105,10 @@ export class BackupDirectory {
     const temporary = temporaryPath(this.path)
     return await onFile('write', path, async () => {
       try {
-        const isLinked = await tryLink(file.path, temporary)
+        const isLinked =
+          isAsReadable(await stat(file.path), await this.#journal.stat()) && (await tryLink(file.path, temporary))
         // `copyFile` would give the copy the mode of the original.
-        if (!isLinked) await writeNewFile(temporary, () => createReadStream(file.path))
+        if (!isLinked) await writeNewFile(temporary, this.fileMode, () => createReadStream(file.path))
         await rename(temporary, path)
         return isLinked ? 0 : file.bytes
       } finally {
@@ -117,7 +129,7 @@ export class BackupDirectory {
     const [path, temporary, copy] = [join(this.path, MANIFEST), temporaryPath(this.path), temporaryPath(this.path)]
     await onFile('write', path, async () => {
       try {
-        for (const file of [temporary, copy]) await writeNewFile(file, () => [text])
+        for (const file of [temporary, copy]) await writeNewFile(file, this.fileMode, () => [text])
         await syncDirectory(this.path)
         // Unlike a rename, a link fails if the manifest exists.
         if (!(await tryLink(temporary, path))) {
@@ -149,9 +161,20 @@ export class BackupDirectory {
 const alreadyFinished = (path: string): StoreError =>
   new StoreError('BACKUP_EXISTS', `${path} already has a finished backup`)
 
-/** Writes a private file and syncs it. */
-async function writeNewFile(path: string, chunks: () => Iterable<string> | AsyncIterable<Uint8Array>): Promise<void> {
-  const handle = await open(path, 'wx', PRIVATE_FILE)
+/** True unless the group that can read `model` cannot read `file`. A hard link keeps the mode and group of its file. */
+function isAsReadable(file: Stats, model: Stats): boolean {
+  const [groupReads, othersRead] = [0o040, 0o004]
+  if ((model.mode & groupReads) === 0 || (file.mode & othersRead) !== 0) return true
+  return (file.mode & groupReads) !== 0 && file.gid === model.gid && (model.mode & othersRead) === 0
+}
+
+/** Writes a file and syncs it. */
+async function writeNewFile(
+  path: string,
+  mode: number,
+  chunks: () => Iterable<string> | AsyncIterable<Uint8Array>
+): Promise<void> {
+  const handle = await open(path, 'wx', mode)
   try {
     for await (const chunk of chunks()) await handle.writeFile(chunk)
     await handle.sync()

@@ -117,7 +117,7 @@ export class PartitionBackup {
   /** Adds a file that turns `files` into the snapshot's contents. Returns undefined if a digest does not match. */
   async #fetch(files: readonly LocatedFile[], filter: BackupFilter): Promise<Contents | undefined> {
     const { snapshot, directory, signal, rate, received } = this.#components
-    const writer = new DataFileWriter(directory.path, this.#partition)
+    const writer = new DataFileWriter(directory.path, this.#partition, directory.fileMode)
     const earlier = new RecordCursor(files)
     const readPage = (from: Uint8Array): Promise<SnapshotPage> =>
       rate.read(() => snapshot.readPage(this.#partition, from, filter), sizeOf, signal)
@@ -152,7 +152,7 @@ export class PartitionBackup {
 
   async #merge(files: readonly LocatedFile[], keepsTombstones: boolean): Promise<LocatedFile[]> {
     const { directory, signal } = this.#components
-    const writer = new DataFileWriter(directory.path, this.#partition)
+    const writer = new DataFileWriter(directory.path, this.#partition, directory.fileMode)
     try {
       for await (const records of mergeFiles(files, keepsTombstones)) {
         signal.throwIfAborted()

@@ -55,6 +55,8 @@ export interface Terminal {
    * Keeps the process running if its output is closed, and stops it from blocking on a slow reader. Used by servers.
    */
   outliveReaders?(): void
+  /** Adds to the umask, so that no new file has more permissions than `mode`. */
+  restrictFiles?(mode: number): void
   /**
    * Waits for the writes to standard output so far, and rejects if one failed or the reader is gone. A command with
    * unbounded output calls it for backpressure, and to stop early. Other commands finish their work regardless.

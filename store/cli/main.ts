@@ -15,7 +15,5 @@ if (process.argv[2] === 'start') {
   catchSignals()
   if (!process.execArgv.some(flag => /^--heap[-_]growing[-_]percent/.test(flag)))
     setFlagsFromString(`--heap-growing-percent=${HEAP_GROWTH_PERCENT}`)
-  // Storage engines create their files in native code, where only the umask can make them private.
-  process.umask(0o077)
 }
 await import('./program.ts')

@@ -66,6 +66,9 @@ const terminal: Terminal = {
     stdout.outliveReader()
     stderr.outliveReader()
   },
+  restrictFiles: mode => {
+    process.umask(process.umask(0o077) | (0o777 & ~mode))
+  },
   drained: () => stdout.drained(),
   flushed: () => stdout.flushed(),
   inputStream: () => {

@@ -11,7 +11,8 @@ import { closeSync, existsSync, fsyncSync, openSync, readFileSync, rmSync, write
 import { dirname, join } from 'node:path'
 import { isAddress } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
-import { PRIVATE_FILE, rewriteFile, syncDirectorySync } from '../files.ts'
+import { modesIn } from '../file-modes.ts'
+import { rewriteFile, syncDirectorySync } from '../files.ts'
 import { diskMessage } from '../storage/disk-errors.ts'
 
 export class RejoinFile {
@@ -33,7 +34,7 @@ export class RejoinFile {
 
   write(seeds: readonly string[]): void {
     this.#access(() => {
-      const file = openSync(this.#path, 'w', PRIVATE_FILE)
+      const file = openSync(this.#path, 'w', modesIn(dirname(this.#path)).file)
       try {
         writeFileSync(file, seeds.map(seed => `${seed}\n`).join(''))
         fsyncSync(file)

@@ -114,6 +114,7 @@ const FOR_ALL: Readonly<Record<string, readonly string[]>> = {
     'ring',
     'store/errors.ts',
     'store/validation.ts',
+    'store/file-modes.ts',
     'store/files.ts',
     'store/histogram.ts',
     'store/warnings.ts',

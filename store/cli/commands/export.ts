@@ -6,6 +6,7 @@
 import type { Stats } from 'node:fs'
 import { type FileHandle, open, realpath, rename, rm, stat, truncate } from 'node:fs/promises'
 import { dirname, sep } from 'node:path'
+import { modesIn, PRIVATE_MODES } from '../../file-modes.ts'
 import { syncDirectory } from '../../files.ts'
 import { Exporter } from '../../bulk/exporter.ts'
 import { nativeFields } from '../../bulk/records.ts'
@@ -150,7 +151,7 @@ function standardOutput(terminal: Terminal): Destination {
 
 /**
  * Opens the output. A regular file is written under a temporary name and renamed on commit, so that a failed export
- * never replaces a complete one. A new file is readable only by its owner.
+ * never replaces a complete one.
  */
 async function openFile(given: string): Promise<Destination> {
   const existing = await stat(given).catch(unless('ENOENT'))
@@ -162,8 +163,9 @@ async function openFile(given: string): Promise<Destination> {
   }
   const path = existing === undefined ? given : await realpath(given)
   const partial = `${path}.${process.pid}.partial`
+  const { file: mode } = existing === undefined ? modesIn(dirname(path)) : PRIVATE_MODES
   // In append mode, writes start from the beginning again after a truncation.
-  const handle = await open(partial, 'ax', 0o600).catch((error: Error) => {
+  const handle = await open(partial, 'ax', mode).catch((error: Error) => {
     throw withAdvice(error, `check that the directory of '${printableLine(given)}' exists and is writable`)
   })
   return {

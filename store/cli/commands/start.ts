@@ -11,6 +11,7 @@
 import { createSystemClock } from '../../../membership/environment/index.ts'
 import { LOG_OPTIONS, createLog, withoutViewChanges } from '../logs.ts'
 import { NodeLog } from '../node-log.ts'
+import { modesIn } from '../../file-modes.ts'
 import type { CoterieNode } from '../../start.ts'
 import type { NodeOptions } from '../../node/options.ts'
 import type { NodePlugins } from '../../node/plugins.ts'
@@ -119,6 +120,8 @@ async function start(given: Arguments, terminal: Terminal): Promise<number> {
   const options = { directory: directoryOf(given), ...startOptions(given) }
   for (const warning of addressWarnings(options)) log.warn({}, warning)
   checkRepair(given)
+  // Storage engines create their files in native code, where only the umask can restrict them.
+  terminal.restrictFiles?.(modesIn(options.directory).directory)
   const file = given.text('commands')
   const notices = new StartNotices({ clock: createSystemClock(), log })
   const commands = file === undefined ? {} : await notices.during(`the module ${file} to load`, loadCommands(file))

@@ -11,7 +11,8 @@ import { open, rename, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { jsonField } from '../../../membership/base/index.ts'
 import type { Database, Log } from '../../../membership/environment/index.ts'
-import { createDirectory, PRIVATE_FILE, syncDirectory } from '../../files.ts'
+import { modesIn } from '../../file-modes.ts'
+import { createDirectory, syncDirectory } from '../../files.ts'
 import { type EntryChange, plainEntry } from '../../log/entries.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { isInternalKey } from '../../protocol/internal-keys.ts'
@@ -108,7 +109,7 @@ const lineOf = ({ key, value, ttlMs }: DisplacedKey): string =>
 /** The file appears only when all of its contents are durable. */
 async function writeKeys(file: string, first: DisplacedKey, rest: AsyncIterable<DisplacedKey>): Promise<void> {
   createDirectory(dirname(file))
-  const handle = await open(`${file}.partial`, 'w', PRIVATE_FILE)
+  const handle = await open(`${file}.partial`, 'w', modesIn(dirname(file)).file)
   try {
     await handle.writeFile(lineOf(first))
     for await (const key of rest) await handle.writeFile(lineOf(key))

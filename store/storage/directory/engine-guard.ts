@@ -10,11 +10,12 @@
  * Owns: the marker file.
  */
 import { existsSync } from 'node:fs'
-import { chmod, lstat, readdir, rm, writeFile } from 'node:fs/promises'
+import { chmod, lstat, readdir, rm, stat, writeFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import type { Database } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../errors.ts'
-import { PRIVATE_DIRECTORY, PRIVATE_FILE, syncDirectory } from '../../files.ts'
+import { modesIn, OTHERS_ENTER, SETGID } from '../../file-modes.ts'
+import { syncDirectory } from '../../files.ts'
 import { diskMessage } from '../disk-errors.ts'
 import { BINARY, identityKey } from '../database/layout.ts'
 import { segmentName } from '../segments/segment-store.ts'
@@ -122,16 +123,19 @@ async function removeStaleMarker(directory: string, names: readonly string[]): P
 }
 
 /**
- * Makes the directory or file that a plugin has just created private and durable. Failures are ignored, because a
- * plugin need not use the path at all, and some file systems have no modes.
+ * Restricts the mode of the directory or file that a plugin has just created, and makes it durable. Failures are
+ * ignored, because a plugin need not use the path at all, and some file systems have no modes.
  */
 async function adoptNewPath(path: string): Promise<void> {
   const stats = await lstat(path).catch(() => undefined)
   if (stats === undefined) return
-  await Promise.allSettled([
-    chmod(path, stats.isDirectory() ? PRIVATE_DIRECTORY : PRIVATE_FILE),
-    syncDirectory(dirname(path))
-  ])
+  const restrict = async (): Promise<void> => {
+    // A user who is not in the group loses the setgid bit with any chmod.
+    if ((stats.mode & SETGID) !== 0 && ((await stat(dirname(path))).mode & OTHERS_ENTER) === 0) return
+    const { directory, file } = modesIn(dirname(path))
+    await chmod(path, stats.mode & (stats.isDirectory() ? directory | SETGID : file))
+  }
+  await Promise.allSettled([restrict(), syncDirectory(dirname(path))])
 }
 
 /**
@@ -191,7 +195,7 @@ export async function guardPluginDirectory(directory: string): Promise<EngineGua
       )
         return
       await changeMarker(path, async marker => {
-        await writeFile(marker, MARKER_TEXT, { mode: PRIVATE_FILE })
+        await writeFile(marker, MARKER_TEXT, { mode: modesIn(path).file })
         await syncDirectory(path)
       })
     }

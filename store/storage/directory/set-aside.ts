@@ -8,7 +8,8 @@
 import { existsSync, mkdirSync, readdirSync, renameSync, rmdirSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { StoreError } from '../../errors.ts'
-import { PRIVATE_DIRECTORY, syncDirectorySync } from '../../files.ts'
+import { modesIn } from '../../file-modes.ts'
+import { syncDirectorySync } from '../../files.ts'
 import { diskMessage } from '../disk-errors.ts'
 import { ENGINE_MARKER } from './engine-guard.ts'
 import { findForeignFiles, hasLevelName } from '../leveldb/foreign-files.ts'
@@ -42,7 +43,8 @@ function filesOfStore(directory: string, names: readonly string[], engineFiles: 
 
 /** Creates `aside` and moves the first file into it. On failure, nothing has changed. */
 function beginMove(directory: string, name: string | undefined, aside: string): string {
-  mkdirSync(aside, { mode: PRIVATE_DIRECTORY })
+  // The files may leave the only directory that keeps other users out.
+  mkdirSync(aside, { mode: modesIn(directory).directory & ~0o007 })
   try {
     if (name !== undefined) renameSync(join(directory, name), join(aside, name))
   } catch (error) {

@@ -1,5 +1,5 @@
 /**
- * Makes LevelDB's new files private.
+ * Restricts LevelDB's new files to the mode that other new files get (../../file-modes.ts).
  *
  * LevelDB gives every file the mode 0644 less the umask, which a library must not change. In a private directory that
  * exposes nothing. In a directory that others can enter, new files are looked for every second.
@@ -9,31 +9,35 @@
 import { chmod, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { clearInterval, setInterval as every } from 'node:timers'
-import { PRIVATE_FILE } from '../../files.ts'
+import { GROUP_ENTERS, modesIn, OTHERS_ENTER } from '../../file-modes.ts'
 import { hasLevelName } from './foreign-files.ts'
 
 const INTERVAL_MS = 1000
-/** The bits that let the group or others enter a directory. */
-const OTHERS_ENTER = 0o011
 /** LevelDB replaces these files each time it opens. */
 const REPLACED = Object.freeze(['CURRENT', 'LOG'])
 
 export class LevelModes {
   readonly #directory: string
   readonly #isExposed: boolean
-  /** The files that existed before, or have been made private since. */
+  readonly #modeMax: number
+  /** The files that existed before, or have been restricted since. */
   #settled: ReadonlySet<string>
   #timer: NodeJS.Timeout | undefined
 
   /** Call it before LevelDB opens the directory. */
   static async before(directory: string): Promise<LevelModes> {
     const [{ mode }, names] = await Promise.all([stat(directory), readdir(directory)])
-    return new LevelModes(directory, process.platform !== 'win32' && (mode & OTHERS_ENTER) !== 0, names)
+    return new LevelModes(
+      directory,
+      process.platform !== 'win32' && (mode & (GROUP_ENTERS | OTHERS_ENTER)) !== 0,
+      names
+    )
   }
 
   private constructor(directory: string, isExposed: boolean, names: readonly string[]) {
     this.#directory = directory
     this.#isExposed = isExposed
+    this.#modeMax = modesIn(directory).file
     this.#settled = new Set(names.filter(name => !REPLACED.includes(name)))
   }
 
@@ -55,6 +59,7 @@ export class LevelModes {
     if (listing.status === 'rejected') return
     const added = listing.value.filter(name => !this.#settled.has(name) && hasLevelName(name))
     this.#settled = new Set(listing.value)
-    await Promise.allSettled(added.map(name => chmod(join(this.#directory, name), PRIVATE_FILE)))
+    const paths = added.map(name => join(this.#directory, name))
+    await Promise.allSettled(paths.map(async path => chmod(path, (await stat(path)).mode & this.#modeMax)))
   }
 }

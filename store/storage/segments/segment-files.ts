@@ -12,7 +12,8 @@ import { type FileHandle, open, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { socketsMax } from '../../../membership/transport/index.ts'
-import { PRIVATE_FILE, syncDirectory } from '../../files.ts'
+import { modesIn } from '../../file-modes.ts'
+import { syncDirectory } from '../../files.ts'
 import { beginsWithText } from '../leveldb/foreign-files.ts'
 import {
   isLogSegment,
@@ -110,6 +111,8 @@ class FileAppender implements SegmentAppender {
 export class SegmentFiles implements SegmentStore {
   readonly valueBytesMin = VALUE_BYTES_MIN
   readonly #directory: string
+  /** The mode of new files, once one is needed. */
+  #mode: number | undefined
   /** In order of opening. */
   readonly #readers = new Map<number, Reader>()
   readonly #readersMax = Math.min(READERS.max, Math.max(READERS.min, READERS.share * socketsMax()))
@@ -131,7 +134,8 @@ export class SegmentFiles implements SegmentStore {
 
   async append(segment: number, size: number): Promise<SegmentAppender> {
     const path = this.#path(segment)
-    const file = await open(path, constants.O_WRONLY | constants.O_CREAT, PRIVATE_FILE)
+    this.#mode ??= modesIn(this.#directory).file
+    const file = await open(path, constants.O_WRONLY | constants.O_CREAT, this.#mode)
     let synchronous: FileHandle | undefined
     try {
       await file.truncate(size)

@@ -111,7 +111,7 @@ describe('a data file', () => {
   async function write(fill: number, blocks: number) {
     const directory = newPath()
     mkdirSync(directory)
-    const writer = new DataFileWriter(directory, 0)
+    const writer = new DataFileWriter(directory, 0, 0o600)
     for (let block = 0; block < blocks; block++)
       await writer.append(
         encodeRecords([{ key: Uint8Array.of(block), value: Buffer.alloc(300_000, fill), version: 1, expires: 0 }])

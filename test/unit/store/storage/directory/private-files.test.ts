@@ -2,7 +2,7 @@
 import { chmodSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Level } from 'level'
-import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest'
 import type { Database, StorageFactory } from '../../../../../membership/index.ts'
 import { RejoinFile } from '../../../../../store/cli/rejoin-file.ts'
 import { lmdbStorage } from '../../../../../store/engines/lmdb.ts'
@@ -75,6 +75,15 @@ describe.skipIf(process.platform === 'win32')('with the usual umask', () => {
     const [created, existing] = [newPath(), sharedDirectory()]
     for (const directory of [created, existing]) await whileRunning(directory, path => new Level(path) as Database)
     expect([modeOf(created), modeOf(existing)]).toEqual([0o700, 0o755])
+  })
+
+  test('a home directory with the mode 0750 is not set up for its group', async () => {
+    const home = sharedDirectory()
+    chmodSync(home, 0o750)
+    vi.stubEnv('HOME', home)
+    onTestFinished(() => void vi.unstubAllEnvs())
+    await whileRunning(join(home, 'data'), levelStorage)
+    expect([modeOf(join(home, 'data')), exposedIn(join(home, 'data'))]).toEqual([0o700, []])
   })
 
   test('the rejoin file and the directory of a damaged store are private', () => {
