@@ -67,9 +67,12 @@ interface RefreshWaiter {
   readonly reject: (error: StoreError) => void
 }
 
+const tokenOf = (transport: Transport): TransportAccess['authenticator']['settings']['token'] =>
+  (transport as { readonly access?: TransportAccess }).access?.authenticator.settings.token
+
 /** True if the transport gets its token from a function or a file, for each connection. */
 function hasRenewableToken(transport: Transport): boolean {
-  const token = (transport as { readonly access?: TransportAccess }).access?.authenticator.settings.token
+  const token = tokenOf(transport)
   return typeof token === 'function' || token?.startsWith('file:') === true
 }
 
@@ -185,6 +188,11 @@ export class Runner {
 
   get clock(): Clock {
     return this.#clock
+  }
+
+  /** True if the client's permissions may be limited. */
+  get hasToken(): boolean {
+    return tokenOf(this.#transport) !== undefined
   }
 
   /** Sets a timer that closing the runner cancels. */

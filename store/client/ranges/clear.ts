@@ -14,7 +14,7 @@
 import { StoreError } from '../../errors.ts'
 import { compareKeys, type KeyRange, keyText } from '../../protocol/key-range.ts'
 import type { CallOptions } from '../options.ts'
-import { type FetchOptions, PageFetcher, type ScanComponents } from './page-fetcher.ts'
+import { type FetchOptions, PageFetcher, type Pages, type ScanComponents } from './page-fetcher.ts'
 import { KEYS_ONLY, readMany } from '../requests.ts'
 import { readFromSnapshot } from '../snapshot/reads.ts'
 import { ClientSnapshot, pagesFor } from '../snapshot/snapshot.ts'
@@ -43,6 +43,7 @@ class Clearing implements RangeWrite {
   readonly #options: ClearOptions
   readonly #call: CallOptions
   readonly #pages: PageFetcher
+  readonly #scanned: Pages
   readonly #scan: MergedScan
   /** By partition, the latest write of the rounds. */
   readonly #sent = new Map<number, { readonly lastKey: Uint8Array; readonly write: Promise<void> }>()
@@ -58,6 +59,8 @@ class Clearing implements RangeWrite {
   /** The number of keys that may still be deleted. 0 once the scan has ended. */
   #left: number
   #hasDeleted = false
+  /** Rejects if the client's token does not cover the range. Undefined until that has been asked. */
+  #permission: Promise<void> | undefined
 
   constructor(components: ScanComponents, options: ClearOptions) {
     const { reverse, limit, deadlineMs, signal } = options
@@ -69,7 +72,8 @@ class Clearing implements RangeWrite {
     this.isLimited = limit >= 0
     this.#left = this.isLimited ? limit : Infinity
     const clears = this.range.from.length === 0 && this.range.to === null && !this.isLimited ? 'all' : 'range'
-    this.#scan = new MergedScan(pagesFor(components, options), { reverse, values: false, limit: this.#left, clears })
+    this.#scanned = pagesFor(components, options)
+    this.#scan = new MergedScan(this.#scanned, { reverse, values: false, limit: this.#left, clears })
   }
 
   async run(): Promise<void> {
@@ -105,6 +109,7 @@ class Clearing implements RangeWrite {
     const round: Round = new Map()
     for (let [count, bytes] = [0, 0]; this.#left > 0 && count < ROUND.keys && bytes < ROUND.bytes; ) {
       const items = await this.#scan.take(Math.min(WRITE_KEYS_MAX, this.#left))
+      this.#permission ??= Promise.resolve()
       const keys = this.#unclaimed(items.map(([key]) => key))
       this.#left = items.length === 0 ? 0 : this.#left - keys.length
       count += keys.length
@@ -154,13 +159,16 @@ class Clearing implements RangeWrite {
 
   claim(given: readonly Uint8Array[]): void {
     if (this.#endRounds === undefined) return
+    const { order, router } = this.#components.runner
+    // A key that is too long cannot exist, and reading it would fail the clear.
+    const fresh = given.filter(key => key.length <= router.keyBytesMax && !this.#claimed.has(keyText(key)))
     // A later write may be aborted at any time, and its caller may then reuse the bytes.
-    const keys = given.filter(key => !this.#claimed.has(keyText(key))).map(key => Buffer.from(key))
+    const keys = fresh.map(key => Buffer.from(key))
     if (keys.length === 0) return
     const ahead = keys.filter(key => !this.#wasSent(key))
     const behind = keys.filter(key => this.#wasSent(key))
     this.#mark(keys, !this.isLimited)
-    const claim = this.#components.runner.order
+    const claim = order
       .runClaim(keys, this.#call, () => this.#clearClaimed(ahead, behind))
       .catch((error: unknown) => {
         this.#mark(keys, true)
@@ -197,7 +205,17 @@ class Clearing implements RangeWrite {
     // With a limit, the rounds may have reached a key while it was read.
     const inRounds = this.isLimited ? [...ahead, ...behind] : behind
     for (const partition of this.#addTo(new Map(), inRounds).keys()) await this.#sent.get(partition)?.write
+    if (existing.length > 0 && runner.hasToken) await (this.#permission ??= this.#askPermission(existing[0]!))
     for (const round = this.#addTo(new Map(), existing); round.size > 0; ) await this.#deleteNext(round, false)
+  }
+
+  /** A clear that is refused must delete nothing, but the scan may be waiting for other partitions than this key's. */
+  async #askPermission(key: Uint8Array): Promise<void> {
+    const partitions = [this.#components.runner.router.partitionOf(key)]
+    const [outcome] = await this.#scanned.fetch([
+      { partitions, ...this.range, reverse: false, returns: 'count', limit: 1, bytesMax: 0, clears: 'range' }
+    ])
+    if (outcome instanceof StoreError && outcome.code === 'STORE_FORBIDDEN') throw outcome
   }
 
   /** The first failure, as an error that is definite only if no key was deleted and none will be. */

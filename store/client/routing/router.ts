@@ -43,6 +43,7 @@ export class Router {
   #placement: Placement | undefined
   #partitions = 0
   #level = FIRST_LEVEL
+  #keyBytesMax = Infinity
   /** The stores that forced recoveries have given up on. They get no requests, and their views are ignored. */
   #abandoned: ReadonlySet<string> = new Set()
   /** The addresses in the view, ordered by store ID. */
@@ -82,6 +83,11 @@ export class Router {
   /** The cluster's level in the newest view. */
   get level(): number {
     return this.#level
+  }
+
+  /** The length of the longest key that the engines of all nodes can store. */
+  get keyBytesMax(): number {
+    return this.#keyBytesMax
   }
 
   get members(): readonly Address[] {
@@ -133,6 +139,7 @@ export class Router {
     this.#abandoned = new Set(state.abandoned)
     this.#partitions = state.partitions
     this.#level = state.controls.level
+    this.#keyBytesMax = state.keyBytesMax
     const [membersBefore, memberSetBefore] = [this.#members, this.#memberSet]
     this.#members = Object.keys(view.addresses)
       .sort()

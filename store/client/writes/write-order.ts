@@ -48,6 +48,12 @@ export interface RangeWrite {
   claim(keys: readonly Uint8Array[]): void
 }
 
+/**
+ * How many clears from the same key may take claims at a time. A claim costs a read, so later writes wait for any
+ * further ones instead.
+ */
+const EQUAL_CLEARS_MAX = 16
+
 type Turn = WriteTurn<Call>
 /** A write of several requests. `since` is the time at which its deadline starts. */
 type Write<T> = (since: number) => Promise<T>
@@ -75,6 +81,11 @@ export class WriteOrder {
   readonly #latest = new KeyTable<Turn>()
   /** In the order of their calls. */
   readonly #clears = new Map<Turn, RangeWrite>()
+  /** Those of `#clears` that have a limit, and those that take no claims. */
+  readonly #limited = new Set<Turn>()
+  readonly #surplus = new Set<Turn>()
+  /** By the start of their ranges, the number of unsettled clears. */
+  readonly #equalClears = new Map<string, number>()
   /** The writes that a command could overtake. They move to `#byTag` only when a command needs them. */
   readonly #slow = new Set<Turn>()
   readonly #byTag = new Map<string, Set<Turn>>()
@@ -127,7 +138,7 @@ export class WriteOrder {
    * @throws {StoreError} STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_OVERLOADED; STORE_INVALID_OPTIONS
    */
   run<T>(keys: readonly Uint8Array[], options: CallOptions | undefined, write: Write<T>): Promise<T> {
-    return this.#run(options, write, turn => this.#enterKeys(turn, this.#claim(keys)))
+    return this.#run(options, write, turn => this.#enterKeys(turn, this.#claim(turn, keys)))
   }
 
   /** Like `run`, for the part of a `clear` that a later write has claimed. */
@@ -136,15 +147,17 @@ export class WriteOrder {
   }
 
   /** Like `run`, for a `clear`. */
-  runClear(clear: RangeWrite, options: CallOptions, write: Write<void>): Promise<void> {
-    const { range } = clear
-    return this.#run(options, write, turn => {
-      for (const { key, item } of this.#latest.slots()) if (isWithin(key, range)) this.#link(item, turn)
-      for (const [earlier, { isLimited, range: other }] of this.#clears)
-        if ((isLimited || clear.isLimited) && isBelow(range.from, other.to) && isBelow(other.from, range.to))
-          this.#link(earlier, turn)
-      this.#clears.set(turn, clear)
-    })
+  async runClear(clear: RangeWrite, options: CallOptions, write: Write<void>): Promise<void> {
+    const from = keyText(clear.range.from)
+    const equal = this.#equalClears.get(from) ?? 0
+    this.#equalClears.set(from, equal + 1)
+    try {
+      await this.#run(options, write, turn => this.#enterClear(turn, clear, equal))
+    } finally {
+      const left = this.#equalClears.get(from)! - 1
+      if (left === 0) this.#equalClears.delete(from)
+      else this.#equalClears.set(from, left)
+    }
   }
 
   async #run<T>(options: CallOptions | undefined, write: Write<T>, enter: (turn: Turn) => void): Promise<T> {
@@ -176,7 +189,7 @@ export class WriteOrder {
   #enter(call: OrderedCall, options: CallOptions | undefined): Turn {
     const { payload } = call
     const turn = (call.turn = new WriteTurn<Call>(call, (options?.deadlineMs ?? 0) <= this.#limits.deadlineMs))
-    if (this.#clears.size > 0) this.#claim(keysOf(call))
+    if (this.#clears.size > 0) this.#claim(turn, keysOf(call))
     if (payload.kind === 'write') turn.slots = payload.operations.map(({ key }) => this.#enterKey(turn, key))
     else {
       this.#enterKeys(turn, [payload.tag])
@@ -185,8 +198,26 @@ export class WriteOrder {
     return turn
   }
 
-  #claim(keys: readonly Uint8Array[]): readonly Uint8Array[] {
-    for (const clear of this.#clears.values()) clear.claim(keys.filter(key => isWithin(key, clear.range)))
+  #enterClear(turn: Turn, clear: RangeWrite, equal: number): void {
+    const { range, isLimited } = clear
+    for (const { key, item } of this.#latest.slots()) if (isWithin(key, range)) this.#link(item, turn)
+    for (const earlier of isLimited ? this.#clears.keys() : this.#limited) {
+      const other = this.#clears.get(earlier)!.range
+      if (isBelow(range.from, other.to) && isBelow(other.from, range.to)) this.#link(earlier, turn)
+    }
+    this.#clears.set(turn, clear)
+    // A clear with a limit must take claims. Otherwise a later clear could delete a key before this one has counted it.
+    if (isLimited) this.#limited.add(turn)
+    else if (equal >= EQUAL_CLEARS_MAX) this.#surplus.add(turn)
+  }
+
+  #claim(turn: Turn, keys: readonly Uint8Array[]): readonly Uint8Array[] {
+    this.#clears.forEach((clear, earlier) => {
+      const isCleared = (key: Uint8Array): boolean => isWithin(key, clear.range)
+      if (!keys.some(isCleared)) return
+      if (this.#surplus.has(earlier)) this.#link(earlier, turn)
+      else clear.claim(keys.filter(isCleared))
+    })
     return keys
   }
 
@@ -266,7 +297,7 @@ export class WriteOrder {
   #remove(turn: Turn): void {
     turn.followed = undefined
     for (const slot of turn.slots) if (slot.item === turn) this.#latest.delete(slot)
-    if (this.#clears.size > 0) this.#clears.delete(turn)
+    if (this.#clears.size > 0 && this.#clears.delete(turn) && !this.#limited.delete(turn)) this.#surplus.delete(turn)
     if (this.#slow.size > 0) this.#slow.delete(turn)
     if (turn.tags === undefined) return
     for (const name of turn.tags) {

@@ -118,6 +118,17 @@ describe('a token with prefixes', () => {
     expect(await app.count({ prefix: 'a/scan/' })).toBe(0)
   })
 
+  test('loses no key to a refused clear that a write follows', async () => {
+    const reader = await cluster.as('reader', { read: [''], write: ['a/'] })
+    for (const db of [app, reader]) {
+      await db.put('a/tally', '7')
+      // The clear starts only after the first write, but the second one claims its key at once.
+      const writes = [db.put('a/first', ''), db.clear(), db.increment('a/tally')]
+      expect(await Promise.allSettled(writes)).toMatchObject([{}, { reason: FORBIDDEN }, { value: 8 }])
+      expect(await Promise.all([db.clear({ prefix: 'a/tally' }), db.increment('a/tally')])).toEqual([undefined, 1])
+    }
+  })
+
   test('uses a sublevel and a tag as a whole', async () => {
     const users = app.sublevel('users')
     await users.put('ada', '1')
