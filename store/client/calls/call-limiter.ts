@@ -54,6 +54,11 @@ export class CallLimiter {
   readonly #commands = new Lane()
   readonly #transactions = new Lane(TRANSACTIONS_IN_FLIGHT_MAX)
   readonly #lanes = [this.#reads, this.#writes, this.#commands, this.#transactions, this.#scans, this.#batches]
+  /**
+   * The writes that wait for a slot after a backoff, and that later writes depend on. They go first, because those
+   * writes back off until these are resent, and could take all the room (rule S19).
+   */
+  readonly #resends = new Set<Call>()
   #waiting = 0
   /** The bytes of the calls in flight. Invariant: at most `bytesInFlightMax`, unless there is only one such call. */
   #bytes = 0
@@ -116,13 +121,11 @@ export class CallLimiter {
   /** Starts and returns the next waiting call, if there is room for it. */
   next(now: number): Call | undefined {
     if (this.#waiting === 0) return undefined
+    const resend = this.#resends.size > 0 ? this.#resends.values().next().value : undefined
+    if (resend !== undefined && this.#fits(this.#laneOf(resend), resend)) return this.#dequeue(resend)
     for (const lane of this.#lanes) {
       const call = lane.waiting.peek(now)
-      if (call === undefined || !this.#fits(lane, call) || !this.#mayOvertake(lane)) continue
-      lane.waiting.delete(call)
-      this.#waiting--
-      this.#start(lane, call)
-      return call
+      if (call !== undefined && this.#fits(lane, call) && this.#mayOvertake(lane)) return this.#dequeue(call)
     }
     return undefined
   }
@@ -151,7 +154,10 @@ export class CallLimiter {
     this.#running.delete(call)
     const lane = this.#laneOf(call)
     if (this.#fits(lane, call)) this.#start(lane, call)
-    else this.#enqueue(now, lane, call)
+    else {
+      this.#enqueue(now, lane, call)
+      if (call.turn?.successors !== undefined) this.#resends.add(call)
+    }
     return this.#running.has(call)
   }
 
@@ -172,6 +178,7 @@ export class CallLimiter {
     const lane = this.#laneOf(call)
     if (!this.#running.delete(call)) {
       if (lane.waiting.delete(call)) this.#waiting--
+      this.#resends.delete(call)
     } else if (call.payload.kind === 'lookup') this.#lookups--
     else if (!this.#inBackoff.delete(call)) this.#release(lane, call)
     if (!succeeded || lane.window === lane.windowMax) return
@@ -189,6 +196,15 @@ export class CallLimiter {
   #enqueue(now: number, lane: Lane, call: Call): void {
     lane.waiting.add(call, now, call.deadline)
     this.#waiting++
+  }
+
+  #dequeue(call: Call): Call {
+    const lane = this.#laneOf(call)
+    lane.waiting.delete(call)
+    this.#waiting--
+    if (this.#resends.size > 0) this.#resends.delete(call)
+    this.#start(lane, call)
+    return call
   }
 
   #start(lane: Lane, call: Call): void {

@@ -23,8 +23,8 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
     ...CLIENT,
     name: 'overload: one kind of call starves the others in a client',
     file: 'store/client/calls/call-limiter.ts',
-    find: ' || !this.#mayOvertake(lane)) continue',
-    replace: ') continue'
+    find: ' && this.#mayOvertake(lane)) return this.#dequeue',
+    replace: ') return this.#dequeue'
   },
   {
     ...CLIENT,

@@ -4,7 +4,7 @@ import { SeededRandom } from '../../../../../membership/environment/seeded-rando
 import { INTERNALS } from '../../../../../store/client/internals.ts'
 import type { Client, Commands } from '../../../../../store/index.ts'
 import { startTestCluster, type TestCluster } from '../../../../../store/testing/index.ts'
-import { Fixture, type Sent, values, watch, withBase, write, written } from '../fixture.ts'
+import { FakeCluster, Fixture, type Sent, values, watch, withBase, write, written } from '../fixture.ts'
 
 const put = (key: string, value: string): { type: 'put'; key: string; value: string } => ({ type: 'put', key, value })
 
@@ -177,6 +177,36 @@ describe('while an earlier write is pending', () => {
     expect(new Set(writes.map(({ error }) => (error as { code?: string } | undefined)?.code))).toEqual(
       new Set(['PARTITION_UNAVAILABLE'])
     )
+  })
+
+  test('the writes that wait for a resend do not keep it from getting a slot', async () => {
+    const fixture = await Fixture.open(undefined, { operationsInFlightMax: 2 })
+    const db = fixture.client
+    watch(db.get('{k}'))
+    fixture.answer(await fixture.one('read'), values(10, null))
+    const keys = [1, 2, 3, 4, 5].map(number => `{k}${number}`)
+    const later = [put('{k}a', ''), put('{k}b', ''), ...keys.map(key => put(key, 'second'))]
+    const writes = [keys.map(key => put(key, 'first')), ...later.map(one => [one])].map(batch => watch(db.batch(batch)))
+    const [batch, other] = await fixture.take()
+    fixture.refuse(batch!, 'NOT_READY')
+    // Both slots are taken when the backoff ends.
+    await fixture.clock.advance(50)
+    fixture.answer(other!, written(11))
+    const seen: string[] = []
+    for (let round = 0; round < 10; round++, await fixture.clock.advance(10))
+      for (const sent of await fixture.take()) fixture.answer(sent, written(11 + seen.push(valuesOf([sent])[0]!)))
+    expect(seen).toEqual(['', 'first', ...keys.map(() => 'second')])
+    expect(writes.filter(({ state }) => state !== 'done')).toEqual([])
+    db.checkInvariants()
+  })
+
+  test("a key that is too long for the nodes' engine fails its own write, and not a clear", async () => {
+    const cluster = new FakeCluster(['a', 'b', 'c'])
+    cluster.state = { ...cluster.state, keyBytesMax: 1000 }
+    const fixture = await Fixture.open(cluster)
+    watch(fixture.client.clear({ prefix: '{k}' }))
+    watch(fixture.client.put('{k}'.padEnd(1001), ''))
+    expect(kindsOf(await fixture.take())).toEqual(['scan', 'write'])
   })
 
   test('closing fails the writes that wait, and their number is limited', async () => {
