@@ -24,6 +24,8 @@ import type { ReplicaResponse } from '../replication/protocol/effects.ts'
 const WAIT_MS_MAX = 2000
 /** How long a place is kept for a request that was sent back. That is four times a client's longest default backoff. */
 const RETRY_MS_MAX = 1000
+/** How many waiting operations may share a write's disk read. A leader caches 1000 versions. */
+const FOLLOWING_MAX = 256
 
 export const STILL_BEHIND = 'the request is waiting for an earlier write of its client to the same key'
 
@@ -41,6 +43,8 @@ interface Place {
   readonly names: QueueNames
   /** One for each attempt of the request that is waiting. */
   waiters: Resume[]
+  /** Empty unless it is a write that is waiting. */
+  operations: readonly Operation[]
   cancelTimer: CancelTimer | undefined
 }
 
@@ -69,6 +73,14 @@ function awaitedBy(request: OrderedRequest): string[] {
 const isFirst = ({ queues }: Line, number: number, awaited: readonly string[]): boolean =>
   awaited.every(name => (queues.get(name)?.[0]!.number ?? number) >= number)
 
+function operationsBehind({ line, names }: Place): Operation[] {
+  const found: Operation[] = []
+  for (const name of names.awaited)
+    for (const { operations } of line.queues.get(name) ?? [])
+      if (found.push(...operations.slice(0, FOLLOWING_MAX - found.length)) === FOLLOWING_MAX) return found
+  return found
+}
+
 export class ClientOrder {
   readonly #timers: TimerSet
   readonly #lines = new Map<string, Line>()
@@ -94,6 +106,7 @@ export class ClientOrder {
   /** Calls `resume` once, unless the node stops. The request keeps its place until it is logged or has a response. */
   wait(request: OrderedRequest, resume: Resume): void {
     const place = this.#enter(request)
+    if ('operations' in request) place.operations = request.operations
     if (place.waiters.push(resume) === 1) this.#setTimer(place, WAIT_MS_MAX, () => this.#resume(place, false))
   }
 
@@ -103,6 +116,15 @@ export class ClientOrder {
     if (key === undefined || isInternalKey(key) || this.#isStopped) return
     const place = this.#enter(request)
     if (place.waiters.length === 0) place.cancelTimer?.()
+  }
+
+  /**
+   * Returns a function that lists the next operations behind a request, if it has a place. Otherwise a chain of
+   * conditions would take one disk read after another.
+   */
+  following(request: OrderedRequest): (() => Operation[]) | undefined {
+    const place = this.#placeOf(request)
+    return place && operationsBehind.bind(undefined, place)
   }
 
   logged(request: OrderedRequest): void {
@@ -141,7 +163,14 @@ export class ClientOrder {
     const awaited = awaitedBy(request)
     const keys = 'operations' in request ? request.operations.map(({ key }) => key) : [request.tag]
     const listed = [...new Set([...awaited, ...keys.map(tagName)])]
-    const place: Place = { line, number, names: { awaited, listed }, waiters: [], cancelTimer: undefined }
+    const place: Place = {
+      line,
+      number,
+      names: { awaited, listed },
+      waiters: [],
+      operations: [],
+      cancelTimer: undefined
+    }
     this.#lines.set(client, line)
     line.places.set(number, place)
     for (const name of listed) {
@@ -176,6 +205,7 @@ export class ClientOrder {
 
   #resume(place: Place, isDue: boolean): void {
     place.cancelTimer?.()
+    place.operations = []
     for (const resume of place.waiters.splice(0)) resume(isDue)
   }
 

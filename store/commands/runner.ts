@@ -106,6 +106,8 @@ interface Lane {
   jobs: number
   /** True while one of its commands is running, or the lane is waiting for the next turn. */
   busy: boolean
+  /** True once a client has given up on one of its commands. Until then, late commands keep their order (rule S19). */
+  isOverloaded: boolean
 }
 
 /** Thrown when a command cannot continue on this node. It carries the response for the client. */
@@ -127,6 +129,7 @@ const NO_WRITES = Object.freeze({ operations: [], bytes: 0 })
 interface ReplicaRequest {
   readonly onResponse: (response: ReplicaResponse) => void
   readonly onReadResult: (result: CommandReadResult) => void
+  readonly onLogged?: () => void
 }
 
 export class CommandRunner {
@@ -183,7 +186,8 @@ export class CommandRunner {
       waiting: new DeadlineQueue<CommandJob>(),
       reruns: [],
       jobs: 0,
-      busy: false
+      busy: false,
+      isOverloaded: false
     }
     lane.jobs++
     this.#lanes.set(laneName, lane)
@@ -212,6 +216,7 @@ export class CommandRunner {
     const job = this.#jobsByTicket.get(ticket)
     if (job === undefined) return
     job.cancelled.add(ticket)
+    job.lane.isOverloaded = true
     if (isAbandoned(job) && job.lane.waiting.delete(job)) this.#finish(job, this.#cancellation().response)
   }
 
@@ -225,6 +230,10 @@ export class CommandRunner {
 
   onReadResult(ticket: Ticket, result: CommandReadResult): void {
     this.#take(ticket)?.onReadResult(result)
+  }
+
+  onLogged(ticket: Ticket): void {
+    this.#replicaRequests.get(ticket)?.onLogged?.()
   }
 
   #take(ticket: Ticket): ReplicaRequest | undefined {
@@ -249,7 +258,7 @@ export class CommandRunner {
   #nextJob(lane: Lane, now: number): CommandJob | undefined {
     const { order } = this.#components
     for (;;) {
-      const job = lane.reruns[0] ?? lane.waiting.peek(now)
+      const job = lane.reruns[0] ?? lane.waiting.peek(lane.isOverloaded ? now : -Infinity)
       if (job === undefined || !order.isBehind(job)) return job
       if (!lane.waiting.delete(job)) lane.reruns.shift()
       order.wait(job, isDue => {
@@ -403,16 +412,17 @@ export class CommandRunner {
       return
     }
     this.#bytes += bytes
+    const { apply, order } = this.#components
     const ticket = --this.#lastTicket
     this.#replicaRequests.set(ticket, {
       onReadResult: () => {},
+      onLogged: () => order.logged(job),
       onResponse: response => {
         this.#bytes -= bytes
         if (response.kind === 'error' && response.code === 'CONDITION_FAILED') this.#rerun(job)
         else this.#finish(job, response)
       }
     })
-    const { apply, order } = this.#components
     if (apply(job.scope.partition, { kind: 'write', ticket, id: job.id, operations, command })) order.logged(job)
     else if (this.#replicaRequests.has(ticket)) order.delayed(job)
   }

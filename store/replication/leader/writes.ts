@@ -145,7 +145,7 @@ export class Writes implements LeaderModule {
       const { command, operations } = request
       const unknown = this.#conditions.unknown(command === undefined ? operations : [...command.reads, ...operations])
       if (unknown.length === 0) this.#log(request)
-      else this.#read(request, unknown)
+      else this.#read(request, unknown.concat(this.#conditions.unknown(request.following?.() ?? [])))
     }
   }
 
@@ -163,8 +163,15 @@ export class Writes implements LeaderModule {
     this.#reading.add(request)
     this.#conditions.read(keys, () => {
       this.#reading.delete(request)
-      this.request(request)
+      this.#resume(request)
     })
+  }
+
+  #resume(request: ReplicaWriteRequest): void {
+    const { log } = this.#term.data
+    const { last } = log
+    this.request(request)
+    if (log.last !== last) this.#out.push({ kind: 'logged', ticket: request.ticket })
   }
 
   /**
@@ -193,7 +200,7 @@ export class Writes implements LeaderModule {
     this.#reading.add(request)
     this.#locks.wait(plainClaim(access), timeout => {
       this.#reading.delete(request)
-      if (timeout === undefined) this.request(request)
+      if (timeout === undefined) this.#resume(request)
       else this.#out.respond(request.ticket, timeout)
     })
     return true

@@ -105,6 +105,8 @@ export type Effect =
     }
   | { readonly kind: 'send'; readonly to: StoreId; readonly message: GroupMessage }
   | { readonly kind: 'respond'; readonly ticket: Ticket; readonly response: ReplicaResponse }
+  /** Reports that a write which waited for the disk or for a lock is in the log. Later writes need not await its commit. */
+  | { readonly kind: 'logged'; readonly ticket: Ticket }
   /** The response to a `commandRead`, for a command running on this node. */
   | { readonly kind: 'commandReadResult'; readonly ticket: Ticket; readonly commandReadResult: CommandReadResult }
   /** Reads keys, and returns a `keysRead` input. With `bytesMax`, the read may stop once the values reach that size. */

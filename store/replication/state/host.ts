@@ -36,6 +36,8 @@ export type Request =
       readonly id: OperationId
       readonly operations: readonly Operation[]
       readonly command?: ExecutedCommand
+      /** Returns operations that are waiting for this write. If it has to read versions, it reads theirs too. */
+      readonly following?: (() => readonly Operation[]) | undefined
     }
   /** A read by a running command. If the log already has a result for `id`, the response is that result. */
   | {

@@ -30,8 +30,27 @@ export const WRITE_ORDER_MUTANTS: readonly Mutant[] = [
   mutant('writes are resent in any order', 'store/client/calls/attempts.ts', '&& wouldOvertake(call, to)', '&& false'),
   mutant('a command overtakes an increment in its tag', CLIENT, "call.payload.kind === 'run' ||", ''),
   mutant('a command overtakes a clear of its tag', CLIENT, '|| sameKey(tagOfRange(range) ?? null, routing)', ''),
-  mutant('clears with limits run side by side', CLIENT, '(isLimited || clear.isLimited)', 'false'),
+  mutant(
+    'clears with limits run side by side',
+    CLIENT,
+    'isLimited ? this.#clears.keys() : this.#limited',
+    '[] as Turn[]'
+  ),
   mutant('a clear deletes the keys of later writes', CLEAR, 'this.#claimed.size === 0 ?', 'true ?', WAITS),
   mutant('a write overtakes a deletion in flight', CLEAR, 'await this.#sent.get(partition)?.write', 'void 0', WAITS),
+  mutant(
+    'a write overtakes a clear that takes no claims',
+    CLIENT,
+    'has(earlier)) this.#link(earlier, turn)',
+    'has(earlier)) void 0',
+    WAITS
+  ),
+  mutant(
+    'a late command is overtaken',
+    'store/commands/runner.ts',
+    'lane.isOverloaded ? now : -Infinity',
+    'now',
+    WAITS
+  ),
   mutant('a clear deletes a key twice', CLEAR, '!this.#wasSent(key)', 'true', WAITS)
 ]

@@ -99,6 +99,8 @@ async function runSeed(seed: number, setting: Setting): Promise<void> {
     const db = await world.connect({ deadlineMs: DEADLINE_MS, ...(seed % 4 === 3 && { operationsInFlightMax: 3 }) })
     const other = await world.connect({ deadlineMs: DEADLINE_MS })
     await sublevelOf(db).open()
+    // A hook turns every put and del into a batch.
+    if (seed % 3 === 2) db.hooks.prewrite.add(() => {})
     const program = new WriteProgram(
       random,
       new Map(),

@@ -4,7 +4,7 @@
  * Pure, except that a step's `start` calls the client.
  */
 import type { SeededRandom } from '../../../membership/environment/index.ts'
-import type { Client, ClientSublevel, Commands, Lock } from '../../../store/index.ts'
+import type { CallOptions, Client, ClientSublevel, Commands, Lock } from '../../../store/index.ts'
 
 export const TAGS = ['a', 'b', 'c']
 export const KEYS = TAGS.flatMap(tag => [1, 2, 3].map(number => `!p!{${tag}}${number}`))
@@ -78,6 +78,7 @@ export class WriteProgram {
   /** Returns the next step, and applies it to the model. */
   next(): Step {
     const kinds = [this.#single, this.#single, this.#single, this.#batch, this.#builtIn, this.#command]
+    if (this.#chance(0.08)) return this.#withoutEffect()
     return (this.#chance(0.08) ? this.#clear : this.#pick(kinds)).call(this)
   }
 
@@ -191,6 +192,32 @@ export class WriteProgram {
     this.#put(input.to, value ?? '0', {})
     const start = (db: Client): Promise<unknown> => db.run('move', { ...input, padding }, { tag })
     return { kind: 'command', text: `move ${JSON.stringify(input)}`, start, expected: value ?? 'none', tags: [tag] }
+  }
+
+  /** A call that changes nothing, however it ends. The writes around it must keep their order. */
+  #withoutEffect(): Step {
+    const [key, other] = [this.#pick(KEYS), this.#pick(KEYS)]
+    const calls: Record<string, (db: Client, options: CallOptions) => Promise<unknown>> = {
+      put: (db, options) => db.put(key, '', { ...options, ifVersion: 1 }),
+      batch: (db, options) =>
+        db.batch(
+          [...new Set([key, other])].map(key => ({ type: 'del', key, ifVersion: 1 }) as const),
+          options
+        ),
+      clear: (db, options) => db.clear({ ...options, prefix: '!p!', limit: 0 }),
+      snapshot: db => {
+        const snapshot = db.snapshot()
+        return snapshot.ready().finally(() => snapshot.close())
+      }
+    }
+    const [kind, end] = [this.#pick(Object.keys(calls)), this.#pick(['abort', 1, 30] as const)]
+    const start = async (db: Client): Promise<undefined> => {
+      const controller = new AbortController()
+      const call = calls[kind]!(db, end === 'abort' ? { signal: controller.signal } : { deadlineMs: end })
+      queueMicrotask(() => controller.abort())
+      await Promise.allSettled([call])
+    }
+    return { kind: 'write', text: `idle ${kind} ${key} ${other} ${end}`, start, expected: undefined, tags: [] }
   }
 
   #clear(): Step {

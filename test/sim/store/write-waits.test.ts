@@ -1,7 +1,7 @@
 /** Keeping the order of a client's writes (rule S19) makes them wait no longer than it must. Times are virtual. */
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
-import type { Client } from '../../../store/index.ts'
+import type { Client, Commands } from '../../../store/index.ts'
 import { createTestWorld, type TestWorld } from '../../../store/testing/index.ts'
 
 const PARTITIONS = 4
@@ -36,6 +36,55 @@ test('writes of every kind to one key share their round trips', () =>
       await Promise.all(Array.from({ length: 200 }, (_, index) => write(index)))
       expect(world.now - startedAt, kind).toBeLessThan(2 * ROUND_TRIP_MS)
     }
+  }))
+
+test('writes that each check a new key share their disk reads and commits', async () => {
+  const world = createTestWorld(1, { disk: { readMs: 5, syncMs: 20 } })
+  await world.run(async () => {
+    await world.startCluster(['node-1'])
+    const db = await world.connect()
+    await db.put('{log}head', '')
+    const append = async (value: string): Promise<number> => {
+      const entry = { type: 'put', key: `{log}${value}`, value, ifAbsent: true } as const
+      return (await db.batchEntries([{ type: 'put', key: '{log}head', value }, entry]))[0]!
+    }
+    const startedAt = world.now
+    const versions = await Promise.all(Array.from({ length: 500 }, (_, index) => append(String(index))))
+    expect(versions).toEqual(versions.toSorted((a, b) => a - b))
+    expect(world.now - startedAt).toBeLessThan(500)
+  })
+})
+
+/** Runs `body` with a command that takes the given time, and returns how many have run before it. */
+async function withSlowCommand(body: (run: (ms: number, deadlineMs?: number) => Promise<unknown>) => Promise<void>) {
+  const world = createTestWorld(1)
+  let runs = 0
+  const commands: Commands = { slow: (_store, ms: number) => world.sleep(ms).then(() => runs++) }
+  await world.run(async () => {
+    await world.startCluster(['node-1'], {}, { commands })
+    const db = await world.connect()
+    await db.put('t', '')
+    await body((ms, deadlineMs) => db.run('slow', ms, { tag: 't', deadlineMs }).catch(() => 'failed'))
+  })
+}
+
+test('commands keep their order after half of their deadline', () =>
+  withSlowCommand(async run => {
+    expect(await Promise.all([run(70), run(1, 130), run(1)])).toEqual([0, 1, 2])
+  }))
+
+test('once a command has missed its deadline, late commands give way', () =>
+  withSlowCommand(async run => {
+    expect(await Promise.all([run(70), run(1, 30), run(1, 130), run(1)])).toEqual([0, 'failed', 2, 1])
+  }))
+
+test('a write does not have its key cleared by each of many equal clears', () =>
+  onCluster(KEYS.slice(0, 100), async (_, world) => {
+    // One step for each pair of a clear and a later write would exceed these limits.
+    const db = await world.connect({ operationsInFlightMax: 500, operationsWaitingMax: 2000 })
+    const sums = KEYS.slice(0, 100).flatMap(key => [db.clear({ prefix: 'cache/' }).then(() => 1), db.increment(key)])
+    expect(new Set(await Promise.all(sums))).toEqual(new Set([1]))
+    expect(await db.keys().all()).toEqual([KEYS[99]])
   }))
 
 test.each([{}, { reverse: true }])('writes follow a clear %o without waiting for it, at any time', options =>
