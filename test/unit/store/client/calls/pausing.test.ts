@@ -72,7 +72,7 @@ test('as many small writes may back off as may be in flight, and further writes 
 test('resumes after its backoff once there is room', async () => {
   const fixture = await withBase('k', { bytesInFlightMax: 1500, deadlineMs: 60_000, attemptTimeoutMs: 30_000 })
   const { client } = fixture
-  const puts = [1, 2].map(() => watch(client.put('k', 'x'.repeat(1000))))
+  const puts = ['{k}1', '{k}2'].map(key => watch(client.put(key, 'x'.repeat(1000))))
   // In sequence, because the second write has no room until the first backs off.
   fixture.refuse(await fixture.one('write'), 'STORE_OVERLOADED')
   fixture.refuse(await fixture.one('write'), 'STORE_OVERLOADED')
