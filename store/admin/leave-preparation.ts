@@ -11,9 +11,11 @@ import { StoreError } from '../errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import type { LeaveStage } from '../protocol/leave-tag.ts'
 import type { Replica } from '../replication/replica.ts'
-import type { Drain, DrainOptions } from './drain.ts'
+import type { Drain } from './drain.ts'
+import type { BeforeLeavingOptions } from './leave.ts'
 import { LeaveCheck, type LeaveStep, placementRefusal } from './leave-check.ts'
 import type { OwnWeight, SendWeight } from './own-weight.ts'
+import { VoterCheck } from './voter-check.ts'
 
 /** How long a refusal waits for the cluster to agree that the node has its weight back. */
 const RESTORE_WAIT_MS = 2000
@@ -41,9 +43,9 @@ export class LeavePreparation {
   /**
    * Resolves when the node may leave. Its drain can no longer be cancelled then.
    * @throws {StoreError} the errors of `StoreNode.drain`; STORE_TOO_FEW_STORES if partitions would become unavailable
-   * without this node
+   * without this node, or if agents would remain without a voter
    */
-  async run(options: DrainOptions): Promise<void> {
+  async run(options: BeforeLeavingOptions): Promise<void> {
     const { self, membership, replicas, drain, withTag, removeTag } = this.#components
     const { placement, controls } = membership.state
     if (placement === undefined || membership.configuration.members.length === 1) return
@@ -59,14 +61,10 @@ export class LeavePreparation {
         'too few nodes would remain after the announced change: announce more nodes, or end the announcement'
       )
     }
-    if (isAnnounced || isDrained) {
-      await drain.removeWeight(options)
-      return await this.#takeSteps(() => 'drain', options)
-    }
-    const check = new LeaveCheck(self, replicas, keepsReplicas)
+    const check = isAnnounced || isDrained ? undefined : new LeaveCheck(self, replicas, keepsReplicas)
     try {
-      await drain.removeWeight(options, withTag('waiting'))
-      await this.#takeSteps(() => this.#nextStep(check), options)
+      await drain.removeWeight(options, check && withTag('waiting'))
+      await this.#takeSteps(() => (check === undefined ? 'drain' : this.#nextStep(check)), options)
     } catch (error) {
       removeTag()
       throw error
@@ -80,13 +78,15 @@ export class LeavePreparation {
     return check.next(clock.now(), { configuration, placement: state.placement!, controls: state.controls, silent })
   }
 
-  async #takeSteps(nextStep: () => LeaveStep, options: DrainOptions): Promise<void> {
-    const { drain, weight, withTag } = this.#components
+  async #takeSteps(nextStep: () => LeaveStep, options: BeforeLeavingOptions): Promise<void> {
+    const { self, membership, clock, drain, weight, withTag } = this.#components
+    const voterCheck = new VoterCheck(self, options.deadlineMs)
     for (;;) {
       const step = await drain.until(status => {
         // A cancellation that is not agreed yet would give the node new replicas while it leaves.
         if (!weight.isSettled) return false
-        const step = status.state === 'drained' ? 'leave' : nextStep()
+        let step = status.state === 'drained' ? 'leave' : nextStep()
+        if (step === 'leave') step = voterCheck.next(clock.now(), membership.configuration)
         if (step === 'drain') drain.checkShortage(status)
         if (step === 'leave') drain.makeFinal()
         else drain.checkDamage()

@@ -25,9 +25,14 @@ export interface LeavingStatus {
   readonly message?: string
 }
 
+export interface BeforeLeavingOptions extends DrainOptions {
+  /** How long the last voter waits for the agents to leave. */
+  readonly deadlineMs: number
+}
+
 export interface LeaveComponents {
   readonly membership: Pick<Membership<never>, 'leave'>
-  readonly drain: { beforeLeaving(options: DrainOptions): Promise<void> }
+  readonly drain: { beforeLeaving(options: BeforeLeavingOptions): Promise<void> }
   readonly clock: Pick<Clock, 'setTimer'>
   readonly log: Log
   /** Called when the other members know that this node has left, just before it closes. */
@@ -81,8 +86,8 @@ export class LeaveController {
       throw new StoreError('STORE_CLOSED', 'this node is already leaving')
     }
     // An error from `membership.leave` would come after the drain, and would close the node.
-    const { signal } = checkLeaveOptions(options)
-    if (mode === 'drained') await this.#drain(signal)
+    const { signal, deadlineMs } = checkLeaveOptions(options)
+    if (mode === 'drained') await this.#drain(signal, deadlineMs)
     this.#status = { state: 'leaving' }
     try {
       await membership.leave(options)
@@ -117,12 +122,12 @@ export class LeaveController {
     if (mode === 'now') this.#skipDrain?.abort()
   }
 
-  async #drain(signal: AbortSignal | undefined): Promise<void> {
+  async #drain(signal: AbortSignal | undefined, deadlineMs: number): Promise<void> {
     const skipDrain = (this.#skipDrain = new AbortController())
     this.#status = { state: 'draining' }
     try {
       const ending = new JointSignal(signal === undefined ? [skipDrain.signal] : [signal, skipDrain.signal])
-      await ending.during(either => this.#components.drain.beforeLeaving({ signal: either }))
+      await ending.during(either => this.#components.drain.beforeLeaving({ signal: either, deadlineMs }))
     } catch (error) {
       if (skipDrain.signal.aborted && signal?.aborted !== true) return
       const { code, message } = error as { code?: unknown; message: string }

@@ -371,7 +371,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    * detection. Services still hand over their state, as in `close()`. Defaults to `true`.
    * @param options.deadlineMs the time limit for leaving, not counting the drain
    * @throws {StoreError} the same codes as `drain`; STORE_TOO_FEW_STORES if partitions would become unavailable without
-   * this node; STORE_CLOSED if the node is already leaving (with `drain: false`, the call still cuts the drain short)
+   * this node, or if it is the last voter and agents remain after `deadlineMs`; STORE_CLOSED if the node is already
+   * leaving (with `drain: false`, the call still cuts the drain short)
    * @throws {MembershipError} MEMBERSHIP_INVALID_OPTIONS, in which case nothing was changed; MEMBERSHIP_LEAVE_TIMEOUT
    */
   async leave(options: { drain?: boolean; deadlineMs?: number; signal?: AbortSignal | undefined } = {}): Promise<void> {

@@ -82,6 +82,14 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     test: 'test/sim/store/leave-check.test.ts'
   },
   {
+    name: 'the last voter leaves its agents behind',
+    rule: 'C3',
+    file: 'store/admin/voter-check.ts',
+    find: "if (!leavers.has(this.#self)) return 'waiting'",
+    replace: '',
+    test: 'test/sim/store/leave-check.test.ts'
+  },
+  {
     name: 'the members dissolve a cluster although a node is only down',
     rule: 'C3',
     file: 'store/admin/remaining-nodes.ts',

@@ -236,3 +236,51 @@ test('the last two members can leave one right after the other', async () => {
   await simulation.run({ untilMs: simulation.nowMs + 30_000, until: () => nodes.get(1)!.status().members === 1 })
   await simulation.settle(Promise.all([first, nodes.get(1)!.leave()]))
 })
+
+/** A cluster of voters with the given weight, and three agents. */
+async function withAgents(size: number, weight: number) {
+  const cluster = new StoreCluster({ seed: 1, size, partitions: 4, replicas: 1 })
+  const { simulation, nodes } = cluster
+  await cluster.form()
+  const voters = [...nodes.values()]
+  const agents = [0, 1, 2].map(index => cluster.start(size + index, { role: 'agent' }))
+  await cluster.rest()
+  await simulation.settle(Promise.all(voters.map(voter => voter.update({ weight }))))
+  await cluster.rest()
+  return { simulation, voters, agents }
+}
+
+const VOTERS = [
+  [1, 1],
+  [1, 0],
+  [3, 1],
+  [3, 0]
+] as const
+
+test.each(VOTERS)('of %i voters with weight %i, one stays with the agents', async (size, weight) => {
+  const { simulation, voters, agents } = await withAgents(size, weight)
+  expect(await simulation.settle(outcomes(voters.map(voter => voter.leave())))).toContain(REFUSED.code)
+  await simulation.settle(agents[0]!.update({ zone: 'agreed' }))
+  const remaining = voters.filter(voter => voter.status().state === 'ready')
+  expect(remaining.map(({ membership }) => membership.self.metadata.weight)).toContain(weight)
+})
+
+test.each(VOTERS)('%i voters with weight %i can leave together with their agents', async (size, weight) => {
+  const { simulation, voters, agents } = await withAgents(size, weight)
+  await simulation.settle(Promise.all([...voters, ...agents].map(node => node.leave())), 5000)
+})
+
+test('a voter stays with the agents after an announced change', async () => {
+  const { simulation, voters, agents } = await withAgents(3, 1)
+  await simulation.settle(agents[0]!.configure({ kind: 'announce', leaving: 3, timeoutMs: 5000 }))
+  await simulation.runFor(100)
+  expect(await simulation.settle(outcomes(voters.map(voter => voter.leave())))).toContain(REFUSED.code)
+  await simulation.settle(agents[0]!.update({ zone: 'agreed' }))
+})
+
+test('the last voter waits for its agents until the deadline of its call', async () => {
+  const { simulation, voters, agents } = await withAgents(1, 0)
+  const left = voters[0]!.leave({ deadlineMs: 60_000 })
+  await simulation.runFor(20_000)
+  await simulation.settle(Promise.all([left, ...agents.map(agent => agent.leave({ drain: false }))]))
+})
