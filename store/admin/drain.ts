@@ -107,6 +107,11 @@ export class Drain {
     return drainShortage({ placement, leaving: new Set([self]), announcement: controls.announcement, held })
   }
 
+  /** True if the node's own weight is 0, so that `cancel` gives it no data. */
+  get isWeightless(): boolean {
+    return this.#components.weight.isZero
+  }
+
   /** True if an operator has asked for a drain, and not only for the node to leave. */
   get wasRequested(): boolean {
     return this.#wasRequested

@@ -397,11 +397,13 @@ export function announcedChange(statuses: readonly NodeStatus[]): Finding[] {
 
 /** Nodes that are draining, drained or leaving. */
 export function departingNodes(statuses: readonly StatusReport[]): Finding[] {
-  return statuses.flatMap(({ node, status: { drain, leaving } }): Finding[] => {
+  return statuses.flatMap(({ node, status: { drain, leaving, weightless } }): Finding[] => {
     if (leaving !== undefined && leaving.state !== 'failed')
       return [note('leaving', [node], `${node} is leaving the cluster`)]
     if (drain === undefined || drain.state === 'none') return []
-    const next = `to cancel the drain, run coterie drain --undo --node ${node}`
+    const next = weightless
+      ? `its weight is 0; to let it hold data, run coterie update --weight 1 --node ${node}`
+      : `to cancel the drain, run coterie drain --undo --node ${node}`
     if (drain.blocked !== undefined)
       return [problem('leaving', [node], `${node} cannot be drained: ${drain.blocked}`, next)]
     const message =

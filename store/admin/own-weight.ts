@@ -47,6 +47,11 @@ export class OwnWeight {
     return this.#wish().isDrained
   }
 
+  /** True if the weight is 0 even without a drain. */
+  get isZero(): boolean {
+    return this.#wish().weight === 0
+  }
+
   /** Asks for weight 0. */
   drain(send = this.#update): Promise<void> {
     return this.#request({ isDrained: true }, () => send({ weight: 0 }))

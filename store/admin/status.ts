@@ -169,6 +169,8 @@ export interface NodeStatus {
   }
   /** The progress of a drain; absent until the node has joined. */
   readonly drain?: DrainStatus
+  /** Present if the node's options or `update` have set its weight to 0. `undrain` does not change that. */
+  readonly weightless?: true
   /** The progress of leaving the cluster; absent unless the node was asked to leave. */
   readonly leaving?: LeavingStatus
   /** Present while the node avoids leadership because it is, or recently was, much slower than its peers. */

@@ -61,6 +61,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     replicationFactor: view?.state.replicas ?? 0,
     partitions: partitionCounts(placement, host?.replicas ?? new Map(), host?.deletions ?? 0),
     ...(view === undefined || drain === undefined ? {} : { drain: drain.status() }),
+    ...(self?.metadata.weight === 0 && drain?.isWeightless === true ? { weightless: true } : {}),
     ...(leaving?.status === undefined ? {} : { leaving: leaving.status }),
     ...(host?.slow.status === undefined ? {} : { slow: host.slow.status }),
     ...(sources.access === undefined ? {} : { access: sources.access }),

@@ -85,8 +85,9 @@ async function checkMajorities(
   target: ClusterTarget
 ): Promise<void> {
   const leaving = new Set(named.map(({ storeId }) => storeId))
-  if (named.every(({ partitions }) => partitions.seats === 0) || drainShortage({ placement, leaving }) === undefined)
-    return
+  // The only member can always leave.
+  if (placement.stores.length === 1 || named.every(({ partitions }) => partitions.seats === 0)) return
+  if (drainShortage({ placement, leaving }) === undefined) return
   const weightless = placement.stores.filter(store => !leaving.has(store) && placement.weightOf(store) === 0)
   const statuses =
     weightless.length === 0

@@ -19,7 +19,7 @@ async function start(options: Partial<NodeOptions>): Promise<CoterieNode> {
 }
 
 async function formed(size: number) {
-  const first = await start({ found: true, expect: size, partitions: PARTITIONS })
+  const first = await start({ found: true, expect: size, partitions: PARTITIONS, replicas: Math.min(size, 3) })
   const join = (): Promise<CoterieNode> => start({ seeds: [first.address] })
   const nodes = [first, ...(await Promise.all(Array.from({ length: size - 1 }, join)))]
   const coterie = async (...args: string[]): Promise<{ code: number; text: string }> => {
@@ -84,6 +84,19 @@ test('leave removes two of four nodes, and then the last two', async () => {
   expect(nodes.slice(0, 2).map(node => node.status().partitions.unavailable)).toEqual([0, 0])
   const last = await coterie('leave', ...flagsOf(nodes.slice(0, 2)))
   expect(last).toEqual({ code: 0, text: expect.stringContaining('no nodes will remain') })
+})
+
+test('leave stops the only node', async () => {
+  const { coterie } = await formed(1)
+  expect(await coterie('leave')).toEqual({ code: 0, text: expect.stringContaining('no nodes will remain') })
+})
+
+test('status advises the command that gives a node its data back', async () => {
+  const { nodes, coterie } = await formed(4)
+  await nodes[0]!.drain()
+  expect((await coterie('status')).text).toContain('run coterie drain --undo')
+  await nodes[0]!.update({ weight: 0 })
+  expect((await coterie('status')).text).toContain('run coterie update --weight 1')
 })
 
 test('leave does not dissolve a cluster whose third node is down', async () => {
