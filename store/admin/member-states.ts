@@ -44,7 +44,7 @@ export interface MemberStates {
   readonly failed: StoreId[]
   /** The node was restarted or removed, and has not rejoined yet. */
   readonly rejoining: StoreId[]
-  /** The node cannot reach a majority although a majority is running, which means a network partition. */
+  /** The node cannot reach a majority although a majority of the voters is running, which means a network partition. */
   readonly cutOff: StoreId[]
   readonly working: Map<StoreId, NodeStatus>
 }
@@ -68,10 +68,14 @@ export function classifyMembers(reports: readonly NodeReport[], { addresses }: K
     else if (['member', 'isolated', 'leaving'].includes(report.status.membership)) working.set(store, report.status)
     else rejoining.push(store)
   }
-  if (2 * (silent.length + failed.length + rejoining.length) < members.length) {
-    for (const [store, { membership }] of working) if (membership === 'isolated') cutOff.push(store)
-    for (const store of cutOff) working.delete(store)
+  const down = new Set([...silent, ...failed, ...rejoining])
+  for (const [store, { membership, awaitsQuorum }] of working) {
+    if (membership !== 'isolated') continue
+    const voters = awaitsQuorum?.members.filter(({ votes }) => votes).map(({ storeId }) => storeId)
+    const counted = voters ?? members.map(([member]) => member)
+    if (2 * counted.filter(voter => down.has(voter)).length < counted.length) cutOff.push(store)
   }
+  for (const store of cutOff) working.delete(store)
   return states
 }
 

@@ -367,6 +367,17 @@ test('reports failed, isolated and drained nodes, and partitions without a leade
   expect(kindsOf({ inventory: inventory('a', placed(3, 'abcd'), []) })).toContain('problem electing')
 })
 
+test('agents that have lost their only voter still serve their keys', () => {
+  const members = [...'abcd'].map(name => ({ storeId: name as StoreId, address: addressOf(name), votes: name === 'd' }))
+  const awaitsQuorum = { clusterId: 'c', epoch: 1, members, departed: [], abandoned: [], restored: false }
+  const agents = [...'abc'].map(name => up(name, 'abc', { membership: 'isolated', awaitsQuorum }))
+  const voter = { node: addressOf('d'), error: { code: 'STORE_DEADLINE_EXCEEDED', message: 'no response' } }
+  expect(assessHealth([...agents, voter], cluster(placed(3, 'abc'), 'abcd'))).toMatchObject({
+    state: 'degraded',
+    partitions: { unavailable: 0 }
+  })
+})
+
 test('advises against another restart while a node is catching up', () => {
   const groups = placed(3, 'abc')
   const late = up('c', 'abc', {
