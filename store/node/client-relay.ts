@@ -22,7 +22,8 @@ import {
   type LinkEvent,
   type Transport
 } from '../../membership/environment/index.ts'
-import type { ClientRequest, NodeResponse } from '../protocol/client-messages.ts'
+import { isSmall, ORDERED_STREAM } from '../protocol/bundles.ts'
+import { type ClientRequest, type NodeResponse, stepsBytes } from '../protocol/client-messages.ts'
 import { decodeResponse, encodeLongRequest, requestNumberOf } from '../protocol/client-codec.ts'
 import { StoreError } from '../errors.ts'
 import type { ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
@@ -51,6 +52,7 @@ interface Forwarded {
   /** `hasResponded` is false if the relay gave up, and created the error itself. */
   readonly then: (response: ReplicaResponse, hasResponded: boolean) => void
   readonly to: Address
+  readonly stream: number
   /** True for a write or a command that takes effect if the leader receives it. */
   readonly mayTakeEffect: boolean
   readonly cluster: number
@@ -111,13 +113,15 @@ export class Relay {
     })
     const number = ++this.#requests
     const mayTakeEffect = 'id' in request && request.id.base >= 0
-    const forwarded: Forwarded = { then, to, mayTakeEffect, cluster: request.cluster, waitMs, ticket, cancel: () => {} }
+    const { cluster } = request
+    const stream = isOrdered(request) ? ORDERED_STREAM : number
+    const forwarded: Forwarded = { then, to, stream, mayTakeEffect, cluster, waitMs, ticket, cancel: () => {} }
     this.#forwarded.set(number, forwarded)
     if (ticket !== undefined) this.#numbers.set(ticket, number)
     this.#startTimeout(number, forwarded)
     // Connect explicitly. While the transport backs off after a failed connection attempt, it drops messages.
     this.#components.transport.connect(to)
-    this.#components.transport.send(to, CHANNELS.client, encodeLongRequest({ ...request, request: number }), number)
+    this.#components.transport.send(to, CHANNELS.client, encodeLongRequest({ ...request, request: number }), stream)
   }
 
   #startTimeout(number: number, forwarded: Forwarded): void {
@@ -140,9 +144,9 @@ export class Relay {
     number: number,
     message: { readonly kind: 'cancel' } | { readonly kind: 'check'; readonly waitMs: number }
   ): void {
-    const { to, cluster } = this.#forwarded.get(number)!
+    const { to, stream, cluster } = this.#forwarded.get(number)!
     const request = encodeLongRequest({ ...message, request: ++this.#requests, cluster, requests: [number] })
-    this.#components.transport.send(to, CHANNELS.client, request, number)
+    this.#components.transport.send(to, CHANNELS.client, request, stream)
   }
 
   /** True while a client's request is waiting for a leader's response. */
@@ -240,6 +244,12 @@ export class Relay {
     this.#numbers.clear()
     this.#bytes = 0
   }
+}
+
+/** True if the client relies on this request staying behind its earlier ones (rule S19). */
+function isOrdered(request: DataRequest): boolean {
+  if (request.kind === 'run') return isSmall(request.tag.length + request.input.length, 1)
+  return request.kind === 'write' && isSmall(stepsBytes(request.operations), request.operations.length)
 }
 
 /** The leader's address, if the response is a redirect that names a leader. */

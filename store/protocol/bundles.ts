@@ -43,6 +43,14 @@ const SHARED_BYTES_MAX = 8 * 1024
  */
 export const ORDERED_STREAM = 0
 
+const SMALL_BYTES_MAX = 64 * 1024
+/** An upper bound for the encoding of an operation, besides its key and value. */
+const OPERATION_BYTES = 64
+
+/** True if a write with this many bytes of keys and values uses `ORDERED_STREAM`. A command is one operation. */
+export const isSmall = (bytes: number, operations: number): boolean =>
+  bytes + OPERATION_BYTES * operations <= SMALL_BYTES_MAX
+
 /** A request on its way to the transport. */
 export interface OutgoingRequest {
   readonly message: ClientRequest

@@ -8,6 +8,7 @@
  */
 import type { Address } from '../../../membership/environment/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
+import { isSmall } from '../../protocol/bundles.ts'
 import type {
   ClientRequest,
   NodeResponse,
@@ -107,10 +108,6 @@ export interface Attempt {
 /** A larger write, or one of a load, omits its operations while it has no base, because the node would discard them. */
 const BASELESS_BYTES_MAX = 16 * 1024
 
-const SMALL_BYTES_MAX = 64 * 1024
-/** An upper bound for the encoding of an operation, besides its key and value. */
-const OPERATION_BYTES = 64
-
 /** Each step of a transaction may add a partition that has to prepare and finish. */
 const TRANSACTION_WAIT = Object.freeze({ stepMs: 4, msMax: 4000 })
 
@@ -200,7 +197,7 @@ export class Call {
   /** Small writes and commands share a stream. A larger one has its own, so it can overtake them or be overtaken. */
   get isSmall(): boolean {
     const { bytes, payload } = this
-    return bytes + OPERATION_BYTES * (payload.kind === 'write' ? payload.operations.length : 1) <= SMALL_BYTES_MAX
+    return isSmall(bytes, payload.kind === 'write' ? payload.operations.length : 1)
   }
 
   /** True for a read that any replica may serve. */

@@ -78,6 +78,20 @@ test('once a command has missed its deadline, late commands give way', () =>
     expect(await Promise.all([run(70), run(1, 30), run(1, 130), run(1)])).toEqual([0, 'failed', 2, 1])
   }))
 
+test('writes keep their order through a relay', () =>
+  onCluster([], async (db, world) => {
+    const keys = KEYS.slice(0, 12)
+    world.disturb({ lossProbability: 1 }, 'client-1', 'node-2')
+    await Promise.all(keys.map(key => db.put(key, '')))
+    const rounds = await Promise.all(
+      Array.from({ length: 20 }, () => Promise.all(keys.map(key => db.putEntry(key, ''))))
+    )
+    for (const index of keys.keys()) {
+      const versions = rounds.map(round => round[index]!)
+      expect(versions).toEqual(versions.toSorted((a, b) => a - b))
+    }
+  }))
+
 test('a write does not have its key cleared by each of many equal clears', () =>
   onCluster(KEYS.slice(0, 100), async (_, world) => {
     // One step for each pair of a clear and a later write would exceed these limits.
