@@ -52,6 +52,8 @@ interface Place {
 interface Line {
   readonly client: string
   readonly places: Map<number, Place>
+  /** The places that have waiters. */
+  readonly waiting: Set<Place>
   /** By key and by tag. Invariant: each is sorted by number, and not empty. */
   readonly queues: Map<string, Place[]>
 }
@@ -107,6 +109,7 @@ export class ClientOrder {
   wait(request: OrderedRequest, resume: Resume): void {
     const place = this.#enter(request)
     if ('operations' in request) place.operations = request.operations
+    place.line.waiting.add(place)
     if (place.waiters.push(resume) === 1) this.#setTimer(place, WAIT_MS_MAX, () => this.#resume(place, false))
   }
 
@@ -140,7 +143,7 @@ export class ClientOrder {
     const place = this.#placeOf(request)
     if (place?.waiters.length !== 0) return
     if (code === 'NOT_READY' || code === 'STORE_OVERLOADED' || code === 'OPERATION_EXPIRED')
-      this.#setTimer(place, RETRY_MS_MAX, () => this.#leave(place))
+      this.#setTimer(place, RETRY_MS_MAX, () => this.#expire(place))
     else this.#leave(place)
   }
 
@@ -159,7 +162,7 @@ export class ClientOrder {
     const known = this.#placeOf(request)
     if (known !== undefined) return known
     const { client, number } = request.id
-    const line: Line = this.#lines.get(client) ?? { client, places: new Map(), queues: new Map() }
+    const line: Line = this.#lines.get(client) ?? { client, places: new Map(), waiting: new Set(), queues: new Map() }
     const awaited = awaitedBy(request)
     const keys = 'operations' in request ? request.operations.map(({ key }) => key) : [request.tag]
     const listed = [...new Set([...awaited, ...keys.map(tagName)])]
@@ -198,6 +201,12 @@ export class ClientOrder {
     }
   }
 
+  /** Only the client knows whether the request will still be resent, so those that may be behind it go back too. */
+  #expire(place: Place): void {
+    for (const waiting of place.line.waiting) this.#resume(waiting, false)
+    this.#leave(place)
+  }
+
   #resumeAdvanced(): void {
     for (let place; !this.#isStopped && (place = this.#advanced.peek()) !== undefined; this.#advanced.shift())
       if (place.waiters.length > 0 && isFirst(place.line, place.number, place.names.awaited)) this.#resume(place, true)
@@ -205,6 +214,7 @@ export class ClientOrder {
 
   #resume(place: Place, isDue: boolean): void {
     place.cancelTimer?.()
+    place.line.waiting.delete(place)
     place.operations = []
     for (const resume of place.waiters.splice(0)) resume(isDue)
   }

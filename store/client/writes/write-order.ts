@@ -86,8 +86,8 @@ export class WriteOrder {
   readonly #surplus = new Set<Turn>()
   /** By the start of their ranges, the number of unsettled clears. */
   readonly #equalClears = new Map<string, number>()
-  /** The writes that a command could overtake. They move to `#byTag` only when a command needs them. */
-  readonly #slow = new Set<Turn>()
+  /** The unfinished writes since the last command, which moves them to `#byTag`. Undefined before the first command. */
+  #unlisted: Set<Turn> | undefined
   readonly #byTag = new Map<string, Set<Turn>>()
   /** Writes whose successors have yet to be told that they have finished. A long queue must not become a recursion. */
   readonly #finished = new Fifo<Turn>()
@@ -102,7 +102,8 @@ export class WriteOrder {
 
   /** True if no write is in the order. For tests. */
   get isEmpty(): boolean {
-    return this.#latest.size + this.#clears.size + this.#slow.size + this.#byTag.size + this.#held.size === 0
+    const unlisted = this.#unlisted?.size ?? 0
+    return this.#latest.size + this.#clears.size + unlisted + this.#byTag.size + this.#held.size === 0
   }
 
   /** Submits calls with the same deadline: each write when it is its turn, and all others now. */
@@ -120,10 +121,6 @@ export class WriteOrder {
     }
     const ready = areReady ? calls : calls.filter(({ turn, state }) => turn?.hold === undefined && state !== 'settled')
     if (ready.length > 0) this.#host.submit(ready)
-    // Commands whose tags differ run side by side, even if they have the same `{tag}`.
-    for (const call of calls)
-      if (call.turn !== undefined && (call.payload.kind === 'run' || !this.#host.isUnderway(call)))
-        this.#slow.add(call.turn)
   }
 
   /** Must be called when a call has settled. */
@@ -166,7 +163,7 @@ export class WriteOrder {
     if (this.#held.isFull) throw overloaded()
     const turn = new WriteTurn<Call>(undefined, deadlineMs <= this.#limits.deadlineMs)
     enter(turn)
-    this.#slow.add(turn)
+    this.#unlisted?.add(turn)
     let failure: unknown
     try {
       return await write(turn.blockers === 0 ? this.#clock.now() : await this.#held.wait(turn, options, signal))
@@ -195,6 +192,7 @@ export class WriteOrder {
       this.#enterKeys(turn, [payload.tag])
       if (!payload.command.startsWith(BUILT_IN)) this.#enterTag(turn, payload.tag)
     }
+    this.#unlisted?.add(turn)
     return turn
   }
 
@@ -241,15 +239,12 @@ export class WriteOrder {
     const routing = routingKey(tag)
     for (const [clear, { range }] of this.#clears)
       if (isWithin(tag, range) || sameKey(tagOfRange(range) ?? null, routing)) this.#link(clear, turn)
-    // A large command can overtake even the writes that are underway.
-    if (!turn.call!.isSmall)
-      for (const { key, item } of this.#latest.slots())
-        if (item !== turn && sameKey(routingKey(key), routing)) this.#link(item, turn)
-    for (const slow of this.#slow) {
-      slow.tags = [...new Set(slow.slots.map(({ key }) => keyText(routingKey(key))))]
-      for (const name of slow.tags) this.#byTag.set(name, (this.#byTag.get(name) ?? new Set<Turn>()).add(slow))
+    this.#unlisted ??= new Set(this.#latest.slots().flatMap(({ item }) => (item === turn ? [] : item)))
+    for (const write of this.#unlisted) {
+      write.tags = [...new Set(write.slots.map(({ key }) => keyText(routingKey(key))))]
+      for (const name of write.tags) this.#byTag.set(name, (this.#byTag.get(name) ?? new Set<Turn>()).add(write))
     }
-    if (this.#slow.size > 0) this.#slow.clear()
+    if (this.#unlisted.size > 0) this.#unlisted.clear()
     const name = keyText(routing)
     for (const earlier of this.#byTag.get(name) ?? []) this.#link(earlier, turn)
     this.#byTag.delete(name)
@@ -298,7 +293,7 @@ export class WriteOrder {
     turn.followed = undefined
     for (const slot of turn.slots) if (slot.item === turn) this.#latest.delete(slot)
     if (this.#clears.size > 0 && this.#clears.delete(turn) && !this.#limited.delete(turn)) this.#surplus.delete(turn)
-    if (this.#slow.size > 0) this.#slow.delete(turn)
+    this.#unlisted?.delete(turn)
     if (turn.tags === undefined) return
     for (const name of turn.tags) {
       const turns = this.#byTag.get(name)

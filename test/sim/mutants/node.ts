@@ -189,8 +189,8 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     name: 'a large command can overtake a load',
     rule: 'S9',
     file: 'store/client/writes/write-order.ts',
-    find: 'if (!turn.call!.isSmall)',
-    replace: 'if (false)',
+    find: '(item === turn ? [] : item)',
+    replace: '(item ? [] : item)',
     test: 'test/unit/store/client/writes/loads.test.ts'
   },
   {

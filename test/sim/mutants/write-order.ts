@@ -28,7 +28,14 @@ export const WRITE_ORDER_MUTANTS: readonly Mutant[] = [
   mutant('a write that waited too long for a lock loses its place', NODE, "code === 'NOT_READY' ||", ''),
   mutant('a write with an old base takes no place', NODE, 'this.delayed(request)', 'void 0', PLACES),
   mutant('writes are resent in any order', 'store/client/calls/attempts.ts', '&& wouldOvertake(call, to)', '&& false'),
-  mutant('a command overtakes an increment in its tag', CLIENT, "call.payload.kind === 'run' ||", ''),
+  mutant(
+    'a command overtakes the writes in its tag',
+    CLIENT,
+    '?? []) this.#link(earlier, turn)',
+    '?? []) void earlier'
+  ),
+  mutant('a write overtakes one whose resend is late', NODE, 'this.#resume(waiting, false)', 'void waiting', PLACES),
+  mutant('a relay reorders writes', 'store/node/client-relay.ts', 'isOrdered(request) ?', 'false ?', WAITS),
   mutant('a command overtakes a clear of its tag', CLIENT, '|| sameKey(tagOfRange(range) ?? null, routing)', ''),
   mutant(
     'clears with limits run side by side',

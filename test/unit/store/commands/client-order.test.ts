@@ -84,7 +84,10 @@ test('a write with an old base keeps a place, but not for long if its client giv
   await clock.advance(999)
   expect(events).toEqual([])
   await clock.advance(1)
-  expect([events, order.isEmpty]).toEqual([['logged 2'], true])
+  // The client may only be short of slots, so it decides whether the next write goes first.
+  expect(events).toEqual(['sent back 2'])
+  arrive(write(2, 'k'))
+  expect([events, order.isEmpty]).toEqual([['sent back 2', 'logged 2'], true])
 })
 
 test.each(['CONDITION_FAILED', 'NOT_LEADER', 'STORE_ABORTED'] as const)('%s ends a place at once', code => {

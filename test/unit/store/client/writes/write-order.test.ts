@@ -179,6 +179,25 @@ describe('while an earlier write is pending', () => {
     )
   })
 
+  test.each(['before', 'after'])('a command sent %s a write of its tag is refused waits for the resend', async when => {
+    const fixture = await withBase()
+    const db = fixture.client
+    watch(db.put('{k}1', ''))
+    const first = await fixture.one('write')
+    if (when === 'after') fixture.refuse(first, 'NOT_READY')
+    watch(db.run('any', null, { tag: 'k' }))
+    if (when === 'before') {
+      const [command] = await fixture.take()
+      fixture.refuse(first, 'NOT_READY')
+      fixture.refuse(command!, 'NOT_LEADER')
+    }
+    expect(kindsOf(await fixture.take())).toEqual([])
+    await fixture.clock.advance(50)
+    const sent = await fixture.take()
+    fixture.answer(sent[0]!, written(11))
+    expect(kindsOf([...sent, ...(await fixture.take())])).toEqual(['write', 'run'])
+  })
+
   test('the writes that wait for a resend do not keep it from getting a slot', async () => {
     const fixture = await Fixture.open(undefined, { operationsInFlightMax: 2 })
     const db = fixture.client
