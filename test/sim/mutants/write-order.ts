@@ -4,6 +4,7 @@ import type { Mutant } from './mutant.ts'
 const MODEL = 'test/sim/store/write-order.test.ts'
 const WAITS = 'test/sim/store/write-waits.test.ts'
 const PLACES = 'test/unit/store/commands/client-order.test.ts'
+const TURNS = 'test/unit/store/client/writes/write-order.test.ts'
 const NODE = 'store/commands/client-order.ts'
 const CLIENT = 'store/client/writes/write-order.ts'
 const CLEAR = 'store/client/ranges/clear.ts'
@@ -44,7 +45,7 @@ export const WRITE_ORDER_MUTANTS: readonly Mutant[] = [
     '[] as Turn[]'
   ),
   mutant('a clear deletes the keys of later writes', CLEAR, 'this.#claimed.size === 0 ?', 'true ?', WAITS),
-  mutant('a write overtakes a deletion in flight', CLEAR, 'await this.#sent.get(partition)?.write', 'void 0', WAITS),
+  mutant('a write overtakes a deletion in flight', CLEAR, 'await this.#sent.get(partition)?.write', 'void 0', TURNS),
   mutant(
     'a write overtakes a clear that takes no claims',
     CLIENT,

@@ -4,7 +4,7 @@ import { SeededRandom } from '../../../../../membership/environment/seeded-rando
 import { INTERNALS } from '../../../../../store/client/internals.ts'
 import type { Client, Commands } from '../../../../../store/index.ts'
 import { startTestCluster, type TestCluster } from '../../../../../store/testing/index.ts'
-import { FakeCluster, Fixture, type Sent, values, watch, withBase, write, written } from '../fixture.ts'
+import { bytes, FakeCluster, Fixture, type Sent, values, watch, withBase, write, written } from '../fixture.ts'
 
 const put = (key: string, value: string): { type: 'put'; key: string; value: string } => ({ type: 'put', key, value })
 
@@ -217,6 +217,18 @@ describe('while an earlier write is pending', () => {
     expect(seen).toEqual(['', 'first', ...keys.map(() => 'second')])
     expect(writes.filter(({ state }) => state !== 'done')).toEqual([])
     db.checkInvariants()
+  })
+
+  test('a write waits while a clear is deleting its key', async () => {
+    const fixture = await withBase()
+    watch(fixture.client.clear({ prefix: '{k}' }))
+    const page = { logIndexes: [10], count: 1, bytes: bytes('{k}1'), lengths: [4], next: null }
+    fixture.answer((await fixture.take())[0]!, { kind: 'page', page })
+    const deletion = await fixture.one('write')
+    watch(fixture.client.put('{k}1', 'later'))
+    expect(await fixture.take()).toEqual([])
+    fixture.answer(deletion, written(11))
+    expect(valuesOf(await fixture.take())).toEqual(['later'])
   })
 
   test("a key that is too long for the nodes' engine fails its own write, and not a clear", async () => {
