@@ -64,12 +64,19 @@ interface QueueNames {
   readonly listed: readonly string[]
 }
 
-const keyName = (key: Uint8Array): string => `k${keyText(key)}`
-const tagName = (key: Uint8Array): string => `t${keyText(routingKey(key))}`
+/** The text of a key has only characters below U+0100. */
+const tagName = (key: Uint8Array): string => `\u0100${keyText(routingKey(key))}`
+const isUserCommand = (request: OrderedRequest): boolean =>
+  'command' in request && !request.command.startsWith(BUILT_IN)
 
 function awaitedBy(request: OrderedRequest): string[] {
-  if ('operations' in request) return request.operations.map(({ key }) => keyName(key))
-  return [request.command.startsWith(BUILT_IN) ? keyName(request.tag) : tagName(request.tag)]
+  if ('operations' in request) return request.operations.map(({ key }) => keyText(key))
+  return [isUserCommand(request) ? tagName(request.tag) : keyText(request.tag)]
+}
+
+function withTags(names: readonly string[], request: OrderedRequest): string[] {
+  const keys = 'operations' in request ? request.operations.map(({ key }) => key) : [request.tag]
+  return names.concat(keys.map(tagName))
 }
 
 const isFirst = ({ queues }: Line, number: number, awaited: readonly string[]): boolean =>
@@ -85,12 +92,15 @@ function operationsBehind({ line, names }: Place): Operation[] {
 
 export class ClientOrder {
   readonly #timers: TimerSet
+  readonly #hasUserCommands: boolean
   readonly #lines = new Map<string, Line>()
   /** The places that have moved to the front of a queue. */
   readonly #advanced = new Fifo<Place>()
   #isStopped = false
 
-  constructor(clock: Pick<Clock, 'setTimer'>) {
+  /** @param hasUserCommands without them, places need not be listed by tag, which would double their cost */
+  constructor(clock: Pick<Clock, 'setTimer'>, hasUserCommands = true) {
+    this.#hasUserCommands = hasUserCommands
     this.#timers = new TimerSet(clock)
   }
 
@@ -164,22 +174,21 @@ export class ClientOrder {
     const { client, number } = request.id
     const line: Line = this.#lines.get(client) ?? { client, places: new Map(), waiting: new Set(), queues: new Map() }
     const awaited = awaitedBy(request)
-    const keys = 'operations' in request ? request.operations.map(({ key }) => key) : [request.tag]
-    const listed = [...new Set([...awaited, ...keys.map(tagName)])]
+    const listed = this.#hasUserCommands ? withTags(awaited, request) : awaited
     const place: Place = {
       line,
       number,
-      names: { awaited, listed },
+      names: { awaited, listed: listed.length > 1 ? [...new Set(listed)] : listed },
       waiters: [],
       operations: [],
       cancelTimer: undefined
     }
     this.#lines.set(client, line)
     line.places.set(number, place)
-    for (const name of listed) {
-      const queue = line.queues.get(name) ?? []
-      queue.splice(queue.findLastIndex(earlier => earlier.number < number) + 1, 0, place)
-      line.queues.set(name, queue)
+    for (const name of place.names.listed) {
+      const queue = line.queues.get(name)
+      if (queue === undefined) line.queues.set(name, [place])
+      else queue.splice(queue.findLastIndex(earlier => earlier.number < number) + 1, 0, place)
     }
     return place
   }
@@ -191,10 +200,10 @@ export class ClientOrder {
     if (line.places.size === 0) this.#lines.delete(line.client)
     for (const name of place.names.listed) {
       const queue = line.queues.get(name)!
+      if (queue.length === 1 && line.queues.delete(name)) continue
       const index = queue.indexOf(place)
       queue.splice(index, 1)
-      if (queue.length === 0) line.queues.delete(name)
-      if (index > 0 || (queue[0]?.waiters.length ?? 0) === 0) continue
+      if (index > 0 || queue[0]!.waiters.length === 0) continue
       // A response is one of a replica's effects, and the replica must not get its next input before all of them.
       if (this.#advanced.size === 0) inMicrotask(() => this.#resumeAdvanced())
       this.#advanced.push(queue[0]!)
