@@ -49,7 +49,8 @@ export async function copyExamples(project: string): Promise<void> {
   await writeFile(join(project, 'loader.mjs'), LOADER)
   await mkdir(join(project, 'node_modules'))
   await symlink(resolve('.'), join(project, 'node_modules/coterie'))
-  for (const name of ['abstract-level', 'memory-level'])
+  // `rocksdb` is optional, and its link may dangle.
+  for (const name of ['abstract-level', 'memory-level', 'rocksdb'])
     await symlink(resolve('node_modules', name), join(project, 'node_modules', name))
 }
 

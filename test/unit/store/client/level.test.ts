@@ -90,7 +90,7 @@ test.each(['', '/named'])('the location ADDRESS%s follows the last of overlappin
   expect([db.status, db.view]).toEqual(['closed', undefined])
 })
 
-test("a subclass keeps its own location", async () => {
+test('a subclass keeps its own location', async () => {
   class Located extends CoterieLevel {}
   Object.defineProperty(Located.prototype, 'location', { get: () => 'its own' })
   const db = new Located(node.address)
