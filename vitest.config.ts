@@ -49,6 +49,8 @@ export default defineConfig(({ mode }) => ({
     // Reloading the modules takes as long as most test files do, so only the long run, with fewer and heavier files,
     // isolates them.
     isolate: mode === 'long' || mode === 'extended',
+    // Without isolation, a spy on a prototype would outlive its file.
+    restoreMocks: true,
     sequence: { sequencer: WaitingFirst }
   }
 }))

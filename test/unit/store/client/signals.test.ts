@@ -6,7 +6,7 @@
  * class are rejected; a callback that throws blocks the others.
  */
 import { getEventListeners } from 'node:events'
-import { afterAll, afterEach, expect, test, vi } from 'vitest'
+import { beforeEach, expect, type MockInstance, test, vi } from 'vitest'
 import { whenAborted } from '../../../../membership/base/when-aborted.ts'
 import { PendingCalls } from '../../../../membership/pending-calls.ts'
 import { ViewFeed } from '../../../../membership/view-feed.ts'
@@ -15,12 +15,9 @@ import { Fixture, watch } from './fixture.ts'
 
 const MANY = 50
 
-const warned = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
-afterEach(() => {
-  warned.mockClear()
-})
-afterAll(() => {
-  warned.mockRestore()
+let warned: MockInstance
+beforeEach(() => {
+  warned = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
 })
 
 const count = (signal: AbortSignal): number => getEventListeners(signal, 'abort').length
