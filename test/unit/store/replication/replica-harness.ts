@@ -134,6 +134,8 @@ export class ReplicaNet {
   readonly exhaustedEpochs: number[] = []
   /** The stores whose disks are nearly full. */
   readonly full = new Set<string>()
+  /** Whether replicas count as small enough to be pushed. */
+  pushes = false
   /** The stores that want other replicas first. */
   readonly deferring = new Set<string>()
   /** How long each store wants its senders to wait before a chunk. */
@@ -253,6 +255,7 @@ export class ReplicaNet {
   #replica(name: string, { state, logs }: Disk, logMemory: LogMemory): Replica {
     const transfers = {
       isPaused: () => false,
+      mayPush: () => this.pushes,
       acquire: () => true,
       release: () => {},
       ready: () => true,
@@ -370,6 +373,8 @@ export class ReplicaNet {
       case 'needsEpoch':
         this.exhaustedEpochs.push(effect.after)
         return
+      case 'logged':
+        return // Only a node's order of requests needs it.
       case 'wake':
         return // Ticks come every 50 ms here.
       case 'count':
