@@ -133,7 +133,7 @@ test.each([-1, 10])('a clear with limit %i that is stuck on one partition does n
     expect(partitionOf(healthy, PARTITIONS)).not.toBe(partitionOf(lost, PARTITIONS))
     const stuck = [db.put(lost, ''), db.clear({ limit })].map(write => write.catch((error: unknown) => error))
     await db.put(healthy, 'new', { deadlineMs: 1000 })
-    expect(await Promise.all(stuck)).toMatchObject([{ definite: true }, { definite: true }])
+    expect(await Promise.all(stuck)).toMatchObject([{ code: 'STORE_DEADLINE_EXCEEDED' }, { definite: true }])
     expect(await db.get(healthy)).toBe('new')
   })
 )

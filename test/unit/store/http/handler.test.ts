@@ -111,8 +111,9 @@ describe('probes and reports', () => {
       { log: silentLog }
     )
     const at = (to: CoterieNode, path: string, body?: string): Promise<Reply> =>
-      call(body === undefined ? 'GET' : 'PUT', path, {}, body, Number(to.address.split(':')[1]))
-    for (let key = 0; key < 16; key++) await at(first, `/kv/${key}`, 'x'.repeat(10_000))
+      call(body === undefined ? 'GET' : 'PUT', path, write, body, Number(to.address.split(':')[1]))
+    for (let key = 0; key < 16; key++)
+      expect((await at(first, `/kv/${key}`, 'x'.repeat(10_000))).status).toBeLessThan(300)
     const second = await startNode({ directory: join(directory, 'second'), seeds: [first.address] }, { log: silentLog })
     try {
       expect([(await at(first, '/readyz')).status, (await at(second, '/readyz')).status]).toEqual([200, 503])
