@@ -6,7 +6,7 @@
 export const LONG_FILES = [
   'test/{bad-input,examples,page,process}/**/*',
   'test/docs/{reference,runbook,samples}',
-  'test/sim/membership/{bootstrap,centralized,confirm,joins,loss,membership,outage,random-histories,restart,update}',
+  'test/sim/membership/{bootstrap,centralized,confirm,joins,loss,membership,outage,random-histories,restart,tree,update}',
   'test/sim/service/{handover,member-service,ownership,service}',
   'test/sim/store/{batches,blackout,determinism,disks,drain,force,gap,grace,list-append,locks,power,relay,restart}',
   'test/sim/store/{replica-count,scans,scrub,seeds,space,strangers,transactions,upgrade*,watches}',

@@ -14,8 +14,9 @@
  * Pure: time is an argument.
  */
 import type { Broadcaster } from '../dissemination/broadcaster.ts'
+import { rootVoteOf } from '../dissemination/tree.ts'
 import type { Address } from '../environment/environment.ts'
-import type { Cut, Member, MemberId, Update } from '../model/configuration.ts'
+import { type Cut, cutDigest, type Member, type MemberId, type Update } from '../model/configuration.ts'
 import type { MembershipTuning } from '../model/options.ts'
 import type { View } from '../model/view.ts'
 import {
@@ -59,6 +60,7 @@ export class Alerting {
   readonly #host: AlertingHost
   #view!: View
   #detector!: CutDetector
+  #broadcaster!: Broadcaster
   #own!: OwnAlerts
   #delay!: ProposalDelay
   /** The reports already counted. Gossip delivers each report several times. */
@@ -97,6 +99,7 @@ export class Alerting {
     const delayedAddresses: readonly Address[] = (this.#detector as CutDetector | undefined)?.delayedAddresses() ?? []
     this.#view = view
     this.#detector = new CutDetector(view.configuration, view.overlay, { ...this.#tuning, delayedAddresses })
+    this.#broadcaster = broadcaster
     this.#own = new OwnAlerts(this.#tuning, view, broadcaster)
     this.#delay = new ProposalDelay(this.#tuning, view.electorate.size, this.#changedAtMs)
     this.#heard = new ReportTable(view.overlay)
@@ -310,13 +313,20 @@ export class Alerting {
   /** Proposes the stable cut once its delay has passed. A sole voter first checks that joining voters are alive. */
   #proposeSettled(now: number): void {
     this.#delay.update(now, this.#detector.outline(now), this.#detector.latestArrivalMs)
-    if (now < this.#delay.endsAtMs && !this.#loneVoterProbe.isProbing) return
+    if (now < this.#delay.endsAtMs && !this.#loneVoterProbe.isProbing && !this.#agreesWithRoot(now)) return
     if (this.#delay.awaitsArrivals) this.#detector.giveUpArrivals()
     const cut = this.#detector.proposal(now)
     this.#propose(
       now,
       cut !== undefined && this.#view.electorate.size === 1 ? this.#loneVoterProbe.take(now, cut) : cut
     )
+  }
+
+  /** True if the root of the tree has already waited out the delay for this member's stable cut (rule M18). */
+  #agreesWithRoot(now: number): boolean {
+    const rootVote = rootVoteOf(this.#broadcaster)
+    const cut = rootVote === undefined ? undefined : this.#detector.proposal(now)
+    return cut !== undefined && cutDigest(cut) === rootVote
   }
 
   #propose(now: number, cut: Cut | undefined): void {

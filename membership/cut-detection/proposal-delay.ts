@@ -13,20 +13,32 @@ const JOIN_DELAY_WINDOWS_MAX = 20
 const QUIET_WINDOWS = 1
 /** The quiet period when alerts are gossiped and take several hops. */
 const QUIET_WINDOWS_GOSSIP = 2
+/**
+ * How long after the first report a cut of joins waits for further joiners, in batch windows. That is `factor` times
+ * the time that the first joiner took to become stable, beyond the window of its alerts, and at most `max`. A small
+ * cluster would otherwise decide faster than processes that start together can open their directories, so it waits at
+ * least `minDirect`.
+ */
+const GATHERING = Object.freeze({ factor: 8, max: 15, minDirect: 4 })
 
 /**
  * The paper (section 4.2) proposes a stable cut immediately. Here the cut waits until no tally has changed for one or
  * two batch windows, because a split vote costs more time than this delay.
  *
  * A cut with joins and no removals also waits for joiners that have some reports but are not stable yet (rule M6). On a
- * busy machine, the reports about one joiner can be seconds apart.
+ * busy machine, the reports about one joiner can be seconds apart, and other joiners may not have asked yet. So the
+ * more slowly the reports arrive, the longer such a cut waits for further joiners.
  */
 export class ProposalDelay {
   readonly #windowMs: number
   readonly #quietMs: number
+  readonly #gatherMsMin: number
   #changedAtMs: number
+  /** When a tally first changed in this configuration, or after a lull without a stable cut. */
+  #firstChangeMs: number | undefined
   #stableSinceMs: number | undefined
-  #windowsMax = DELAY_WINDOWS_MAX
+  /** True if the cut has joins and no removals. */
+  #isJoin = false
   /** Until when the cut waits for joiners that are not stable yet. */
   #arrivalsEndMs = -Infinity
 
@@ -34,10 +46,13 @@ export class ProposalDelay {
   constructor({ batchWindowMs, unicastMembersMax }: MembershipTuning, voterCount: number, changedAtMs: number) {
     this.#windowMs = batchWindowMs
     this.#quietMs = batchWindowMs * (voterCount > unicastMembersMax ? QUIET_WINDOWS_GOSSIP : QUIET_WINDOWS)
+    this.#gatherMsMin = voterCount > unicastMembersMax ? 0 : batchWindowMs * GATHERING.minDirect
     this.#changedAtMs = changedAtMs
   }
 
   tallyChanged(now: number): void {
+    const isAfterLull = this.#stableSinceMs === undefined && now - this.#changedAtMs > GATHERING.max * this.#windowMs
+    if (this.#firstChangeMs === undefined || isAfterLull) this.#firstChangeMs = now
     this.#changedAtMs = now
   }
 
@@ -51,9 +66,8 @@ export class ProposalDelay {
       return
     }
     this.#stableSinceMs ??= now
-    const isJoin = outline.joins && !outline.removals
-    this.#windowsMax = isJoin ? JOIN_DELAY_WINDOWS_MAX : DELAY_WINDOWS_MAX
-    this.#arrivalsEndMs = isJoin ? latestArrivalMs + this.#windowMs * JOIN_DELAY_WINDOWS_MAX : -Infinity
+    this.#isJoin = outline.joins && !outline.removals
+    this.#arrivalsEndMs = this.#isJoin ? latestArrivalMs + this.#windowMs * JOIN_DELAY_WINDOWS_MAX : -Infinity
   }
 
   /** True if the cut has waited for a joiner that is still not stable. */
@@ -64,7 +78,15 @@ export class ProposalDelay {
   /** When to propose the cut if nothing else changes. Infinity if there is no stable cut. */
   get endsAtMs(): number {
     if (this.#stableSinceMs === undefined) return Infinity
-    const settledMs = Math.max(this.#changedAtMs + this.#quietMs, this.#arrivalsEndMs)
-    return Math.min(settledMs, this.#stableSinceMs + this.#windowMs * this.#windowsMax)
+    const quietEndsMs = this.#changedAtMs + this.#quietMs
+    if (!this.#isJoin) return Math.min(quietEndsMs, this.#stableSinceMs + this.#windowMs * DELAY_WINDOWS_MAX)
+    const firstMs = this.#firstChangeMs ?? this.#stableSinceMs
+    const slowMs = GATHERING.factor * (this.#stableSinceMs - firstMs - this.#windowMs)
+    const gatheredMs = firstMs + Math.min(Math.max(this.#gatherMsMin, slowMs), GATHERING.max * this.#windowMs)
+    const streamEndsMs = this.#changedAtMs + (this.#changedAtMs - this.#stableSinceMs) / 2
+    return Math.min(
+      Math.max(quietEndsMs, gatheredMs, streamEndsMs, this.#arrivalsEndMs),
+      this.#stableSinceMs + this.#windowMs * JOIN_DELAY_WINDOWS_MAX
+    )
   }
 }

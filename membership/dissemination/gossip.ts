@@ -28,6 +28,7 @@ import {
   type SendToMembers
 } from './broadcaster.ts'
 import type { Cut, CutDigest, MemberId } from '../model/configuration.ts'
+import { TreeBroadcaster } from './tree.ts'
 import { VotersBroadcaster } from './voters-only.ts'
 import type { ConsensusEnvelope } from '../protocol/messages.ts'
 import type { MembershipTuning } from '../model/options.ts'
@@ -335,8 +336,9 @@ function isBroadcast({ message }: ConsensusEnvelope): boolean {
 }
 
 /**
- * The default broadcaster. It sends directly in clusters of up to `unicastMembersMax` members and gossips in larger
- * clusters. In a cluster with agents, it targets the voters.
+ * The default broadcaster. It sends directly in clusters of up to `unicastMembersMax` members. In larger clusters it
+ * gossips, except that joins travel along a spanning tree for as long as nothing fails. In a cluster with agents, it
+ * targets the voters.
  */
 export const gossip: BroadcasterFactory = (view: View, tuning: MembershipTuning, send) => {
   if (view.electorate.isPartial) {
@@ -349,5 +351,5 @@ export const gossip: BroadcasterFactory = (view: View, tuning: MembershipTuning,
   }
   return view.size <= tuning.unicastMembersMax
     ? new UnicastBroadcaster(view, send)
-    : new GossipBroadcaster(view, tuning.gossipWindowMs, send)
+    : new TreeBroadcaster(view, tuning, send, new GossipBroadcaster(view, tuning.gossipWindowMs, send))
 }

@@ -33,6 +33,8 @@ import { WIRE_VERSIONS } from '../base/versions.ts'
 const LEARNED_MAX = 64
 /** Maximum number of addresses contacted per attempt, in addition to the last member that responded. */
 const ASKED_MAX = 3
+/** The first seed gets this many attempts to itself, unless it turns out to be of no use. */
+const SOLE_ATTEMPTS = 3
 /** The retry delay multiplier while the cluster probably does not exist yet. */
 const SLOW_RETRY_FACTOR = 5
 /** Maximum number of addresses shared with another joiner. */
@@ -61,6 +63,8 @@ export class JoinProtocol {
   /** The last member that responded. Every attempt contacts it first. */
   #lastResponder: Address | undefined
   #attempt = 0
+  /** How many more attempts contact only one address. A response that names observers grants another. */
+  #soleAttempts = SOLE_ATTEMPTS
   #cursor = 0
   #nextMs: number
   /** True while the cluster probably does not exist yet. */
@@ -161,6 +165,7 @@ export class JoinProtocol {
 
   /** Called when a connection attempt fails. */
   failed(address: Address, reason: string | undefined): void {
+    this.#soleAttempts = 0
     // The process of another version may have been stopped. If not, `speaksOtherVersion` is called next.
     if (this.#unusable.get(address)?.isOtherVersion === true) this.#unusable.delete(address)
     if (reason !== undefined && this.#allAddresses.includes(address)) this.#connectErrors.set(address, reason)
@@ -265,6 +270,7 @@ export class JoinProtocol {
     peer: Peer,
     answer: Exclude<JoinResponse, { kind: 'snapshot' }>
   ): { error: MembershipError; spent: boolean } | undefined {
+    this.#soleAttempts = answer.kind === 'join-observers' && answer.observers.length > 0 ? 1 : 0
     switch (answer.kind) {
       case 'join-observers':
         this.#chosen ??= answer.position.clusterId
@@ -406,9 +412,16 @@ export class JoinProtocol {
     }
   }
 
-  /** The last member that responded, and a few other addresses, round-robin. */
+  /**
+   * The last member that responded, and a few other addresses, round-robin. While all goes well, one address is enough.
+   * Joiners then spread over the seeds, each of which accepts only one connection per turn of its event loop.
+   */
   #targets(): Address[] {
     const all = this.#allAddresses
+    if (this.#soleAttempts > 0 && all.length > 0 && !this.#isSlow) {
+      this.#soleAttempts--
+      return [this.#lastResponder ?? all[Math.floor(hashFraction(this.#self.id, 5n) * all.length)]!]
+    }
     const targets = new Set<Address>()
     if (this.#lastResponder !== undefined) targets.add(this.#lastResponder)
     for (let i = 0; i < Math.min(ASKED_MAX, all.length); i++) targets.add(all[this.#cursor++ % all.length]!)

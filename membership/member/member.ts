@@ -14,6 +14,7 @@ import { MetadataUpdates } from '../cut-detection/metadata-updates.ts'
 import type { DetectorFactory } from '../detection/detector.ts'
 import { Monitor, type EdgeCounts } from '../detection/monitor.ts'
 import type { Broadcaster, BroadcasterFactory } from '../dissemination/broadcaster.ts'
+import { rootVoteOf } from '../dissemination/tree.ts'
 import { agentsToNotify } from '../dissemination/voters-only.ts'
 import type { Address, LinkEvent } from '../environment/environment.ts'
 import { JoinHandler } from '../joining/join-handler.ts'
@@ -261,6 +262,8 @@ export class ActiveMember<State> {
       { configuration, self: self.id, tuning, out: this.#out },
       {
         send: (to, message) => {
+          // A retransmission to arbitrary voters would open connections, and hand the votes to gossip (rule M18).
+          if (message.kind === 'votes' && rootVoteOf(this.#broadcaster) !== undefined) return
           this.#out.send(this.#joinHandler.successors.addressOf(to), this.#envelope(message))
         },
         broadcast: message => {

@@ -96,7 +96,8 @@ export class MembershipCluster {
     address: string,
     options: Partial<MembershipOptions> = {},
     durable = false,
-    tampering: Tampering = {}
+    tampering: Tampering = {},
+    components: Pick<MembershipComponents<number>, 'broadcaster'> = {}
   ): Process {
     const host = this.simulation.host(address)
     const environment = host.running ? host.environment : host.restart()
@@ -120,6 +121,7 @@ export class MembershipCluster {
         },
         fold,
         ...this.#components,
+        ...components,
         ...(durable ? { storage: environment.storage('membership') } : {}),
         nextIncarnation: async () => {
           const next = this.#incarnations.get(store)! + 1

@@ -83,7 +83,9 @@ describe('seeds', () => {
     expect(joiner.membership.status).toBe('joining')
     await cluster.converge(4, 15_000)
     await cluster.simulation.settle(joiner.started)
-    expect(calls).toBe(3)
+    const callsUntilJoined = calls
+    await cluster.simulation.runFor(5000)
+    expect([calls, calls <= 4]).toEqual([callsUntilJoined, true])
     cluster.finish()
   })
 })
@@ -512,7 +514,9 @@ describe('known failures of the Java implementation', () => {
     for (const seed of seedsToRun(5)) {
       // Each joiner has ten observers, and one of them may be missing.
       const cluster = await formed(14, seed)
-      const deaf = cluster.processes.get(addressOf(3))!
+      // It is not the root of a tree in these epochs, which would delay the joins until it is removed (rule M18).
+      const { members } = cluster.live[0]!.membership.configuration
+      const deaf = cluster.processes.get(members.slice(8).find(({ address }) => address !== addressOf(0))!.address)!
       cluster.simulation.network.faults.setIngress(deaf.address, { blocked: true })
       for (const [index, epoch] of [
         [14, 3],

@@ -7,8 +7,11 @@
 import { expect, test } from 'vitest'
 import { addressOf, MembershipCluster } from './harness.ts'
 
-/** Lets processes join within 600 ms, while a message costs about `costMs`. Counts the view changes and the ballots. */
-async function join(seed: number, size: number, joiners: number, costMs: number): Promise<object> {
+/**
+ * Lets processes join within 600 ms, or in two waves `lagMs` apart, while a message costs about `costMs`. Counts the
+ * view changes and the ballots.
+ */
+async function join(seed: number, size: number, joiners: number, costMs: number, lagMs?: number): Promise<object> {
   const cluster = new MembershipCluster({ seed })
   const { simulation } = cluster
   const ballots = new Set<string>()
@@ -40,7 +43,7 @@ async function join(seed: number, size: number, joiners: number, costMs: number)
   isScarce = true
   for (let index = size; index < size + joiners; index++) {
     start(index)
-    await simulation.runFor(600 / joiners)
+    await simulation.runFor(lagMs === undefined ? 600 / joiners : index + 1 === size + joiners / 2 ? lagMs : 0)
   }
   await cluster.converge()
   cluster.finish()
@@ -53,4 +56,9 @@ test.each([
 ])('$joiners processes join $size starved members in one view change, without a ballot', async row => {
   for (const seed of [1, 2, 3])
     expect(await join(seed, row.size, row.joiners, row.costMs), `seed ${seed}`).toEqual({ viewChanges: 1, ballots: 0 })
+})
+
+test('two waves of joiners enter a starved cluster in one view change', async () => {
+  for (const seed of [1, 2, 3])
+    expect(await join(seed, 40, 10, 30, 1400), `seed ${seed}`).toEqual({ viewChanges: 1, ballots: 0 })
 })
