@@ -177,6 +177,8 @@ export interface Transport {
   queuedBytes(to: Address): number
   /** Opens a connection to an address if there is none. A link event reports the result. */
   connect(to: Address): void
+  /** @internal Says that these peers are about to connect, so messages between stores may briefly wait for that. */
+  expect?(from: readonly Address[]): void
   /**
    * Stops listening and closes every connection. Queued replies are delivered first, unless the peer takes too long to
    * read them. Other queued messages may be lost.

@@ -98,6 +98,8 @@ export interface ConnectionOwner extends FrameContext {
   onReplyDropped(connection: Connection, bytes: number): void
   /** Schedules a call of `flush` for the end of this event loop turn, unless one is already scheduled. */
   scheduleFlush(connection: Connection): void
+  /** Has `checkStall` called regularly, until `needsChecks` is false. */
+  scheduleChecks(connection: Connection): void
 }
 
 /** Why a connection closed. */
@@ -209,6 +211,7 @@ export class Connection {
     this.#accepted = accepted
     this.#frames = new FrameExchange(owner, {
       onFlushNeeded: () => owner.scheduleFlush(this),
+      onChecksNeeded: () => owner.scheduleChecks(this),
       onRecovered: () => owner.onRecovered(this),
       onViolation: reason => this.fail(reason)
     })
@@ -566,6 +569,10 @@ export class Connection {
     return (
       this.#state === 'open' && this.#socket !== undefined && this.#frames.checkStall(this.#socket, now, pingsWhenIdle)
     )
+  }
+
+  get needsChecks(): boolean {
+    return this.#state !== 'closed' && this.#frames.needsChecks
   }
 
   ticksUntilCheck(now: number, pingsWhenIdle: boolean): number {

@@ -262,6 +262,10 @@ export class WebSocketEndpoint implements WebSocketTransport {
     if (this.#state !== 'closed' && to !== this.#address) this.#peers.connect(to)
   }
 
+  expect(from: readonly Address[]): void {
+    if (this.#state !== 'closed') this.#peers.expect(from)
+  }
+
   #receive(channel: Channel, message: unknown, from: Remote): void {
     const receiver = this.#state === 'closed' ? undefined : this.#receivers.get(channel)
     if (receiver === undefined) return

@@ -6,7 +6,7 @@
  *
  * Owns the send queue, the unacknowledged frames and the incomplete received messages.
  */
-import type { Address } from '../../environment/environment.ts'
+import { type Address, CHANNELS } from '../../environment/environment.ts'
 import { FrameDecoder, FrameEncoder } from '../framing/frame-codec.ts'
 import { ACK_BYTES, ResendBuffer } from '../framing/resend-buffer.ts'
 import { SendQueue } from '../framing/send-queue.ts'
@@ -26,6 +26,12 @@ export const BYTES_PER_PING = 1024 * 1024
 /** A larger frame always awaits an ack, because it stays in memory until it has one. */
 const RESPONSE_BYTES_MAX = 4096
 
+/** @param values channel, message, channel, message and so on */
+function hasClientMessage(values: readonly unknown[]): boolean {
+  for (let index = 0; index < values.length; index += 2) if (values[index] === CHANNELS.client) return true
+  return false
+}
+
 /** The limits, clock and counters that all connections of a transport share. */
 export interface FrameContext {
   /** The address that this side listens on. */
@@ -41,6 +47,8 @@ export interface FrameContext {
 export interface FrameEvents {
   /** More messages are queued than the last `flush` could write, and it is time to try again. */
   onFlushNeeded(): void
+  /** `needsChecks` has become true. */
+  onChecksNeeded(): void
   /** The peer responds again after a stall. */
   onRecovered(): void
   /** The peer has violated the protocol. */
@@ -57,6 +65,10 @@ export class FrameExchange {
   readonly #awaited = new AwaitedAcks()
   readonly #stall: StallDetector
   #isStalled = false
+  /** Set while all frames that await an ack are lone: when the first was sent, by the stall clock. */
+  #loneSince: number | undefined
+  /** True if a request that cannot be lone has arrived since the last frame was sent. */
+  #isPeerWatching = false
   /** The bytes that the socket had to write at the last stall check. */
   #bufferedBytes = 0
   #bytesSincePing = 0
@@ -87,8 +99,12 @@ export class FrameExchange {
       const ackBytes = this.#resend.owesAck ? ACK_BYTES : 0
       const frame = this.#encoder.encode(contents.parts, contents.bytes, ackBytes)
       if (ackBytes > 0) this.#resend.writeAck(frame)
-      if (!this.#awaitsAck) this.#stall.progress(stallClock.now)
-      this.#awaited.sent(frame.length <= RESPONSE_BYTES_MAX)
+      const isSmall = frame.length <= RESPONSE_BYTES_MAX
+      const mayBeLone = isSmall && contents.parts.every(({ channel }) => channel !== CHANNELS.client)
+      this.#watch(stallClock.now, mayBeLone)
+      // The sender of a lone request would not notice that its response is held up.
+      this.#awaited.sent(mayBeLone || (isSmall && this.#isPeerWatching))
+      this.#isPeerWatching = false
       this.#resend.add(ackBytes > 0 ? frame.subarray(ackBytes) : frame)
       sent.count(contents.completed, frame.length)
       socket.send(frame, this.#flushRest)
@@ -101,6 +117,25 @@ export class FrameExchange {
         this.#events.onViolation('does not acknowledge the frames that it reads')
     }
     if (segmentBytes <= 0) this.#flushRest()
+  }
+
+  /**
+   * Starts the stall clock for a frame that is about to be sent, unless it is running or the frame is *lone*: a small
+   * frame of the protocols between members, which follows no unacknowledged frame of an earlier tick. If a lone frame
+   * is held up, its protocol retries, and the retry starts the clock.
+   */
+  #watch(now: number, mayBeLone: boolean): void {
+    if (this.#isWatched) return
+    if (!this.#awaitsAck) this.#loneSince = now
+    if (mayBeLone && this.#context.address !== undefined && now - this.#loneSince! < 1) return
+    this.#loneSince = undefined
+    this.#stall.progress(now)
+    this.#events.onChecksNeeded()
+  }
+
+  /** True while the stall clock is running. */
+  get #isWatched(): boolean {
+    return this.#loneSince === undefined && this.#awaitsAck
   }
 
   readonly #flushRest = (): void => {
@@ -136,6 +171,7 @@ export class FrameExchange {
   /** See `AwaitedAcks.acknowledged`. */
   onAcknowledged(): void {
     this.#awaited.acknowledged()
+    this.#isPeerWatching = false
   }
 
   onPong(payload: Buffer): void {
@@ -159,6 +195,7 @@ export class FrameExchange {
     if (frame.hasNewAck) this.#onAck()
     const { reassembled } = this.#decoder
     const values = this.#decoder.decode(frame.content, heapBytesMax, isMember)
+    if (!(awaitedAck && frame.hasNewAck)) this.#isPeerWatching ||= hasClientMessage(values)
     this.#hasCompleted ||= this.#decoder.reassembled > reassembled || this.#decoder.incompleteBytes === 0
     this.#context.received.count(values.length / 2, data.length)
     return values
@@ -199,14 +236,19 @@ export class FrameExchange {
     const { bufferedBytes } = socket
     if (bufferedBytes < this.#bufferedBytes) this.#stall.progress(now)
     this.#bufferedBytes = bufferedBytes
-    const state = this.#stall.check(now, this.#awaitsAck, pingsWhenIdle)
+    const state = this.#stall.check(now, this.#isWatched, pingsWhenIdle)
     if (state === 'ping') this.ping(socket)
     if (state === 'stalled') this.#isStalled = true
     return state === 'stalled'
   }
 
+  /** False if `checkStall` has nothing to do unless it pings when idle. */
+  get needsChecks(): boolean {
+    return this.#isWatched || this.#stall.isPingPending
+  }
+
   ticksUntilCheck(now: number, pingsWhenIdle: boolean): number {
-    return this.#stall.ticksUntilCheck(now, this.#awaitsAck, pingsWhenIdle)
+    return this.#stall.ticksUntilCheck(now, this.#isWatched, pingsWhenIdle)
   }
 
   /** The counts that this side reports when it moves the connection. */
@@ -224,6 +266,8 @@ export class FrameExchange {
   move(received: number, resentFrom: number): Uint8Array[] {
     const frames = this.#resend.move(received, resentFrom)
     this.#awaited.moved()
+    this.#loneSince = undefined
+    this.#events.onChecksNeeded()
     this.#isStalled = false
     this.#bufferedBytes = 0
     this.#stall.moved(this.#context.stallClock.now)

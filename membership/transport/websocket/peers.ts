@@ -57,6 +57,9 @@ const DIAL_SLOT_MS = 250
 /** Interval between retries of the TCP connection within one attempt. */
 const DIAL_RETRY_MS = 400
 
+/** How long the messages to an expected peer wait for it to connect. A peer of an earlier release may never do so. */
+export const EXPECT_MS = 2000
+
 /** Version mismatches are logged again after this time, and only so many within it. */
 const MISMATCH_LOG_INTERVAL_MS = 60_000
 const MISMATCHES_LOGGED_MAX = 16
@@ -91,10 +94,14 @@ export class Peers implements ConnectionOwner {
   readonly #connections = new Set<Connection>()
   /** Open connections of peers that do not listen. */
   readonly #clients = new Set<Connection>()
+  /** The connections that may stall. A member has many others, which are idle or carry only lone frames. */
+  readonly #checked = new Set<Connection>()
   #connectionIds = 0
   readonly #dials: DialPolicy
   /** The attempts that count against `dialsMax`, each with its timer of DIAL_SLOT_MS. */
   readonly #dialling = new Map<Connection, CancelTimer>()
+  /** The peers that are about to connect, each with its timer of EXPECT_MS. */
+  readonly #expected = new Map<Address, CancelTimer>()
   readonly #flushes = new FlushSchedule()
   readonly #migrations: Migrations
   #dialledSockets = 0
@@ -196,6 +203,24 @@ export class Peers implements ConnectionOwner {
     if (link === undefined || (link.open.length === 0 && link.dial === undefined)) this.#dial(to)
   }
 
+  /** See `Transport.expect`. */
+  expect(from: readonly Address[]): void {
+    for (const address of from) {
+      if (this.#links.get(address) !== undefined || this.#expected.has(address)) continue
+      const cancel = setIoTimeout(this.clock, EXPECT_MS, () => {
+        if (this.#stopExpecting(address) && !this.#closed && this.#links.get(address)?.waiting !== undefined)
+          this.#dial(address)
+      })
+      this.#expected.set(address, cancel)
+    }
+  }
+
+  /** Returns false if the peer was not expected. */
+  #stopExpecting(address: Address): boolean {
+    this.#expected.get(address)?.()
+    return this.#expected.delete(address)
+  }
+
   /** Number of open sockets that this side dialled. */
   get dialledSockets(): number {
     return this.#dialledSockets
@@ -249,7 +274,8 @@ export class Peers implements ConnectionOwner {
     const { now } = this.stallClock
     const pingsWhenIdle = this.#host.address() === undefined
     let ticksUntilCheck = PING_TICKS
-    for (const connection of this.#connections) {
+    for (const connection of this.#checked) if (!connection.needsChecks) this.#checked.delete(connection)
+    for (const connection of pingsWhenIdle ? this.#connections : this.#checked) {
       if (connection.checkStall(now, pingsWhenIdle)) this.#migrations.onStalled(connection)
       ticksUntilCheck = Math.min(ticksUntilCheck, connection.ticksUntilCheck(now, pingsWhenIdle))
     }
@@ -291,6 +317,7 @@ export class Peers implements ConnectionOwner {
   close(): void {
     this.#closed = true
     for (const connection of this.#connections) connection.terminate()
+    for (const address of this.#expected.keys()) this.#stopExpecting(address)
     this.#links.clear()
     this.#clients.clear()
   }
@@ -302,10 +329,14 @@ export class Peers implements ConnectionOwner {
   #queueFor(to: Address, channel: Channel): Connection | SendQueue | undefined {
     const urgent = channel === CHANNELS.membership
     if (this.#dials.isBackingOff(this.#settings.clock.now(), to, urgent)) return undefined
+    const isExpected = this.#expected.has(to)
+    if (urgent || (isExpected && channel === CHANNELS.client)) return this.#dial(to)
     const waiting = this.#links.get(to)?.waiting
-    if (waiting !== undefined && !urgent) return waiting
-    if (urgent || this.#dials.hasFreeSlot) return this.#dial(to)
-    this.#dials.enqueue(to, this.#host.address())
+    if (waiting !== undefined) return waiting
+    if (!isExpected) {
+      if (this.#dials.hasFreeSlot) return this.#dial(to)
+      this.#dials.enqueue(to, this.#host.address())
+    }
     return (this.#links.getOrCreate(to).waiting = new SendQueue(
       this.#settings.queueBytesMax,
       this.#settings.frameBytesMax
@@ -343,6 +374,7 @@ export class Peers implements ConnectionOwner {
       })
       return undefined
     }
+    this.#stopExpecting(to)
     const connection = this.#attempt(to, { dialled: to, key: this.#settings.random.id() })
     this.#migrations.add(connection)
     const link = this.#links.getOrCreate(to)
@@ -435,6 +467,7 @@ export class Peers implements ConnectionOwner {
     link.deferred?.terminate()
     link.deferred = undefined
     this.#dials.reached(link.address)
+    this.#stopExpecting(link.address)
     connection.addresses.add(link.address)
     if (link.waiting !== undefined) {
       link.waiting.drainInto(connection.queue)
@@ -556,6 +589,10 @@ export class Peers implements ConnectionOwner {
       ...(end.isDenied ? { isDenied: true } : {}),
       ...(connection.isToSelf ? { isSelf: true } : {})
     })
+  }
+
+  scheduleChecks(connection: Connection): void {
+    this.#checked.add(connection)
   }
 
   scheduleFlush(connection: Connection): void {

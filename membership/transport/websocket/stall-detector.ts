@@ -40,6 +40,10 @@ export class StallDetector {
     this.#sinceTicks = this.#receivedTicks = now
   }
 
+  get isPingPending(): boolean {
+    return this.#isPingPending
+  }
+
   /** Records that data arrived. */
   received(now: number): void {
     this.#receivedTicks = now

@@ -1,6 +1,6 @@
 /** A request and its response cause no ping, and one side always notices a frame that is held up. */
 import { expect, test } from 'vitest'
-import { CHANNELS } from '../../../../../membership/environment/environment.ts'
+import { type Channel, CHANNELS } from '../../../../../membership/environment/environment.ts'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import { encodeMessage } from '../../../../../membership/transport/framing/message-codec.ts'
 import type { ConnectionSocket } from '../../../../../membership/transport/websocket/connection-socket.ts'
@@ -14,16 +14,17 @@ class Side {
   pings = 0
   /** What this side has written and the peer has not read yet. */
   readonly inFlight: { readonly isFrame: boolean; readonly deliver: () => void }[] = []
+  readonly clock = { now: 0 }
   readonly frames = new FrameExchange(
     {
       address: 'host:1',
-      stallClock: { now: 0 } as StallClock,
+      stallClock: this.clock as StallClock,
       queueBytesMax: 1e6,
       frameBytesMax: 1e6,
       sent: new TrafficCounter(),
       received: new TrafficCounter()
     },
-    { onFlushNeeded() {}, onRecovered() {}, onViolation() {} }
+    { onFlushNeeded() {}, onChecksNeeded() {}, onRecovered() {}, onViolation() {} }
   )
   readonly socket = {
     bufferedBytes: 0,
@@ -40,8 +41,8 @@ class Side {
     }
   } as unknown as ConnectionSocket
 
-  send(bytes = 1): void {
-    this.frames.queue.push(CHANNELS.store, encodeMessage('x'.repeat(bytes)), 0)
+  send(bytes = 1, channel: Channel = CHANNELS.client): void {
+    this.frames.queue.push(channel, encodeMessage('x'.repeat(bytes)), 0)
     this.frames.flush(this.socket)
   }
 
@@ -51,7 +52,9 @@ class Side {
 
   /** Whether the connection stalls on this side if nothing more arrives. */
   stalls(): boolean {
-    return Array.from({ length: STALL_TICKS + 1 }, (_, now) => this.frames.checkStall(this.socket, now, false)).at(-1)!
+    const check = (_: unknown, ticks: number): boolean =>
+      this.frames.needsChecks && this.frames.checkStall(this.socket, this.clock.now + ticks, false)
+    return Array.from({ length: STALL_TICKS + 1 }, check).at(-1)!
   }
 }
 
@@ -84,4 +87,42 @@ test('after any history, a frame that is held up stalls the connection on one si
     const isHeld = sides.some(({ inFlight }) => inFlight.some(({ isFrame }) => isFrame))
     expect(!isHeld || sides.some(side => side.stalls()), `run ${run}`).toBe(true)
   }
+})
+
+test.each([CHANNELS.membership, CHANNELS.store, CHANNELS.bulk])('a lone frame on channel %i draws no ping', channel => {
+  const [a] = pair()
+  a.send(1, channel)
+  a.clock.now += 0.5
+  a.send(1, channel)
+  expect([a.stalls(), a.pings]).toEqual([false, 0])
+  a.send(5000, channel)
+  expect([a.stalls(), a.pings], 'a large frame is never lone').toEqual([true, 1])
+})
+
+test('after any history, a lone frame that is held up stalls the connection once it is retried', () => {
+  const random = new SeededRandom(2)
+  for (let run = 0; run < 3000; run++) {
+    const sides = pair()
+    for (let steps = random.below(24); steps > 0; steps--) {
+      const side = sides[random.below(2)]!
+      side.clock.now += random.next() / 2
+      if (random.chance(0.55)) side.deliver()
+      else if (random.chance(0.2)) side.frames.ping(side.socket)
+      else side.send(1, random.chance(0.1) ? CHANNELS.client : CHANNELS.store)
+    }
+    const retrying = sides[random.below(2)]!
+    for (let retry = 0; retry < 3; retry++) {
+      retrying.send(1, CHANNELS.store)
+      retrying.clock.now += 1.2
+    }
+    expect(retrying.stalls(), `run ${run}`).toBe(true)
+  }
+})
+
+test('a client message that follows a lone frame of the peer is watched by its sender', () => {
+  const [a, b] = pair()
+  a.send(1, CHANNELS.store)
+  a.deliver()
+  b.send(1, CHANNELS.client)
+  expect(b.stalls()).toBe(true)
 })

@@ -80,12 +80,12 @@ async function accepted(
   return { self, peer, first: await peer.socket(0) }
 }
 
-/** Opens a connection from the transport, and sends the message 0 on it. */
+/** Opens a connection from the transport, and sends the message 0 on it. On the client channel, no frame is lone. */
 async function dialled(
   options: WebSocketTransportOptions = {}
 ): Promise<{ self: Node; peer: ScriptedPeer; address: string; first: ScriptedSocket; key: string }> {
   const [self, { peer, address }] = [await node(options), await scriptedPeer()]
-  self.transport.send(address, CHANNELS.store, 0)
+  self.transport.send(address, CHANNELS.client, 0)
   const first = await peer.socket(0)
   first.sendHello({ address, run: RUN })
   await expectMessages(first, 0)
@@ -138,7 +138,7 @@ test('aborts an attempt when the old WebSocket recovers, and keeps using that We
   expect(second.hello!.received).toBe(0)
   first.pong()
   await until(() => second.closed)
-  self.transport.send(address, CHANNELS.store, 1)
+  self.transport.send(address, CHANNELS.client, 1)
   await expectMessages(first, 0, 1)
   expect(first.closed).toBe(false)
   expect(self.links).toEqual(['opened'])
@@ -166,7 +166,7 @@ test.each([
   await until(() => first.closed)
   expect(winner.closed).toBe(false)
   expect(loser.hello === undefined).toBe(wins)
-  self.transport.send(address, CHANNELS.store, 1)
+  self.transport.send(address, CHANNELS.client, 1)
   // If the transport's own attempt wins, the move precedes these messages.
   await until(() => winner.messages.slice(-2).join() === '0,1')
   expect(self.links).toEqual(['opened'])
@@ -174,7 +174,7 @@ test.each([
 
 test('adopts a delayed hello from an offer, and skips the original when it arrives', async () => {
   const [self, { peer, address }] = [await node(), await scriptedPeer()]
-  self.transport.send(address, CHANNELS.store, 0)
+  self.transport.send(address, CHANNELS.client, 0)
   const first = await peer.socket(0)
   const second = await peer.dial(self.port, { address, run: RUN, connection: first.hello!.connection, received: 0 })
   await peer.socket(1)
@@ -196,12 +196,12 @@ test('survives a closed WebSocket while the peer may have moved, and resends on 
   await peer.socket(1)
   first.end()
   await self.clock.advance(250)
-  self.transport.send(address, CHANNELS.store, 1)
+  self.transport.send(address, CHANNELS.client, 1)
   await self.clock.advance(250)
   second.move({ received: 1, from: 0 })
   second.send(7)
   await until(() => self.messages.length === 1)
-  self.transport.send(address, CHANNELS.store, 2)
+  self.transport.send(address, CHANNELS.client, 2)
   await until(() => second.messages.at(-1) === 2)
   expect(second.messages).toEqual([1, 2])
   expect(self.links).toEqual(['opened'])
@@ -234,7 +234,7 @@ test('closes a connection that fails just as the peer moves it, and reconnects f
   second.move({ received: 1, from: 0 })
   await until(() => self.links.length === 2 && second.closed)
   expect(self.links).toEqual(['opened', 'closed'])
-  self.transport.send(address, CHANNELS.store, 1)
+  self.transport.send(address, CHANNELS.client, 1)
   const third = await peer.socket(2)
   third.sendHello({ address, run: RUN })
   await expectMessages(third, 1)
@@ -248,7 +248,7 @@ test('closes a connection that fails just as its attempt succeeds, and reconnect
   second.sendHello({ address, run: RUN, received: 0 })
   await until(() => self.links.length === 2 && second.closed)
   expect(self.links).toEqual(['opened', 'closed'])
-  self.transport.send(address, CHANNELS.store, 1)
+  self.transport.send(address, CHANNELS.client, 1)
   const third = await peer.socket(2)
   third.sendHello({ address, run: RUN })
   await expectMessages(third, 1)
@@ -303,7 +303,7 @@ test("dials the peer's own address if an attempt reaches another process behind 
     await scriptedPeer(),
     await scriptedPeer()
   ]
-  self.transport.send(address, CHANNELS.store, 0)
+  self.transport.send(address, CHANNELS.client, 0)
   const first = await peer.socket(0)
   first.sendHello({ address: ownAddress, run: RUN })
   await expectMessages(first, 0)
@@ -315,7 +315,7 @@ test("dials the peer's own address if an attempt reaches another process behind 
   const third = await own.socket(0)
   third.sendHello({ address: ownAddress, run: RUN, received: 1 })
   await until(() => first.closed)
-  self.transport.send(ownAddress, CHANNELS.store, 1)
+  self.transport.send(ownAddress, CHANNELS.client, 1)
   await until(() => third.messages.at(-1) === 1)
   expect(self.links).toEqual(['opened', 'opened'])
 })
@@ -342,7 +342,7 @@ test('keeps the new connection of a restarted peer if a link listener reconnects
   const superfluous = await peer.socket(2)
   superfluous.sendHello(restarted)
   await until(() => superfluous.closed)
-  self.transport.send(address, CHANNELS.store, 1)
+  self.transport.send(address, CHANNELS.client, 1)
   await expectMessages(second, 1)
   expect(self.links).toEqual(['opened', 'closed', 'opened'])
 })
@@ -357,7 +357,7 @@ test('awaits an ack for a response if an offer has already acknowledged the requ
   await peer.dial(self.port, { address, run: RUN, connection: key, received: 1 })
   expect((await peer.socket(1)).hello!.received).toBe(1)
   // The peer now awaits nothing. It has switched to the second WebSocket, but its move is held up.
-  self.transport.send(address, CHANNELS.store, 1)
+  self.transport.send(address, CHANNELS.client, 1)
   await expectMessages(first, 0, 1)
   await self.clock.advance(STALL_MS)
   await until(() => first.pings === 1, 'the response is not watched')

@@ -114,8 +114,11 @@ describe('a stalled connection', () => {
     a.transport.send(b.address, CHANNELS.store, 0)
     await until(() => b.received.get(CHANNELS.store)!.length === 1)
     for (const relay of [a.relay, b.relay]) relay.hold()
-    for (let index = 1; index < 100; index++) a.transport.send(b.address, CHANNELS.store, index)
+    for (let index = 1; index < 99; index++) a.transport.send(b.address, CHANNELS.store, index)
     for (let index = 0; index < 100; index++) b.transport.send(a.address, CHANNELS.store, index)
+    // A small frame with only the messages of stores would be lone, and not start the stall clock.
+    a.transport.send(b.address, CHANNELS.client, 'not lone')
+    a.transport.send(b.address, CHANNELS.store, 99)
     await until(() => b.received.get(CHANNELS.store)!.length === 100 && a.received.get(CHANNELS.store)!.length === 100)
     // The late data of the old socket must not be delivered again.
     for (const relay of [a.relay, b.relay]) relay.release()
