@@ -15,6 +15,7 @@ import { nextOnGrid } from './hard-evidence.ts'
 import type { Mailbox } from '../protocol/effects.ts'
 import type { Address, LinkEvent } from '../environment/environment.ts'
 import { hashFraction } from '../model/hash.ts'
+import { ProbeClock } from './probe-clock.ts'
 import { Reachability } from './reachability.ts'
 import type { ProbeReply } from '../protocol/messages.ts'
 import type { ReportableFaults } from '../protocol/alerts.ts'
@@ -79,6 +80,8 @@ export class Monitor {
   readonly #factory: DetectorFactory
   readonly #out: Mailbox
   readonly #open: ReadonlySet<Address>
+  /** Arguments and `nextAtMs` are in the member's local time. All other times are by this clock. */
+  readonly #clock = new ProbeClock()
   #view!: View
   /** Invariant: the keys are exactly the subjects of this member in the current overlay. */
   #edges = new Map<MemberId, Edge>()
@@ -115,7 +118,8 @@ export class Monitor {
     })
   }
 
-  enter(now: number, view: View): void {
+  enter(localMs: number, view: View): void {
+    const now = this.#clock.read(localMs)
     this.#view = view
     this.#beatMs ??= now + hashFraction(view.self.id, 0n) * this.#tuning.probeIntervalMs
     const edges = new Map<MemberId, Edge>()
@@ -201,9 +205,14 @@ export class Monitor {
   }
 
   /** Sends the probes that are due. Returns false if no verdict can have changed. */
-  advance(now: number): boolean {
-    this.#now = now
-    if (!this.#isDirty && now < this.nextAtMs) return false
+  advance(localMs: number): boolean {
+    const now = (this.#now = this.#clock.read(localMs))
+    const isDue = this.#isDirty || localMs >= this.#clock.localTimeOf(this.#dueMs)
+    if (isDue) this.#poll(now)
+    return isDue
+  }
+
+  #poll(now: number): void {
     this.#isDirty = false
     this.#pollAtMs = Infinity
     const { counters } = this.#out
@@ -229,16 +238,24 @@ export class Monitor {
       this.#probe(subject, sequence)
     }
     this.#wakeAtMs = this.#unanswered.size > 0 ? now + WAKE_INTERVAL_MAX_MS : Infinity
-    this.#reachability.advance(now, this.failing())
-    return true
+    const failing = this.failing()
+    this.#reachability.advance(now, failing)
+    // Where every member probes all others, the probes are too few to matter.
+    const isLarge = this.#edges.size < this.#view.size - 1
+    this.#clock.pace(counters.lateMs, isLarge && failing === 0 && this.#unanswered.size === 0)
   }
 
   get nextAtMs(): number {
+    return this.#clock.localTimeOf(this.#dueMs)
+  }
+
+  get #dueMs(): number {
     return Math.min(this.#wakeAtMs, this.#pollAtMs, this.#contact.nextAtMs, this.#reachability.nextAtMs)
   }
 
   /** Records that a valid message arrived from a member. */
-  heard(now: number, id: MemberId): void {
+  heard(localMs: number, id: MemberId): void {
+    const now = this.#clock.read(localMs)
     this.#reachability.heard(now, id)
   }
 
@@ -246,7 +263,8 @@ export class Monitor {
    * Handles a probe from another member. In a small cluster, where all members probe each other, this member sends its
    * own probes now if they are due soon. The processes then wake together, once for all probes and responses.
    */
-  probed(now: number, id: MemberId): void {
+  probed(localMs: number, id: MemberId): void {
+    const now = this.#clock.read(localMs)
     const { probeIntervalMs } = this.#tuning
     if (
       !this.#edges.has(id) ||
@@ -259,7 +277,8 @@ export class Monitor {
     this.#isDirty = true
   }
 
-  replied(now: number, reply: ProbeReply): void {
+  replied(localMs: number, reply: ProbeReply): void {
+    const now = this.#clock.read(localMs)
     const { configuration } = this.#view
     // A joining process has no position yet. A process of another cluster never counts, whatever its ID.
     const sameCluster =
@@ -297,7 +316,8 @@ export class Monitor {
     }
   }
 
-  link(now: number, event: LinkEvent): void {
+  link(localMs: number, event: LinkEvent): void {
+    const now = this.#clock.read(localMs)
     const subject = this.#view.memberAt(event.address)
     const edge = subject === undefined ? undefined : this.#edges.get(subject.id)
     if (edge === undefined) return
@@ -318,7 +338,8 @@ export class Monitor {
    * The faulty subjects that may be reported now. May send probes to confirm contact with a majority first; call again
    * after `advance`.
    */
-  reportableFaults(now: number): ReportableFaults {
+  reportableFaults(localMs: number): ReportableFaults {
+    const now = this.#clock.read(localMs)
     const proven: MemberId[] = []
     const silent: MemberId[] = []
     for (const [id, { detector, faultyAtMs, graceUntilMs }] of this.#edges) {
@@ -357,7 +378,8 @@ export class Monitor {
    * its detector and is reported again immediately, so that reports from observers that noticed the failure at
    * different times add up. Any other subject gets a new detector.
    */
-  resetDetector(now: number, id: MemberId): void {
+  resetDetector(localMs: number, id: MemberId): void {
+    const now = this.#clock.read(localMs)
     const edge = this.#edges.get(id)
     this.#isDirty = true
     if (edge === undefined || edge.detector.faulty) return

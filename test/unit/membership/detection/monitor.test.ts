@@ -29,6 +29,8 @@ class Fixture {
   readonly probes: { readonly atMs: number; readonly to: string }[] = []
   /** The process that responds to probes for each member. */
   answerer: (member: Member) => Member = member => member
+  /** The member that does not respond. */
+  silent: string | undefined
   readonly #view: View
   readonly #out = new MembershipEffectQueue<undefined>()
   #now = 0
@@ -55,6 +57,14 @@ class Fixture {
     this.#now = endMs
   }
 
+  /** Runs until a time, while the process's timers lose `lostMs` in every 100 ms. */
+  starveTo(endMs: number, lostMs: number): void {
+    while (this.#now < endMs) {
+      this.#out.counters.lateMs += lostMs
+      this.runTo(this.#now + 100)
+    }
+  }
+
   link(kind: 'closed' | 'opened', { address }: Member): void {
     this.monitor.link(this.#now, { kind, address })
     this.#advance()
@@ -71,6 +81,7 @@ class Fixture {
     const answeredMs = this.#now + 1
     for (const { to } of probes) this.probes.push({ atMs: this.#now, to })
     for (const { to, sequence } of probes) {
+      if (to === this.silent) continue
       const member = this.answerer(this.#view.member(to)!)
       const {
         configuration: { clusterName },
@@ -182,4 +193,43 @@ describe.each([
     expect(proven(20 * probeIntervalMs, member => (answers++ % 2 === 0 ? stranger(member) : member))).toEqual([])
     expect(answers).toBeGreaterThan(20)
   })
+})
+
+describe('a starved member (rule M10)', () => {
+  /** The rounds of probes from 4 to 44 s. */
+  function rounds(size: number, starve: (fixture: Fixture) => void): number {
+    const fixture = new Fixture(phiAccrual(), true, size)
+    starve(fixture)
+    fixture.runTo(44_000)
+    const { to } = fixture.probes[0]!
+    return fixture.probes.filter(probe => probe.to === to && probe.atMs >= 4000).length
+  }
+
+  test('probes a quarter as often in a large cluster, and as usual in a small one', () => {
+    expect(rounds(30, fixture => fixture.starveTo(44_000, 30))).toBeOneOf([10, 11])
+    expect(rounds(5, fixture => fixture.starveTo(44_000, 30))).toBe(40)
+  })
+
+  test('probes as usual after a single pause, and once the overload is over', () => {
+    expect(rounds(30, fixture => [fixture.runTo(9000), fixture.starveTo(9100, 5000)])).toBe(40)
+    expect(rounds(30, fixture => fixture.starveTo(8000, 30))).toBeOneOf([35, 36, 37])
+  })
+
+  test.each([0, 700, 1900, 3300])(
+    'finds a subject that falls silent at %i ms less than four intervals later',
+    offsetMs => {
+      const [idleMs, starvedMs] = [0, 30].map(lostMs => {
+        const fixture = new Fixture(windowedPing, true, 30)
+        const startMs = 20_000 + offsetMs
+        fixture.starveTo(startMs, lostMs)
+        const { to } = fixture.probes[0]!
+        fixture.silent = to
+        let nowMs = startMs
+        while (fixture.monitor.faulty().length === 0 && nowMs < 60_000) fixture.starveTo((nowMs += 100), lostMs)
+        expect(fixture.monitor.faulty()).toEqual([to])
+        return nowMs - startMs
+      })
+      expect(starvedMs).toBeLessThan(idleMs! + 4 * probeIntervalMs)
+    }
+  )
 })
