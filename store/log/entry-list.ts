@@ -52,7 +52,8 @@ export class EntryList {
   #total = 0
 
   constructor(before: number) {
-    this.#before = this.#last = before
+    // V8 may hold a whole number as a double. One such index would spread to all replicas, and deoptimize their code.
+    this.#before = this.#last = Math.trunc(before)
   }
 
   /** The list holds the entries after this index. */

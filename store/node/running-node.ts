@@ -181,7 +181,10 @@ export class RunningNode {
       MemberTags.of(this.membership).setLater(RECORDED_LEVEL_TAG, String(level))
     })
     this.membership = this.#createMembership()
-    this.placement = new PlacementTracker({ clock, self, host }, options.replication.rereplicateAfterMs)
+    this.placement = new PlacementTracker(
+      { clock, transport: environment.transport, self, host },
+      options.replication.rereplicateAfterMs
+    )
     this.clients = this.#createClientHandler()
     const { membership } = this
     // A node that waits for its quorum accepts `force`, so it must refuse revoked tokens before it has a view.

@@ -54,6 +54,8 @@ const BUSY_PER_SECOND = 1000
 const PEERS_ASKED = 4
 /** The longest pause between two requests for the peers' delay, while they are about as slow as this process. */
 const ASK_PAUSE_MS_MAX = 30_000
+/** For this long, a view change explains a delay. */
+const VIEW_CHANGE_MS = 10_000
 /** How long a peer's message stays valid. */
 const VALID_MS = 12_000
 const PROBATION_MS = 30_000
@@ -115,6 +117,7 @@ export class SlowNodeDetector implements SlowStores {
   readonly #peerMeasurements = new Map<StoreId, Measurement & { readonly at: number }>()
   /** The peers' delay when it was last known, however long ago. */
   #peersDelayMs = 0
+  #viewAt = -Infinity
   #askedAt = -Infinity
   #askPauseMs = WINDOW_MS
   /** The peers that should not lead, and when each last announced it. */
@@ -154,6 +157,7 @@ export class SlowNodeDetector implements SlowStores {
       for (const store of known.keys()) if (live.get(store) !== this.#live.get(store)) known.delete(store)
     }
     this.#live = live
+    this.#viewAt = this.#components.environment.clock.now()
     this.#publish()
   }
 
@@ -230,9 +234,17 @@ export class SlowNodeDetector implements SlowStores {
     if (isOnTime) this.#toldLate.clear()
   }
 
-  /** Asks after every late window if this process may be slow. Otherwise the pause doubles with each request. */
+  /**
+   * Asks after every late window if this process may be slow. Otherwise the pause doubles with each request. A view
+   * change or a transfer explains a delay, so asking would only add to the load.
+   */
   #askPeers(now: number, delayMs: number): void {
-    const { send, peers } = this.#components
+    const { send, peers, isCopying } = this.#components
+    if (this.#ownStatus === undefined && (now - this.#viewAt < VIEW_CHANGE_MS || isCopying())) {
+      // They are from before the load, and would make this process look slow.
+      this.#peerMeasurements.clear()
+      return
+    }
     const mayBeSlow = this.#ownStatus !== undefined || delayMs >= SLOW_RATIO * this.#peersDelayMs
     if (!mayBeSlow && now < this.#askedAt + this.#askPauseMs) return
     this.#askedAt = now

@@ -2,12 +2,18 @@
  * Drives the regular ticks of a node's replicas. While no replica is active, up to ten ticks run at once, sharing a
  * wakeup with another timer if possible. Waking an idle process costs more than the ticks themselves.
  *
+ * While the timer fires late, four ticks run at once. The process is then saturated, its retry delays are stretched
+ * anyway (../replication/state/retry-timer.ts), and ticks would only delay the work that ends the overload.
+ *
  * Owns its timer.
  */
 import type { CancelTimer, Clock } from '../../membership/environment/index.ts'
 
 /** Maximum number of ticks that run at once while no replica is active. */
 const TICKS_AT_REST = 10
+/** The number of ticks that run at once after the timer was late by `LATE_TICKS` twice in a row. */
+const TICKS_WHEN_LATE = 4
+const LATE_TICKS = 0.5
 
 export class Ticker {
   readonly #clock: Clock
@@ -17,6 +23,8 @@ export class Ticker {
   #lastMs = 0
   /** Number of ticks that the timer will run, or 0 if no timer is set. */
   #planned = 0
+  /** How many times in a row the timer has been late. */
+  #lateRuns = 0
   #cancel: CancelTimer = () => {}
   #stopped = false
 
@@ -27,6 +35,16 @@ export class Ticker {
     this.#work = work
   }
 
+  /** True while ticks keep running late. A single pause, such as a garbage collection, does not count. */
+  get isLate(): boolean {
+    return this.#lateRuns >= 2
+  }
+
+  /** The number of ticks that run at once while a replica is active. */
+  get #ticksWhenBusy(): number {
+    return this.isLate ? TICKS_WHEN_LATE : 1
+  }
+
   start(): void {
     this.#lastMs = this.#clock.now()
     this.#plan(1)
@@ -34,7 +52,7 @@ export class Ticker {
 
   /** Called when a replica becomes active. Moves the next tick forward to its regular time. */
   wakeEarly(): void {
-    if (this.#planned <= 1) return
+    if (this.#planned <= this.#ticksWhenBusy) return
     const next = 1 + Math.floor((this.#clock.now() - this.#lastMs) / this.#tickMs)
     if (next < this.#planned) this.#plan(next)
   }
@@ -54,10 +72,11 @@ export class Ticker {
       () => {
         const now = this.#clock.now()
         const passed = Math.min(ticks, Math.max(1, Math.round((now - this.#lastMs) / this.#tickMs)))
+        this.#lateRuns = now - this.#lastMs >= (ticks + LATE_TICKS) * this.#tickMs ? this.#lateRuns + 1 : 0
         this.#planned = 0
         this.#lastMs = now
         const isBusy = this.#work(passed)
-        if (!this.#stopped) this.#plan(isBusy ? 1 : TICKS_AT_REST)
+        if (!this.#stopped) this.#plan(isBusy ? this.#ticksWhenBusy : TICKS_AT_REST)
       },
       slackMs
     )

@@ -71,6 +71,8 @@ export class TransferSchedule {
   #firstChunkBytes: number | undefined
   #isPaused = false
   #placement: Placement | undefined
+  /** The stores that were absent in the previous placement. */
+  #departedBefore: Placement['departures'] | undefined
   /** By receiver and partition, for the receivers that have been looked up in this placement. */
   readonly #ranks = new Map<StoreId, ReadonlyMap<number, number>>()
   /** Limits how fast the running transfers send. */
@@ -90,6 +92,7 @@ export class TransferSchedule {
   changeView(placement: Placement, { isRebalancePaused, transferRate }: Controls): void {
     this.#isPaused = isRebalancePaused === true
     this.rate.setMaximum(transferRate ?? this.#options.transferBytesPerSecondMax)
+    this.#departedBefore = this.#placement?.departures
     this.#placement = placement
     this.#ranks.clear()
   }
@@ -102,6 +105,15 @@ export class TransferSchedule {
       this.#ranks.set(receiver, ranks)
     }
     return ranks.get(partition) ?? 0
+  }
+
+  /**
+   * True if a receiver would gain nothing by responding first (rule S20): it defers no repair, and its window would take
+   * in a few replicas within two round trips (receive-order.ts). A store that has just returned may need only a delta.
+   */
+  takesPush(receiver: StoreId, isRepair: boolean): boolean {
+    if (this.#departedBefore?.has(receiver) === true) return false
+    return isRepair || this.#placement!.partitionsOf(receiver).length <= 2 * this.#options.transfersMax
   }
 
   /** Number of holders waiting for a permit. */

@@ -5,6 +5,7 @@
  * Owns one timer for all throttled transfers.
  */
 import { type CancelTimer, type Clock, inMicrotask } from '../../membership/environment/index.ts'
+import { SMALL_REPLICA_BYTES } from '../replication/protocol/messages.ts'
 import type { ScheduledTransfer, Transfers } from '../replication/state/replica-state.ts'
 import type { TransferClaim, TransferSchedule } from './transfer-schedule.ts'
 
@@ -18,6 +19,8 @@ const WORK_WAIT_MS_MAX = 50
 export interface TransferWakerComponents {
   readonly schedule: TransferSchedule
   readonly clock: Clock
+  /** The mean size of this node's replicas. */
+  readonly replicaBytes: () => number
   /** Ticks a partition's replica. */
   readonly wake: (partition: number) => void
 }
@@ -38,9 +41,10 @@ export class TransferWaker {
 
   /** Returns the schedule's interface for one partition's replica. */
   transfersOf(partition: number): Transfers {
-    const { schedule } = this.#components
+    const { schedule, replicaBytes } = this.#components
     return {
       isPaused: () => schedule.isPaused,
+      mayPush: ({ target, isRepair }) => replicaBytes() <= SMALL_REPLICA_BYTES && schedule.takesPush(target, isRepair),
       acquire: sender => schedule.acquire(sender, this.#claim(partition, sender)),
       release: sender => {
         if (schedule.release(sender)) this.#offerPermits()

@@ -1,6 +1,7 @@
 /**
  * Collects the messages that this node's replicas send during one turn, and sends one packet per peer, or a few if they
- * are large. Data transfers use the bulk channel with one message per packet, so that they delay nothing else.
+ * are large. Data transfers use the bulk channel with one message per packet, so that they delay nothing else. A
+ * whole small replica is an ordinary message, so it stays in order with the requests of its transfer.
  *
  * A large message is sent alone, on its partition's stream. Anything may overtake it except messages of the same
  * partition to the same peer: an append that arrives out of order is useless, and both appends would have to be resent.
@@ -8,7 +9,7 @@
 import { type Address, type Channel, CHANNELS } from '../../membership/environment/index.ts'
 import type { BodyBytes } from '../log/body-bytes.ts'
 import { entryBytes } from '../log/entries.ts'
-import type { GroupMessage } from '../replication/protocol/messages.ts'
+import { type GroupMessage, SMALL_REPLICA_BYTES } from '../replication/protocol/messages.ts'
 import { type Packet, PacketBuilder } from './packets.ts'
 
 /**
@@ -52,11 +53,14 @@ export class PeerOutbox {
   }
 
   add(to: Address, partition: number, message: GroupMessage): void {
-    if (message.kind === 'chunk' || message.kind === 'delta' || message.kind === 'catchUp') {
+    let bytes = MESSAGE_BYTES
+    if (message.kind === 'chunk') bytes += message.items.length + message.retries.length
+    const isTransfer = message.kind === 'chunk' || message.kind === 'delta' || message.kind === 'catchUp'
+    const isWhole = message.kind === 'chunk' && message.after === null && message.done
+    if (isTransfer && !(isWhole && bytes <= SMALL_REPLICA_BYTES)) {
       this.#sendAlone(to, CHANNELS.bulk, partition, message)
       return
     }
-    let bytes = MESSAGE_BYTES
     if (message.kind === 'append') for (const entry of message.entries) bytes += entryBytes(entry)
     if (bytes >= PACKET_BYTES) {
       this.#sendLarge(to, partition, message)

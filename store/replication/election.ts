@@ -27,10 +27,10 @@ const PATIENCE_RETRIES = 3
 const RETRY_FACTOR_MAX = 4
 /**
  * A live leader announces the next group and releases replicas unasked. In case such a message is lost, a store asks
- * after this many times `retryMs`: soon once the generation may be ending, and rarely during its transfers, which can
- * take hours.
+ * after this many times `retryMs`: very soon after a stop sign, soon once the generation may be ending, and rarely
+ * during its transfers, which can take hours.
  */
-const POLL_RETRIES = Object.freeze({ ending: 10, transferring: 30 })
+const POLL_RETRIES = Object.freeze({ stopping: 2, ending: 10, transferring: 30 })
 
 export class Election {
   readonly #state: ReplicaState
@@ -39,8 +39,8 @@ export class Election {
   readonly #surplus: SurplusReplica
   /** When to send the next request, if one is needed. */
   #requestAt = -Infinity
-  /** The latest leader that was seen at work, and when. */
-  #seen: { readonly generation: number; readonly ballot: Ballot; readonly at: number } | undefined
+  /** The latest leader that was seen at work, when, and since when its stop sign has been noticed. */
+  #seen: { readonly generation: number; readonly ballot: Ballot; readonly at: number; stopAt?: number } | undefined
   readonly #retryTimer: RetryTimer
   /** When the first unanswered request to the current leader was sent. */
   #unansweredSince: number | undefined
@@ -141,7 +141,7 @@ export class Election {
   heardFromLeader(): void {
     if (this.#unansweredSince === undefined) return
     this.#forgetRequests()
-    this.#requestAt = this.#state.now + POLL_RETRIES.ending * this.#state.options.retryMs
+    this.#requestAt = this.#state.now + POLL_RETRIES.ending * this.#retryTimer.delayMs
   }
 
   /** Notes a message that only a working leader sends. */
@@ -160,8 +160,11 @@ export class Election {
   }
 
   viewChanged(now: number): void {
-    const { options, slowdown } = this.#state
+    const { data, group, highestBallot, options, slowdown } = this.#state
     this.#retryTimer.reset()
+    // A leader that has been at work and stays in office has no reason to send anything until its transfers end.
+    if (this.#hasLeader && (data?.log.last ?? 0) > group!.base)
+      this.sawLeader(now, { generation: group!.generation, ballot: highestBallot })
     // A new leader sees the same view change, so give it time to start before asking. A leader that stays in office
     // needs no request.
     const retries = this.#hasLeader ? POLL_RETRIES.ending : PATIENCE_RETRIES
@@ -173,13 +176,18 @@ export class Election {
    * generation is ending. A poll would most likely bring no news.
    */
   #awaitsTransfers(now: number): boolean {
-    const { data, group, highestBallot, isMember, fenced, options } = this.#state
+    const { data, group, highestBallot, isMember, fenced, options, slowdown } = this.#state
     if (fenced || !this.#hasLeader || this.#unansweredSince !== undefined) return false
     const seen = this.#seen
+    const retryMs = options.retryMs * slowdown.factor
     if (seen?.generation !== group!.generation || compareBallots(seen.ballot, highestBallot) !== 0) return false
-    if (now - seen.at >= POLL_RETRIES.transferring * options.retryMs) return false
+    if (now - seen.at >= POLL_RETRIES.transferring * retryMs) return false
     if (data === undefined) return true
-    return isMember && (data.log.last === data.commit || data.log.entry(data.log.last)!.body.kind !== 'stop')
+    if (!isMember) return !this.#surplus.present && now - seen.at < POLL_RETRIES.ending * retryMs
+    if (data.log.last === data.commit || data.log.entry(data.log.last)!.body.kind !== 'stop') return true
+    // The next group follows the stop sign by one round trip.
+    seen.stopAt ??= now
+    return now - seen.stopAt < POLL_RETRIES.stopping * retryMs
   }
 
   /** True if the owner of the highest known ballot is in the group and in the configuration. */

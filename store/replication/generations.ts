@@ -82,7 +82,7 @@ export class Generations {
     }
     // Uncommitted entries belong to a generation that has ended, and their ballots are meaningless in the new one.
     if (data !== undefined && data.log.last > data.commit) this.#disk.truncate(data, data.commit + 1, writes)
-    this.#host.enterGeneration(now, group, known, writes)
+    this.#host.enterGeneration(now, shapedLikeGenesis(group), known, writes)
   }
 
   /** Handles a forced recovery. The chosen store continues alone, and every other store stops. */
@@ -127,6 +127,14 @@ export class Generations {
         message: `a forced recovery chose this store, but it has no replica of the partition`
       })
   }
+}
+
+/** A decoded group has another hidden class than a first group. V8 would deoptimize all code that reads a group. */
+function shapedLikeGenesis({ generation, members, base, previous: { ballot, seq }, epoch, forced }: Group): Group {
+  const [frozen, previous] = [Object.freeze([...members]), { ballot, seq }]
+  return forced === undefined
+    ? { generation, members: frozen, base, previous, epoch }
+    : { generation, members: frozen, base, previous, epoch, forced }
 }
 
 function forcedGroup({ epoch, era, offset = 0, store }: ForcedRecovery): Group {

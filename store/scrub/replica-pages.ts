@@ -14,7 +14,7 @@ import type { ScrubMessage } from '../protocol/scrub-messages.ts'
 import { type Inspector, type ItemRange, keyHashOf } from '../storage/reads/inspector.ts'
 import type { ReplicaPage } from './tally.ts'
 
-/** A request is repeated after this long without a response. */
+/** A request is repeated after this long without a response, times the slowdown of this process. */
 const RESEND_MS = 1000
 /** The delay before asking a follower again that was not ready. It learns the commit index within a second. */
 const NOT_READY_MS = 200
@@ -29,7 +29,7 @@ export type ScrubResponse = Message<'page' | 'marked' | 'declined'>
 
 export interface ReplicaPagesComponents {
   readonly clock: Clock
-  readonly host: Pick<PartitionHost, 'replica' | 'apply' | 'sync' | 'sendScrub'>
+  readonly host: Pick<PartitionHost, 'replica' | 'apply' | 'sync' | 'sendScrub' | 'slowdown'>
   readonly inspector: Inspector
   /** Aborted when the node stops. */
   readonly signal: AbortSignal
@@ -122,7 +122,7 @@ export class ReplicaPages {
     ) {
       wait = new AbortController()
       host.sendScrub(to, { ...message, request })
-      await delay(clock, RESEND_MS, wait.signal)
+      await delay(clock, RESEND_MS * host.slowdown.factor, wait.signal)
       if (wait.signal.aborted && !isSettled()) await delay(clock, NOT_READY_MS, signal)
     }
     signal.removeEventListener('abort', onStop)

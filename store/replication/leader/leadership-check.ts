@@ -5,6 +5,9 @@
  * This is Raft's ReadIndex (Ongaro's thesis, section 6.4), which needs no clock. All requests of one turn share a
  * round, rounds are pipelined, and a response to one round also confirms all earlier rounds.
  *
+ * In a saturated process, a round that is alone in flight asks only a majority: the members that responded last. That
+ * halves its messages, but a silent member delays it until the retry or the next round, which ask all members.
+ *
  * Pure.
  */
 import { majorityOf, type StoreId } from '../../../membership/model/index.ts'
@@ -53,18 +56,21 @@ export class LeadershipCheck implements LeaderModule {
     if (this.#next.length === 0) return
     this.#rounds.push({ round: ++this.#round, then: this.#next })
     this.#next = []
-    this.#send(now)
+    this.#send(now, this.#rounds.length === 1 && this.#state.slowdown.isSaturated === true)
     this.#completeRounds()
   }
 
-  #send(now: number): void {
-    const { self } = this.#state
+  #send(now: number, onlyMajority = false): void {
+    const { self, crashed } = this.#state
     const { group, view } = this.#term
     this.#sentAt = now
-    for (const member of group.members) {
-      if (member !== self && view.live.has(member) && (this.#confirmed.get(member) ?? 0) < this.#round)
-        this.#sendTo(member)
-    }
+    const roundOf = (member: StoreId): number => this.#confirmed.get(member) ?? 0
+    let asked = group.members.filter(
+      member => member !== self && view.live.has(member) && roundOf(member) < this.#round
+    )
+    if (onlyMajority && !asked.some(member => crashed.has(member)))
+      asked = asked.sort((a, b) => roundOf(b) - roundOf(a)).slice(0, majorityOf(group.members.length) - 1)
+    for (const member of asked) this.#sendTo(member)
   }
 
   #sendTo(member: StoreId): void {

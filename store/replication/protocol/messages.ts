@@ -18,6 +18,9 @@ import { type Item, summarizeItems } from '../../log/item-block.ts'
 import { FIELDS } from '../../protocol/client-messages.ts'
 import { LEASE_MS_MAX } from './lease-messages.ts'
 
+/** The largest replica that is sent without waiting for its receiver's response (rule S20). */
+export const SMALL_REPLICA_BYTES = 16 * 1024
+
 export const MESSAGE_LIMITS = Object.freeze({
   entriesMax: 100_000,
   itemsMax: KEYS_MAX,

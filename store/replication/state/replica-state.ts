@@ -102,6 +102,25 @@ export interface PartitionView {
   readonly forced?: ForcedRecovery | undefined
 }
 
+/**
+ * True if `after` directly follows `before`, and changes nothing about the partition: the same processes hold the same
+ * slots, and all are present.
+ */
+export function isUntouched(before: PartitionView, after: PartitionView): boolean {
+  return (
+    after.epoch === before.epoch + 1 &&
+    after.forced?.epoch === before.forced?.epoch &&
+    after.slots.length === before.slots.length &&
+    after.slots.every(
+      (store, index) =>
+        store === before.slots[index] &&
+        after.slotEpochs[index] === before.slotEpochs[index] &&
+        after.live.has(store) &&
+        after.live.get(store) === before.live.get(store)
+    )
+  )
+}
+
 /** A transfer, as the node's schedule sees it. */
 export interface ScheduledTransfer {
   readonly target: StoreId
@@ -123,6 +142,8 @@ export interface Workload {
 export interface Transfers {
   /** True while only repairs may run. The replica gets a new view when that changes. */
   isPaused(): boolean
+  /** True if the replica is probably small, and its receiver gains nothing by deferring it (rule S20). */
+  mayPush(sender: ScheduledTransfer): boolean
   /**
    * Requests a transfer permit. If none is free, returns false, and the replica gets a tick when it is this sender's
    * turn.

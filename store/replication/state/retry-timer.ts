@@ -21,6 +21,8 @@ const DECAY = 0.8
 export interface Slowdown {
   /** From 1, when ticks are on time, to 8. */
   readonly factor: number
+  /** True while ticks keep running late. @default false */
+  readonly isSaturated?: boolean
 }
 
 /** For a replica that runs without regular ticks. */
@@ -31,6 +33,7 @@ export class SlowdownMeter implements Slowdown {
   readonly #tickMs: number
   #lastMs: number
   #factor = 1
+  isSaturated = false
 
   /** @param tickMs the intended interval between calls to `tick` */
   constructor(now: number, tickMs: number) {

@@ -78,6 +78,8 @@ export class TransferReceiver {
   #slotEpoch = 0
   /** The sender that was last told to wait for its turn (rule S18). */
   #deferredSender: StoreId | undefined
+  /** True if the latest request was refused under rule R1. A chunk may have been pushed behind it. */
+  #hasOtherPlacement = false
 
   constructor(
     state: ReplicaState,
@@ -140,7 +142,7 @@ export class TransferReceiver {
         this.#begin(from, message)
         return
       case 'chunk':
-        this.#chunk(from, message)
+        if (!this.#hasOtherPlacement) this.#chunk(from, message)
         return
       case 'delta':
         this.#delta(from, message)
@@ -190,7 +192,8 @@ export class TransferReceiver {
   /** Handles the start or resumption of a transfer by reporting this store's progress. */
   #begin(from: StoreId, message: GroupMessage & { kind: 'transferStart' }): void {
     const { view, isMember, data, group } = this.#state
-    if (view?.epoch === message.placementEpoch && view.digest !== message.digest) {
+    this.#hasOtherPlacement = view?.epoch === message.placementEpoch && view.digest !== message.digest
+    if (view !== undefined && this.#hasOtherPlacement) {
       const text = `the placement of epoch ${view.epoch} has digest ${view.digest} here and ${message.digest} at ${from}`
       this.#out.push({ kind: 'fault', message: text })
       return

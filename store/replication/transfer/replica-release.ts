@@ -107,11 +107,15 @@ export class ReplicaReleases implements LeaderModule {
   tick(now: number): void {
     if (this.#requests.size === 0) return
     const { view } = this.#term
+    let hasAsked = false
     for (const [holder, request] of this.#requests) {
       if (!view.live.has(holder)) this.#requests.delete(holder)
-      else if (!request.asked && this.#mayRelease(holder)) this.#confirm(holder, request)
+      else if (!request.asked && this.#mayRelease(holder)) {
+        this.#confirm(holder, request)
+        hasAsked = true
+      }
     }
-    this.#term.flush(now)
+    if (hasAsked) this.#term.flush(now)
   }
 
   #confirm(holder: StoreId, request: ReleaseRequest): void {

@@ -9,6 +9,8 @@
  * progress and continues from there. So a transfer survives lost messages and leader changes without copying data twice
  * (rule S11).
  *
+ * A small replica is *pushed*: its only chunk follows the first request without waiting for the response (rule S20).
+ *
  * Pure.
  */
 import type { StoreId } from '../../../membership/model/index.ts'
@@ -18,7 +20,7 @@ import { sameKey } from '../../protocol/key-range.ts'
 import type { TransferChunk, EffectQueue } from '../protocol/effects.ts'
 import { type Item, type StoredValues, summarizeItems } from '../../log/item-block.ts'
 import { type Ballot, totalBytes } from '../../log/entries.ts'
-import type { GroupMessage } from '../protocol/messages.ts'
+import { type GroupMessage, SMALL_REPLICA_BYTES } from '../protocol/messages.ts'
 import type { ReplicaState, ScheduledTransfer } from '../state/replica-state.ts'
 import { RetryTimer } from '../state/retry-timer.ts'
 import type { Term } from '../state/term.ts'
@@ -27,6 +29,8 @@ import { graceOf } from './grace-period.ts'
 
 /** The longest retry delay, as a multiple of `retryMs`. No client waits for a transfer, so retries may become rare. */
 const DELAY_FACTOR_MAX = 32
+/** The first response takes this many times longer, because a joiner has yet to get its view and to connect. */
+const FIRST_DELAY_FACTOR = 3
 /**
  * The lowest expected transfer rate, in bytes per millisecond. Hundreds of transfers may share a link, and small
  * messages overtake large ones. A progress request sent too early would find a chunk missing that is still in flight,
@@ -78,6 +82,8 @@ interface ChunkRead {
   readonly token: number
   readonly after: Uint8Array | null
   readonly start: number
+  /** True if the read started without a permit. */
+  readonly isPush: boolean
 }
 
 /** The last entry that a chunk may reflect. */
@@ -97,6 +103,8 @@ export class TransferSender implements ScheduledTransfer {
   readonly #out: EffectQueue
   readonly #nextRound: () => number
   readonly #slotEpoch: number
+  /** The first chunk waits until this index is applied. Large entries would otherwise bypass the rate limit. */
+  readonly #applyFirst: number
   readonly #catchUp: CatchUpStream
   #stopped = false
   /** The first request needs no permit, so that an unreachable receiver never holds one. */
@@ -105,6 +113,8 @@ export class TransferSender implements ScheduledTransfer {
   #hasPermit = false
   /** Set while the receiver wants other replicas first (rule S18): when to ask it again. */
   #deferredUntil: number | undefined
+  /** The epoch in which the receiver, which has no data, was last ready for a transfer that had no permit. */
+  #readyEpoch: number | undefined
   /** The receiver does not want the next chunk before this time. */
   #nextChunkAt = -Infinity
   /** True if the next chunk is waiting for a rate limit. A tick arrives when it may be sent. */
@@ -119,6 +129,8 @@ export class TransferSender implements ScheduledTransfer {
   #chunkBytes = 0
   /** The round of the latest request, chunk or delta. Acks of earlier rounds are stale and are ignored. */
   #round = Infinity
+  /** The round of the latest request. */
+  #requestRound = 0
   #askedAt = -Infinity
   #progressAt = -Infinity
   /** When the message of `#round` was sent, or undefined once it is acknowledged. */
@@ -140,6 +152,11 @@ export class TransferSender implements ScheduledTransfer {
    * complete the data that it has.
    */
   #isFromScratch = false
+  /** Set if a first chunk was sent before the receiver had responded: its round, and that of the request before it. */
+  #pushed: { readonly request: number; readonly chunk: number } | undefined
+  /** True once the last chunk of the current full transfer has been sent. */
+  #hasSentAll = false
+  #chunkRound = 0
   /** The end of the grace period for which a tick has been requested. */
   #wakeAt: number | undefined
   /** Key and value bytes of the current full transfer that have been sent. */
@@ -164,6 +181,8 @@ export class TransferSender implements ScheduledTransfer {
     this.target = target
     this.incarnation = term.view.live.get(target)!
     this.#slotEpoch = transfer
+    const { applied, commit, log } = term.data
+    this.#applyFirst = log.bytesBetween(applied, commit) > SMALL_REPLICA_BYTES ? commit : 0
     this.#retryTimer = new RetryTimer(state.options.retryMs, DELAY_FACTOR_MAX, state.slowdown)
     this.#catchUp = new CatchUpStream(state, term, out, target, now => {
       this.#progressAt = now
@@ -215,6 +234,17 @@ export class TransferSender implements ScheduledTransfer {
     return this.#complete && this.#isFromScratch
   }
 
+  /** True if `isCopy` holds, or probably will once the receiver has acknowledged the last chunk. */
+  get mayBecomeCopy(): boolean {
+    const isPushed = this.#pushed !== undefined && !this.#hasResponded
+    return this.isCopy || (this.#hasSentAll && (this.#isFromScratch || isPushed))
+  }
+
+  /** The round of the latest chunk, or 0. */
+  get chunkRound(): number {
+    return this.#chunkRound
+  }
+
   get #deltaBytesMax(): number {
     return DELTA_CHUNKS_MAX * this.#state.options.chunkBytes
   }
@@ -230,18 +260,35 @@ export class TransferSender implements ScheduledTransfer {
   tick(now: number): void {
     if (!this.#term.view.live.has(this.target)) return
     if (this.#damage !== undefined && now < this.#damage.rereadAt) return
-    if (now >= (this.#deferredUntil ?? Infinity)) this.due(now)
+    if (now >= (this.#deferredUntil ?? Infinity)) this.#askAgain(now)
     if (this.#isSilent(now)) {
       if (!this.#complete) this.#releasePermit()
     } else if (this.#hasResponded && !this.#complete && !this.#acquirePermit()) return
+    if (this.#hasPermit && this.#readyEpoch === this.#term.view.epoch) return this.#startAtOnce(now)
     // A chunk that is waiting for the rate limit is not lost, so do not time out.
-    if (this.#awaitsRate) this.#progressAt = now
+    if (this.#awaitsRate && this.#hasResponded) this.#progressAt = now
     // Only an ack of the latest round counts, so allow time for it before starting another round.
-    const { delayMs } = this.#retryTimer
+    const isConnecting = !this.#hasResponded && !this.isRepair
+    const delayMs = this.#retryTimer.delayMs * (isConnecting ? FIRST_DELAY_FACTOR : 1)
     const waits = !this.#complete || this.#position < this.#term.data.commit
     const isLate = now - this.#progressAt >= Math.max(delayMs, this.#transferMs) && now - this.#askedAt >= delayMs
-    if (waits && isLate && !this.#isReading) this.#requestProgress(now)
-    else this.#continue(now)
+    if (!waits || !isLate || this.#isReading) return this.#continue(now)
+    const isFirst = this.#requestRound === 0
+    this.#requestProgress(now)
+    if (isFirst && this.#mayPush) this.#sendFromStart(now)
+  }
+
+  /** Only a new slot is pushed to, and only by a leader that preceded it. Other receivers may have the data already. */
+  get #mayPush(): boolean {
+    const { ballot, group, view } = this.#term
+    const isNewSlot = ballot.epoch < this.#slotEpoch && view.epoch === this.#slotEpoch
+    if (!isNewSlot || group.members.includes(this.target) || this.#isPaused || this.#applyFirst > 0) return false
+    return this.#state.transfers.mayPush(this)
+  }
+
+  #sendFromStart(now: number): void {
+    this.#nextChunk = { after: null }
+    this.#continue(now)
   }
 
   get #isReading(): boolean {
@@ -302,9 +349,11 @@ export class TransferSender implements ScheduledTransfer {
     if (this.#unansweredSince !== undefined) this.#retryTimer.missed()
     this.#askedAt = now
     this.#unansweredSince = now
+    // A repeated request keeps its round. Otherwise a slow receiver's ack would be stale by the time it arrives.
+    if (this.#silentSince === undefined || this.#round !== this.#requestRound) this.#round = this.#nextRound()
+    this.#requestRound = this.#round
     this.#silentSince ??= now
     this.#catchUp.pause()
-    this.#round = this.#nextRound()
     const { view, group } = this.#term
     this.#out.send(this.target, {
       kind: 'transferStart',
@@ -323,7 +372,13 @@ export class TransferSender implements ScheduledTransfer {
     now: number,
     { round, position, complete: whole, scanned, cursor, deferred, waitMs }: GroupMessage & { kind: 'transferAck' }
   ): void {
+    if (round === this.#pushed?.request) {
+      this.#hasResponded = true
+      this.#isFromScratch ||= position < 0
+    }
     if (round < this.#round) return
+    // Only a request makes the receiver check the placement and withdraw its request for a release (rule S6).
+    if (round === this.#pushed?.chunk && !this.#hasResponded) return this.#requestProgress(now)
     this.#hasResponded = true
     this.#deferredUntil = deferred === true ? now + DEFERRAL_MS : undefined
     if (deferred === true) this.#out.wake(DEFERRAL_MS + 1)
@@ -347,9 +402,11 @@ export class TransferSender implements ScheduledTransfer {
     if (this.#complete) this.#damage = undefined
     // A full receiver responds but may drop the data, so it keeps a permit only while no other transfer needs one.
     if (this.#state.quotas.isFull(this.target) && !this.#isReading) this.#releasePermit()
+    this.#readyEpoch = undefined
     if (this.#complete) this.#releasePermit()
     else if (!this.#acquirePermit()) {
       this.#suspend()
+      if (position < 0 && deferred !== true) this.#readyEpoch = this.#term.view.epoch
       return
     } else if (whole && this.#readDelta()) return
     else if (!canContinue || !scanned) this.#nextChunk = { after: canContinue ? cursor : null }
@@ -361,9 +418,24 @@ export class TransferSender implements ScheduledTransfer {
     if (waitMs > 0) this.#out.wake(waitMs + 1)
   }
 
-  /** Handles the receiver's notice that this transfer's turn has come. */
+  /**
+   * Handles the receiver's notice that this transfer's turn has come. It deferred the transfer because it had no data,
+   * and accepts none from an earlier leader, so the first chunk needs no further request.
+   */
   due(now: number): void {
     if (this.#deferredUntil === undefined) return
+    this.#deferredUntil = undefined
+    this.#readyEpoch = this.#term.view.epoch
+    if (this.#acquirePermit()) this.#startAtOnce(now)
+  }
+
+  #startAtOnce(now: number): void {
+    this.#readyEpoch = undefined
+    this.#progressAt = now
+    this.#sendFromStart(now)
+  }
+
+  #askAgain(now: number): void {
     this.#deferredUntil = undefined
     // Like the first request, this one needs no permit, and is repeated if it is lost.
     this.#hasResponded = false
@@ -394,8 +466,7 @@ export class TransferSender implements ScheduledTransfer {
       if (this.#stopped || this.#delta !== 'entries') return
       this.#delta = undefined
       if (this.#readDeltaValues(planDelta(data, position, this.#deltaBytesMax, older))) return
-      this.#nextChunk = { after: null }
-      this.#continue(this.#state.now)
+      this.#sendFromStart(this.#state.now)
     })
     return true
   }
@@ -425,8 +496,7 @@ export class TransferSender implements ScheduledTransfer {
     // Writes are outpacing the delta. A full transfer is better, because catch-up entries flow alongside it.
     if (message === undefined) {
       this.#delta = undefined
-      this.#nextChunk = { after: null }
-      this.#continue(now)
+      this.#sendFromStart(now)
     } else
       this.#whenStable(message.from + message.entries.length, () => {
         this.#sendDelta(this.#state.now, message)
@@ -469,13 +539,14 @@ export class TransferSender implements ScheduledTransfer {
     const { transfers, options } = this.#state
     const nextChunk = this.#nextChunk
     // A full transfer may continue only once this store has applied all catch-up entries that the receiver has.
-    const resumable = nextChunk !== undefined && (nextChunk.after === null || data.applied >= this.#position)
+    const resumable =
+      nextChunk !== undefined && data.applied >= (nextChunk.after === null ? this.#applyFirst : this.#position)
     const isPostponed = now < this.#nextChunkAt && !this.isRepair
     this.#awaitsRate = resumable && this.#chunkRead === undefined && (isPostponed || !transfers.ready(this, now))
     if (resumable && this.#chunkRead === undefined && !this.#awaitsRate) {
       this.#nextChunk = undefined
       const token = this.#out.token()
-      this.#chunkRead = { token, after: nextChunk.after, start: data.applied }
+      this.#chunkRead = { token, after: nextChunk.after, start: data.applied, isPush: !this.#hasPermit }
       // The first chunk carries the dedup records.
       const retries =
         nextChunk.after === null
@@ -542,6 +613,13 @@ export class TransferSender implements ScheduledTransfer {
     const { data, ballot } = this.#term
     const first = read.after === null
     const { bytes, records } = summarizeItems(items)
+    // The replica is too large to be pushed after all.
+    if (read.isPush && !this.#hasPermit && !(done && items.length + retries.block.length <= SMALL_REPLICA_BYTES)) {
+      this.#releasePermit()
+      // Its place in the queue for a permit has gone with its reservation.
+      if (this.#hasResponded) this.tick(now)
+      return
+    }
     // If the log has dropped values after `start`, catch-up cannot continue from there.
     const isOutdated = first && read.start < data.log.valuesCompactedIndex
     // The chunk is read again instead of being kept, because its turn may be minutes away.
@@ -555,7 +633,10 @@ export class TransferSender implements ScheduledTransfer {
     this.#round = this.#nextRound()
     this.#nextChunk = undefined
     if (first) this.#catchUp.pause()
-    this.#isFromScratch ||= first && this.#position < 0
+    if (this.#hasResponded) this.#isFromScratch ||= first && this.#position < 0
+    else this.#pushed = { request: this.#requestRound, chunk: this.#round }
+    this.#hasSentAll = done
+    this.#chunkRound = this.#round
     this.#chunkBytes = items.length + retries.block.length
     this.#state.transfers.worked(now, { bytes, records, replicas: first ? 1 : 0 })
     this.#sentBytes = (first ? 0 : this.#sentBytes) + bytes

@@ -78,7 +78,14 @@ export class Verification {
   /** The change that is being verified. */
   #running: GroupChange | undefined
   /** The latest verdict, the members that it is about, and the time at which it is due for renewal. */
-  #latest: { readonly next: readonly StoreId[]; readonly verdict: HandoverVerdict; readonly until: number } | undefined
+  #latest:
+    | {
+        readonly next: readonly StoreId[]
+        readonly copies: readonly StoreId[]
+        readonly verdict: HandoverVerdict
+        readonly until: number
+      }
+    | undefined
   #retryMs: number = RETRY_MS.first
 
   constructor(term: Term, out: EffectQueue) {
@@ -86,9 +93,12 @@ export class Verification {
     this.#out = out
   }
 
-  /** True if the replicas were recently found fit for these members. */
-  allows(now: number, next: readonly StoreId[]): boolean {
-    return this.#current(now, next)?.state === 'passed'
+  /**
+   * True if the replicas were recently found fit for these members.
+   * @param isCopy tests the receivers that the comparison has taken for copies, while their last chunk was in flight
+   */
+  allows(now: number, next: readonly StoreId[], isCopy: (store: StoreId) => boolean): boolean {
+    return this.#current(now, next)?.state === 'passed' && this.#latest!.copies.every(isCopy)
   }
 
   /** True while a comparison is running or a retry is not due. An input or a timer ends the wait. */
@@ -117,7 +127,7 @@ export class Verification {
   }
 
   /** @param findings undefined if the comparison was interrupted */
-  finished(now: number, findings: ComparisonFindings | undefined): void {
+  finished(now: number, findings: ComparisonFindings | undefined): HandoverVerdict {
     const change = { ...this.#running!, live: this.#term.view.live }
     const verdict: HandoverVerdict =
       findings === undefined ? { state: 'silent', stores: [change.leader] } : verdictOn(change, findings)
@@ -125,8 +135,9 @@ export class Verification {
     const forMs = verdict.state === 'passed' ? VALID_MS : retryMs
     this.#retryMs = verdict.state === 'passed' ? RETRY_MS.first : Math.min(2 * this.#retryMs, RETRY_MS.max)
     this.#running = undefined
-    this.#latest = { next: change.next, verdict, until: now + forMs }
+    this.#latest = { next: change.next, copies: change.copies, verdict, until: now + forMs }
     if (verdict.state !== 'passed') this.#out.wake(forMs + 1)
+    return verdict
   }
 
   /** Ends the validity of the latest verdict, because the configuration has changed or a check has looked again. */

@@ -49,8 +49,11 @@ import { positionAfter, type WalPosition } from '../wal/wal.ts'
  * The larger a checkpoint, the more often a key is overwritten before it costs the database anything.
  */
 const DUE = Object.freeze({ keys: 32 * 1024, bytes: 8 * 1024 * 1024 })
-/** A checkpoint is also due when this much time has passed with fewer changes than this. */
-const QUIET = Object.freeze({ changes: 2048, ms: 1000 })
+/**
+ * A checkpoint is also due when this much time has passed with fewer changes than this. It only shortens a recovery and
+ * updates `liveBytes`, so a saturated process postpones it by up to `lateMs`.
+ */
+const QUIET = Object.freeze({ changes: 2048, ms: 1000, lateMs: 14_000 })
 /** Every page of a scan examines the memtable, so a scan makes a checkpoint due if it finds this many keys there. */
 const SCANNED_KEYS_MAX = 4096
 /**
@@ -127,6 +130,7 @@ export class StoreIndex {
   #slowsScans = false
   /** The reads in progress that writes to the database must wait for; see `readStable`. */
   readonly #stableReads = new Set<Promise<unknown>>()
+  #lateAt = -Infinity
   #liveBytes: number
   #recordBytes: number
 
@@ -144,6 +148,11 @@ export class StoreIndex {
   }
   get recordBytes(): number {
     return this.#recordBytes
+  }
+
+  /** About the bytes that the next checkpoints will add to the database. */
+  get bufferedBytes(): number {
+    return this.#memtable.bytes + (this.#frozen?.memtable.bytes ?? 0)
   }
 
   /** The log index of all frames so far. Get it again after an `await`. */
@@ -316,9 +325,15 @@ export class StoreIndex {
     )
   }
 
+  /** Called while the process is saturated, so that this time does not count as quiet. */
+  postponeCheckpoint(now: number): void {
+    this.#lateAt = now
+  }
+
   isCheckpointDue(now: number): boolean {
     if (this.#queued !== undefined || this.#due === undefined) return false
-    return now >= this.#due.at || this.#slowsScans || this.#isBehind(1, 1)
+    const lateMs = now - this.#lateAt < QUIET.ms ? QUIET.lateMs : 0
+    return now >= this.#due.at + lateMs || this.#slowsScans || this.#isBehind(1, 1)
   }
 
   /** True if the log should wait for a checkpoint before it accepts more writes. */

@@ -73,7 +73,7 @@ test('a drained node has no records of its replicas left', async () => {
   const node = cluster.nodes.get(1)!
   const disk = simulation.host(node.address).disk('data')
   const records = (): number => [...disk.content.entries(undefined, false)].filter(([key]) => isDataKey(key)).length
-  expect(records()).toBeGreaterThan(STEP.records)
+  await simulation.run({ until: () => records() > STEP.records })
   const drained = node.drain()
   // Simulated deletions are faster than the polls of `drain`, so check the status after every event.
   await simulation.run({ until: () => node.status().drain!.state === 'drained', everyMs: 0 })

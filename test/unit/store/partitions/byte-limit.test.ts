@@ -36,7 +36,12 @@ async function transfer({ rate, transfers, readMs }: Run): Promise<{ sent: Sent[
   const schedule = new TransferSchedule({ transfersMax: 64, transferBytesPerSecondMax: rate, chunkBytes: CHUNK_BYTES })
   schedule.changeView(PLACEMENT, {} as Controls)
   const ticks: (() => void)[] = []
-  const waker = new TransferWaker({ schedule, clock, wake: partition => ticks[partition]!() })
+  const waker = new TransferWaker({
+    replicaBytes: () => Infinity,
+    schedule,
+    clock,
+    wake: partition => ticks[partition]!()
+  })
   const result = { sent: [] as Sent[], reads: 0 }
   const send = async (chunks: readonly number[], partition: number): Promise<void> => {
     const limits = waker.transfersOf(partition)

@@ -80,3 +80,25 @@ test('a ticker that is stopped during a tick runs no more ticks', async () => {
   await simulation.runFor(5000)
   expect(seen).toHaveLength(1)
 })
+
+test('after two late ticks, four run at once until the timer is punctual again', async () => {
+  const simulation = new Simulation({ seed: 1 })
+  const host = simulation.host('10.0.0.1:7000')
+  const seen: string[] = []
+  const ticker: Ticker = new Ticker(host.environment.clock, 100, ticks => {
+    seen.push(`${ticks}${ticker.isLate ? ' late' : ''}`)
+    return true
+  })
+  ticker.start()
+  await simulation.runFor(150)
+  for (let pause = 0; pause < 2; pause++) {
+    host.pause()
+    await simulation.runFor(170)
+    host.resume()
+    await simulation.runFor(10)
+  }
+  await simulation.runFor(150)
+  ticker.wakeEarly()
+  await simulation.runFor(400)
+  expect(seen).toEqual(['1', '1', '1 late', '4', '1'])
+})
