@@ -17,8 +17,6 @@ import { freePorts } from './ports.ts'
 const SEEDS_MAX = 3
 /** Minimum delay between two polls of the nodes. */
 const PAUSE_MS_MIN = 100
-/** The delay is at least this multiple of the time a poll takes, so that polling does not overload the nodes. */
-const PAUSE_FACTOR = 10
 
 export interface ClusterComponents {
   readonly hosts: NodeHosts
@@ -195,19 +193,23 @@ export class Cluster {
   /**
    * Polls until `poll` returns a value.
    * @param what describes the current state, for the timeout error
+   * @param pauseMs returns how long to wait before the next poll
    * @throws {Error} if a node fails, `deadlineMs` passes, or the program is interrupted
    */
-  async until<T>(what: () => string, deadlineMs: number, poll: () => Promise<T | undefined>): Promise<T> {
+  async until<T>(
+    what: () => string,
+    deadlineMs: number,
+    poll: () => Promise<T | undefined>,
+    pauseMs = (): number => 0
+  ): Promise<T> {
     const { signal } = this.#components
     const endMs = performance.now() + deadlineMs
     for (;;) {
-      const polledAtMs = performance.now()
       const result = await poll()
-      const pauseMs = Math.max(PAUSE_MS_MIN, PAUSE_FACTOR * (performance.now() - polledAtMs))
       if (result !== undefined) return result
       if (this.failures.length > 0) throw new Error(this.failures.join('; '))
       if (performance.now() > endMs) throw new Error(`timed out after ${deadlineMs / 1000} s: ${what()}`)
-      await delay(pauseMs, undefined, { signal })
+      await delay(Math.max(PAUSE_MS_MIN, pauseMs()), undefined, { signal })
     }
   }
 

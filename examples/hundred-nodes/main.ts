@@ -19,7 +19,7 @@ import { Journal } from './journal.ts'
 import { DashboardProxy } from './dashboard-proxy.ts'
 import { Play } from './play.ts'
 import { HELP, type InputFile, type Options, parseOptions, UsageError } from './options.ts'
-import { change, form, type DemoContext, load, openClient } from './phases.ts'
+import { change, form, type DemoContext, inSeconds, load, openClient } from './phases.ts'
 import { processNodes } from './process-node.ts'
 import { Progress } from './progress.ts'
 import { stdout } from './stdout.ts'
@@ -78,7 +78,7 @@ async function run(context: DemoContext): Promise<Summary> {
   const metered = async <Result>(phase: () => Promise<Result>): Promise<Metered<Result>> => {
     const beforeMs = await cluster.cpuMs()
     const result = await phase()
-    return { ...result, cpuSeconds: Math.round(((await cluster.cpuMs()) - beforeMs) / 10) / 100 }
+    return { ...result, cpuSeconds: inSeconds((await cluster.cpuMs()) - beforeMs) }
   }
   const formation = await metered(() => form(context))
   const client = await openClient(context)

@@ -6,7 +6,7 @@
  * every replica is complete and on its assigned node, and no old replica is left. Both are timed from just before the
  * first node starts or crashes.
  */
-import { type Client, connect, decodeAgreedState, Importer } from 'coterie'
+import { type Client, connect, decodeAgreedState, Importer, type NodeStatus } from 'coterie'
 import { partitionOf, type Placement } from 'coterie/ring'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Cluster } from './cluster.ts'
@@ -28,6 +28,8 @@ const BALANCE_BYTES_PER_MS = 1000
 const OPERATION_DEADLINE_MS = 30_000
 /** Longer than the default, to avoid retries to nodes that are merely slow. Crashes are detected immediately anyway. */
 const ATTEMPT_TIMEOUT_MS = 5000
+/** About ten times the CPU time of a status, so that polling does not slow the rebalance down. */
+const POLL_PAUSE_MS = Object.freeze({ perNode: 10, perReplica: 0.15 })
 /** How long traffic runs before each change. */
 const WARM_MS = 500
 
@@ -67,6 +69,11 @@ export interface Change extends Omit<TrafficReport, 'gapsMs'> {
   readonly distinctSizes: number[]
   readonly convergedMs: number
   readonly balancedMs: number
+  /** The CPU time of all nodes and the client until the cluster was balanced. */
+  readonly changeCpuSeconds: number
+  /** The time and the CPU time of reading all keys back afterwards. */
+  readonly checkMs: number
+  readonly checkCpuSeconds: number
   readonly plan: PlanTotals
   /** Number of keys with the correct value at the end. */
   readonly verified: number
@@ -91,6 +98,7 @@ function groupsOf(joined: readonly NodeHandle[]): number {
   return times.filter((atMs, index) => index === 0 || atMs - times[index - 1]! > AT_ONCE_MS).length
 }
 
+export const inSeconds = (ms: number): number => Math.round(ms / 10) / 100
 const seconds = (ms: number): string => `${(ms / 1000).toFixed(2)} s`
 
 /** Counts the view changes after `epoch`, and lists the cluster sizes in order. */
@@ -215,6 +223,7 @@ export async function change(
   await traffic.start()
   await delay(WARM_MS, undefined, { signal })
 
+  const startCpuMs = await cluster.cpuMs()
   const startMs = performance.now()
   await act()
   const agreedMs = await cluster.until(
@@ -232,7 +241,7 @@ export async function change(
     throw error
   })
   const balancedMs = Math.round(performance.now() - startMs)
-  const { gapsMs, ...report } = await traffic.stop()
+  const [{ gapsMs, ...report }, balancedCpuMs] = await Promise.all([traffic.stop(), cluster.cpuMs()])
 
   // Count again, because another view change may have happened during the rebalance.
   const seen = seenAfter(cluster, before.epoch)
@@ -252,7 +261,8 @@ export async function change(
           .map(([, gapMs]) => gapMs)
       )
     )
-  const { verified, lost, failed } = await verify(context, client)
+  const checkCpuMs = await cluster.cpuMs()
+  const { verified, lost, failed, readMs } = await verify(context, client)
   const groups = name === 'join' ? groupsOf(cluster.nodes.slice(cluster.nodes.length - count)) : Math.min(count, 1)
   return {
     nodes: count,
@@ -260,6 +270,9 @@ export async function change(
     ...seen,
     convergedMs,
     balancedMs,
+    changeCpuSeconds: inSeconds(balancedCpuMs - startCpuMs),
+    checkMs: readMs,
+    checkCpuSeconds: inSeconds((await cluster.cpuMs()) - checkCpuMs),
     plan,
     verified,
     lost,
@@ -280,6 +293,10 @@ function explain({ cluster, progress }: DemoContext, epoch: number): void {
   }
 }
 
+const isRebalancing = ({
+  partitions: { leading, settled, leftovers, unavailable, replicas, seats }
+}: NodeStatus): boolean => settled < leading || leftovers + unavailable > 0 || replicas !== seats
+
 /** Waits until the rebalance is complete. */
 async function balanced({
   cluster,
@@ -288,6 +305,20 @@ async function balanced({
   progress
 }: DemoContext): Promise<{ unavailablePartitions: number }> {
   let unavailablePartitions = 0
+  const latest = new Map<NodeHandle, NodeStatus>()
+  /** Asks these nodes again, and returns true if the latest statuses show a balanced cluster. */
+  const poll = async (nodes: readonly NodeHandle[]): Promise<boolean> => {
+    await Promise.all(nodes.map(async node => latest.set(node, await node.status())))
+    const statuses = [...latest.values()]
+    for (const field of ['settled', 'leftovers', 'unavailable'] as const) {
+      now[field] = statuses.reduce((total, { partitions }) => total + partitions[field], 0)
+    }
+    unavailablePartitions = Math.max(unavailablePartitions, now.unavailable)
+    const sameEpoch = statuses.every(({ epoch }) => epoch === statuses[0]!.epoch)
+    return sameEpoch && now.settled === options.partitions && now.leftovers === 0
+  }
+  const { perNode, perReplica } = POLL_PAUSE_MS
+  const busy = (): NodeHandle[] => cluster.live.filter(node => !latest.has(node) || isRebalancing(latest.get(node)!))
   const now = { settled: 0, leftovers: 0, unavailable: 0 }
   const state = (): string =>
     `rebalancing: ${now.settled} of ${options.partitions} partitions settled, ${now.leftovers} old replicas to delete`
@@ -296,15 +327,12 @@ async function balanced({
   await cluster.until(
     () => `${state()}, ${now.unavailable} partitions without quorum; ${cluster.configurations}`,
     deadlineMs,
+    // Only a poll of all nodes decides, because the other statuses may be out of date.
     async () => {
-      const statuses = await cluster.statuses()
-      for (const field of ['settled', 'leftovers', 'unavailable'] as const) {
-        now[field] = statuses.reduce((total, { partitions }) => total + partitions[field], 0)
-      }
-      unavailablePartitions = Math.max(unavailablePartitions, now.unavailable)
-      const sameEpoch = statuses.every(({ epoch }) => epoch === statuses[0]!.epoch)
-      return sameEpoch && now.settled === options.partitions && now.leftovers === 0 ? true : undefined
-    }
+      await poll(busy())
+      return busy().length === 0 && (await poll(cluster.live)) ? true : undefined
+    },
+    () => busy().reduce((ms, node) => ms + perNode + perReplica * (latest.get(node)?.partitions.seats ?? 0), 0)
   )
   return { unavailablePartitions }
 }

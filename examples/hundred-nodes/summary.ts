@@ -114,7 +114,8 @@ export function formatSummary(summary: Summary, crashedSize: number): string {
     both('converged after', change => seconds(change.convergedMs)),
     both('view changes, sizes', change => `${change.viewChanges}, ${sizesOf(change)}`),
     both('balanced after', change => seconds(change.balancedMs)),
-    row('CPU time', cpu(join), cpu(crash)),
+    both('CPU time until balanced', change => seconds(change.changeCpuSeconds * 1000)),
+    both('client operations meanwhile', change => count(change.writes + change.reads)),
     both('moves planned, lower bound', ({ plan }) => `${count(plan.moves)}, ${count(plan.lowerBound)}`),
     both(
       'moves done, superseded, duplicated',
@@ -130,6 +131,10 @@ export function formatSummary(summary: Summary, crashedSize: number): string {
     ),
     both('wrong reads', change => count(change.violations)),
     both('keys verified, lost', change => `${count(change.verified)}, ${count(change.lost)}`),
+    both(
+      'that check: time, CPU time',
+      change => `${seconds(change.checkMs)}, ${seconds(change.checkCpuSeconds * 1000)}`
+    ),
     both('partitions unavailable', change => count(change.unavailablePartitions)),
     '',
     `  ${sameConfigurationsEverywhere ? 'Every node saw the same configurations' : 'NODES SAW DIFFERENT CONFIGURATIONS'}; ${crashedSize} nodes were alive at the end. It took ${seconds(totalMs)}.`,
