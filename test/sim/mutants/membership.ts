@@ -6,8 +6,8 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
     name: 'scarce CPU: a cut does not wait for joiners that are on their way',
     rule: 'M6',
     file: 'membership/cut-detection/proposal-delay.ts',
-    find: 'this.#arrivalsEndMs = isJoin ?',
-    replace: 'this.#arrivalsEndMs = isJoin && now < 0 ?',
+    find: 'this.#arrivalsEndMs = this.#isJoin ?',
+    replace: 'this.#arrivalsEndMs = this.#isJoin && now < 0 ?',
     test: 'test/sim/membership/scarce-cpu.test.ts'
   },
   {

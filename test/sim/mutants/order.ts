@@ -67,7 +67,7 @@ export const ORDER_MUTANTS: readonly Mutant[] = [
   mutant('the window does not advance', ORDER, 'this.#advance(count)', 'void 0', WINDOW),
   mutant('a repair waits for its turn', SENDER, 'undefined && this.isRepair', 'undefined && false', DEFERRAL),
   mutant('a receiver cannot slow down a sender', SENDER, 'now < this.#nextChunkAt', 'false', DEFERRAL),
-  mutant('a receiver slows down a repair', SENDER, '&& !this.isRepair', '', DEFERRAL),
+  mutant('a receiver slows down a repair', SENDER, '#nextChunkAt && !this.isRepair', '#nextChunkAt', DEFERRAL),
   mutant(
     'records cost no work',
     'store/partitions/transfer-rate.ts',
@@ -78,7 +78,7 @@ export const ORDER_MUTANTS: readonly Mutant[] = [
   mutant(
     'a deferred transfer never asks again',
     SENDER,
-    '?? Infinity)) this.due(now)',
+    '?? Infinity)) this.#askAgain(now)',
     '?? Infinity)) void 0',
     DEFERRAL
   )

@@ -723,7 +723,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a restarted store does not ask for its leader',
     rule: 'S4',
     file: 'store/replication/replica.ts',
-    find: 'const restarted = state.view === undefined && state.isMember',
+    find: 'const restarted = before === undefined && state.isMember',
     replace: 'const restarted = false',
     test: 'test/unit/store/replication/transfer/returning.test.ts'
   },

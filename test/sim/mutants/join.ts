@@ -1,0 +1,108 @@
+/** Mutants of the short paths of a join: the tree (rule M18), pushes (S20), untouched groups (S21) and yielding (M10). */
+import type { Mutant } from './mutant.ts'
+
+const TREE = { rule: 'M18', file: 'membership/dissemination/tree.ts', test: 'test/sim/membership/tree.test.ts' }
+const DELAY = { rule: 'M6', file: 'membership/cut-detection/proposal-delay.ts' }
+const PUSH_TEST = 'test/unit/store/replication/transfer/push.test.ts'
+const PUSH = { rule: 'S20', file: 'store/replication/transfer/sender.ts', test: PUSH_TEST }
+const UNTOUCHED = { rule: 'S21', file: 'store/replication/state/replica-state.ts', test: PUSH_TEST }
+const PROBES = { rule: 'M10', test: 'test/unit/membership/detection/monitor.test.ts' }
+const COST = 'test/sim/store/join-cost.test.ts'
+
+const mutant = (
+  name: string,
+  where: Pick<Mutant, 'rule' | 'file' | 'test'>,
+  find: string,
+  replace: string
+): Mutant => ({
+  name: `join: ${name}`,
+  ...where,
+  find,
+  replace
+})
+
+export const JOIN_MUTANTS: readonly Mutant[] = [
+  mutant(
+    'the tree waits for a silent root',
+    TREE,
+    "this.#state === 'tree' && now >= this.#silentAtMs",
+    'now < 0 && !(this.#silentAtMs = Infinity)'
+  ),
+  mutant(
+    'the tree ignores members that gossip',
+    TREE,
+    '!children.includes(via)) return false',
+    '!children.includes(via)) return true'
+  ),
+  mutant('the quorum does not travel down', TREE, 'this.#sendVotesDown(true)', ''),
+  mutant(
+    'every member waits out the delay again',
+    { ...TREE, file: 'membership/cut-detection/alerting.ts' },
+    'cutDigest(cut) === rootVote',
+    'false'
+  ),
+  mutant(
+    'a slow cluster does not wait for further joiners',
+    { ...DELAY, test: 'test/sim/membership/scarce-cpu.test.ts' },
+    'factor: 8',
+    'factor: 0'
+  ),
+  mutant(
+    'a small cluster does not wait for further joiners',
+    { ...DELAY, test: TREE.test },
+    'minDirect: 4',
+    'minDirect: 0'
+  ),
+  mutant(
+    'a pushed chunk counts without a request',
+    PUSH,
+    'round === this.#pushed?.chunk && !this.#hasResponded',
+    'false'
+  ),
+  mutant(
+    'a receiver with old data counts as a copy',
+    PUSH,
+    'this.#isFromScratch ||= position < 0',
+    'this.#isFromScratch = true'
+  ),
+  mutant(
+    'a deferred transfer asks again when it is due',
+    PUSH,
+    'if (this.#acquirePermit()) this.#startAtOnce(now)',
+    'this.#askAgain(now)'
+  ),
+  mutant('a large replica is pushed', PUSH, 'read.isPush && !this.#hasPermit', 'false'),
+  mutant('a later leader pushes again', PUSH, 'ballot.epoch < this.#slotEpoch &&', ''),
+  mutant(
+    'a comparison counts although its receiver is no copy',
+    { rule: 'D6', file: 'store/replication/transfer/verification.ts', test: PUSH_TEST },
+    '&& this.#latest!.copies.every(isCopy)',
+    ''
+  ),
+  mutant('a confirmation lasts across a gap', UNTOUCHED, 'after.epoch === before.epoch + 1 &&', ''),
+  mutant('a confirmation outlasts a process', UNTOUCHED, 'after.live.get(store) === before.live.get(store)', 'true'),
+  mutant(
+    'an untouched group is confirmed again',
+    { ...UNTOUCHED, file: 'store/replication/leader/leader.ts', test: COST },
+    'wasSettled && isUntouched(before, this.view)',
+    'false'
+  ),
+  mutant(
+    'packets before the first view are lost',
+    { rule: 'S20', file: 'store/peers/early-packets.ts', test: COST },
+    'packets: 256',
+    'packets: 0'
+  ),
+  mutant(
+    'an unanswered probe leaves the clock slow',
+    { ...PROBES, file: 'membership/detection/monitor.ts' },
+    '&& failing === 0 && this.#unanswered.size === 0',
+    ''
+  ),
+  mutant(
+    'a single pause slows the probes',
+    { ...PROBES, file: 'membership/detection/probe-clock.ts' },
+    'LATE_PERIODS = 2',
+    'LATE_PERIODS = 1'
+  )
+]
