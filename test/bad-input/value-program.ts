@@ -54,6 +54,8 @@ const service = await createService(node, {
   name: 'echo',
   partitions: 1,
   deadlineMs: 120_000,
+  // On a busy machine, encoding the value blocks the process for longer than the default lease.
+  leaseMs: 60_000,
   acquire: () => null,
   call: (message: Value) => message
 })
