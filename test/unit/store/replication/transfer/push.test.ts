@@ -63,18 +63,18 @@ describe('a small replica', () => {
     expect(membersOf(net)).toBe('ABD')
   })
 
-  test('is compared if its receiver had data, which it may have kept', () => {
+  test.each([1, 100])('is compared if its receiver had data, with %i messages per turn', perTurn => {
     const net = formed()
     net.lost = of('release')
     net.view(2, 'ABCD', 'ABD')
     net.pass(500)
     const compared: string[] = []
     net.view(3, 'ABCD', 'ABC')
-    for (let turn = 0; turn < 20; turn++) {
+    for (let turn = 0; turn < 60; turn++) {
       compared.push(...(net.store('A').verification?.stores ?? []))
       net.turn()
       compared.push(...(net.store('A').verification?.stores ?? []))
-      net.deliver(net.take(of('*')))
+      net.deliver(net.wire.splice(0, perTurn))
     }
     expect([membersOf(net), compared.includes('C')]).toEqual(['ABC', true])
   })
