@@ -98,6 +98,8 @@ export class Verification {
    * @param isCopy tests the receivers that the comparison has taken for copies, while their last chunk was in flight
    */
   allows(now: number, next: readonly StoreId[], isCopy: (store: StoreId) => boolean): boolean {
+    // A comparison that is running replaces the latest verdict.
+    if (this.#running !== undefined) return false
     return this.#current(now, next)?.state === 'passed' && this.#latest!.copies.every(isCopy)
   }
 

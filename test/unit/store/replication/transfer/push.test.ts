@@ -1,6 +1,7 @@
 /** A small replica is pushed behind its first request (rule S20), and an untouched group stays settled (rule S21). */
 import { describe, expect, vi } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
+import { Handover } from '../../../../../store/replication/transfer/handover.ts'
 import { Verification } from '../../../../../store/replication/transfer/verification.ts'
 import { of, type ReplicaNet } from '../replica-harness.ts'
 import { createNet, test } from '../routes.ts'
@@ -88,6 +89,17 @@ describe('a small replica', () => {
     net.lost = () => false
     net.pass(2000)
     expect([membersOf(net), start.mock.calls.length]).toEqual(['ABD', 2])
+  })
+
+  test('waits for the verdict of that second comparison', () => {
+    const net = formed()
+    net.view(2, 'ABCD', 'ABD')
+    net.lost = of('chunk')
+    net.settle()
+    net.lost = () => false
+    const finished = vi.spyOn(Handover.prototype, 'verified').mockImplementation(() => {})
+    net.pass(2000)
+    expect([membersOf(net), finished.mock.calls.length]).toEqual(['ABC', 1])
   })
 
   test('is refused by a receiver with another placement', () => {
