@@ -9,7 +9,7 @@
  */
 
 /** The rate of this clock while it is slow. */
-export const SLOW_RATE = 1 / 4
+const SLOW_RATE = 1 / 4
 /** A period is late if the process's timers have lost `LATE_MS` in it. */
 const PERIOD_MS = 500
 const LATE_MS = 20

@@ -33,7 +33,7 @@ import { WIRE_VERSIONS } from '../base/versions.ts'
 const LEARNED_MAX = 64
 /** Maximum number of addresses contacted per attempt, in addition to the last member that responded. */
 const ASKED_MAX = 3
-/** The first seed gets this many attempts to itself, unless it turns out to be of no use. */
+/** The number of initial attempts that contact only one seed, unless that seed fails, redirects or refuses. */
 const SOLE_ATTEMPTS = 3
 /** The retry delay multiplier while the cluster probably does not exist yet. */
 const SLOW_RETRY_FACTOR = 5

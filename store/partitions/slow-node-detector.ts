@@ -241,7 +241,7 @@ export class SlowNodeDetector implements SlowStores {
   #askPeers(now: number, delayMs: number): void {
     const { send, peers, isCopying } = this.#components
     if (this.#ownStatus === undefined && (now - this.#viewAt < VIEW_CHANGE_MS || isCopying())) {
-      // They are from before the load, and would make this process look slow.
+      // The peers' measurements are from before the load, and would make this process look slow.
       this.#peerMeasurements.clear()
       return
     }

@@ -12,7 +12,7 @@ export const EARLY_LIMITS = Object.freeze({ packets: 256, bytes: 1024 * 1024 })
 
 export class EarlyPackets {
   /** Encoded, so that their size is known and they hold on to no frame. */
-  #kept: (readonly [bytes: Uint8Array, remote: Remote])[] = []
+  readonly #kept: (readonly [bytes: Uint8Array, remote: Remote])[] = []
   #bytes = 0
 
   /** @throws {TypeError} if `message` is not a valid message */

@@ -67,7 +67,7 @@ export class FrameExchange {
   #isStalled = false
   /** Set while all frames that await an ack are lone: when the first was sent, by the stall clock. */
   #loneSince: number | undefined
-  /** True if a request that cannot be lone has arrived since the last frame was sent. */
+  /** True if a request on the client channel has arrived since the last frame was sent. */
   #isPeerWatching = false
   /** The bytes that the socket had to write at the last stall check. */
   #bufferedBytes = 0
