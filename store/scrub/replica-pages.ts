@@ -22,6 +22,8 @@ const NOT_READY_MS = 200
 const WAIT_MS_MAX = 8000
 /** A store that has let a request time out counts as silent for this long, unless it responds. */
 const SILENT_MS = 30_000
+/** An abort without a reason would create a `DOMException`, whose stack trace costs more than a small page. */
+const ENDED = Symbol('ended')
 
 type Message<Kind> = Extract<ScrubMessage, { readonly kind: Kind }>
 type ScrubRequest = Omit<Message<'read'>, 'request'> | Omit<Message<'mark'>, 'request'>
@@ -111,9 +113,9 @@ export class ReplicaPages {
     let wait = new AbortController()
     const resolve = (response: ScrubResponse): void => {
       if (!isSettled()) latest = response
-      wait.abort()
+      wait.abort(ENDED)
     }
-    const onStop = (): void => wait.abort()
+    const onStop = (): void => wait.abort(ENDED)
     this.#pending.set(request, { from: to, resolve })
     signal.addEventListener('abort', onStop)
     for (

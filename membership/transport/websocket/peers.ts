@@ -34,6 +34,7 @@ import {
 import { dial, type DialOptions } from './dial.ts'
 import { dialFailure } from './dial-failure.ts'
 import { DialPolicy } from './dial-policy.ts'
+import { ExpectedPeers } from './expected-peers.ts'
 import { FlushSchedule } from './flush-schedule.ts'
 import type { FrameMeter } from './frame-meter.ts'
 import type { Hello, MoveFrame } from './hello.ts'
@@ -56,9 +57,6 @@ const DIAL_SLOT_MS = 250
 
 /** Interval between retries of the TCP connection within one attempt. */
 const DIAL_RETRY_MS = 400
-
-/** How long the messages to an expected peer wait for it to connect. A peer of an earlier release may never do so. */
-export const EXPECT_MS = 2000
 
 /** Version mismatches are logged again after this time, and only so many within it. */
 const MISMATCH_LOG_INTERVAL_MS = 60_000
@@ -100,8 +98,7 @@ export class Peers implements ConnectionOwner {
   readonly #dials: DialPolicy
   /** The attempts that count against `dialsMax`, each with its timer of DIAL_SLOT_MS. */
   readonly #dialling = new Map<Connection, CancelTimer>()
-  /** The peers that are about to connect, each with its timer of EXPECT_MS. */
-  readonly #expected = new Map<Address, CancelTimer>()
+  readonly #expected: ExpectedPeers
   readonly #flushes = new FlushSchedule()
   readonly #migrations: Migrations
   #dialledSockets = 0
@@ -125,6 +122,9 @@ export class Peers implements ConnectionOwner {
     this.inbound = new InboundBudget(settings.clock, settings.inboundBytesMax, settings.frameBytesMax)
     this.outbound = new OutboundBudget(this.#clients, settings.outboundBytesMax)
     this.#dials = new DialPolicy(settings.dialsMax, settings.redialDelayMs)
+    this.#expected = new ExpectedPeers(settings.clock, address => {
+      if (!this.#closed && this.#links.get(address)?.waiting !== undefined) this.#dial(address)
+    })
     this.#run = settings.random.id()
     this.#migrations = new Migrations({
       address: () => host.address(),
@@ -205,20 +205,7 @@ export class Peers implements ConnectionOwner {
 
   /** See `Transport.expect`. */
   expect(from: readonly Address[]): void {
-    for (const address of from) {
-      if (this.#links.get(address) !== undefined || this.#expected.has(address)) continue
-      const cancel = setIoTimeout(this.clock, EXPECT_MS, () => {
-        if (this.#stopExpecting(address) && !this.#closed && this.#links.get(address)?.waiting !== undefined)
-          this.#dial(address)
-      })
-      this.#expected.set(address, cancel)
-    }
-  }
-
-  /** Returns false if the peer was not expected. */
-  #stopExpecting(address: Address): boolean {
-    this.#expected.get(address)?.()
-    return this.#expected.delete(address)
+    for (const address of from) if (this.#links.get(address) === undefined) this.#expected.add(address)
   }
 
   /** Number of open sockets that this side dialled. */
@@ -317,7 +304,7 @@ export class Peers implements ConnectionOwner {
   close(): void {
     this.#closed = true
     for (const connection of this.#connections) connection.terminate()
-    for (const address of this.#expected.keys()) this.#stopExpecting(address)
+    this.#expected.clear()
     this.#links.clear()
     this.#clients.clear()
   }
@@ -374,7 +361,7 @@ export class Peers implements ConnectionOwner {
       })
       return undefined
     }
-    this.#stopExpecting(to)
+    this.#expected.delete(to)
     const connection = this.#attempt(to, { dialled: to, key: this.#settings.random.id() })
     this.#migrations.add(connection)
     const link = this.#links.getOrCreate(to)
@@ -467,7 +454,7 @@ export class Peers implements ConnectionOwner {
     link.deferred?.terminate()
     link.deferred = undefined
     this.#dials.reached(link.address)
-    this.#stopExpecting(link.address)
+    this.#expected.delete(link.address)
     connection.addresses.add(link.address)
     if (link.waiting !== undefined) {
       link.waiting.drainInto(connection.queue)

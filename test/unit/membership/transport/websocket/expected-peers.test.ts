@@ -1,7 +1,7 @@
 /** Messages between stores wait for a peer that is about to connect, but not for long, and nothing else waits. */
 import { expect, onTestFinished, test } from 'vitest'
 import { type Channel, CHANNELS } from '../../../../../membership/environment/environment.ts'
-import { EXPECT_MS } from '../../../../../membership/transport/websocket/peers.ts'
+import { ExpectedPeers, STEP_MS, STEPS_MAX } from '../../../../../membership/transport/websocket/expected-peers.ts'
 import { createWebSocketTransport } from '../../../../../membership/transport/websocket/transport.ts'
 import { ManualClock } from '../../../store/client/fixture.ts'
 import { until } from './scripted-peer.ts'
@@ -42,7 +42,7 @@ test('they are sent when the peer connects', async () => {
 
 test('the peer is dialled if it does not connect', async () => {
   const { clock, received } = await expecting()
-  await clock.advance(EXPECT_MS)
+  for (let step = 0; step < 2; step++) await clock.advance(STEP_MS)
   await until(() => received.includes('held'))
 })
 
@@ -50,4 +50,27 @@ test.each([CHANNELS.membership, CHANNELS.client])('a message on channel %i dials
   const { received, send } = await expecting()
   send(channel, 'urgent')
   await until(() => received.includes('urgent') && received.includes('held'))
+})
+
+test.each([
+  { name: 'an idle process waits for two steps', lateMs: [0, 0, 0], steps: 2 },
+  { name: 'a single pause does not prolong the wait much', lateMs: [0, 900, 0, 0, 0], steps: 4 },
+  { name: 'a saturated process gives up too', lateMs: Array(2 * STEPS_MAX).fill(300), steps: STEPS_MAX }
+])('$name', ({ lateMs, steps }) => {
+  let now = 0
+  let fire: (() => void) | undefined
+  const setTimer = (_ms: number, callback: () => void) => {
+    fire = callback
+    return () => (fire = undefined)
+  }
+  const overdue: string[] = []
+  const expected = new ExpectedPeers({ now: () => now, wallNow: () => now, setTimer }, peer => overdue.push(peer))
+  for (const peer of ['old:1', 'new:1']) expected.add(peer)
+  expected.delete('new:1')
+  let fired = 0
+  for (; fire !== undefined && fired < lateMs.length; fired++) {
+    now += STEP_MS + lateMs[fired]
+    fire()
+  }
+  expect({ fired, overdue, fire }).toEqual({ fired: steps, overdue: ['old:1'], fire: undefined })
 })
