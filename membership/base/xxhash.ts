@@ -14,7 +14,14 @@ interface Hashes {
   h32Raw(bytes: Uint8Array, seed?: number): number
 }
 
-const PRIMES_32 = [0x9e37_79b1, 0x85eb_ca77, 0xc2b2_ae3d, 0x27d4_eb2f, 0x1656_67b1] as const
+/** Up to this many bytes, JavaScript is faster than a view and a call into WebAssembly. */
+const SHORT_BYTES = 128
+
+const P1 = 0x9e37_79b1 | 0
+const P2 = 0x85eb_ca77 | 0
+const P3 = 0xc2b2_ae3d | 0
+const P4 = 0x27d4_eb2f
+const P5 = 0x1656_67b1
 const PRIMES_64 = [
   0x9e37_79b1_85eb_ca87n,
   0xc2b2_ae3d_27d4_eb4fn,
@@ -27,28 +34,31 @@ const rotate32 = (value: number, bits: number): number => (value << bits) | (val
 const wrap64 = (value: bigint): bigint => BigInt.asUintN(64, value)
 const rotate64 = (value: bigint, bits: bigint): bigint => wrap64((value << bits) | (value >> (64n - bits)))
 
-function portable32(bytes: Uint8Array, seed = 0): number {
-  const [p1, p2, p3, p4, p5] = PRIMES_32
-  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
-  const round = (lane: number, input: number): number => Math.imul(rotate32((lane + Math.imul(input, p2)) | 0, 13), p1)
-  let hash = (seed + p5) | 0
-  let at = 0
-  if (bytes.length >= 16) {
-    let [a, b, c, d] = [(seed + p1 + p2) | 0, (seed + p2) | 0, seed | 0, (seed - p1) | 0]
-    for (; at + 16 <= bytes.length; at += 16) {
-      a = round(a, view.getUint32(at, true))
-      b = round(b, view.getUint32(at + 4, true))
-      c = round(c, view.getUint32(at + 8, true))
-      d = round(d, view.getUint32(at + 12, true))
+const wordAt = (bytes: Uint8Array, at: number): number =>
+  bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)
+const round32 = (lane: number, word: number): number => Math.imul(rotate32((lane + Math.imul(word, P2)) | 0, 13), P1)
+
+function portable32(bytes: Uint8Array, start: number, end: number, seed: number): number {
+  let hash = (seed + P5) | 0
+  let at = start
+  if (end - start >= 16) {
+    let a = (seed + P1 + P2) | 0
+    let b = (seed + P2) | 0
+    let c = seed | 0
+    let d = (seed - P1) | 0
+    for (; at + 16 <= end; at += 16) {
+      a = round32(a, wordAt(bytes, at))
+      b = round32(b, wordAt(bytes, at + 4))
+      c = round32(c, wordAt(bytes, at + 8))
+      d = round32(d, wordAt(bytes, at + 12))
     }
     hash = (rotate32(a, 1) + rotate32(b, 7) + rotate32(c, 12) + rotate32(d, 18)) | 0
   }
-  hash = (hash + bytes.length) | 0
-  for (; at + 4 <= bytes.length; at += 4)
-    hash = Math.imul(rotate32((hash + Math.imul(view.getUint32(at, true), p3)) | 0, 17), p4)
-  for (; at < bytes.length; at++) hash = Math.imul(rotate32((hash + Math.imul(bytes[at]!, p5)) | 0, 11), p1)
-  hash = Math.imul(hash ^ (hash >>> 15), p2)
-  hash = Math.imul(hash ^ (hash >>> 13), p3)
+  hash = (hash + end - start) | 0
+  for (; at + 4 <= end; at += 4) hash = Math.imul(rotate32((hash + Math.imul(wordAt(bytes, at), P3)) | 0, 17), P4)
+  for (; at < end; at++) hash = Math.imul(rotate32((hash + Math.imul(bytes[at]!, P5)) | 0, 11), P1)
+  hash = Math.imul(hash ^ (hash >>> 15), P2)
+  hash = Math.imul(hash ^ (hash >>> 13), P3)
   return (hash ^ (hash >>> 16)) >>> 0
 }
 
@@ -84,7 +94,7 @@ function portable64(bytes: Uint8Array, seed = 0n): bigint {
 export const PORTABLE_HASHES: Hashes = {
   h64: (text, seed) => portable64(new TextEncoder().encode(text), seed),
   h64Raw: portable64,
-  h32Raw: portable32
+  h32Raw: (bytes, seed = 0) => portable32(bytes, 0, bytes.length, seed)
 }
 
 let hashes = PORTABLE_HASHES
@@ -103,3 +113,9 @@ export const h64Raw = (bytes: Uint8Array, seed?: bigint): bigint => hashes.h64Ra
 
 /** xxh32 of bytes. */
 export const h32Raw = (bytes: Uint8Array, seed?: number): number => hashes.h32Raw(bytes, seed)
+
+/** xxh32 of `bytes[start..end)`. A short range needs no allocation. */
+export const h32Range = (bytes: Uint8Array, start: number, end: number, seed: number): number =>
+  end - start <= SHORT_BYTES
+    ? portable32(bytes, start, end, seed)
+    : hashes.h32Raw(end - start === bytes.length ? bytes : bytes.subarray(start, end), seed >>> 0)

@@ -30,17 +30,21 @@ export type StoredValues = readonly (Omit<Item, 'key'> | null)[]
 
 export const ITEM_HEADER_BYTES = 18
 
-/** Writes an item's header and key, and returns the offset for its value. */
+/**
+ * Writes an item's header and key, and returns the offset for its value.
+ * @param keyStart the offset at which the item's key starts in `key`
+ */
 export function writeItemHead(
   block: Uint8Array,
   at: number,
   key: Uint8Array,
   valueLength: number,
   seq: number,
-  expires?: number
+  expires?: number,
+  keyStart = 0
 ): number {
-  const end = write48(block, write32(block, write16(block, at, key.length), valueLength), seq)
-  return copyBytes(block, write48(block, end, expires === undefined ? 0 : expires + 1), key)
+  const end = write48(block, write32(block, write16(block, at, key.length - keyStart), valueLength), seq)
+  return copyBytes(block, write48(block, end, expires === undefined ? 0 : expires + 1), key, keyStart)
 }
 
 export function packItems(items: readonly Item[]): Uint8Array {

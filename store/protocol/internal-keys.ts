@@ -40,11 +40,14 @@ const INTERNAL_KEY = new RegExp(`^(?:${INTERNAL_KEY_FORMS.map(patternOf).join('|
 const PREFIX = Buffer.from('coterie.')
 const OPEN_BRACE = 0x7b
 
-export function isInternalKey(key: Uint8Array): boolean {
+export const isInternalKey = (key: Uint8Array): boolean => isInternalKeyAt(key, 0, key.length)
+
+/** Like `isInternalKey`, for the key `bytes[start..end)`. */
+export function isInternalKeyAt(bytes: Uint8Array, start: number, end: number): boolean {
   // This runs for every key of a scan, and nearly always returns at the first byte.
-  const start = key[0] === OPEN_BRACE ? 1 : 0
-  for (let index = 0; index < PREFIX.length; index++) if (key[start + index] !== PREFIX[index]) return false
-  return INTERNAL_KEY.test(Buffer.from(key.buffer, key.byteOffset, key.length).toString('latin1'))
+  const from = bytes[start] === OPEN_BRACE ? start + 1 : start
+  for (let index = 0; index < PREFIX.length; index++) if (bytes[from + index] !== PREFIX[index]) return false
+  return INTERNAL_KEY.test(Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start).toString('latin1'))
 }
 
 /**

@@ -8,8 +8,9 @@
  *
  * Pure.
  */
-import { h32Raw } from '../../membership/base/index.ts'
+import { h32Range } from '../../membership/base/index.ts'
 import { StoreError } from '../errors.ts'
+import { checksumOfRange } from '../log/item-hashes.ts'
 import { systemCodeOf } from './engine-errors.ts'
 
 export const CHECKSUM_BYTES = 4
@@ -39,19 +40,8 @@ export function isCorruption(error: unknown): boolean {
   return false
 }
 
-/**
- * The WebAssembly hash copies its input into memory that never shrinks, so large inputs are hashed in pieces of this
- * size.
- */
-const PIECE_BYTES = 256 * 1024
-
 /** Computes the checksum of data in a segment. */
-export function checksumOf(bytes: Uint8Array, seed = 0): number {
-  if (bytes.length <= PIECE_BYTES) return h32Raw(bytes, seed)
-  let sum = seed
-  for (let at = 0; at < bytes.length; at += PIECE_BYTES) sum = h32Raw(bytes.subarray(at, at + PIECE_BYTES), sum)
-  return sum
-}
+export const checksumOf = (bytes: Uint8Array, seed = 0): number => checksumOfRange(bytes, 0, bytes.length, seed)
 
 /** A large value within some bytes, and its `checksumOf`. */
 export interface HashedValue {
@@ -74,33 +64,49 @@ export function checksumAround(bytes: Uint8Array, from: number, values: readonly
   return checksumOf(at === 0 ? bytes : bytes.subarray(at), sum)
 }
 
-function sumOf(key: Uint8Array, body: Uint8Array): number {
-  let seed = 0x811c_9dc5
-  for (let index = 0; index < key.length; index++) seed = Math.imul(seed ^ key[index]!, 0x0100_0193)
-  return h32Raw(body, seed >>> 0)
+function seedOf(bytes: Uint8Array, keyStart: number, keyEnd: number): number {
+  let seed = 0x811c_9dc5 | 0
+  for (let at = keyStart; at < keyEnd; at++) seed = Math.imul(seed ^ bytes[at]!, 0x0100_0193)
+  return seed
+}
+
+function seal(seed: number, bytes: Uint8Array, start: number, end: number): void {
+  const at = end - CHECKSUM_BYTES
+  const sum = h32Range(bytes, start, at, seed)
+  for (let byte = 0; byte < CHECKSUM_BYTES; byte++) bytes[at + byte] = sum >>> (8 * byte)
 }
 
 /** Writes the checksum into the last `CHECKSUM_BYTES` of a record, and returns the record. */
 export function writeChecksum(key: Uint8Array, record: Buffer): Uint8Array {
-  const end = record.length - CHECKSUM_BYTES
-  record.writeUInt32LE(sumOf(key, record.subarray(0, end)), end)
+  seal(seedOf(key, 0, key.length), record, 0, record.length)
   return record
+}
+
+/** Like `writeChecksum`, for the record `bytes[start..end)`, whose key directly precedes it. */
+export function writeChecksumAt(bytes: Uint8Array, keyStart: number, start: number, end: number): void {
+  seal(seedOf(bytes, keyStart, start), bytes, start, end)
+}
+
+export function matchesChecksum(key: Uint8Array, record: Uint8Array): boolean {
+  const end = record.length - CHECKSUM_BYTES
+  // Read byte by byte: creating a Buffer would cost as much as the checksum.
+  const sum = record[end]! | (record[end + 1]! << 8) | (record[end + 2]! << 16) | (record[end + 3]! << 24)
+  return end >= 0 && sum >>> 0 === h32Range(record, 0, end, seedOf(key, 0, key.length))
+}
+
+/** Describes a record that does not match its checksum. `what` names it, together with `partition` if given. */
+export function checksumError(record: Uint8Array, what: string, partition?: number): StoreError {
+  const problem = record.length < CHECKSUM_BYTES ? 'is cut off' : 'does not match its checksum'
+  return damaged(`${what}${partition === undefined ? '' : ` of partition ${partition}`} ${problem}`)
 }
 
 /**
  * Verifies a record's checksum, and returns the record without it.
- * @param what names the record in the error message, together with `partition` if given
- * @throws {StoreError} STORE_DIRECTORY_DAMAGED if the checksum does not match
+ * @throws {StoreError} STORE_DIRECTORY_DAMAGED if the checksum does not match; see `checksumError`
  */
 export function verifyChecksum(key: Uint8Array, record: Uint8Array, what: string, partition?: number): Uint8Array {
-  const end = record.length - CHECKSUM_BYTES
-  const body = record.subarray(0, end)
-  // Read byte by byte: creating a Buffer would cost as much as the checksum.
-  const sum = record[end]! | (record[end + 1]! << 8) | (record[end + 2]! << 16) | (record[end + 3]! << 24)
-  if (end >= 0 && sum >>> 0 === sumOf(key, body)) return body
-  throw damaged(
-    `${what}${partition === undefined ? '' : ` of partition ${partition}`} ${end < 0 ? 'is cut off' : 'does not match its checksum'}`
-  )
+  if (!matchesChecksum(key, record)) throw checksumError(record, what, partition)
+  return record.subarray(0, record.length - CHECKSUM_BYTES)
 }
 
 /** Returns what a STORE_DIRECTORY_DAMAGED error says is damaged, and rethrows any other error. */

@@ -30,7 +30,7 @@ export type KeyBounds = ({ readonly gte: Uint8Array } | { readonly gt: Uint8Arra
 const RECORDS_PER_CALL = Object.freeze({ first: 128 as number, max: 1024 })
 
 /** The most records that a large update handles in one turn of the event loop. That takes about a millisecond. */
-export const SLICE_RECORDS = 512
+export const SLICE_RECORDS = 1024
 
 /**
  * Wraps a write error in an error without a code, because open.ts treats an unexplained database I/O error as a sign of
@@ -51,7 +51,7 @@ export const nextTurn = (clock: Clock): Promise<void> =>
 export async function writeBatch(
   database: Database,
   clock: Clock,
-  changes: readonly DatabaseChange[],
+  changes: Iterable<DatabaseChange>,
   sync: boolean
 ): Promise<void> {
   // A chained batch takes a third of the time of an array batch, because each operation goes straight to the database.
@@ -59,12 +59,22 @@ export async function writeBatch(
     const batch = database.batch()
     // Options double the cost of an operation.
     const options = database.keyEncoding().name === 'view' && database.valueEncoding().name === 'view' ? NONE : BINARY
-    for (let index = 0; index < changes.length; index++) {
-      if (index > 0 && index % (2 * SLICE_RECORDS) === 0) await nextTurn(clock)
-      const [key, value] = changes[index]!
-      if (value === null) batch.del(key, options)
-      else batch.put(key, value, options)
+    // A database in memory keeps what it is given, and one view would keep the buffer of a whole batch alive.
+    const keepsViews = database.supports.permanence !== true
+    const rest = changes[Symbol.iterator]()
+    const addSlice = (): boolean => {
+      for (let count = 0; count < SLICE_RECORDS; count++) {
+        const next = rest.next()
+        if (next.done === true) return false
+        const key = next.value[0]
+        const value = next.value[1]
+        if (value === null) batch.del(key, options)
+        else if (keepsViews) batch.put(Buffer.from(key), Buffer.from(value), options)
+        else batch.put(key, value, options)
+      }
+      return true
     }
+    while (addSlice()) await nextTurn(clock)
     await batch.write({ sync } as object)
   }
   try {

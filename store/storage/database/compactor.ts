@@ -119,9 +119,12 @@ export class Compactor {
   /**
    * Records a deletion from the key index. Index keys have no prefix to group them by, so they are sampled, and `run`
    * finds the ranges in which the samples are dense.
+   * @param bytes holds the key between `start` and `end`
    */
-  deletedFromIndex(now: number, key: Uint8Array): void {
-    if (++this.#indexDeletions % INDEX_SAMPLE === 0) this.deleted(now, key, key, INDEX_SAMPLE)
+  deletedFromIndex(now: number, bytes: Uint8Array, start = 0, end = bytes.length): void {
+    if (++this.#indexDeletions % INDEX_SAMPLE !== 0) return
+    const key = bytes.subarray(start, end)
+    this.deleted(now, key, key, INDEX_SAMPLE)
   }
 
   /**

@@ -18,7 +18,7 @@ import { replicaRange, expiryKey } from './layout.ts'
 import type { StoreIndex } from './store-index.ts'
 
 /** One update deletes at most this many records, or about this many bytes. */
-export const STEP = Object.freeze({ records: 512, bytes: 4 * 1024 * 1024 })
+export const STEP = Object.freeze({ records: 2048, bytes: 4 * 1024 * 1024 })
 /** Opening an iterator costs as much as deleting this many records, so a step also ends among empty replicas. */
 const RECORDS_PER_RANGE = 8
 const KINDS = Object.freeze(['data', 'expiry', 'log'] as const)
@@ -116,7 +116,7 @@ export class Deleter {
     let step!: Step
     await index.update(async update => {
       step = await retryTransient(clock, () => this.#readStep())
-      for (const [key, record] of step.records) update.replace(key, record, null)
+      update.remove(step.records)
     })
     return step
   }

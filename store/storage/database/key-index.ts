@@ -9,19 +9,21 @@
  * change the order of keys of different lengths.
  *
  * Invariant: the index lists a replica under a key exactly when the database has that data record. The index is not in
- * the write-ahead log. store-index.ts derives it from each change to the data and writes both in one batch. Overwriting
- * a key leaves the index alone unless the size class changes.
+ * the write-ahead log. update-builder.ts derives it from each change to the data and writes both in one batch.
+ * Overwriting a key leaves the index alone unless the size class changes.
  *
  * Internal keys are not indexed. Scans hide them, and the records of locks and transactions come and go quickly.
  *
  * Pure.
  */
 import { read16, read32, write16, write32 } from '../../log/big-endian.ts'
+import { copyBytes } from '../../log/byte-writer.ts'
 import { isInternalKey } from '../../protocol/internal-keys.ts'
 import { keyText } from '../../protocol/key-range.ts'
 import { type DatabaseChange, SLICE_RECORDS } from './batches.ts'
-import { CHECKSUM_BYTES, damaged, writeChecksum, verifyChecksum } from '../checksum.ts'
-import { replicaOf, indexKey, userKeyOf } from './layout.ts'
+import { CHECKSUM_BYTES, damaged, verifyChecksum, writeChecksum, writeChecksumAt } from '../checksum.ts'
+import { indexKey, replicaOf, TAG, USER_KEY_START, userKeyOf } from './layout.ts'
+import { DELETION, type PackedBatch } from './packed-batch.ts'
 
 const ENTRY_BYTES = 7
 
@@ -44,13 +46,15 @@ export interface IndexEdit {
   readonly sizeClass: number | undefined
 }
 
-/** Undefined if there is no record. */
-export function sizeClassOf(record: Uint8Array | null | undefined): number | undefined {
-  if (record == null) return undefined
+export function sizeClassOfLength(recordLength: number): number {
   let sizeClass = 0
-  while (sizeClass < SIZE_CLASSES.length - 1 && record.length > SIZE_CLASSES[sizeClass]!) sizeClass++
+  while (sizeClass < SIZE_CLASSES.length - 1 && recordLength > SIZE_CLASSES[sizeClass]!) sizeClass++
   return sizeClass
 }
+
+/** Undefined if there is no record. */
+export const sizeClassOf = (record: Uint8Array | null | undefined): number | undefined =>
+  record == null ? undefined : sizeClassOfLength(record.length)
 
 export const recordBytesMax = (sizeClass: number): number => SIZE_CLASSES[sizeClass]!
 
@@ -75,33 +79,46 @@ export function encodeIndexRecord(key: Uint8Array, entries: readonly IndexEntry[
 }
 
 /**
+ * Adds the index record of a key that no other replica has, so that its previous record needs no read. Returns the
+ * offset of the index key in the batch.
+ * @param bytes holds the key of the data record between `start` and `end`
+ * @param sizeClass undefined if the data record is deleted
+ */
+export function addSoleEntry(
+  batch: PackedBatch,
+  bytes: Uint8Array,
+  start: number,
+  end: number,
+  sizeClass: number | undefined
+): number {
+  const userKeyStart = start + USER_KEY_START
+  const at = batch.reserve(1 + end - userKeyStart, sizeClass === undefined ? DELETION : ENTRY_BYTES + CHECKSUM_BYTES)
+  const target = batch.bytes
+  target[at] = TAG.index
+  const recordStart = copyBytes(target, at + 1, bytes, userKeyStart, end)
+  if (sizeClass === undefined) return at
+  // An entry starts with the partition and the data ID, which follow the tag in the data key.
+  target[copyBytes(target, recordStart, bytes, start + 1, userKeyStart)] = sizeClass
+  writeChecksumAt(target, at, recordStart, recordStart + ENTRY_BYTES + CHECKSUM_BYTES)
+  return at
+}
+
+/**
  * Returns the changes to the index that correspond to `dataEdits`.
  *
- * @param read reads records as they are before the edits. It is called once per slice, even with no keys.
- * @param hasOneReplica true if no other replica has the keys of an edit's partition, so that they need no read
+ * @param read reads records as they are before the edits
  * @throws {StoreError} STORE_DIRECTORY_DAMAGED
  */
 export async function indexChanges(
   dataEdits: readonly IndexEdit[],
-  read: (keys: Uint8Array[]) => Promise<(Uint8Array | undefined)[]>,
-  hasOneReplica: (partition: number) => boolean = () => false
+  read: (keys: Uint8Array[]) => Promise<(Uint8Array | undefined)[]>
 ): Promise<DatabaseChange[]> {
   const changes: DatabaseChange[] = []
   /** The position of each key in `changes`. Several replicas may change the same key in one batch. */
   const positions = new Map<string, number>()
   for (let from = 0; from < dataEdits.length; from += SLICE_RECORDS) {
-    const edits: IndexEdit[] = []
-    const keys: Uint8Array[] = []
-    for (const edit of dataEdits.slice(from, from + SLICE_RECORDS)) {
-      const userKey = userKeyOf(edit.dataKey)
-      if (isInternalKey(userKey)) continue
-      const key = indexKey(userKey)
-      if (hasOneReplica(replicaOf(edit.dataKey).partition)) changes.push([key, editedRecord(key, undefined, edit)])
-      else {
-        edits.push(edit)
-        keys.push(key)
-      }
-    }
+    const edits = dataEdits.slice(from, from + SLICE_RECORDS).filter(edit => !isInternalKey(userKeyOf(edit.dataKey)))
+    const keys = edits.map(edit => indexKey(userKeyOf(edit.dataKey)))
     const stored = await read(keys)
     keys.forEach((key, index) => {
       const name = keyText(key)

@@ -34,8 +34,9 @@ import type { DurableState } from '../../log/store-writes.ts'
 import type { ExpiryRecord } from '../../replication/protocol/effects.ts'
 import { read16, read32, read48, write16, write32, write48 } from '../../log/big-endian.ts'
 import { copyBytes } from '../../log/byte-writer.ts'
+import { checksumOfRange } from '../../log/item-hashes.ts'
 import { validateBallot, validateGroup } from '../../log/entry-validation.ts'
-import { CHECKSUM_BYTES, damaged, writeChecksum, verifyChecksum } from '../checksum.ts'
+import { CHECKSUM_BYTES, checksumError, damaged, matchesChecksum, verifyChecksum, writeChecksum } from '../checksum.ts'
 import { FORMAT_VERSIONS } from '../../protocol/versions.ts'
 
 export const LAYOUT_VERSION: number = FORMAT_VERSIONS.layout
@@ -174,10 +175,17 @@ export function dataKey(
   return full
 }
 
-/** Like `dataKey`, from a `replicaKey` and a user's key as a string with one character per byte. */
+/** Writes a `dataKey`, from a `replicaKey` and a user's key as a string with one character per byte. */
+export function writeDataKey(bytes: Uint8Array, start: number, replica: number, text: string): void {
+  bytes[start] = TAG.data
+  const at = write32(bytes, write16(bytes, start + 1, replica % 0x1_0000), Math.floor(replica / 0x1_0000))
+  for (let index = 0; index < text.length; index++) bytes[at + index] = text.charCodeAt(index)
+}
+
+/** Like `writeDataKey`, into a buffer of its own. */
 export function dataKeyOfText(replica: number, text: string): Uint8Array {
-  const full = replicaPrefix(TAG.data, replica % 0x1_0000, Math.floor(replica / 0x1_0000), text.length)
-  for (let index = 0; index < text.length; index++) full[USER_KEY_START + index] = text.charCodeAt(index)
+  const full = Buffer.allocUnsafe(USER_KEY_START + text.length)
+  writeDataKey(full, 0, replica, text)
   return full
 }
 
@@ -299,19 +307,37 @@ export function encodeValue(key: Uint8Array, seq: number, value: Uint8Array | Po
   return writeChecksum(key, record)
 }
 
-const valueStart = (record: Uint8Array): number => SEQ_BYTES + ((record[0]! & EXPIRES_BIT) === 0 ? 0 : EXPIRES_BYTES)
+// These functions read the fields of a data record in place, and do not verify it. The record is `bytes[start..end)`.
 
-/** The length of the value in a data record without a pointer. Does not verify the record. */
-export const inlineLength = (record: Uint8Array): number => record.length - valueStart(record) - CHECKSUM_BYTES
+/** The offset of the value, or of the pointer to it. */
+export const valueStartIn = (bytes: Uint8Array, start = 0): number =>
+  start + SEQ_BYTES + ((bytes[start]! & EXPIRES_BIT) === 0 ? 0 : EXPIRES_BYTES)
 
-/** Returns the expiry time in the data record that starts at `start`, if it has one. Does not verify the record. */
+export const hasPointer = (bytes: Uint8Array, start = 0): boolean => (bytes[start]! & POINTER_BIT) !== 0
+
+export const valueLengthIn = (bytes: Uint8Array, start = 0, end = bytes.length): number =>
+  hasPointer(bytes, start)
+    ? read32(bytes, valueStartIn(bytes, start) + 8)
+    : end - CHECKSUM_BYTES - valueStartIn(bytes, start)
+
+/** The segment that the record's pointer points to. */
+export const segmentIn = (bytes: Uint8Array, start: number): number => read32(bytes, valueStartIn(bytes, start))
+
+export const seqIn = (record: Uint8Array): number =>
+  read48(record, 0) - (record[0]! & (EXPIRES_BIT | POINTER_BIT)) * 2 ** 40
+
+/** The checksum of the value, which a pointer states. */
+export const valueChecksumIn = (record: Uint8Array): number =>
+  hasPointer(record)
+    ? read32(record, valueStartIn(record) + 12)
+    : checksumOfRange(record, valueStartIn(record), record.length - CHECKSUM_BYTES)
+
 export const expiresIn = (bytes: Uint8Array, start = 0): number | undefined =>
   (bytes[start]! & EXPIRES_BIT) === 0 ? undefined : read48(bytes, start + SEQ_BYTES)
 
-/** Returns the pointer in a data record, if it has one. Does not verify the record. */
 export function pointerIn(record: Uint8Array): Pointer | undefined {
-  if ((record[0]! & POINTER_BIT) === 0) return undefined
-  const from = valueStart(record)
+  if (!hasPointer(record)) return undefined
+  const from = valueStartIn(record)
   return {
     segment: read32(record, from),
     offset: read32(record, from + 4),
@@ -320,15 +346,20 @@ export function pointerIn(record: Uint8Array): Pointer | undefined {
   }
 }
 
+/** Returns what is wrong with a data record, or undefined if its fields may be read. */
+export function damageOfValue(key: Uint8Array, record: Uint8Array): StoreError | undefined {
+  if (!matchesChecksum(key, record)) return checksumError(record, 'a value', read16(key, 1))
+  const lengthMin = valueStartIn(record) + (hasPointer(record) ? POINTER_BYTES : 0) + CHECKSUM_BYTES
+  return record.length < lengthMin ? damaged('a value is too short') : undefined
+}
+
 /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
 export function decodeValue(key: Uint8Array, record: Uint8Array): DataRecord {
-  const body = verifyChecksum(key, record, 'a value', read16(key, 1))
-  const flags = body[0]! & (EXPIRES_BIT | POINTER_BIT)
-  const from = valueStart(body)
-  if (body.length < from + ((flags & POINTER_BIT) === 0 ? 0 : POINTER_BYTES)) throw damaged('a value is too short')
-  const seq = read48(body, 0) - flags * 2 ** 40
-  const value = pointerIn(body) ?? body.subarray(from)
-  return (flags & EXPIRES_BIT) === 0 ? { value, seq } : { value, seq, expires: read48(body, SEQ_BYTES) }
+  const damage = damageOfValue(key, record)
+  if (damage !== undefined) throw damage
+  const value = pointerIn(record) ?? record.subarray(valueStartIn(record), record.length - CHECKSUM_BYTES)
+  const [seq, expires] = [seqIn(record), expiresIn(record)]
+  return expires === undefined ? { value, seq } : { value, seq, expires }
 }
 
 export function encodeLogBlock(key: Uint8Array, first: number, summaries: Uint8Array): Uint8Array {

@@ -36,7 +36,14 @@ import {
  */
 type Group = Map<string, DatabaseChange | number>
 
-type Slice = Readonly<Record<'added' | 'others', DatabaseChange[]>>
+/** Receives the changes of a memtable. `replica` is a `replicaKey`, and `name` a user's key as `keyText` returns it. */
+export interface ChangeVisitor {
+  /** An item. `bytes[start..end)` is its data record without the checksum, and is empty for a deletion. */
+  item(replica: number, name: string, bytes: Uint8Array, start: number, end: number): void
+  /** An item that already is a record. */
+  dataRecord(replica: number, name: string, change: DatabaseChange): void
+  otherRecord(change: DatabaseChange): void
+}
 
 const LENGTH_BYTES = 4
 
@@ -168,23 +175,29 @@ export class Memtable {
     return this.#groups.has(replica) || this.#groups.has(expiryGroup(replica))
   }
 
-  /**
-   * Yields all changes, up to `count` at a time. The memtable must not change meanwhile.
-   * @param isNew called once for each change to a data record, to sort it into `added` or `others`
-   */
-  *slices(count: number, isNew: (partition: number, dataId: number, name: string) => boolean): Generator<Slice> {
-    let slice: Slice = { added: [], others: [] }
+  /** The `replicaKey` of each replica that has changes to its items. */
+  get replicas(): number[] {
+    return [...this.#groups.keys()].filter(id => id > OTHERS)
+  }
+
+  /** Passes all changes to `visitor`, and yields after every `count`. The memtable must not change meanwhile. */
+  *visit(count: number, visitor: ChangeVisitor): Generator<void> {
+    const { bytes } = this.#packed
+    let left = count
     for (const [id, group] of this.#groups) {
-      const [partition, dataId] = [id % 0x1_0000, Math.floor(id / 0x1_0000)]
-      for (const [name, change] of group) {
-        const changes = id > OTHERS && isNew(partition, dataId, name) ? slice.added : slice.others
-        changes.push(typeof change === 'number' ? this.#unpack(id, group, name, change) : change)
-        if (slice.added.length + slice.others.length < count) continue
-        yield slice
-        slice = { added: [], others: [] }
+      const changes = group.values()
+      for (const name of group.keys()) {
+        if (left-- === 0) {
+          left = count - 1
+          yield
+        }
+        const change = changes.next().value!
+        if (typeof change === 'number')
+          visitor.item(id, name, bytes, change + LENGTH_BYTES, change + LENGTH_BYTES + read32(bytes, change))
+        else if (id > OTHERS) visitor.dataRecord(id, name, change)
+        else visitor.otherRecord(change)
       }
     }
-    if (slice.added.length + slice.others.length > 0) yield slice
   }
 
   /** Appends the changes to a range of one replica's data to `changes`, and returns that array. */

@@ -7,41 +7,32 @@
  * Full transfers and expiry wait for a checkpoint if their replica has changes in the memtable.
  *
  * Database updates run one at a time. Each reads the records that it replaces, which keeps the live byte counts and the
- * key index (key-index.ts) exact. It skips the reads whose result is known (stored-replicas.ts).
+ * key index exact (update-builder.ts). It skips the reads whose result is known (stored-replicas.ts).
  *
  * Owns: all database writes while the node runs, except for the identity, membership's records and
  * database-segments.ts.
  */
+import { asBuffer } from '../../../membership/base/index.ts'
 import type { Clock, Database } from '../../../membership/environment/index.ts'
-import { EncodedWrite, forEachChange } from '../../log/encoded-write.ts'
+import { EncodedWrite, forEachChange, ORDINARY } from '../../log/encoded-write.ts'
 import { ItemCursor } from '../../log/item-block.ts'
 import { readSummaries } from '../../log/entry-summary.ts'
 import { type KeyRange, keyText } from '../../protocol/key-range.ts'
 import type { BatchChain } from './batch-chain.ts'
-import { type DatabaseChange, nextTurn, SLICE_RECORDS, writeBatch } from './batches.ts'
-import { checksumOf, unlessDamaged } from '../checksum.ts'
+import { type DatabaseChange, type DatabaseRecord, nextTurn, SLICE_RECORDS, writeBatch } from './batches.ts'
+import { checksumOf } from '../checksum.ts'
 import type { Compactor } from './compactor.ts'
 import { retryTransient } from '../disk-errors.ts'
 import { FrameBacklog } from './frame-backlog.ts'
 import { type FrameVisitor, isLastFrame, visitFrame } from '../wal/frames.ts'
-import { type IndexEdit, indexChanges, sizeClassOf } from './key-index.ts'
-import {
-  batchKey,
-  BINARY,
-  checkpointKey,
-  decodeValue,
-  encodeBatch,
-  encodeRecord,
-  inlineLength,
-  isDataKey,
-  pointerIn,
-  userKeyLength
-} from './layout.ts'
+import { indexChanges } from './key-index.ts'
+import { batchKey, BINARY, checkpointKey, encodeBatch, encodeRecord } from './layout.ts'
 import { LogIndex } from './log-index.ts'
-import { type AppliedEntries, changesIn, changesOf, pointerInto } from '../wal/logged-entries.ts'
+import { type AppliedEntries, changesIn, changesOf, type LoggedBody, pointerInto } from '../wal/logged-entries.ts'
 import { Memtable } from './memtable.ts'
-import { type SegmentTable, weightOf } from '../segments/segment-table.ts'
+import type { SegmentTable } from '../segments/segment-table.ts'
 import { StoredReplicas } from './stored-replicas.ts'
+import { type DataTotals, UpdateBuilder } from './update-builder.ts'
 import { positionAfter, type WalPosition } from '../wal/wal.ts'
 
 /**
@@ -61,6 +52,8 @@ const SCANNED_KEYS_MAX = 4096
  * use and recovery time.
  */
 const BACKLOG = Object.freeze({ factor: 2, segments: 4 })
+/** About how much more than in the memtable a key takes in a batch, with its record of the key index. */
+const BATCH_BYTES_PER_KEY = 64
 
 /** The `c` record: the log position that the database reflects, and the data totals at that position. */
 export interface Checkpoint extends WalPosition {
@@ -81,7 +74,7 @@ export interface StoreIndexComponents {
   /** Makes every applied frame durable. */
   readonly syncLog: () => Promise<void>
   /** Called before each batch, which waits for the result. */
-  readonly beforeWrite: (changes: readonly DatabaseChange[], read: DatabaseUpdate['read']) => Promise<void> | undefined
+  readonly beforeWrite: (changes: Iterable<DatabaseChange>, read: DatabaseUpdate['read']) => Promise<void> | undefined
 }
 
 /** One atomic update of the database. */
@@ -93,12 +86,8 @@ export interface DatabaseUpdate {
    * @param before the record that the database currently has for the key
    */
   replace(key: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | null): void
-}
-
-/** A database batch under construction. */
-interface PendingBatch {
-  readonly changes: DatabaseChange[]
-  readonly indexEdits: IndexEdit[]
+  /** Deletes records of replicas, which are in key order and as the database currently has them. */
+  remove(records: readonly DatabaseRecord[]): void
 }
 
 export class StoreIndex {
@@ -131,23 +120,21 @@ export class StoreIndex {
   /** The reads in progress that writes to the database must wait for; see `readStable`. */
   readonly #stableReads = new Set<Promise<unknown>>()
   #lateAt = -Infinity
-  #liveBytes: number
-  #recordBytes: number
+  readonly #totals: DataTotals
 
   constructor(components: StoreIndexComponents, { segment, offset, liveBytes, recordBytes }: Checkpoint) {
     this.#components = components
     this.segments = components.segments
     this.#checkpointed = this.#applied = { segment, offset }
-    this.#liveBytes = liveBytes
-    this.#recordBytes = recordBytes
+    this.#totals = { liveBytes, recordBytes }
   }
 
   /** As of the last checkpoint; see `Checkpoint`. */
   get liveBytes(): number {
-    return this.#liveBytes
+    return this.#totals.liveBytes
   }
   get recordBytes(): number {
-    return this.#recordBytes
+    return this.#totals.recordBytes
   }
 
   /** About the bytes that the next checkpoints will add to the database. */
@@ -260,7 +247,18 @@ export class StoreIndex {
     })
   }
 
+  /** Like `#applyWrite`, for a write that may have large values. */
+  #applyLogged(partition: number, dataId: number, seq: number, entry: LoggedBody): void {
+    const bytes = asBuffer(entry.bytes)
+    forEachChange(bytes, 0, (keyStart, keyEnd, valueStart, valueEnd) => {
+      const view = valueStart === keyEnd ? null : bytes.subarray(valueStart, valueEnd)
+      const value = view !== null && view.length >= this.#components.valueBytesMin ? pointerInto(entry, view) : view
+      this.#changes.setItem(partition, dataId, bytes.toString('latin1', keyStart, keyEnd), seq, value)
+    })
+  }
+
   #applyEntry(partition: number, dataId: number, seq: number, entry: AppliedEntries[number]): void {
+    if (entry.kind === 'logged' && entry.bytes[0] === ORDINARY) return this.#applyLogged(partition, dataId, seq, entry)
     for (const change of entry.kind === 'logged' ? changesIn(entry.bytes) : changesOf(entry)) {
       const name = keyText(change.key)
       if (change.kind === 'del') this.#changes.setItem(partition, dataId, name, seq, null)
@@ -362,39 +360,42 @@ export class StoreIndex {
     for (let { segment } = this.#checkpointed; segment <= this.#applied.segment; segment++) this.segments.touch(segment)
     this.#checkpointed = this.#applied
     const { changes, written } = this.logs.takeChanges(this.#applied.segment)
-    const batch: PendingBatch = { changes, indexEdits: [] }
+    const builder = this.#builder(memtable.bytes + BATCH_BYTES_PER_KEY * memtable.size)
+    for (const change of changes) builder.otherRecord(change)
     const earlierReads = Promise.allSettled([...this.#stableReads])
-    await Promise.all([this.#addChanges(batch, memtable), this.#components.syncLog()])
-    await this.#write(batch, earlierReads)
+    await Promise.all([this.#addMemtable(builder, memtable), this.#components.syncLog()])
+    await this.#write(builder, earlierReads)
     written()
   }
 
-  /** Adds changes to a batch in slices, between which the event loop runs. */
-  async #addChanges(batch: PendingBatch, memtable: Memtable): Promise<void> {
-    for (const { added, others } of memtable.slices(SLICE_RECORDS, this.stored.add.bind(this.stored))) {
-      for (const change of added) this.#replace(batch, change[0], undefined, change[1])
-      const data: DatabaseChange[] = []
-      for (const change of others) (isDataKey(change[0]) ? data : batch.changes).push(change)
-      if (data.length === 0 && memtable.size > SLICE_RECORDS) await nextTurn(this.#components.clock)
-      const before = await this.#read(data.map(change => change[0]))
-      data.forEach((change, index) => {
-        this.#replace(batch, change[0], before[index], change[1])
-      })
+  #builder(capacityBytes?: number): UpdateBuilder {
+    const { stored, segments } = this
+    const { compactor, clock } = this.#components
+    return new UpdateBuilder({ stored, segments, compactor, totals: this.#totals, now: clock.now() }, capacityBytes)
+  }
+
+  /** Adds a memtable's changes in slices, between which the event loop runs. */
+  async #addMemtable(builder: UpdateBuilder, memtable: Memtable): Promise<void> {
+    for (const replica of memtable.replicas) this.stored.register(replica % 0x1_0000, Math.floor(replica / 0x1_0000))
+    const slices = memtable.visit(SLICE_RECORDS, builder)
+    for (let isLast = false; !isLast; ) {
+      isLast = slices.next().done === true
+      if (builder.unreadKeys.length > 0) builder.wereRead(await this.#read(builder.unreadKeys))
+      else if (!isLast) await nextTurn(this.#components.clock)
     }
   }
 
   /** Runs `work` while nothing else changes the database, then writes its changes durably. */
   update(work: (update: DatabaseUpdate) => Promise<void> | void): Promise<void> {
     return this.#enqueue(async () => {
-      const batch: PendingBatch = { changes: [], indexEdits: [] }
+      const builder = this.#builder()
       const earlierReads = Promise.allSettled([...this.#stableReads])
       await work({
         read: keys => this.#read(keys),
-        replace: (key, before, after) => {
-          this.#replace(batch, key, before, after)
-        }
+        replace: (key, before, after) => builder.replace(key, before, after),
+        remove: records => builder.remove(records)
       })
-      if (batch.changes.length > 0 || this.segments.hasChanges) await this.#write(batch, earlierReads)
+      if (builder.batch.length > 0 || this.segments.hasChanges) await this.#write(builder, earlierReads)
     })
   }
 
@@ -409,50 +410,22 @@ export class StoreIndex {
       : await retryTransient(clock, () => database.getMany<Uint8Array, Uint8Array>(keys, BINARY))
   }
 
-  #replace(batch: PendingBatch, key: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | null): void {
-    if (before === undefined && after === null) return
-    batch.changes.push([key, after])
-    if (isDataKey(key)) {
-      const sizeClass = sizeClassOf(after)
-      if (sizeClass !== sizeClassOf(before)) batch.indexEdits.push({ dataKey: key, sizeClass })
-      // A damaged record must stay deletable, or its replica could not be rebuilt. Its bytes then remain counted as live.
-      if (before !== undefined && unlessDamaged(() => decodeValue(key, before)) !== undefined)
-        this.#count(key, before, -1)
-      if (after !== null) this.#count(key, after, 1)
-    }
-    // A record that shrinks a lot counts as a deletion, since its small successors would not trigger a compaction.
-    if (before !== undefined && (after === null || before.length > 4 * after.length)) {
-      this.#components.compactor.deleted(this.#components.clock.now(), key, key, 1, key.length + before.length)
-    }
-  }
-
-  #count(key: Uint8Array, record: Uint8Array, sign: 1 | -1): void {
-    const pointer = pointerIn(record)
-    this.#liveBytes += sign * (userKeyLength(key) + (pointer?.length ?? inlineLength(record)))
-    this.#recordBytes += sign * (key.length + record.length)
-    if (pointer !== undefined) this.segments.count(pointer.segment, sign * weightOf(userKeyLength(key), pointer))
-  }
-
   /** @param earlierReads settles when the stable reads that must not see this batch have ended */
-  async #write({ changes, indexEdits }: PendingBatch, earlierReads: Promise<unknown>): Promise<void> {
+  async #write({ batch, indexEdits }: UpdateBuilder, earlierReads: Promise<unknown>): Promise<void> {
     const { database, clock, batches, compactor } = this.#components
-    const read = (keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> =>
-      keys.length === 0 && indexEdits.length > SLICE_RECORDS ? nextTurn(clock).then(() => []) : this.#read(keys)
-    for (const change of await indexChanges(indexEdits, read, partition => this.stored.hasOneReplica(partition))) {
-      changes.push(change)
-      if (change[1] === null) compactor.deletedFromIndex(clock.now(), change[0])
+    for (const [key, record] of await indexChanges(indexEdits, keys => this.#read(keys))) {
+      batch.add(key, record)
+      if (record === null) compactor.deletedFromIndex(clock.now(), key)
     }
-    const checkpoint: Checkpoint = { ...this.#checkpointed, liveBytes: this.#liveBytes, recordBytes: this.#recordBytes }
-    for (const change of this.segments.takeChanges()) changes.push(change)
-    changes.push([checkpointKey, encodeRecord(checkpointKey, checkpoint)])
-    const { number, expired } = batches.append(
-      changes.reduce((bytes, [key, record]) => bytes + key.length + (record?.length ?? 0), 0)
-    )
-    changes.push([batchKey(number), encodeBatch(number, batches.oldest)])
-    for (const old of expired) changes.push([batchKey(old), null])
-    await this.#components.beforeWrite(changes, keys => this.#read(keys))
+    const checkpoint: Checkpoint = { ...this.#checkpointed, ...this.#totals }
+    for (const [key, record] of this.segments.takeChanges()) batch.add(key, record)
+    batch.add(checkpointKey, encodeRecord(checkpointKey, checkpoint))
+    const { number, expired } = batches.append(batch.contentBytes)
+    batch.add(batchKey(number), encodeBatch(number, batches.oldest))
+    for (const old of expired) batch.add(batchKey(old), null)
+    await this.#components.beforeWrite(batch, keys => this.#read(keys))
     await earlierReads
-    await writeBatch(database, clock, changes, true)
+    await writeBatch(database, clock, batch, true)
   }
 
   /** Resolves when no update is in progress. Failures are reported to the caller of the update. */

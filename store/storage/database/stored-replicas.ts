@@ -27,18 +27,28 @@ export class StoredReplicas {
     this.#isRestored = true
   }
 
+  /** Notes that a replica is about to get records. Call it for all replicas of a batch before the first record. */
+  register(partition: number, dataId: number): void {
+    if (!this.#isRestored) return
+    let replicas = this.#highest.get(partition)
+    if (replicas === undefined) this.#highest.set(partition, (replicas = new Map<number, string>()))
+    if (!replicas.has(dataId)) replicas.set(dataId, '')
+  }
+
   /**
-   * Notes that a key is about to be written. Returns true if it certainly has no record yet.
+   * Notes that a key of a registered replica is about to be written. Returns true if it certainly has no record yet.
    * @param name the user's key, with one character per byte
    */
   add(partition: number, dataId: number, name: string): boolean {
-    if (!this.#isRestored) return false
-    let replicas = this.#highest.get(partition)
-    if (replicas === undefined) this.#highest.set(partition, (replicas = new Map<number, string>()))
-    const highest = replicas.get(dataId)
-    if (highest !== undefined && name <= highest) return false
-    replicas.set(dataId, name)
+    const replicas = this.#highest.get(partition)
+    if (name <= (replicas?.get(dataId) ?? UNKNOWN)) return false
+    replicas!.set(dataId, name)
     return true
+  }
+
+  /** False if the database certainly has no data record of the replica. */
+  mayHave(partition: number, dataId: number): boolean {
+    return !this.#isRestored || this.#highest.get(partition)?.has(dataId) === true
   }
 
   /** Call it once the database has no record of the replica left. */

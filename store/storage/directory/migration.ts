@@ -30,7 +30,7 @@ import {
   checkpointKey,
   replicaOf,
   encodeRecord,
-  inlineLength,
+  valueLengthIn,
   LAYOUT_VERSION,
   oldLogKey,
   ranges,
@@ -194,7 +194,7 @@ async function countData(
   let [liveBytes, recordBytes] = [0, 0]
   for await (const page of pagesOf(database, ranges.data)) {
     for (const [key, record] of page) {
-      liveBytes += userKeyLength(key) + Math.max(0, inlineLength(record))
+      liveBytes += userKeyLength(key) + Math.max(0, valueLengthIn(record))
       recordBytes += key.length + record.length
     }
     report(shareBefore(page[0]![0], states))

@@ -100,12 +100,15 @@ export class Pins {
    * the pin has captured, or moves values, or deletes a replica that is not pinned.
    */
   beforeWrite(
-    changes: readonly DatabaseChange[],
+    changes: Iterable<DatabaseChange>,
     read: (keys: Uint8Array[]) => Promise<(Uint8Array | undefined)[]>
   ): Promise<void> | undefined {
     const pins = [...this.#inUse].filter(({ undo }) => undo !== undefined)
     if (pins.length === 0) return undefined
-    const keys = changes.map(([key]) => key).filter(key => pins.some(pin => pin.mayRead(key) && !pin.undo!.has(key)))
+    const keys: Uint8Array[] = []
+    // An undo log keeps its keys, and a view would keep the buffer of the whole batch.
+    for (const [key] of changes)
+      if (pins.some(pin => pin.mayRead(key) && !pin.undo!.has(key))) keys.push(Buffer.from(key))
     return read(keys).then(records => {
       for (const pin of pins)
         for (const [index, key] of keys.entries()) if (pin.mayRead(key)) pin.undo!.add(key, records[index] ?? null)

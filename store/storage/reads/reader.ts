@@ -10,19 +10,22 @@ import type { TransferChunk, ChunkSpec, EntriesSpec, ExpiryRecord } from '../../
 import { ITEM_HEADER_BYTES, type StoredValues, writeItemHead } from '../../log/item-block.ts'
 import type { Entry } from '../../log/entries.ts'
 import { NO_DEDUP_RECORDS } from '../../log/entry-summary.ts'
-import type { KeyBounds } from '../database/batches.ts'
+import type { DatabaseRecord, KeyBounds } from '../database/batches.ts'
 import { KeyReader, type KeyReadRequest } from './key-reader.ts'
 import {
   BINARY,
   replicaRange,
   dataKey,
   decodeExpiring,
-  decodeValue,
+  damageOfValue,
+  expiresIn,
   expiryKey,
-  isPointer,
-  type DataRecord,
+  pointerIn,
+  seqIn,
+  USER_KEY_START,
   userKeyLength,
-  userKeyOf
+  valueLengthIn,
+  valueStartIn
 } from '../database/layout.ts'
 import { LogReader } from './log-reader.ts'
 import { PageReader } from './page-reader.ts'
@@ -38,6 +41,12 @@ const LOG_READS_AT_ONCE_MAX = 4
 const CHUNK_READS_AT_ONCE_MAX = 2
 /** The most records per database call when reading a chunk. */
 const CHUNK_RECORDS_MAX = 1024
+
+interface ChunkRecords {
+  readonly records: DatabaseRecord[]
+  /** Their size as items. */
+  bytes: number
+}
 
 export class StoreReader {
   readonly logs: LogReader
@@ -106,36 +115,27 @@ export class StoreReader {
     })
   }
 
-  /** Reads the records of a chunk, and returns them with their encoded size. */
-  async #records(
-    range: KeyBounds,
-    bytesMax: number
-  ): Promise<{ found: { key: Uint8Array; stored: DataRecord }[]; bytes: number }> {
+  /** Reads and verifies the records of a chunk, and returns them with their encoded size. */
+  async #records(range: KeyBounds, bytesMax: number): Promise<ChunkRecords> {
     const iterator = this.#database.iterator<Uint8Array, Uint8Array>({
       ...range,
       ...BINARY,
       highWaterMarkBytes: bytesMax
     } as object)
-    const found = []
-    let bytes = 0
+    const found: ChunkRecords = { records: [], bytes: 0 }
     try {
-      while (bytes < bytesMax) {
+      while (found.bytes < bytesMax) {
         const page = await iterator.nextv(
-          Math.min(CHUNK_RECORDS_MAX, 1 + Math.ceil((bytesMax - bytes) / this.#itemBytes))
+          Math.min(CHUNK_RECORDS_MAX, 1 + Math.ceil((bytesMax - found.bytes) / this.#itemBytes))
         )
         if (page.length === 0) break
-        for (const [key, record] of page) {
-          if (bytes >= bytesMax) break
-          const stored = decodeValue(key, record)
-          found.push({ key, stored })
-          bytes += ITEM_HEADER_BYTES + userKeyLength(key) + stored.value.length
-        }
-        this.#itemBytes = bytes / found.length
+        addRecords(found, page, bytesMax)
+        this.#itemBytes = found.bytes / found.records.length
       }
     } finally {
       await iterator.close()
     }
-    return { found, bytes }
+    return found
   }
 
   async #items(
@@ -145,23 +145,12 @@ export class StoreReader {
     bytesMax: number
   ): Promise<Omit<TransferChunk, 'retries'>> {
     const { gte, lt } = replicaRange('data', partition, dataId)
-    const { found, bytes } = await this.#records(
+    const { records, bytes } = await this.#records(
       after === null ? { gte, lt } : { gt: dataKey(partition, dataId, after), lt },
       bytesMax
     )
     const items = Buffer.allocUnsafe(bytes)
-    const reads: SegmentRead[] = []
-    let at = 0
-    for (const {
-      key,
-      stored: { value, seq, expires }
-    } of found) {
-      at = writeItemHead(items, at, userKeyOf(key), value.length, seq, expires)
-      if (isPointer(value)) reads.push(readOf(value, items.subarray(at, at + value.length)))
-      else copyBytes(items, at, value)
-      at += value.length
-    }
-    await this.#segments.readAll(reads)
+    await this.#segments.readAll(packRecords(items, records))
     return { items, done: bytes < bytesMax }
   }
 
@@ -201,4 +190,31 @@ export class StoreReader {
     this.#logReads.stop()
     this.#chunkReads.stop()
   }
+}
+
+/** Verifies and adds the records of a page, until the chunk is full. @throws {StoreError} STORE_DIRECTORY_DAMAGED */
+function addRecords(chunk: ChunkRecords, page: readonly DatabaseRecord[], bytesMax: number): void {
+  for (let index = 0; index < page.length && chunk.bytes < bytesMax; index++) {
+    const entry = page[index]!
+    const damage = damageOfValue(entry[0], entry[1])
+    if (damage !== undefined) throw damage
+    chunk.records.push(entry)
+    chunk.bytes += ITEM_HEADER_BYTES + userKeyLength(entry[0]) + valueLengthIn(entry[1])
+  }
+}
+
+/** Writes data records into a block of items. Returns the reads that fill in the values that are in segments. */
+function packRecords(items: Uint8Array, records: readonly DatabaseRecord[]): SegmentRead[] {
+  const reads: SegmentRead[] = []
+  let at = 0
+  for (const entry of records) {
+    const record = entry[1]
+    const length = valueLengthIn(record)
+    at = writeItemHead(items, at, entry[0], length, seqIn(record), expiresIn(record), USER_KEY_START)
+    const pointer = pointerIn(record)
+    if (pointer === undefined) copyBytes(items, at, record, valueStartIn(record), valueStartIn(record) + length)
+    else reads.push(readOf(pointer, items.subarray(at, at + length)))
+    at += length
+  }
+  return reads
 }

@@ -161,6 +161,7 @@ export class Collector {
   *#candidatesIn(segment: number, bytes: Buffer): Generator<Candidate[]> {
     const {
       salt,
+      index,
       store: { valueBytesMin }
     } = this.#components
     const steps: Candidate[][] = [[]]
@@ -170,7 +171,8 @@ export class Collector {
       if (frame === undefined) break
       /** Both `key` and `value` are views of `bytes`. */
       const found = (partition: number, dataId: number, key: Uint8Array, { byteOffset, length }: Uint8Array): void => {
-        if (length < valueBytesMin) return
+        // After a rebalance, most garbage belongs to replicas that are gone, and needs no lookup.
+        if (length < valueBytesMin || !index.stored.mayHave(partition, dataId)) return
         stepBytes += length
         const count = steps
           .at(-1)!
@@ -234,7 +236,7 @@ export class Collector {
     })
     await output.appender.write(start, frame.finish({ salt, segment, offset: start }, start, false), true)
     output.size += frame.length
-    const weight = live.reduce((sum, { key, pointer }) => sum + weightOf(userKeyLength(key), pointer), 0)
+    const weight = live.reduce((sum, { key, pointer }) => sum + weightOf(userKeyLength(key), pointer.length), 0)
     index.segments.appended(clock.now(), segment, output.size, frame.length - weight)
     live.forEach(({ key, record, stored: { seq, expires }, pointer: { length, checksum } }, position) => {
       update.replace(

@@ -8,7 +8,7 @@
 import { ITEM_HEADER_BYTES } from '../../log/item-block.ts'
 import type { DatabaseChange } from '../database/batches.ts'
 import { damaged } from '../checksum.ts'
-import { decodeNumbers, encodeRecord, type Pointer, segmentKey, segmentOf } from '../database/layout.ts'
+import { decodeNumbers, encodeRecord, segmentKey, segmentOf } from '../database/layout.ts'
 import { segmentName } from './segment-store.ts'
 
 export interface SegmentUsage {
@@ -23,8 +23,8 @@ export interface SegmentUsage {
 }
 
 /** The space that a value needs in a segment. */
-export const weightOf = (userKeyLength: number, { length }: Pointer): number =>
-  ITEM_HEADER_BYTES + userKeyLength + length
+export const weightOf = (userKeyLength: number, valueLength: number): number =>
+  ITEM_HEADER_BYTES + userKeyLength + valueLength
 
 /** The bytes that collecting a segment would free. */
 export const garbageOf = ({ size, live, overhead }: SegmentUsage): number => Math.max(0, size - live - overhead)

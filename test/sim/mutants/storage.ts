@@ -36,8 +36,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: 'storage: a snapshot omits expiry times',
     rule: 'S6',
     file: 'store/storage/reads/reader.ts',
-    find: 'value.length, seq, expires)',
-    replace: 'value.length, seq)',
+    find: 'seqIn(record), expiresIn(record),',
+    replace: 'seqIn(record), undefined,',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
   },
   {
@@ -334,8 +334,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: 'storage: the highest key of a replica is overwritten without a read',
     rule: 'S8',
     file: 'store/storage/database/stored-replicas.ts',
-    find: 'name <= highest',
-    replace: 'name < highest',
+    find: 'name <= (replicas',
+    replace: 'name < (replicas',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
   },
   {

@@ -267,7 +267,7 @@ export class DiskReader {
       const { value } = decodeValue(key, record)
       liveBytes += userKeyLength(key) + value.length
       if (isPointer(value))
-        bySegment.set(value.segment, (bySegment.get(value.segment) ?? 0) + weightOf(userKeyLength(key), value))
+        bySegment.set(value.segment, (bySegment.get(value.segment) ?? 0) + weightOf(userKeyLength(key), value.length))
     }
     for (const [segment, live] of bySegment) {
       const record = this.#content.get(segmentKey(segment))

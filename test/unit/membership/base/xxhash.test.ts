@@ -8,7 +8,7 @@
 import fc from 'fast-check'
 import loadXxhash from 'xxhash-wasm'
 import { describe, expect, test } from 'vitest'
-import { h32Raw, h64, h64Raw, wasmLoaded, PORTABLE_HASHES } from '../../../../membership/base/xxhash.ts'
+import { h32Range, h32Raw, h64, h64Raw, wasmLoaded, PORTABLE_HASHES } from '../../../../membership/base/xxhash.ts'
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
 
@@ -32,6 +32,18 @@ describe('the JavaScript implementation', () => {
       fc.property(fc.string({ unit: 'binary' }), text => {
         expect(PORTABLE_HASHES.h64(text)).toBe(wasm.h64(text))
       })
+    )
+  })
+
+  test('hashes a range like a view of it, whether it is short or long', async () => {
+    const wasm = await loadXxhash()
+    const whole = fc.uint8Array({ minLength: 300, maxLength: 300 })
+    fc.assert(
+      fc.property(whole, fc.nat(20), fc.nat(280), fc.integer(), (input, start, length, seed) => {
+        const expected = wasm.h32Raw(input.slice(start, start + length), seed >>> 0)
+        expect(h32Range(input, start, start + length, seed)).toBe(expected)
+      }),
+      { numRuns: 1000 }
     )
   })
 

@@ -409,7 +409,7 @@ class Scenario {
       for (const [key, record] of page) {
         const { value } = decodeValue(key, record)
         if (isPointer(value))
-          counted.set(value.segment, (counted.get(value.segment) ?? 0) + weightOf(userKeyLength(key), value))
+          counted.set(value.segment, (counted.get(value.segment) ?? 0) + weightOf(userKeyLength(key), value.length))
       }
     }
     for await (const page of pagesOf(database, ranges.segments)) {

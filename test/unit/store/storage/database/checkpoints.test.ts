@@ -77,7 +77,8 @@ test('a checkpoint works in slices, and indexes a key that two replicas change i
   for (const dataId of [1, 2]) await write(2 * SLICE_RECORDS, 1, dataId)
   await engine.checkpoint()
   expect(reads.mock.calls.map(([keys]) => keys.length)).toEqual(Array(4).fill(SLICE_RECORDS))
-  expect(counts.turns).toBe(7)
+  // The memtable has four slices. The batch has these, two of the key index, and one with the checkpoint's records.
+  expect(counts.turns).toBe(3 + 6)
   expect(keyIndexProblem(await database.iterator<Uint8Array, Uint8Array>({}).all())).toBeUndefined()
 })
 

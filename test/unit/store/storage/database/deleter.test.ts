@@ -116,7 +116,8 @@ describe.each(['sending', 'receiving'])('while the node is %s full transfers', a
 test('small replicas share a step, a large one takes several, and each step is paced', async () => {
   // Simulated files stall for seconds, which would start a round between two releases.
   const { simulation, pacing, receive, release, stored } = await start('database')
-  for (let partition = 0; partition <= 10; partition++) await receive(partition, 1, partition === 9 ? 1000 : 2)
+  for (let partition = 0; partition <= 10; partition++)
+    await receive(partition, 1, partition === 9 ? 2 * STEP.records : 2)
   for (let partition = 0; partition < 10; partition++) await release(partition, 1)
   await simulation.runFor(10_000)
   expect(stored()).toEqual(['10/1'])

@@ -5,6 +5,7 @@ import { keyText } from '../../../../../store/protocol/key-range.ts'
 import type { DatabaseChange } from '../../../../../store/storage/database/batches.ts'
 import {
   dataKey,
+  dataKeyOfText,
   encodeExpiring,
   encodeValue,
   expiresIn,
@@ -12,6 +13,7 @@ import {
   type Pointer,
   stateKey
 } from '../../../../../store/storage/database/layout.ts'
+import { CHECKSUM_BYTES, writeChecksum } from '../../../../../store/storage/checksum.ts'
 import { Memtable } from '../../../../../store/storage/database/memtable.ts'
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
@@ -61,7 +63,7 @@ const items: fc.Arbitrary<Item> = fc
   })
   .map(item => (item.value === null ? { ...item, expires: undefined } : item))
 
-const actions = fc.constantFrom('setItem', 'setItem', 'setItem', 'setItem', 'set', 'other', 'get', 'slices', 'copyTo')
+const actions = fc.constantFrom('setItem', 'setItem', 'setItem', 'setItem', 'set', 'other', 'get', 'visit', 'copyTo')
 
 test('a memtable has the latest change to each key, and later writes do not alter what it has returned', () => {
   fc.assert(
@@ -91,13 +93,19 @@ test('a memtable has the latest change to each key, and later writes do not alte
             expect(found && textOf(found)).toBe(expected && textOf(expected))
             if (found !== undefined && !returned.has(found)) returned.set(found, textOf(found))
           }
-        } else if (action === 'slices') {
-          const slices = [...memtable.slices(3, partition => partition === 0)].map(({ added, others }) => [
-            ...added,
-            ...others
-          ])
-          expect(slices).toHaveLength(Math.ceil(twin.changes.size / 3))
-          expectAll(slices.flat())
+        } else if (action === 'visit') {
+          const changes: DatabaseChange[] = []
+          const pauses = memtable.visit(3, {
+            item(replica, name, bytes, start, end) {
+              const key = dataKeyOfText(replica, name)
+              const record = Buffer.concat([bytes.subarray(start, end), Buffer.alloc(CHECKSUM_BYTES)])
+              changes.push([key, start === end ? null : writeChecksum(key, record)])
+            },
+            dataRecord: (replica, name, [, record]) => changes.push([dataKeyOfText(replica, name), record]),
+            otherRecord: change => changes.push(change)
+          })
+          expect([...pauses]).toHaveLength(Math.max(0, Math.ceil(twin.changes.size / 3) - 1))
+          expectAll(changes)
         } else expectAll(memtable.copyTo([]))
         expect([memtable.size, memtable.added]).toEqual([twin.changes.size, twin.added])
       }
