@@ -25,6 +25,7 @@ export class Ticker {
   #planned = 0
   /** How many times in a row the timer has been late. */
   #lateRuns = 0
+  #lateMs = 0
   #cancel: CancelTimer = () => {}
   #stopped = false
 
@@ -38,6 +39,11 @@ export class Ticker {
   /** True while ticks keep running late. A single pause, such as a garbage collection, does not count. */
   get isLate(): boolean {
     return this.#lateRuns >= 2
+  }
+
+  /** How late the timer last fired, in milliseconds. */
+  get lateMs(): number {
+    return this.#lateMs
   }
 
   /** The number of ticks that run at once while a replica is active. */
@@ -67,12 +73,14 @@ export class Ticker {
     this.#planned = ticks
     const slackMs = ticks === TICKS_AT_REST ? (ticks - 1) * this.#tickMs : 0
     const waitMs = this.#lastMs + ticks * this.#tickMs - slackMs - this.#clock.now()
+    const dueMs = this.#clock.now() + Math.max(0, waitMs) + slackMs
     this.#cancel = this.#clock.setTimer(
       Math.max(0, waitMs),
       () => {
         const now = this.#clock.now()
         const passed = Math.min(ticks, Math.max(1, Math.round((now - this.#lastMs) / this.#tickMs)))
         this.#lateRuns = now - this.#lastMs >= (ticks + LATE_TICKS) * this.#tickMs ? this.#lateRuns + 1 : 0
+        this.#lateMs = Math.max(0, now - dueMs)
         this.#planned = 0
         this.#lastMs = now
         const isBusy = this.#work(passed)

@@ -3,9 +3,9 @@
  *
  * There are two limits. The *byte limit* protects the network and the disks, and applies to everything that the node
  * sends. The *work limit* protects the event loop, whose cost is mostly per record and per replica. It applies to the
- * full transfers that the node sends or receives, and to deleting old replicas. Repairs count towards it, but do not
- * wait for it. Deltas and catch-up entries wait for neither limit, because a receiver that falls behind on them would
- * never catch up.
+ * full transfers that the node sends or receives, to comparing replicas, and to deleting old ones. Repairs count
+ * towards it, but do not wait for it. Deltas and catch-up entries wait for neither limit, because a receiver that falls
+ * behind on them would never catch up.
  *
  * Both limits follow the mean latency of client writes. Unlike a high percentile, the mean can be estimated from the
  * few writes that a saturated node completes in a second. The normal latency is learned while no data moves. When
@@ -13,20 +13,23 @@
  * disk often caps a transfer far below its limit, and halving an unused limit would change nothing. Otherwise the
  * limits grow.
  *
+ * Where clients only read, the limits follow the latency of reads instead. A read spends most of its time waiting for
+ * the event loop before the node sees it, so the mean delay of the node's ticks is added.
+ *
  * Pure.
  */
 import type { Workload } from '../replication/state/replica-state.ts'
 import { TokenBucket } from './token-bucket.ts'
 
 const LATENCY_FACTOR = 1.5
-/** The lower bound for the normal latency, so that jitter on a fast node does not slow a transfer. */
-const LATENCY_FLOOR_MS = 7
+/** The lower bounds for the normal latency, so that jitter on a fast node does not slow a transfer. */
+const LATENCY_FLOOR_MS = Object.freeze({ write: 7, read: 2 })
 const WINDOW_MS = 1000
-/** A window with fewer writes gives no latency estimate, unless they took as long in total as this many slow ones. */
+/** A window with fewer requests gives no latency estimate, unless they took as long in total as this many slow ones. */
 const SAMPLES_MIN = 4
 /** The lowest byte limit, as a share of the maximum. */
 const SHARE_MIN = 1 / 32
-/** The factor by which the limits grow per window: while clients write, and while they do not. */
+/** The factor by which the limits grow per window: while there are clients, and while there are none. */
 const GROWTH = Object.freeze({ observed: 1.25, unobserved: 2 })
 /**
  * The normal latency falls immediately but rises by at most this factor per window, so that a bulk load or a view
@@ -35,7 +38,9 @@ const GROWTH = Object.freeze({ observed: 1.25, unobserved: 2 })
 const NORMAL_GROWTH = 1.1
 
 /** The CPU time that a move takes on one node, in milliseconds. Only the proportions need to hold on other machines. */
-const WORK_MS = Object.freeze({ byte: 0.025 / 1024, record: 0.025, replica: 4 })
+const WORK_MS = Object.freeze({ byte: 0.008 / 1024, record: 0.01, replica: 4 })
+/** Comparing data takes this share of the time that moving it takes. */
+const COMPARISON_SHARE = 0.4
 /**
  * The work limit, in milliseconds per second. The maximum is out of reach. Bursts are short because they delay every
  * request. A receiver's debt is what all its senders have sent ahead, so it may be long.
@@ -56,14 +61,52 @@ export const workOf = ({ bytes, records, replicas }: Workload): number =>
 const byteLimit = (rateMax: number): TokenBucket =>
   new TokenBucket({ rateMin: SHARE_MIN * rateMax, rateMax, burstMs: 1000, debtMs: 1000 })
 
+/** The latency of one kind of request: in the current window, and while no data moves. */
+class Latency {
+  readonly #floorMs: number
+  /** Infinite until it has been measured. */
+  #normalMs = Infinity
+  #count = 0
+  #totalMs = 0
+
+  constructor(floorMs: number) {
+    this.#floorMs = floorMs
+  }
+
+  get isUnknown(): boolean {
+    return this.#normalMs === Infinity
+  }
+
+  add(ms: number): void {
+    this.#count++
+    this.#totalMs += ms
+  }
+
+  /** Ends the window, and returns its mean latency if that can be estimated. */
+  takeMean(): number | undefined {
+    const [count, totalMs] = [this.#count, this.#totalMs]
+    this.#count = this.#totalMs = 0
+    return count >= SAMPLES_MIN || totalMs > SAMPLES_MIN * LATENCY_FACTOR * this.#normalMs ? totalMs / count : undefined
+  }
+
+  learn(meanMs: number): void {
+    this.#normalMs = Math.max(this.#floorMs, Math.min(meanMs, NORMAL_GROWTH * this.#normalMs))
+  }
+
+  /** While the normal latency is unknown, anything above the floor may be slow. */
+  mayBeSlow(meanMs: number): boolean {
+    return meanMs > LATENCY_FACTOR * (this.isUnknown ? this.#floorMs : this.#normalMs)
+  }
+}
+
 export class TransferRate {
   #bytes: TokenBucket
   readonly #work = new TokenBucket(WORK_LIMIT)
-  #window = { start: -Infinity, bytes: 0, workMs: 0, writes: 0, latencyMs: 0 }
+  readonly #writes = new Latency(LATENCY_FLOOR_MS.write)
+  readonly #reads = new Latency(LATENCY_FLOOR_MS.read)
+  #window = { start: -Infinity, bytes: 0, workMs: 0, ticks: 0, lateMs: 0 }
   #last = { bytes: 0, workMs: 0 }
   #sent = 0
-  /** Infinite until it has been measured. */
-  #normalMs = Infinity
 
   constructor(bytesPerSecondMax: number) {
     this.#bytes = byteLimit(bytesPerSecondMax)
@@ -102,8 +145,16 @@ export class TransferRate {
 
   /** Counts data that was read for a full transfer, written from one, or deleted. */
   worked(now: number, workload: Workload): void {
+    this.#spendWork(now, workOf(workload))
+  }
+
+  /** Counts data that was read for a comparison. */
+  compared(now: number, bytes: number, records: number): void {
+    this.#spendWork(now, COMPARISON_SHARE * workOf({ bytes, records, replicas: 0 }))
+  }
+
+  #spendWork(now: number, workMs: number): void {
     this.adjust(now)
-    const workMs = workOf(workload)
     this.#work.spend(now, workMs)
     this.#window.workMs += workMs
   }
@@ -111,8 +162,20 @@ export class TransferRate {
   /** Records the latency of a client's write. */
   answered(now: number, tookMs: number): void {
     this.adjust(now)
-    this.#window.writes++
-    this.#window.latencyMs += tookMs
+    this.#writes.add(tookMs)
+  }
+
+  /** Records the latency of a client's read, from when this node saw it. */
+  answeredRead(now: number, tookMs: number): void {
+    this.adjust(now)
+    this.#reads.add(tookMs)
+  }
+
+  /** Records how late a tick of the node was. */
+  ticked(now: number, lateMs: number): void {
+    this.adjust(now)
+    this.#window.ticks++
+    this.#window.lateMs += lateMs
   }
 
   status(now: number): TransferRateStatus {
@@ -122,25 +185,24 @@ export class TransferRate {
 
   /** Ends the current window if it is over, and adjusts the limits. */
   adjust(now: number): void {
-    const { start, bytes, workMs, writes, latencyMs } = this.#window
+    const { start, bytes, workMs, ticks, lateMs } = this.#window
     if (now - start < WINDOW_MS) return
     const isSending = bytes + this.#last.bytes > 0
     const isWorking = workMs + this.#last.workMs > 0
     this.#last = now - start < 2 * WINDOW_MS ? { bytes, workMs } : { bytes: 0, workMs: 0 }
-    this.#window = { start: now, bytes: 0, workMs: 0, writes: 0, latencyMs: 0 }
-    if (writes < SAMPLES_MIN && latencyMs <= SAMPLES_MIN * LATENCY_FACTOR * this.#normalMs) {
+    this.#window = { start: now, bytes: 0, workMs: 0, ticks: 0, lateMs: 0 }
+    const [writeMs, readMs] = [this.#writes.takeMean(), this.#reads.takeMean()]
+    const meanMs = writeMs ?? (readMs === undefined ? undefined : readMs + lateMs / Math.max(1, ticks))
+    if (meanMs === undefined) {
       for (const limit of [this.#bytes, this.#work]) limit.setRate(limit.rate * GROWTH.unobserved)
       return
     }
-    const meanMs = latencyMs / writes
+    const latency = writeMs === undefined ? this.#reads : this.#writes
     // A joiner has never served clients at rest. It lowers the work limit to find out what latency it can reach.
-    const isUnknown = this.#normalMs === Infinity
-    if (!(isSending || isWorking) || (isUnknown && this.#work.isAtMinimum))
-      this.#normalMs = Math.max(LATENCY_FLOOR_MS, Math.min(meanMs, NORMAL_GROWTH * this.#normalMs))
-    const isSlow = meanMs > LATENCY_FACTOR * this.#normalMs
-    const mayBeSlow = this.#normalMs === Infinity && meanMs > LATENCY_FACTOR * LATENCY_FLOOR_MS
-    follow(this.#bytes, bytes, isSending && isSlow)
-    follow(this.#work, workMs, isWorking && (isSlow || mayBeSlow))
+    if (!(isSending || isWorking) || (latency.isUnknown && this.#work.isAtMinimum)) latency.learn(meanMs)
+    const mayBeSlow = latency.mayBeSlow(meanMs)
+    follow(this.#bytes, bytes, isSending && mayBeSlow && !latency.isUnknown)
+    follow(this.#work, workMs, isWorking && mayBeSlow)
   }
 }
 

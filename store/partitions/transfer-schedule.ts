@@ -15,7 +15,7 @@
  * Pure.
  */
 import type { StoreId } from '../../membership/model/index.ts'
-import { keepOrder, type Placement } from '../../ring/index.ts'
+import { keepOrder, type Placement, REPLICAS_MAX } from '../../ring/index.ts'
 import type { Controls } from '../protocol/cluster-change.ts'
 import { TransferRate, type TransferRateStatus, workOf } from './transfer-rate.ts'
 
@@ -73,6 +73,8 @@ export class TransferSchedule {
   #placement: Placement | undefined
   /** The stores that were absent in the previous placement. */
   #departedBefore: Placement['departures'] | undefined
+  /** The latest epochs in which this process saw the replica count rise. */
+  #raises: readonly { readonly epoch: number; readonly replicasBefore: number }[] = []
   /** By receiver and partition, for the receivers that have been looked up in this placement. */
   readonly #ranks = new Map<StoreId, ReadonlyMap<number, number>>()
   /** Limits how fast the running transfers send. */
@@ -93,8 +95,16 @@ export class TransferSchedule {
     this.#isPaused = isRebalancePaused === true
     this.rate.setMaximum(transferRate ?? this.#options.transferBytesPerSecondMax)
     this.#departedBefore = this.#placement?.departures
+    const replicasBefore = this.#placement?.replicas ?? Infinity
+    if (placement.replicas > replicasBefore)
+      this.#raises = [...this.#raises, { epoch: placement.epoch, replicasBefore }].slice(-REPLICAS_MAX)
     this.#placement = placement
     this.#ranks.clear()
+  }
+
+  /** See `Transfers.replicasBeforeRaise`. After a restart, the rest of a raise counts as a repair. */
+  replicasBeforeRaise(epoch: number): number {
+    return this.#raises.find(raise => raise.epoch > epoch)?.replicasBefore ?? Infinity
   }
 
   /** The rank of a transfer. It is 0 if the receiver has no slot in the partition. */

@@ -44,6 +44,7 @@ export class TransferWaker {
     const { schedule, replicaBytes } = this.#components
     return {
       isPaused: () => schedule.isPaused,
+      replicasBeforeRaise: epoch => schedule.replicasBeforeRaise(epoch),
       mayPush: ({ target, isRepair }) => replicaBytes() <= SMALL_REPLICA_BYTES && schedule.takesPush(target, isRepair),
       acquire: sender => schedule.acquire(sender, this.#claim(partition, sender)),
       release: sender => {

@@ -13,6 +13,8 @@ const { boolean, bytes, list, natural, nullable, object, oneOf, optional, refine
 
 /** The fingerprint of an item is a 32-bit hash of its key, followed by a 32-bit hash of its content. */
 export const FINGERPRINT_BYTES = 8
+/** A leader compares this much at a time, which takes a few milliseconds. A follower reads up to twice as much. */
+export const PAGE = Object.freeze({ records: 1024, bytes: 1024 * 1024 })
 
 const partition = natural(65535)
 /** A damaged record may have a key of any length. */

@@ -16,7 +16,7 @@ import type { PartitionHost } from '../partitions/host.ts'
 import { type Damage, FINGERPRINT_BYTES, type ScrubResult } from '../protocol/scrub-messages.ts'
 import type { Leader } from '../replication/leader/leader.ts'
 import type { ComparisonFindings } from '../replication/protocol/effects.ts'
-import type { ItemRange } from '../storage/reads/inspector.ts'
+import type { ItemRange } from '../storage/reads/fingerprints.ts'
 import type { Pace } from '../storage/leveldb/level-tables.ts'
 import { changedKeyHashes, type ReplicaPages } from './replica-pages.ts'
 import { type Fault, type ReplicaPage, ReplicaTally } from './tally.ts'
@@ -99,6 +99,7 @@ export class Comparison {
   async #comparePage(range: ItemRange): Promise<Uint8Array | null | undefined> {
     const { host, pages, pace } = this.#components
     const leader = this.#leader
+    await pages.awaitWorkLimit(this.#partition)
     if (leader.ended) return undefined
     host.apply(this.#partition, { kind: 'announceCommit' })
     const { data } = leader
@@ -108,7 +109,7 @@ export class Comparison {
     let own: Awaited<ReturnType<ReplicaPages['read']>>
     let upTo: Uint8Array | null
     try {
-      own = await pages.read(this.#partition, range, 1)
+      own = await pages.read(this.#partition, { ...range, pages: 1 })
       upTo = own.stoppedAt ?? range.upTo
       const covered = { after: range.after, upTo }
       const followers = [...this.#members, ...this.#receivers].filter(

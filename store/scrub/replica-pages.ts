@@ -7,11 +7,13 @@
 import { type Clock, delay } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { write32 } from '../log/big-endian.ts'
+import { keyHashOf } from '../log/item-hashes.ts'
 import type { ReplicaData } from '../log/replica-data.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import { successor } from '../protocol/key-range.ts'
-import type { ScrubMessage } from '../protocol/scrub-messages.ts'
-import { type Inspector, type ItemRange, keyHashOf } from '../storage/reads/inspector.ts'
+import { FINGERPRINT_BYTES, type ScrubMessage } from '../protocol/scrub-messages.ts'
+import type { FingerprintSpec, ItemRange } from '../storage/reads/fingerprints.ts'
+import type { Inspector } from '../storage/reads/inspector.ts'
 import type { ReplicaPage } from './tally.ts'
 
 /** A request is repeated after this long without a response, times the slowdown of this process. */
@@ -20,6 +22,8 @@ const RESEND_MS = 1000
 const NOT_READY_MS = 200
 /** A leader keeps the partition's changes in memory while it waits for a page, so it does not wait longer than this. */
 const WAIT_MS_MAX = 8000
+/** The longest that a page waits for the work limit, so that its leader does not take this store for silent. */
+const WORK_WAIT_MS_MAX = 250
 /** A store that has let a request time out counts as silent for this long, unless it responds. */
 const SILENT_MS = 30_000
 /** An abort without a reason would create a `DOMException`, whose stack trace costs more than a small page. */
@@ -31,7 +35,7 @@ export type ScrubResponse = Message<'page' | 'marked' | 'declined'>
 
 export interface ReplicaPagesComponents {
   readonly clock: Clock
-  readonly host: Pick<PartitionHost, 'replica' | 'apply' | 'sync' | 'sendScrub' | 'slowdown'>
+  readonly host: Pick<PartitionHost, 'replica' | 'apply' | 'sync' | 'sendScrub' | 'slowdown' | 'schedule'>
   readonly inspector: Inspector
   /** Aborted when the node stops. */
   readonly signal: AbortSignal
@@ -64,17 +68,25 @@ export class ReplicaPages {
     this.#lastRequest = firstRequest
   }
 
-  /**
-   * Reads a page of one of this node's replicas.
-   * @param steps the size limit, in steps of the inspector
-   */
-  async read(partition: number, range: ItemRange, steps: number): Promise<ReplicaPage & { readonly bytes: number }> {
-    const { host, inspector, countRead } = this.#components
+  /** Resolves when the work limit allows another page. A partition that needs a repair does not wait. */
+  async awaitWorkLimit(partition: number): Promise<void> {
+    const { host, clock, signal } = this.#components
+    const waitMs = Math.min(host.schedule.rate.work.availableInMs(clock.now()), WORK_WAIT_MS_MAX)
+    const { state, leader, group, view } = host.replica(partition) ?? {}
+    if (waitMs === 0 || state === undefined || group === undefined || view === undefined) return
+    const isShort = group.members.filter(member => view.live.has(member)).length < state.replicasNeeded(group, view)
+    if (!isShort && !state.isDamaged && leader?.handover.damaged.isEmpty !== false) await delay(clock, waitMs, signal)
+  }
+
+  /** Reads a page of one of this node's replicas, and counts it against the work limit. */
+  async read(partition: number, spec: FingerprintSpec): Promise<ReplicaPage & { readonly bytes: number }> {
+    const { host, clock, inspector, countRead } = this.#components
     const { state } = host.replica(partition)!
     const data = state.data!
-    const changed = changedKeyHashes(data, range)
-    const { damage, ...items } = await inspector.fingerprints(partition, data.id, range, steps)
+    const changed = changedKeyHashes(data, spec)
+    const { damage, ...items } = await inspector.fingerprints(partition, data.id, spec)
     countRead(items.bytes)
+    host.schedule.rate.compared(clock.now(), items.bytes, items.fingerprints.length / FINGERPRINT_BYTES)
     return {
       ...items,
       ...(damage === undefined ? {} : { damage }),
@@ -162,6 +174,7 @@ export class ReplicaPages {
     }
     const { host, isReadable, signal } = this.#components
     if (!isReadable()) return { kind: 'declined', request, reason: 'has damaged files', isFinal: true }
+    await this.awaitWorkLimit(partition)
     const notReady = { kind: 'declined', request, reason: 'is catching up', isFinal: false } as const
     const state = host.replica(partition)?.state
     const data = state?.data
@@ -171,7 +184,7 @@ export class ReplicaPages {
     if (!data.readable) await host.sync(signal)
     if (state.data !== data || signal.aborted) return notReady
     // Twice the leader's limit, so that the same range fits unless the replicas differ greatly.
-    const { bytes: _, ...page } = await this.read(partition, message, 2)
+    const { bytes: _, ...page } = await this.read(partition, { ...message, pages: 2 })
     return state.data === data ? { kind: 'page', request, ...page } : notReady
   }
 }

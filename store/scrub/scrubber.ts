@@ -19,6 +19,7 @@ import { diskErrorIn, diskMessage } from '../storage/disk-errors.ts'
 import type { StorageEngine } from '../storage/engine.ts'
 import type { Pace } from '../storage/leveldb/level-tables.ts'
 import { Comparison } from './comparison.ts'
+import { checkCopies } from './copy-check.ts'
 import { DamageLog } from './damage-log.ts'
 import { checkFiles, type FileDamage } from './file-check.ts'
 import { isExpendable, isNextToStop, ReplaceableDamage } from './replacement.ts'
@@ -174,13 +175,39 @@ export class Scrubber implements ScrubListener {
     })
   }
 
-  onHandover(partition: number, { ballot, stores, next }: HandoverCheck): void {
+  onHandover(partition: number, check: HandoverCheck): void {
+    const { ballot, stores, next, copies } = check
     const { host } = this.#components
     this.#enqueue(this.#handoverPermits, async () => {
       const { leader } = host.replica(partition)!
       if (leader?.ballot !== ballot) return
-      host.apply(partition, { kind: 'verified', ballot, findings: await this.#verify(partition, leader, stores, next) })
+      const result =
+        copies.size > 0
+          ? await this.#verifyCopies(partition, leader, check)
+          : { findings: await this.#verify(partition, leader, stores, next) }
+      host.apply(partition, { kind: 'verified', ballot, ...result })
     })
+  }
+
+  /** Compares what was sent with enough followers to make a majority. */
+  async #verifyCopies(
+    partition: number,
+    leader: Leader,
+    { stores, next, copies }: HandoverCheck
+  ): Promise<{ readonly findings: ComparisonFindings | undefined; readonly copiesDiffer?: boolean }> {
+    const { host } = this.#components
+    const needed = majorityOf(leader.group.members.length) - 1
+    // Members that stay come first, because the next group needs a majority that is known to be intact.
+    const witnesses = stores
+      .filter(store => store !== host.self && leader.view.live.has(store) && !this.#pages.isSilent(store))
+      .sort((a, b) => Number(next.includes(b)) - Number(next.includes(a)))
+      .slice(0, needed)
+    if (this.#unreadable !== undefined || witnesses.length < needed) return { findings: undefined }
+    const check = { partition, leader, copies: [...copies.values()], witnesses }
+    const verdict = await checkCopies({ host, pages: this.#pages }, check)
+    if (verdict !== 'agree') return { findings: undefined, copiesDiffer: verdict === 'differ' }
+    const compared = [host.self, ...witnesses]
+    return { findings: { compared, damaged: [], unreadable: [], isDisputed: false, isRepairing: false } }
   }
 
   #enqueue(permits: Semaphore, work: () => Promise<void>): void {

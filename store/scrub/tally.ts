@@ -12,6 +12,7 @@
  */
 import { majorityOf, type StoreId } from '../../membership/model/index.ts'
 import { read32 } from '../log/big-endian.ts'
+import { withoutKeys } from '../log/item-hashes.ts'
 import { FINGERPRINT_BYTES, type ScrubMessage } from '../protocol/scrub-messages.ts'
 
 export type ReplicaPage = Omit<ScrubMessage & { kind: 'page' }, 'kind' | 'request'>
@@ -22,20 +23,11 @@ export type Fault =
   | { readonly kind: 'differs'; missing: number; extra: number; different: number }
   | { readonly kind: 'marked' }
 
-function changedIn(pages: Iterable<ReplicaPage>): Set<number> {
+/** The hashes of the keys that any of the pages lists as changed. */
+export function changedIn(pages: Iterable<ReplicaPage>): Set<number> {
   const changed = new Set<number>()
   for (const page of pages) for (let at = 0; at < page.changed.length; at += 4) changed.add(read32(page.changed, at))
   return changed
-}
-
-/** A page without the fingerprints of changed keys. */
-function withoutKeys(fingerprints: Uint8Array, changed: ReadonlySet<number>): Buffer {
-  const kept = Buffer.from(fingerprints)
-  let end = 0
-  for (let at = 0; at < kept.length; at += FINGERPRINT_BYTES)
-    if (!changed.has(read32(kept, at)))
-      end += at === end ? FINGERPRINT_BYTES : kept.copy(kept, end, at, at + FINGERPRINT_BYTES)
-  return kept.subarray(0, end)
 }
 
 function contentsByKey(fingerprints: Uint8Array): Map<number, number> {

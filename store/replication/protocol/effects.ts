@@ -16,6 +16,7 @@ import type { PageContents, PageSpec } from '../../protocol/scan-messages.ts'
 import type { GroupMessage } from './messages.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
 import type { BlockCount } from './open-block.ts'
+import type { SentItems } from '../transfer/sent-items.ts'
 
 /**
  * Selects the entries `from` to `to`, inclusive, stopping after about `bytesMax` bytes. `keysOnly` omits their values.
@@ -169,6 +170,8 @@ export interface HandoverCheck {
   readonly stores: readonly StoreId[]
   /** The members of the next group. */
   readonly next: readonly StoreId[]
+  /** What each new member was sent. If this is not empty, it is compared instead of the leader's replica. */
+  readonly copies: ReadonlyMap<StoreId, SentItems>
 }
 
 /** What a comparison of replicas has found. A receiver is listed only if the leader's replica is intact. */

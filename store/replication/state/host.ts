@@ -105,8 +105,15 @@ export type ReplicaInput =
       readonly damaged: readonly StoreId[]
       readonly isLeaderGood: boolean
     }
-  /** The response to `verifyReplicas`. `findings` is undefined if the comparison was interrupted. */
-  | { readonly kind: 'verified'; readonly ballot: Ballot; readonly findings: ComparisonFindings | undefined }
+  /** The response to `verifyReplicas`. */
+  | {
+      readonly kind: 'verified'
+      readonly ballot: Ballot
+      /** Undefined if the comparison was interrupted, or could not confirm the copies. */
+      readonly findings: ComparisonFindings | undefined
+      /** True if a copy differs from a witness or from another copy. */
+      readonly copiesDiffer?: boolean
+    }
   /** The node is ready for the transfer that it had deferred. */
   | { readonly kind: 'transferDue' }
   /** A comparison is about to need the followers to know the commit index. */

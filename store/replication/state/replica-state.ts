@@ -142,6 +142,8 @@ export interface Workload {
 export interface Transfers {
   /** True while only repairs may run. The replica gets a new view when that changes. */
   isPaused(): boolean
+  /** The replica count of `epoch` if it is known to have been raised since, and otherwise Infinity. */
+  replicasBeforeRaise(epoch: number): number
   /** True if the replica is probably small, and its receiver gains nothing by deferring it (rule S20). */
   mayPush(sender: ScheduledTransfer): boolean
   /**
@@ -393,6 +395,11 @@ export class ReplicaState implements ReplicaContext {
     return this.#group?.members.find(
       member => this.#view!.live.has(member) && !stores.has(member) && !avoided.has(member)
     )
+  }
+
+  /** A group with fewer live members than this needs a repair. The replicas that a raised count adds do not count. */
+  replicasNeeded({ members, epoch }: Group, { slots }: PartitionView): number {
+    return Math.min(slots.length, Math.max(members.length, this.transfers.replicasBeforeRaise(epoch)))
   }
 
   /** Returns the members that are not in the configuration if the rest are not a majority. Otherwise undefined. */

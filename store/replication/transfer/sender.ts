@@ -26,6 +26,7 @@ import { RetryTimer } from '../state/retry-timer.ts'
 import type { Term } from '../state/term.ts'
 import { CatchUpStream } from './catch-up-stream.ts'
 import { graceOf } from './grace-period.ts'
+import { SentItems } from './sent-items.ts'
 
 /** The longest retry delay, as a multiple of `retryMs`. No client waits for a transfer, so retries may become rare. */
 const DELAY_FACTOR_MAX = 32
@@ -154,9 +155,11 @@ export class TransferSender implements ScheduledTransfer {
   #isFromScratch = false
   /** Set if a first chunk was sent before the receiver had responded: its round, and that of the request before it. */
   #pushed: { readonly request: number; readonly chunk: number } | undefined
-  /** True once the last chunk of the current full transfer has been sent. */
-  #hasSentAll = false
-  #chunkRound = 0
+  /** What the receiver was sent. Undefined if it was sent anything twice, or if a comparison could not confirm it. */
+  #sent: SentItems | undefined
+  #hasSentData = false
+  /** True once a comparison has found a difference in what this leader has sent. */
+  #isDisputed = false
   /** The end of the grace period for which a tick has been requested. */
   #wakeAt: number | undefined
   /** Key and value bytes of the current full transfer that have been sent. */
@@ -229,20 +232,26 @@ export class TransferSender implements ScheduledTransfer {
     return this.#complete || this.#isPaused ? 0 : Math.max(0, replicaBytes - this.#sentBytes)
   }
 
-  /** True if the receiver's replica came in a full transfer from this sender, and has no data of any other origin. */
-  get isCopy(): boolean {
-    return this.#complete && this.#isFromScratch
+  /** True if all the receiver's data came in a full transfer from this sender, and nothing suggests that it is wrong. */
+  get isFromLeader(): boolean {
+    return this.#complete && this.#isFromScratch && !this.#isDisputed
   }
 
-  /** True if `isCopy` holds, or probably will once the receiver has acknowledged the last chunk. */
-  get mayBecomeCopy(): boolean {
+  /** Set if the receiver's replica is a *copy*: it has exactly these items, and later entries. */
+  get copy(): SentItems | undefined {
+    return this.isFromLeader ? this.#sent : undefined
+  }
+
+  /** Set if the receiver has a copy that can be compared, or probably will once it has acknowledged the last chunk. */
+  get expectedCopy(): SentItems | undefined {
     const isPushed = this.#pushed !== undefined && !this.#hasResponded
-    return this.isCopy || (this.#hasSentAll && (this.#isFromScratch || isPushed))
+    return (this.#isFromScratch || isPushed) && this.#sent?.isComparable === true ? this.#sent : undefined
   }
 
-  /** The round of the latest chunk, or 0. */
-  get chunkRound(): number {
-    return this.#chunkRound
+  /** @param isDisputed whether the next comparison must read the receiver's replica */
+  forgetSent(isDisputed: boolean): void {
+    this.#sent = undefined
+    this.#isDisputed ||= isDisputed
   }
 
   get #deltaBytesMax(): number {
@@ -332,10 +341,10 @@ export class TransferSender implements ScheduledTransfer {
     return graceOf(this.#state.now, this.#term.group, this.#term.view, this.#state.options.rereplicateAfterMs)?.until
   }
 
-  /** A repair is more urgent than the receiver's order and the work limits. */
+  /** A repair is more urgent than the receiver's order and the work limits. A raised replica count needs none. */
   get isRepair(): boolean {
     const { group, view } = this.#term
-    return group.members.includes(this.target) || this.#liveMembers < view.slots.length
+    return group.members.includes(this.target) || this.#liveMembers < this.#state.replicasNeeded(group, view)
   }
 
   /** Number of live members that are not lagging: the replicas that remain if this transfer fails. */
@@ -506,6 +515,8 @@ export class TransferSender implements ScheduledTransfer {
 
   #sendDelta(now: number, message: Delta): void {
     this.#delta = undefined
+    this.#sent = undefined
+    this.#hasSentData = true
     this.#progressAt = now
     this.#unansweredSince = now
     this.#round = this.#nextRound()
@@ -547,6 +558,7 @@ export class TransferSender implements ScheduledTransfer {
       this.#nextChunk = undefined
       const token = this.#out.token()
       this.#chunkRead = { token, after: nextChunk.after, start: data.applied, isPush: !this.#hasPermit }
+      if (nextChunk.after === null) this.#sent = this.#hasSentData ? undefined : new SentItems(data)
       // The first chunk carries the dedup records.
       const retries =
         nextChunk.after === null
@@ -566,6 +578,7 @@ export class TransferSender implements ScheduledTransfer {
 
   /** Sends newly committed entries. */
   committed(now: number): void {
+    this.#sent?.trackChanges()
     this.#catchUp.send(now)
   }
 
@@ -635,8 +648,8 @@ export class TransferSender implements ScheduledTransfer {
     if (first) this.#catchUp.pause()
     if (this.#hasResponded) this.#isFromScratch ||= first && this.#position < 0
     else this.#pushed = { request: this.#requestRound, chunk: this.#round }
-    this.#hasSentAll = done
-    this.#chunkRound = this.#round
+    this.#hasSentData = true
+    if (this.#sent?.add(read.after, items, done) !== true) this.#sent = undefined
     this.#chunkBytes = items.length + retries.block.length
     this.#state.transfers.worked(now, { bytes, records, replicas: first ? 1 : 0 })
     this.#sentBytes = (first ? 0 : this.#sentBytes) + bytes

@@ -10,8 +10,9 @@
  */
 import { majorityOf, type StoreId } from '../../../membership/model/index.ts'
 import { sameMembers } from '../../log/entries.ts'
-import type { EffectQueue, ComparisonFindings } from '../protocol/effects.ts'
+import type { ComparisonFindings, EffectQueue, HandoverCheck } from '../protocol/effects.ts'
 import type { Term } from '../state/term.ts'
+import type { SentItems } from './sent-items.ts'
 
 /** A handover that has not finished this long after its verification needs another one. */
 const VALID_MS = 60_000
@@ -39,17 +40,19 @@ interface GroupChange {
   readonly leader: StoreId
   readonly members: readonly StoreId[]
   readonly next: readonly StoreId[]
-  /** The new members whose data came in a full transfer from this leader. They are as intact as the leader. */
-  readonly copies: readonly StoreId[]
+  /** The new members whose data came in a full transfer from this leader. They count as intact if the leader is. */
+  readonly unread: readonly StoreId[]
   readonly live: Pick<ReadonlySet<StoreId>, 'has'>
 }
+
+type Copies = HandoverCheck['copies']
 
 const PASSED: HandoverVerdict = Object.freeze({ state: 'passed' })
 const COMPARING: Obstacle = Object.freeze({ state: 'comparing', stores: [] })
 
 /** Decides whether the findings of a comparison allow a change. */
 export function verdictOn(
-  { leader, members, next, copies, live }: GroupChange,
+  { leader, members, next, unread, live }: GroupChange,
   findings: ComparisonFindings
 ): HandoverVerdict {
   const { compared, damaged, unreadable, isDisputed, isRepairing } = findings
@@ -62,7 +65,7 @@ export function verdictOn(
   const unheard = members.filter(store => ![compared, damaged, unreadable].some(stores => stores.includes(store)))
   if (members.length - unheard.length < majorityOf(members.length)) return { state: 'silent', stores: unheard }
   const isIntact = (store: StoreId): boolean =>
-    copies.includes(store) ? isIntact(leader) : compared.includes(store) && !damaged.includes(store)
+    unread.includes(store) ? isIntact(leader) : compared.includes(store) && !damaged.includes(store)
   if (damaged.some(store => !members.includes(store))) return COMPARING
   const repair: Obstacle = isRepairing ? COMPARING : { state: 'damaged', stores: [...damaged, ...unreadable] }
   if (damaged.includes(leader) && members.some(isIntact)) return repair
@@ -76,12 +79,12 @@ export class Verification {
   readonly #term: Term
   readonly #out: EffectQueue
   /** The change that is being verified. */
-  #running: GroupChange | undefined
+  #running: (GroupChange & { readonly copies: Copies }) | undefined
   /** The latest verdict, the members that it is about, and the time at which it is due for renewal. */
   #latest:
     | {
         readonly next: readonly StoreId[]
-        readonly copies: readonly StoreId[]
+        readonly copies: Copies
         readonly verdict: HandoverVerdict
         readonly until: number
       }
@@ -95,12 +98,13 @@ export class Verification {
 
   /**
    * True if the replicas were recently found fit for these members.
-   * @param isCopy tests the receivers that the comparison has taken for copies, while their last chunk was in flight
+   * @param copyOf returns what a receiver has. The comparison may have run while its last chunk was in flight.
    */
-  allows(now: number, next: readonly StoreId[], isCopy: (store: StoreId) => boolean): boolean {
+  allows(now: number, next: readonly StoreId[], copyOf: (store: StoreId) => SentItems | undefined): boolean {
     // A comparison that is running replaces the latest verdict.
     if (this.#running !== undefined) return false
-    return this.#current(now, next)?.state === 'passed' && this.#latest!.copies.every(isCopy)
+    if (this.#current(now, next)?.state !== 'passed') return false
+    return [...this.#latest!.copies].every(([store, sent]) => copyOf(store) === sent)
   }
 
   /** True while a comparison is running or a retry is not due. An input or a timer ends the wait. */
@@ -123,9 +127,19 @@ export class Verification {
   }
 
   /** @param stores the members and receivers that are up to date, and so can be compared without waiting */
-  start(change: GroupChange, stores: readonly StoreId[]): void {
-    this.#running = change
-    this.#out.push({ kind: 'verifyReplicas', ballot: this.#term.ballot, stores, next: change.next })
+  start(change: GroupChange, stores: readonly StoreId[], copies: Copies): void {
+    this.#running = { ...change, copies }
+    this.#out.push({ kind: 'verifyReplicas', ballot: this.#term.ballot, stores, next: change.next, copies })
+  }
+
+  /** True while the running comparison is of what was sent. */
+  get isOfCopies(): boolean {
+    return this.#running !== undefined && this.#running.copies.size > 0
+  }
+
+  /** Ends the running comparison without a verdict, so that the next one may start at once. */
+  abandon(): void {
+    this.#running = this.#latest = undefined
   }
 
   /** @param findings undefined if the comparison was interrupted */

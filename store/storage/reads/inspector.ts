@@ -5,37 +5,30 @@
  * Owns: the iterators that it opens. None stays open while the caller's `pace` waits.
  */
 import type { Database } from '../../../membership/environment/index.ts'
-import { write32, write48 } from '../../log/big-endian.ts'
-import { isExpiring } from '../../protocol/ephemeral-records.ts'
 import { isInternalKey } from '../../protocol/internal-keys.ts'
-import { FINGERPRINT_BYTES } from '../../protocol/scrub-messages.ts'
 import { type DatabaseRecord, type KeyBounds, pagesOf } from '../database/batches.ts'
-import { checksumOf, damageIn, unlessDamaged } from '../checksum.ts'
+import { unlessDamaged } from '../checksum.ts'
 import { frameAt } from '../wal/frames.ts'
 import { decodeIndexRecord, encodeIndexRecord, type IndexEntry, sizeClassOf } from '../database/key-index.ts'
 import {
   BINARY,
-  type DataRecord,
   dataKey,
-  decodeValue,
-  expiryKey,
   indexKey,
-  isPointer,
   type RecordRange,
   ranges,
   replicaOf,
-  replicaRange,
   userKeyOf,
   userKeyOfIndex
 } from '../database/layout.ts'
 import type { Pace, TableDamage, VerifiesTables } from '../leveldb/level-tables.ts'
-import { readOf, type SegmentReader } from './segment-reader.ts'
+import { type FingerprintSpec, type ItemFingerprints, readFingerprints } from './fingerprints.ts'
+import type { SegmentReader } from './segment-reader.ts'
 import type { SegmentStore } from '../segments/segment-store.ts'
 import type { StoreIndex } from '../database/store-index.ts'
 import { readSegment } from '../wal/wal.ts'
 
 /** The size of one step. A step takes a few milliseconds of the event loop. */
-export const STEP = Object.freeze({ records: 1024, bytes: 1024 * 1024 })
+const STEP = Object.freeze({ records: 1024, bytes: 1024 * 1024 })
 
 export interface InspectorComponents {
   readonly database: Database
@@ -44,24 +37,6 @@ export interface InspectorComponents {
   readonly values: SegmentReader
   readonly salt: number
 }
-
-/** Selects a replica's items with keys above `after` and up to `upTo`. Null means no bound. */
-export interface ItemRange {
-  readonly after: Uint8Array | null
-  readonly upTo: Uint8Array | null
-}
-
-export interface ItemFingerprints {
-  /** In key order, for each item: `keyHashOf` its key, and a hash of its version, value and expiry. */
-  readonly fingerprints: Uint8Array
-  /** The last key that was read, if the range has more items than fit. Otherwise null. */
-  readonly stoppedAt: Uint8Array | null
-  /** Describes the first wrong checksum, if any. */
-  readonly damage: string | undefined
-  readonly bytes: number
-}
-
-export const keyHashOf = (key: Uint8Array): number => checksumOf(key)
 
 /** Returns undefined for a record that does not match its checksum. */
 const entriesOf = (key: Uint8Array, record: Uint8Array | undefined): IndexEntry[] | undefined =>
@@ -86,73 +61,10 @@ export class Inspector {
     return (await (this.#components.database as Partial<VerifiesTables>).verifyTables?.(pace)) ?? []
   }
 
-  /**
-   * Reads and verifies the first items of a range, including their values in segments. The result reflects at least the
-   * entries that were applied before the call.
-   * @param steps how many times `STEP` to read at most
-   */
-  async fingerprints(partition: number, dataId: number, range: ItemRange, steps: number): Promise<ItemFingerprints> {
+  /** See `readFingerprints`. The result reflects at least the entries that were applied before the call. */
+  async fingerprints(partition: number, dataId: number, spec: FingerprintSpec): Promise<ItemFingerprints> {
     await this.#components.index.flushReplica(partition, dataId)
-    return await this.#components.values.protect(() => this.#fingerprints(partition, dataId, range, steps))
-  }
-
-  async #fingerprints(
-    partition: number,
-    dataId: number,
-    { after, upTo }: ItemRange,
-    steps: number
-  ): Promise<ItemFingerprints> {
-    const { database, values } = this.#components
-    const all = replicaRange('data', partition, dataId)
-    const bounds = {
-      ...(after === null ? { gte: all.gte } : { gt: dataKey(partition, dataId, after) }),
-      lt: upTo === null ? all.lt : Buffer.concat([dataKey(partition, dataId, upTo), Buffer.alloc(1)])
-    }
-    const items: { readonly key: Uint8Array; readonly stored: DataRecord }[] = []
-    let damage: string | undefined
-    let last: Uint8Array | null = null
-    let stoppedAt: Uint8Array | null = null
-    let [records, bytes] = [0, 0]
-    for await (const page of pagesOf(database, { ...bounds, fillCache: false })) {
-      for (const [key, record] of page) {
-        if (records >= steps * STEP.records || bytes >= steps * STEP.bytes) stoppedAt = last
-        if (stoppedAt !== null) break
-        last = userKeyOf(key)
-        records++
-        bytes += key.length + record.length
-        try {
-          const stored = decodeValue(key, record)
-          items.push({ key: last, stored })
-          if (isPointer(stored.value)) bytes += stored.value.length
-        } catch (error) {
-          damage ??= damageIn(error)
-        }
-      }
-      if (stoppedAt !== null) break
-    }
-    try {
-      await values.readAll(items.flatMap(({ stored: { value } }) => (isPointer(value) ? [readOf(value)] : [])))
-    } catch (error) {
-      damage ??= damageIn(error)
-    }
-    const expiryRecords = await this.#read(
-      items.flatMap(({ key, stored: { expires } }) =>
-        isExpiring(expires) ? [expiryKey(partition, dataId, expires, key)] : []
-      )
-    )
-    const fingerprints = Buffer.allocUnsafe(FINGERPRINT_BYTES * items.length)
-    const content = Buffer.alloc(20)
-    let [at, expiring] = [0, 0]
-    for (const { key, stored } of items) {
-      const { value, seq, expires } = stored
-      // A value whose record is missing from the expiry index would never expire while this replica leads.
-      const expiryRecord = isExpiring(expires) ? expiryRecords[expiring++] : undefined
-      let end = write48(content, write48(content, 0, seq), expires === undefined ? 0 : expires + 1)
-      end = write32(content, end, isPointer(value) ? value.checksum : checksumOf(value))
-      write32(content, end, expiryRecord === undefined ? 0 : checksumOf(expiryRecord.subarray(0, 6)))
-      at = write32(fingerprints, write32(fingerprints, at, keyHashOf(key)), checksumOf(content))
-    }
-    return { fingerprints, stoppedAt, damage, bytes }
+    return await this.#components.values.protect(() => readFingerprints(this.#components, partition, dataId, spec))
   }
 
   async #read(keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {

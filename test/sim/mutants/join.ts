@@ -76,8 +76,8 @@ export const JOIN_MUTANTS: readonly Mutant[] = [
   mutant(
     'a comparison counts although its receiver is no copy',
     { rule: 'D6', file: 'store/replication/transfer/verification.ts', test: PUSH_TEST },
-    '&& this.#latest!.copies.every(isCopy)',
-    ''
+    'copyOf(store) === sent',
+    'true'
   ),
   mutant('a confirmation lasts across a gap', UNTOUCHED, 'after.epoch === before.epoch + 1 &&', ''),
   mutant('a confirmation outlasts a process', UNTOUCHED, 'after.live.get(store) === before.live.get(store)', 'true'),

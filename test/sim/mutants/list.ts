@@ -10,6 +10,7 @@ import { NODE_MUTANTS } from './node.ts'
 import { ORDER_MUTANTS } from './order.ts'
 import { OVERLOAD_MUTANTS } from './overload.ts'
 import { QUEUE_MUTANTS } from './queues.ts'
+import { RECORD_MUTANTS } from './records.ts'
 import { RECOVERY_MUTANTS } from './recovery.ts'
 import { REPLICATION_MUTANTS } from './replication.ts'
 import { SCAN_MUTANTS } from './scans.ts'
@@ -34,6 +35,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...ORDER_MUTANTS,
   ...OVERLOAD_MUTANTS,
   ...QUEUE_MUTANTS,
+  ...RECORD_MUTANTS,
   ...RECOVERY_MUTANTS,
   ...REPLICATION_MUTANTS,
   ...SCAN_MUTANTS,

@@ -101,8 +101,8 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     name: "verification: a receiver's old replica counts as a copy of the leader's",
     rule: 'D6',
     file: 'store/replication/transfer/sender.ts',
-    find: 'return this.#complete && this.#isFromScratch',
-    replace: 'return this.#complete',
+    find: 'return this.#complete && this.#isFromScratch &&',
+    replace: 'return this.#complete &&',
     test: SCRUB
   },
   {

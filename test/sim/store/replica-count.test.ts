@@ -3,6 +3,7 @@ import { expect, onTestFinished, test, vi } from 'vitest'
 import { foldPlacement, type PlacementTable, type Roster } from '../../../ring/index.ts'
 import { StoreNode } from '../../../store/node/node.ts'
 import { SpaceManager } from '../../../store/partitions/space-manager.ts'
+import { TransferRate } from '../../../store/partitions/transfer-rate.ts'
 import { createAgreedStateFold } from '../../../store/protocol/agreed-state.ts'
 import { CHANGE_TAG, encodeProposal } from '../../../store/protocol/cluster-change.ts'
 import { DiskQuotaTracker } from '../../../store/replication/state/disk-quotas.ts'
@@ -163,4 +164,39 @@ test.each(seedsToRun(1))('seed %i: interim groups under faults lose no write, an
       await cluster.rest()
     }
   })
+})
+
+test('a raised count waits for the work limit, and the repair of a lost replica does not', async () => {
+  const cluster = await formed(6)
+  const { simulation } = cluster
+  const limit = vi
+    .spyOn(TransferRate.prototype, 'work', 'get')
+    .mockReturnValue({ available: () => 0, availableInMs: () => 50 })
+  const node = cluster.nodes.get(1)!
+  await simulation.settle(node.configure({ kind: 'replicas', replicas: 4 }))
+  await simulation.runFor(20_000)
+  expect(replicasHeld(cluster)).toBe(3 * PARTITIONS)
+  const lost = cluster.nodes.get(2)!.status().partitions.replicas
+  expect(lost).toBeGreaterThan(0)
+  cluster.crash(2)
+  await simulation.run({ untilMs: simulation.nowMs + 600_000, until: () => replicasHeld(cluster) >= 3 * PARTITIONS })
+  expect(replicasHeld(cluster)).toBeGreaterThanOrEqual(3 * PARTITIONS)
+  expect(replicasHeld(cluster)).toBeLessThanOrEqual(3 * PARTITIONS + lost)
+  limit.mockRestore()
+  await cluster.rest()
+  expect(replicasHeld(cluster)).toBe(4 * PARTITIONS)
+})
+
+test('a check and the reads of clients reach the limiter', async () => {
+  const cluster = await formed(3)
+  // The replicas apply their entries.
+  await cluster.simulation.runFor(3500)
+  const [compared, read] = (['compared', 'answeredRead'] as const).map(name => vi.spyOn(TransferRate.prototype, name))
+  const client = cluster.client()
+  await cluster.simulation.settle(client.get(KEYS[0]!))
+  expect(read).toHaveBeenCalledTimes(1)
+  await cluster.simulation.settle(client.keys().all())
+  expect(read!.mock.calls.length).toBeGreaterThan(1)
+  await cluster.simulation.settle(client.check())
+  expect(compared!.mock.calls.reduce((sum, [, , records]) => sum + records!, 0)).toBe(3 * KEYS.length)
 })

@@ -5,12 +5,14 @@ import { partitionOf } from '../../../ring/index.ts'
 import { scrubFindings } from '../../../store/admin/scrub-status.ts'
 import type { CheckReport } from '../../../store/client/scrub.ts'
 import type { Client } from '../../../store/client/client.ts'
+import { packItems, unpackItems } from '../../../store/log/item-block.ts'
 import type { StoreNode } from '../../../store/node/node.ts'
 import { Follower } from '../../../store/replication/follower.ts'
 import type { Replica } from '../../../store/replication/replica.ts'
 import { Handover } from '../../../store/replication/transfer/handover.ts'
 import { isExpendable, ReplaceableDamage } from '../../../store/scrub/replacement.ts'
 import { Inspector } from '../../../store/storage/reads/inspector.ts'
+import { StoreReader } from '../../../store/storage/reads/reader.ts'
 import {
   dataKey,
   decodeValue,
@@ -495,6 +497,88 @@ describe('a change of members', () => {
     await cluster.simulation.settle(client.put(KEYS[2]!, valueOf(KEYS[2]!)))
     await scene.expectIntact()
     expect(nodeAt(scene, 0).status().drain!.state).toBe('drained')
+  })
+})
+
+describe('a handover never lowers the number of intact replicas', () => {
+  const nodeAt = (scene: Scene, position: number): StoreNode => scene.cluster.nodes.get(scene.index(position))!
+  const damagedIn = ({ damage }: CheckReport): unknown[] => [...new Set(damage.map(({ storeId }) => storeId))]
+
+  /** Replaces members of the group with the stores that have no replica yet. */
+  async function replace(scene: Scene, positions: readonly number[]): Promise<void> {
+    const { cluster } = scene
+    await cluster.simulation.settle(Promise.all(positions.map(at => nodeAt(scene, at).update({ weight: 0 }))))
+    await cluster.rest()
+    const { members } = cluster.oracle.latestGroup(PARTITION)!
+    expect(members).toHaveLength(3)
+    expect(positions.filter(at => members.includes(nodeAt(scene, at).storeId))).toEqual([])
+  }
+
+  const cases = DAMAGES.flatMap(([name, damage]) =>
+    [0, 1, 2].flatMap(position => [[0], [1], [2], [1, 2]].map(leaving => ({ name, damage, position, leaving })))
+  )
+  test.each(cases)('with $name on member $position, when $leaving leave', async ({ damage, position, leaving }) => {
+    const scene = await Scene.create({ size: 3 + leaving.length, replication: { logDiskBytes: 65_536 } })
+    // This ends the segment that has the values. The oracle could not read the log beyond a corrupt frame.
+    for (const value of ['x'.repeat(65_536), 'x'])
+      await scene.cluster.simulation.settle(scene.client.put('{cold}end', value))
+    await scene.cluster.simulation.runFor(3500)
+    await damage(scene, position)
+    scene.cluster.oracle.copiesDamage = true
+    await replace(scene, leaving)
+    // Only a member that has stayed may still be damaged.
+    expect([[], [nodeAt(scene, position).storeId]]).toContainEqual(damagedIn(await scene.check()))
+    await scene.expectIntact()
+  })
+
+  test.each([
+    [[2], 1],
+    [[1, 2], 1],
+    [[1, 2], 2]
+  ])('when %j leave, and read %i of an intact leader skips a key', async (leaving, faultyRead) => {
+    const scene = await Scene.create({ size: 3 + leaving.length })
+    scene.cluster.oracle.copiesDamage = true
+    let reads = 0
+    const { chunk } = StoreReader.prototype
+    vi.spyOn(StoreReader.prototype, 'chunk').mockImplementation(async function (this: StoreReader, partition, ...rest) {
+      const read = await chunk.call(this, partition, ...rest)
+      const isFaulty = partition === PARTITION && ++reads === faultyRead
+      return isFaulty ? { ...read, items: packItems(unpackItems(read.items).slice(1)) } : read
+    })
+    await replace(scene, leaving)
+    expect(reads).toBeGreaterThan(leaving.length)
+    expect(damagedIn(await scene.check())).toEqual([])
+    await scene.expectIntact()
+  })
+
+  test.each(seedsToRun(3))('seed %i: under writes, only one witness is read', async seed => {
+    const replication = { chunkBytes: 8192, transferBytesPerSecondMax: 16_384 }
+    const scene = await Scene.create({ seed, size: 5, replication })
+    const { cluster, client } = scene
+    const { random } = cluster.simulation
+    const keyOf = (index: number): string => `{cold}many${index}`
+    const puts = Array.from({ length: 1500 }, (_, index) => ({ type: 'put', key: keyOf(index), value: 'v' }) as const)
+    await cluster.simulation.settle(client.batch(puts))
+    const reads = vi.spyOn(Inspector.prototype, 'fingerprints')
+    let isMoving = true
+    const writing = (async () => {
+      while (isMoving) {
+        const key = keyOf(Math.floor(random.next() * 2000))
+        await random.pick([
+          () => client.del(key),
+          () => client.put(key, 'w'),
+          () => client.put(key, 'x', { ttlMs: 20 })
+        ])()
+        await delay(cluster.simulation.clock, 30)
+      }
+    })()
+    await cluster.simulation.settle(nodeAt(scene, 2).update({ weight: 0 }))
+    await scene.until(() => !cluster.oracle.latestGroup(PARTITION)!.members.includes(nodeAt(scene, 2).storeId))
+    isMoving = false
+    await cluster.simulation.settle(writing)
+    const readers = reads.mock.contexts.filter((_, call) => reads.mock.calls[call]![0] === PARTITION)
+    expect([readers.length, new Set(readers).size], 'two pages of one replica').toEqual([2, 1])
+    await scene.expectIntact()
   })
 })
 

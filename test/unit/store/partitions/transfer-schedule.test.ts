@@ -209,9 +209,42 @@ describe('the work limit', () => {
 
   test('slows down small records, which are far below the byte limit, and never stops them', () => {
     const [small, large] = [100, 1000].map(bytes => move(slowed(bytes), 15_000, 20_000, 50, bytes))
-    expect(small).toBeCloseTo(4250, -2.5)
-    expect(large).toBeCloseTo(2600, -2.5)
+    expect(small).toBeCloseTo(7900, -2.8)
+    expect(large).toBeCloseTo(5800, -2.8)
   })
+
+  test('counts a comparison as a part of a move', () => {
+    const [moving, comparing] = [slowed(), slowed()]
+    moving.rate.worked(17_000, { bytes: 4e6, records: 4000, replicas: 0 })
+    comparing.rate.compared(17_000, 1e7, 10_000)
+    const waitsMs = [moving, comparing].map(({ rate }) => rate.work.availableInMs(17_000))
+    expect(waitsMs[0]).toBeGreaterThan(250)
+    expect(waitsMs[1]).toBe(waitsMs[0])
+  })
+
+  test.each([
+    { readMs: 0.1, lateMs: 1, isSlowed: false },
+    { readMs: 0.1, lateMs: 12, isSlowed: true },
+    { readMs: 12, lateMs: 1, isSlowed: true },
+    { readMs: undefined, lateMs: 12, isSlowed: false }
+  ])(
+    'with reads of $readMs ms and ticks that are $lateMs ms late, applies: $isSlowed',
+    ({ readMs, lateMs, isSlowed }) => {
+      const node = unlimited()
+      let replicas = 0
+      for (let now = 0; now < 20_000; now += 10) {
+        const isMoving = now >= 5000
+        if (isMoving && node.isUnthrottled(now, false)) {
+          node.rate.worked(now, { bytes: 50_000, records: 500, replicas: 1 })
+          if (now >= 19_000) replicas++
+        }
+        if (readMs !== undefined) node.rate.answeredRead(now, isMoving ? readMs : 0.1)
+        if (now % 100 === 0) node.rate.ticked(now, isMoving ? lateMs : 1)
+      }
+      expect(replicas).toBeGreaterThan(isSlowed ? 10 : 99)
+      expect(replicas).toBeLessThan(isSlowed ? 20 : 101)
+    }
+  )
 
   test('ends once clients are fast again', () => {
     const node = slowed()
@@ -231,7 +264,7 @@ describe('the work limit', () => {
   test('protects a joiner, which takes the latency at the lowest limit for normal', () => {
     const joiner = unlimited()
     move(joiner, 0, 4000, 40)
-    expect(move(joiner, 4000, 1000, 40)).toBeLessThan(10_000)
+    expect(move(joiner, 4000, 1000, 40)).toBeLessThan(12_000)
     move(joiner, 5000, 20_000, 40)
     expect(move(joiner, 25_000, 1000, 40)).toBe(50_000)
     move(joiner, 26_000, 6000, 100)

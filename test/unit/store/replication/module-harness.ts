@@ -59,6 +59,7 @@ export class FakeHost implements ReplicaHost {
   constructor(self: string, live = 'ABC') {
     const transfers = {
       isPaused: () => false,
+      replicasBeforeRaise: () => Infinity,
       mayPush: () => false,
       acquire: () => true,
       release: () => {},

@@ -255,6 +255,7 @@ export class ReplicaNet {
   #replica(name: string, { state, logs }: Disk, logMemory: LogMemory): Replica {
     const transfers = {
       isPaused: () => false,
+      replicasBeforeRaise: () => Infinity,
       mayPush: () => this.pushes,
       acquire: () => true,
       release: () => {},

@@ -1,5 +1,6 @@
 /** Rule D6: a handover compares a receiver with the leader, unless all its data is known to come from that leader. */
-import { expect } from 'vitest'
+import { expect, vi } from 'vitest'
+import { Verification } from '../../../../../store/replication/transfer/verification.ts'
 import { of, type ReplicaNet } from '../replica-harness.ts'
 import { createNet, test } from '../routes.ts'
 
@@ -66,4 +67,23 @@ test('a receiver that keeps its old data is compared, although it was sent a fir
   net.lost = () => false
   expect(comparedFor(net, 'ABC')).toContain('C')
   expect(net.replica('C').data!.id).toBe(oldData)
+})
+
+test.each([false, true])('after a check that did not confirm its copy, a receiver is compared: %s', copiesDiffer => {
+  const net = withoutC()
+  const input = net.input.bind(net)
+  net.input = (name, event) => {
+    if (event.kind !== 'verified') return input(name, event)
+    net.input = input
+    input(name, { ...event, findings: undefined, copiesDiffer })
+  }
+  net.view(3, 'ABD', 'ABD')
+  const start = vi.spyOn(Verification.prototype, 'start')
+  net.pass(5000)
+  expect(net.replica('A').group!.members.join('')).toBe('ABD')
+  const checks = start.mock.calls.map(([, stores, copies]) => [stores.join(''), [...copies.keys()].join('')])
+  expect(checks).toEqual([
+    ['AB', 'D'],
+    [copiesDiffer ? 'ABD' : 'AB', '']
+  ])
 })

@@ -34,7 +34,7 @@ test.each([
         leader: id('A'),
         members: stores(members),
         next: stores(next),
-        copies: stores('N'),
+        unread: stores('N'),
         live: new Set(stores('ABCDN'))
       },
       { compared: stores(compared), damaged: stores(damaged), unreadable: stores(unreadable), isDisputed, isRepairing }
