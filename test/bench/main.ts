@@ -11,6 +11,8 @@ import { compareBench } from './compare/compare.ts'
 import { WORKLOAD_NAMES } from './compare/workloads.ts'
 import { growthBench } from './large/growth.ts'
 import { MOVE_PARTS, movesBench } from './large/moves.ts'
+import { KEY_BYTES, VALUE_BYTES } from './large/records.ts'
+import { scaleBench } from './large/scale.ts'
 import { SCAN_PARTS, scansBench } from './large/scans.ts'
 import { PARTS, ycsbBench } from './large/ycsb.ts'
 import { limitsBench } from './limits/limits.ts'
@@ -49,6 +51,7 @@ const OPTIONS = {
   seconds: { type: 'string' },
   'put-seconds': { type: 'string' },
   gigabytes: { type: 'string' },
+  'value-bytes': { type: 'string' },
   full: { type: 'boolean', default: false },
   only: { type: 'string' },
   detector: { type: 'string' },
@@ -74,7 +77,7 @@ interface Benchmark {
 /** Parses an integer option, or returns `otherwise` if it is absent. */
 const integerOption = <Default extends number | undefined>(
   values: Values,
-  name: 'n' | 'nodes' | 'runs' | 'seconds' | 'seeds',
+  name: 'n' | 'nodes' | 'runs' | 'seconds' | 'seeds' | 'value-bytes',
   otherwise: Default
 ): number | Default => {
   const text = values[name]
@@ -118,6 +121,16 @@ async function rebalance(values: Values): Promise<readonly object[]> {
       progress
     })
   )
+}
+
+async function scale(values: Values): Promise<readonly object[]> {
+  if (values.n !== undefined && values.gigabytes !== undefined)
+    throw new UsageError('--n and --gigabytes both set the size: give one of them')
+  const valueBytes = integerOption(values, 'value-bytes', VALUE_BYTES)
+  const bytes = positiveNumber('gigabytes', values.gigabytes ?? '1') * 1e9
+  const records = integerOption(values, 'n', Math.round(bytes / (KEY_BYTES + valueBytes)))
+  const windowMs = durationOption(values, 'seconds')
+  return await inScratchDirectory(() => scaleBench({ records, valueBytes, windowMs, progress }))
 }
 
 const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
@@ -264,6 +277,11 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   rebalance: {
     summary: 'how long data takes to move when nodes join (--n KEYS; or --gigabytes PER_NODE, --seconds S, --runs N)',
     run: rebalance
+  },
+  scale: {
+    summary:
+      'time, CPU, memory and disk of a cluster from its load to its restore (--gigabytes N or --n RECORDS, --value-bytes N, --seconds S)',
+    run: scale
   },
   moves: {
     summary:

@@ -4,6 +4,7 @@ import { growthBench } from '../bench/large/growth.ts'
 import { movesBench } from '../bench/large/moves.ts'
 import { keyOf, RECORD_BYTES, VALUE_BYTES } from '../bench/large/records.ts'
 import type { Row } from '../bench/large/report.ts'
+import { scaleBench } from '../bench/large/scale.ts'
 import { ycsbBench } from '../bench/large/ycsb.ts'
 import { EtcdCluster } from '../bench/peers/etcd-cluster.ts'
 import { EtcdDriver } from '../bench/peers/etcd-driver.ts'
@@ -45,12 +46,23 @@ test('rebalance with a size measures the move, its limit, the clients and the di
 })
 
 test('moves measures a join without and with clients, each from the loaded directories', async () => {
-  const rows = await movesBench({ parts: ['100b'], recordsMax: 500, runs: 1, partitions: 8, baselineMs: 200 })
+  const size = { recordsMax: 500, runs: 1, partitions: 8, baselineMs: 200, retentionMs: 0 }
+  const rows = await movesBench({ parts: ['100b'], ...size })
   expect(rows).toMatchObject([
-    { data: '100b', clients: 0, system: 'this', timeRatio: 1 },
+    { data: '100b', clients: 0, system: 'this', timeRatio: 1, cpuUntilIdleMs: expect.any(Number) },
     { clients: 8, clientRateRatio: expect.any(Number), clientP99Ratio: expect.any(Number), errors: 0 }
   ])
 })
+
+test('scale runs every phase, and verifies the restored records', async () => {
+  const rows = await scaleBench({ records: 3000, valueBytes: 1000, partitions: 8, windowMs: 300, quietMs: 0 })
+  expect(rows.map(({ phase }) => phase).join('; ')).toBe(
+    'load, first half; load, second half; overwrite; read; restart; kill; clients; grow; backup; restore; check; verify'
+  )
+  for (const { phase, failed = 0, allocatedMib, openFiles } of rows)
+    expect([failed, Number(allocatedMib) > 0, Number(openFiles) > 0], String(phase)).toEqual([0, true, true])
+  expect(rows.at(-1)).toMatchObject({ usPerRecord: expect.any(Number), diskOverLive: expect.any(Number) })
+}, 600_000)
 
 test('mechanisms measures each scenario with and without its mechanism', async () => {
   const rows = await mechanismsBench({ records: 2000, runs: 1 })

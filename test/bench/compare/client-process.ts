@@ -10,6 +10,7 @@ import { type Job, type LoopName, WORKLOADS } from './workloads.ts'
 
 let db: Client<string, Uint8Array>
 let job: Job
+let loaded = 0
 
 const calls = {
   async connect(root: string, addresses: readonly string[], token?: string): Promise<void> {
@@ -24,7 +25,8 @@ const calls = {
   async finish(): Promise<void> {
     await job.finish?.()
   },
-  load: (records: number): Promise<number> => loadRecords(db, records)
+  /** Each call loads new keys. */
+  load: (records: number): Promise<number> => loadRecords(db, records, (loaded += records) - records)
 }
 
 export type ClientCalls = typeof calls

@@ -133,22 +133,26 @@ class Comparison {
     return this.#report(name, measured)
   }
 
-  /** Each window is a load into a new cluster, without a warm-up. */
+  /** Each round loads a new cluster without a warm-up, and then loads as much again. */
   async #measureLoad(): Promise<TimingRow[]> {
     const { windows, records, progress } = this.#settings
-    const measured = new Map<string, Window[]>()
+    const [cold, warm] = [new Map<string, Window[]>(), new Map<string, Window[]>()]
     for (let round = 0; round < windows; round++) {
       for (const start of inTurn(this.#starters(undefined, true), round)) {
         const contender = await start()
         progress(`load: ${contender.name}`)
-        const window = await contender.load(records).finally(() => contender.close())
-        measured.set(contender.name, [...(measured.get(contender.name) ?? []), window])
+        try {
+          for (const measured of [cold, warm])
+            measured.set(contender.name, [...(measured.get(contender.name) ?? []), await contender.load(records)])
+        } finally {
+          await contender.close()
+        }
       }
     }
-    return this.#report('load', measured)
+    return [...this.#report('load', cold), ...this.#report('load, second window', warm)]
   }
 
-  #report(name: WorkloadName, measured: ReadonlyMap<string, readonly Window[]>): TimingRow[] {
+  #report(name: string, measured: ReadonlyMap<string, readonly Window[]>): TimingRow[] {
     const rows = timingRows(name, measured)
     for (const row of rows) this.#settings.progress(JSON.stringify(row))
     return rows

@@ -49,10 +49,11 @@ const MOVE_TIMEOUT_MS = 3_600_000
 export async function untilBalanced(
   cluster: ProcessCluster,
   client: Pick<Client, 'nodeStatus'>,
-  nodes: readonly number[] = cluster.addresses.map((_, index) => index)
+  nodes: readonly number[] = cluster.addresses.map((_, index) => index),
+  timeoutMs = MOVE_TIMEOUT_MS
 ): Promise<NodeStatus[]> {
   let state: unknown
-  for (const deadlineMs = performance.now() + MOVE_TIMEOUT_MS; performance.now() < deadlineMs; ) {
+  for (const deadlineMs = performance.now() + timeoutMs; performance.now() < deadlineMs; ) {
     await delay(POLL_MS)
     const ended = nodes.map(index => cluster.node(index)).find(node => node.exited)
     if (ended !== undefined) throw new Error(`a node exited during the rebalance: ${ended.errors}`)
@@ -65,7 +66,7 @@ export async function untilBalanced(
       state = error
     }
   }
-  throw new Error(`the move did not finish within ${MOVE_TIMEOUT_MS} ms`, { cause: state })
+  throw new Error(`the move did not finish within ${timeoutMs} ms`, { cause: state })
 }
 
 async function move(subject: CoterieSubject, limitMbPerSecond: number, waitMs: number): Promise<Row[]> {

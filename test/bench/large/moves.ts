@@ -19,7 +19,7 @@ import { mix, writeBatches } from './workloads.ts'
 
 const DATA_SETS = Object.freeze({
   empty: { records: 0, valueBytes: 0, clients: [0] },
-  '1kb': { records: 200_000, valueBytes: 1000, clients: [0] },
+  '1kb': { records: 200_000, valueBytes: 1000, clients: [0, CLIENTS] },
   '100b': { records: 500_000, valueBytes: 100, clients: [0, CLIENTS] }
 })
 type DataSet = (typeof DATA_SETS)[keyof typeof DATA_SETS]
@@ -39,11 +39,17 @@ export interface MovesOptions {
   readonly partitions?: number
   /** How long clients run before a move: once to warm up, and once for their baseline. @default 4000 */
   readonly baselineMs?: number
+  /** How long a node keeps the garbage in its segments after it has started. @default 30,000 */
+  readonly retentionMs?: number
   readonly progress?: (text: string) => void
 }
 
 const FOUNDERS = [0, 1, 2]
-const IDLE_TIMEOUT_MS = 60_000
+const IDLE_TIMEOUT_MS = 120_000
+/** Old replicas are deleted 2 s after the last transfer. */
+const QUIET_MS = 3000
+
+type Waits = Required<Pick<MovesOptions, 'baselineMs' | 'retentionMs'>>
 
 /** Owns: one checkout's cluster, which runs only while it is loaded or measured. */
 class Subject {
@@ -86,13 +92,13 @@ class Subject {
     for (const index of FOUNDERS) await cp(this.#cluster.directory(index), this.#template(index), { recursive: true })
   }
 
-  async move(clients: number, baselineMs: number): Promise<Record<string, number | undefined>> {
+  async move(clients: number, waits: Waits): Promise<Record<string, number | undefined>> {
     const cluster = this.#cluster
     for (let index = 0; index < cluster.size; index++)
       await rm(cluster.directory(index), { recursive: true, force: true })
     for (const index of FOUNDERS) await cp(this.#template(index), cluster.directory(index), { recursive: true })
     await Promise.all(FOUNDERS.map(index => cluster.restart(index).event('ready')))
-    const result = await this.#withClient(client => this.#grow(client, clients, baselineMs))
+    const result = await this.#withClient(client => this.#grow(client, clients, waits))
     await cluster.killAll()
     return result
   }
@@ -100,9 +106,10 @@ class Subject {
   async #grow(
     client: Client<string, Uint8Array>,
     clients: number,
-    baselineMs: number
+    { baselineMs, retentionMs }: Waits
   ): Promise<Record<string, number | undefined>> {
     const cluster = this.#cluster
+    const startedMs = performance.now()
     const { records, valueBytes } = this.#data
     const cpuMsOf = (nodes: readonly number[]): number => sum(this.#pids(nodes).map(pid => cpuTimeMs(pid) ?? NaN))
     await untilIdle(this.#pids(FOUNDERS), IDLE_TIMEOUT_MS)
@@ -122,7 +129,11 @@ class Subject {
       await untilBalanced(cluster, client, nodes)
       const cost = { ms: performance.now() - beganMs, cpuMs: cpuMsOf(nodes) - cpuBeforeMs }
       const during = traffic.take()
-      if (clients === 0) return cost
+      if (clients === 0) {
+        if (records > 0) await delay(Math.max(0, startedMs + retentionMs - performance.now()))
+        await untilIdle(this.#pids(nodes), IDLE_TIMEOUT_MS, QUIET_MS)
+        return { ...cost, cpuUntilIdleMs: cpuMsOf(nodes) - cpuBeforeMs }
+      }
       return {
         ...cost,
         clientRateRatio: ratio(during.opsPerSecond, before.opsPerSecond),
@@ -138,7 +149,7 @@ class Subject {
 /** In a row, `timeRatio` divides this checkout's time by the system's time in the same round. */
 export async function movesBench(options: MovesOptions = {}): Promise<Row[]> {
   const { against = [], parts = MOVE_PARTS, recordsMax = Infinity, runs = 3 } = options
-  const { partitions = 1024, baselineMs = 4000, progress = () => {} } = options
+  const { partitions = 1024, baselineMs = 4000, retentionMs = 30_000, progress = () => {} } = options
   const checkouts = new Map([['this', THIS_CHECKOUT], ...against.map(path => [path, findCheckout(path)] as const)])
   const rows: Row[] = []
   for (const part of parts) {
@@ -157,7 +168,7 @@ export async function movesBench(options: MovesOptions = {}): Promise<Row[]> {
         for (let run = 1; run <= runs; run++) {
           const round: Row[] = []
           for (const subject of subjects) {
-            const result = await subject.move(clients, baselineMs)
+            const result = await subject.move(clients, { baselineMs, retentionMs })
             const timeRatio = ratio((round[0]?.ms as number | undefined) ?? result.ms, result.ms)
             round.push({ table: 'moves', data: part, clients, system: subject.name, ...result, timeRatio })
             progress(`run ${run} of ${runs}: ${JSON.stringify(medianRows([round]).at(-1))}`)

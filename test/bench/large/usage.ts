@@ -36,17 +36,20 @@ export function writtenBytes(pids: readonly number[]): number | undefined {
 /**
  * Waits until processes have finished their background work, such as compaction. Returns false at the timeout, and
  * outside Linux.
+ * @param quietMs how long they must stay idle, because some of that work starts only after a delay
  */
-export async function untilIdle(pids: readonly number[], timeoutMs: number): Promise<boolean> {
+export async function untilIdle(pids: readonly number[], timeoutMs: number, quietMs = 0): Promise<boolean> {
   if (process.platform !== 'linux') return false
   const usedMs = (): number => sum(pids.map(pid => cpuTimeMs(pid)!))
   const deadlineMs = performance.now() + timeoutMs
+  let busyMs = performance.now()
   do {
     const [cpuBeforeMs, writtenBefore] = [usedMs(), writtenBytes(pids)!]
     await delay(IDLE_POLL_MS)
     // A compaction that waits for a slow disk uses little CPU.
-    if (usedMs() - cpuBeforeMs <= IDLE_CORES * IDLE_POLL_MS && writtenBytes(pids)! - writtenBefore < 2 ** 20)
-      return true
+    if (usedMs() - cpuBeforeMs > IDLE_CORES * IDLE_POLL_MS || writtenBytes(pids)! - writtenBefore >= 2 ** 20)
+      busyMs = performance.now()
+    else if (performance.now() - busyMs >= quietMs) return true
   } while (performance.now() < deadlineMs)
   return false
 }

@@ -111,6 +111,6 @@ export async function writeBatches(
   return performance.now() - beganMs
 }
 
-/** Writes the records from 0 in batches, and returns the milliseconds that it took. */
-export const loadRecords = (client: Client<string, Uint8Array>, records: number): Promise<number> =>
-  writeBatches(client, records, index => ({ type: 'put', key: keyOf(index), value: randomValue() }))
+/** Writes the records from `first` on in batches, and returns the milliseconds that it took. */
+export const loadRecords = (client: Client<string, Uint8Array>, records: number, first = 0): Promise<number> =>
+  writeBatches(client, records, index => ({ type: 'put', key: keyOf(first + index), value: randomValue() }))
