@@ -9,7 +9,7 @@ import type { StoreId } from '../../membership/model/index.ts'
 import { withoutKeys } from '../log/item-hashes.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import type { Leader } from '../replication/leader/leader.ts'
-import type { SentItems, SentPage } from '../replication/transfer/sent-items.ts'
+import type { SentItems, SentPage } from '../log/sent-items.ts'
 import type { ReplicaPages, ScrubResponse } from './replica-pages.ts'
 import { changedIn } from './tally.ts'
 

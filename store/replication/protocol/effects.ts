@@ -16,7 +16,7 @@ import type { PageContents, PageSpec } from '../../protocol/scan-messages.ts'
 import type { GroupMessage } from './messages.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
 import type { BlockCount } from './open-block.ts'
-import type { SentItems } from '../transfer/sent-items.ts'
+import type { SentItems } from '../../log/sent-items.ts'
 
 /**
  * Selects the entries `from` to `to`, inclusive, stopping after about `bytesMax` bytes. `keysOnly` omits their values.

@@ -26,7 +26,7 @@ import { RetryTimer } from '../state/retry-timer.ts'
 import type { Term } from '../state/term.ts'
 import { CatchUpStream } from './catch-up-stream.ts'
 import { graceOf } from './grace-period.ts'
-import { SentItems } from './sent-items.ts'
+import { SentItems } from '../../log/sent-items.ts'
 
 /** The longest retry delay, as a multiple of `retryMs`. No client waits for a transfer, so retries may become rare. */
 const DELAY_FACTOR_MAX = 32
@@ -232,7 +232,7 @@ export class TransferSender implements ScheduledTransfer {
     return this.#complete || this.#isPaused ? 0 : Math.max(0, replicaBytes - this.#sentBytes)
   }
 
-  /** True if all the receiver's data came in a full transfer from this sender, and nothing suggests that it is wrong. */
+  /** True if all the receiver's data came in a full transfer from this sender, and is not disputed. */
   get isFromLeader(): boolean {
     return this.#complete && this.#isFromScratch && !this.#isDisputed
   }

@@ -12,7 +12,7 @@ import { majorityOf, type StoreId } from '../../../membership/model/index.ts'
 import { sameMembers } from '../../log/entries.ts'
 import type { ComparisonFindings, EffectQueue, HandoverCheck } from '../protocol/effects.ts'
 import type { Term } from '../state/term.ts'
-import type { SentItems } from './sent-items.ts'
+import type { SentItems } from '../../log/sent-items.ts'
 
 /** A handover that has not finished this long after its verification needs another one. */
 const VALID_MS = 60_000

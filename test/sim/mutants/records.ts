@@ -2,9 +2,9 @@
 import type { Mutant } from './mutant.ts'
 
 const SCRUB = 'test/sim/store/scrub.test.ts'
-const SENT_TEST = 'test/unit/store/replication/transfer/sent-items.test.ts'
+const SENT_TEST = 'test/unit/store/log/sent-items.test.ts'
 const CHECK = { rule: 'D6', file: 'store/scrub/copy-check.ts', test: SCRUB }
-const SENT = { rule: 'D6', file: 'store/replication/transfer/sent-items.ts', test: SENT_TEST }
+const SENT = { rule: 'D6', file: 'store/log/sent-items.ts', test: SENT_TEST }
 const LIMIT = { rule: 'S18', test: 'test/sim/store/replica-count.test.ts' }
 const BATCH = { rule: 'S8', test: 'test/unit/store/storage/database/checkpoints.test.ts' }
 

@@ -7,12 +7,12 @@
  *
  * Pure.
  */
-import { ItemCursor } from '../../log/item-block.ts'
-import { checksumOfRange, FingerprintWriter, keyHashOf, withoutKeys } from '../../log/item-hashes.ts'
-import type { ReplicaData } from '../../log/replica-data.ts'
-import { isExpiring } from '../../protocol/ephemeral-records.ts'
-import { sameKey } from '../../protocol/key-range.ts'
-import { PAGE } from '../../protocol/scrub-messages.ts'
+import { ItemCursor } from './item-block.ts'
+import { checksumOfRange, FingerprintWriter, keyHashOf, withoutKeys } from './item-hashes.ts'
+import type { ReplicaData } from './replica-data.ts'
+import { isExpiring } from '../protocol/ephemeral-records.ts'
+import { sameKey } from '../protocol/key-range.ts'
+import { PAGE } from '../protocol/scrub-messages.ts'
 
 /** Beyond this many pages or changed keys, the fingerprints are dropped. They take about 8 MiB and 1 MiB. */
 export const SENT_MAX = Object.freeze({ pages: 1024, changedKeys: 32 * 1024 })
