@@ -12,6 +12,7 @@ import { expect, test } from 'vitest'
 import type { Client } from '../../../store/client/client.ts'
 import type { StoreError } from '../../../store/errors.ts'
 import type { NodeStatus } from '../../../store/admin/status.ts'
+import { recoveryOf } from '../../../store/partitions/disk-monitor.ts'
 import { WRITE_AMPLIFICATION } from '../../../store/replication/state/disk-quotas.ts'
 import { EPOCH_TAG } from '../../../store/replication/transfer/next-group.ts'
 import { seedsToRun } from '../../effort.ts'
@@ -293,7 +294,11 @@ test.each([
   expect(written).toHaveLength(250)
   cluster.start(index)
   await simulation.runFor(30_000)
-  expect(disks.free(index), 'no other value fits').toBeLessThan(SMALL / 2 + WRITE_AMPLIFICATION * VALUE.length)
+  // A node that was nearly full by its estimate of the pending writes takes no value until it has recovered.
+  const fitsFrom = disks.status(index).space.full
+    ? recoveryOf(SMALL / 2)
+    : SMALL / 2 + WRITE_AMPLIFICATION * VALUE.length
+  expect(disks.free(index), 'no other value fits').toBeLessThan(fitsFrom)
   expect(disks.free(index)).toBeGreaterThan(SMALL / 5)
   expect(await disks.keys()).toEqual(written)
   await simulation.settle(disks.client.clear({ gte: 'key 5' }))
