@@ -552,7 +552,7 @@ describe('a handover never lowers the number of intact replicas', () => {
   })
 
   test.each(seedsToRun(3))('seed %i: under writes, only one witness is read', async seed => {
-    const replication = { chunkBytes: 8192, transferBytesPerSecondMax: 16_384 }
+    const replication = { chunkBytes: 4096, transferBytesPerSecondMax: 6000 }
     const scene = await Scene.create({ seed, size: 5, replication })
     const { cluster, client } = scene
     const { random } = cluster.simulation
@@ -569,7 +569,7 @@ describe('a handover never lowers the number of intact replicas', () => {
           () => client.put(key, 'w'),
           () => client.put(key, 'x', { ttlMs: 20 })
         ])()
-        await delay(cluster.simulation.clock, 30)
+        await delay(cluster.simulation.clock, 150)
       }
     })()
     await cluster.simulation.settle(nodeAt(scene, 2).update({ weight: 0 }))
