@@ -341,7 +341,7 @@ export class TransferSender implements ScheduledTransfer {
     return graceOf(this.#state.now, this.#term.group, this.#term.view, this.#state.options.rereplicateAfterMs)?.until
   }
 
-  /** A repair is more urgent than the receiver's order and the work limits. A raised replica count needs none. */
+  /** A repair is more urgent than the receiver's order and the work limits. Raising the replica count is not one. */
   get isRepair(): boolean {
     const { group, view } = this.#term
     return group.members.includes(this.target) || this.#liveMembers < this.#state.replicasNeeded(group, view)

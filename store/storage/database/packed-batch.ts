@@ -41,12 +41,11 @@ export class PackedBatch implements Iterable<DatabaseChange> {
     return write32(this.bytes, write32(this.bytes, at, keyLength), recordLength + 1)
   }
 
-  /** Copies a change, and returns the offset of its key. A null record deletes the key. */
-  add(key: Uint8Array, record: Uint8Array | null): number {
+  /** Copies a change. A null record deletes the key. */
+  add(key: Uint8Array, record: Uint8Array | null): void {
     const at = this.reserve(key.length, record?.length ?? DELETION)
     const recordStart = copyBytes(this.bytes, at, key)
     if (record !== null) copyBytes(this.bytes, recordStart, record)
-    return at
   }
 
   /** Yields views of the buffer. */

@@ -1,5 +1,5 @@
 /** Mutants of the short paths of a join: the tree (rule M18), pushes (S20), untouched groups (S21) and yielding (M10). */
-import type { Mutant } from './mutant.ts'
+import { type Mutant, mutantsOf } from './mutant.ts'
 
 const TREE = { rule: 'M18', file: 'membership/dissemination/tree.ts', test: 'test/sim/membership/tree.test.ts' }
 const DELAY = { rule: 'M6', file: 'membership/cut-detection/proposal-delay.ts' }
@@ -9,17 +9,7 @@ const UNTOUCHED = { rule: 'S21', file: 'store/replication/state/replica-state.ts
 const PROBES = { rule: 'M10', test: 'test/unit/membership/detection/monitor.test.ts' }
 const COST = 'test/sim/store/join-cost.test.ts'
 
-const mutant = (
-  name: string,
-  where: Pick<Mutant, 'rule' | 'file' | 'test'>,
-  find: string,
-  replace: string
-): Mutant => ({
-  name: `join: ${name}`,
-  ...where,
-  find,
-  replace
-})
+const mutant = mutantsOf('join')
 
 export const JOIN_MUTANTS: readonly Mutant[] = [
   mutant(

@@ -17,6 +17,16 @@ export interface Mutant {
   readonly test?: string
 }
 
+/** Returns a function that defines mutants whose names start with `topic`. */
+export const mutantsOf =
+  (topic: string) =>
+  (name: string, where: Pick<Mutant, 'rule' | 'file' | 'test'>, find: string, replace: string): Mutant => ({
+    name: `${topic}: ${name}`,
+    ...where,
+    find,
+    replace
+  })
+
 /** Returns `source` with the mutant applied. @throws {Error} unless `find` occurs exactly once */
 export function applyMutant({ name, file, find, replace }: Mutant, source: string): string {
   const tokens = find.match(/[\w#]+|\S/g) ?? []

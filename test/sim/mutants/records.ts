@@ -1,5 +1,5 @@
 /** Mutants of what moving a record involves: the batch in one buffer, the check of a copy (rule D6), and the limiter. */
-import type { Mutant } from './mutant.ts'
+import { type Mutant, mutantsOf } from './mutant.ts'
 
 const SCRUB = 'test/sim/store/scrub.test.ts'
 const SENT_TEST = 'test/unit/store/log/sent-items.test.ts'
@@ -8,17 +8,7 @@ const SENT = { rule: 'D6', file: 'store/log/sent-items.ts', test: SENT_TEST }
 const LIMIT = { rule: 'S18', test: 'test/sim/store/replica-count.test.ts' }
 const BATCH = { rule: 'S8', test: 'test/unit/store/storage/database/checkpoints.test.ts' }
 
-const mutant = (
-  name: string,
-  where: Pick<Mutant, 'rule' | 'file' | 'test'>,
-  find: string,
-  replace: string
-): Mutant => ({
-  name: `records: ${name}`,
-  ...where,
-  find,
-  replace
-})
+const mutant = mutantsOf('records')
 
 export const RECORD_MUTANTS: readonly Mutant[] = [
   mutant('a witness confirms any copy', CHECK, 'isSame && response.stoppedAt === null', 'true'),

@@ -209,8 +209,8 @@ describe('the work limit', () => {
 
   test('slows down small records, which are far below the byte limit, and never stops them', () => {
     const [small, large] = [100, 1000].map(bytes => move(slowed(bytes), 15_000, 20_000, 50, bytes))
-    expect(small).toBeCloseTo(7900, -2.8)
-    expect(large).toBeCloseTo(5800, -2.8)
+    expect(small).toBeCloseTo(7700, -2.5)
+    expect(large).toBeCloseTo(5550, -2.5)
   })
 
   test('counts a comparison as a part of a move', () => {
