@@ -14,7 +14,7 @@
  *
  * Pure: time is an argument.
  */
-import type { Cut, Member, MemberId } from '../model/configuration.ts'
+import { settingsMismatch, type Cut, type Member, type MemberId } from '../model/configuration.ts'
 import type { JoinRefusalReason } from '../protocol/counters.ts'
 import type { Mailbox, Peer } from '../protocol/effects.ts'
 import { hash32 } from '../model/hash.ts'
@@ -165,12 +165,8 @@ export class Admission {
         `this cluster has the id ${configuration.clusterId}, the joiner is looking for an observer in ${believed.clusterId}`
       ]
     }
-    for (const [key, value] of Object.entries(ask.settings)) {
-      const fixed = configuration.settings[key]
-      if (fixed !== value)
-        return ['settings', `the setting ${key} is fixed to ${String(fixed)}, the joiner has ${value}`]
-    }
-    return undefined
+    const mismatch = settingsMismatch(configuration.settings, ask.settings)
+    return mismatch === undefined ? undefined : ['settings', mismatch]
   }
 
   /** Reasons for refusal that a new member ID and a higher incarnation would resolve. */

@@ -96,6 +96,14 @@ export interface Update {
 /** Cluster-wide settings that are fixed at bootstrap and carried by every configuration. */
 export type Settings = Readonly<Record<string, string | number>>
 
+/** Describes the first of a joiner's settings that differs from the cluster's, if any. */
+export function settingsMismatch(fixed: Settings, given: Settings): string | undefined {
+  const key = Object.keys(given).find(key => fixed[key] !== given[key])
+  return key === undefined
+    ? undefined
+    : `the setting ${key} is fixed to ${String(fixed[key])}, the joiner has ${given[key]!}`
+}
+
 /** A store that a forced recovery has excluded from the cluster forever. */
 export interface FencedStore {
   /** The ID of its data directory. */

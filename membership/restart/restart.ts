@@ -28,7 +28,13 @@
  * Pure: time is an argument.
  */
 import { REFUSAL_PHRASES } from '../base/refusal-phrases.ts'
-import { memberIndex, nextConfiguration, type Configuration, type Member } from '../model/configuration.ts'
+import {
+  memberIndex,
+  nextConfiguration,
+  settingsMismatch,
+  type Configuration,
+  type Member
+} from '../model/configuration.ts'
 import type { ProcessIdentity } from '../model/process-identity.ts'
 import { isRival } from '../model/recovery.ts'
 import { recordOf, verifiedOrDropped } from '../view-change/history.ts'
@@ -134,10 +140,8 @@ export class Restart<State> {
         else this.#announcer.announceTo(message.sender.address)
         break
       case 'present':
-        if (ahead === 0) {
-          quorum.successors.alive(now, message.sender.id)
-          this.#meet(message.others, quorum.successors)
-        } else if (ahead > 0) this.#announcer.announceTo(message.sender.address)
+        if (ahead === 0) this.#present(now, message, current)
+        else if (ahead > 0) this.#announcer.announceTo(message.sender.address)
         break
       case 'consensus':
         if (ahead === 0) former.receive(now, message)
@@ -262,6 +266,21 @@ export class Restart<State> {
     else if (added === 'new') this.#announcer.announceTo(sender.address)
     if (!answer) this.#out.reply(peer, this.#announcer.message(now, true))
     this.#meet(others, successors)
+  }
+
+  /**
+   * Counts a live member. That member would refuse the join request of a process with other settings, but the restart
+   * could finish before the request arrives, so such a process fails here as well.
+   */
+  #present(now: number, { sender, others }: Present, { kept, quorum }: Current<State>): void {
+    const mismatch = settingsMismatch(kept.configuration.settings, this.#components.options.settings)
+    if (mismatch !== undefined) {
+      const text = `The cluster refused this process: ${mismatch}.`
+      this.#fail(new MembershipError('MEMBERSHIP_JOIN_REFUSED', text, { definite: false }))
+      return
+    }
+    quorum.successors.alive(now, sender.id)
+    this.#meet(others, quorum.successors)
   }
 
   /** Announces this process to newly discovered restarted processes. They count once they respond. */

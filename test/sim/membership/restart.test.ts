@@ -9,12 +9,14 @@
  * - A joiner that crashed before persisting its first configuration is not sent it.
  * - The restart has no deadline, or does not wait for it.
  * - Survivors respond to a former member at its old address.
+ * - A process with other settings restarts beside a live member.
  * - A second cluster can be bootstrapped during a restart.
  * - A joiner that was removed unknowingly gives up, or a used member ID is admitted again.
  */
 import { describe, expect, test } from 'vitest'
 import { MemberStorage } from '../../../membership/view-change/storage.ts'
 import type { StoredState } from '../../../membership/protocol/effects.ts'
+import type { MembershipMessage } from '../../../membership/protocol/messages.ts'
 import { LAN } from '../../../membership/model/options.ts'
 import { seedsToRun } from '../../effort.ts'
 import { addressOf, MembershipCluster } from './harness.ts'
@@ -52,6 +54,28 @@ describe('all processes lose power', () => {
         cluster.finish()
       }
     })
+  }
+})
+
+test('a process whose vote is needed is refused for other settings, even if its join requests are lost', async () => {
+  for (const seed of seedsToRun(20)) {
+    const cluster = new MembershipCluster({ seed })
+    const settings = { partitions: 16 }
+    cluster.start(addressOf(0), { found: true, expect: 2, settings }, true)
+    cluster.start(addressOf(1), { settings }, true)
+    await cluster.converge(2)
+    await cluster.simulation.runFor(2000)
+    cluster.crash(addressOf(1), true)
+    const outgoing = (message: MembershipMessage): unknown => (message.kind === 'join-ask' ? undefined : message)
+    const wrong = cluster.start(addressOf(1), { settings: { partitions: 32 } }, true, { outgoing })
+    await expect(cluster.simulation.settle(wrong.started)).rejects.toMatchObject({
+      code: 'MEMBERSHIP_JOIN_REFUSED',
+      message: expect.stringContaining('partitions is fixed to 16, the joiner has 32') as string
+    })
+    cluster.crash(addressOf(1))
+    cluster.start(addressOf(1), { settings }, true)
+    await cluster.converge(2)
+    cluster.finish()
   }
 })
 
