@@ -13,6 +13,7 @@
 import { open, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ByteReader } from '../../../membership/base/index.ts'
+import { crc32c, nextBit } from './crc32c.ts'
 import { readLevelManifest } from './level-manifest.ts'
 
 /** The result for a table that had wrong checksums. */
@@ -42,31 +43,8 @@ const SNAPPY = 1
 /** `pace` is called after about this many bytes. */
 const STEP_BYTES = 512 * 1024
 
-/** CRC-32C, reflected. */
-const POLYNOMIAL = 0x82f6_3b78
-const nextBit = (crc: number): number => (crc & 1 ? POLYNOMIAL ^ (crc >>> 1) : crc >>> 1)
-
-/** Four tables of 256 entries, to process four bytes at a time. */
-const CRC_TABLES = Int32Array.from({ length: 1024 }, (_, index) => {
-  let crc = index & 0xff
-  for (let bit = 0; bit < 8 * (1 + (index >> 8)); bit++) crc = nextBit(crc)
-  return crc
-})
-
-function crcOf(bytes: Buffer, start: number, end: number): number {
-  let crc = -1
-  let at = start
-  for (; at + 4 <= end; at += 4) {
-    crc ^= bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)
-    crc =
-      CRC_TABLES[768 + (crc & 0xff)]! ^
-      CRC_TABLES[512 + ((crc >>> 8) & 0xff)]! ^
-      CRC_TABLES[256 + ((crc >>> 16) & 0xff)]! ^
-      CRC_TABLES[crc >>> 24]!
-  }
-  for (; at < end; at++) crc = CRC_TABLES[(crc ^ bytes[at]!) & 0xff]! ^ (crc >>> 8)
-  return ~crc
-}
+const crcOf = ({ buffer, byteOffset, length }: Buffer, start: number, end: number): number =>
+  crc32c(new DataView(buffer, byteOffset, length), start, end)
 
 /** LevelDB stores a checksum rotated and offset. */
 const MASK_OFFSET = 0xa282_ead8
