@@ -33,6 +33,12 @@ import { type Pace, type TableDamage, type VerifiesTables, verifyLevelTables } f
  * manifest and a few tables. LevelDB would silently skip a log that it could not open.
  */
 const DESCRIPTORS_MIN = 16
+/**
+ * The most tables that LevelDB keeps open, which is the highest value that it accepts. With its default of 1,000, a
+ * database of over 2 GB reloads a table's index and filter for most lookups. LevelDB maps the first 1,000 tables, and
+ * gives the others at most a fifth of the process's file descriptors.
+ */
+const OPEN_TABLES_MAX = 50_000
 
 type Write<Options = unknown> = (options: Options) => Promise<void>
 
@@ -238,7 +244,8 @@ export const levelStorage: StorageFactory = directory => {
     return new StoreLevel(realPathOf(directory), {
       keyEncoding: 'view',
       valueEncoding: 'view',
-      writeBufferSize: LOG_BYTES
+      writeBufferSize: LOG_BYTES,
+      maxOpenFiles: OPEN_TABLES_MAX
     }) as unknown as Database
   } catch (cause) {
     throw new StoreError(
