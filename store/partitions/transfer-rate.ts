@@ -28,7 +28,7 @@ const WINDOW_MS = 1000
 /** A window with fewer requests gives no latency estimate, unless they took as long in total as this many slow ones. */
 const SAMPLES_MIN = 4
 /** The lowest byte limit, as a share of the maximum. */
-const SHARE_MIN = 1 / 32
+const SHARE_MIN = 1 / 20
 /** The factor by which the limits grow per window: while there are clients, and while there are none. */
 const GROWTH = Object.freeze({ observed: 1.25, unobserved: 2 })
 /**
