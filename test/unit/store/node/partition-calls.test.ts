@@ -44,8 +44,9 @@ function node(level: number, replica?: object, response?: ReplicaResponse) {
 test.each([
   ['a replica without a group', {}, error('NOT_OWNER'), ['leader']],
   ['no replica', undefined, undefined, ['leader']],
-  ['a replica that expects the same leader', { group: {} }, error('NOT_LEADER', 'leader'), ['leader']],
-  ['a replica that expects another leader', { group: {} }, error('NOT_LEADER', 'other'), []]
+  ['a replica that has left its group', { group: {}, isMember: false }, error('NOT_OWNER', 'other'), ['leader']],
+  ['a member that expects the same leader', { group: {}, isMember: true }, error('NOT_LEADER', 'leader'), ['leader']],
+  ['a member that expects another leader', { group: {}, isMember: true }, error('NOT_LEADER', 'other'), []]
 ])('relaying through a node with %s', async (_name, replica, response, targets) => {
   const { calls, sent } = node(2, replica, response)
   const call = { partition: 0, message: MESSAGE, relay: { to: 'leader', waitMs: 1000 } }
@@ -66,4 +67,17 @@ test.each([1, 2])('a caller tries the leader again if its relay knows of none: l
   await call([error('NOT_LEADER', 'leader'), true])
   // The third message is the one that `other` was asked to relay.
   expect(sent.map(({ to }) => to)).toEqual(['leader', 'other', 'other', 'other', 'leader'])
+})
+
+test.each([1, 2])('a caller tries the leader again if its relay names a former one: level %i', async level => {
+  const { calls, sent } = node(level, { expectedLeader: 'leader' }, error('NOT_LEADER', 'leader'))
+  calls.call(0, MESSAGE, () => {})
+  await settled()
+  sent.at(-1)!.respond(error('NOT_LEADER'), false)
+  calls.call(0, MESSAGE, () => {})
+  await settled()
+  sent.at(-1)!.respond(error('NOT_LEADER', 'leader'), true)
+  sent.at(-1)!.respond(error('NOT_OWNER', 'self'), true)
+  await settled()
+  expect(sent.map(({ to }) => to)).toEqual(['leader', 'other', 'other', 'leader'])
 })
