@@ -9,7 +9,7 @@
  *
  * Pure: time is an argument, and effects go to the effect queue.
  */
-import { type ClusterId, foundingConfiguration, type Configuration } from '../model/configuration.ts'
+import { type ClusterId, foundingConfiguration, type Configuration, settingsMismatch } from '../model/configuration.ts'
 import type { ProcessIdentity } from '../model/process-identity.ts'
 import type { StoredState, MembershipEffectQueue, Peer } from '../protocol/effects.ts'
 import type { SeedGroup } from '../environment/address.ts'
@@ -424,11 +424,10 @@ export class PendingMember<State> {
   /** Called when the bootstrap vote has decided the first configuration. */
   #onBootstrapped(now: number, configuration: Configuration): void {
     const { fold, options } = this.#components
-    const [name, value] =
-      Object.entries(options.settings).find(([name, value]) => configuration.settings[name] !== value) ?? []
-    if (name !== undefined) {
+    const mismatch = settingsMismatch(configuration.settings, options.settings)
+    if (mismatch !== undefined) {
       // The configuration was accepted in an earlier run with different options.
-      const text = `The cluster was bootstrapped with ${name} ${String(configuration.settings[name])}, but this process has ${String(value)}.`
+      const text = `The cluster was bootstrapped with other settings: ${mismatch}.`
       this.#fail(new MembershipError('MEMBERSHIP_JOIN_REFUSED', text))
       return
     }
