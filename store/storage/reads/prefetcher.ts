@@ -3,8 +3,10 @@
  *
  * A partition's values are scattered over all segments, so a snapshot or scan reads them one at a time. Each uncached
  * read costs about as much as reading 32 KiB sequentially, and a rebalance eventually reads much of every segment. A
- * segment is therefore prefetched once its slow reads have cost a quarter of a full read. The threshold limits the
- * waste if the data does not fit in memory.
+ * segment is therefore prefetched once its slow reads have cost a quarter of a full read.
+ *
+ * If the data does not fit in memory, a prefetch only evicts other segments, and the slow reads continue. So each
+ * further prefetch of a segment needs four times as many of them.
  *
  * Owns: the prefetches in progress.
  */
@@ -18,13 +20,15 @@ const SEGMENT_BYTES_MIN = 1024 * 1024
 const BUFFER_BYTES = 8 * 1024 * 1024
 /** For this long after a prefetch, slow reads of the segment are attributed to a busy CPU. */
 const CACHED_MS = 20_000
+/** Each prefetch multiplies a segment's threshold by this factor, until `forgetMs` after the latest. */
+const BACKOFF = Object.freeze({ factor: 4, forgetMs: 3_600_000 })
 /** The counters are reset when they track this many segments. */
 const SEGMENTS_MAX = 4096
 
 export class Prefetcher {
   readonly #store: SegmentStore
   readonly #sizeOf: (segment: number) => number | undefined
-  readonly #segments = new Map<number, { slowReads: number; prefetchedAt: number }>()
+  readonly #segments = new Map<number, { slowReads: number; prefetches: number; prefetchedAt: number }>()
   /**
    * The most recently queued prefetch, if any is in progress. Prefetches run one at a time and share a scratch buffer.
    */
@@ -41,15 +45,16 @@ export class Prefetcher {
    */
   missed(now: number, segment: number): Promise<void> | undefined {
     if (this.#segments.size >= SEGMENTS_MAX) this.#segments.clear()
-    const known = this.#segments.get(segment) ?? { slowReads: 0, prefetchedAt: -Infinity }
+    const known = this.#segments.get(segment) ?? { slowReads: 0, prefetches: 0, prefetchedAt: -Infinity }
     this.#segments.set(segment, known)
     const size = this.#sizeOf(segment) ?? 0
+    const prefetches = now - known.prefetchedAt < BACKOFF.forgetMs ? known.prefetches : 0
     if (
       size >= SEGMENT_BYTES_MIN &&
       now - known.prefetchedAt >= CACHED_MS &&
-      ++known.slowReads * BYTES_PER_SLOW_READ >= size
+      ++known.slowReads * BYTES_PER_SLOW_READ >= size * BACKOFF.factor ** prefetches
     ) {
-      this.#segments.set(segment, { slowReads: 0, prefetchedAt: now })
+      this.#segments.set(segment, { slowReads: 0, prefetches: prefetches + 1, prefetchedAt: now })
       const { read: before = Promise.resolve(), buffer = Buffer.allocUnsafeSlow(BUFFER_BYTES) } = this.#last ?? {}
       const read = before
         .then(() => this.#read(segment, buffer))

@@ -33,8 +33,18 @@ test('prefetches a segment after one slow read per 128 KiB, and again only much 
   await missed(0, 1, 1)
   await missed(1000, 1, 1000)
   expect(reads).toEqual(['1@0', '1@8'])
-  await missed(60_000, 1, 128)
+  await missed(3_600_000, 1, 128)
   expect(reads).toHaveLength(4)
+})
+
+test('a segment that does not stay cached needs four times as many slow reads each time', async () => {
+  const { missed, reads } = prefetching(new Map([[1, 8 * MIB]]))
+  for (const [earlier, needed] of [64, 256, 1024, 4096].entries()) {
+    await missed(60_000 * earlier, 1, needed - 1)
+    expect(reads).toHaveLength(earlier)
+    await missed(60_000 * earlier, 1, 1)
+    expect(reads).toHaveLength(earlier + 1)
+  }
 })
 
 test('prefetches one segment at a time, and skips small and collected segments', async () => {
