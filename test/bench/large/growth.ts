@@ -39,12 +39,16 @@ export const CLIENTS = 8
 export const CLIENT_INTERVAL_MS = 8
 const WARM_UP_MS = 3000
 const BASELINE_MS = 5000
-const POLL_MS = 250
+const POLL_MS = Object.freeze({ min: 250, max: 2000 })
+const POLLS_UNTIL_END = 8
 const MOVE_TIMEOUT_MS = 3_600_000
 
 /**
  * Waits until every partition is on its final nodes. Unlike `ProcessCluster.settled`, it does not wait until the old
  * replicas are deleted.
+ *
+ * A status costs its node milliseconds, which the move and the clients would lack. So while one node has handovers
+ * left, only that node is asked, and less often the further it is from the end.
  */
 export async function untilBalanced(
   cluster: ProcessCluster,
@@ -53,13 +57,17 @@ export async function untilBalanced(
   timeoutMs = MOVE_TIMEOUT_MS
 ): Promise<NodeStatus[]> {
   let state: unknown
+  let busy: NodeStatus | undefined
   for (const deadlineMs = performance.now() + timeoutMs; performance.now() < deadlineMs; ) {
-    await delay(POLL_MS)
+    await delay(Math.max(POLL_MS.min, Math.min(POLL_MS.max, (busy?.transfers.leftMs ?? 0) / POLLS_UNTIL_END)))
     const ended = nodes.map(index => cluster.node(index)).find(node => node.exited)
     if (ended !== undefined) throw new Error(`a node exited during the rebalance: ${ended.errors}`)
     try {
+      if (busy !== undefined) busy = await client.nodeStatus(busy.address)
+      if (busy !== undefined && busy.transfers.handoversLeft > 0) continue
       const statuses = await cluster.statuses(client, nodes)
       if (statuses.every(({ members }) => members === NODES) && countUnsettled(statuses) === 0) return statuses
+      busy = statuses.find(({ transfers }) => transfers.handoversLeft > 0)
       state = `${countUnsettled(statuses)} partitions are not settled`
     } catch (error) {
       // A busy node may time out.
