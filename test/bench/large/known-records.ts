@@ -13,6 +13,8 @@ const NOISE_BYTES = 16 * 2 ** 20
 export const INDEX_BYTES = 4
 const OVERWRITTEN_ONE_IN = 3
 const SCAN_RECORDS = 1000
+/** With fewer records, most log entries have only one. With more bytes, requests queue for longer than their timeout. */
+const BATCH_MAX = Object.freeze({ records: 16_000, bytes: 2_000_000 })
 
 export class KnownRecords {
   readonly count: number
@@ -26,6 +28,10 @@ export class KnownRecords {
 
   get overwrittenCount(): number {
     return Math.ceil(this.count / OVERWRITTEN_ONE_IN)
+  }
+
+  get batchRecords(): number {
+    return Math.min(BATCH_MAX.records, Math.ceil(BATCH_MAX.bytes / this.#valueBytes))
   }
 
   #valueOf(index: number, version: number): Buffer {

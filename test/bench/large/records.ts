@@ -37,8 +37,8 @@ export function keyOf(index: number): string {
 }
 
 /** The indexes of the batch that begins at `first`, below `end`. */
-export function indexesFrom(first: number, end: number): number[] {
-  return Array.from({ length: Math.min(BATCH_RECORDS, end - first) }, (_, offset) => first + offset)
+export function indexesFrom(first: number, end: number, batchRecords = BATCH_RECORDS): number[] {
+  return Array.from({ length: Math.min(batchRecords, end - first) }, (_, offset) => first + offset)
 }
 
 /**

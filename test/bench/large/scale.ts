@@ -163,14 +163,14 @@ async function operate(run: Run, data: KnownRecords, backup: string, windowMs: n
   const half = Math.floor(data.count / 2)
   const load = (from: number, records: number): Phase => ({
     records,
-    run: () => writeBatches(db, records, index => data.first(from + index))
+    run: () => writeBatches(db, records, index => data.first(from + index), data.batchRecords)
   })
   await run.measure('load, first half', load(0, half))
   await run.measure('load, second half', load(half, data.count - half))
   await run.measure('overwrite', {
     records: data.overwrittenCount,
     leavesGarbage: true,
-    run: () => writeBatches(db, data.overwrittenCount, position => data.second(position))
+    run: () => writeBatches(db, data.overwrittenCount, position => data.second(position), data.batchRecords)
   })
   const read = async (): Promise<void> => {
     const key = keyOf(randomBelow(data.count))

@@ -95,15 +95,16 @@ export function operationOf(workload: Workload, client: Client<string, Uint8Arra
 export async function writeBatches(
   client: Client<string, Uint8Array>,
   count: number,
-  writeOf: (index: number) => Write
+  writeOf: (index: number) => Write,
+  batchRecords = BATCH_RECORDS
 ): Promise<number> {
   const beganMs = performance.now()
   let next = 0
   await Promise.all(
     Array.from({ length: BATCH_CONCURRENCY }, async () => {
       while (next < count) {
-        const indexes = indexesFrom(next, count)
-        next += BATCH_RECORDS
+        const indexes = indexesFrom(next, count, batchRecords)
+        next += batchRecords
         await client.batch(indexes.map(writeOf), { deadlineMs: BATCH_TIMEOUT_MS, atomic: false })
       }
     })
