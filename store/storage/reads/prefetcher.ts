@@ -6,7 +6,7 @@
  * segment is therefore prefetched once its slow reads have cost a quarter of a full read.
  *
  * If the data does not fit in memory, a prefetch only evicts other segments, and the slow reads continue. So each
- * further prefetch of a segment needs four times as many of them.
+ * further prefetch of a segment needs four times as many of them, and a node with much data does not prefetch at all.
  *
  * Owns: the prefetches in progress.
  */
@@ -16,6 +16,11 @@ import type { SegmentStore } from '../segments/segment-store.ts'
 const BYTES_PER_SLOW_READ = 128 * 1024
 /** Smaller segments are never prefetched. */
 const SEGMENT_BYTES_MIN = 1024 * 1024
+/**
+ * Nothing is prefetched on a node with more live data than this. With three times as much data as page cache,
+ * prefetching halved the speed of a move.
+ */
+const LIVE_BYTES_MAX = 2 * 2 ** 30
 /** Bytes per read. Each read waits for a turn of the event loop, which takes milliseconds on a busy node. */
 const BUFFER_BYTES = 8 * 1024 * 1024
 /** For this long after a prefetch, slow reads of the segment are attributed to a busy CPU. */
@@ -25,18 +30,24 @@ const BACKOFF = Object.freeze({ factor: 4, forgetMs: 3_600_000 })
 /** The counters are reset when they track this many segments. */
 const SEGMENTS_MAX = 4096
 
+export interface StoredSizes {
+  /** Returns a segment's size, or undefined once the segment has been collected. */
+  readonly sizeOf: (segment: number) => number | undefined
+  readonly liveBytes: () => number
+}
+
 export class Prefetcher {
   readonly #store: SegmentStore
-  readonly #sizeOf: (segment: number) => number | undefined
+  readonly #sizes: StoredSizes
   readonly #segments = new Map<number, { slowReads: number; prefetches: number; prefetchedAt: number }>()
   /**
    * The most recently queued prefetch, if any is in progress. Prefetches run one at a time and share a scratch buffer.
    */
   #last: { readonly read: Promise<void>; readonly buffer: Uint8Array } | undefined
 
-  constructor(store: SegmentStore, sizeOf: (segment: number) => number | undefined) {
+  constructor(store: SegmentStore, sizes: StoredSizes) {
     this.#store = store
-    this.#sizeOf = sizeOf
+    this.#sizes = sizes
   }
 
   /**
@@ -44,10 +55,11 @@ export class Prefetcher {
    * the caller should await.
    */
   missed(now: number, segment: number): Promise<void> | undefined {
+    if (this.#sizes.liveBytes() > LIVE_BYTES_MAX) return undefined
     if (this.#segments.size >= SEGMENTS_MAX) this.#segments.clear()
     const known = this.#segments.get(segment) ?? { slowReads: 0, prefetches: 0, prefetchedAt: -Infinity }
     this.#segments.set(segment, known)
-    const size = this.#sizeOf(segment) ?? 0
+    const size = this.#sizes.sizeOf(segment) ?? 0
     const prefetches = now - known.prefetchedAt < BACKOFF.forgetMs ? known.prefetches : 0
     if (
       size >= SEGMENT_BYTES_MIN &&
@@ -67,7 +79,7 @@ export class Prefetcher {
   }
 
   async #read(segment: number, buffer: Uint8Array): Promise<void> {
-    for (let offset = 0; offset < (this.#sizeOf(segment) ?? 0); offset += buffer.length)
+    for (let offset = 0; offset < (this.#sizes.sizeOf(segment) ?? 0); offset += buffer.length)
       await this.#store.read(segment, offset, buffer)
   }
 }

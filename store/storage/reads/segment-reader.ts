@@ -8,7 +8,7 @@
 import type { Clock } from '../../../membership/environment/index.ts'
 import { checksumOf, damaged } from '../checksum.ts'
 import { isPointer, type Pointer, type DataRecord } from '../database/layout.ts'
-import { Prefetcher } from './prefetcher.ts'
+import { Prefetcher, type StoredSizes } from './prefetcher.ts'
 import { FAST_MS, ReadCost, THREADS_MS } from './read-cost.ts'
 import { segmentName, type SegmentStore } from '../segments/segment-store.ts'
 
@@ -48,12 +48,12 @@ export class SegmentReader {
   readonly #clock: Clock
   /** Uses a short stall period: bulk reads saturate the CPU, so a stall is more often preemption than a slow device. */
   readonly #cost = new ReadCost(THREADS_MS)
-  readonly #prefetcher: Prefetcher
+  readonly #prefetcher: Prefetcher | undefined
   readonly #inProgress = new Set<Promise<unknown>>()
 
-  /** @param sizeOf returns a segment's size, or undefined once the segment has been collected */
-  constructor(store: SegmentStore, clock: Clock, sizeOf: (segment: number) => number | undefined = () => undefined) {
-    this.#prefetcher = new Prefetcher(store, sizeOf)
+  /** @param sizes without them, nothing is prefetched */
+  constructor(store: SegmentStore, clock: Clock, sizes?: StoredSizes) {
+    this.#prefetcher = sizes && new Prefetcher(store, sizes)
     this.#store = store
     this.#clock = clock
   }
@@ -117,7 +117,7 @@ export class SegmentReader {
         }),
         ...(reads.length < BULK_READS_MIN
           ? []
-          : slow.flatMap(({ segment }) => this.#prefetcher.missed(this.#clock.now(), segment) ?? []))
+          : slow.flatMap(({ segment }) => this.#prefetcher?.missed(this.#clock.now(), segment) ?? []))
       ])
     }
   }

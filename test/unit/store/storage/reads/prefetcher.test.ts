@@ -8,14 +8,20 @@ import type { SegmentStore } from '../../../../../store/storage/segments/segment
 
 const MIB = 2 ** 20
 
-function prefetching(sizes: Map<number, number>): {
+function prefetching(
+  sizes: Map<number, number>,
+  liveBytes = 0
+): {
   missed: (now: number, segment: number, count: number) => Promise<void>
   reads: string[]
 } {
   const reads: string[] = []
   const read = (segment: number, offset: number): Promise<number> =>
     Promise.resolve(reads.push(`${segment}@${offset / MIB}`))
-  const prefetcher = new Prefetcher({ read } as unknown as SegmentStore, segment => sizes.get(segment))
+  const prefetcher = new Prefetcher({ read } as unknown as SegmentStore, {
+    sizeOf: segment => sizes.get(segment),
+    liveBytes: () => liveBytes
+  })
   const missed = async (now: number, segment: number, count: number): Promise<void> => {
     await Promise.all(
       Array.from({ length: count }, async () => {
@@ -57,4 +63,13 @@ test('prefetches one segment at a time, and skips small and collected segments',
   )
   await Promise.all([1, 2, 3, 4].map(segment => missed(0, segment, 128)))
   expect(reads).toEqual(['1@0', '1@8', '2@0', '2@8'])
+})
+
+test.each([
+  [2048, 1],
+  [2049, 0]
+])('with %i MiB of live data, prefetches %i segments', async (liveMib, prefetches) => {
+  const { missed, reads } = prefetching(new Map([[1, 8 * MIB]]), liveMib * MIB)
+  await missed(0, 1, 10_000)
+  expect(reads).toHaveLength(prefetches)
 })
