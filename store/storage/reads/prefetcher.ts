@@ -6,7 +6,7 @@
  * segment is therefore prefetched once its slow reads have cost a quarter of a full read.
  *
  * If the data does not fit in memory, a prefetch only evicts other segments, and the slow reads continue. So each
- * further prefetch of a segment needs four times as many of them, and a node with much data does not prefetch at all.
+ * further prefetch of a segment needs four times as many of them, and a large store does not prefetch at all.
  *
  * Owns: the prefetches in progress.
  */

@@ -47,8 +47,8 @@ const MOVE_TIMEOUT_MS = 3_600_000
  * Waits until every partition is on its final nodes. Unlike `ProcessCluster.settled`, it does not wait until the old
  * replicas are deleted.
  *
- * A status costs its node milliseconds, which the move and the clients would lack. So while one node has handovers
- * left, only that node is asked, and less often the further it is from the end.
+ * A status request takes milliseconds of CPU time, which distorts the measurement. So while a node has handovers left,
+ * only that node is polled, at an interval that follows its estimated time to completion.
  */
 export async function untilBalanced(
   cluster: ProcessCluster,

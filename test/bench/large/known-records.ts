@@ -13,7 +13,7 @@ const NOISE_BYTES = 16 * 2 ** 20
 export const INDEX_BYTES = 4
 const OVERWRITTEN_ONE_IN = 3
 const SCAN_RECORDS = 1000
-/** With fewer records, most log entries have only one. With more bytes, requests queue beyond their timeout. */
+/** Smaller batches put only one or two records in each log entry. Larger ones make requests time out. */
 const BATCH_MAX = Object.freeze({ records: 16_000, bytes: 2_000_000 })
 
 export class KnownRecords {

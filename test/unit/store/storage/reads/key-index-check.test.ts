@@ -62,6 +62,14 @@ test('an intact index needs no lookup', async () => {
   expect(lookups()).toBe(0)
 })
 
+test('deletes a corrupt index record of a key that has no data', async () => {
+  const { database, check } = await indexed()
+  const key = indexKey(Buffer.from('no such key'))
+  await database.put(key, Buffer.from('garbage'))
+  expect(await check()).toBe(1)
+  expect(await database.get(key)).toBeUndefined()
+})
+
 test.each([1, 2, 3, 4, 5, 6, 7, 8, 9, 10])('repairs every wrong key, and looks up few others: seed %i', async seed => {
   const random = new SeededRandom(seed)
   const { database, keys, check, lookups } = await indexed()
