@@ -12,7 +12,7 @@ import { WORKLOAD_NAMES } from './compare/workloads.ts'
 import { growthBench } from './large/growth.ts'
 import { MOVE_PARTS, movesBench } from './large/moves.ts'
 import { KEY_BYTES, VALUE_BYTES } from './large/records.ts'
-import { scaleBench } from './large/scale.ts'
+import { SCALE_PHASES, scaleBench } from './large/scale.ts'
 import { SCAN_PARTS, scansBench } from './large/scans.ts'
 import { PARTS, ycsbBench } from './large/ycsb.ts'
 import { limitsBench } from './limits/limits.ts'
@@ -52,6 +52,8 @@ const OPTIONS = {
   'put-seconds': { type: 'string' },
   gigabytes: { type: 'string' },
   'value-bytes': { type: 'string' },
+  directory: { type: 'string' },
+  until: { type: 'string' },
   full: { type: 'boolean', default: false },
   only: { type: 'string' },
   detector: { type: 'string' },
@@ -130,7 +132,11 @@ async function scale(values: Values): Promise<readonly object[]> {
   const bytes = positiveNumber('gigabytes', values.gigabytes ?? '1') * 1e9
   const records = integerOption(values, 'n', Math.round(bytes / (KEY_BYTES + valueBytes)))
   const windowMs = durationOption(values, 'seconds')
-  return await inScratchDirectory(() => scaleBench({ records, valueBytes, windowMs, progress }))
+  const until = SCALE_PHASES.find(phase => phase === values.until)
+  if (until !== values.until)
+    throw new UsageError(`--until must be one of ${SCALE_PHASES.join(', ')}, not '${values.until}'`)
+  const { directory } = values
+  return await inScratchDirectory(() => scaleBench({ records, valueBytes, windowMs, directory, until, progress }))
 }
 
 const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
@@ -280,7 +286,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   },
   scale: {
     summary:
-      'time, CPU, memory and disk of a cluster from its load to its restore (--gigabytes N or --n RECORDS, --value-bytes N, --seconds S)',
+      'time, CPU, memory and disk of a cluster from its load to its restore (--gigabytes N or --n RECORDS, --value-bytes N, --seconds S, --directory DIRECTORY, --until PHASE)',
     run: scale
   },
   moves: {

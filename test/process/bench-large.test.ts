@@ -1,4 +1,7 @@
 /** Smoke tests of the benchmarks on large data, at a tiny size. They check the rows and their ratios, never a speed. */
+import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { growthBench } from '../bench/large/growth.ts'
 import { movesBench } from '../bench/large/moves.ts'
@@ -54,11 +57,18 @@ test('moves measures a join without and with clients, each from the loaded direc
   ])
 })
 
-test('scale runs every phase, and verifies the restored records', async () => {
-  const rows = await scaleBench({ records: 3000, valueBytes: 1000, partitions: 8, windowMs: 300, quietMs: 0 })
-  expect(rows.map(({ phase }) => phase).join('; ')).toBe(
-    'load, first half; load, second half; overwrite; read; restart; kill; clients; grow; backup; restore; check; verify'
+test('scale runs every phase, also in several parts, and verifies the restored records', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'coterie-scale-test-'))
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const options = { records: 3000, valueBytes: 1000, partitions: 8, windowMs: 300, quietMs: 0, directory }
+  const first = await scaleBench({ ...options, until: 'grow' })
+  await expect(scaleBench({ ...options, records: 3001 })).rejects.toThrow('has a run with 3000 records')
+  const rows = await scaleBench(options)
+  expect(rows.slice(0, 8)).toEqual(first)
+  expect(rows.map(({ phase }) => phase).join(' ')).toBe(
+    'load-1 load-2 overwrite read restart kill clients grow backup restore check verify'
   )
+  expect(readdirSync(directory)).toEqual(['progress.json'])
   for (const { phase, failed = 0, allocatedMib, openFiles } of rows)
     expect([failed, Number(allocatedMib) > 0, Number(openFiles) > 0], String(phase)).toEqual([0, true, true])
   expect(rows.at(-1)).toMatchObject({ usPerRecord: expect.any(Number), diskOverLive: expect.any(Number) })

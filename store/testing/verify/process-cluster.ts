@@ -74,6 +74,19 @@ export class ProcessCluster {
     }
   }
 
+  /** Starts the nodes of a stopped cluster on their `directories`, and waits until all are ready. */
+  static async reopen(addresses: readonly string[], options: ClusterOptions): Promise<ProcessCluster> {
+    const cluster = new ProcessCluster(await mkdtemp(resolve(tmpdir(), 'coterie-process-')), options)
+    cluster.#addresses.push(...addresses)
+    try {
+      await Promise.all(addresses.map((_, index) => cluster.restart(index).event('ready')))
+      return cluster
+    } catch (error) {
+      await cluster.close()
+      throw error
+    }
+  }
+
   get size(): number {
     return this.#addresses.length
   }

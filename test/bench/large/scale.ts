@@ -10,18 +10,32 @@ import { connect } from '../../../store/index.ts'
 import { type NodeProcess, runCli } from '../../../store/testing/verify/node-process.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { UsageError } from '../../program.ts'
+import { medianRows } from '../samples.ts'
 import { Traffic } from '../store/traffic.ts'
 import { CLIENT_INTERVAL_MS, CLIENTS, JOINERS, untilBalanced } from './growth.ts'
 import { type Db, INDEX_BYTES, KnownRecords } from './known-records.ts'
 import { KEY_BYTES, keyOf, LARGE_VALUE_BYTES, randomBelow } from './records.ts'
-import { repeat, type Row } from './report.ts'
+import type { Row } from './report.ts'
+import { ScaleProgress } from './scale-progress.ts'
 import { diskBytes, sum, untilIdle } from './usage.ts'
 import { UsageMeter } from './usage-meter.ts'
 import { mix, writeBatches } from './workloads.ts'
 
+/** The phases of each cluster, in order. */
+const CLUSTERS = {
+  source: ['load-1', 'load-2', 'overwrite', 'read', 'restart', 'kill', 'clients', 'grow', 'backup'],
+  restored: ['restore', 'check', 'verify']
+} as const
+export const SCALE_PHASES = Object.values(CLUSTERS).flat()
+type PhaseName = (typeof SCALE_PHASES)[number]
+
 export interface ScaleOptions {
   readonly records: number
   readonly valueBytes: number
+  /** Keeps the run's data and rows, and continues the run that it has. @default a temporary directory */
+  readonly directory?: string | undefined
+  /** The last phase to run. @default 'verify' */
+  readonly until?: PhaseName | undefined
   /** @default 1024 */
   readonly partitions?: number
   /** The duration of the random reads, and of the clients' baseline. @default 10,000 */
@@ -32,6 +46,7 @@ export interface ScaleOptions {
 }
 
 const NODES = 3
+const INDEXES = Array.from({ length: NODES + JOINERS }, (_, index) => index)
 const RECORDS_MIN = 10
 const HEAP_MB = 512
 const READERS = 64
@@ -39,8 +54,6 @@ const READERS = 64
 const PROBES = Object.freeze({ workers: 2, intervalMs: 50 })
 const SHORT_QUIET_MS = 2000
 const TIMEOUT_MS = 6 * 3_600_000
-
-type Reporter = (row: Row) => void
 
 interface Phase {
   /** The number of records that the time and the CPU are divided by. */
@@ -58,30 +71,35 @@ class Run {
   readonly db: Db
   readonly #data: KnownRecords
   readonly #options: ScaleOptions
-  readonly #report: Reporter
 
-  private constructor(cluster: ProcessCluster, db: Db, data: KnownRecords, options: ScaleOptions, report: Reporter) {
+  private constructor(cluster: ProcessCluster, db: Db, data: KnownRecords, options: ScaleOptions) {
     this.cluster = cluster
     this.db = db
     this.#data = data
     this.#options = options
-    this.#report = report
   }
 
+  /** @param addresses those of the nodes in `directory`, or none for a new cluster */
   static async withCluster(
     data: KnownRecords,
     options: ScaleOptions,
-    report: Reporter,
+    { directory, addresses }: { readonly directory: string; readonly addresses: readonly string[] },
     work: (run: Run) => Promise<void>
   ): Promise<void> {
     const { partitions = 1024 } = options
     const nodeArgs = [`--max-old-space-size=${HEAP_MB}`]
-    const cluster = await ProcessCluster.form({ nodes: NODES, partitions, nodeArgs, waitsForMissingNodes: true })
+    const directories = new Map(INDEXES.map(index => [index, join(directory, `node-${index}`)]))
+    const settings = { nodes: NODES, partitions, nodeArgs, directories, waitsForMissingNodes: true }
+    const cluster = await (addresses.length === 0
+      ? ProcessCluster.form(settings)
+      : ProcessCluster.reopen(addresses, settings))
     try {
       const db = await connect<string, Uint8Array>(cluster.addresses, { valueEncoding: 'view' })
       try {
         await cluster.settled(db)
-        await work(new Run(cluster, db, data, options, report))
+        const run = new Run(cluster, db, data, options)
+        await untilIdle(run.#pids(), TIMEOUT_MS)
+        await work(run)
       } finally {
         await db.close()
       }
@@ -91,8 +109,8 @@ class Run {
   }
 
   readonly #pids = (): number[] =>
-    Array.from({ length: NODES + JOINERS }, (_, index) => this.cluster.node(index) as NodeProcess | undefined).flatMap(
-      node => (node === undefined || node.exited ? [] : node.pid)
+    INDEXES.map(index => this.cluster.node(index) as NodeProcess | undefined).flatMap(node =>
+      node === undefined || node.exited ? [] : node.pid
     )
 
   /** Clients that write records which never change, and read them. */
@@ -123,8 +141,8 @@ class Run {
     return performance.now() - beganMs
   }
 
-  /** Runs a phase, waits until the nodes are idle, and reports its row. */
-  async measure(phase: string, { records, clients, leavesGarbage = false, run }: Phase): Promise<void> {
+  /** Runs a phase, waits until the nodes are idle, and returns its row. */
+  async measure(phase: string, { records, clients, leavesGarbage = false, run }: Phase): Promise<Row> {
     const { cluster, db } = this
     const { quietMs = 35_000 } = this.#options
     const epochBefore = (await cluster.statuses(db))[0]!.epoch
@@ -145,7 +163,7 @@ class Run {
     const { cpuMs, ...peaks } = meter.stop()
     const statuses = await cluster.statuses(db)
     const diskUsed = sum(cluster.addresses.map((_, index) => diskBytes(cluster.directory(index))))
-    this.#report({
+    return {
       table: 'scale',
       phase,
       ...figures,
@@ -154,76 +172,96 @@ class Run {
       ...peaks,
       diskOverLive: diskUsed / sum(statuses.map(({ space }) => space.liveBytes)),
       viewChanges: statuses[0]!.epoch - epochBefore
-    })
+    }
   }
 }
 
-async function operate(run: Run, data: KnownRecords, backup: string, windowMs: number): Promise<void> {
+function phasesOf(run: Run, data: KnownRecords, backup: string, windowMs: number): Record<PhaseName, Phase> {
   const { cluster, db } = run
   const half = Math.floor(data.count / 2)
   const load = (from: number, records: number): Phase => ({
     records,
     run: () => writeBatches(db, records, index => data.first(from + index), data.batchRecords)
   })
-  await run.measure('load, first half', load(0, half))
-  await run.measure('load, second half', load(half, data.count - half))
-  await run.measure('overwrite', {
-    records: data.overwrittenCount,
-    leavesGarbage: true,
-    run: () => writeBatches(db, data.overwrittenCount, position => data.second(position), data.batchRecords)
-  })
   const read = async (): Promise<void> => {
     const key = keyOf(randomBelow(data.count))
     data.verify(key, await db.get(key))
   }
-  await run.measure('read', { clients: () => new Traffic(read, READERS), run: () => delay(windowMs) })
-  await run.measure('restart', {
-    run: async () => {
-      cluster.node(1).signal('SIGTERM')
-      await cluster.node(1).exit(TIMEOUT_MS)
-      return await run.restart(1)
-    }
-  })
   const clients = (): Traffic => run.traffic(CLIENTS, CLIENT_INTERVAL_MS)
-  await run.measure('kill', {
-    clients,
-    run: async () => {
-      // The clients leave the node a log to replay.
-      await delay(windowMs / 4)
-      await cluster.node(2).kill()
-      return await run.restart(2)
-    }
-  })
-  await run.measure('clients', { clients, run: () => delay(windowMs) })
-  await run.measure('grow', {
-    records: Math.round((data.count * NODES * JOINERS) / (NODES + JOINERS)),
-    clients,
-    leavesGarbage: true,
-    run: async () => {
-      await cluster.grow(JOINERS)
-      await untilBalanced(cluster, db, undefined, TIMEOUT_MS)
-    }
-  })
-  await run.measure('backup', { records: data.count, run: () => run.coterie('backup', backup) })
+  return {
+    'load-1': load(0, half),
+    'load-2': load(half, data.count - half),
+    overwrite: {
+      records: data.overwrittenCount,
+      leavesGarbage: true,
+      run: () => writeBatches(db, data.overwrittenCount, position => data.second(position), data.batchRecords)
+    },
+    read: { clients: () => new Traffic(read, READERS), run: () => delay(windowMs) },
+    restart: {
+      run: async () => {
+        cluster.node(1).signal('SIGTERM')
+        await cluster.node(1).exit(TIMEOUT_MS)
+        return await run.restart(1)
+      }
+    },
+    kill: {
+      clients,
+      run: async () => {
+        // The clients leave the node a log to replay.
+        await delay(windowMs / 4)
+        await cluster.node(2).kill()
+        return await run.restart(2)
+      }
+    },
+    clients: { clients, run: () => delay(windowMs) },
+    grow: {
+      records: Math.round((data.count * NODES * JOINERS) / (NODES + JOINERS)),
+      clients,
+      leavesGarbage: true,
+      run: async () => {
+        await cluster.grow(JOINERS)
+        await untilBalanced(cluster, db, undefined, TIMEOUT_MS)
+      }
+    },
+    backup: { records: data.count, run: () => run.coterie('backup', backup) },
+    // A cluster serves no clients while it is restored.
+    restore: { records: data.count, clients: 'none', run: () => run.coterie('restore', backup) },
+    check: { records: data.count, run: () => run.coterie('check') },
+    verify: { records: data.count, run: () => data.verifyAll(db) }
+  }
+}
+
+async function runIn(root: string, options: ScaleOptions): Promise<Row[]> {
+  const { records, valueBytes, until = 'verify', windowMs = 10_000, progress = () => {} } = options
+  const data = new KnownRecords(records, valueBytes)
+  const saved = new ScaleProgress(root, `${records} records of ${valueBytes} bytes`)
+  const due = SCALE_PHASES.slice(saved.rows.length, SCALE_PHASES.indexOf(until) + 1)
+  const backup = join(root, 'restored', 'backup')
+  for (const [name, all] of Object.entries<readonly PhaseName[]>(CLUSTERS)) {
+    const phases = all.filter(phase => due.includes(phase))
+    if (phases.length === 0) continue
+    const directory = join(root, name)
+    await Run.withCluster(data, options, { directory, addresses: saved.addresses }, async run => {
+      for (const phase of phases) {
+        saved.begin(phase)
+        const row = await run.measure(phase, phasesOf(run, data, backup, windowMs)[phase])
+        saved.end(row, phase === all.at(-1) ? [] : run.cluster.addresses)
+        progress(JSON.stringify(medianRows([[row]])[0]))
+      }
+    })
+    if (saved.addresses.length === 0) await rm(directory, { recursive: true })
+  }
+  return medianRows([saved.rows])
 }
 
 /** @throws {Error} if a node exits, a command fails, or a record is wrong */
 export async function scaleBench(options: ScaleOptions): Promise<Row[]> {
-  const { records, valueBytes, windowMs = 10_000, progress = () => {} } = options
+  const { records, valueBytes, directory, progress = () => {} } = options
   if (process.platform !== 'linux') throw new UsageError('this benchmark needs the proc file system of Linux')
   if (records < RECORDS_MIN || records >= 2 ** 31 || valueBytes < INDEX_BYTES || valueBytes > LARGE_VALUE_BYTES)
     throw new UsageError(`this benchmark needs ${RECORDS_MIN} to 2^31 records of ${INDEX_BYTES} bytes to 1 MB`)
-  const data = new KnownRecords(records, valueBytes)
-  const directory = await mkdtemp(join(tmpdir(), 'coterie-scale-'))
-  const backup = join(directory, 'backup')
   progress(`${records} records, ${(records * (KEY_BYTES + valueBytes)) / 1e9} GB`)
-  return await repeat(1, progress, async report => {
-    await Run.withCluster(data, options, report, run => operate(run, data, backup, windowMs))
-    await Run.withCluster(data, options, report, async run => {
-      // A cluster serves no clients while it is restored.
-      await run.measure('restore', { records, clients: 'none', run: () => run.coterie('restore', backup) })
-      await run.measure('check', { records, run: () => run.coterie('check') })
-      await run.measure('verify', { records, run: () => data.verifyAll(run.db) })
-    })
-  }).finally(() => rm(directory, { recursive: true }))
+  if (directory !== undefined) return await runIn(directory, options)
+  const temporary = await mkdtemp(join(tmpdir(), 'coterie-scale-'))
+  return await runIn(temporary, options).finally(() => rm(temporary, { recursive: true }))
 }
