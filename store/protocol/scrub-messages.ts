@@ -32,7 +32,9 @@ export const ScrubMessage = union({
     after: key,
     upTo: key,
     /** The follower must know that the entries up to this index are committed. The leader tracks all later changes. */
-    commit: natural()
+    commit: natural(),
+    /** A hint (rule U2): the values in segments need not be verified, because fingerprints do not depend on them. */
+    skipsValues: optional(boolean)
   }),
   /** The response to `read`. */
   page: object({

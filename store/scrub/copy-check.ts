@@ -2,8 +2,8 @@
  * Compares what full transfers have sent with the replicas of some followers, the *witnesses* (rule D6).
  *
  * The values were verified against their checksums when they were sent. Checksums cannot show that a key is missing,
- * has come back or has an old version, but a witness can. This check only confirms copies. Otherwise a full comparison
- * (comparison.ts) finds out which replica is wrong.
+ * has come back or has an old version, but a witness can, without reading its values. This check only confirms copies.
+ * Otherwise a full comparison (comparison.ts) finds out which replica is wrong.
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import { withoutKeys } from '../log/item-hashes.ts'
@@ -45,7 +45,7 @@ export async function checkCopies(
   let after: Uint8Array | null = null
   for (const page of latest.pages) {
     const { upTo } = page
-    const read = { kind: 'read', partition, generation, after, upTo, commit: latest.start } as const
+    const read = { kind: 'read', partition, generation, after, upTo, commit: latest.start, skipsValues: true } as const
     const responses = await Promise.all(witnesses.map(witness => pages.request(witness, read)))
     const verdicts = responses.map(response => judge(response, page))
     if (verdicts.some(verdict => verdict !== 'agree')) return verdicts.includes('differ') ? 'differ' : 'unknown'

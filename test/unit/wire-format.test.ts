@@ -25,6 +25,9 @@ import { SCHEMAS } from './formats/schemas.ts'
 /** The highest level of the latest release. Its fixtures, and those of lower levels, are final. */
 const RELEASED_LEVEL = 2
 
+/** The hints that were added since that release (rule U2). The fixtures of the next level will record them. */
+const NEW_HINTS = ['envelope u? kind read skipsValues?: boolean']
+
 const ADVICE = `A message or disk record has changed.
 If you only renamed a field or kind, keep its wire name with wire.named('oldName', ...).
 If the level is not released yet, run npm run record-formats. Otherwise see "Add a feature behind a new level" in
@@ -110,7 +113,8 @@ describe.each(ALL_LEVELS)('level %i', level => {
 })
 
 test('the fixtures of the highest level have every field, and a sample of every kind', () => {
-  expect(FIELDS, ADVICE).toEqual(read(LEVELS.max, 'fields'))
+  const hints = LEVELS.max === RELEASED_LEVEL ? NEW_HINTS : []
+  expect(FIELDS.toSorted(), ADVICE).toEqual([...read(LEVELS.max, 'fields'), ...hints].sort())
   const labels = read(LEVELS.max, 'bytes').map(line => line.split(': ')[0])
   expect([...DERIVED.keys(), ...HAND_WRITTEN.keys()], ADVICE).toEqual(labels)
 })

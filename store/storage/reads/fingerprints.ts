@@ -35,6 +35,8 @@ export interface ItemRange {
 export interface FingerprintSpec extends ItemRange {
   /** The size limit, as a multiple of `PAGE`. */
   readonly pages: number
+  /** True to leave the values in segments unread, and so unverified. Their records have their checksums. */
+  readonly skipsValues?: boolean | undefined
 }
 
 export interface ItemFingerprints {
@@ -64,7 +66,7 @@ class PageRecords {
 
   /** Returns the last key of the page if not all of these records fit, and otherwise null. */
   add(records: readonly DatabaseRecord[]): Uint8Array | null {
-    const { pages } = this.#spec
+    const { pages, skipsValues = false } = this.#spec
     for (const entry of records) {
       if (this.#count >= pages * PAGE.records || this.bytes >= pages * PAGE.bytes) return userKeyOf(this.#last!)
       this.#last = entry[0]
@@ -76,7 +78,7 @@ class PageRecords {
         continue
       }
       this.intact.push(entry)
-      const pointer = pointerIn(entry[1])
+      const pointer = skipsValues ? undefined : pointerIn(entry[1])
       if (pointer === undefined) continue
       this.bytes += pointer.length
       this.valueReads.push(readOf(pointer))

@@ -551,6 +551,18 @@ describe('a handover never lowers the number of intact replicas', () => {
     await scene.expectIntact()
   })
 
+  test('a witness does not read the values in its segments', async () => {
+    const scene = await Scene.create({ size: 4 })
+    await scene.cluster.simulation.settle(scene.client.put('{cold}large', 'x'.repeat(100_000)))
+    await scene.cluster.rest()
+    const bytesRead = (): number => [0, 1, 2].reduce((sum, at) => sum + nodeAt(scene, at).status().scrub.bytesRead, 0)
+    await replace(scene, [2])
+    expect(bytesRead()).toBeGreaterThan(0)
+    expect(bytesRead()).toBeLessThan(100_000)
+    await scene.check()
+    expect(bytesRead(), 'a check reads them').toBeGreaterThan(200_000)
+  })
+
   test.each(seedsToRun(3))('seed %i: under writes, only one witness is read', async seed => {
     const replication = { chunkBytes: 4096, transferBytesPerSecondMax: 6000 }
     const scene = await Scene.create({ seed, size: 5, replication })
