@@ -14,7 +14,7 @@ export const INDEX_BYTES = 4
 const OVERWRITTEN_ONE_IN = 3
 const SCAN_RECORDS = 1000
 /** Smaller batches put only one or two records in each log entry. Larger ones make requests time out. */
-const BATCH_MAX = Object.freeze({ records: 16_000, bytes: 2_000_000 })
+const BATCH_MAX = Object.freeze({ records: 8000, bytes: 2_000_000 })
 
 export class KnownRecords {
   readonly count: number
