@@ -39,6 +39,8 @@ const DESCRIPTORS_MIN = 16
  * gives the others at most a fifth of the process's file descriptors.
  */
 const OPEN_TABLES_MAX = 50_000
+/** The tables that are verified at once before an open: one per thread of Node.js's pool. */
+const TABLES_AT_ONCE = 4
 
 type Write<Options = unknown> = (options: Options) => Promise<void>
 
@@ -140,7 +142,7 @@ function checkFreeDescriptors(directory: string): void {
  * @throws {StoreError} STORE_DIRECTORY_DAMAGED if a table has other damage
  */
 async function requireIntactTables(directory: string, pace: Pace): Promise<string[]> {
-  const found = await verifyLevelTables(directory, pace)
+  const found = await verifyLevelTables(directory, pace, TABLES_AT_ONCE)
   const remaining = found.find(({ isCorrected }) => !isCorrected)
   if (remaining !== undefined) throw damaged(`${directory}: ${remaining.message}`)
   return found.map(({ message }) => message)

@@ -8,10 +8,10 @@
  * looks like a single flip with a probability of about 1 in 100,000 for a block of 4 KiB, and the checksums of the
  * records in the block still apply then. LevelDB documents the format of its tables.
  *
- * Owns: the files that it opens, each of which is closed before the next.
+ * Owns: the files that it opens, at most `tablesAtOnce` at a time.
  */
 import { open, readFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { ByteReader } from '../../../membership/base/index.ts'
 import { crc32c, nextBit } from './crc32c.ts'
 import { readLevelManifest } from './level-manifest.ts'
@@ -173,23 +173,53 @@ async function writeBytes(path: string, table: Buffer, offsets: readonly number[
   }
 }
 
-/** Verifies the tables of a directory's current manifest. The database may be open. */
-export async function verifyLevelTables(directory: string, pace: Pace): Promise<TableDamage[]> {
-  const current = await unlessDeleted(readFile(join(directory, 'CURRENT'), 'latin1'))
-  const manifest = current === undefined ? undefined : await unlessDeleted(readFile(join(directory, current.trim())))
-  const found: TableDamage[] = []
-  // level-directory.ts and LevelDB itself report a missing or invalid manifest.
-  for (const number of (manifest === undefined ? undefined : readLevelManifest(manifest))?.tables.keys() ?? []) {
-    const name = `${String(number).padStart(6, '0')}.ldb`
-    const path = join(directory, name)
-    const table = await unlessDeleted(readFile(path))
-    if (table === undefined) continue
-    const result = await verifyBlocks(table, pace)
-    if (typeof result === 'string') found.push({ message: `${name} ${result}`, isCorrected: false })
-    else if (result.length > 0) {
-      await unlessDeleted(writeBytes(path, table, result))
-      found.push({ message: `${name} had a flipped bit at offset ${result.join(', ')}`, isCorrected: true })
+/** Reads files into one buffer, because allocating a buffer per table costs about as much as verifying the table. */
+class TableReader {
+  #buffer = Buffer.alloc(0)
+
+  /** The result is valid until the next call. */
+  async read(path: string): Promise<Buffer> {
+    const file = await open(path, 'r')
+    try {
+      const { size } = await file.stat()
+      if (size > this.#buffer.length) this.#buffer = Buffer.allocUnsafeSlow(size)
+      let end = 0
+      for (let bytesRead = Infinity; end < size && bytesRead > 0; end += bytesRead)
+        ({ bytesRead } = await file.read(this.#buffer, end, size - end, end))
+      return this.#buffer.subarray(0, end)
+    } finally {
+      await file.close()
     }
   }
-  return found
+}
+
+async function verifyTable(path: string, reader: TableReader, pace: Pace): Promise<TableDamage | undefined> {
+  const table = await unlessDeleted(reader.read(path))
+  if (table === undefined) return undefined
+  const result = await verifyBlocks(table, pace)
+  if (typeof result === 'string') return { message: `${basename(path)} ${result}`, isCorrected: false }
+  if (result.length === 0) return undefined
+  await unlessDeleted(writeBytes(path, table, result))
+  return { message: `${basename(path)} had a flipped bit at offset ${result.join(', ')}`, isCorrected: true }
+}
+
+/**
+ * Verifies the tables of a directory's current manifest. The database may be open.
+ * @param tablesAtOnce above 1, some tables are read while another is verified
+ */
+export async function verifyLevelTables(directory: string, pace: Pace, tablesAtOnce = 1): Promise<TableDamage[]> {
+  const current = await unlessDeleted(readFile(join(directory, 'CURRENT'), 'latin1'))
+  const manifest = current === undefined ? undefined : await unlessDeleted(readFile(join(directory, current.trim())))
+  // level-directory.ts and LevelDB itself report a missing or invalid manifest.
+  const numbers = [...((manifest === undefined ? undefined : readLevelManifest(manifest))?.tables.keys() ?? [])]
+  const found: (TableDamage | undefined)[] = []
+  const left = numbers.entries()
+  const verifyRest = async (): Promise<void> => {
+    const reader = new TableReader()
+    for (const [index, number] of left)
+      found[index] = await verifyTable(join(directory, `${String(number).padStart(6, '0')}.ldb`), reader, pace)
+  }
+  for (const outcome of await Promise.allSettled(Array.from({ length: tablesAtOnce }, verifyRest)))
+    if (outcome.status === 'rejected') throw outcome.reason
+  return found.filter(damage => damage !== undefined)
 }
