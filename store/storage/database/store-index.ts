@@ -48,8 +48,9 @@ const QUIET = Object.freeze({ changes: 2048, ms: 1000, lateMs: 14_000 })
 /** Every page of a scan examines the memtable, so a scan makes a checkpoint due if it finds this many keys there. */
 const SCANNED_KEYS_MAX = 4096
 /**
- * The log waits for a checkpoint at this multiple of `DUE`, or when it is this many segments ahead. That bounds memory
- * use and recovery time.
+ * The log waits while this multiple of `DUE` has yet to be added to a batch, or while it is this many segments ahead.
+ * That bounds memory use and recovery time. Each slice of a checkpoint makes room, because waiting for a whole
+ * checkpoint would stop all writes for seconds.
  */
 const BACKLOG = Object.freeze({ factor: 2, segments: 4 })
 /** About how much more than in the memtable a key takes in a batch, with its record of the key index. */
@@ -102,6 +103,10 @@ export class StoreIndex {
   })
   /** The memtable being written, and a promise for that write. */
   #frozen: { readonly memtable: Memtable; readonly written: Promise<void> } | undefined
+  /** The share of the frozen memtable that has yet to be added to its batch. */
+  #frozenLeft = 0
+  /** Called when that share falls. */
+  #onRoom: (() => void) | undefined
   /** A checkpoint that is queued but has not started. */
   #queued: Promise<void> | undefined
   /** The tail of the update queue. After one update fails, all later updates fail with the same error (rule S8). */
@@ -314,11 +319,13 @@ export class StoreIndex {
     }
   }
 
-  #isBehind(factor: number, segments: number): boolean {
+  /** @param frozenShare how much of the frozen memtable counts */
+  #isBehind(factor: number, segments: number, frozenShare = 0): boolean {
     const { size, bytes } = this.#changes
+    const frozen = this.#frozen?.memtable
     return (
-      size >= factor * DUE.keys ||
-      bytes >= factor * DUE.bytes ||
+      size + frozenShare * (frozen?.size ?? 0) >= factor * DUE.keys ||
+      bytes + frozenShare * (frozen?.bytes ?? 0) >= factor * DUE.bytes ||
       this.#applied.segment - this.#checkpointed.segment >= segments
     )
   }
@@ -334,9 +341,21 @@ export class StoreIndex {
     return now >= this.#due.at + lateMs || this.#slowsScans || this.#isBehind(1, 1)
   }
 
-  /** True if the log should wait for a checkpoint before it accepts more writes. */
+  /** True if the log should wait for `makeRoom` before it accepts more writes. */
   get isBacklogged(): boolean {
-    return this.#isBehind(BACKLOG.factor, BACKLOG.segments)
+    return this.#isBehind(BACKLOG.factor, BACKLOG.segments, this.#frozenLeft)
+  }
+
+  /**
+   * Resolves when the log is no longer backlogged. Calls must not overlap.
+   * @param watch gets each checkpoint that this call starts, because it may fail after the call has ended
+   */
+  async makeRoom(watch: (written: Promise<void>) => void): Promise<void> {
+    while (this.isBacklogged) {
+      let written = this.#frozen?.written
+      if (written === undefined) watch((written = this.checkpoint()))
+      await Promise.race([written, new Promise<void>(resolve => (this.#onRoom = resolve))])
+    }
   }
 
   /** Resolves when everything applied so far is durable in the database. */
@@ -347,6 +366,7 @@ export class StoreIndex {
       if (this.#due === undefined) return
       const memtable = this.#memtable
       this.#frozen = { memtable, written }
+      this.#frozenLeft = 1
       this.#changes = new Memtable()
       this.#due = undefined
       this.#slowsScans = false
@@ -382,6 +402,8 @@ export class StoreIndex {
       isLast = slices.next().done === true
       if (builder.unreadKeys.length > 0) builder.wereRead(await this.#read(builder.unreadKeys))
       else if (!isLast) await nextTurn(this.#components.clock)
+      this.#frozenLeft = isLast ? 0 : this.#frozenLeft - SLICE_RECORDS / memtable.size
+      this.#onRoom?.()
     }
   }
 

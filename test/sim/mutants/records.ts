@@ -37,6 +37,18 @@ export const RECORD_MUTANTS: readonly Mutant[] = [
     'false'
   ),
   mutant(
+    'the log waits for a whole checkpoint',
+    { ...BATCH, file: 'store/storage/database/store-index.ts' },
+    'this.#onRoom?.()',
+    ''
+  ),
+  mutant(
+    'the memtable that is being written does not hold back the log',
+    { ...BATCH, file: 'store/storage/database/store-index.ts' },
+    'this.#frozenLeft = isLast ? 0 :',
+    'this.#frozenLeft = true ? 0 :'
+  ),
+  mutant(
     'a replica is registered only with its first record',
     { ...BATCH, file: 'store/storage/database/store-index.ts' },
     'of memtable.replicas)',

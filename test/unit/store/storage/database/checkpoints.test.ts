@@ -5,6 +5,7 @@ import { SeededRandom } from '../../../../../membership/environment/seeded-rando
 import { silentLog } from '../../../../../membership/environment/system.ts'
 import { BodyBytes } from '../../../../../store/log/body-bytes.ts'
 import { SLICE_RECORDS } from '../../../../../store/storage/database/batches.ts'
+import { UpdateBuilder } from '../../../../../store/storage/database/update-builder.ts'
 import { openStore } from '../../../../../store/storage/directory/open.ts'
 import { keyIndexProblem, readPage } from '../reads/page-harness.ts'
 import { memoryDatabase, STILL } from '../store-harness.ts'
@@ -26,9 +27,9 @@ async function start() {
   )
   engine.start({ dropValues: () => {}, failed: error => expect.unreachable(String(error)) })
   /** Writes `count` keys of 5 bytes, with values of `valueBytes`, in one frame. */
-  const write = async (count: number, valueBytes: number, dataId = 1): Promise<void> => {
+  const write = async (count: number, valueBytes: number, dataId = 1, first = 0): Promise<void> => {
     const value = Buffer.alloc(valueBytes)
-    const keys = Array.from({ length: count }, (_, index) => Buffer.from(String(index).padStart(5)))
+    const keys = Array.from({ length: count }, (_, index) => Buffer.from(String(first + index).padStart(5)))
     engine.journal.add(
       0,
       keys.map(key => ({ kind: 'item', dataId, key, value, seq: 1 })),
@@ -80,6 +81,26 @@ test('a checkpoint works in slices, and indexes a key that two replicas change i
   // The memtable has four slices. The batch has these, two of the key index, and one with the checkpoint's records.
   expect(counts.turns).toBe(3 + 6)
   expect(keyIndexProblem(await database.iterator<Uint8Array, Uint8Array>({}).all())).toBeUndefined()
+})
+
+test.each([1, 2, 3])('seed %i: a log that is ahead keeps pace with the slices of the checkpoints', async seed => {
+  const { engine, write, finishAfter } = await start()
+  const random = new SeededRandom(seed)
+  const backlogMax = 64 * 1024
+  const batched = vi.spyOn(UpdateBuilder.prototype, 'dataRecord').mock.calls
+  let [written, waits] = [0, 0]
+  while (written < 1.5 * backlogMax) {
+    const [keys, before] = [Math.ceil(random.next() * 3 * SLICE_RECORDS), batched.length]
+    await write(keys, 64, 1, written)
+    // Up to 64 KiB of frames are not indexed yet, and so not counted.
+    expect(written - batched.length, 'the keys that a frame found waiting').toBeLessThan(backlogMax + 1024)
+    expect(batched.length - before, 'the keys that it waited for').toBeLessThan(backlogMax / 4)
+    written += keys
+    if (batched.length > before) waits++
+  }
+  expect(waits).toBeGreaterThan(5)
+  await finishAfter(2000)
+  expect(engine.liveBytes).toBe(written * (5 + 64))
 })
 
 test('a checkpoint reads nothing for the ascending keys of the only replica, and reads what it overwrites', async () => {
