@@ -554,7 +554,8 @@ describe('a handover never lowers the number of intact replicas', () => {
   test('a witness does not read the values in its segments', async () => {
     const scene = await Scene.create({ size: 4 })
     await scene.cluster.simulation.settle(scene.client.put('{cold}large', 'x'.repeat(100_000)))
-    await scene.cluster.rest()
+    // The followers apply it, so that it is compared.
+    await scene.cluster.simulation.runFor(3500)
     const bytesRead = (): number => [0, 1, 2].reduce((sum, at) => sum + nodeAt(scene, at).status().scrub.bytesRead, 0)
     await replace(scene, [2])
     expect(bytesRead()).toBeGreaterThan(0)
