@@ -173,7 +173,7 @@ async function writeBytes(path: string, table: Buffer, offsets: readonly number[
   }
 }
 
-/** Reads files into one buffer, because allocating a buffer per table costs about as much as verifying the table. */
+/** Reads each file at once, into a reused buffer. `readFile` takes a round trip to the thread pool per 512 KiB. */
 class TableReader {
   #buffer = Buffer.alloc(0)
 
