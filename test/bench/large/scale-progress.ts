@@ -1,5 +1,5 @@
 /** The progress of a `scale` run, in a file, so that a run of several hours can stop between phases and continue. */
-import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { UsageError } from '../../program.ts'
 import type { Row } from './report.ts'
@@ -21,8 +21,10 @@ export class ScaleProgress {
   readonly #path: string
   #saved: Saved
 
-  /** @throws {UsageError} if the directory has other files, another run, or a run that cannot continue */
+  /** @throws {UsageError} if the path is a file, or has other files, another run, or a run that cannot continue */
   constructor(directory: string, size: string) {
+    if (existsSync(directory) && !statSync(directory).isDirectory())
+      throw new UsageError(`${directory} is not a directory`)
     mkdirSync(directory, { recursive: true })
     this.#path = join(directory, FILE)
     const isNew = !existsSync(this.#path)

@@ -32,7 +32,7 @@ type PhaseName = (typeof SCALE_PHASES)[number]
 export interface ScaleOptions {
   readonly records: number
   readonly valueBytes: number
-  /** Keeps the run's data and rows, and continues the run that it has. @default a temporary directory */
+  /** Where the data and the results are kept. An unfinished run there is resumed. @default a temporary directory */
   readonly directory?: string | undefined
   /** The last phase to run. @default 'verify' */
   readonly until?: PhaseName | undefined
