@@ -1,4 +1,5 @@
 /** Smoke tests of the benchmarks on large data, at a tiny size. They check the rows and their ratios, never a speed. */
+import { spawn } from 'node:child_process'
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -8,6 +9,7 @@ import { movesBench } from '../bench/large/moves.ts'
 import { keyOf, RECORD_BYTES, VALUE_BYTES } from '../bench/large/records.ts'
 import type { Row } from '../bench/large/report.ts'
 import { scaleBench } from '../bench/large/scale.ts'
+import { untilIdle } from '../bench/large/usage.ts'
 import { ycsbBench } from '../bench/large/ycsb.ts'
 import { EtcdCluster } from '../bench/peers/etcd-cluster.ts'
 import { EtcdDriver } from '../bench/peers/etcd-driver.ts'
@@ -19,6 +21,17 @@ const TINY = { partitions: 8, windowMs: 50, putMs: 200 }
 const names = (rows: readonly Row[]): unknown[] => rows.map(({ table, workload, after }) => workload ?? after ?? table)
 const find = (rows: readonly Row[], table: string): Record<string, number> =>
   rows.findLast(row => row.table === table) as Record<string, number>
+
+test.runIf(process.platform === 'linux')('a process with short, rare bursts of work counts as idle', async () => {
+  const bursts = `setInterval(() => {
+    for (const start = process.cpuUsage(); process.cpuUsage(start).user + process.cpuUsage(start).system < 150_000; );
+  }, 3000)`
+  const child = spawn(process.execPath, ['-e', bursts], { stdio: 'ignore' })
+  onTestFinished(() => {
+    child.kill()
+  })
+  expect(await untilIdle([child.pid!], 30_000, 8000)).toBe(true)
+})
 
 test('ycsb without etcd measures Coterie and explains why there is no ratio', async () => {
   // The first call runs `getconf`, which needs PATH.

@@ -9,6 +9,8 @@ import { cpuTimeMs } from '../store/cpu-time.ts'
 
 const BLOCK_BYTES = 512
 const IDLE_POLL_MS = 400
+/** A long quiet period is judged in this many parts, so that a short burst, such as a collection in V8, averages out. */
+const QUIET_POLLS = 4
 /** Servers count as idle when together they use no more than this share of one core. */
 const IDLE_CORES = 0.15
 
@@ -41,13 +43,14 @@ export function writtenBytes(pids: readonly number[]): number | undefined {
 export async function untilIdle(pids: readonly number[], timeoutMs: number, quietMs = 0): Promise<boolean> {
   if (process.platform !== 'linux') return false
   const usedMs = (): number => sum(pids.map(pid => cpuTimeMs(pid)!))
+  const pollMs = Math.max(IDLE_POLL_MS, quietMs / QUIET_POLLS)
   const deadlineMs = performance.now() + timeoutMs
   let busyMs = performance.now()
   do {
     const [cpuBeforeMs, writtenBefore] = [usedMs(), writtenBytes(pids)!]
-    await delay(IDLE_POLL_MS)
+    await delay(pollMs)
     // A compaction that waits for a slow disk uses little CPU.
-    if (usedMs() - cpuBeforeMs > IDLE_CORES * IDLE_POLL_MS || writtenBytes(pids)! - writtenBefore >= 2 ** 20)
+    if (usedMs() - cpuBeforeMs > IDLE_CORES * pollMs || writtenBytes(pids)! - writtenBefore >= 2 ** 20)
       busyMs = performance.now()
     else if (performance.now() - busyMs >= quietMs) return true
   } while (performance.now() < deadlineMs)
