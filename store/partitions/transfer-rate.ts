@@ -13,6 +13,10 @@
  * disk often caps a transfer far below its limit, and halving an unused limit would change nothing. Otherwise the
  * limits grow.
  *
+ * On a machine that its clients nearly fill, any transfer exceeds that latency. So up to `PROGRESS_FACTOR` times its
+ * minimum, a limit gives way only to *overload*, which is a higher latency. A higher minimum instead would starve the
+ * clients of a slow machine.
+ *
  * Where clients only read, the limits follow the latency of reads instead. A read spends most of its time waiting for
  * the event loop before the node sees it, so the mean delay of the node's ticks is added.
  *
@@ -22,13 +26,15 @@ import type { Workload } from '../replication/state/replica-state.ts'
 import { TokenBucket } from './token-bucket.ts'
 
 const LATENCY_FACTOR = 1.5
+const OVERLOAD_FACTOR = 2.2
+const PROGRESS_FACTOR = 1.6
 /** The lower bounds for the normal latency, so that jitter on a fast node does not slow a transfer. */
 const LATENCY_FLOOR_MS = Object.freeze({ write: 7, read: 2 })
 const WINDOW_MS = 1000
 /** A window with fewer requests gives no latency estimate, unless they took as long in total as this many slow ones. */
 const SAMPLES_MIN = 4
 /** The lowest byte limit, as a share of the maximum. */
-const SHARE_MIN = 1 / 20
+const SHARE_MIN = 1 / 32
 /** The factor by which the limits grow per window: while there are clients, and while there are none. */
 const GROWTH = Object.freeze({ observed: 1.25, unobserved: 2 })
 /**
@@ -45,7 +51,7 @@ const COMPARISON_SHARE = 0.4
  * The work limit, in milliseconds per second. The maximum is out of reach. Bursts are short because they delay every
  * request. A receiver's debt is what all its senders have sent ahead, so it may be long.
  */
-const WORK_LIMIT = Object.freeze({ rateMin: 150, rateMax: 100_000, burstMs: 5, debtMs: 10_000 })
+const WORK_LIMIT = Object.freeze({ rateMin: 100, rateMax: 100_000, burstMs: 5, debtMs: 10_000 })
 
 export interface TransferRateStatus {
   /** Bytes sent in the last full second, and the current limit per second. */
@@ -60,6 +66,8 @@ export const workOf = ({ bytes, records, replicas }: Workload): number =>
 
 const byteLimit = (rateMax: number): TokenBucket =>
   new TokenBucket({ rateMin: SHARE_MIN * rateMax, rateMax, burstMs: 1000, debtMs: 1000 })
+
+type Strain = 'none' | 'slow' | 'overloaded'
 
 /** The latency of one kind of request: in the current window, and while no data moves. */
 class Latency {
@@ -93,9 +101,11 @@ class Latency {
     this.#normalMs = Math.max(this.#floorMs, Math.min(meanMs, NORMAL_GROWTH * this.#normalMs))
   }
 
-  /** While the normal latency is unknown, anything above the floor may be slow. */
-  mayBeSlow(meanMs: number): boolean {
-    return meanMs > LATENCY_FACTOR * (this.isUnknown ? this.#floorMs : this.#normalMs)
+  /** While the normal latency is unknown, anything well above the floor may be overload. */
+  strainAt(meanMs: number): Strain {
+    if (this.isUnknown) return meanMs > LATENCY_FACTOR * this.#floorMs ? 'overloaded' : 'none'
+    if (meanMs > OVERLOAD_FACTOR * this.#normalMs) return 'overloaded'
+    return meanMs > LATENCY_FACTOR * this.#normalMs ? 'slow' : 'none'
   }
 }
 
@@ -200,12 +210,15 @@ export class TransferRate {
     const latency = writeMs === undefined ? this.#reads : this.#writes
     // A joiner has never served clients at rest. It lowers the work limit to find out what latency it can reach.
     if (!(isSending || isWorking) || (latency.isUnknown && this.#work.isAtMinimum)) latency.learn(meanMs)
-    const mayBeSlow = latency.mayBeSlow(meanMs)
-    follow(this.#bytes, bytes, isSending && mayBeSlow && !latency.isUnknown)
-    follow(this.#work, workMs, isWorking && mayBeSlow)
+    const strain = latency.strainAt(meanMs)
+    follow(this.#bytes, bytes, isSending && !latency.isUnknown ? strain : 'none')
+    follow(this.#work, workMs, isWorking ? strain : 'none')
   }
 }
 
-function follow(limit: TokenBucket, achieved: number, isTooFast: boolean): void {
-  limit.setRate(isTooFast ? Math.min(limit.rate, achieved) / 2 : limit.rate * GROWTH.observed)
+function follow(limit: TokenBucket, achieved: number, strain: Strain): void {
+  const raised = limit.rate * GROWTH.observed
+  const lowered = Math.min(limit.rate, achieved) / 2
+  const tolerated = Math.min(raised, PROGRESS_FACTOR * limit.options.rateMin)
+  limit.setRate({ none: raised, slow: Math.max(lowered, tolerated), overloaded: lowered }[strain])
 }

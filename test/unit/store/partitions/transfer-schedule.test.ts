@@ -5,6 +5,7 @@
  * with transfers sets the normal latency; chunks count as half their size.
  */
 import { describe, expect, test } from 'vitest'
+import { SeededRandom } from '../../../../membership/environment/index.ts'
 import type { StoreId } from '../../../../membership/model/index.ts'
 import { foldPlacement, keepOrder } from '../../../../ring/index.ts'
 import type { Controls } from '../../../../store/protocol/cluster-change.ts'
@@ -105,11 +106,27 @@ describe('the rate', () => {
     const rate = schedule()
     send(rate, 0, 5000, 20, false)
     send(rate, 5000, 8000, 60)
-    expect(rate.status(13_000).bytesPerSecondMax).toBe(Math.round(MAX / 20))
+    expect(rate.status(13_000).bytesPerSecondMax).toBe(MAX / 32)
     // It never stops.
-    expect(send(rate, 13_000, 5000, 60)).toBeGreaterThan(((5 * MAX) / 20) * 0.8)
+    expect(send(rate, 13_000, 5000, 60)).toBeGreaterThan(((5 * MAX) / 32) * 0.8)
     send(rate, 18_000, 20_000, 30)
     expect(rate.status(38_000).bytesPerSecondMax).toBe(MAX)
+  })
+
+  test.each([1, 2, 3, 4, 5])('follows any sequence of latencies by the documented rule, seed %i', seed => {
+    const random = new SeededRandom(seed)
+    const node = schedule()
+    send(node, 0, 5000, 20, false)
+    let expected = MAX
+    for (let now = 5000; now < 400_000; now += 1000) {
+      const latencyMs = [15, 30, 31, 37, 44, 45, 200][Math.floor(7 * random.next())]!
+      const achieved = 1 + Math.floor(expected * random.next())
+      node.rate.sent(now, achieved)
+      for (let write = 0; write < 4; write++) node.rate.answered(now, latencyMs)
+      const floor = latencyMs > 44 ? MAX / 32 : Math.min(MAX / 20, 1.25 * expected)
+      expected = latencyMs > 30 ? Math.max(floor, Math.min(expected, achieved) / 2) : Math.min(MAX, 1.25 * expected)
+      expect(node.status(now + 1000).bytesPerSecondMax).toBe(Math.round(expected))
+    }
   })
 
   test('falls below what a saturated node achieves, although that is far below the limit and few writes complete', () => {
@@ -123,7 +140,7 @@ describe('the rate', () => {
   })
 
   test.each([
-    { latencyMs: 900, limit: MAX / 20 },
+    { latencyMs: 900, limit: MAX / 32 },
     { latencyMs: 60, limit: MAX }
   ])('with one write of $latencyMs ms in a second, becomes $limit', ({ latencyMs, limit }) => {
     const rate = schedule()
@@ -139,7 +156,7 @@ describe('the rate', () => {
     send(rate, 5000, 2000, 10, false)
     send(rate, 7000, 2000, 200, false)
     send(rate, 9000, 8000, 50)
-    expect(rate.status(17_000).bytesPerSecondMax).toBe(MAX / 20)
+    expect(rate.status(17_000).bytesPerSecondMax).toBe(MAX / 32)
   })
 
   test('recovers once clients stop writing', () => {
@@ -172,7 +189,7 @@ describe('the rate', () => {
       send(rate, start, 1000, 100)
       send(rate, start + 1000, 1000, 100, false)
     }
-    expect(rate.status(60_000).bytesPerSecondMax).toBe(Math.round(MAX / 20))
+    expect(rate.status(60_000).bytesPerSecondMax).toBe(MAX / 32)
   })
 })
 
@@ -207,11 +224,17 @@ describe('the work limit', () => {
     expect(move(node, 5000, 10_000, 30)).toBe(50_000)
   })
 
-  test('slows down small records, which are far below the byte limit, and never stops them', () => {
-    const [small, large] = [100, 1000].map(bytes => move(slowed(bytes), 15_000, 20_000, 50, bytes))
-    expect(small).toBeCloseTo(7700, -2.5)
-    expect(large).toBeCloseTo(5550, -2.5)
-  })
+  test.each([
+    { latencyMs: 50, recordsPerSecond: [5200, 3750] },
+    { latencyMs: 14, recordsPerSecond: [8200, 5950] }
+  ])(
+    'slows down small records, far below the byte limit, but never stops them, at a latency of $latencyMs ms',
+    ({ latencyMs, recordsPerSecond }) => {
+      const [small, large] = [100, 1000].map(bytes => move(slowed(bytes), 15_000, 20_000, latencyMs, bytes))
+      expect(small).toBeCloseTo(recordsPerSecond[0]!, -2.5)
+      expect(large).toBeCloseTo(recordsPerSecond[1]!, -2.5)
+    }
+  )
 
   test('counts a comparison as a part of a move', () => {
     const [moving, comparing] = [slowed(), slowed()]
