@@ -61,6 +61,10 @@ class NodeProcess {
     })
   }
 
+  get hasRequests(): boolean {
+    return this.#waiting.size > 0
+  }
+
   /** Leaving is requested with a message, because Windows cannot deliver SIGTERM gracefully. */
   async end(how: 'leave' | 'SIGKILL'): Promise<void> {
     if (this.child.exitCode !== null || this.child.signalCode !== null) return
@@ -127,6 +131,8 @@ async function main(): Promise<void> {
     console.log('skipping the hang: Windows has no SIGSTOP')
   } else {
     targets = [a, c, d]
+    // A request to a stopped process would block its loop until the process resumes.
+    while (b.hasRequests) await delay(DELAY_MS)
     b.child.kill('SIGSTOP')
     await waitAndReport('b hangs')
     b.child.kill('SIGCONT')
