@@ -316,7 +316,8 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     await page.mouse.move(0, 0)
     await page.focus('#ring')
     await page.keyboard.press('Escape')
-    await page.click('#ring-text button', PATIENCE)
+    // The banner above still changes its height. A pointer could end up on the map, whose selection replaces the button.
+    await page.press('#ring-text button', 'Enter', PATIENCE)
     await shows('#ring-text').toMatch(/^Partition \d+: no leader; quorum is lost without 127/)
   })
 
