@@ -20,7 +20,7 @@ export interface JobOptions {
    */
   readonly id?: string | undefined
   /**
-   * The job is not delivered before this many milliseconds have passed, up to five years.
+   * The job is not delivered before this many milliseconds have passed, up to five years. A fraction is rounded up.
    * @default 0
    */
   readonly delayMs?: number | undefined
@@ -62,6 +62,13 @@ export function checkJobId(id: unknown): string {
   )
 }
 
+/**
+ * Returns a delay in whole milliseconds. It rounds up, so that a job is never early.
+ * @throws {StoreError} STORE_INVALID_OPTIONS
+ */
+export const checkDelayMs = (value: unknown, name: string): number =>
+  Math.ceil(optionChecks.number(value, name, 0, QUEUE_LIMITS.delayMsMax))
+
 /** @throws {StoreError} STORE_INVALID_OPTIONS; STORE_INVALID_VALUE */
 export function newJob(value: unknown, options: JobOptions | undefined, random: Random, warn: WarnOnce): NewJob {
   const { delayMsMax, attemptsMax, valueBytesMax } = QUEUE_LIMITS
@@ -78,7 +85,7 @@ export function newJob(value: unknown, options: JobOptions | undefined, random: 
   return {
     id: options?.id === undefined ? random.id() : checkJobId(options.id),
     isUnique: options?.id === undefined,
-    delayMs: setting('delayMs', 0, delayMsMax),
+    delayMs: checkDelayMs(options?.delayMs ?? JOB_DEFAULTS.delayMs, 'delayMs'),
     attempts: setting('attempts', 1, attemptsMax),
     backoffMs: setting('backoffMs', 0, delayMsMax),
     value: encodeUserValue(value, 'the value of the job', valueBytesMax, warnOfConversion)
