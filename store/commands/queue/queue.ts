@@ -26,7 +26,7 @@ import { Shard } from './shard.ts'
 export async function queue(store: BuiltInStore, input: QueueInput): Promise<QueueResult> {
   const shard = await Shard.open(store)
   await promoteDue(shard)
-  // Only a claim does this. It waits if a dead worker's transaction is in doubt, and other commands need not.
+  // This waits if a dead worker's transaction is in doubt, so a command does it only if its result depends on it.
   if (input.work !== undefined && input.work.limit + input.work.ahead > 0)
     await endExpiredLeases(shard, input.work.worker)
   if (input.inbox !== undefined) await takeFromInbox(shard, input.inbox)
@@ -71,6 +71,7 @@ async function add(shard: Shard, added: readonly NewJob[]): Promise<boolean[]> {
 
 async function change(shard: Shard, { act, id }: NonNullable<QueueInput['change']>): Promise<boolean> {
   await takeFromInbox(shard, [id])
+  if ((await shard.jobs([id]))[0]?.state === 'running') await endExpiredLeases(shard, '')
   const [job] = await shard.jobs([id])
   if (job === undefined || job.state === 'running' || (job.state === 'dead') === (act === 'cancel')) return false
   shard.unlist(job)

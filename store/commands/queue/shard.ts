@@ -78,8 +78,8 @@ export class Shard {
     return items.map(([key, value]) => [key.slice(this.#prefix.length), value])
   }
 
-  put(path: string, value: unknown): void {
-    this.#store.put(this.#prefix + path, value, JSON_VALUE)
+  put(path: string, value: unknown, ttlMs?: number): void {
+    this.#store.put(this.#prefix + path, value, ttlMs === undefined ? JSON_VALUE : { ...JSON_VALUE, ttlMs })
   }
 
   del(path: string): void {
