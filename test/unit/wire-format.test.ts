@@ -26,7 +26,7 @@ import { SCHEMAS } from './formats/schemas.ts'
 const RELEASED_LEVEL = 2
 
 /** The hints that were added since that release (rule U2). The fixtures of the next level will record them. */
-const NEW_HINTS = ['envelope u? kind read skipsValues?: boolean']
+const NEW_HINTS: string[] = []
 
 const ADVICE = `A message or disk record has changed.
 If you only renamed a field or kind, keep its wire name with wire.named('oldName', ...).
