@@ -179,6 +179,8 @@ export interface Transport {
   connect(to: Address): void
   /** @internal Says that these peers are about to connect, so messages between stores may briefly wait for that. */
   expect?(from: readonly Address[]): void
+  /** @internal Writes the queued messages without waiting for the end of the turn. */
+  flushNow?(): void
   /**
    * Stops listening and closes every connection. Queued replies are delivered first, unless the peer takes too long to
    * read them. Other queued messages may be lost.

@@ -17,6 +17,7 @@
  *     dead/<serial>
  *     worker/<id>             the jobs that a worker has claimed
  *     expiry/<due>/<serial>   when to look whether a worker's lease has expired
+ *     lapsed/<id>             the jobs that a worker lost with its lease, in case it comes back. Level 3
  *
  * One scan of `h/` gives the state of the shard, and workers watch `h/n/`. All values except those of jobs are JSON.
  *
@@ -25,7 +26,6 @@
 import { h32Raw } from '../../membership/base/index.ts'
 import { routingKey } from '../../ring/index.ts'
 import { BUILT_IN } from './built-in-inputs.ts'
-import type { CommandError } from './command-outcome.ts'
 import { listedPath, listedPrefix } from './internal-keys.ts'
 
 export const QUEUE_COMMAND = `${BUILT_IN}queue`
@@ -88,7 +88,8 @@ export const PATHS = Object.freeze({
   inbox: (id: string): string => `h/n/inbox/${escape(id)}`,
   job: (id: string): string => `job/${escape(id)}`,
   value: (id: string): string => `value/${escape(id)}`,
-  worker: (id: string): string => `worker/${id}`
+  worker: (id: string): string => `worker/${id}`,
+  lapsed: (id: string): string => `lapsed/${id}`
 })
 
 /** The ID of a job, if this is the path of its record in the inbox. */
@@ -161,23 +162,70 @@ export interface JobSettings {
   readonly backoffMs: number
 }
 
+/** Why an attempt failed. */
+export interface JobError {
+  /** The name of the error, such as `TypeError`. */
+  readonly name: string
+  /** Its message, cut to 2,000 characters, or to 500 for a cause. */
+  readonly message: string
+  /** Its `code`, as text. */
+  readonly code?: string
+  /** The `cause` of the error. */
+  readonly cause?: JobError
+  /** The first `errors` of an `AggregateError`. */
+  readonly errors?: readonly JobError[]
+}
+
+/** How the earlier deliveries of a job ended. Level 3. */
+export interface JobHistory {
+  /** The handler threw an error of its own. Invariant: failures < attempts. */
+  readonly failures: number
+  /** The lease expired, and the worker has not come back. */
+  readonly lost: number
+  /** The handler outlasted the lease of a live worker. */
+  readonly overruns: number
+  /** The store failed a call of the handler. */
+  readonly refusals: number
+}
+
 export interface JobRecord extends JobSettings {
   /** A `new` job is in the inbox. */
   readonly state: ListName | 'new' | 'running'
   /** The size of the value. */
   readonly bytes: number
-  /** The number of deliveries so far. */
+  /** The number of the latest attempt, as its handler saw it. */
   readonly attempt: number
   /** The path of its item in a list. A running job remembers it, so that it can be handed back. */
   readonly item?: string
   /** While running: `<worker>/<token>`. */
   readonly delivery?: string
   /** Why the last attempt failed. */
-  readonly error?: CommandError
+  readonly error?: JobError
+  /** Absent as long as every attempt has ended with an error of the handler. */
+  readonly history?: JobHistory
+  /** If the latest delivery was lost: the fields of the running job, for continuing it. Level 3. */
+  readonly lapse?: readonly [delivery: string, item: string, attempt: number]
 }
+
+export const holderOf = (running: JobRecord): [worker: string, token: string] =>
+  running.delivery!.split('/') as [string, string]
 
 /** An item of a list. `since` is the wall-clock time at which the job entered it, or became due. */
 export type ListItem = readonly [id: string, since: number]
+
+/** How far a delivery has come. Once it is `liable`, its stage only increases. Level 3. */
+export const STAGES = Object.freeze({
+  claimed: 0,
+  started: 1,
+  /** The last attempt has started, so a crash buries the job. */
+  liable: 2,
+  /** The job no longer runs alone, so a crash may be the fault of another. */
+  shared: 3
+} as const)
+export type Stage = (typeof STAGES)[keyof typeof STAGES]
+
+/** A delivery in the record of its worker. `history` replaces that of the job. */
+export type HeldJob = readonly [id: string, since: number, stage?: Stage, history?: JobHistory]
 
 /** It exists only while the worker has jobs of the shard. */
 export interface WorkerRecord {
@@ -187,7 +235,14 @@ export interface WorkerRecord {
   /** The path of its item in the list of leases. Renewals do not move it, so it may be due before `until`. */
   readonly item: string
   /** By token. */
-  readonly jobs: Record<string, ListItem>
+  readonly jobs: Record<string, HeldJob>
+}
+
+/** Invariant: a worker has at most one of this record and a `WorkerRecord`. */
+export interface LapsedRecord {
+  readonly round: number
+  /** The IDs of the jobs, by token. */
+  readonly ids: Readonly<Record<string, string>>
 }
 
 /** The value of a record in the inbox. */
@@ -204,6 +259,16 @@ export interface NewJob extends JobSettings {
 }
 
 /**
+ * How a handler ended. An error of null completes the job. From level 3, `manner` marks an error that is no ordinary
+ * failure: the handler gave up, lost its lease, met an outage of the store, or asked for a retry after a delay.
+ */
+export type Outcome = readonly [
+  token: string,
+  error: JobError | null,
+  manner?: 'final' | 'interrupted' | 'refused' | number
+]
+
+/**
  * One round of a worker. It reports the worker's whole state in the shard, renews the lease, and claims jobs. The shard
  * takes back any job of the worker that is neither held nor finished.
  */
@@ -214,11 +279,12 @@ export interface WorkRound {
   readonly leaseMs: number
   /** A token identifies one delivery to this worker. */
   readonly held: readonly string[]
-  /** An error of null completes the job. */
-  readonly finished: readonly (readonly [token: string, error: CommandError | null])[]
+  /** The stage of each held job. Without it, the worker follows the rules of level 2. */
+  readonly stages?: readonly Stage[]
+  readonly finished: readonly Outcome[]
   /** The number of jobs that the worker can start at once. */
   readonly limit: number
-  /** The number of further jobs. A claim with a last attempt has none, because their crash would bury that job. */
+  /** The number of further jobs. A claim has none if it includes a last attempt, or a job that was lost before. */
   readonly ahead: number
 }
 
@@ -229,25 +295,28 @@ export interface QueueInput {
   readonly add?: readonly NewJob[]
   readonly change?: { readonly act: 'cancel' | 'retry' | 'delete'; readonly id: string }
   readonly work?: WorkRound
+  /** Makes a delivery `liable`. Unlike a round, it can be sent at any time. Level 3. */
+  readonly start?: { readonly worker: string; readonly token: string }
 }
 
-/**
- * A last attempt is `alone` if the previous attempt may have killed its worker. Only a small claim includes the values,
- * because the log stores the result. Otherwise the worker reads them.
- */
+/** A delivery is `alone` if it is the last attempt only on the suspicion that the job has killed its workers. */
+export type DeliveryKind = 'early' | 'last' | 'alone'
+
+/** Only a small claim includes the values, because the log stores the result. Otherwise the worker reads them. */
 export type Delivery = readonly [
   token: string,
   id: string,
   attempt: number,
-  kind: 'early' | 'last' | 'alone',
-  value: Uint8Array | null
+  kind: DeliveryKind,
+  value: Uint8Array | null,
+  past?: readonly [lost: number, overruns: number, spareAttempts: number]
 ]
 
 export interface QueueResult {
   /** For each added job or the change: whether it had an effect. */
   readonly done: readonly boolean[]
   readonly deliveries: readonly Delivery[]
-  /** The held tokens whose jobs the worker no longer has. */
+  /** The held tokens whose jobs the worker no longer has and, from level 3, the finished ones that came too late. */
   readonly lost: readonly string[]
   readonly due: Due
 }

@@ -262,6 +262,10 @@ export class WebSocketEndpoint implements WebSocketTransport {
     if (this.#state !== 'closed' && to !== this.#address) this.#peers.connect(to)
   }
 
+  flushNow(): void {
+    this.#peers.flushNow()
+  }
+
   expect(from: readonly Address[]): void {
     if (this.#state !== 'closed') this.#peers.expect(from)
   }

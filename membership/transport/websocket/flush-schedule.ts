@@ -14,11 +14,11 @@ export class FlushSchedule {
     this.#scheduled.push(connection)
     if (this.#scheduled.length === 1)
       onNextTurn(() => {
-        this.#flush()
+        this.flush()
       })
   }
 
-  #flush(): void {
+  flush(): void {
     const scheduled = this.#scheduled
     this.#scheduled = []
     for (const connection of scheduled) {

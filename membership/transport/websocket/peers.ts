@@ -203,6 +203,11 @@ export class Peers implements ConnectionOwner {
     if (link === undefined || (link.open.length === 0 && link.dial === undefined)) this.#dial(to)
   }
 
+  /** See `Transport.flushNow`. */
+  flushNow(): void {
+    this.#flushes.flush()
+  }
+
   /** See `Transport.expect`. */
   expect(from: readonly Address[]): void {
     for (const address of from) if (this.#links.get(address) === undefined) this.#expected.add(address)

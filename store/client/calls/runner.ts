@@ -195,6 +195,12 @@ export class Runner {
     return tokenOf(this.#transport) !== undefined
   }
 
+  /** Hands the requests of this turn to the operating system now, so that they outlive a crash of the process. */
+  flush(): void {
+    this.#outbox.flush()
+    this.#transport.flushNow?.()
+  }
+
   /** Sets a timer that closing the runner cancels. */
   setTimer(ms: number, fire: () => void): CancelTimer {
     return this.#closed ? () => {} : this.#timers.set(ms, fire)

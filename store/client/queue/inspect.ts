@@ -2,6 +2,7 @@
  * Reads queues without changing them: their names, the state of a shard, counts and jobs. Nothing here is logged, and
  * the permission to read is enough.
  */
+import { lost, withHistory } from '../../protocol/job-attempts.ts'
 import { type KeyRange, prefixEnd } from '../../protocol/key-range.ts'
 import {
   emptyHead,
@@ -58,6 +59,9 @@ interface ShardState {
   readonly inbox: readonly (readonly [id: string, item: InboxItem])[]
 }
 
+/** By ID, the jobs whose leases have expired, as the next claim will leave them. */
+type Expired = ReadonlyMap<string, { readonly job: JobRecord; readonly since: number }>
+
 /** Reads the records of one shard. */
 export class ShardReader {
   readonly #runner: Runner
@@ -89,7 +93,7 @@ export class ShardReader {
     return { head, now: shardTime(head, leftMs), version, inbox }
   }
 
-  /** Jobs that are due or in the inbox count as what the next command will make them. */
+  /** Jobs that are due, in the inbox or held by a dead worker count as what the next claim will make them. */
   async counts(): Promise<QueueCounts> {
     const { head, now, inbox } = await this.state()
     const wallNow = this.#runner.clock.wallNow()
@@ -104,13 +108,47 @@ export class ShardReader {
       for await (const { count } of this.#pages(range, 'count', 10_000)) due = Math.min(head.delayed, due + count)
       if (due > 0) since = Math.min(since, wallNow - now + ((await this.#first('delayed', from))?.number ?? now))
     }
-    return {
+    const { expired, deliveries } = await this.#expired({ head, now })
+    const counts = {
       waiting: head.waiting + due + ready.length,
       delayed: head.delayed - due + inbox.length - ready.length,
-      running: head.running,
-      dead: head.dead,
-      oldestAgeMs: Math.floor(wallNow - since)
+      running: head.running - deliveries,
+      dead: head.dead
     }
+    for (const item of expired.values()) {
+      counts[item.job.state as ListName]++
+      if (item.job.state === 'waiting') since = Math.min(since, item.since)
+    }
+    return { ...counts, oldestAgeMs: Math.floor(wallNow - since) }
+  }
+
+  /** `deliveries` also counts those that `job.transaction` has completed. */
+  async #expired({ head, now }: Pick<ShardState, 'head' | 'now'>): Promise<{ expired: Expired; deliveries: number }> {
+    const found = { expired: new Map<string, { job: JobRecord; since: number }>(), deliveries: 0 }
+    if ((head.earliest.expiry ?? Infinity) > now) return found
+    for await (const [worker, { until, jobs }] of this.#workers()) {
+      if (until > now) continue
+      const deliveries = Object.entries(jobs)
+      const records = await this.#read(deliveries.map(([, [id]]) => PATHS.job(id)))
+      // A claim may have taken the jobs back since the head was read. They then stay counted as running.
+      const [again] = await this.#read([PATHS.worker(worker)])
+      if (again === undefined || parse<WorkerRecord>(again).until !== until) continue
+      found.deliveries += deliveries.length
+      for (const [index, [token, held]] of deliveries.entries()) {
+        const running = records[index] && parse<JobRecord>(records[index])
+        if (running?.delivery !== `${worker}/${token}`) continue
+        const { job, next } = lost(withHistory(running, held), held)
+        const state = next === 'dead' ? 'dead' : next === 'place' ? 'waiting' : 'delayed'
+        found.expired.set(held[0], { job: { ...job, state }, since: held[1] })
+      }
+    }
+    return found
+  }
+
+  async *#workers(): AsyncGenerator<[worker: string, record: WorkerRecord], void> {
+    const prefix = this.#prefix + PATHS.worker('')
+    for await (const page of this.#pages(rangeOf(prefix), 'entries', LISTED_JOBS))
+      for (const [key, record] of entriesOf(page)) yield [key.toString().slice(prefix.length), parse(record)]
   }
 
   /** Returns the first item of a list from a position or time on, with the number in its key. */
@@ -124,22 +162,34 @@ export class ShardReader {
 
   /** Returns the jobs in the order of their list. Those in the inbox come last. */
   async *list(list: JobState): AsyncGenerator<JobInfo, void> {
-    const read = (ids: readonly string[]): Promise<Iterable<JobInfo>> => this.jobs(ids, list)
+    const { expired } = await this.#expired(await this.state(0))
+    const read = async (ids: readonly string[]): Promise<Iterable<JobInfo>> =>
+      decodeJobs(ids, await this.#readJobs(ids), expired, list)
     if (list === 'running') {
-      for await (const page of this.#pages(rangeOf(this.#prefix + PATHS.worker('')), 'entries', LISTED_JOBS))
-        for (const [, record] of entriesOf(page))
-          for (const [id] of Object.values(parse<WorkerRecord>(record).jobs)) yield* await read([id])
+      for await (const [, { jobs }] of this.#workers()) for (const [id] of Object.values(jobs)) yield* await read([id])
       return
     }
+    const moved = new Set([...expired].filter(([, { job }]) => job.state === list).map(([id]) => id))
+    for (const id of moved) yield* await read([id])
     for await (const page of this.#pages(rangeOf(`${this.#prefix}${list}/`), 'entries', LISTED_JOBS))
-      yield* await read(entriesOf(page).map(([, item]) => parse<ListItem>(item)[0]))
+      yield* await read(
+        entriesOf(page)
+          .map(([, item]) => parse<ListItem>(item)[0])
+          .filter(id => !moved.has(id))
+      )
     if (list === 'dead') return
     for (const [id] of (await this.state()).inbox) yield* await read([id])
   }
 
-  /** Skips the jobs that do not exist, or are not in the state `only`. */
-  async jobs(ids: readonly string[], only?: JobState): Promise<Iterable<JobInfo>> {
-    return decodeJobs(ids, await this.#read(ids.flatMap(id => [PATHS.job(id), PATHS.value(id)])), only)
+  async job(id: string): Promise<JobInfo | undefined> {
+    const found = await this.#readJobs([id])
+    const isRunning = found[0] !== undefined && parse<JobRecord>(found[0]).state === 'running'
+    const [job] = decodeJobs([id], found, isRunning ? (await this.#expired(await this.state(0))).expired : new Map())
+    return job
+  }
+
+  #readJobs(ids: readonly string[]): Promise<(Buffer | undefined)[]> {
+    return this.#read(ids.flatMap(id => [PATHS.job(id), PATHS.value(id)]))
   }
 
   values(ids: readonly string[]): Promise<(Buffer | undefined)[]> {
@@ -160,12 +210,20 @@ export class ShardReader {
 function* decodeJobs(
   ids: readonly string[],
   found: readonly (Buffer | undefined)[],
-  only: JobState | undefined
+  expired: Expired,
+  only?: JobState
 ): Generator<JobInfo> {
   for (const [index, id] of ids.entries()) {
     const [record, value] = [found[2 * index], found[2 * index + 1]]
     if (record === undefined || value === undefined) continue
-    const { state: stored, delayMs, attempt, attempts, error } = parse<JobRecord>(record)
+    const [job, predicted] = [parse<JobRecord>(record), expired.get(id)?.job]
+    const {
+      state: stored,
+      delayMs,
+      attempt,
+      attempts,
+      error
+    } = predicted !== undefined && predicted.delivery === job.delivery ? predicted : job
     const state = stored !== 'new' ? stored : delayMs > 0 ? 'delayed' : 'waiting'
     if (state === (only ?? state))
       yield { id, value: decodeUserValue(value), state, attempt, attempts, ...(error && { error }) }

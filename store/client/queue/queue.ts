@@ -98,7 +98,7 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
    */
   async get(id: string, options?: CallOptions): Promise<JobInfo<T> | undefined> {
     const shard = shardOfJob(checkJobId(id))
-    const [job] = await (await this.#readers(options))[shard]!.jobs([id])
+    const job = await (await this.#readers(options))[shard]!.job(id)
     return job as JobInfo<T> | undefined
   }
 

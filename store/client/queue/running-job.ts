@@ -4,9 +4,11 @@
  *
  * Owns the job's signal.
  */
-import { warningOf } from '../../../membership/base/index.ts'
+import { backoff, warningOf } from '../../../membership/base/index.ts'
 import { StoreError } from '../../errors.ts'
-import { type Delivery, PATHS } from '../../protocol/queue-records.ts'
+import { UNCONFIRMED_LOSSES_MAX } from '../../protocol/job-attempts.ts'
+import { LOCK_TTL_MS_MAX } from '../../protocol/lock-records.ts'
+import { type Delivery, type DeliveryKind, PATHS, type Stage, STAGES } from '../../protocol/queue-records.ts'
 import { guardedSignal, wasAborted } from '../../watchful-signal.ts'
 import type { Fence, FenceCheck } from '../writes/fence.ts'
 import type { CallOptions } from '../options.ts'
@@ -24,40 +26,78 @@ export type Transact = <T>(
 
 export const LEASE_LOST = "the worker's lease was not renewed in time, so the job may pass to another worker"
 
+/** Each further overrun doubles a job's lease, so that a handler that always blocks for too long still completes. */
+const OVERRUNS_TOLERATED = 2
+
+interface Claim {
+  readonly prefix: string
+  readonly version: number
+  readonly leaseMs: number
+  readonly hasLease: () => boolean
+}
+
 export class RunningJob implements Fence {
   readonly token: string
   readonly id: string
   readonly attempt: number
-  readonly isLast: boolean
-  /** True if no other handler of the worker may run at the same time. */
-  readonly isAlone: boolean
+  readonly kind: DeliveryKind
+  /** The lease that the job needs. */
+  readonly leaseMs: number
+  /** How long the job keeps other handlers from starting, if it runs alone. It doubles while crashes go unexplained. */
+  readonly aloneMs: number
+  stage: Stage = STAGES.claimed
+  /** What the latest successful round has told the shard about the job. */
+  confirmed: Stage | 'ended' | undefined
+  /** True once `job.transaction` has completed the job. */
+  isCommitted = false
+  /** True once the shard has said that the worker no longer has the job. */
+  isLost = false
   /** Undefined until it has been read. */
   value: Uint8Array | undefined
   claimedAt = 0
-  readonly #prefix: string
-  readonly #version: number
-  readonly #hasLease: () => boolean
+  readonly #claim: Claim
+  readonly #awaitsConfirmation: boolean
+  /** The error of a `job.transaction` that found the job gone. */
+  #loss: StoreError | undefined
   /** Created on first use, because most handlers never look at their signal. */
   #ending: AbortController | undefined
   #reason: StoreError | undefined
   readonly #transactions = new Set<Promise<unknown>>()
   #isOver = false
 
-  /** @param version the version of the claim */
-  constructor(prefix: string, [token, id, attempt, kind, value]: Delivery, version: number, hasLease: () => boolean) {
-    this.#prefix = prefix
+  constructor([token, id, attempt, kind, value, [lost, overruns, spare] = [0, 0, 0]]: Delivery, claim: Claim) {
+    const doubledMs = (times: number): number => backoff(Math.max(0, times), claim.leaseMs, LOCK_TTL_MS_MAX)
     this.token = token
     this.id = id
     this.attempt = attempt
-    this.isLast = kind !== 'early'
-    this.isAlone = kind === 'alone'
+    this.kind = kind
     this.value = value ?? undefined
-    this.#version = version
-    this.#hasLease = hasLease
+    this.leaseMs = doubledMs(overruns - OVERRUNS_TOLERATED)
+    this.aloneMs = doubledMs(-spare)
+    this.#claim = claim
+    this.#awaitsConfirmation = lost >= UNCONFIRMED_LOSSES_MAX
+  }
+
+  /** True if the start of a handler waits until the shard has confirmed this job's longer lease or new stage. */
+  get needsRound(): boolean {
+    if (this.confirmed === undefined && this.leaseMs > this.#claim.leaseMs) return true
+    if (this.confirmed === this.stage) return false
+    return this.stage === STAGES.shared || (this.stage === STAGES.liable && this.#awaitsConfirmation)
+  }
+
+  /** True once a crash can no longer bury the job. */
+  get isCleared(): boolean {
+    return this.confirmed === 'ended' || this.confirmed === STAGES.shared
+  }
+
+  /** The error by which the handler has learned that it lost the job, if it has. */
+  get interruption(): StoreError | undefined {
+    if (this.isCommitted) return undefined
+    return this.#ending !== undefined && wasAborted(this.#ending.signal) ? this.#reason : this.#loss
   }
 
   get isAborted(): boolean {
-    if (!this.#isOver && !this.#hasLease()) this.abort(LEASE_LOST)
+    if (!this.#isOver && !this.#claim.hasLease()) this.abort(LEASE_LOST)
     return this.#reason !== undefined
   }
 
@@ -96,8 +136,8 @@ export class RunningJob implements Fence {
     try {
       await handler(job)
       if (this.#transactions.size > 0) await Promise.all(this.#transactions)
-      // A handler that has looked at its signal may have returned without doing the work.
-      if (!this.#isOver && this.#ending !== undefined && wasAborted(this.#ending.signal)) throw this.#reason!
+      // A handler that has noticed the loss of its job may have returned without doing the work.
+      if (this.interruption !== undefined) throw this.interruption
     } finally {
       if (this.#transactions.size > 0) await Promise.allSettled(this.#transactions)
       this.#isOver = true
@@ -110,11 +150,11 @@ export class RunningJob implements Fence {
     options?: TransactionOptions
   ): Promise<T> {
     const writes = [PATHS.job(this.id), PATHS.value(this.id)].map(
-      path => ({ kind: 'del', key: Buffer.from(this.#prefix + path) }) as const
+      path => ({ kind: 'del', key: Buffer.from(this.#claim.prefix + path) }) as const
     )
     this.check()
     const result = await transact(body, options, { fence: this, writes })
-    this.#isOver = true
+    this.#isOver = this.isCommitted = true
     return result
   }
 
@@ -124,14 +164,15 @@ export class RunningJob implements Fence {
         'JOB_LOST',
         `the job '${this.id}' is over: call job.transaction once, before the handler returns`
       )
-    return { kind: 'check', key: Buffer.from(this.#prefix + PATHS.job(this.id)), ifVersion: this.#version }
+    return { kind: 'check', key: Buffer.from(this.#claim.prefix + PATHS.job(this.id)), ifVersion: this.#claim.version }
   }
 
   async refresh(runner: Runner, { key }: FenceCheck, options: CallOptions): Promise<boolean> {
-    if ((await readRecord(runner, key, options)).version === this.#version) return false
-    throw new StoreError(
+    if ((await readRecord(runner, key, options)).version === this.#claim.version) return false
+    this.#loss = new StoreError(
       'JOB_LOST',
       `the job '${this.id}' has been completed or has passed to another worker, so the transaction had no effect`
     )
+    throw this.#loss
   }
 }

@@ -6,31 +6,42 @@
  *
  * Pure.
  */
-import type { CommandError } from '../../protocol/command-outcome.ts'
-import { type Due, QUEUE_LIMITS, type QueueInput, type WorkRound } from '../../protocol/queue-records.ts'
+import { type Due, type Outcome, QUEUE_LIMITS, type QueueInput, type WorkRound } from '../../protocol/queue-records.ts'
 import type { RunningJob } from './running-job.ts'
 
 /** A worker remembers this many jobs of an inbox, and then reads the inbox again. */
 export const INBOX_MAX = 1024
 
 export type ClaimLimits = Pick<WorkRound, 'limit' | 'ahead'>
+export const NO_CLAIM: ClaimLimits = Object.freeze({ limit: 0, ahead: 0 })
+
+/** Handlers wait at most this long for an overdue renewal, because the shard may be unavailable. */
+const RENEWAL_WAIT_MS = 1000
+
+/** A round that is in flight, with the jobs that it reports. */
+export interface Round {
+  readonly input: QueueInput & { readonly work: WorkRound }
+  readonly reported: readonly (readonly [job: RunningJob, as: NonNullable<RunningJob['confirmed']>])[]
+  readonly wasHandingBack: boolean
+}
 
 export class ShardLink {
   readonly prefix: string
   /** By token. */
   readonly held = new Map<string, RunningJob>()
-  /** By token, the outcomes that the shard has not confirmed. */
-  readonly finished = new Map<string, CommandError | null>()
+  /** The jobs whose end the shard has not confirmed. Those that are handed back have no outcome. */
+  readonly finished = new Map<RunningJob, Outcome | undefined>()
   readonly inbox = new Set<string>()
   /** True if the shard may think that this worker holds a job that is neither held nor finished. */
   mustHandBack = false
   /** True if the worker may have missed news, and must read the state of the shard. */
   mustRead = true
-  /** True while a round or a read is in flight. */
+  /** True while a round is in flight. */
   isBusy = false
+  /** True while the state or values are being read. That holds up claims, but not renewals. */
+  isReading = false
   /** The remaining time of the lease. */
   leftMs = (): number => 0
-  renewAt = Infinity
   /** After a failure, nothing is sent before `retryAt`. */
   retryAt = 0
   failures = 0
@@ -39,6 +50,9 @@ export class ShardLink {
   turnAt = -Infinity
   /** The number of waiting jobs, as far as the worker knows. */
   waiting = 0
+  #renewAt = Infinity
+  #leaseMs = 0
+  #overdueSince: number | undefined
   #dueAt = Infinity
   #inboxAt = Infinity
   #finishedAt = 0
@@ -51,7 +65,7 @@ export class ShardLink {
 
   /** When a worker with a free slot should claim. */
   get claimAt(): number {
-    if (this.held.size >= QUEUE_LIMITS.batchMax) return Infinity
+    if (this.isReading || this.held.size >= QUEUE_LIMITS.batchMax) return Infinity
     return Math.min(this.#dueAt, this.inbox.size > 0 ? this.#inboxAt : Infinity)
   }
 
@@ -65,17 +79,26 @@ export class ShardLink {
    */
   reportAt(delayMs: number): number {
     if (this.mustHandBack) return 0
+    for (const job of this.held.values()) if (job.needsRound) return 0
     return Math.min(
       this.finished.size > 0 ? this.#finishedAt + delayMs : Infinity,
-      this.held.size + this.finished.size > 0 ? this.renewAt : Infinity
+      this.held.size + this.finished.size > 0 ? this.#renewAt : Infinity
     )
   }
 
-  finish(job: RunningJob, error: CommandError | null, now: number): void {
+  /** A handler may block for half a lease, so none should start while less is left. @returns until when */
+  renewingUntil(now: number): number {
+    if (this.held.size + this.finished.size === 0 || this.leftMs() > this.#leaseMs / 2) return now
+    this.#overdueSince ??= now
+    return this.#overdueSince + RENEWAL_WAIT_MS
+  }
+
+  finish(job: RunningJob, outcome: Outcome, now: number): void {
     // A crash before the report would make a last attempt a dead letter, so its outcome never waits.
-    if (job.isLast || this.finished.size === 0) this.#finishedAt = job.isLast ? -Infinity : now
+    if (job.kind !== 'early') this.#finishedAt = -Infinity
+    else if (this.finished.size === 0) this.#finishedAt = now
     this.held.delete(job.token)
-    this.finished.set(job.token, error)
+    this.finished.set(job, outcome)
   }
 
   /**
@@ -103,18 +126,52 @@ export class ShardLink {
   /** Gives up a job that has not started. */
   handBack(job: RunningJob): void {
     this.held.delete(job.token)
+    this.finished.set(job, undefined)
     this.mustHandBack = true
   }
 
-  /** Returns the input of the next round. */
-  nextRound(worker: string, leaseMs: number, { limit, ahead }: ClaimLimits): QueueInput & { readonly work: WorkRound } {
+  /** @param hasStages true if the cluster has level 3 */
+  nextRound(worker: string, leaseMs: number, { limit, ahead }: ClaimLimits, hasStages: boolean): Round {
     const inbox = limit + ahead > 0 ? [...this.inbox].slice(0, QUEUE_LIMITS.batchMax) : []
     for (const id of inbox) this.inbox.delete(id)
+    const [jobs, wasHandingBack] = [[...this.held.values()], this.mustHandBack]
     this.mustHandBack = false
-    const [held, finished] = [[...this.held.keys()], [...this.finished]]
-    return {
-      work: { worker, round: ++this.#round, leaseMs, held, finished, limit, ahead },
-      ...(inbox.length > 0 && { inbox })
+    const work: WorkRound = {
+      worker,
+      round: ++this.#round,
+      leaseMs: jobs.reduce((max, job) => Math.max(max, job.leaseMs), leaseMs),
+      held: [...this.held.keys()],
+      // At level 2, only handing a job back spares its attempt.
+      finished: [...this.finished.values()]
+        .filter(outcome => outcome !== undefined)
+        .filter(([, , manner]) => hasStages || manner === undefined),
+      limit,
+      ahead,
+      ...(hasStages && { stages: jobs.map(({ stage }) => stage) })
     }
+    const reported = [
+      ...jobs.map(job => [job, job.stage] as const),
+      ...Array.from(this.finished.keys(), job => [job, 'ended'] as const)
+    ]
+    return { input: { work, ...(inbox.length > 0 && { inbox }) }, reported, wasHandingBack }
+  }
+
+  /** @param isDefinite true if the round has certainly had no effect */
+  roundFailed({ input: { work, inbox = [] }, wasHandingBack }: Round, isDefinite: boolean): void {
+    this.mustHandBack ||= wasHandingBack || (work.limit + work.ahead > 0 && !isDefinite)
+    for (const id of inbox) this.addToInbox(id, 0)
+  }
+
+  /** @param leftMs the lease, counted from `sentAt` */
+  roundSucceeded({ input: { work }, reported }: Round, sentAt: number, leftMs: () => number): void {
+    for (const [job, as] of reported) {
+      job.confirmed = as
+      if (as === 'ended') this.finished.delete(job)
+    }
+    this.leftMs = leftMs
+    this.#leaseMs = work.leaseMs
+    this.#renewAt = sentAt + work.leaseMs / 3
+    // A shard that is too slow to ever leave half a lease must not stop the handlers for good.
+    if (leftMs() > work.leaseMs / 2) this.#overdueSince = undefined
   }
 }

@@ -1,4 +1,5 @@
 /** The public types of queues. */
+import type { JobError } from '../../protocol/queue-records.ts'
 import type { CallOptions } from '../options.ts'
 import type { Transaction, TransactionOptions } from '../transactions/transaction.ts'
 import type { JobOptions } from './job-options.ts'
@@ -26,7 +27,8 @@ export interface WorkOptions<T = unknown> {
    */
   readonly leaseMs?: number | undefined
   /**
-   * Called with each error that a handler of this worker throws.
+   * Called with each error that a handler of this worker throws, and with JOB_LOST if a handler has succeeded after its
+   * job passed to another worker.
    * @default a warning for the first error only
    */
   readonly onError?: ((error: unknown, job: Pick<Job<T>, 'id' | 'value' | 'attempt'>) => void) | undefined
@@ -38,7 +40,7 @@ export interface Job<T = unknown, K = AnyType, V = AnyType> {
   readonly id: string
   /** The value that the job was added with. */
   readonly value: T
-  /** The number of this attempt, starting at 1. */
+  /** The number of this attempt, from 1 to the job's `attempts`. A run that costs no attempt can repeat a number. */
   readonly attempt: number
   /** Aborted when the worker may have lost the job, before another worker can get it, and when the client closes. */
   readonly signal: AbortSignal
@@ -70,7 +72,7 @@ export interface JobInfo<T = unknown> {
   /** The maximum number of attempts. */
   readonly attempts: number
   /** The error of the last failed attempt. Its `code` is `WORKER_LOST` if the worker's lease expired. */
-  readonly error?: { readonly name: string; readonly message: string; readonly code?: string }
+  readonly error?: JobError
 }
 
 /** The result of {@link Queue.counts}. */
@@ -79,7 +81,7 @@ export interface QueueCounts {
   readonly waiting: number
   /** The jobs that wait for their delay, or for a retry. */
   readonly delayed: number
-  /** The jobs that workers hold. Those of a dead worker count until another worker takes them back. */
+  /** The jobs that workers hold. Those of a dead worker count until its lease expires. */
   readonly running: number
   /** The dead letters. */
   readonly dead: number

@@ -60,6 +60,9 @@ export interface Companion {
 
 const TRANSACTION_NAMES = Object.freeze([...CALL_NAMES, 'lock'])
 
+/** The message of the one missed deadline that is the application's fault, and not the cluster's. */
+export const SLOW_FUNCTION = "the transaction's function did not finish before the deadline"
+
 type Body<T> = (tx: TransactionHandle) => T | Promise<T>
 type Outcome<T> = { readonly value: T } | { readonly error: unknown }
 
@@ -139,7 +142,7 @@ export class RetryLoop<T> {
     return { deadlineMs: Math.max(1, Math.floor(this.#deadline - this.#components.clock.now())), signal: this.#signal }
   }
 
-  #reasonToStop(): StoreError | undefined {
+  #reasonToStop(isWaiting = false): StoreError | undefined {
     const { clock, closing } = this.#components
     if (closing.aborted) return new StoreError('STORE_CLOSED', 'the client was closed before the transaction committed')
     if (this.#signal?.aborted === true)
@@ -147,7 +150,10 @@ export class RetryLoop<T> {
         cause: this.#signal.reason
       })
     if (clock.now() < this.#deadline) return undefined
-    return new StoreError('STORE_DEADLINE_EXCEEDED', "the transaction's function did not finish before the deadline")
+    return new StoreError(
+      'STORE_DEADLINE_EXCEEDED',
+      isWaiting ? `${SLOW_FUNCTION}: it was waiting for the cluster` : SLOW_FUNCTION
+    )
   }
 
   /** Reports a deadline that was used up by reruns as TRANSACTION_CONFLICT. */
@@ -171,7 +177,7 @@ export class RetryLoop<T> {
       }
       const interrupt = (): void => {
         end()
-        reject(this.#reasonToStop()!)
+        reject(this.#reasonToStop(calls.isWaiting)!)
       }
       const cancels = [
         clock.setTimer(Math.min(2 ** 31 - 1, this.#deadline - clock.now() + INTERRUPT_AFTER_MS), interrupt),

@@ -20,7 +20,8 @@ import {
   type QueueResult
 } from '../../protocol/queue-records.ts'
 import type { BuiltInStore } from '../command.ts'
-import { endExpiredLeases, work } from './deliveries.ts'
+import { start, work } from './deliveries.ts'
+import { endExpiredLeaseOf, endExpiredLeases } from './endings.ts'
 import { Shard } from './shard.ts'
 
 export async function queue(store: BuiltInStore, input: QueueInput): Promise<QueueResult> {
@@ -29,6 +30,7 @@ export async function queue(store: BuiltInStore, input: QueueInput): Promise<Que
   // This waits if a dead worker's transaction is in doubt, so a command does it only if its result depends on it.
   if (input.work !== undefined && input.work.limit + input.work.ahead > 0)
     await endExpiredLeases(shard, input.work.worker)
+  if (input.start !== undefined) await start(shard, input.start)
   if (input.inbox !== undefined) await takeFromInbox(shard, input.inbox)
   const done = input.add === undefined ? [] : await add(shard, input.add)
   if (input.change !== undefined) done.push(await change(shard, input.change))
@@ -71,12 +73,13 @@ async function add(shard: Shard, added: readonly NewJob[]): Promise<boolean[]> {
 
 async function change(shard: Shard, { act, id }: NonNullable<QueueInput['change']>): Promise<boolean> {
   await takeFromInbox(shard, [id])
-  if ((await shard.jobs([id]))[0]?.state === 'running') await endExpiredLeases(shard, '')
+  const [found] = await shard.jobs([id])
+  if (found?.state === 'running') await endExpiredLeaseOf(shard, found)
   const [job] = await shard.jobs([id])
   if (job === undefined || job.state === 'running' || (job.state === 'dead') === (act === 'cancel')) return false
   shard.unlist(job)
   if (act === 'retry') {
-    const { error: _, ...settings } = job
+    const { error: _error, history: _history, lapse: _lapse, ...settings } = job
     shard.schedule(id, { ...settings, attempt: 0 }, 0)
   } else shard.deleteJob(id)
   return true

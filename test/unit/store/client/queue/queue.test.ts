@@ -392,7 +392,7 @@ test('invalid arguments are refused, and add nothing', () =>
     const options = [
       { delay: 5 },
       { delayMs: -1 },
-      { delayMs: 1.5 },
+      { delayMs: NaN },
       { id: 7 },
       { id: '' },
       { id: '\ud800' },

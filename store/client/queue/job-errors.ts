@@ -1,0 +1,117 @@
+/**
+ * The errors of handlers: those with which a handler steers its job, whose fault the others are, and what a job keeps
+ * of them.
+ *
+ * Pure.
+ */
+import { inspect } from 'node:util'
+import { StoreError, type StoreErrorCode } from '../../errors.ts'
+import { describeThrown } from '../../protocol/command-outcome.ts'
+import type { JobError } from '../../protocol/queue-records.ts'
+import { SLOW_FUNCTION } from '../transactions/retry-loop.ts'
+import { checkDelayMs } from './job-options.ts'
+
+/**
+ * Throw it from a handler to make the job a dead letter at once, however many attempts it has left. It takes a message
+ * and a `cause` like any error. Below cluster level 3, it fails only the attempt.
+ */
+export class GiveUpError extends Error {
+  /** Shows in the `error` of the dead letter. */
+  override readonly name = 'GiveUpError'
+}
+
+/**
+ * Throw it from a handler to run the job again after a delay. That uses no attempt, and does not call `onError`. Below
+ * cluster level 3, it fails the attempt like any error.
+ */
+export class RetryLaterError extends Error {
+  /** The name of the class. */
+  override readonly name = 'RetryLaterError'
+  /** The delay in milliseconds, rounded up. */
+  readonly delayMs: number
+
+  /**
+   * @param delayMs from 0 to five years
+   * @throws {StoreError} STORE_INVALID_OPTIONS
+   */
+  constructor(delayMs: number) {
+    super('the handler asked for a later retry')
+    this.delayMs = checkDelayMs(delayMs, 'delayMs')
+  }
+}
+
+/** The same call can succeed once the cluster has recovered. */
+const OUTAGE_CODES: readonly StoreErrorCode[] = Object.freeze([
+  'STORE_DEADLINE_EXCEEDED',
+  'STORE_OVERLOADED',
+  'STORE_DISK_FULL',
+  'STORE_RESTORING',
+  'STORE_FAILED',
+  'STORE_NO_SEED',
+  'PARTITION_UNAVAILABLE',
+  'OPERATION_EXPIRED',
+  'SNAPSHOT_FAILED',
+  'SNAPSHOT_LOST',
+  'NOT_READY'
+])
+
+/** Limits on the errors that a job keeps besides the one that was thrown. */
+const CAUSES = Object.freeze({ countMax: 8, messageLengthMax: 500, bytesMax: 4096 })
+
+/** True if the store has failed a call for a reason of its own. The handler may have wrapped that error. */
+export function isOutage(thrown: unknown, depth = 0): boolean {
+  if (thrown instanceof StoreError) return OUTAGE_CODES.includes(thrown.code) && thrown.message !== SLOW_FUNCTION
+  if (depth >= CAUSES.countMax) return false
+  const { cause, errors } = partsOf(thrown)
+  if (cause != null) return isOutage(cause, depth + 1)
+  return errors.length > 0 && errors.every(error => isOutage(error, CAUSES.countMax))
+}
+
+/** Describes an error and its causes, nearest first, within the limits. Never throws. */
+export function describeFailure(thrown: unknown): JobError {
+  type Draft = { -readonly [Name in keyof JobError]: JobError[Name] }
+  const drafts = new Map<unknown, Draft>([[thrown, describeOne(thrown)]])
+  let bytes = 0
+  const add = (inner: unknown): Draft[] => {
+    if (inner == null || drafts.has(inner) || drafts.size > CAUSES.countMax) return []
+    const draft: Draft = describeOne(inner)
+    draft.message = draft.message.slice(0, CAUSES.messageLengthMax)
+    if ((bytes += Buffer.byteLength(JSON.stringify(draft))) > CAUSES.bytesMax) return []
+    drafts.set(inner, draft)
+    return [draft]
+  }
+  for (const [error, draft] of drafts) {
+    const parts = partsOf(error)
+    const [[cause], errors] = [add(parts.cause), parts.errors.flatMap(add)]
+    if (cause !== undefined) draft.cause = cause
+    if (errors.length > 0) draft.errors = errors
+  }
+  return drafts.get(thrown)!
+}
+
+/** The messages of an error and its causes, on one line. */
+export function messageChain({ name, message, cause, errors = [] }: JobError): string {
+  const inner = [...(cause === undefined ? [] : [cause]), ...errors].map(messageChain).join('; ')
+  return [message || name, inner].filter(text => text !== '').join(': ')
+}
+
+function describeOne(thrown: unknown): JobError {
+  try {
+    // Handlers often throw plain objects, such as a response, whose fields are the only clue.
+    if (typeof thrown === 'object' && thrown !== null && !('message' in thrown)) return describeThrown(inspect(thrown))
+    const { code } = Object(thrown) as { readonly code?: unknown }
+    if (typeof code === 'number') return { ...describeThrown(thrown), code: String(code) }
+  } catch {
+    // The object has a getter or an `inspect` method that throws. `describeThrown` copes with that.
+  }
+  return describeThrown(thrown)
+}
+
+function partsOf(thrown: unknown): { readonly cause: unknown; readonly errors: readonly unknown[] } {
+  try {
+    const { cause, errors } = Object(thrown) as { readonly cause?: unknown; readonly errors?: unknown }
+    return { cause, errors: Array.isArray(errors) ? Array.from(errors.slice(0, CAUSES.countMax)) : [] }
+  } catch (cause) {
+    return { cause, errors: [] }
+  }
+}

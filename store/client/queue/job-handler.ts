@@ -1,0 +1,89 @@
+/** Calls the user's `handler` and `onError` for one worker, and turns each run into the outcome that its shard gets. */
+import { StoreError } from '../../errors.ts'
+import type { Outcome } from '../../protocol/queue-records.ts'
+import { decodeUserValue } from '../../protocol/user-values.ts'
+import { describeFailure, GiveUpError, isOutage, messageChain, RetryLaterError } from './job-errors.ts'
+import type { RunningJob, Transact } from './running-job.ts'
+import type { Job, WorkOptions } from './types.ts'
+
+interface HandlerComponents {
+  readonly handler: (job: Job) => unknown
+  readonly onError: WorkOptions['onError']
+  readonly transact: Transact
+  readonly warn: (message: string) => void
+  /** True if the cluster has level 3. */
+  readonly hasStages: () => boolean
+  /** Called with an error that `onError` throws. */
+  readonly fail: (error: unknown) => void
+}
+
+export class JobHandler {
+  readonly #components: HandlerComponents
+  readonly #queue: string
+  readonly #warned = new Set<string>()
+
+  constructor(components: HandlerComponents, queue: string) {
+    this.#components = components
+    this.#queue = queue
+  }
+
+  /** Never rejects. */
+  async run(job: RunningJob): Promise<Outcome> {
+    const { handler, transact } = this.#components
+    let value: unknown
+    try {
+      value = decodeUserValue(job.value!)
+      await job.run(handler, value, transact)
+      return [job.token, null]
+    } catch (error) {
+      const manner = this.#mannerOf(job, error)
+      if (typeof manner !== 'number') void this.#report(error, job, value)
+      const failure = [job.token, describeFailure(error)] as const
+      return manner === undefined ? failure : [...failure, manner]
+    }
+  }
+
+  #mannerOf(job: RunningJob, error: unknown): Outcome[2] {
+    const hasStages = this.#components.hasStages()
+    try {
+      if (error instanceof GiveUpError || error instanceof RetryLaterError) {
+        if (hasStages) return error instanceof GiveUpError ? 'final' : error.delayMs
+        this.warnOnce('level', `a ${error.name} is an ordinary failure below cluster level 3: run coterie upgrade`)
+        return undefined
+      }
+      if (job.interruption !== undefined && hasStages) return 'interrupted'
+      return isOutage(error) ? 'refused' : undefined
+    } catch {
+      // `instanceof` throws for a revoked proxy, which is an error of the handler like any other.
+      return undefined
+    }
+  }
+
+  /** Reports a job whose handler succeeded too late. */
+  lost(job: RunningJob): void {
+    const message =
+      "the handler succeeded after the worker's lease had expired, so the job may run twice. " +
+      'Raise leaseMs if handlers block the event loop'
+    void this.#report(new StoreError('JOB_LOST', message), job, decodeUserValue(job.value!), 'lost')
+  }
+
+  async #report(error: unknown, { id, attempt }: RunningJob, value: unknown, topic = 'error'): Promise<void> {
+    const { onError, fail } = this.#components
+    try {
+      if (onError !== undefined) await (onError(error, { id, value, attempt }) as unknown)
+      else
+        this.warnOnce(
+          topic,
+          `the job ${JSON.stringify(id)} of the queue '${this.#queue}' failed: ${JSON.stringify(messageChain(describeFailure(error)))}. ` +
+            'Pass onError to work() to see further failures'
+        )
+    } catch (thrown) {
+      fail(thrown)
+    }
+  }
+
+  warnOnce(topic: string, message: string): void {
+    if (!this.#warned.has(topic)) this.#components.warn(message)
+    this.#warned.add(topic)
+  }
+}

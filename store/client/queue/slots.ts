@@ -1,0 +1,195 @@
+/**
+ * The jobs of one worker, from their claim until their handlers have returned. It decides how many more the worker
+ * wants, starts them when the gate of the process allows it, and hands back those that would wait too long.
+ *
+ * Owns the running handlers.
+ */
+import { backoff, jitter } from '../../../membership/base/index.ts'
+import { type Clock, inMicrotask, type Random } from '../../../membership/environment/index.ts'
+import { type Outcome, STAGES } from '../../protocol/queue-records.ts'
+import { Lookahead, LOOKAHEAD_MS } from './lookahead.ts'
+import { type GateMember, gateOf, type ProcessGate } from './process-gate.ts'
+import type { RunningJob } from './running-job.ts'
+import { type ClaimLimits, NO_CLAIM, type ShardLink } from './shard-link.ts'
+
+/** Jobs that were claimed ahead are handed back if one has not started after this long. */
+const STALL_MS = 3 * LOOKAHEAD_MS
+/** While the store fails the calls of its handlers, a worker pauses between them. */
+const PAUSE_MS = Object.freeze({ first: 50, max: 2000 })
+
+interface SlotsComponents {
+  readonly clock: Clock
+  readonly random: Random
+  readonly links: readonly ShardLink[]
+  /** Runs the handler. Never rejects. */
+  readonly run: (job: RunningJob, link: ShardLink) => Promise<Outcome>
+  readonly wake: () => void
+  /** Called when a lease has run out before its job could start. */
+  readonly onExpired: () => void
+}
+
+export function afterTurn(clock: Clock, callback: () => void): void {
+  if (clock.afterTurn === undefined) inMicrotask(callback)
+  else clock.afterTurn(callback)
+}
+
+export class Slots implements GateMember {
+  readonly gate: ProcessGate
+  /** The number of jobs that the claims in flight have asked for. */
+  claiming = 0
+  readonly #components: SlotsComponents
+  readonly #concurrency: number
+  readonly #lookahead: Lookahead
+  /** In the order of their claims. */
+  readonly #unstarted = new Map<RunningJob, ShardLink>()
+  #running = 0
+  #scheduledStarts = 0
+  /** When to ask the gate again. */
+  #admitAt = Infinity
+  #pauses = 0
+  #pausedUntil = -Infinity
+
+  constructor(components: SlotsComponents, concurrency: number) {
+    this.#components = components
+    this.#concurrency = concurrency
+    this.#lookahead = new Lookahead(concurrency)
+    this.gate = gateOf(components.clock)
+  }
+
+  get used(): number {
+    return this.claiming + this.#unstarted.size + this.#running
+  }
+
+  get #closedUntil(): number {
+    return Math.max(this.#pausedUntil, this.gate.closedUntil)
+  }
+
+  get #stalledAt(): number {
+    const [oldest] = this.#unstarted.keys()
+    return oldest !== undefined && this.#running >= this.#concurrency ? oldest.claimedAt + STALL_MS : Infinity
+  }
+
+  /** How many more jobs the worker wants. */
+  wanted(now: number): ClaimLimits {
+    if (now < this.#closedUntil) return NO_CLAIM
+    return { limit: Math.max(0, this.#concurrency - this.used), ahead: this.#lookahead.jobs(this.used, now) }
+  }
+
+  /** While there are more jobs to start, outcomes wait this long for the next claim. */
+  reportDelayMs(now: number): number {
+    return this.#unstarted.size > 0 && now >= this.#closedUntil ? LOOKAHEAD_MS : 0
+  }
+
+  /** When `step` is due, unless the worker is woken earlier. */
+  wakeAt(now: number): number {
+    return Math.min(this.#admitAt, this.#stalledAt, this.#closedUntil > now ? this.#closedUntil : Infinity)
+  }
+
+  stopClaimingAhead(now: number): void {
+    this.#lookahead.pause(now)
+  }
+
+  /** Starts no more jobs, and hands back those that have not started. */
+  stop(): void {
+    this.#pausedUntil = Infinity
+    for (const job of this.#unstarted.keys()) this.handBack(job)
+  }
+
+  accept(link: ShardLink, claimed: readonly RunningJob[], now: number): void {
+    for (const job of claimed) {
+      job.claimedAt = now
+      if (job.kind !== 'early') this.#lookahead.pause(now)
+      link.held.set(job.token, job)
+      this.#unstarted.set(job, link)
+    }
+    // These jobs must not overtake those that were given up meanwhile.
+    if (link.mustHandBack || now < this.#closedUntil) for (const job of claimed) this.handBack(job)
+  }
+
+  handBack(job: RunningJob): void {
+    const link = this.#unstarted.get(job)
+    if (link === undefined) return
+    this.#unstarted.delete(job)
+    link.handBack(job)
+    this.gate.ended(job)
+    this.wake()
+  }
+
+  step(now: number): void {
+    const isStalled = now >= this.#stalledAt
+    if (isStalled) this.#lookahead.pause(now)
+    if (isStalled || now < this.#closedUntil)
+      for (const job of this.#unstarted.keys()) if (!this.gate.hasTakenOn(job)) this.handBack(job)
+    if (this.#next(now) === undefined) return
+    // Each start has its own callback, so that a handler that blocks after an `await` does so before the next starts.
+    const starts = Math.min(this.#unstarted.size, this.#concurrency - this.#running)
+    for (; this.#scheduledStarts < starts; this.#scheduledStarts++) afterTurn(this.#components.clock, this.#startNext)
+  }
+
+  /** Returns the job that may start now, if there is one. */
+  #next(now: number): RunningJob | undefined {
+    this.#admitAt = Infinity
+    if (this.#running >= this.#concurrency) return undefined
+    let blocked: ShardLink[] | undefined
+    for (const [job, link] of this.#unstarted) {
+      if (job.value === undefined || blocked?.includes(link) === true) continue
+      if (job.isAborted) {
+        this.#components.onExpired()
+        for (const other of link.held.values()) this.handBack(other)
+      } else if (now >= this.#closedUntil || this.gate.hasTakenOn(job)) {
+        const at = this.gate.admit(this, job, now)
+        if (at > now) return void (this.#admitAt = at)
+        if (!job.needsRound) return job
+        blocked = [...(blocked ?? []), link]
+      }
+    }
+    return undefined
+  }
+
+  readonly #startNext = (): void => {
+    this.#scheduledStarts--
+    const now = this.#components.clock.now()
+    const job = this.#next(now)
+    if (job !== undefined) void this.#run(job, this.#unstarted.get(job)!, now)
+    if (job === undefined || this.#scheduledStarts === 0) this.wake()
+  }
+
+  async #run(job: RunningJob, link: ShardLink, startedAt: number): Promise<void> {
+    const { clock, run } = this.#components
+    this.#unstarted.delete(job)
+    this.#running++
+    this.gate.started(job, startedAt)
+    if (job.stage === STAGES.claimed) job.stage = job.kind === 'last' ? STAGES.liable : STAGES.started
+    const outcome = await run(job, link)
+    const now = clock.now()
+    this.#running--
+    this.#lookahead.record(now - startedAt)
+    if (outcome[2] === 'refused') this.#pause(now)
+    else this.#pauses = 0
+    link.finish(job, outcome, now)
+    this.gate.ended(job)
+    this.wake()
+  }
+
+  #pause(now: number): void {
+    this.#lookahead.pause(now)
+    if (now < this.#pausedUntil) return
+    const factor = jitter(this.#components.random.next(), 0.75)
+    this.#pausedUntil = now + backoff(this.#pauses++, PAUSE_MS.first, PAUSE_MS.max, factor)
+  }
+
+  wake(): void {
+    this.#components.wake()
+  }
+
+  isQuiet(except: RunningJob): boolean {
+    return (
+      this.#unstarted.size === Number(this.#unstarted.has(except)) &&
+      this.#components.links.every(link => link.failures > 0 || (!link.hasReport && !link.isBusy))
+    )
+  }
+
+  renewingUntil(now: number): number {
+    return this.#components.links.reduce((until, link) => Math.max(until, link.renewingUntil(now)), now)
+  }
+}
