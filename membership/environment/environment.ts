@@ -134,6 +134,9 @@ export const CHANNELS = Object.freeze({ membership: 0, client: 1, store: 2, bulk
 /** One of the values of {@link CHANNELS}. */
 export type Channel = (typeof CHANNELS)[keyof typeof CHANNELS]
 
+/** The stream of the client channel that renews leases. Under congestion, it is sent before the channel's others. */
+export const RENEWAL_STREAM = -1
+
 /**
  * Sends messages between processes. A message is a tree of plain objects, arrays, strings, finite numbers, booleans,
  * null and Uint8Arrays. It arrives at most once. Messages between two processes on the same channel and stream arrive

@@ -14,6 +14,7 @@ export {
   type Log,
   type Random,
   type Remote,
+  RENEWAL_STREAM,
   type StorageFactory,
   type Transport
 } from './environment.ts'

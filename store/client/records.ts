@@ -8,6 +8,7 @@ import { featureRefusal, RECORDS_LEVEL } from '../protocol/levels.ts'
 import { type Page, PAGE_BYTES_MAX, type ScanSpec } from '../protocol/scan-messages.ts'
 import { callDeadlineMs, type CallOptions } from './options.ts'
 import { INTERNAL, readOne } from './requests.ts'
+import type { RenewalOptions } from './calls/call.ts'
 import type { Runner } from './calls/runner.ts'
 import { VERSIONS } from './versions.ts'
 
@@ -34,7 +35,7 @@ export async function requireLevel(runner: Runner, feature: string, options?: Ca
 export async function readRecord(
   runner: Runner,
   key: Uint8Array,
-  options?: CallOptions
+  options?: RenewalOptions
 ): Promise<{ readonly value: Buffer | undefined; readonly version: number }> {
   const versions: number[] = []
   const value = await readOne(runner, key, { ...options, [INTERNAL]: true, [VERSIONS]: versions })
@@ -42,7 +43,7 @@ export async function readRecord(
 }
 
 /** Writes internal keys of one partition. @returns their version */
-export async function writeRecords(runner: Runner, operations: Operation[], options?: CallOptions): Promise<number> {
+export async function writeRecords(runner: Runner, operations: Operation[], options?: RenewalOptions): Promise<number> {
   const partition = runner.router.partitionOf(operations[0]!.key)
   const response = await runner.perform({ kind: 'write', operations }, partition, stepsBytes(operations), options)
   if (response.kind !== 'written') throw new Error(`invariant: a write was settled by '${response.kind}'`)

@@ -12,6 +12,9 @@
  *
  * Only a few commands start per turn of the event loop, so that other requests are served in between.
  *
+ * The renewals of leases have their own budget for each turn, and their own queue for each tag. They alternate with the
+ * tag's other commands, because the rounds of busy workers would otherwise starve the producers.
+ *
  * An error is logged just like a result. A retry therefore gets the same error, and a delayed duplicate of the request
  * does nothing. Otherwise a command could be reported as failed and then take effect (rule S9).
  *
@@ -36,6 +39,7 @@ import { uncontained } from './containment.ts'
 import { Execution, type Outcome } from './execution.ts'
 import { decodedBytesOf, InputBudget } from './input-budget.ts'
 import { CommandRun, type CommandScope } from './run.ts'
+import { TurnBudget } from './turn-budget.ts'
 
 export type RunRequest = ClientRequest & { readonly kind: 'run' }
 
@@ -67,9 +71,6 @@ const INTERNAL_COMMANDS: readonly string[] = Object.freeze([`${BUILT_IN}lock`, `
 const QUEUE_TIMEOUT_MS = 60_000
 /** How long a conflicting command is rerun, from its first run or from the client's latest retry. */
 const RERUN_MS = 500
-/** No further command starts in a turn of the event loop after this many, or after this much time. */
-const TURN_STARTS_MAX = 64
-const TURN_MS_MAX = 5
 /** Late errors are logged at most once per command name in this interval. */
 const REPORT_INTERVAL_MS = 10_000
 
@@ -92,6 +93,7 @@ interface CommandJob {
   rerunsEndAt: number | undefined
   /** True if an earlier attempt got no response, which could mean that the command blocked that node's event loop. */
   readonly isSuspect: boolean
+  readonly isRenewal: boolean
 }
 
 const isAbandoned = ({ tickets, cancelled }: CommandJob): boolean => cancelled.size === tickets.size
@@ -100,6 +102,10 @@ const isAbandoned = ({ tickets, cancelled }: CommandJob): boolean => cancelled.s
 interface Lane {
   readonly name: string
   readonly waiting: DeadlineQueue<CommandJob>
+  /** Created for the first renewal. */
+  renewals: DeadlineQueue<CommandJob> | undefined
+  /** True if the command that started last was a renewal. */
+  hasRenewed: boolean
   /** The commands that have to run again, or have waited for their client's order. They go first. */
   readonly reruns: CommandJob[]
   /** The number of its commands that have no response yet. */
@@ -109,6 +115,9 @@ interface Lane {
   /** True once a client has given up on one of its commands. Until then, late commands keep their order (rule S19). */
   isOverloaded: boolean
 }
+
+const queueOf = ({ lane, isRenewal }: CommandJob): DeadlineQueue<CommandJob> =>
+  isRenewal ? (lane.renewals ??= new DeadlineQueue()) : lane.waiting
 
 /** Thrown when a command cannot continue on this node. It carries the response for the client. */
 class Interruption extends StoreError {
@@ -139,10 +148,9 @@ export class CommandRunner {
   /** The commands that have no response yet, by operation name. */
   readonly #jobs = new Map<string, CommandJob>()
   readonly #jobsByTicket = new Map<Ticket, CommandJob>()
-  /** The lanes that are waiting for a turn with room for another command. */
-  readonly #ready = new DeadlineQueue<Lane>()
-  /** Undefined if no command has started in this turn. */
-  #turn: { readonly startedAt: number; starts: number } | undefined
+  readonly #turns: TurnBudget<Lane>
+  /** For the lanes in which a renewal is waiting. */
+  readonly #renewalTurns: TurnBudget<Lane>
   /** Invariant: every lane in this map has `jobs` > 0. */
   readonly #lanes = new Map<string, Lane>()
   /** The runner's pending requests to replicas. Their tickets are negative, whereas client tickets are positive. */
@@ -160,6 +168,8 @@ export class CommandRunner {
   constructor(components: CommandRunnerComponents, options: CommandRunnerOptions) {
     this.#components = components
     this.#options = options
+    this.#turns = new TurnBudget(components.clock, lane => this.#release(lane))
+    this.#renewalTurns = new TurnBudget(components.clock, lane => this.#release(lane))
     this.#inputs = new InputBudget(components.clock, options.bytesInFlightMax)
     this.#commands = new Map(Object.entries(components.commands))
   }
@@ -168,7 +178,8 @@ export class CommandRunner {
   run(
     ticket: Ticket,
     request: Pick<RunRequest, 'id' | 'command' | 'tag' | 'input' | 'resent' | 'deadlineMs'>,
-    scope: CommandScope
+    scope: CommandScope,
+    isRenewal = false
   ): void {
     const { id, command, tag, input } = request
     const name = operationName(id)
@@ -184,6 +195,8 @@ export class CommandRunner {
     const lane = this.#lanes.get(laneName) ?? {
       name: laneName,
       waiting: new DeadlineQueue<CommandJob>(),
+      renewals: undefined,
+      hasRenewed: false,
       reruns: [],
       jobs: 0,
       busy: false,
@@ -203,11 +216,13 @@ export class CommandRunner {
       cancelled: new Set(),
       deadline: now + (request.deadlineMs ?? Infinity),
       rerunsEndAt: undefined,
-      isSuspect: request.resent === true
+      isSuspect: request.resent === true,
+      isRenewal
     }
     this.#jobs.set(name, job)
     this.#jobsByTicket.set(ticket, job)
-    lane.waiting.add(job, now, job.deadline)
+    queueOf(job).add(job, now, job.deadline)
+    if (isRenewal && this.#turns.waiting.delete(lane)) lane.busy = false
     this.#advance(lane)
   }
 
@@ -217,7 +232,7 @@ export class CommandRunner {
     if (job === undefined) return
     job.cancelled.add(ticket)
     job.lane.isOverloaded = true
-    if (isAbandoned(job) && job.lane.waiting.delete(job)) this.#finish(job, this.#cancellation().response)
+    if (isAbandoned(job) && queueOf(job).delete(job)) this.#finish(job, this.#cancellation().response)
   }
 
   #cancellation(): Interruption {
@@ -248,8 +263,10 @@ export class CommandRunner {
     const job = this.#nextJob(lane, now)
     if (job === undefined) return
     lane.busy = true
-    if (!this.#countStart(now)) return this.#ready.add(lane, now, job.deadline)
-    if (!lane.waiting.delete(job)) lane.reruns.shift()
+    const turns = job.isRenewal || (lane.renewals?.size ?? 0) > 0 ? this.#renewalTurns : this.#turns
+    if (!turns.countStart(now)) return turns.waiting.add(lane, now, job.deadline)
+    if (!queueOf(job).delete(job)) lane.reruns.shift()
+    lane.hasRenewed = job.isRenewal
     job.rerunsEndAt ??= now + RERUN_MS
     void this.#runOnce(job).then(() => this.#release(lane))
   }
@@ -259,6 +276,8 @@ export class CommandRunner {
     const { order } = this.#components
     for (;;) {
       const job = lane.reruns[0] ?? lane.waiting.peek(lane.isOverloaded ? now : -Infinity)
+      const renewal = lane.renewals?.peek(-Infinity)
+      if (renewal !== undefined && (job === undefined || !(lane.hasRenewed || job.isRenewal))) return renewal
       if (job === undefined || !order.isBehind(job)) return job
       if (!lane.waiting.delete(job)) lane.reruns.shift()
       order.wait(job, isDue => {
@@ -272,24 +291,6 @@ export class CommandRunner {
   #release(lane: Lane): void {
     lane.busy = false
     this.#advance(lane)
-  }
-
-  /** Counts the start of a command in this turn. Returns false if the turn has no room for it. */
-  #countStart(now: number): boolean {
-    const { clock } = this.#components
-    if (clock.afterTurn === undefined) return true
-    if (this.#turn === undefined) {
-      this.#turn = { startedAt: now, starts: 0 }
-      clock.afterTurn(() => this.#nextTurn())
-    }
-    return ++this.#turn.starts <= TURN_STARTS_MAX && now - this.#turn.startedAt <= TURN_MS_MAX
-  }
-
-  #nextTurn(): void {
-    this.#turn = undefined
-    const now = this.#components.clock.now()
-    const hasRoom = (): boolean => (this.#turn?.starts ?? 0) < TURN_STARTS_MAX
-    while (this.#ready.size > 0 && hasRoom()) this.#release(this.#ready.shift(now)!)
   }
 
   /** Runs a command once. Resolves when its entry is in the log, or when it has a response or has to run again. */
@@ -384,7 +385,11 @@ export class CommandRunner {
   }
 
   /** @throws {Interruption} if the command already has a result, or if this node does not lead the partition */
-  #read({ scope, id }: CommandJob, keys: readonly Uint8Array[], range?: PageSpec): Promise<CommandReadResult> {
+  #read(
+    { scope, id, isRenewal }: CommandJob,
+    keys: readonly Uint8Array[],
+    range?: PageSpec
+  ): Promise<CommandReadResult> {
     return new Promise((resolve, reject) => {
       const ticket = --this.#lastTicket
       this.#replicaRequests.set(ticket, {
@@ -393,7 +398,14 @@ export class CommandRunner {
           reject(new Interruption(response))
         }
       })
-      this.#components.apply(scope.partition, { kind: 'commandRead', ticket, id, keys, ...(range && { range }) })
+      this.#components.apply(scope.partition, {
+        kind: 'commandRead',
+        ticket,
+        id,
+        keys,
+        isRenewal,
+        ...(range && { range })
+      })
     })
   }
 
@@ -403,7 +415,8 @@ export class CommandRunner {
     { operations, bytes }: Pick<CommandRun, 'operations' | 'bytes'>,
     command: ExecutedCommand
   ): void {
-    if (this.#bytes > 0 && this.#bytes + bytes > this.#options.bytesInFlightMax) {
+    const { id, isRenewal } = job
+    if (!isRenewal && this.#bytes > 0 && this.#bytes + bytes > this.#options.bytesInFlightMax) {
       this.#finish(
         job,
         this.#rejection('STORE_OVERLOADED', `this node already has ${this.#bytes} bytes of command writes in flight`)
@@ -423,7 +436,7 @@ export class CommandRunner {
         else this.#finish(job, response)
       }
     })
-    if (apply(job.scope.partition, { kind: 'write', ticket, id: job.id, operations, command })) order.logged(job)
+    if (apply(job.scope.partition, { kind: 'write', ticket, id, operations, command, isRenewal })) order.logged(job)
     else if (this.#replicaRequests.has(ticket)) order.delayed(job)
   }
 
@@ -436,6 +449,7 @@ export class CommandRunner {
       return
     }
     job.lane.reruns.unshift(job)
+    if (job.isRenewal && this.#turns.waiting.delete(job.lane)) job.lane.busy = false
     this.#advance(job.lane)
   }
 

@@ -20,11 +20,13 @@ import {
   CHANNELS,
   type Clock,
   type LinkEvent,
+  RENEWAL_STREAM,
   type Transport
 } from '../../membership/environment/index.ts'
 import { isSmall, ORDERED_STREAM } from '../protocol/bundles.ts'
 import { type ClientRequest, type NodeResponse, stepsBytes } from '../protocol/client-messages.ts'
 import { decodeResponse, encodeLongRequest, requestNumberOf } from '../protocol/client-codec.ts'
+import { isRenewal } from '../protocol/renewals.ts'
 import { StoreError } from '../errors.ts'
 import type { ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
 
@@ -89,7 +91,8 @@ export class Relay {
     const to = relay === undefined || forwards >= LEADERS_MAX ? undefined : leaderIn(response)
     if (to === undefined || !relay!.around.includes(to)) return false
     const { requestsMax, bytesMax } = this.#limits
-    if (this.#numbers.size >= requestsMax || (this.#bytes > 0 && this.#bytes + bytes > bytesMax)) return false
+    const isFull = this.#numbers.size >= requestsMax || (this.#bytes > 0 && this.#bytes + bytes > bytesMax)
+    if (isFull && !isRenewal(request)) return false
 
     this.#bytes += bytes
     this.send(
@@ -114,7 +117,7 @@ export class Relay {
     const number = ++this.#requests
     const mayTakeEffect = 'id' in request && request.id.base >= 0
     const { cluster } = request
-    const stream = isOrdered(request) ? ORDERED_STREAM : number
+    const stream = isRenewal(request) ? RENEWAL_STREAM : isOrdered(request) ? ORDERED_STREAM : number
     const forwarded: Forwarded = { then, to, stream, mayTakeEffect, cluster, waitMs, ticket, cancel: () => {} }
     this.#forwarded.set(number, forwarded)
     if (ticket !== undefined) this.#numbers.set(ticket, number)

@@ -41,7 +41,7 @@ export class Responder {
    * exceeds the budget is replaced with an error. That is safe to retry, because only reads count against the budget.
    * @param isShort true if the request used the short encoding, so that the response may use it too
    */
-  send(remote: Remote, request: number, response: ReplicaResponse, isShort = false): void {
+  send(remote: Remote, request: number, response: ReplicaResponse, isShort = false, stream = request): void {
     const bytes = responseBytes(response)
     if (bytes > 0) {
       const overloaded = this.checkBudget(remote, bytes)
@@ -52,7 +52,7 @@ export class Responder {
       this.budget.add(remote, bytes)
     }
     try {
-      this.#reply(remote, request, response, isShort)
+      this.#reply(remote, request, response, isShort, stream)
     } catch (error) {
       // The response exceeds the transport's limits. No other node could send it either, so the error is final.
       if (!(error instanceof RangeError || error instanceof TypeError)) throw error
@@ -73,8 +73,8 @@ export class Responder {
     remote.reply(encodeResponse({ kind: 'progress', request, cluster: this.cluster, working, stalled }), request)
   }
 
-  #reply(remote: Remote, request: number, response: ReplicaResponse, isShort: boolean): void {
-    remote.reply(encodeResponse(withHeader(response, request, this.cluster), isShort), request)
+  #reply(remote: Remote, request: number, response: ReplicaResponse, isShort: boolean, stream = request): void {
+    remote.reply(encodeResponse(withHeader(response, request, this.cluster), isShort), stream)
   }
 }
 

@@ -5,7 +5,13 @@
  * Owns the protocol's timer, the pending quorum confirmation, and the state store.
  */
 import { ForwardClock } from '../../membership/base/index.ts'
-import { type Address, type CancelTimer, inMicrotask, type Remote } from '../../membership/environment/index.ts'
+import {
+  type Address,
+  type CancelTimer,
+  inMicrotask,
+  type Remote,
+  RENEWAL_STREAM
+} from '../../membership/environment/index.ts'
 import type { Membership, ViewChange } from '../../membership/index.ts'
 import type { ConfigurationId, StoreId } from '../../membership/model/index.ts'
 import { optionChecks } from '../validation.ts'
@@ -344,7 +350,7 @@ export class OwnershipDriver {
     const { port } = this.#components
     const service = this.#options.name
     if (message.kind !== 'handover' || message.state === null) {
-      port.send(to, { service, kind: 'ownership', message }, 0)
+      port.send(to, { service, kind: 'ownership', message }, RENEWAL_STREAM)
       return
     }
     // Each partition has its own stream, so that a large state delays nothing else. Skip a resend while the previous

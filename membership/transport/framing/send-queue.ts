@@ -1,12 +1,12 @@
 /**
  * The send queue of a connection. It has one queue per channel, and fills size-limited frames from them in channel
- * order.
+ * order. The renewals of leases have a queue of their own, ahead of the rest of the client channel.
  *
  * Large messages are sent in segments (segmenter.ts), after the small messages of all channels.
  *
  * Pure.
  */
-import { CHANNELS, type Channel } from '../../environment/environment.ts'
+import { CHANNELS, type Channel, RENEWAL_STREAM } from '../../environment/environment.ts'
 import { Fifo } from '../../base/fifo.ts'
 import type { FramePart, QueuedMessage } from './frame-codec.ts'
 import { Segmenter } from './segmenter.ts'
@@ -53,6 +53,12 @@ interface FrameDraft {
 
 export class SendQueue {
   readonly #queues: readonly Fifo<QueuedMessage>[] = CHANNEL_ORDER.map(() => new Fifo())
+  readonly #renewals = new Fifo<QueuedMessage>()
+  /** All queues with their channels, in the order in which they are served. */
+  readonly #order = CHANNEL_ORDER.flatMap(channel => [
+    ...(channel === CHANNELS.client ? [{ channel, queue: this.#renewals }] : []),
+    { channel, queue: this.#queues[channel]! }
+  ])
   readonly #segmenters: Segmenter[]
   readonly #bytesMax: number
   readonly #messageBytesMax: number
@@ -81,7 +87,8 @@ export class SendQueue {
   /** @returns false if the message was dropped, because the queue is full or the message is too large */
   push(channel: Channel, bytes: Uint8Array, stream: number): boolean {
     if (this.#bytes + bytes.length + 1 > this.#bytesMax || bytes.length > this.#messageBytesMax) return false
-    this.#queues[channel]!.push({ channel, bytes, stream })
+    const queue = stream === RENEWAL_STREAM && channel === CHANNELS.client ? this.#renewals : this.#queues[channel]!
+    queue.push({ channel, bytes, stream })
     this.#bytes += bytes.length + 1
     if (bytes.length > UNSEGMENTED_BYTES_MAX) this.#segmenters[channel]!.announce(stream)
     return true
@@ -115,8 +122,7 @@ export class SendQueue {
    * @returns true if more are waiting than fit into the frame
    */
   #takeSmall(draft: FrameDraft, socketBytes: number): boolean {
-    for (const channel of CHANNEL_ORDER) {
-      const queue = this.#queues[channel]!
+    for (const { channel, queue } of this.#order) {
       const segmenter = this.#segmenters[channel]!
       for (let message = queue.peek(); message !== undefined; message = queue.peek()) {
         if (socketBytes + draft.bytes > SOCKET_BYTES_MARKS[channel]) break
@@ -183,11 +189,10 @@ export class SendQueue {
   }
 
   #drain(take: (message: QueuedMessage) => void): void {
-    for (const channel of CHANNEL_ORDER) {
+    for (const { channel, queue } of this.#order) {
       // The segmenter has the older messages of each stream, so they go first.
       for (const message of this.#segmenters[channel]!.drain()) take(message)
       this.#segmenters[channel] = new Segmenter(this.#messageBytesMax)
-      const queue = this.#queues[channel]!
       for (let message = queue.shift(); message !== undefined; message = queue.shift()) take(message)
     }
     this.#bytes = 0

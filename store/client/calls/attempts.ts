@@ -15,7 +15,7 @@ import { AttemptTable } from './call-collections.ts'
 import { NOT_COVERED, type Page } from '../../protocol/scan-messages.ts'
 import { backoff, jitter } from '../../../membership/base/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
-import type { Address, LinkEvent, Random } from '../../../membership/environment/index.ts'
+import { type Address, type LinkEvent, type Random, RENEWAL_STREAM } from '../../../membership/environment/index.ts'
 import { ORDERED_STREAM } from '../../protocol/bundles.ts'
 import { type ClientRequest, REQUEST_LEVELS } from '../../protocol/client-messages.ts'
 import { StoreError } from '../../errors.ts'
@@ -389,7 +389,8 @@ export class Attempts {
     const relay = this.#relays.request(unreachable, this.checks.timeoutMsOf(call), this.#options.attemptTimeoutMs)
     const message = call.request(now, request, this.#router.cluster, this.#components.clientId, relay)
     const isOrdered = (payload.kind === 'write' || payload.kind === 'run') && call.isSmall
-    this.#host.send(to, message, isOrdered ? ORDERED_STREAM : request, load)
+    if (call.isRenewal && call.isSmall) this.#host.send(to, message, RENEWAL_STREAM)
+    else this.#host.send(to, message, isOrdered ? ORDERED_STREAM : request, load)
     if (unreachable.length > 0) this.#probe(now, call.partition, unreachable)
   }
 

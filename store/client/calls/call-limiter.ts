@@ -5,8 +5,9 @@
  * one kind cannot starve the others. Each lane also has a congestion window, which shrinks while its calls miss their
  * deadlines at a busy node. That moves the backlog from the node's sockets into the lane, where dropping it is free.
  *
- * A call that is backing off holds no slot, so that an unavailable partition does not block the others. The leader
- * lookups of watches hold no slot either: they have no deadline, and there is at most one per partition.
+ * A call that is backing off holds no slot, so that an unavailable partition does not block the others. Two kinds of
+ * call are exempt from all limits. The leader lookups of watches have no deadline, and there is at most one per
+ * partition. Renewals must never wait, and there is at most one per lease.
  *
  * Pure.
  */
@@ -27,6 +28,8 @@ const WINDOW_MIN = 16
 /** A window grows by this much per success, and shrinks by 1 per missed deadline. At most one call in 17 is wasted. */
 const WINDOW_GROWTH = 1 / 16
 
+const isExempt = (call: Call): boolean => call.isRenewal || call.payload.kind === 'lookup'
+
 class Lane {
   readonly waiting = new DeadlineQueue<Call>()
   readonly windowMax: number
@@ -41,12 +44,12 @@ class Lane {
 
 export class CallLimiter {
   readonly #limits: Limits
-  /** The calls that have started and are not settled. Invariant: without lookups, at most twice the limit. */
+  /** The calls that have started and are not settled. Invariant: without exempt calls, at most twice the limit. */
   readonly #running = new CallSet()
-  /** The running calls that are backing off, without lookups. */
+  /** The running calls that are backing off, without exempt calls. */
   readonly #inBackoff = new Set<Call>()
-  /** The number of lookups among the running calls. */
-  #lookups = 0
+  /** The number of exempt calls among the running calls. */
+  #exempt = 0
   readonly #reads = new Lane()
   readonly #writes = new Lane()
   readonly #batches = new Lane(BATCH_WRITES_IN_FLIGHT_MAX)
@@ -67,14 +70,14 @@ export class CallLimiter {
     this.#limits = limits
   }
 
-  /** The calls that have started and are not settled, including lookups and calls that are backing off. */
+  /** The calls that have started and are not settled, including exempt calls and calls that are backing off. */
   get running(): Iterable<Call> {
     return this.#running
   }
 
   /** The number of calls that hold a slot. */
   get inFlight(): number {
-    return this.#running.size - this.#lookups - this.#inBackoff.size
+    return this.#running.size - this.#exempt - this.#inBackoff.size
   }
 
   /** Returns the waiting and the running calls. */
@@ -103,8 +106,8 @@ export class CallLimiter {
 
   /** Accepts a new call, and returns whether it runs, waits, or is refused because too many calls are waiting. */
   offer(now: number, call: Call): 'running' | 'waiting' | 'refused' {
-    if (call.payload.kind === 'lookup') {
-      this.#lookups++
+    if (isExempt(call)) {
+      this.#exempt++
       this.#running.add(call)
       return 'running'
     }
@@ -143,7 +146,7 @@ export class CallLimiter {
 
   /** Frees the slot of a running call that is backing off. */
   backOff(call: Call): void {
-    if (call.payload.kind === 'lookup' || this.#inBackoff.has(call)) return
+    if (isExempt(call) || this.#inBackoff.has(call)) return
     this.#inBackoff.add(call)
     this.#release(this.#laneOf(call), call)
   }
@@ -163,6 +166,7 @@ export class CallLimiter {
 
   /** Shrinks the window of a call's lane, because the call is about to miss its deadline at a busy node. */
   congested(call: Call): void {
+    if (isExempt(call)) return
     const lane = this.#laneOf(call)
     lane.window = Math.max(WINDOW_MIN, Math.min(lane.window, lane.inFlight) - 1)
   }
@@ -179,16 +183,16 @@ export class CallLimiter {
     if (!this.#running.delete(call)) {
       if (lane.waiting.delete(call)) this.#waiting--
       this.#resends.delete(call)
-    } else if (call.payload.kind === 'lookup') this.#lookups--
+    } else if (isExempt(call)) this.#exempt--
     else if (!this.#inBackoff.delete(call)) this.#release(lane, call)
-    if (!succeeded || lane.window === lane.windowMax) return
+    if (!succeeded || lane.window === lane.windowMax || call.isRenewal) return
     const isIdle = lane.inFlight + lane.waiting.size === 0
     lane.window = isIdle ? lane.windowMax : Math.min(lane.windowMax, lane.window + WINDOW_GROWTH)
   }
 
   #fits(lane: Lane, call: Call): boolean {
     const { operationsInFlightMax, bytesInFlightMax } = this.#limits
-    if (lane.inFlight >= lane.window || this.#running.size - this.#lookups >= 2 * operationsInFlightMax) return false
+    if (lane.inFlight >= lane.window || this.#running.size - this.#exempt >= 2 * operationsInFlightMax) return false
     const { inFlight } = this
     return inFlight === 0 || (inFlight < operationsInFlightMax && this.#bytes + call.bytes <= bytesInFlightMax)
   }
@@ -223,8 +227,8 @@ export class CallLimiter {
     const check = (holds: boolean, what: string): void => {
       if (!holds) throw new Error(`client session: ${what}`)
     }
-    const all = [...this.#running].filter(({ payload }) => payload.kind !== 'lookup')
-    check(this.#running.size - this.#lookups === all.length, 'lookups miscounted')
+    const all = [...this.#running].filter(call => !isExempt(call))
+    check(this.#running.size - this.#exempt === all.length, 'exempt calls miscounted')
     check(all.length <= 2 * this.#limits.operationsInFlightMax, 'more calls started than allowed')
     for (const call of all)
       check(

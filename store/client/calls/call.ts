@@ -21,8 +21,18 @@ import { StoreError, type StoreErrorCode } from '../../errors.ts'
 import { compareKeys } from '../../protocol/key-range.ts'
 import { isPageOf, NOT_COVERED, type ScanSpec } from '../../protocol/scan-messages.ts'
 import { RESERVE_WAIT_MS_MAX } from '../../protocol/transaction-parts.ts'
-import type { Consistency } from '../options.ts'
+import type { CallOptions, Consistency } from '../options.ts'
 import type { WriteTurn } from '../writes/turn.ts'
+
+/**
+ * Marks a call that renews a lease. It waits for no other call of its client, and counts against no limit, so the
+ * holder of a lease must have only one in flight. It must write only internal keys, which have no order.
+ */
+export const RENEWAL = Symbol('renewal')
+
+export interface RenewalOptions extends CallOptions {
+  readonly [RENEWAL]?: boolean
+}
 
 type WithoutHeader<Request> = Request extends unknown ? Omit<Request, 'request' | 'cluster' | 'expects'> : never
 export type SnapshotCallBody = WithoutHeader<SnapshotRequest>
@@ -124,6 +134,8 @@ export class Call {
   /** Called by the runner, never by the session. */
   readonly reject: (error: StoreError) => void
 
+  /** See `RENEWAL`. */
+  isRenewal = false
   /** The highest log index of the partition that the client had seen when the session received the call. */
   seenIndex = 0
   /** When the call started to wait for an earlier write, or else when the session received it. */

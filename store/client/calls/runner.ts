@@ -26,7 +26,14 @@ import { decodeResponse, requestNumberOf } from '../../protocol/client-codec.ts'
 import { bundleRequests, type OutgoingRequest, unpackResponses } from '../../protocol/bundles.ts'
 import { isWatchResponse } from '../../protocol/watch-messages.ts'
 import { StoreError } from '../../errors.ts'
-import { type AdminCallBody, Call, type CallPayload, type SuccessResponse } from './call.ts'
+import {
+  type AdminCallBody,
+  Call,
+  type CallPayload,
+  RENEWAL,
+  type RenewalOptions,
+  type SuccessResponse
+} from './call.ts'
 import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from '../options.ts'
 import { callSignal } from '../../validation.ts'
 import { createWarnOnce, type WarnOnce } from '../../warnings.ts'
@@ -78,7 +85,7 @@ function hasRenewableToken(transport: Transport): boolean {
 
 export class Runner {
   readonly watches: WatchLinks
-  /** A call passes `order` and then `writes` before the session receives it. */
+  /** Unless it is a renewal, a call passes `order` and then `writes` before the session receives it. */
   readonly order: WriteOrder
   readonly writes: WriteGate
   readonly random: Random
@@ -238,14 +245,14 @@ export class Runner {
     payload: CallPayload,
     partition: number,
     bytes: number,
-    options: CallOptions | undefined
+    options: RenewalOptions | undefined
   ): Promise<SuccessResponse> {
     return new Promise((resolve, reject) => {
       const deadlineMs = callDeadlineMs(options, this.#options.deadlineMs)
       const signal = callSignal(options)
       const deadline = this.#clock.now() + deadlineMs
       if (signal === undefined) {
-        this.order.pass([new Call(payload, partition, bytes, deadline, resolve, reject)], options)
+        this.#pass([new Call(payload, partition, bytes, deadline, resolve, reject)], options)
         return
       }
       const calls = [
@@ -265,8 +272,14 @@ export class Runner {
         )
       ]
       const unlisten = this.#abortOn(signal, calls)
-      this.order.pass(calls, options)
+      this.#pass(calls, options)
     })
+  }
+
+  #pass(calls: readonly Call[], options: RenewalOptions | undefined): void {
+    if (options?.[RENEWAL] !== true) return this.order.pass(calls, options)
+    for (const call of calls) call.isRenewal = true
+    this.#apply({ kind: 'submit', calls })
   }
 
   /**

@@ -413,7 +413,7 @@ export class Session {
     for (const call of calls) {
       // A signal that is aborted after a long wait is probably the caller's own timeout.
       const hasWaited = now - (call.attempt?.sentAt ?? now) >= this.#options.attemptTimeoutMs / 4
-      if (hasWaited && call.payload.kind !== 'lookup' && this.#isAtBusyNode(call)) this.#limiter.congested(call)
+      if (hasWaited && this.#isAtBusyNode(call)) this.#limiter.congested(call)
       if (call.state !== 'settled')
         this.#fail(call, call.error('STORE_ABORTED', 'the operation was aborted by its signal', { cause: reason }))
     }

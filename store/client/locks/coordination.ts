@@ -3,6 +3,7 @@ import type { Clock, Random } from '../../../membership/environment/index.ts'
 import { optionChecks } from '../../validation.ts'
 import { StoreError, type StoreErrorCode } from '../../errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
+import type { RenewalOptions } from '../calls/call.ts'
 import type { CommandEntry, RunOptions } from '../commands.ts'
 import type { LockoutListener } from '../routing/lockout.ts'
 import type { CallOptions } from '../options.ts'
@@ -50,7 +51,11 @@ export type Turn = JobContext
 export interface CoordinationComponents {
   readonly clock: Clock
   readonly random: Random
-  readonly run: <Result>(name: string, input: unknown, options: RunOptions) => Promise<CommandEntry<Result>>
+  readonly run: <Result>(
+    name: string,
+    input: unknown,
+    options: RunOptions & RenewalOptions
+  ) => Promise<CommandEntry<Result>>
   /** Reads internal keys as text. */
   readonly read: (keys: readonly string[], options: CallOptions | undefined) => Promise<(string | undefined)[]>
   /** Starts a feed of a lock's wake keys, after a log index or FROM_NOW. `wake` is called when the feed has news. */

@@ -15,6 +15,7 @@ import { StoreError } from '../../errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import type { LockInput } from '../../protocol/lock-records.ts'
 import { wasAborted, watchfulSignal } from '../../watchful-signal.ts'
+import { RENEWAL } from '../calls/call.ts'
 import { type CoordinationComponents, isTransient, RETRY_MS } from './coordination.ts'
 import { createLockFence, FENCE, type LockFence } from './lock-fence.ts'
 import type { Lock } from './lock-types.ts'
@@ -122,10 +123,7 @@ export class HeldLock implements Lock {
       const { value, version } = await run<boolean>(
         `${BUILT_IN}lock`,
         { key, holder, act: 'renew' } satisfies LockInput,
-        {
-          tag: key,
-          deadlineMs
-        }
+        { tag: key, deadlineMs, [RENEWAL]: true }
       )
       if (wasAborted(this.signal)) return
       if (!value) return this.#end('the lock has expired')

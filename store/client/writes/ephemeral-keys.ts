@@ -19,6 +19,7 @@ import type { Fence, FenceCheck } from './fence.ts'
 import type { CallOptions, FilledSessionOptions } from '../options.ts'
 import { awaitShared, readRecord, requireLevel, writeRecords } from '../records.ts'
 import { KEYS_ONLY, readMany } from '../requests.ts'
+import { RENEWAL } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import { commit, startTime } from '../transactions/commit.ts'
 import { VERSIONS } from '../versions.ts'
@@ -139,7 +140,11 @@ class EphemeralSession implements Fence {
     const steps = [this.#check, { kind: 'put', key: leaseKey(this.#number), value: NO_VALUE, ttlMs: LEASE_MS } as const]
     const parts = splitTransaction(steps, runner.router.partitions)
     try {
-      await commit(runner, { steps, parts, startedAt: startTime(runner.clock) }, { deadlineMs: LEASE_MS })
+      await commit(
+        runner,
+        { steps, parts, startedAt: startTime(runner.clock) },
+        { deadlineMs: LEASE_MS, [RENEWAL]: true }
+      )
     } catch (error) {
       if (!(error instanceof StoreError)) throw error
       if (error.code === 'CONDITION_FAILED') return this.#lose()

@@ -27,7 +27,7 @@ export interface ExecutedCommand {
   readonly outcome: Uint8Array
 }
 
-/** A client's request. The response carries the same `ticket`. */
+/** A client's request. The response carries the same `ticket`. With `isRenewal`, it is exempt from `waitingMax`. */
 export type Request =
   /** If `command` is set, the operations come from that command and have no conditions of their own. */
   | {
@@ -36,6 +36,7 @@ export type Request =
       readonly id: OperationId
       readonly operations: readonly Operation[]
       readonly command?: ExecutedCommand
+      readonly isRenewal?: boolean
       /** Returns operations that are waiting for this write. If it has to read versions, it reads theirs too. */
       readonly following?: (() => readonly Operation[]) | undefined
     }
@@ -47,6 +48,7 @@ export type Request =
       readonly keys: readonly Uint8Array[]
       /** Reads a page of this range instead of `keys`. */
       readonly range?: PageSpec
+      readonly isRenewal?: boolean
     }
   /**
    * With `after`, any replica whose commit index has reached it may serve the read. Without it, the read is
@@ -62,6 +64,7 @@ export type Request =
       readonly rank?: number | undefined
       readonly local: TransactionPart
       readonly remote: readonly TransactionPart[]
+      readonly isRenewal?: boolean
     }
   | { readonly kind: 'validate'; readonly ticket: Ticket; readonly steps: readonly TransactionStep[] }
   | {
