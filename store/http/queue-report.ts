@@ -4,33 +4,43 @@
  * Counting a queue scans each of its shards, and any of them may be unavailable. So a request never waits: it gets the
  * previous report, and starts the next one if that is due. An unmonitored node does no counting.
  *
+ * A report has room for 100 queues. If there are more, it prefers those with jobs. It finds them by a probe of the
+ * shards' heads, which costs far less than a count, and keeps them for as long as they have jobs.
+ *
  * Owns: the latest report, and the scans for the next one.
  */
 import { Semaphore } from '../../membership/base/index.ts'
 import type { Clock, Log } from '../../membership/environment/index.ts'
+import { INTERNALS } from '../client/internals.ts'
 import type { QueueCounts } from '../client/queue/types.ts'
 import { RECORDS_LEVEL } from '../protocol/levels.ts'
 import type { ByteClient } from './keys.ts'
 
 /** Bounds the scans of one report, and the number of time series. */
 const QUEUES_MAX = 100
+/** Each report probes this many queues, and the next report continues with the rest. */
+const PROBED_QUEUES_MAX = 5000
+const QUEUES_PER_PROBE = 500
+/** A probe misses jobs that have stayed in the inbox, so each report also counts this many other queues, in turn. */
+const SAMPLED_QUEUES = 20
 const CONCURRENT_QUEUES_MAX = 8
 const SCAN_OPTIONS = Object.freeze({ deadlineMs: 3000 })
-/** The pause between two reports grows with the number of queues, which limits a node to under 7 queues a second. */
+/** The pause between two reports grows with the number of queues, which limits a node to about 8 queues a second. */
 const PAUSE_MS_MIN = 5000
 const PAUSE_MS_PER_QUEUE = 150
 /** An older report is not shown. Prometheus, too, ignores samples after five minutes. */
 const AGE_MS_MAX = 300_000
 
 export interface QueueReport {
-  /** The first queues by name. A queue has no `counts` if one of its shards could not be read. */
+  /** In the order of their names. A queue has no `counts` if one of its shards could not be read. */
   readonly queues: readonly { readonly name: string; readonly counts?: QueueCounts }[]
   /** The number of further queues. */
   readonly omitted: number
 }
 
 export interface QueueReportComponents {
-  readonly connect: () => Promise<Pick<ByteClient, 'queue' | 'queues'>>
+  readonly connect: () => Promise<ByteClient>
+  readonly probe?: typeof probeHeads
   readonly clock: Pick<Clock, 'now'>
   readonly log: Log
 }
@@ -41,6 +51,9 @@ export class QueueReporter {
   /** When the latest report was finished, or failed. */
   #finishedAt = -Infinity
   #isCounting = false
+  /** The queues that had jobs when they were last counted or probed. */
+  #occupied = new Set<string>()
+  #round = 0
 
   constructor(components: QueueReportComponents) {
     this.#components = components
@@ -60,22 +73,55 @@ export class QueueReporter {
     const { connect, clock } = this.#components
     this.#isCounting = true
     const opening = connect()
-    const all = await opening.then(client => client.queues(SCAN_OPTIONS)).catch(this.#onFailure)
+    const listed = await opening.then(client => client.queues(SCAN_OPTIONS)).catch(this.#onFailure)
     // The names are in one partition. While that is unavailable, the known queues can still be counted.
-    const names = all?.slice(0, QUEUES_MAX) ?? this.#report?.queues.map(({ name }) => name)
+    const names = listed ?? this.#report?.queues.map(({ name }) => name)
     if (names !== undefined) {
+      const counted = names.length > QUEUES_MAX ? await this.#choose(await opening, names) : names
       const turns = new Semaphore(CONCURRENT_QUEUES_MAX)
-      const queues = names.map(async name => {
+      const rows = counted.map(async name => {
         const counts = await turns
           .use(async () => await (await opening).queue(name).counts(SCAN_OPTIONS))
           .catch(this.#onFailure)
         return { name, ...(counts && { counts }) }
       })
-      const omitted = all === undefined ? this.#report!.omitted : all.length - names.length
-      this.#report = { queues: await Promise.all(queues), omitted }
+      const all = await Promise.all(rows)
+      const occupied = all.filter(({ name, counts }) =>
+        counts === undefined ? this.#occupied.has(name) : hasJobs(counts)
+      )
+      this.#occupied = new Set(occupied.slice(0, QUEUES_MAX).map(({ name }) => name))
+      const shown = new Set([...new Set([...occupied, ...all])].slice(0, QUEUES_MAX))
+      const omitted = listed === undefined ? this.#report!.omitted : listed.length - shown.size
+      this.#report = { queues: all.filter(row => shown.has(row)), omitted }
     }
     this.#finishedAt = clock.now()
     this.#isCounting = false
+  }
+
+  /** Chooses the queues to count, in order, among more than a report can show. */
+  async #choose(client: ByteClient, names: readonly string[]): Promise<string[]> {
+    const { probe = probeHeads } = this.#components
+    const round = this.#round++
+    const probed = partOf(names, PROBED_QUEUES_MAX, round)
+    const found: string[] = []
+    for (let at = 0; at < probed.length && found.length < QUEUES_MAX; at += QUEUES_PER_PROBE) {
+      const batch = probed.slice(at, at + QUEUES_PER_PROBE)
+      const occupied = await probe(client, batch, this.#onFailure).catch(this.#onFailure)
+      found.push(...batch.filter(name => occupied?.has(name)))
+    }
+    for (const name of found.slice(0, QUEUES_MAX)) this.#occupied.add(name)
+    const chosen = new Set(names.filter(name => this.#occupied.has(name)))
+    const sampled =
+      chosen.size < QUEUES_MAX
+        ? partOf(
+            names.filter((name, index) => index >= QUEUES_MAX - chosen.size && !chosen.has(name)),
+            SAMPLED_QUEUES,
+            round
+          )
+        : []
+    for (const name of names) if (chosen.size < QUEUES_MAX) chosen.add(name)
+    for (const name of sampled) chosen.add(name)
+    return names.filter(name => chosen.has(name))
   }
 
   /** An outage has log lines and alerts of its own. */
@@ -83,4 +129,22 @@ export class QueueReporter {
     this.#components.log.debug({ error }, 'could not count the jobs of a queue')
     return undefined
   }
+}
+
+const hasJobs = ({ waiting, delayed, running, dead }: QueueCounts): boolean => waiting + delayed + running + dead > 0
+
+/** Divides the names into parts of `size`, and returns the part whose turn it is. */
+function partOf(names: readonly string[], size: number, round: number): string[] {
+  const start = (round % Math.ceil(names.length / size)) * size
+  return names.slice(start, start + size)
+}
+
+async function probeHeads(
+  client: ByteClient,
+  names: readonly string[],
+  onFailure: (error: unknown) => void
+): Promise<Set<string>> {
+  // Like the client, this is loaded only by nodes that use it.
+  const occupancy = await import('../client/queue/occupancy.ts')
+  return await occupancy.occupiedQueues(client[INTERNALS]().runner, names, SCAN_OPTIONS, onFailure)
 }

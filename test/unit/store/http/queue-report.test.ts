@@ -14,7 +14,8 @@ function setUp(names: string[]) {
   const queues = vi.fn(() => Promise.resolve(names))
   const client = { queues, queue: (name: string) => ({ counts: () => counts(name) }) }
   const connect = vi.fn(() => Promise.resolve(client as never))
-  const reporter = new QueueReporter({ connect, clock: { now: () => now }, log: silentLog })
+  const probe = vi.fn((_client: unknown, some: readonly string[]) => Promise.resolve(new Set(some)))
+  const reporter = new QueueReporter({ connect, probe, clock: { now: () => now }, log: silentLog })
   /** Advances the clock, reads the report, and lets any count that this has started finish. */
   const readAfter = async (ms: number, level = 2) => {
     now += ms
@@ -22,7 +23,7 @@ function setUp(names: string[]) {
     await settled()
     return report
   }
-  return { connect, queues, counts, readAfter }
+  return { connect, probe, queues, counts, readAfter }
 }
 
 test('does not even connect below level 2', async () => {
@@ -69,4 +70,27 @@ test('tries again after it could not connect', async () => {
   connect.mockRejectedValueOnce(UNAVAILABLE)
   expect([await readAfter(0), await readAfter(5000)]).toEqual([undefined, undefined])
   expect((await readAfter(0))?.queues).toHaveLength(1)
+})
+
+test.each([
+  { queues: 101, isProbed: true, reports: 1 },
+  { queues: 12_000, isProbed: true, reports: 3 },
+  { queues: 160, isProbed: false, reports: 3 }
+])('finds and keeps the only queue with jobs, until it is empty: %o', async ({ queues, isProbed, reports }) => {
+  const names = Array.from({ length: queues }, (_, index) => `q${index}`)
+  const { counts, probe, readAfter } = setUp(names)
+  let busy = names.at(-1)
+  const empty = { waiting: 0, delayed: 0, running: 0, dead: 0, oldestAgeMs: 0 }
+  counts.mockImplementation(name => Promise.resolve(name === busy ? COUNTS : empty))
+  probe.mockImplementation((_, some) => Promise.resolve(new Set(some.filter(name => isProbed && name === busy))))
+  for (let report = 0; report < reports; report++) await readAfter(15_000)
+  expect(counts.mock.calls.length).toBeLessThanOrEqual(120 * reports)
+  probe.mockRejectedValue(UNAVAILABLE)
+  for (let report = 0; report < 4; report++) {
+    const shown = [...names.slice(0, 99).map(name => ({ name, counts: empty })), { name: busy, counts: COUNTS }]
+    expect(await readAfter(15_000)).toEqual({ queues: shown, omitted: queues - 100 })
+  }
+  busy = undefined
+  for (const ms of [15_000, 15_000]) await readAfter(ms)
+  expect((await readAfter(0))?.queues.map(({ name }) => name)).toEqual(names.slice(0, 100))
 })
