@@ -64,9 +64,10 @@ export type {
   TransactionRangeOptions
 } from './client/transactions/transaction.ts'
 export { GiveUpError, RetryLaterError } from './client/queue/job-errors.ts'
-export type { JobOptions } from './client/queue/job-options.ts'
 export type { JobError } from './protocol/queue-records.ts'
+export type { DuplicateJob, JobOptions } from './client/queue/job-options.ts'
 export type { Queue } from './client/queue/queue.ts'
+export type { QueueRemoval } from './client/queue/removal.ts'
 export type { AddOptions, Job, JobInfo, JobState, QueueCounts, WorkOptions } from './client/queue/types.ts'
 export type { Snapshot, SnapshotOptions } from './client/snapshot/snapshot.ts'
 export { type VersionedEntry } from './client/versions.ts'

@@ -16,7 +16,7 @@ export const EXIT = Object.freeze({
   failed: 1,
   /** The command line is invalid or requests an unsupported feature. Retrying will not help. */
   usage: 2,
-  /** `get` found no value, or `queue` no such job. */
+  /** `get` found no value, or `queue` no such job or queue. */
   absent: 3,
   /** `status --exit-code`: all keys are available, but the cluster needs attention. */
   degraded: 4,

@@ -26,9 +26,10 @@ export type {
   TransactionRangeOptions
 } from './transactions/transaction.ts'
 export { GiveUpError, RetryLaterError } from './queue/job-errors.ts'
-export type { JobOptions } from './queue/job-options.ts'
 export type { JobError } from '../protocol/queue-records.ts'
+export type { DuplicateJob, JobOptions } from './queue/job-options.ts'
 export type { Queue } from './queue/queue.ts'
+export type { QueueRemoval } from './queue/removal.ts'
 export type { AddOptions, Job, JobInfo, JobState, QueueCounts, WorkOptions } from './queue/types.ts'
 export type { Snapshot, SnapshotOptions } from './snapshot/snapshot.ts'
 export { type VersionedEntry } from './versions.ts'

@@ -13,21 +13,26 @@ import type { Runner } from './calls/runner.ts'
 import { VERSIONS } from './versions.ts'
 
 /**
- * Tests whether the cluster has the level for queues and ephemeral keys. A cluster that is still forming has no level
- * yet, so this waits for it like any read.
+ * Tests whether the cluster has a level, by default that of queues and ephemeral keys. A cluster that is still forming
+ * has no level yet, so this waits for it like any read.
  */
-export async function hasRecords(runner: Runner, options?: CallOptions): Promise<boolean> {
+export async function hasRecords(runner: Runner, options?: CallOptions, level = RECORDS_LEVEL): Promise<boolean> {
   const { router } = runner
-  if (router.level >= RECORDS_LEVEL) return true
+  if (router.level >= level) return true
   if (!router.ready) await runner.perform({ kind: 'lookup' }, 0, 0, options)
-  if (router.level < RECORDS_LEVEL) await runner.refresh(runner.countdown(options)())
-  return router.level >= RECORDS_LEVEL
+  if (router.level < level) await runner.refresh(runner.countdown(options)())
+  return router.level >= level
 }
 
 /** @throws {StoreError} STORE_UPGRADE_REQUIRED; the errors of `Client.get` and `Client.refresh` */
-export async function requireLevel(runner: Runner, feature: string, options?: CallOptions): Promise<void> {
-  if (await hasRecords(runner, options)) return
-  const { code, message } = featureRefusal({ level: runner.router.level }, RECORDS_LEVEL, feature)!
+export async function requireLevel(
+  runner: Runner,
+  feature: string,
+  options?: CallOptions,
+  level = RECORDS_LEVEL
+): Promise<void> {
+  if (await hasRecords(runner, options, level)) return
+  const { code, message } = featureRefusal({ level: runner.router.level }, level, feature)!
   throw new StoreError(code, message)
 }
 

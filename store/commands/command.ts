@@ -3,6 +3,7 @@
  *
  * Pure.
  */
+import type { Operation } from '../protocol/client-messages.ts'
 import { optionChecks } from '../validation.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
@@ -128,6 +129,11 @@ export interface BuiltInStore extends CommandStore {
   readonly wallNow: () => number
   /** The remaining TTL of a key when it was read, or 0 if it had none. The command must have read the key. */
   readonly ttlOf: (key: string) => number
+  /**
+   * Commits writes in a transaction of their own, which may include other partitions besides the command's. If that
+   * fails, the run ends without a result, and the client retries the command.
+   */
+  readonly commitNow: (writes: readonly Operation[]) => Promise<void>
 }
 
 /**

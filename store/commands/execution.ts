@@ -22,6 +22,7 @@ import type { CommandRun } from './run.ts'
 interface ExecutionComponents {
   readonly run: CommandRun
   readonly clock: Clock
+  readonly commitNow: BuiltInStore['commitNow']
   /** Reports an error that occurred too late to fail the command. */
   readonly report: (error: unknown) => void
   /** Warns about the result. */
@@ -88,7 +89,7 @@ export class Execution {
   }
 
   start(command: Command, input: Uint8Array, tag: Uint8Array): void {
-    const { run, clock, warn } = this.#components
+    const { run, clock, commitNow, warn } = this.#components
     const { timeoutMs, isUserCode, hasWatchdog } = this.#options
     const store: CommandStore = {
       get: ((key, options) => this.#read(() => run.get(key, options))) as CommandRun['get'],
@@ -110,7 +111,8 @@ export class Execution {
       const more: Omit<BuiltInStore, keyof CommandStore> = {
         tag,
         wallNow: () => clock.wallNow(),
-        ttlOf: key => run.ttlOf(key)
+        ttlOf: key => run.ttlOf(key),
+        commitNow
       }
       Object.assign(store, more)
     }

@@ -27,7 +27,7 @@ import { keyText } from '../protocol/key-range.ts'
 import type { CommandReadResult, ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
 import { operationName } from '../log/entries.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
-import type { ClientRequest, OperationId } from '../protocol/client-messages.ts'
+import type { ClientRequest, Operation, OperationId } from '../protocol/client-messages.ts'
 import { describeThrown } from '../protocol/command-outcome.ts'
 import { QUEUE_COMMAND } from '../protocol/queue-records.ts'
 import type { PageSpec } from '../protocol/scan-messages.ts'
@@ -53,6 +53,8 @@ interface CommandRunnerComponents {
    * request's ticket. Returns true if the request was logged at once.
    */
   readonly apply: (partition: number, request: Request) => boolean
+  /** Commits a transaction of this node's own, with the command's partition as its home. */
+  readonly commit: (scope: CommandScope, writes: readonly Operation[]) => Promise<ReplicaResponse>
   /** Responds to a client. */
   readonly respond: (ticket: Ticket, response: ReplicaResponse) => void
   readonly epoch: () => number
@@ -340,8 +342,22 @@ export class CommandRunner {
         this.#report(job.command, error)
       })
     }
+    const commitNow = async (writes: readonly Operation[]): Promise<void> => {
+      const response = await uncontained(() => this.#components.commit(job.scope, writes))
+      if (response.kind !== 'error') return
+      const message = `the command waits for a write to another partition: ${response.message}`
+      const interruption = this.#rejection('STORE_OVERLOADED', message)
+      execution.interrupt(interruption)
+      throw interruption
+    }
     const execution: Execution = new Execution(
-      { run, clock: this.#components.clock, report, warn: isUserCode ? this.#warnerOf(job.command) : undefined },
+      {
+        run,
+        clock: this.#components.clock,
+        commitNow,
+        report,
+        warn: isUserCode ? this.#warnerOf(job.command) : undefined
+      },
       {
         timeoutMs: job.command === QUEUE_COMMAND ? QUEUE_TIMEOUT_MS : this.#options.timeoutMs,
         isUserCode,

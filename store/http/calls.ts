@@ -79,10 +79,9 @@ function enqueue(encoded: string): HttpCall {
     example,
     async perform(client, { value, ...options }, signal) {
       if (value === undefined) refuseBody(`The body must have the value of the job, as in ${example}.`)
-      // Like the client, this is loaded only by nodes that use it.
-      const queues = await import('../client/queue/queue.ts')
-      const { id, isAdded } = await client.queue(queue)[queues.ADD_JOB](value, { ...options, signal })
-      return { id, added: isAdded }
+      let state: string | undefined
+      const id = await client.queue(queue).add(value, { ...options, signal, onDuplicate: job => (state = job.state) })
+      return { id, added: state === undefined, ...(state === 'dead' && { dead: true }) }
     }
   }
 }

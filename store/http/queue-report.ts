@@ -20,7 +20,7 @@ import type { ByteClient } from './keys.ts'
 const QUEUES_MAX = 100
 /** Each report probes this many queues, and the next report continues with the rest. */
 const PROBED_QUEUES_MAX = 5000
-const QUEUES_PER_PROBE = 500
+const QUEUES_PER_PROBE = 1000
 /** A probe misses jobs that have stayed in the inbox, so each report also counts this many other queues, in turn. */
 const SAMPLED_QUEUES = 20
 const CONCURRENT_QUEUES_MAX = 8

@@ -1,11 +1,12 @@
-/** `coterie queue`: shows queues and their jobs, and adds, retries, deletes or cancels jobs. */
+/** `coterie queue`: shows, purges and removes queues, and lists, adds, retries, deletes or cancels their jobs. */
 import { count, decodeText, duration, list, number } from '../../../membership/base/index.ts'
 import type { Client } from '../../client/client.ts'
-import type { JobInfo } from '../../client/queue/types.ts'
+import type { JobInfo, QueueCounts } from '../../client/queue/types.ts'
 import { jsonResult } from '../../http/json-values.ts'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import { RECORDS_LEVEL } from '../../protocol/levels.ts'
 import { QUEUE_LIMITS } from '../../protocol/queue-records.ts'
+import { PURGE_STATES } from '../../protocol/queue-removal.ts'
 import {
   type Arguments,
   CLIENT_OPTIONS,
@@ -43,7 +44,7 @@ const OPTIONS = {
     help: 'add: delay before the second attempt, which doubles with each further one, up to an hour (default 1s)'
   },
   all: { type: 'boolean', help: 'retry, delete: every dead letter of the queue' },
-  yes: { type: 'boolean', help: 'delete --all: do not ask; required without a terminal' }
+  yes: { type: 'boolean', help: 'delete --all, purge, remove: do not ask; required without a terminal' }
 } as const satisfies OptionSpecs
 
 interface Action {
@@ -157,11 +158,18 @@ async function add(given: Arguments, terminal: Terminal, name: string, argument:
     const value = parseJson(text, 'the value of the job', ADD_EXAMPLE)
     const rounded = unsafeIntegerIn(text)
     if (rounded !== undefined) throw new UsageError(`the integer ${rounded} would be rounded`, 'pass it as a string')
-    // Loaded lazily, like the client.
-    const queues = await import('../../client/queue/queue.ts')
-    const { id, isAdded } = await withClient(target, client => client.queue(name)[queues.ADD_JOB](value, options))
-    terminal.out(given.flag('json') ? jsonLine({ queue: name, id, added: isAdded }) : printableLine(id))
-    if (!isAdded && !given.flag('json')) terminal.error('a job with this ID exists already, and was not changed')
+    let state: string | undefined
+    const id = await withClient(target, client =>
+      client.queue(name).add(value, { ...options, onDuplicate: job => (state = job.state) })
+    )
+    const result = { queue: name, id, added: state === undefined, ...(state === 'dead' && { dead: true }) }
+    terminal.out(given.flag('json') ? jsonLine(result) : printableLine(id))
+    if (!result.added && !given.flag('json'))
+      terminal.error(
+        state === 'dead'
+          ? 'the job was not added, because a dead letter has its ID: run coterie queue retry or coterie queue delete'
+          : 'a job with this ID exists already, and was not changed'
+      )
     return EXIT.ok
   } catch (error) {
     if (codeOf(error) !== 'STORE_INVALID_VALUE') throw error
@@ -194,6 +202,47 @@ const changing = (act: keyof typeof CHANGES, usage: string, options: Action['opt
   }
 })
 
+async function purge(given: Arguments, terminal: Terminal, name: string, word: string | undefined): Promise<number> {
+  const state = PURGE_STATES.find(each => each === word)
+  if (state === undefined)
+    throw new UsageError(
+      `the state to purge must be one of ${PURGE_STATES.join(', ')}`,
+      'coterie queue remove <name> deletes all jobs'
+    )
+  const noun = state === 'dead' ? 'dead letter' : `${state} job`
+  const deleted = await withClient(parseTarget(given, terminal), async client => {
+    const queue = client.queue(name)
+    if (!given.flag('yes')) {
+      const jobs = (await queue.counts())[state]
+      if (jobs === 0) return 0
+      await confirmDeletion(given, terminal, printableLine(`${count(jobs, noun)} of the queue '${name}'`))
+    }
+    return await queue.purge(state)
+  })
+  terminal.out(
+    given.flag('json') ? jsonLine({ queue: name, state, count: deleted }) : `deleted ${count(deleted, noun)}`
+  )
+  return EXIT.ok
+}
+
+const total = ({ waiting, delayed, running, dead }: QueueCounts): number => waiting + delayed + running + dead
+
+async function remove(given: Arguments, terminal: Terminal, name: string): Promise<number> {
+  const subject = printableLine(`the queue '${name}'`)
+  const result = await withClient(parseTarget(given, terminal), async client => {
+    const queue = client.queue(name)
+    if (!given.flag('yes'))
+      await confirmDeletion(given, terminal, `${subject} with ${count(total(await queue.counts()), 'job')}`)
+    return await queue.remove()
+  })
+  const jobs = count(result.count, 'job')
+  if (given.flag('json')) terminal.out(jsonLine({ queue: name, ...result }))
+  else if (result.removed) terminal.out(`removed ${subject} with ${jobs}`)
+  else if (!result.found) terminal.error(`${subject} does not exist`)
+  else terminal.error(`deleted ${jobs}, but ${subject} is in use and remains: stop its producers, and try again`)
+  return result.removed ? EXIT.ok : result.found ? EXIT.failed : EXIT.absent
+}
+
 const ACTIONS: ReadonlyMap<string, Action> = new Map(
   Object.entries<Action>({
     show: {
@@ -209,14 +258,16 @@ const ACTIONS: ReadonlyMap<string, Action> = new Map(
     add: { usage: '<name> [value]', options: ['stdin', 'id', 'delay', 'attempts', 'backoff'], run: add },
     retry: changing('retry', '<name> [id]', ['all']),
     delete: changing('delete', '<name> [id]', ['all', 'yes']),
-    cancel: changing('cancel', '<name> <id>', [])
+    cancel: changing('cancel', '<name> <id>', []),
+    purge: { usage: '<name> <state>', options: ['yes'], run: purge },
+    remove: { usage: '<name>', options: ['yes'], run: remove }
   })
 )
 
 export const queueCommand: CliCommand = {
   name: 'queue',
   usage: '[action ...]',
-  summary: 'show queues, and list, add, retry, delete or cancel their jobs',
+  summary: 'show, purge or remove queues, and list, add or change their jobs',
   positionals: [0, 3],
   choices: [...ACTIONS.keys()],
   options: { ...CLIENT_OPTIONS, ...OPTIONS },
@@ -231,7 +282,9 @@ export const queueCommand: CliCommand = {
     ADD_EXAMPLE,
     'coterie queue retry emails welcome-7',
     'coterie queue delete emails --all',
-    'coterie queue cancel emails welcome-7'
+    'coterie queue cancel emails welcome-7',
+    'coterie queue purge emails waiting',
+    'coterie queue remove emails'
   ],
   async run(given, terminal) {
     const [verb = 'show', ...rest] = given.positionals

@@ -34,8 +34,23 @@ export interface JobOptions {
    * @default 1000
    */
   readonly backoffMs?: number | undefined
+  /**
+   * Called if the job is not added because another job has its `id`. The call that adds the job awaits it, and fails if
+   * it throws. In a transaction, it is called in each run that finds such a job.
+   * @default a warning for the first dead letter only
+   */
+  readonly onDuplicate?: ((existing: DuplicateJob) => unknown) | undefined
 }
 
+/** The job that already has the ID of a new one. */
+export interface DuplicateJob {
+  /** The ID of both jobs. */
+  readonly id: string
+  /** A `dead` job does not run again unless it is retried, and keeps its ID until it is deleted. */
+  readonly state: 'waiting' | 'delayed' | 'running' | 'dead'
+}
+
+/** The options that are plain data. */
 export const JOB_NAMES: readonly string[] = Object.freeze(['id', 'delayMs', 'attempts', 'backoffMs'])
 
 const JOB_DEFAULTS = Object.freeze({ delayMs: 0, attempts: 5, backoffMs: 1000 })
@@ -51,6 +66,12 @@ export function checkQueueName(name: unknown): string {
   return optionChecks.fail(
     `the name of a queue is a string of 1 to ${nameLengthMax} characters, without braces or control characters, not ${describeValue(name)}`
   )
+}
+
+/** Accepts a queue or its name. @throws {StoreError} STORE_INVALID_OPTIONS */
+export function queueName(queue: unknown): string {
+  const isQueue = typeof queue === 'object' && queue !== null && 'name' in queue && 'add' in queue
+  return checkQueueName(isQueue ? queue.name : queue)
 }
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS */
@@ -80,6 +101,8 @@ export function newJob(value: unknown, options: JobOptions | undefined, random: 
   if (value === undefined) refuse('undefined: pass null for a job without data')
   if (value instanceof Promise) refuse('a promise: await it first')
   if (typeof value === 'function') refuse('a function: pass the handler to work()')
+  if (options?.onDuplicate !== undefined)
+    optionChecks.callable(options.onDuplicate, 'onDuplicate', 'receives the job that has the ID')
   // The other warning is about a change since 0.1.0, which had no jobs.
   const warnOfConversion: WarnOnce = (topic, message) => topic.startsWith('conversion') && warn(topic, message)
   return {

@@ -5,7 +5,8 @@ import type { Runner } from '../calls/runner.ts'
 import type { CallOptions } from '../options.ts'
 import { INTERNAL, readMany } from '../requests.ts'
 
-const CONCURRENT_READS_MAX = 8
+/** The reads are small, and each unavailable partition holds its turn until the deadline. */
+const CONCURRENT_READS_MAX = 128
 
 /**
  * Returns the queues whose heads count a job. A job in the inbox is not among those.

@@ -22,31 +22,37 @@ import {
   QUEUE_COMMAND,
   QUEUE_LIMITS,
   type QueueInput,
-  type QueueResult,
   shardOfJob,
   shardPrefix
 } from '../../protocol/queue-records.ts'
+import { REMOVAL_LEVEL } from '../../protocol/levels.ts'
+import { type AddResult, type ReportedState, reportedState } from '../../protocol/queue-duplicates.ts'
+import { REGISTRATION_MS, SEAL_PATH, unsealWrites } from '../../protocol/queue-removal.ts'
 import type { WarnOnce } from '../../warnings.ts'
 import { runCommand } from '../commands.ts'
 import { isTransient, RETRY_MS } from '../locks/coordination.ts'
 import { CALL_NAMES, callDeadlineMs, type CallOptions } from '../options.ts'
-import { awaitShared, requireLevel, writeRecords } from '../records.ts'
+import { awaitShared, readRecord, requireLevel, writeRecords } from '../records.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { TransactionRun } from '../transactions/run.ts'
-import { checkQueueName, JOB_NAMES, type JobOptions, newJob } from './job-options.ts'
+import { type DuplicateJob, JOB_NAMES, type JobOptions, newJob, queueName } from './job-options.ts'
 
-const ADD_NAMES = Object.freeze([...JOB_NAMES, ...CALL_NAMES])
+const ENQUEUE_NAMES = Object.freeze([...JOB_NAMES, 'onDuplicate'])
+const ADD_NAMES = Object.freeze([...ENQUEUE_NAMES, ...CALL_NAMES])
 const BATCH_BYTES_MAX = 1024 * 1024
 /** A million calls for one queue, like the client's other requests. */
 const WAITING_MAX = 65_536
 const REGISTRATIONS_MAX = 10_000
+
+/** The state of the job that had the ID, if any. A node of release 0.3.0 says only that it `exists`. */
+type AddOutcome = ReportedState | 'exists' | 'added'
 
 /** A job to add, or the ID of a job to take from the inbox. */
 interface AddCall {
   readonly job: NewJob | string
   /** 0 for the client's default, which starts when the call is sent. */
   readonly deadlineMs: number
-  readonly resolve: (isAdded: boolean) => void
+  readonly resolve: (outcome: AddOutcome) => void
   readonly reject: (error: unknown) => void
   state: 'waiting' | 'sent' | 'cancelled'
 }
@@ -56,8 +62,11 @@ export class Producer {
   readonly #warn: WarnOnce
   /** By shard prefix. Invariant: a shard is here exactly while `#drain` runs for it. */
   readonly #waiting = new Map<string, Fifo<AddCall>>()
-  /** By queue, its first registration, and the epoch of its latest. */
-  readonly #registrations = new Map<string, { readonly first: Promise<unknown>; epoch: number | undefined }>()
+  /** By queue, its first registration, and the epoch and wall-clock time of its latest. */
+  readonly #registrations = new Map<
+    string,
+    { readonly first: Promise<unknown>; epoch: number | undefined; at: number }
+  >()
 
   constructor(runner: Runner, warn: WarnOnce) {
     this.#runner = runner
@@ -66,11 +75,12 @@ export class Producer {
 
   /**
    * Records the name of a queue for listings. A restore replaces the names and begins a new epoch, so this is repeated
-   * in each epoch, but only the first time is awaited.
+   * in each epoch, and before the seals of a removal can expire. Only the first time is awaited.
    * @throws {StoreError} always a definite error
    */
   register(queue: string): Promise<unknown> {
     const epoch = this.#runner.router.view?.epoch
+    const at = this.#runner.clock.wallNow()
     const known = this.#registrations.get(queue)
     if (known === undefined) {
       const first = this.#writeName(queue).catch((cause: StoreError) => {
@@ -78,15 +88,21 @@ export class Producer {
         throw definite(cause)
       })
       if (this.#registrations.size >= REGISTRATIONS_MAX) this.#registrations.clear()
-      this.#registrations.set(queue, { first, epoch })
+      this.#registrations.set(queue, { first, epoch, at })
       return first
     }
-    if (known.epoch !== epoch) {
+    if (known.epoch !== epoch || at - known.at > REGISTRATION_MS) {
+      known.at = at
       known.epoch = epoch
       // After a failure, the next call tries again.
       this.#writeName(queue).catch(() => (known.epoch = undefined))
     }
     return known.first
+  }
+
+  /** Makes the next use of a removed queue register it again. */
+  forget(queue: string): void {
+    this.#registrations.delete(queue)
   }
 
   async #writeName(queue: string): Promise<void> {
@@ -95,35 +111,52 @@ export class Producer {
   }
 
   /** @throws as `Queue.add` */
-  async add(
-    queue: string,
-    value: unknown,
-    options?: JobOptions & CallOptions
-  ): Promise<{ id: string; isAdded: boolean }> {
+  async add(queue: string, value: unknown, options?: JobOptions & CallOptions): Promise<string> {
     refuseUnknownNames(options ?? undefined, ADD_NAMES)
     const job = newJob(value, options, this.#runner.random, this.#warn)
     const deadlineMs = callDeadlineMs(options, 0)
     callSignal(options)
     let call!: AddCall
-    const sent = new Promise<boolean>((resolve, reject) => {
+    const sent = new Promise<AddOutcome>((resolve, reject) => {
       call = { job, deadlineMs, resolve, reject, state: 'waiting' }
     })
     const cancel = (): boolean => call.state === 'waiting' && (call.state = 'cancelled') === 'cancelled'
     const result = awaitShared(this.#runner, sent, options, cancel)
     this.#submit(queue, job.id, call)
-    return { id: job.id, isAdded: await result }
+    const outcome = await result
+    if (outcome === 'added' || (outcome === 'exists' && options?.onDuplicate === undefined)) return job.id
+    const state = outcome === 'exists' ? await this.#readState(queue, job.id, options) : outcome
+    await this.#reportDuplicate(queue, { id: job.id, state }, options)
+    return job.id
+  }
+
+  /** A job that has just ceased to exist was most likely running. */
+  async #readState(queue: string, id: string, { deadlineMs, signal }: CallOptions = {}): Promise<ReportedState> {
+    const key = Buffer.from(shardPrefix(queue, shardOfJob(id)) + PATHS.job(id))
+    const { value } = await readRecord(this.#runner, key, { deadlineMs, signal })
+    return value === undefined ? 'running' : stateIn(value)
+  }
+
+  async #reportDuplicate(queue: string, existing: DuplicateJob, options: JobOptions | undefined): Promise<void> {
+    if (options?.onDuplicate !== undefined) await options.onDuplicate(existing)
+    else if (existing.state === 'dead')
+      this.#warn(
+        'duplicate of a dead letter',
+        `the job '${existing.id}' was not added to the queue '${queue}', because a dead letter has its ID: retry or delete the dead letter. This warning appears once; pass onDuplicate to learn of each such job`
+      )
   }
 
   /** Adds a job to the writes of a transaction. @returns its ID */
-  async enqueue(run: TransactionRun, queue: string, value: unknown, options?: JobOptions): Promise<string> {
-    checkQueueName(queue)
-    refuseUnknownNames(options ?? undefined, JOB_NAMES)
+  async enqueue(run: TransactionRun, target: unknown, value: unknown, options?: JobOptions): Promise<string> {
+    const queue = queueName(target)
+    refuseUnknownNames(options ?? undefined, ENQUEUE_NAMES)
     const { id, isUnique, value: bytes, ...settings } = newJob(value, options, this.#runner.random, this.#warn)
     const prefix = shardPrefix(queue, shardOfJob(id))
     const jobKey = Buffer.from(prefix + PATHS.job(id))
-    await run.inOrder(async () => {
+    const existing = await run.inOrder(async () => {
       await this.register(queue)
-      if (!isUnique && (await run.read([jobKey], true))[0] !== undefined) return
+      const [other] = isUnique ? [] : await run.read([jobKey], true)
+      if (other !== undefined) return stateIn(other)
       const record: JobRecord = { ...settings, state: 'new', attempt: 0, bytes: bytes.length }
       const item: InboxItem = [settings.delayMs, Math.floor(this.#runner.clock.wallNow())]
       run.writeRecords([
@@ -131,12 +164,15 @@ export class Producer {
         { kind: 'put', key: Buffer.from(prefix + PATHS.value(id)), value: bytes },
         { kind: 'put', key: Buffer.from(prefix + PATHS.inbox(id)), value: Buffer.from(JSON.stringify(item)) }
       ])
+      if (this.#runner.router.level >= REMOVAL_LEVEL) run.ifPresent.set(prefix + SEAL_PATH, () => unsealWrites(prefix))
       // If this call fails, the job stays in the inbox until a worker takes it from there.
       const ignore = (): void => {}
       run.afterCommit(() =>
         this.#submit(queue, id, { job: id, deadlineMs: 0, resolve: ignore, reject: ignore, state: 'waiting' })
       )
+      return undefined
     })
+    if (existing !== undefined) await this.#reportDuplicate(queue, { id, state: existing }, options)
     return id
   }
 
@@ -186,9 +222,12 @@ export class Producer {
     const input: QueueInput = { add: adding.map(({ job }) => job as NewJob), ...(inbox.length > 0 && { inbox }) }
     const deadlineMs = Math.max(this.#runner.countdown(undefined)(), ...calls.map(call => call.deadlineMs))
     const { value } = await runCommand(this.#runner, QUEUE_COMMAND, input, { tag: prefix, deadlineMs })
-    adding.forEach((call, index) => call.resolve((value as QueueResult).done[index]!))
+    const { done, existing } = value as AddResult
+    adding.forEach((call, index) => call.resolve(done[index]! ? 'added' : (existing?.[index] ?? 'exists')))
   }
 }
+
+const stateIn = (record: Buffer): ReportedState => reportedState(JSON.parse(record.toString()) as JobRecord)
 
 function takeBatch(waiting: Fifo<AddCall>): AddCall[] {
   const calls: AddCall[] = []

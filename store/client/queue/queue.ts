@@ -9,15 +9,15 @@ import {
   shardPrefix,
   SHARDS
 } from '../../protocol/queue-records.ts'
+import { REMOVAL_LEVEL } from '../../protocol/levels.ts'
+import { PURGE_STATES } from '../../protocol/queue-removal.ts'
 import { CALL_NAMES, type CallOptions } from '../options.ts'
 import { requireLevel } from '../records.ts'
 import { ShardReader } from './inspect.ts'
 import { checkJobId, checkQueueName } from './job-options.ts'
+import { type QueueRemoval, Remover } from './removal.ts'
 import type { AddOptions, AnyType, Job, JobInfo, JobState, QueueCounts, WorkOptions } from './types.ts'
 import { type QueueComponents, Worker } from './worker.ts'
-
-/** The method that adds a job and tells whether it was new, for the HTTP API and the CLI. */
-export const ADD_JOB = Symbol('addJob')
 
 const LISTS = Object.freeze(['waiting', 'delayed', 'running', 'dead'] as const)
 
@@ -40,18 +40,13 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
   /**
    * Adds a job, and resolves once a quorum has it. The value may be anything that a command's input may be, up to 4
    * MiB.
-   * @returns the ID of the job, also if a job with that ID existed already
+   * @returns the ID of the job, also if a job with that ID existed already. The option `onDuplicate` reports that.
    * @throws {StoreError} as `Client.put`
    */
   add(value: T, options?: AddOptions): Promise<string>
   async add(value: T, options?: AddOptions, ...rest: unknown[]): Promise<string> {
     if (rest.length === 1 && typeof rest[0] === 'object')
       optionChecks.fail('a job has no name: call add(value, options)')
-    return (await this[ADD_JOB](value, options)).id
-  }
-
-  /** @internal */
-  async [ADD_JOB](value: T, options?: AddOptions): Promise<{ id: string; isAdded: boolean }> {
     const opened = this.#open()
     // The value is encoded before the call returns, unless the client is still opening.
     return await (opened instanceof Promise ? await opened : opened).producer.add(this.name, value, options)
@@ -140,6 +135,36 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
     return this.#change('delete', id, options)
   }
 
+  /**
+   * Deletes all jobs in a state, as `counts` sees it. Jobs that enter or leave the state meanwhile may remain. It is not
+   * atomic, and is safe to repeat after a failure. Needs cluster level 3.
+   * @param options `deadlineMs` applies to each batch of jobs
+   * @returns the number of deleted jobs
+   * @throws {StoreError} as `Client.put`
+   */
+  async purge(state: Exclude<JobState, 'running'>, options?: CallOptions): Promise<number> {
+    if (!PURGE_STATES.includes(state))
+      optionChecks.fail(`the state to purge must be one of ${PURGE_STATES.join(', ')}; remove() deletes all jobs`)
+    const { runner } = await this.#checked(options, 'purging a queue', REMOVAL_LEVEL)
+    return await new Remover(runner, this.name, options).purge(state)
+  }
+
+  /**
+   * Deletes all jobs, and removes the name from `Client.queues` and the metrics. Workers continue, but lose the jobs
+   * that they hold, so `job.transaction` fails with JOB_LOST. A job that is added meanwhile may remain, and a later one
+   * creates the queue again. It is not atomic, and is safe to repeat after a failure. Needs cluster level 3.
+   * @param options `deadlineMs` applies to each batch of jobs
+   * @throws {StoreError} as `Client.put`
+   */
+  async remove(options?: CallOptions): Promise<QueueRemoval> {
+    if ((typeof options !== 'object' || Array.isArray(options)) && options !== undefined)
+      optionChecks.fail('remove() deletes the whole queue: to delete one job, call cancel(id) or delete(id)')
+    const { runner, producer } = await this.#checked(options, 'removing a queue', REMOVAL_LEVEL)
+    const removal = await new Remover(runner, this.name, options).remove()
+    producer.forget(this.name)
+    return removal
+  }
+
   async #change(act: 'cancel' | 'retry' | 'delete', id: string, options: CallOptions | undefined): Promise<boolean> {
     const tag = shardPrefix(this.name, shardOfJob(checkJobId(id)))
     const { run } = await this.#checked(options)
@@ -155,10 +180,10 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
     return Array.from({ length: SHARDS }, (_, shard) => new ShardReader(runner, shardPrefix(this.name, shard), options))
   }
 
-  async #checked(options: CallOptions | undefined): Promise<QueueComponents> {
+  async #checked(options: CallOptions | undefined, feature = 'a queue', level?: number): Promise<QueueComponents> {
     refuseUnknownNames(options ?? undefined, CALL_NAMES)
     const components = await this.#open()
-    await requireLevel(components.runner, 'a queue', options)
+    await requireLevel(components.runner, feature, options, level)
     return components
   }
 }

@@ -16,6 +16,7 @@ import { count, whenAborted } from '../../../membership/base/index.ts'
 import type { Clock } from '../../../membership/environment/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
+import type { TransactionStep } from '../../protocol/client-messages.ts'
 import type { Operation } from '../../protocol/client-messages.ts'
 import { AGE_RANKS, ageOf, splitTransaction } from '../../protocol/transaction-parts.ts'
 import type { EphemeralKeys } from '../writes/ephemeral-keys.ts'
@@ -200,7 +201,7 @@ export class RetryLoop<T> {
 
   /** Commits or validates a run. @returns the outcome of the transaction, or undefined after a conflict */
   async #settle(run: TransactionRun, outcome: Outcome<T>): Promise<Outcome<T> | undefined> {
-    const { runner, ephemeral } = this.#components
+    const { runner } = this.#components
     if ('error' in outcome && isInterruption(outcome.error)) throw outcome.error
     const checks = run.reads.checks()
     const ifCurrent = async (result: Outcome<T>): Promise<Outcome<T> | undefined> =>
@@ -215,21 +216,42 @@ export class RetryLoop<T> {
         error: new StoreError('TRANSACTION_TOO_LARGE', `the transaction is too large: ${problem}`)
       })
     try {
-      const [startedAt, rank, { fences }] = [this.#startedAt, this.#rank, run]
-      if (isGuarded(writes, fences))
-        await commitGuarded(runner, ephemeral, { steps, fences, startedAt, rank }, () => this.#callOptions())
-      else
-        await commit(
-          runner,
-          { steps, parts: splitTransaction(steps, runner.router.partitions), startedAt, rank },
-          this.#callOptions()
-        )
+      await this.#commitRun(run, steps, isGuarded(writes, run.fences))
       return outcome
     } catch (error) {
       if (!(error instanceof StoreError) || error.code !== 'CONDITION_FAILED') throw error
       const isOwnCondition = (error.operation ?? 0) >= checks.length + writes.length
       return isOwnCondition ? await ifCurrent({ error }) : undefined
     }
+  }
+
+  /** Commits on the condition that no key of `run.ifPresent` exists, and otherwise with the writes for those keys. */
+  async #commitRun({ ifPresent, fences }: TransactionRun, own: TransactionStep[], hasGuards: boolean): Promise<void> {
+    const { runner, ephemeral } = this.#components
+    const [startedAt, rank] = [this.#startedAt, this.#rank]
+    const commitWith = async (extra: readonly TransactionStep[]): Promise<void> => {
+      const steps = extra.length === 0 ? own : own.concat(extra)
+      try {
+        if (hasGuards)
+          await commitGuarded(runner, ephemeral, { steps, fences, startedAt, rank }, () => this.#callOptions())
+        else if (extra.length > 0 && sizeProblem(steps) !== undefined) await commitWith([])
+        else
+          await commit(
+            runner,
+            { steps, parts: splitTransaction(steps, runner.router.partitions), startedAt, rank },
+            this.#callOptions()
+          )
+      } catch (error) {
+        if (extra.length === 0 || !(error instanceof StoreError)) throw error
+        // The limits apply to the caller's steps, so a transaction without room for the others goes without them.
+        if (error.code === 'TRANSACTION_TOO_LARGE') return await commitWith([])
+        const hasFoundKey =
+          error.code === 'CONDITION_FAILED' && extra[(error.operation ?? 0) - own.length]?.kind === 'check'
+        if (!hasFoundKey) throw error
+        await commitWith([...ifPresent.values()].flatMap(writes => writes()))
+      }
+    }
+    await commitWith([...ifPresent.keys()].map(key => ({ kind: 'check', key: Buffer.from(key), ifVersion: 0 })))
   }
 }
 

@@ -11,31 +11,48 @@
  * Pure, given the command's store.
  */
 import {
+  holderOf,
   type InboxItem,
+  type JobRecord,
   type ListItem,
   type NewJob,
   PATHS,
   QUEUE_LIMITS,
   type QueueInput,
-  type QueueResult
+  type WorkerRecord
 } from '../../protocol/queue-records.ts'
+import { lost as afterLoss, withHistory } from '../../protocol/job-attempts.ts'
+import { type AddResult, type ReportedState, reportedState } from '../../protocol/queue-duplicates.ts'
+import type { RemovalInput } from '../../protocol/queue-removal.ts'
 import type { BuiltInStore } from '../command.ts'
 import { start, work } from './deliveries.ts'
 import { endExpiredLeaseOf, endExpiredLeases } from './endings.ts'
+import { removalStep } from './removal.ts'
 import { Shard } from './shard.ts'
 
-export async function queue(store: BuiltInStore, input: QueueInput): Promise<QueueResult> {
+export async function queue(store: BuiltInStore, input: QueueInput | RemovalInput): Promise<unknown> {
   const shard = await Shard.open(store)
+  return await ('removal' in input ? removalStep(shard, input.removal) : apply(shard, input))
+}
+
+async function apply(shard: Shard, input: QueueInput): Promise<AddResult> {
   await promoteDue(shard)
   // This waits if a dead worker's transaction is in doubt, so a command does it only if its result depends on it.
   if (input.work !== undefined && input.work.limit + input.work.ahead > 0)
     await endExpiredLeases(shard, input.work.worker)
   if (input.start !== undefined) await start(shard, input.start)
   if (input.inbox !== undefined) await takeFromInbox(shard, input.inbox)
-  const done = input.add === undefined ? [] : await add(shard, input.add)
+  const existing = input.add === undefined ? [] : await add(shard, input.add)
+  const done = existing.map(state => state === null)
   if (input.change !== undefined) done.push(await change(shard, input.change))
   const { deliveries = [], lost = [] } = input.work === undefined ? {} : await work(shard, input.work)
-  return { done, deliveries, lost, due: shard.save() }
+  return {
+    done,
+    deliveries,
+    lost,
+    due: await shard.save(),
+    ...(existing.some(state => state !== null) && { existing })
+  }
 }
 
 async function promoteDue(shard: Shard): Promise<void> {
@@ -58,17 +75,31 @@ async function takeFromInbox(shard: Shard, given: readonly string[]): Promise<vo
   }
 }
 
-async function add(shard: Shard, added: readonly NewJob[]): Promise<boolean[]> {
+/** Returns for each job null if it was added, and otherwise the state of the job that has its ID. */
+async function add(shard: Shard, added: readonly NewJob[]): Promise<(ReportedState | null)[]> {
   const given = added.filter(({ isUnique }) => !isUnique).map(({ id }) => id)
   const jobs = await shard.jobs(given)
-  const existing = new Set(given.filter((_, index) => jobs[index] !== undefined))
+  const existing = new Map<string, ReportedState>()
+  for (const [index, job] of jobs.entries())
+    if (job !== undefined) existing.set(given[index]!, await currentState(shard, job))
   return added.map(({ id, value, delayMs, attempts, backoffMs }) => {
-    if (existing.has(id)) return false
-    existing.add(id)
+    const other = existing.get(id)
+    if (other !== undefined) return other
+    const job: JobRecord = { state: 'new', attempt: 0, bytes: value.length, delayMs, attempts, backoffMs }
+    existing.set(id, reportedState(job))
     shard.putValue(id, value)
-    shard.schedule(id, { state: 'new', attempt: 0, bytes: value.length, delayMs, attempts, backoffMs }, delayMs)
-    return true
+    shard.schedule(id, job, delayMs)
+    return null
   })
+}
+
+/** Sees an expired lease without ending it, because an add must not wait for the other jobs of that worker. */
+async function currentState(shard: Shard, job: JobRecord): Promise<ReportedState> {
+  if (job.state !== 'running') return shard.stateOf(job)
+  const [worker, token] = holderOf(job)
+  const { until, jobs } = (await shard.read<WorkerRecord>([PATHS.worker(worker)]))[0]!
+  if (until > shard.now) return 'running'
+  return afterLoss(withHistory(job, jobs[token]!), jobs[token]!).next === 'dead' ? 'dead' : 'waiting'
 }
 
 async function change(shard: Shard, { act, id }: NonNullable<QueueInput['change']>): Promise<boolean> {

@@ -20,6 +20,8 @@ import {
   shardTime,
   sortable
 } from '../../protocol/queue-records.ts'
+import { type ReportedState, reportedState } from '../../protocol/queue-duplicates.ts'
+import { SEAL_PATH, SEAL_TTL_MS, unsealWrites } from '../../protocol/queue-removal.ts'
 import type { BuiltInStore } from '../command.ts'
 
 const JSON_VALUE = Object.freeze({ valueEncoding: 'json' } as const)
@@ -29,12 +31,16 @@ const CLOCK_SLACK_MS = 5000
 
 type TimerList = keyof Head['earliest']
 
+/** A shard never has both a head and a seal. */
+type Found = 'head' | 'seal' | 'nothing'
+
 export class Shard {
   readonly head: Head
   readonly now: number
   readonly wallNow: number
   readonly #store: BuiltInStore
   readonly #prefix: string
+  readonly #found: Found
   readonly #headBefore: string
   readonly #dueBefore: number | null
   /** The latest time that the clock must reach. */
@@ -43,14 +49,16 @@ export class Shard {
   static async open(store: BuiltInStore): Promise<Shard> {
     const prefix = Buffer.from(store.tag).toString()
     const stored = await store.get<Head>(prefix + PATHS.head, JSON_VALUE)
-    if (stored === undefined) store.put(prefix + PATHS.stateEnd, '')
+    const found =
+      stored !== undefined ? 'head' : (await store.get(prefix + SEAL_PATH)) !== undefined ? 'seal' : 'nothing'
     const head = stored ?? emptyHead()
     const clock = prefix + PATHS.clock(head.clockEnd)
     const leftMs = head.clockEnd > 0 && (await store.get(clock)) !== undefined ? store.ttlOf(clock) : 0
-    return new Shard(store, prefix, head, shardTime(head, leftMs))
+    return new Shard(store, prefix, head, shardTime(head, leftMs), found)
   }
 
-  private constructor(store: BuiltInStore, prefix: string, head: Head, now: number) {
+  private constructor(store: BuiltInStore, prefix: string, head: Head, now: number, found: Found) {
+    this.#found = found
     this.#store = store
     this.#prefix = prefix
     this.#headBefore = JSON.stringify(head)
@@ -72,10 +80,20 @@ export class Shard {
   }
 
   /** Reads a list from a lower bound, because the storage engine would step over the deleted items before it. */
-  async #range<Value>(list: string, from: number, limit: number): Promise<[string, Value][]> {
-    const prefix = `${this.#prefix}${list}/`
-    const items = await this.#store.getRange<Value>({ prefix, gte: prefix + sortable(from), limit, ...JSON_VALUE })
+  #range<Value>(list: string, from: number, limit: number): Promise<[string, Value][]> {
+    return this.first(`${list}/`, limit, sortable(from))
+  }
+
+  /** Returns the first records under a path, with their paths. */
+  async first<Value>(under: string, limit: number, from = ''): Promise<[string, Value][]> {
+    const prefix = this.#prefix + under
+    const items = await this.#store.getRange<Value>({ prefix, gte: prefix + from, limit, ...JSON_VALUE })
     return items.map(([key, value]) => [key.slice(this.#prefix.length), value])
+  }
+
+  /** The state in which `Queue.counts` counts a job. */
+  stateOf(job: JobRecord): ReportedState {
+    return job.state === 'delayed' && numberIn(job.item!) <= this.now ? 'waiting' : reportedState(job)
   }
 
   put(path: string, value: unknown, ttlMs?: number): void {
@@ -183,7 +201,7 @@ export class Shard {
   }
 
   /** Writes the head and the clock, and tells the workers if they should claim at another time than before. */
-  save(): Due {
+  async save(): Promise<Due> {
     const { head, now } = this
     if (head.waiting === 0) head.first = head.next
     if (head.delayed === 0) head.earliest.delayed = null
@@ -197,8 +215,18 @@ export class Shard {
     }
     const due = dueOf(head, now)
     if (dueTime(head) !== this.#dueBefore) this.put(PATHS.due, { ...due, writtenAt: this.wallNow } satisfies DueRecord)
-    if (JSON.stringify(head) !== this.#headBefore) this.put(PATHS.head, head)
+    if (JSON.stringify(head) === this.#headBefore) return due
+    // This deletes the seal that the command has read, so the command runs again.
+    if (this.#found === 'seal') await this.#store.commitNow(unsealWrites(this.#prefix))
+    if (this.#found !== 'head') this.#store.put(this.#prefix + PATHS.stateEnd, '')
+    this.put(PATHS.head, head)
     return due
+  }
+
+  /** Replaces the records of a shard without jobs and workers by the seal. Call it instead of `save`. */
+  seal(): void {
+    for (const path of [PATHS.head, PATHS.clock(this.head.clockEnd), PATHS.due, PATHS.stateEnd]) this.del(path)
+    this.put(SEAL_PATH, true, SEAL_TTL_MS)
   }
 }
 

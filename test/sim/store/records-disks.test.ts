@@ -41,6 +41,8 @@ test('a nearly full disk refuses new jobs and keys, but workers drain the queue 
   await simulation.settle(queue.work(handler, { signal: stop.signal, onError: () => {} }))
   expect(attempts.sort()).toEqual(['commits', 'returns', 'throws', 'throws'])
   expect(await simulation.settle(queue.counts())).toMatchObject({ waiting: 0, delayed: 0, running: 0, dead: 1 })
+  expect(await simulation.settle(queue.purge('dead'))).toBe(1)
+  expect(await simulation.settle(queue.remove())).toMatchObject({ removed: true })
 
   expect(await simulation.settle(db.has('online'))).toBe(true)
   await simulation.settle(server.close())

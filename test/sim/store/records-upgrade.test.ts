@@ -65,3 +65,17 @@ test('level 1 refuses them clearly, and the same client can use them after the u
   await simulation.settle(working)
   expect(await simulation.settle(db.keys().all())).toEqual(['fenced', 'late', 'online'])
 })
+
+test('purging and removing a queue need level 3, and then apply to the jobs from level 2', async () => {
+  const third = { min: 1, max: 3 }
+  const cluster = await UpgradingCluster.of([third, third, NEW])
+  const { simulation } = cluster
+  const queue = cluster.client().queue('jobs')
+  await simulation.settle(queue.add('early'))
+  for (const call of [() => queue.purge('waiting'), () => queue.remove()])
+    await expect(simulation.settle<unknown>(call())).rejects.toMatchObject(refusal('a queue needs level 3,'))
+  await cluster.install(2, third)
+  await simulation.settle(cluster.nodes.get(0)!.upgrade())
+  await cluster.rest()
+  expect(await simulation.settle(queue.remove())).toMatchObject({ count: 1, removed: true })
+})

@@ -39,6 +39,9 @@ describe('queues', () => {
     await working
     expect(await app.keys({ prefix: 'a/done/' }).all()).toEqual(['a/done/added', 'a/done/enqueued'])
     expect(await queue.cancel(await queue.add('later', { delayMs: 3_600_000 }))).toBe(true)
+    expect(await queue.purge('waiting')).toBe(0)
+    expect(await queue.remove()).toMatchObject({ removed: true })
+    await app.transaction(tx => tx.enqueue(queue, 'again'))
   })
 
   test.each(['r/jobs', 'z/jobs', 'a'])('the queue %s cannot be changed', async name => {
@@ -47,6 +50,8 @@ describe('queues', () => {
       () => queue.add('mine'),
       () => app.transaction(tx => tx.enqueue(name, 'mine')),
       () => queue.work(() => {}),
+      () => queue.purge('waiting'),
+      () => queue.remove(),
       () => queue.cancel('job'),
       () => queue.retry('job'),
       () => queue.delete('job')

@@ -93,7 +93,28 @@ test('retries and deletes one dead letter or all, and asks before deleting all',
   expect(await db.queue('trash').counts()).toMatchObject({ waiting: 1, dead: 0 })
 })
 
+test('says that a dead letter has the ID, and asks before it purges or removes a queue', async () => {
+  await addDead('old', ['a', 'b'])
+  await db.queue('old').add('waiting')
+  const add = ['add', 'old', '1', '--id', 'a']
+  expect(await queue(add)).toEqual({ code: 0, out: ['a'], errors: [expect.stringContaining('a dead letter has')] })
+  expect(await json(...add)).toEqual([{ queue: 'old', id: 'a', added: false, dead: true }])
+  for (const line of ['purge old dead', 'remove old']) {
+    expect((await queue(line.split(' '))).code).toBe(2)
+    expect((await queue(line.split(' '), { confirm: () => Promise.resolve(false) })).code).toBe(1)
+  }
+  expect(await json('purge', 'old', 'dead', '--yes')).toEqual([{ queue: 'old', state: 'dead', count: 2 }])
+  expect(await queue(['remove', 'old', '--yes'])).toMatchObject({
+    code: 0,
+    out: ["removed the queue 'old' with 1 job"]
+  })
+  expect(await queue(['remove', 'old', '--yes'])).toMatchObject({ code: 3, errors: ["the queue 'old' does not exist"] })
+})
+
 test.each([
+  ['purge emails', 'expected: coterie queue purge <name> <state>'],
+  ['purge emails running', 'one of waiting, delayed, dead'],
+  ['remove emails a', 'expected: coterie queue remove <name>'],
   ['emails', "unknown action 'emails'"],
   ['dead', 'expected: coterie queue dead <name>'],
   ['dead emails a', 'expected: coterie queue dead <name>'],

@@ -25,6 +25,7 @@ test('commands with many values in their inputs wait for memory in order, and ot
         return kind === 'write'
       },
       respond: () => {},
+      commit: () => expect.unreachable(),
       epoch: () => 1
     },
     { timeoutMs: 600_000, bytesInFlightMax: 200 * 1000 }

@@ -60,6 +60,7 @@ function runnerWith(command: (value: string | undefined) => unknown): Played {
       respond: (ticket, answer) => {
         answers.set(ticket, answer)
       },
+      commit: () => expect.unreachable(),
       epoch: () => 1
     },
     { timeoutMs: 1000, bytesInFlightMax: 1000 }
@@ -174,6 +175,7 @@ test('an endless loop that may have blocked the previous leader is interrupted, 
         return true
       },
       respond: () => {},
+      commit: () => expect.unreachable(),
       epoch: () => 1
     },
     { timeoutMs: 20, bytesInFlightMax: 1000 }
