@@ -5,6 +5,13 @@
 import type { Mutant } from './mutant.ts'
 
 const DELIVERIES = 'store/commands/queue/deliveries.ts'
+const ENDINGS = 'store/commands/queue/endings.ts'
+const VERDICTS = 'store/protocol/job-attempts.ts'
+const LINK = 'store/client/queue/shard-link.ts'
+const SLOTS = 'store/client/queue/slots.ts'
+const GATE = 'store/client/queue/process-gate.ts'
+const RUNNING = 'store/client/queue/running-job.ts'
+const HANDLER = 'store/client/queue/job-handler.ts'
 const SHARD = 'store/commands/queue/shard.ts'
 const COMMAND = 'store/commands/queue/queue.ts'
 const WORKER = 'store/client/queue/worker.ts'
@@ -19,6 +26,8 @@ const LEADER = 'store/replication/leader'
 const SIMULATED = 'test/sim/store/queues.test.ts'
 const RACES = 'test/sim/store/queue-races.test.ts'
 const QUEUES = 'test/unit/store/client/queue/queue.test.ts'
+const ATTEMPTS = 'test/unit/store/client/queue/attempts.test.ts'
+const PROCESSES = 'test/process/job-worker.test.ts'
 const LOOKAHEAD = 'test/unit/store/client/queue/lookahead.test.ts'
 const FENCES = 'test/unit/store/client/writes/fenced-writes.test.ts'
 const EPHEMERAL = 'test/unit/store/client/writes/ephemeral-keys.test.ts'
@@ -41,12 +50,12 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs(
     'Q1',
     'an outcome ends any delivery of its ID',
-    DELIVERIES,
+    ENDINGS,
     'job?.delivery !== `${worker}/${token}`',
     'job === undefined',
     SIMULATED
   ),
-  jobs('Q1', 'an expired lease completes its jobs', DELIVERIES, '() => LEASE_EXPIRED', '() => null', SIMULATED),
+  jobs('Q1', 'an expired lease completes its jobs', ENDINGS, 'return lost(job, held)', 'return null', SIMULATED),
   jobs(
     'Q2',
     'job.transaction does not check the claim',
@@ -63,20 +72,27 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     '',
     SIMULATED
   ),
-  jobs('Q3', 'a late round is applied', DELIVERIES, 'record.round >= round', 'false', RACES),
-  jobs('Q3', 'a job that is handed back loses an attempt', DELIVERIES, 'job.attempt - 1', 'job.attempt', QUEUES),
-  jobs('Q3', 'a claim with an unknown outcome is forgotten', WORKER, '(limit > 0 && !error.definite)', 'false', RACES),
+  jobs('Q3', 'a late round is applied', DELIVERIES, '((record ?? lapsed)?.round ?? 0) >= round', 'false', RACES),
+  jobs('Q3', 'a job that is handed back loses an attempt', VERDICTS, 'job.attempt - 1', 'job.attempt', QUEUES),
+  jobs(
+    'Q3',
+    'a claim with an unknown outcome is forgotten',
+    LINK,
+    '(work.limit + work.ahead > 0 && !isDefinite)',
+    'false',
+    RACES
+  ),
   jobs('Q4', 'a shard uses the wall clock', SHARD, 'shardTime(head, leftMs)', 'Math.floor(store.wallNow())', RACES),
   jobs('Q4', 'a delay ends early', SHARD, 'this.after(delayMs)', 'this.after(delayMs >> 1)', SIMULATED),
   jobs(
     'Q5',
     'a lease counts from the response',
     WORKER,
-    'link.leftMs = leftMs',
-    'link.leftMs = startLease(clock, this.#leaseMs)',
+    '(round, sentAt, leftMs)',
+    '(round, sentAt, startLease(clock, this.#leaseMs))',
     RACES
   ),
-  jobs('Q5', 'a job starts after its lease', WORKER, 'if (job.isAborted)', 'if (false)', RACES),
+  jobs('Q5', 'a job starts after its lease', SLOTS, 'if (job.isAborted)', 'if (false)', RACES),
   jobs(
     'Q5',
     'a lease ends first at the shard',
@@ -98,27 +114,34 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   ),
   jobs('Q7', 'a worker reads before it has subscribed', WORKER, '&& this.#news.covers(link)', '', RACES),
   jobs('Q7', 'a worker does not read after a gap', NEWS, 'link.mustRead = true', '{}', RACES),
+  jobs('Q7', 'an older state replaces a newer one', LINK, 'version <= this.#version', 'false', RACES),
+  jobs('Q5', 'blocking handlers start without a renewal', GATE, 'now < this.#checkAt', 'true', PROCESSES),
+  jobs('Q8', 'a job that has not started is buried', VERDICTS, 'stage === STAGES.liable &&', '', RACES),
+  jobs('Q8', 'a loss counts as a failure', VERDICTS, "count(failing, 'lost')", "count(failing, 'failures')", ATTEMPTS),
+  jobs('Q8', 'a lost job loses its place', VERDICTS, "SHARED_DELAY_MS : 'place'", 'SHARED_DELAY_MS : 0', ATTEMPTS),
+  jobs('Q8', 'the notice of a start stays in the process', WORKER, 'this.#components.runner.flush()', '', PROCESSES),
+  jobs('Q8', 'a notice is never awaited', RUNNING, 'lost >= UNCONFIRMED_LOSSES_MAX', 'false', ATTEMPTS),
+  jobs('Q9', 'no suspect runs alone', VERDICTS, "? 'last' : 'alone'", "? 'last' : 'last'", QUEUES),
+  jobs('Q9', 'a suspect starts beside running jobs', GATE, 'this.#running.size > 0', 'false', RACES),
+  jobs('Q9', 'each worker has its own gate', GATE, '!gates.has(key)', 'true', ATTEMPTS),
   jobs(
-    'Q7',
-    'an older state replaces a newer one',
-    'store/client/queue/shard-link.ts',
-    'version <= this.#version',
-    'false',
-    RACES
+    'Q9',
+    'a job starts beside a liable one',
+    GATE,
+    'if (this.#solo === undefined) return now',
+    'return now',
+    ATTEMPTS
   ),
-  jobs('alone', 'no last attempt runs alone', DELIVERIES, 'job.error?.code === WORKER_LOST', 'false', QUEUES),
-  jobs('alone', 'a worker holds other jobs beside a last attempt', WORKER, 'if (job.isAlone)', 'if (false)', QUEUES),
-  jobs(
-    'alone',
-    'a last attempt starts beside running jobs',
-    WORKER,
-    'this.#alone?.job !== job || this.#isClear()',
-    'true',
-    RACES
-  ),
+  jobs('Q9', 'a late message takes a stage back', DELIVERIES, 'known > stage', 'false', RACES),
+  jobs('Q10', 'the losses of live workers add up', VERDICTS, 'history.lost - 1', 'history.lost', ATTEMPTS),
+  jobs('Q10', 'a buried delivery does not continue', ENDINGS, 'lapse?.[0] === `${worker}/${token}`', 'false', ATTEMPTS),
+  jobs('Q10', 'a lease never grows', RUNNING, 'overruns - OVERRUNS_TOLERATED', '0', ATTEMPTS),
+  jobs('Q11', 'an outage costs an attempt', HANDLER, 'isOutage(error)', 'false', SIMULATED),
+  jobs('Q11', 'a worker does not back off', SLOTS, "outcome[2] === 'refused'", 'false', ATTEMPTS),
+  jobs('Q11', 'a handler that swallows JOB_LOST completes its job', RUNNING, ': this.#loss', ': undefined', ATTEMPTS),
 
-  jobs('ahead', 'a last attempt is claimed ahead', DELIVERIES, 'index >= limit && hasLast', 'false', LOOKAHEAD),
-  jobs('ahead', 'jobs wait behind a slow handler', WORKER, 'now >= this.#stalledAt', 'now < 0', LOOKAHEAD),
+  jobs('ahead', 'a last attempt is claimed ahead', DELIVERIES, 'index >= limit && isDelicate', 'false', LOOKAHEAD),
+  jobs('ahead', 'jobs wait behind a slow handler', SLOTS, 'now >= this.#stalledAt', 'now < 0', LOOKAHEAD),
 
   fence('F1', 'a commit has no checks', GUARDED, '?? given), ...checks]', '?? given)]', FENCES),
   fence('F1', "a write adopts the next holder's version", LOCK_FENCE, '&& record.holder === holder', '', RACES),

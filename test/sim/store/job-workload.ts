@@ -9,21 +9,25 @@ import type { Job } from '../../../store/client/queue/types.ts'
 import type { Client } from '../../../store/client/client.ts'
 import type { StoreError } from '../../../store/errors.ts'
 import type { EntryChange } from '../../../store/log/entries.ts'
+import type { JobRecord } from '../../../store/protocol/queue-records.ts'
 import { decodeUserValue } from '../../../store/protocol/user-values.ts'
 import type { Actor, Fail } from './actor.ts'
+import { AttemptOracle, OWN_ERROR, type TrackedWorker } from './attempt-oracle.ts'
 import type { StoreCluster } from './cluster.ts'
 import type { State } from './true-state.ts'
 
 const QUEUE = 'jobs'
 /** A `flaky` job fails its first attempt, and a `poison` job fails all. */
 const KINDS = ['plain', 'plain', 'transaction', 'transaction', 'transaction', 'flaky', 'poison'] as const
+/** The share of jobs that kill their process. */
+const KILLERS = 0.02
 const SHARED_IDS = ['{a}1', '{a}2', 'b', 'c']
-/** The records that an empty shard keeps, and the name of the queue. */
-const LASTING_RECORD = /\0(?:h\/[az]|h\/c\/\d+|h\/n\/due)?$/
+/** The records that an empty shard keeps, those that expire after a day, and the name of the queue. */
+const LASTING_RECORD = /\0(?:h\/[az]|h\/c\/\d+|h\/n\/due|lapsed\/\w+)?$/
 
 interface TrackedJob {
   readonly number: number
-  readonly kind: (typeof KINDS)[number]
+  readonly kind: (typeof KINDS)[number] | 'killer'
   readonly options: { id: string | undefined; delayMs: number; attempts: number; backoffMs: number }
   readonly calledAtMs: number
   state: 'new' | 'refused' | 'stored' | 'gone'
@@ -44,10 +48,15 @@ export class JobWorkload {
   readonly #goneAtMs = new Map<string, number>()
   /** By ID, the number of calls of `cancel` or `delete` that may still take effect. */
   readonly #removals = new Map<string, number>()
-  readonly #stops = new Map<Actor, AbortController>()
+  readonly #stops = new Map<TrackedWorker, AbortController>()
+  readonly #oracle: AttemptOracle
+  readonly #onKill: () => void
   readonly counts = { completed: 0, effects: 0, redelivered: 0 }
 
-  constructor(cluster: StoreCluster, fail: Fail) {
+  /** @param onKill called when a job has killed its process */
+  constructor(cluster: StoreCluster, fail: Fail, onKill: () => void) {
+    this.#oracle = new AttemptOracle(fail)
+    this.#onKill = onKill
     this.#cluster = cluster
     this.#random = cluster.simulation.random.fork('jobs')
     this.#fail = fail
@@ -55,23 +64,25 @@ export class JobWorkload {
 
   start(actor: Actor): void {
     actor.repeat(700, () => (this.#random.chance(0.15) ? this.#cancel(actor) : this.#add(actor)))
-    actor.start(async () => {
+    const keepWorking = async (): Promise<void> => {
       while (!actor.isClosing) await this.#work(actor)
-    })
+    }
+    actor.start(() => Promise.all(Array.from({ length: 1 + this.#random.below(2) }, keepWorking)))
   }
 
   /** Stops a worker gracefully. A new one starts when it has ended. */
   stopWorker(actor: Actor): void {
-    this.#stops.get(actor)?.abort()
+    const [, stop] = [...this.#stops].find(([worker]) => worker.actor === actor) ?? []
+    stop?.abort()
   }
 
   // Producers
 
   #newJob(id: string | undefined): TrackedJob {
     const random = this.#random
-    const kind = random.pick(KINDS)
+    const kind = random.chance(KILLERS) ? 'killer' : random.pick(KINDS)
     const delayMs = random.chance(0.3) ? 1 + random.below(5000) : 0
-    const attempts = kind === 'poison' || random.chance(0.2) ? 2 : 20
+    const attempts = random.pick(kind === 'poison' ? [2] : [1, 2, 2, 5, 5])
     const job: TrackedJob = {
       number: this.#jobs.length,
       kind,
@@ -120,7 +131,8 @@ export class JobWorkload {
 
   async #work(actor: Actor): Promise<void> {
     const stop = new AbortController()
-    this.#stops.set(actor, stop)
+    const worker: TrackedWorker = { actor, hasEnded: false }
+    this.#stops.set(worker, stop)
     const options = {
       concurrency: this.#random.pick([1, 3, 8]),
       leaseMs: this.#random.pick([1000, 3000]),
@@ -128,26 +140,41 @@ export class JobWorkload {
       onError: () => {}
     }
     try {
-      await actor.db.queue<number>(QUEUE).work(job => this.#handle(actor, job), options)
+      await actor.db.queue<number>(QUEUE).work(job => this.#handle(worker, job), options)
     } catch (error) {
       if (!actor.isClosing || (error as StoreError).code !== 'STORE_CLOSED') throw error
     }
+    worker.hasEnded = true
+    this.#stops.delete(worker)
   }
 
-  async #handle(actor: Actor, delivery: Job<number>): Promise<void> {
+  async #handle(worker: TrackedWorker, delivery: Job<number>): Promise<void> {
+    const { actor } = worker
     const job = this.#jobs[delivery.value]!
     this.#checkStart(job, delivery)
+    this.#oracle.started(job.number, worker)
     job.handlers.set(delivery, actor)
     try {
       await actor.sleep(0, this.#random.chance(0.15) ? 4000 : 200)
+      if (job.kind === 'killer') await this.#kill(actor, job)
       // Other handlers ignore their signal, as one does that is paused just after a look at it.
       if (this.#random.chance(0.3)) delivery.signal.throwIfAborted()
-      if (job.kind === 'poison' || (job.kind === 'flaky' && delivery.attempt === 1)) throw new Error('failed')
+      if (job.kind === 'poison' || (job.kind === 'flaky' && delivery.attempt === 1)) throw new Error(OWN_ERROR)
       if (job.kind === 'transaction') await this.#commitEffect(actor, job, delivery)
       else job.hasReturned = true
+    } catch (error) {
+      this.#oracle.threw(job.number, error)
+      throw error
     } finally {
       job.handlers.delete(delivery)
     }
+  }
+
+  #kill(actor: Actor, { number }: TrackedJob): Promise<never> {
+    for (const worker of this.#stops.keys()) if (worker.actor === actor) worker.killedBy = number
+    actor.host.crash()
+    this.#onKill()
+    return new Promise(() => {})
   }
 
   async #commitEffect(actor: Actor, { number }: TrackedJob, delivery: Job<number>): Promise<void> {
@@ -171,7 +198,8 @@ export class JobWorkload {
     for (const [other, { host }] of job.handlers)
       if (host.running && !other.signal.aborted)
         this.#fail(`Q5: job ${number} started while attempt ${other.attempt} was running at ${host.name}`)
-    if (attempt <= job.attempt || attempt > options.attempts)
+    // A run that costs no attempt repeats its number. The oracle counts those that do.
+    if (attempt < job.attempt || attempt > options.attempts)
       this.#fail(`Q3: job ${number} started attempt ${attempt} of ${options.attempts} after attempt ${job.attempt}`)
     if (job.handlers.size > 0) this.counts.redelivered++
     job.attempt = attempt
@@ -195,6 +223,12 @@ export class JobWorkload {
       if (job.state !== 'new') this.#fail(`job ${job.number} was stored although it was ${job.state}`)
       job.state = 'stored'
       this.#stored.set(id, job)
+    }
+    for (const { change, key } of named) {
+      const escaped = key.split('\0job/')[1]
+      if (escaped === undefined || change.kind === 'del') continue
+      const record = JSON.parse(Buffer.from(change.value).toString()) as JobRecord
+      this.#oracle.stored(this.#stored.get(decodeURIComponent(escaped))!.number, record)
     }
     if (completed?.state === 'stored') this.#fail(`Q2: job ${completed.number} has outlived the commit of its effect`)
   }
@@ -227,7 +261,8 @@ export class JobWorkload {
         this.#fail(`the counts are ${counts}, but only ${dead} dead letters are left`)
     }
     await expectCounts(this.#stored.size)
-    for await (const { id, value, attempt } of queue.jobs('dead')) {
+    for await (const { id, value, attempt, error } of queue.jobs('dead')) {
+      this.#oracle.remains(value, error?.code)
       if (attempt !== this.#jobs[value]!.options.attempts) this.#fail(`job ${value} is dead after attempt ${attempt}`)
       this.#removals.set(id, 1)
       await queue.delete(id)

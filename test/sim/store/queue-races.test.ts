@@ -9,9 +9,11 @@ import { INTERNALS } from '../../../store/client/internals.ts'
 import { ShardLink } from '../../../store/client/queue/shard-link.ts'
 import {
   QUEUE_COMMAND,
+  type QueueInput,
   type QueueResult,
   shardOfJob,
   shardPrefix,
+  STAGES,
   type WorkRound
 } from '../../../store/protocol/queue-records.ts'
 import type { SimulatedHost } from '../../../store/testing/world/host.ts'
@@ -102,6 +104,36 @@ describe('queues', () => {
     host.resume()
     await simulation.runFor(5000)
     expect(starts).toEqual(['v/2'])
+  })
+
+  test('Q8: a claim whose response is lost does not use up the only attempt', async () => {
+    const { simulation, db, other, host, starts, has, until, work } = await staged()
+    await simulation.settle(db.queue('jobs').add('v', { attempts: 1 }))
+    void work(other)
+    await until(() => has('"state":"running"'))
+    host.crash()
+    expect(starts).toEqual([])
+    void work(db)
+    await until(() => starts.length === 1)
+    expect(starts).toEqual(['v/1'])
+  })
+
+  test('Q9: rounds and notices of a start may overtake each other', async () => {
+    const { simulation, db } = await staged()
+    const send = (input: QueueInput) =>
+      simulation.settle(
+        runCommand(db[INTERNALS]().runner, QUEUE_COMMAND, input, { tag: shardPrefix('jobs', shardOfJob('t')) })
+      )
+    const work = { worker: 'w', leaseMs: 1000, limit: 2, ahead: 0, finished: [] }
+    const ids = ['{t}0', '{t}1']
+    for (const id of ids) await simulation.settle(db.queue('jobs').add('v', { id, attempts: 1 }))
+    await send({ work: { ...work, round: 1, held: [], stages: [] } })
+    await send({ start: { worker: 'w', token: '1-0' } })
+    await send({ work: { ...work, round: 2, held: ['1-0', '1-1'], stages: [STAGES.claimed, STAGES.shared] } })
+    await send({ start: { worker: 'w', token: '1-1' } })
+    await simulation.runFor(2000)
+    const jobs = await simulation.settle(Promise.all(ids.map(id => db.queue('jobs').get(id))))
+    expect(jobs).toMatchObject([{ state: 'dead' }, { state: 'delayed' }])
   })
 
   test('the last attempt after a crash waits for the running jobs of its worker', async () => {

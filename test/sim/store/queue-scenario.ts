@@ -2,6 +2,7 @@
  * One random run of queues, fenced writes and ephemeral keys, from one seed. Every application process (actor.ts) is a
  * producer, a worker, a candidate for a lock and an owner of ephemeral keys. The nodes suffer the faults of the store's
  * scenario (faults.ts). The processes are killed, closed, paused, suspended and cut off, and their wall clocks are set.
+ * Some jobs kill their process.
  *
  * The three workloads judge every commit against the true state. Once the faults have healed, the workers that have
  * lived through them must finish all jobs, and no record of a job, a session or a transaction may be left.
@@ -33,6 +34,7 @@ export interface QueueScenarioResult {
 const ACTORS = 3
 /** Long enough for a session to expire. */
 const LONG_FAULT_MS = 14_000
+const DISK_BYTES = 2 ** 30
 const CATCH_UP_MS = 120_000
 
 class QueueScenario {
@@ -44,6 +46,9 @@ class QueueScenario {
   readonly #presence: PresenceWorkload
   readonly #actors: Actor[] = []
   #error: Error | undefined
+  #isQuiet = false
+  /** Until then, the disk of the first node is nearly full. */
+  #fullUntilMs = 0
 
   constructor(seed: number, durability: Durability) {
     const cluster = (this.#cluster = new StoreCluster({
@@ -53,6 +58,13 @@ class QueueScenario {
       durability,
       driftPercent: 4,
       segmentFiles: seed % 7 < 5,
+      gauge: index => ({
+        capacity: () => {
+          const isFull = index === 0 && this.#cluster.simulation.nowMs < this.#fullUntilMs
+          return Promise.resolve({ totalBytes: DISK_BYTES, freeBytes: isFull ? DISK_BYTES / 100 : DISK_BYTES })
+        },
+        usedBytes: () => Promise.resolve(0)
+      }),
       // Small limits, so that ephemeral keys and the clocks of shards travel in snapshots and deltas.
       replication: {
         logEntriesMax: seed % 2 === 0 ? 50 : 400,
@@ -64,7 +76,7 @@ class QueueScenario {
     }))
     this.#faults = new StoreFaults(cluster)
     this.#truth = new TrueState(cluster)
-    this.#jobs = new JobWorkload(cluster, this.#fail)
+    this.#jobs = new JobWorkload(cluster, this.#fail, () => this.#startActor())
     this.#fences = new FenceWorkload(cluster, this.#fail)
     this.#presence = new PresenceWorkload(cluster, this.#fail, () => this.#state)
     this.#truth.onCommit = changes => {
@@ -104,8 +116,14 @@ class QueueScenario {
       if (choice < 4) this.#disturbActor()
       else if (choice === 4 && victims.down.length > 0) victims.restart(random.pick(victims.down))
       else this.#faults.disturb()
+      if (random.chance(0.03)) {
+        victims.count('nearly full disk')
+        this.#fullUntilMs = simulation.nowMs + random.between(1000, 8000)
+      }
     }
     this.#faults.heal()
+    this.#fullUntilMs = 0
+    this.#isQuiet = true
     for (const actor of this.#actors) actor.isQuiet = true
     await simulation.run({ untilMs: simulation.nowMs + 120_000, until: () => victims.busy.size === 0, everyMs: 100 })
     await cluster.rest()
@@ -124,6 +142,7 @@ class QueueScenario {
 
   #startActor(): void {
     const actor = new Actor(this.#cluster, this.#fail)
+    actor.isQuiet = this.#isQuiet
     this.#actors.push(actor)
     actor.start(async () => {
       // Under faults, no seed may respond in time.

@@ -68,3 +68,13 @@ test('a worker does not hoard jobs that take longer than it expected', () =>
     await until(() => done.slow + done.wide === 70)
     expect(done.slow).toBeLessThan(15)
   }))
+
+test('a last attempt is claimed only for a free slot', () =>
+  inWorld(async ({ world, db, work, until }) => {
+    const queue = db.queue<number>('jobs')
+    await Promise.all(range(40).map(number => queue.add(number, { id: `{t}${number}`, attempts: number > 10 ? 1 : 5 })))
+    let latest = 0
+    work<number>(({ value }) => ((latest = value) === 10 ? never() : world.sleep(5)))
+    await until(() => latest === 10)
+    expect(await queue.counts()).toMatchObject({ waiting: 29 })
+  }))

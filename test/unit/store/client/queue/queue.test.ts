@@ -1,16 +1,10 @@
 import { describe, expect, test } from 'vitest'
 import { partitionOf } from '../../../../../ring/index.ts'
-import type { Job, JobInfo, JobState, Queue } from '../../../../../store/index.ts'
-import { inWorld, never, range } from './world.ts'
+import type { Job } from '../../../../../store/index.ts'
+import { inWorld, list, never, range } from './world.ts'
 
 const NONE = { waiting: 0, delayed: 0, running: 0, dead: 0, oldestAgeMs: 0 }
 const code = (expected: string) => ({ code: expected, definite: true })
-
-async function list(queue: Queue, state: JobState): Promise<JobInfo[]> {
-  const jobs: JobInfo[] = []
-  for await (const job of queue.jobs(state)) jobs.push(job)
-  return jobs
-}
 
 describe('delivery', () => {
   test('each job runs once, within the concurrency, and leaves nothing behind', () =>

@@ -1,7 +1,7 @@
 /** A small simulated cluster for the tests of queues, fenced writes and ephemeral keys. */
 import { silentLog } from '../../../../../membership/environment/index.ts'
 import { partitionOf } from '../../../../../ring/index.ts'
-import type { Client, Commands, Job, WorkOptions } from '../../../../../store/index.ts'
+import type { Client, Commands, Job, JobInfo, JobState, Queue, WorkOptions } from '../../../../../store/index.ts'
 import { createTestWorld, type TestWorld } from '../../../../../store/testing/index.ts'
 
 export interface Scene {
@@ -24,6 +24,12 @@ export interface Scene {
 export const range = (count: number): number[] => Array.from({ length: count }, (_, index) => index)
 
 export const never = (): Promise<never> => new Promise(() => {})
+
+export async function list(queue: Queue, state: JobState): Promise<JobInfo[]> {
+  const jobs: JobInfo[] = []
+  for await (const job of queue.jobs(state)) jobs.push(job)
+  return jobs
+}
 
 /** Workers use the queue `jobs`. */
 export async function inWorld(

@@ -1,0 +1,27 @@
+/** Works on the queues `a` and `b`, each through its own client, and prints the ID of each job that it starts. */
+import { writeSync } from 'node:fs'
+import { setTimeout as delay } from 'node:timers/promises'
+import { connect } from '../../store/client/index.ts'
+
+export interface Task {
+  readonly kills?: true
+  readonly waitMs?: number
+  readonly blockMs?: number
+}
+
+const [address, leaseMs] = process.argv.slice(2)
+const clients = { a: await connect([address!]), b: await connect([address!]) }
+await Promise.all(
+  Object.entries(clients).map(([name, db]) =>
+    db.queue<Task>(name).work(
+      async ({ id, value: { kills, waitMs, blockMs } }) => {
+        writeSync(1, `${id}\n`)
+        if (waitMs !== undefined) await delay(waitMs)
+        if (kills) process.kill(process.pid, 'SIGKILL')
+        await Promise.resolve()
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, blockMs ?? 0)
+      },
+      { concurrency: 16, leaseMs: Number(leaseMs) }
+    )
+  )
+)

@@ -1,0 +1,49 @@
+import { expect, test } from 'vitest'
+import { SeededRandom } from '../../../../../membership/environment/index.ts'
+import {
+  describeFailure,
+  isOutage,
+  messageChain,
+  RetryLaterError
+} from '../../../../../store/client/queue/job-errors.ts'
+import { seedsToRun } from '../../../../effort.ts'
+
+test('a failure keeps its causes, the members of an aggregate, and numeric codes', () => {
+  const refused = [Object.assign(new Error('v6'), { code: 14 }), { status: 503 }]
+  const failure = describeFailure(new TypeError('fetch failed', { cause: new AggregateError(refused) }))
+  expect(failure.cause?.errors?.[0]).toEqual({ name: 'Error', message: 'v6', code: '14' })
+  expect(messageChain(failure)).toBe('fetch failed: AggregateError: v6; { status: 503 }')
+})
+
+test('any graph of causes is cut to its limits', () => {
+  for (const seed of seedsToRun(200)) {
+    const random = new SeededRandom(seed)
+    const errors = Array.from(
+      { length: 1 + random.below(30) },
+      () => new Error(random.pick(['x', '\0', '€']).repeat(random.pick([1, 400, 9000])))
+    )
+    for (const error of errors)
+      Object.assign(error, { cause: random.pick(errors), errors: errors.filter(() => random.chance(0.2)) })
+    const { cause, errors: members } = describeFailure(errors[0])
+    const kept = JSON.stringify([cause, members])
+    expect(kept.split('"name"').length - 1).toBeLessThanOrEqual(8)
+    // The names of the links between the errors come on top of the limit.
+    expect(Buffer.byteLength(kept)).toBeLessThanOrEqual(4096 + 8 * ',"errors":[]'.length)
+    expect(isOutage(errors[0])).toBe(false)
+  }
+})
+
+test('a value whose properties cannot be read is still described', () => {
+  const { proxy, revoke } = Proxy.revocable({}, {})
+  revoke()
+  expect(describeFailure(new Error('outer', { cause: proxy }))).toMatchObject({
+    message: 'outer',
+    cause: { name: 'Error' }
+  })
+})
+
+test.each([-1, NaN, Infinity, '5', undefined])('a retry after %s is refused', delayMs => {
+  expect(() => new RetryLaterError(delayMs as number)).toThrow(
+    expect.objectContaining({ code: 'STORE_INVALID_OPTIONS' })
+  )
+})
