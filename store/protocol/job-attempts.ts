@@ -20,6 +20,8 @@ import {
 /** After this many lost deliveries, the notice of a start may be what each crash loses, as it is with an embedded node. */
 export const UNCONFIRMED_LOSSES_MAX = 2
 
+/** A deadline that may be the handler's own fault is free only this often. */
+const LATE_MAX = 8
 const REFUSED_DELAY_MS = Object.freeze({ first: 1000, max: 16_000 })
 /** Lets the jobs that shared a process with a long handler run alone before it is back. */
 const SHARED_DELAY_MS = 10_000
@@ -73,11 +75,15 @@ export const handedBack = (running: JobRecord): Verdict => ({ job: unnumbered(ru
 
 /** The handler has thrown. */
 export function failed(running: JobRecord, error: JobError, manner: Outcome[2]): Verdict {
-  if (typeof manner === 'number') return { job: unnumbered(running), next: manner }
+  if (typeof manner === 'number') {
+    // A job can be postponed without end, and would otherwise collect the crashes of all that time.
+    const { history } = running
+    return { job: { ...unnumbered(running), ...(history && { history: { ...history, lost: 0 } }) }, next: manner }
+  }
   const job = { ...running, error }
   const { failures, refusals } = historyOf(job)
   if (manner === 'interrupted') return { job: numbered(count(job, 'overruns')), next: 'place' }
-  if (manner === 'refused')
+  if (manner === 'refused' || (manner === 'late' && refusals < LATE_MAX))
     return {
       job: unnumbered(count(job, 'refusals')),
       next: backoff(refusals, REFUSED_DELAY_MS.first, REFUSED_DELAY_MS.max)

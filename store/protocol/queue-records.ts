@@ -260,12 +260,13 @@ export interface NewJob extends JobSettings {
 
 /**
  * How a handler ended. An error of null completes the job. From level 3, `manner` marks an error that is no ordinary
- * failure: the handler gave up, lost its lease, met an outage of the store, or asked for a retry after a delay.
+ * failure: the handler gave up, lost its lease, met an outage of the store, missed a deadline for an unknown reason, or
+ * asked for a retry after a delay.
  */
 export type Outcome = readonly [
   token: string,
   error: JobError | null,
-  manner?: 'final' | 'interrupted' | 'refused' | number
+  manner?: 'final' | 'interrupted' | 'refused' | 'late' | number
 ]
 
 /**
@@ -288,6 +289,15 @@ export interface WorkRound {
   readonly ahead: number
 }
 
+/** Unlike a round, it can be sent at any time, and the worker does not rely on its arrival. Level 3. */
+export interface Notice {
+  readonly worker: string
+  /** The token of a delivery that becomes `liable`. */
+  readonly liable?: string
+  /** Renews the lease. */
+  readonly leaseMs?: number
+}
+
 /** The tag of the command is the prefix of the shard. Every command also promotes the delayed jobs that are due. */
 export interface QueueInput {
   /** The IDs of jobs to take from the inbox. */
@@ -295,8 +305,7 @@ export interface QueueInput {
   readonly add?: readonly NewJob[]
   readonly change?: { readonly act: 'cancel' | 'retry' | 'delete'; readonly id: string }
   readonly work?: WorkRound
-  /** Makes a delivery `liable`. Unlike a round, it can be sent at any time. Level 3. */
-  readonly start?: { readonly worker: string; readonly token: string }
+  readonly notice?: Notice
 }
 
 /** A delivery is `alone` if it is the last attempt only on the suspicion that the job has killed its workers. */

@@ -20,7 +20,8 @@ export function isRenewal(request: ClientRequest): boolean {
   if (request.kind === 'transaction') return isHeartbeat(request.steps)
   if (request.kind !== 'run') return false
   if (request.command === LOCK_COMMAND) return decode<LockInput>(request.input)?.act === 'renew'
-  return request.command === QUEUE_COMMAND && decode<QueueInput>(request.input)?.work !== undefined
+  const input = request.command === QUEUE_COMMAND ? decode<QueueInput>(request.input) : null
+  return (input?.work ?? input?.notice) !== undefined
 }
 
 /** A heartbeat checks the state of a session, and rewrites its empty lease. */

@@ -60,20 +60,19 @@ test('a crash buries its own job, but none that has not started and none of anot
   expect(await b.get('healthy')).toBeUndefined()
 }, 180_000)
 
-test('the notice of a last attempt outlives a crash in the first statements of its handler', async () => {
-  await db.queue<Task>('a').add({ kills: true }, { id: 'poison', attempts: 1 })
-  expect(await supervise(5000)).toEqual(['poison'])
-}, 180_000)
-
-test('handlers that block the event loop do not outlast a lease together', async () => {
-  const ids = Array.from({ length: 10 }, (_, index) => `{t}${index}`)
-  await Promise.all(ids.map(id => db.queue<Task>('a').add({ blockMs: 1300 }, { id })))
-  const [stop, taken] = [new AbortController(), [] as string[]]
-  let working: Promise<void> | undefined
-  const runs = await supervise(10_000, () => {
-    working = db.queue('a').work(({ id }) => taken.push(id), { signal: stop.signal })
-  })
-  stop.abort()
-  await working
-  expect([...runs, ...taken].sort()).toEqual(ids)
-}, 180_000)
+test.each([{}, { waitMs: 200 }])(
+  'handlers that block the event loop do not outlast a lease together: %o',
+  async task => {
+    const ids = Array.from({ length: 10 }, (_, index) => `{t}${index}`)
+    await Promise.all(ids.map(id => db.queue<Task>('a').add({ ...task, blockMs: 1300 }, { id })))
+    const [stop, taken] = [new AbortController(), [] as string[]]
+    let working: Promise<void> | undefined
+    const runs = await supervise(10_000, () => {
+      working = db.queue('a').work(({ id }) => taken.push(id), { signal: stop.signal })
+    })
+    stop.abort()
+    await working
+    expect([runs, taken]).toEqual([ids, []])
+  },
+  180_000
+)

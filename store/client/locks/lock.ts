@@ -8,6 +8,7 @@ import { delay } from '../../../membership/environment/index.ts'
 import { whenAborted } from '../../../membership/base/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
+import { blamed } from '../calls/deadline-blame.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import { decodeLock, isHeld, LOCK_TTL_MS_MAX, type LockRefusal, type TakeInput } from '../../protocol/lock-records.ts'
 import {
@@ -244,12 +245,10 @@ class LockCall {
     if (failure !== undefined) throw failure
     const { description, waitMs, isHeldHere } = this.#request
     const fact = `holds the ${description}${waitMs === 0 ? '' : `, and did not release it within ${waitMs} ms`}`
-    throw new StoreError(
-      'STORE_DEADLINE_EXCEEDED',
-      isHeldHere()
-        ? `this client already ${fact}. Locks are not reentrant: pass the lock on instead of acquiring it again`
-        : `${this.#refusal.value === '' ? 'another client' : this.#refusal.value} ${fact}`
-    )
+    const message = isHeldHere()
+      ? `this client already ${fact}. Locks are not reentrant: pass the lock on instead of acquiring it again`
+      : `${this.#refusal.value === '' ? 'another client' : this.#refusal.value} ${fact}`
+    throw blamed('caller', new StoreError('STORE_DEADLINE_EXCEEDED', message))
   }
 
   #giveUp(): void {

@@ -8,7 +8,7 @@ import { inspect } from 'node:util'
 import { StoreError, type StoreErrorCode } from '../../errors.ts'
 import { describeThrown } from '../../protocol/command-outcome.ts'
 import type { JobError } from '../../protocol/queue-records.ts'
-import { SLOW_FUNCTION } from '../transactions/retry-loop.ts'
+import { type Blame, blameOf } from '../calls/deadline-blame.ts'
 import { checkDelayMs } from './job-options.ts'
 
 /**
@@ -42,7 +42,6 @@ export class RetryLaterError extends Error {
 
 /** The same call can succeed once the cluster has recovered. */
 const OUTAGE_CODES: readonly StoreErrorCode[] = Object.freeze([
-  'STORE_DEADLINE_EXCEEDED',
   'STORE_OVERLOADED',
   'STORE_DISK_FULL',
   'STORE_RESTORING',
@@ -55,16 +54,31 @@ const OUTAGE_CODES: readonly StoreErrorCode[] = Object.freeze([
   'NOT_READY'
 ])
 
+/** What libraries throw when a signal is aborted, if they drop its reason. */
+const ABORT_NAMES: readonly unknown[] = Object.freeze(['AbortError', 'CanceledError'])
+
 /** Limits on the errors that a job keeps besides the one that was thrown. */
 const CAUSES = Object.freeze({ countMax: 8, messageLengthMax: 500, bytesMax: 4096 })
 
-/** True if the store has failed a call for a reason of its own. The handler may have wrapped that error. */
-export function isOutage(thrown: unknown, depth = 0): boolean {
-  if (thrown instanceof StoreError) return OUTAGE_CODES.includes(thrown.code) && thrown.message !== SLOW_FUNCTION
-  if (depth >= CAUSES.countMax) return false
-  const { cause, errors } = partsOf(thrown)
-  if (cause != null) return isOutage(cause, depth + 1)
-  return errors.length > 0 && errors.every(error => isOutage(error, CAUSES.countMax))
+/**
+ * Tells whose fault an error is. The handler may have wrapped an error of the store.
+ * @param interruption the error by which the handler learned that it had lost its lease
+ */
+export function faultOf(thrown: unknown, interruption?: StoreError, depth = 0): Blame | 'lease' {
+  const { name, cause, errors } = partsOf(thrown)
+  if (interruption !== undefined && (thrown === interruption || ABORT_NAMES.includes(name))) return 'lease'
+  if (thrown instanceof StoreError && thrown.code !== 'STORE_ABORTED') {
+    if (thrown.code === 'STORE_DEADLINE_EXCEEDED') return blameOf(thrown)
+    return OUTAGE_CODES.includes(thrown.code)
+      ? 'cluster'
+      : thrown.code === 'JOB_LOST' && interruption
+        ? 'lease'
+        : 'caller'
+  }
+  if (depth >= CAUSES.countMax) return 'caller'
+  if (cause != null) return faultOf(cause, interruption, depth + 1)
+  const faults = errors.map(error => faultOf(error, interruption, CAUSES.countMax))
+  return faults.length === 0 || faults.includes('caller') ? 'caller' : faults[0]!
 }
 
 /** Describes an error and its causes, nearest first, within the limits. Never throws. */
@@ -107,10 +121,14 @@ function describeOne(thrown: unknown): JobError {
   return describeThrown(thrown)
 }
 
-function partsOf(thrown: unknown): { readonly cause: unknown; readonly errors: readonly unknown[] } {
+function partsOf(thrown: unknown): {
+  readonly name?: unknown
+  readonly cause: unknown
+  readonly errors: readonly unknown[]
+} {
   try {
-    const { cause, errors } = Object(thrown) as { readonly cause?: unknown; readonly errors?: unknown }
-    return { cause, errors: Array.isArray(errors) ? Array.from(errors.slice(0, CAUSES.countMax)) : [] }
+    const { name, cause, errors } = Object(thrown) as Readonly<Record<string, unknown>>
+    return { name, cause, errors: Array.isArray(errors) ? Array.from(errors.slice(0, CAUSES.countMax)) : [] }
   } catch (cause) {
     return { cause, errors: [] }
   }

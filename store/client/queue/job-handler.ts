@@ -2,7 +2,7 @@
 import { StoreError } from '../../errors.ts'
 import type { Outcome } from '../../protocol/queue-records.ts'
 import { decodeUserValue } from '../../protocol/user-values.ts'
-import { describeFailure, GiveUpError, isOutage, messageChain, RetryLaterError } from './job-errors.ts'
+import { describeFailure, faultOf, GiveUpError, messageChain, RetryLaterError } from './job-errors.ts'
 import type { RunningJob, Transact } from './running-job.ts'
 import type { Job, WorkOptions } from './types.ts'
 
@@ -51,8 +51,10 @@ export class JobHandler {
         this.warnOnce('level', `a ${error.name} is an ordinary failure below cluster level 3: run coterie upgrade`)
         return undefined
       }
-      if (job.interruption !== undefined && hasStages) return 'interrupted'
-      return isOutage(error) ? 'refused' : undefined
+      const fault = faultOf(error, job.interruption)
+      if (fault === 'cluster') return 'refused'
+      if (fault === 'caller' || !hasStages) return undefined
+      return fault === 'lease' ? 'interrupted' : 'late'
     } catch {
       // `instanceof` throws for a revoked proxy, which is an error of the handler like any other.
       return undefined

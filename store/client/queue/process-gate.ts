@@ -17,7 +17,7 @@ import type { RunningJob } from './running-job.ts'
 
 /** A suspect does not wait for a handler that has run for this many times its `aloneMs`. */
 const WAIT_FACTOR = 6
-/** The leases are looked at only once in this time, however many handlers start. */
+/** The leases are looked at only once in this time, however many handlers start or end. */
 const CHECK_MS = 2
 
 /** A worker, as the gate sees it. */
@@ -26,8 +26,17 @@ export interface GateMember {
   wake(): void
   /** True if it holds no job but this one, and has nothing to report. */
   isQuiet(except: RunningJob): boolean
+  hasDueJobs(now: number): boolean
+  /** Renews the leases whose rounds a blocked event loop has held up. */
+  renewMissed(now: number): void
   /** The time until which no handler should start, because a lease must be renewed first. */
   renewingUntil(now: number): number
+}
+
+interface Turn {
+  readonly job: RunningJob
+  readonly member: GateMember
+  readonly since: number
 }
 
 const gates = new WeakMap<object, ProcessGate>()
@@ -43,11 +52,14 @@ export class ProcessGate {
   readonly #members = new Set<GateMember>()
   /** The members that were told to wait. */
   readonly #waiting = new Set<GateMember>()
-  /** The handlers that are running, with the times of their starts. */
-  readonly #running = new Map<RunningJob, number>()
-  #suspect: RunningJob | undefined
-  #solo: { readonly job: RunningJob; readonly member: GateMember; readonly until: number } | undefined
-  #checkAt = -Infinity
+  /** The handlers that are running, oldest first. */
+  readonly #running = new Map<RunningJob, Turn>()
+  #suspect: Turn | undefined
+  #solo: (Turn & { readonly until: number }) | undefined
+  /** After a suspect has held up other workers, the next one lets them work until this time. */
+  #restUntil = -Infinity
+  #startCheckAt = -Infinity
+  #endCheckAt = -Infinity
 
   join(member: GateMember): void {
     this.#members.add(member)
@@ -60,18 +72,31 @@ export class ProcessGate {
     this.#wakeAll()
   }
 
-  /** Until this time, workers claim nothing, and hand back the jobs that the gate has not taken on. */
-  get closedUntil(): number {
-    return this.#suspect !== undefined ? Infinity : (this.#solo?.until ?? -Infinity)
+  /** Until this time, a worker claims nothing, and hands back the jobs that the gate has not taken on. */
+  closedUntil(member: GateMember, now: number): number {
+    const [suspect, soloUntil] = [this.#suspect, this.#solo?.until ?? -Infinity]
+    if (suspect?.member === member) return Infinity
+    if (suspect === undefined || now < suspect.since) return soloUntil
+    // While the suspect waits for long handlers, only their workers need to stop.
+    const { aloneMs } = suspect.job
+    for (const turn of this.#running.values()) {
+      if (now < turn.since + aloneMs) break
+      if (turn.member === member) return Infinity
+    }
+    return Math.max(soloUntil, this.#oldestStart + aloneMs)
+  }
+
+  get #oldestStart(): number {
+    return this.#running.values().next().value?.since ?? Infinity
   }
 
   hasTakenOn(job: RunningJob): boolean {
-    return this.#suspect === job || this.#solo?.job === job
+    return this.#suspect?.job === job || this.#solo?.job === job
   }
 
   /**
    * Returns the time from which a job may start. If that is in the future, the member is also woken when it may have
-   * changed. A job that becomes the solo job leaves this method as `liable`.
+   * changed. The gate must be open to the member, or have taken the job on. The solo job becomes `liable` here.
    */
   admit(member: GateMember, job: RunningJob, now: number): number {
     const at = Math.max(this.#turnAt(member, job, now), this.#renewingUntil(now))
@@ -81,16 +106,18 @@ export class ProcessGate {
 
   #turnAt(member: GateMember, job: RunningJob, now: number): number {
     if (this.#solo?.job === job) return now
-    if (this.#suspect !== job && now < this.closedUntil) return this.closedUntil
     if (job.kind !== 'alone') return this.#endSolo(now)
-    if (this.#suspect !== job) this.#wakeAll()
-    this.#suspect = job
+    const suspect = (this.#suspect ??= { job, member, since: Math.max(now, this.#restUntil) })
+    if (suspect.job !== job) return Infinity
+    if (now < suspect.since) return suspect.since
     if (this.#running.size > 0) {
-      const giveUpAt = [...this.#running.values()].at(-1)! + WAIT_FACTOR * job.aloneMs
+      const giveUpAt = Math.min(this.#oldestStart, suspect.since) + WAIT_FACTOR * job.aloneMs
       return now < giveUpAt ? giveUpAt : this.#endSolo(now)
     }
-    if (this.#solo !== undefined || ![...this.#members].every(each => each.isQuiet(job))) return Infinity
-    this.#solo = { job, member, until: Infinity }
+    const busy = [...this.#members].filter(each => !each.isQuiet(job))
+    for (const other of busy) if (other !== member) other.wake()
+    if (this.#solo !== undefined || busy.length > 0) return Infinity
+    this.#solo = { ...suspect, until: Infinity }
     this.#suspect = undefined
     job.stage = STAGES.liable
     return now
@@ -106,32 +133,42 @@ export class ProcessGate {
   }
 
   #renewingUntil(now: number): number {
-    if (now < this.#checkAt) return now
+    if (now < this.#startCheckAt) return now
     let until = now
     for (const member of this.#members) until = Math.max(until, member.renewingUntil(now))
-    if (until === now) this.#checkAt = now + CHECK_MS
+    if (until === now) this.#startCheckAt = now + CHECK_MS
     return until
   }
 
-  started(job: RunningJob, now: number): void {
-    this.#running.set(job, now)
+  started(member: GateMember, job: RunningJob, now: number): void {
+    this.#running.set(job, { job, member, since: now })
     if (!this.hasTakenOn(job)) return
     if (this.#solo?.job === job) this.#solo = { ...this.#solo, until: now + job.aloneMs }
     this.#suspect = undefined
     this.#wakeAll()
   }
 
-  /** The handler has returned, or the job was handed back. */
-  ended(job: RunningJob): void {
+  /** Handlers that are already running can block one after another, and the end of one is the only chance to renew. */
+  ended(job: RunningJob, now: number): void {
     this.#running.delete(job)
-    if (this.#suspect !== job) return this.changed()
+    this.changed(now)
+    if (now < this.#endCheckAt) return
+    this.#endCheckAt = now + CHECK_MS
+    for (const member of this.#members) member.renewMissed(now)
+  }
+
+  handedBack(job: RunningJob): void {
+    if (this.#suspect?.job !== job) return
     this.#suspect = undefined
     this.#wakeAll()
   }
 
   /** Call it when a request of a member has ended. */
-  changed(): void {
+  changed(now: number): void {
     if (this.#solo?.job.isCleared === true) {
+      const { job, member, since } = this.#solo
+      const wasInTheWay = [...this.#members].some(other => other !== member && other.hasDueJobs(now))
+      if (wasInTheWay) this.#restUntil = now + Math.min(now - since, job.aloneMs)
       this.#solo = undefined
       this.#wakeAll()
     }

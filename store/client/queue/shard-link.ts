@@ -17,6 +17,8 @@ export const NO_CLAIM: ClaimLimits = Object.freeze({ limit: 0, ahead: 0 })
 
 /** Handlers wait at most this long for an overdue renewal, because the shard may be unavailable. */
 const RENEWAL_WAIT_MS = 1000
+/** A round is due after a third of the lease, and a handler may block for half of it. */
+const MISSED_FRACTION = 0.4
 
 /** A round that is in flight, with the jobs that it reports. */
 export interface Round {
@@ -52,6 +54,8 @@ export class ShardLink {
   waiting = 0
   #renewAt = Infinity
   #leaseMs = 0
+  /** When the latest successful round or the latest notice of a renewal was sent. */
+  #sentAt = 0
   #overdueSince: number | undefined
   #dueAt = Infinity
   #inboxAt = Infinity
@@ -91,6 +95,14 @@ export class ShardLink {
     if (this.held.size + this.finished.size === 0 || this.leftMs() > this.#leaseMs / 2) return now
     this.#overdueSince ??= now
     return this.#overdueSince + RENEWAL_WAIT_MS
+  }
+
+  /** Returns the lease to renew by a notice, if the event loop has been blocked past the time for a round. */
+  takeMissedRenewal(now: number): number | undefined {
+    if (this.held.size + this.finished.size === 0 || now - this.#sentAt < MISSED_FRACTION * this.#leaseMs)
+      return undefined
+    this.#sentAt = now
+    return this.#leaseMs
   }
 
   finish(job: RunningJob, outcome: Outcome, now: number): void {
@@ -170,6 +182,7 @@ export class ShardLink {
     }
     this.leftMs = leftMs
     this.#leaseMs = work.leaseMs
+    this.#sentAt = sentAt
     this.#renewAt = sentAt + work.leaseMs / 3
     // A shard that is too slow to ever leave half a lease must not stop the handlers for good.
     if (leftMs() > work.leaseMs / 2) this.#overdueSince = undefined

@@ -23,6 +23,8 @@ interface SlotsComponents {
   readonly links: readonly ShardLink[]
   /** Runs the handler. Never rejects. */
   readonly run: (job: RunningJob, link: ShardLink) => Promise<Outcome>
+  /** Sends a renewal at once. */
+  readonly renew: (link: ShardLink, leaseMs: number) => void
   readonly wake: () => void
   /** Called when a lease has run out before its job could start. */
   readonly onExpired: () => void
@@ -60,8 +62,8 @@ export class Slots implements GateMember {
     return this.claiming + this.#unstarted.size + this.#running
   }
 
-  get #closedUntil(): number {
-    return Math.max(this.#pausedUntil, this.gate.closedUntil)
+  #closedUntil(now: number): number {
+    return Math.max(this.#pausedUntil, this.gate.closedUntil(this, now))
   }
 
   get #stalledAt(): number {
@@ -71,18 +73,19 @@ export class Slots implements GateMember {
 
   /** How many more jobs the worker wants. */
   wanted(now: number): ClaimLimits {
-    if (now < this.#closedUntil) return NO_CLAIM
+    if (now < this.#closedUntil(now)) return NO_CLAIM
     return { limit: Math.max(0, this.#concurrency - this.used), ahead: this.#lookahead.jobs(this.used, now) }
   }
 
   /** While there are more jobs to start, outcomes wait this long for the next claim. */
   reportDelayMs(now: number): number {
-    return this.#unstarted.size > 0 && now >= this.#closedUntil ? LOOKAHEAD_MS : 0
+    return this.#unstarted.size > 0 && now >= this.#closedUntil(now) ? LOOKAHEAD_MS : 0
   }
 
   /** When `step` is due, unless the worker is woken earlier. */
   wakeAt(now: number): number {
-    return Math.min(this.#admitAt, this.#stalledAt, this.#closedUntil > now ? this.#closedUntil : Infinity)
+    const opensAt = this.#closedUntil(now)
+    return Math.min(this.#admitAt, this.#stalledAt, opensAt > now ? opensAt : Infinity)
   }
 
   stopClaimingAhead(now: number): void {
@@ -103,7 +106,7 @@ export class Slots implements GateMember {
       this.#unstarted.set(job, link)
     }
     // These jobs must not overtake those that were given up meanwhile.
-    if (link.mustHandBack || now < this.#closedUntil) for (const job of claimed) this.handBack(job)
+    if (link.mustHandBack || now < this.#closedUntil(now)) for (const job of claimed) this.handBack(job)
   }
 
   handBack(job: RunningJob): void {
@@ -111,16 +114,18 @@ export class Slots implements GateMember {
     if (link === undefined) return
     this.#unstarted.delete(job)
     link.handBack(job)
-    this.gate.ended(job)
+    this.gate.handedBack(job)
     this.wake()
   }
 
   step(now: number): void {
+    // Asking the gate comes first, because a suspect closes it.
+    const next = this.#next(now)
     const isStalled = now >= this.#stalledAt
     if (isStalled) this.#lookahead.pause(now)
-    if (isStalled || now < this.#closedUntil)
+    if (isStalled || now < this.#closedUntil(now))
       for (const job of this.#unstarted.keys()) if (!this.gate.hasTakenOn(job)) this.handBack(job)
-    if (this.#next(now) === undefined) return
+    if (next === undefined) return
     // Each start has its own callback, so that a handler that blocks after an `await` does so before the next starts.
     const starts = Math.min(this.#unstarted.size, this.#concurrency - this.#running)
     for (; this.#scheduledStarts < starts; this.#scheduledStarts++) afterTurn(this.#components.clock, this.#startNext)
@@ -136,7 +141,7 @@ export class Slots implements GateMember {
       if (job.isAborted) {
         this.#components.onExpired()
         for (const other of link.held.values()) this.handBack(other)
-      } else if (now >= this.#closedUntil || this.gate.hasTakenOn(job)) {
+      } else if (now >= this.#closedUntil(now) || this.gate.hasTakenOn(job)) {
         const at = this.gate.admit(this, job, now)
         if (at > now) return void (this.#admitAt = at)
         if (!job.needsRound) return job
@@ -158,16 +163,16 @@ export class Slots implements GateMember {
     const { clock, run } = this.#components
     this.#unstarted.delete(job)
     this.#running++
-    this.gate.started(job, startedAt)
+    this.gate.started(this, job, startedAt)
     if (job.stage === STAGES.claimed) job.stage = job.kind === 'last' ? STAGES.liable : STAGES.started
     const outcome = await run(job, link)
     const now = clock.now()
     this.#running--
     this.#lookahead.record(now - startedAt)
-    if (outcome[2] === 'refused') this.#pause(now)
+    if (outcome[2] === 'refused' || outcome[2] === 'late') this.#pause(now)
     else this.#pauses = 0
     link.finish(job, outcome, now)
-    this.gate.ended(job)
+    this.gate.ended(job, now)
     this.wake()
   }
 
@@ -180,6 +185,17 @@ export class Slots implements GateMember {
 
   wake(): void {
     this.#components.wake()
+  }
+
+  hasDueJobs(now: number): boolean {
+    return this.#components.links.some(link => link.claimAt <= now)
+  }
+
+  renewMissed(now: number): void {
+    for (const link of this.#components.links) {
+      const leaseMs = link.takeMissedRenewal(now)
+      if (leaseMs !== undefined) this.#components.renew(link, leaseMs)
+    }
   }
 
   isQuiet(except: RunningJob): boolean {

@@ -16,6 +16,7 @@ import { ATTEMPTS_LEVEL } from '../../protocol/levels.ts'
 import { LOCK_TTL_MS_MAX } from '../../protocol/lock-records.ts'
 import {
   dueOf,
+  type Notice,
   type Outcome,
   QUEUE_COMMAND,
   QUEUE_LIMITS,
@@ -25,6 +26,7 @@ import {
   SHARDS,
   STAGES
 } from '../../protocol/queue-records.ts'
+import { RENEWAL } from '../calls/call.ts'
 import type { CommandEntry } from '../commands.ts'
 import { type CoordinationComponents, isTransient, RETRY_MS } from '../locks/coordination.ts'
 import { startLease } from '../locks/held-lock.ts'
@@ -112,6 +114,7 @@ export class Worker {
         random,
         links: this.#links,
         run: (job, link) => this.#run(job, link),
+        renew: (link, leaseMs) => this.#notify(link, { leaseMs }),
         wake: () => this.#schedule(),
         onExpired: () => this.#handler.warnOnce('lease', expired)
       },
@@ -279,7 +282,7 @@ export class Worker {
       if (!isTransient(error) && !this.#isCutOff) this.#cutOff(error)
     }
     link[flag] = false
-    this.#slots.gate.changed()
+    this.#slots.gate.changed(clock.now())
     this.#schedule()
   }
 
@@ -351,16 +354,19 @@ export class Worker {
 
   /** The notice of a last attempt leaves the process just before the handler starts, and is not awaited (rule Q8). */
   #run(job: RunningJob, link: ShardLink): Promise<Outcome> {
-    if (job.stage === STAGES.liable && job.confirmed !== STAGES.liable && this.#hasStages()) {
-      // The next round repeats the stage, and meets any lasting error itself.
-      this.#send(link, { start: { worker: this.#id, token: job.token } }).catch(() => this.#schedule())
-      this.#components.runner.flush()
-    }
+    if (job.stage === STAGES.liable && job.confirmed !== STAGES.liable) this.#notify(link, { liable: job.token })
     return this.#handler.run(job)
   }
 
+  #notify(link: ShardLink, notice: Omit<Notice, 'worker'>): void {
+    if (!this.#hasStages()) return
+    // The next round repeats what a notice says, and meets any lasting error itself.
+    this.#send(link, { notice: { worker: this.#id, ...notice } }).catch(() => this.#schedule())
+    this.#components.runner.flush()
+  }
+
   #send({ prefix }: ShardLink, input: QueueInput): Promise<CommandEntry<QueueResult>> {
-    return this.#components.run(QUEUE_COMMAND, input, { tag: prefix, deadlineMs: this.#deadlineMs })
+    return this.#components.run(QUEUE_COMMAND, input, { tag: prefix, deadlineMs: this.#deadlineMs, [RENEWAL]: true })
   }
 
   #reader({ prefix }: ShardLink): ShardReader {

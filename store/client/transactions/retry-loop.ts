@@ -17,6 +17,7 @@ import type { Clock } from '../../../membership/environment/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
 import type { TransactionStep } from '../../protocol/client-messages.ts'
+import { blamed } from '../calls/deadline-blame.ts'
 import type { Operation } from '../../protocol/client-messages.ts'
 import { AGE_RANKS, ageOf, splitTransaction } from '../../protocol/transaction-parts.ts'
 import type { EphemeralKeys } from '../writes/ephemeral-keys.ts'
@@ -60,9 +61,6 @@ export interface Companion {
 }
 
 const TRANSACTION_NAMES = Object.freeze([...CALL_NAMES, 'lock'])
-
-/** The message of the one missed deadline that is the application's fault, and not the cluster's. */
-export const SLOW_FUNCTION = "the transaction's function did not finish before the deadline"
 
 type Body<T> = (tx: TransactionHandle) => T | Promise<T>
 type Outcome<T> = { readonly value: T } | { readonly error: unknown }
@@ -143,6 +141,7 @@ export class RetryLoop<T> {
     return { deadlineMs: Math.max(1, Math.floor(this.#deadline - this.#components.clock.now())), signal: this.#signal }
   }
 
+  /** @param isWaiting true if the function is waiting for the cluster */
   #reasonToStop(isWaiting = false): StoreError | undefined {
     const { clock, closing } = this.#components
     if (closing.aborted) return new StoreError('STORE_CLOSED', 'the client was closed before the transaction committed')
@@ -151,10 +150,8 @@ export class RetryLoop<T> {
         cause: this.#signal.reason
       })
     if (clock.now() < this.#deadline) return undefined
-    return new StoreError(
-      'STORE_DEADLINE_EXCEEDED',
-      isWaiting ? `${SLOW_FUNCTION}: it was waiting for the cluster` : SLOW_FUNCTION
-    )
+    const message = "the transaction's function did not finish before the deadline"
+    return blamed(isWaiting ? 'unknown' : 'caller', new StoreError('STORE_DEADLINE_EXCEEDED', message))
   }
 
   /** Reports a deadline that was used up by reruns as TRANSACTION_CONFLICT. */

@@ -9,9 +9,9 @@ import {
   type HeldJob,
   type JobRecord,
   type LapsedRecord,
+  type Notice,
   PATHS,
   QUEUE_LIMITS,
-  type QueueInput,
   type QueueResult,
   type Stage,
   STAGES,
@@ -64,12 +64,13 @@ export async function work(shard: Shard, input: WorkRound): Promise<Pick<QueueRe
   return { deliveries, lost }
 }
 
-/** Records that the last attempt of a job has started. */
-export async function start(shard: Shard, { worker, token }: NonNullable<QueueInput['start']>): Promise<void> {
+export async function notice(shard: Shard, { worker, liable, leaseMs }: Notice): Promise<void> {
   const [record] = await shard.read<WorkerRecord>([PATHS.worker(worker)])
-  if (record === undefined || !Object.hasOwn(record.jobs, token)) return
-  record.jobs[token] = atStage(record.jobs[token]!, STAGES.liable)
-  shard.put(PATHS.worker(worker), record)
+  if (record === undefined) return
+  const { jobs } = record
+  if (liable !== undefined && Object.hasOwn(jobs, liable)) jobs[liable] = atStage(jobs[liable]!, STAGES.liable)
+  const until = Math.max(record.until, leaseMs === undefined ? 0 : shard.after(leaseMs))
+  shard.put(PATHS.worker(worker), { ...record, until } satisfies WorkerRecord)
 }
 
 /** Rounds and notices of a start can overtake each other, so the stages from `liable` on are never taken back. */

@@ -25,7 +25,7 @@ import { lost as afterLoss, withHistory } from '../../protocol/job-attempts.ts'
 import { type AddResult, type ReportedState, reportedState } from '../../protocol/queue-duplicates.ts'
 import type { RemovalInput } from '../../protocol/queue-removal.ts'
 import type { BuiltInStore } from '../command.ts'
-import { start, work } from './deliveries.ts'
+import { notice, work } from './deliveries.ts'
 import { endExpiredLeaseOf, endExpiredLeases } from './endings.ts'
 import { removalStep } from './removal.ts'
 import { Shard } from './shard.ts'
@@ -40,7 +40,7 @@ async function apply(shard: Shard, input: QueueInput): Promise<AddResult> {
   // This waits if a dead worker's transaction is in doubt, so a command does it only if its result depends on it.
   if (input.work !== undefined && input.work.limit + input.work.ahead > 0)
     await endExpiredLeases(shard, input.work.worker)
-  if (input.start !== undefined) await start(shard, input.start)
+  if (input.notice !== undefined) await notice(shard, input.notice)
   if (input.inbox !== undefined) await takeFromInbox(shard, input.inbox)
   const existing = input.add === undefined ? [] : await add(shard, input.add)
   const done = existing.map(state => state === null)

@@ -128,9 +128,9 @@ describe('queues', () => {
     const ids = ['{t}0', '{t}1']
     for (const id of ids) await simulation.settle(db.queue('jobs').add('v', { id, attempts: 1 }))
     await send({ work: { ...work, round: 1, held: [], stages: [] } })
-    await send({ start: { worker: 'w', token: '1-0' } })
+    await send({ notice: { worker: 'w', liable: '1-0' } })
     await send({ work: { ...work, round: 2, held: ['1-0', '1-1'], stages: [STAGES.claimed, STAGES.shared] } })
-    await send({ start: { worker: 'w', token: '1-1' } })
+    await send({ notice: { worker: 'w', liable: '1-1' } })
     await simulation.runFor(2000)
     const jobs = await simulation.settle(Promise.all(ids.map(id => db.queue('jobs').get(id))))
     expect(jobs).toMatchObject([{ state: 'dead' }, { state: 'delayed' }])

@@ -99,7 +99,39 @@ describe('crashes', () => {
       expect(runs).toBe(3)
     }))
 
-  test('a job is buried although each of its crashes loses the notice of its start', () =>
+  test('suspects leave other queues half of the time, and do not make them wait for a long handler', () =>
+    inWorld(async ({ world, db, connect, work, until }) => {
+      await Promise.all(range(20).map(number => db.queue('jobs').add(number, { attempts: 2 })))
+      const dying = await connect()
+      let [started, waitMsMax] = [0, 0]
+      work(() => (started++, never()), { leaseMs, concurrency: 20 }, dying)
+      await until(() => started === 20)
+      world.crash(dying)
+      await db.queue('long').add(1)
+      void db.queue('long').work(() => world.sleep(5500))
+      void db.queue<number>('quick').work(({ value }) => (waitMsMax = Math.max(waitMsMax, world.now - value)))
+      work(() => (started++, world.sleep(500)), { leaseMs, concurrency: 20 })
+      while (started < 40) await Promise.all([db.queue('quick').add(world.now), world.sleep(200)])
+      await world.sleep(2000)
+      expect(waitMsMax).toBeLessThan(2 * leaseMs)
+    }))
+
+  test('a job that postpones itself does not collect the crashes of its lifetime', () =>
+    inWorld(async scene => {
+      await scene.db.queue('a').add(0, { attempts: 2 })
+      let runs = 0
+      await supervise(
+        scene,
+        { a: 1 },
+        (_, crash) => ++runs < 7 && (runs % 2 === 1 ? crash() : Promise.reject(new RetryLaterError(10)))
+      )
+      expect(runs).toBe(7)
+    }))
+
+  test.each([
+    { flushes: true, expected: 1 },
+    { flushes: false, expected: 3 }
+  ])('a job is buried although a crash loses the queued messages: %o', ({ flushes, expected }) =>
     inWorld(async ({ world, db, connect, work }) => {
       await db.queue('jobs').add('v', { id: 'x', attempts: 1 })
       let runs = 0
@@ -107,13 +139,16 @@ describe('crashes', () => {
         const client = await connect()
         const { transport } = world.environment(`client-${index + 2}`)
         const send = transport.send.bind(transport)
-        let hasCrashed = false
-        transport.send = (...args) => queueMicrotask(() => hasCrashed || send(...args))
-        work(() => (runs++, (hasCrashed = true), world.crash(client), never()), { leaseMs }, client)
+        const queued: Parameters<typeof send>[] = []
+        const flush = (): void => queued.splice(0).forEach(args => send(...args))
+        transport.send = (...args) => (queued.push(args), queueMicrotask(flush))
+        if (flushes) transport.flushNow = flush
+        work(() => (runs++, queued.splice(0), world.crash(client), never()), { leaseMs }, client)
         await world.sleep(3000)
       }
-      expect([runs, (await db.queue('jobs').get('x'))?.state]).toEqual([3, 'dead'])
-    }))
+      expect([runs, (await db.queue('jobs').get('x'))?.state]).toEqual([expected, 'dead'])
+    })
+  )
 
   test('readers and operators see an expired lease without a worker', () =>
     inWorld(async ({ world, db, connect, work, until }) => {
@@ -226,12 +261,50 @@ describe('errors', () => {
 
   test("the store's errors about the handler's own calls cost an attempt", () =>
     inWorld(async ({ world, db, work }) => {
-      const calls = [() => db.put('k', 'v', { ifVersion: 7 }), (job: Job) => job.transaction(never)]
+      const calls = [
+        () => db.put('k', 'v', { ifVersion: 7 }),
+        (job: Job) => job.transaction(never),
+        () => db.lock('held', { waitMs: 100 })
+      ]
+      await db.lock('held')
       for (const index of calls.keys()) await db.queue('jobs').add(index, { attempts: 1 })
       work<number>(job => calls[job.value]!(job), { onError })
       await world.sleep(30_000)
-      expect(await db.queue('jobs').counts()).toMatchObject({ dead: 2 })
+      expect(await db.queue('jobs').counts()).toMatchObject({ dead: 3 })
     }))
+
+  test("a deadline that may be the handler's fault is free eight times, and one of a stalled node always", () =>
+    inWorld(
+      async ({ world, db, work, until }) => {
+        let runs = 0
+        let call = (): Promise<unknown> => db.run('hang', null, { tag: `${runs}`, deadlineMs: 50 })
+        work(() => (runs++, call()), { onError })
+        await db.queue('jobs').add('v', { id: 'own', attempts: 1 })
+        await world.sleep(120_000)
+        expect([runs, (await db.queue('jobs').get('own'))?.state]).toEqual([9, 'dead'])
+        call = async () => {
+          world.pause('a')
+          await db.put('key', 'v', { deadlineMs: 3000 }).finally(() => world.resume('a'))
+        }
+        await db.queue('jobs').add('v', { attempts: 1 })
+        await until(() => runs > 20)
+      },
+      { commands: { hang: never } }
+    ))
+
+  test("renewals do not wait behind the application's calls", () =>
+    inWorld(
+      async ({ world, db, work, until }) => {
+        const client = await world.connect({ operationsInFlightMax: 2 })
+        let job: Job | undefined
+        work(started => ((job = started), never()), { leaseMs }, client)
+        await db.queue('jobs').add('v')
+        await until(() => job)
+        await Promise.allSettled(range(50).map(tag => client.run('hang', null, { tag: `${tag}` })))
+        expect(job!.signal.aborted).toBe(false)
+      },
+      { commands: { hang: never } }
+    ))
 
   test('a handler postpones its job without using an attempt, and then gives up', () =>
     inWorld(async ({ world, db, work }) => {

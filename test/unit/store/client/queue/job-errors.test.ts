@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/index.ts'
 import {
   describeFailure,
-  isOutage,
+  faultOf,
   messageChain,
   RetryLaterError
 } from '../../../../../store/client/queue/job-errors.ts'
@@ -29,7 +29,7 @@ test('any graph of causes is cut to its limits', () => {
     expect(kept.split('"name"').length - 1).toBeLessThanOrEqual(8)
     // The names of the links between the errors come on top of the limit.
     expect(Buffer.byteLength(kept)).toBeLessThanOrEqual(4096 + 8 * ',"errors":[]'.length)
-    expect(isOutage(errors[0])).toBe(false)
+    expect(faultOf(errors[0])).toBe('caller')
   }
 })
 
