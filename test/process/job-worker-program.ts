@@ -14,12 +14,15 @@ const clients = { a: await connect([address!]), b: await connect([address!]) }
 await Promise.all(
   Object.entries(clients).map(([name, db]) =>
     db.queue<Task>(name).work(
-      async ({ id, value: { kills, waitMs, blockMs } }) => {
-        writeSync(1, `${id}\n`)
+      async job => {
+        const { kills, waitMs, blockMs } = job.value
+        writeSync(1, `${job.id}\n`)
         if (waitMs !== undefined) await delay(waitMs)
         if (kills) process.kill(process.pid, 'SIGKILL')
         await Promise.resolve()
         Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, blockMs ?? 0)
+        // Handlers that resume together keep their jobs, but the worker cannot know that in time.
+        if (waitMs === undefined) job.signal.throwIfAborted()
       },
       { concurrency: 16, leaseMs: Number(leaseMs) }
     )

@@ -1,6 +1,7 @@
 /** `coterie queue`: shows, purges and removes queues, and lists, adds, retries, deletes or cancels their jobs. */
 import { count, decodeText, duration, list, number } from '../../../membership/base/index.ts'
 import type { Client } from '../../client/client.ts'
+import { messageChain } from '../../client/queue/job-errors.ts'
 import type { JobInfo, QueueCounts } from '../../client/queue/types.ts'
 import { jsonResult } from '../../http/json-values.ts'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
@@ -100,7 +101,7 @@ async function showCounts(given: Arguments, terminal: Terminal, only: string | u
 const jsonJob = (job: JobInfo): object => ({ ...job, value: jsonResult(job.value) })
 
 const errorText = ({ error }: JobInfo): string =>
-  error === undefined ? '' : printableLine(`${error.code ?? error.name}: ${error.message}`)
+  error === undefined ? '' : printableLine(`${error.code ?? error.name}: ${messageChain(error)}`)
 
 async function showJob(given: Arguments, terminal: Terminal, name: string, id: string): Promise<number> {
   const job = await withClient(parseTarget(given, terminal), client => client.queue(name).get(id))

@@ -36,7 +36,7 @@ export interface GateMember {
 interface Turn {
   readonly job: RunningJob
   readonly member: GateMember
-  readonly since: number
+  since: number
 }
 
 const gates = new WeakMap<object, ProcessGate>()
@@ -56,7 +56,7 @@ export class ProcessGate {
   readonly #running = new Map<RunningJob, Turn>()
   #suspect: Turn | undefined
   #solo: (Turn & { readonly until: number }) | undefined
-  /** After a suspect has held up other workers, the next one lets them work until this time. */
+  /** After a suspect has held up other workers, the next one lets them work until this time, or until they idle. */
   #restUntil = -Infinity
   #startCheckAt = -Infinity
   #endCheckAt = -Infinity
@@ -109,7 +109,12 @@ export class ProcessGate {
     if (job.kind !== 'alone') return this.#endSolo(now)
     const suspect = (this.#suspect ??= { job, member, since: Math.max(now, this.#restUntil) })
     if (suspect.job !== job) return Infinity
-    if (now < suspect.since) return suspect.since
+    if (now < suspect.since) {
+      const othersWork =
+        this.#running.size > 0 || this.#others(member).some(it => it.hasDueJobs(now) || !it.isQuiet(job))
+      if (othersWork) return suspect.since
+      suspect.since = now
+    }
     if (this.#running.size > 0) {
       const giveUpAt = Math.min(this.#oldestStart, suspect.since) + WAIT_FACTOR * job.aloneMs
       return now < giveUpAt ? giveUpAt : this.#endSolo(now)
@@ -167,7 +172,7 @@ export class ProcessGate {
   changed(now: number): void {
     if (this.#solo?.job.isCleared === true) {
       const { job, member, since } = this.#solo
-      const wasInTheWay = [...this.#members].some(other => other !== member && other.hasDueJobs(now))
+      const wasInTheWay = this.#others(member).some(other => other.hasDueJobs(now))
       if (wasInTheWay) this.#restUntil = now + Math.min(now - since, job.aloneMs)
       this.#solo = undefined
       this.#wakeAll()
@@ -175,6 +180,10 @@ export class ProcessGate {
     if (this.#waiting.size === 0) return
     for (const member of this.#waiting) member.wake()
     this.#waiting.clear()
+  }
+
+  #others(member: GateMember): GateMember[] {
+    return [...this.#members].filter(other => other !== member)
   }
 
   #wakeAll(): void {

@@ -244,7 +244,7 @@ describe('errors', () => {
   const full = new StoreError('STORE_DISK_FULL', 'full')
 
   test.each([full, new Error('wrapped', { cause: full }), new AggregateError([full])])(
-    'an outage costs no attempt, and the worker backs off: %s',
+    'an outage costs no attempt, and the worker backs off: $name',
     error =>
       inWorld(async ({ world, db, work }) => {
         const queue = db.queue('jobs')
