@@ -21,8 +21,8 @@ export const REGISTRATION_MS = 24 * 3_600_000
 /** A seal outlasts the registrations from before it, and then leaves nothing of the queue behind. */
 export const SEAL_TTL_MS = 30 * REGISTRATION_MS
 
-/** The most jobs that one command deletes. Each takes four of the command's keys. */
-export const PURGED_JOBS_MAX = 1024
+/** The most jobs that one command deletes. A larger batch would hold up the node's other requests. */
+export const PURGED_JOBS_MAX = 256
 
 export const PURGE_STATES = Object.freeze(['waiting', 'delayed', 'dead'] as const)
 export type PurgeState = (typeof PURGE_STATES)[number]
