@@ -17,10 +17,12 @@ import { decodeUserValue, encodeUserValue } from '../protocol/user-values.ts'
 import type { WarnOnce } from '../warnings.ts'
 import { guardedSignal } from '../watchful-signal.ts'
 import { failure, failureOf, isLibraryError } from './call-failure.ts'
+import type { CallPacer } from './call-pacer.ts'
 import type { ResolvedServiceOptions, OwnershipContext } from './options.ts'
 
 interface ActivationComponents<Held> {
   readonly clock: Clock
+  readonly pacer: CallPacer
   readonly user: ResolvedServiceOptions<Held>
   /** True if this process may act as the owner right now. */
   readonly mayAct: () => boolean
@@ -320,21 +322,19 @@ export class Activation<Held> {
   async call(call: IncomingCall): Promise<CallResult | undefined> {
     const {
       clock,
-      mayAct,
       user: { serial, leaseMs, deadlineMs }
     } = this.#components
-    if (!serial) return await this.#call(call)
+    if (!serial) return await this.#pacedCall(call)
     let queue = this.#queues.get(call.key)
     const isQueued = queue !== undefined
     if (queue === undefined)
       this.#queues.set(call.key, (queue = { stuckMs: Infinity, cancelStuck: undefined, waiting: [] }))
     else if (!(await this.#awaitTurn(queue))) return undefined
     try {
-      if (isQueued && (!this.isServing || !mayAct() || clock.now() >= call.untilMs || call.isCancelled()))
-        return undefined
+      if (isQueued && this.#isStale(call)) return undefined
       queue.stuckMs = Math.max(call.untilMs, clock.now() + deadlineMs) + leaseMs
       this.#watchQueue(queue)
-      return await this.#call(call)
+      return await this.#pacedCall(call)
     } finally {
       queue.cancelStuck?.()
       queue.cancelStuck = undefined
@@ -343,6 +343,17 @@ export class Activation<Held> {
       if (next === undefined) this.#queues.delete(call.key)
       else next(true)
     }
+  }
+
+  /** True if a call that has waited must not start any more. */
+  #isStale(call: IncomingCall): boolean {
+    const { clock, mayAct } = this.#components
+    return !this.isServing || !mayAct() || clock.now() >= call.untilMs || call.isCancelled()
+  }
+
+  #pacedCall(call: IncomingCall): Promise<CallResult | undefined> {
+    const { pacer } = this.#components
+    return pacer.mayStart() ? this.#call(call) : pacer.wait(() => (this.#isStale(call) ? undefined : this.#call(call)))
   }
 
   async #awaitTurn(queue: KeyQueue): Promise<boolean> {

@@ -25,6 +25,7 @@ import { decodeUserValue, encodeUserValue } from '../protocol/user-values.ts'
 import { createWarnOnce, type WarnOnce } from '../warnings.ts'
 import { Activation } from './activation.ts'
 import { failure } from './call-failure.ts'
+import { CallPacer } from './call-pacer.ts'
 import { CallDispatcher } from './call-dispatcher.ts'
 import { type ResolvedServiceOptions, SERVICE_DEFAULTS } from './options.ts'
 import { type UserCodeEffect, OwnershipDriver, type ServiceMembership } from './ownership-driver.ts'
@@ -58,6 +59,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
   readonly #options: ResolvedServiceOptions<Held>
   readonly #port: ServicePort
   readonly #driver: OwnershipDriver
+  readonly #pacer: CallPacer
   readonly #calls: CallDispatcher
   readonly #warn: WarnOnce
   readonly #activations = new Map<number, Activation<Held>>()
@@ -119,6 +121,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
       },
       options as ResolvedServiceOptions<unknown>
     ))
+    this.#pacer = new CallPacer(this.#port.clock, () => this.#callsInFlight.size > SERVICE_LIMITS.callsMax / 2)
     this.#calls = new CallDispatcher({
       port,
       service: name,
@@ -284,6 +287,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
     const activation = new Activation<Held>(
       {
         clock,
+        pacer: this.#pacer,
         user: this.#options,
         warn: this.#warn,
         mayAct: () => driver.owns(partition),
@@ -381,6 +385,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
     const untilMs = this.#port.clock.now() + waitMs
     try {
       await this.#awaitOwnership(partition, waitMs)
+      this.#pacer.advance()
       const result = isCancelled()
         ? undefined
         : await this.#serving(partition)?.call({ key, message, untilMs, isCancelled })
