@@ -23,20 +23,27 @@ import {
 } from '../protocol/ephemeral-records.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
 import { prefixEnd } from '../protocol/key-range.ts'
-import { entriesOf, PAGE_BYTES_MAX, type ScanSpec } from '../protocol/scan-messages.ts'
+import { entriesOf, type ScanSpec } from '../protocol/scan-messages.ts'
 import { splitTransaction } from '../protocol/transaction-parts.ts'
 import type { Leader } from '../replication/leader/leader.ts'
 import type { ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
+import type { HeartbeatBatcher } from './heartbeat-batcher.ts'
 import type { PartitionCalls } from './partition-calls.ts'
 
 export interface SessionReaperComponents {
   readonly environment: Pick<Environment, 'clock' | 'log' | 'random'>
   readonly host: PartitionHost
   readonly calls: PartitionCalls
+  readonly heartbeats: Pick<HeartbeatBatcher, 'flush'>
 }
 
-/** The keys of one page make one transaction per partition, and those run at once. */
-const PAGE_KEYS = 128
+/**
+ * The keys of one page make one transaction per partition. So a page is as large as a scan allows, except that its
+ * keys must fit into one part of a transaction.
+ */
+const PAGE_BYTES = 2 * 2 ** 20
+/** Per session. A home has room for 1,024 decisions. */
+const TRANSACTIONS_AT_ONCE = 128
 const SESSIONS_AT_ONCE = 8
 const RETRY_MS = 500
 
@@ -101,6 +108,8 @@ export class SessionReaper {
     while (this.#mustSearch) {
       this.#mustSearch = false
       await this.#attempt(() => this.#search())
+      // A heartbeat that has arrived saves its session, even if this node was paused for longer than the lease.
+      if (this.#due.size > 0) this.#components.heartbeats.flush()
       this.#startReaping()
     }
     this.#isSearching = false
@@ -130,7 +139,7 @@ export class SessionReaper {
   async #search(): Promise<void> {
     // The lease of a session sorts directly before its state.
     let leased = 0
-    for await (const entries of this.#pages(SESSIONS_PREFIX, WIRE_LIMITS.scanItemsMax)) {
+    for await (const entries of this.#pages(SESSIONS_PREFIX)) {
       for (const [key, value] of entries) {
         const record = sessionRecordOf(key)
         if (record?.isLease === true) leased = record.session
@@ -163,7 +172,7 @@ export class SessionReaper {
         { kind: 'put', key: stateKey(session), value: ENDED }
       ])
     let isComplete = true
-    for await (const ties of this.#pages(tiesPrefix(session), PAGE_KEYS)) {
+    for await (const ties of this.#pages(tiesPrefix(session))) {
       const byPartition = new Map<number, TransactionStep[]>()
       for (const [tie, key] of ties) {
         const partition = partitionOf(key, partitions)
@@ -173,10 +182,11 @@ export class SessionReaper {
         // Clients write the ties, so a value need not be a valid key.
         if (key.length <= keyBytesMax && !isInternalKey(key)) steps.push({ kind: 'del', key, session })
       }
-      const results = await Promise.all(
-        [...byPartition].map(([partition, steps]) => this.#deleteKeys(partition, steps))
-      )
-      isComplete &&= !results.includes(false)
+      const parts = byPartition.entries()
+      const deleteParts = async (): Promise<void> => {
+        for (const [partition, steps] of parts) if (!(await this.#deleteKeys(partition, steps))) isComplete = false
+      }
+      await Promise.all(Array.from({ length: Math.min(byPartition.size, TRANSACTIONS_AT_ONCE) }, deleteParts))
     }
     if (!isComplete) throw new StoreError('PARTITION_UNAVAILABLE', 'a partition with keys of the session has failed')
     await this.#commit([{ kind: 'del', key: stateKey(session) }])
@@ -191,8 +201,9 @@ export class SessionReaper {
     return isDone
   }
 
-  async *#pages(prefix: Uint8Array, limit: number): AsyncGenerator<[Buffer, Buffer][]> {
+  async *#pages(prefix: Uint8Array): AsyncGenerator<[Buffer, Buffer][]> {
     const [partition, to] = [this.#partition, prefixEnd(prefix)]
+    let bytesMax = PAGE_BYTES
     for (let from: Uint8Array | null = prefix; from !== null; ) {
       const scan: ScanSpec = {
         partitions: [partition],
@@ -201,13 +212,15 @@ export class SessionReaper {
         reverse: false,
         returns: 'entries',
         only: 'records',
-        limit,
-        bytesMax: PAGE_BYTES_MAX
+        limit: WIRE_LIMITS.scanItemsMax,
+        bytesMax
       }
       const response = await this.#request(ticket => this.#components.host.reads.scans.request(ticket, partition, scan))
       if (response.kind !== 'page') throw new Error(`invariant: a scan was settled by '${response.kind}'`)
       yield entriesOf(response.page)
       from = response.page.next
+      // Clients write the records, so one may be larger than a page.
+      bytesMax = Math.max(PAGE_BYTES, response.page.nextBytes ?? 0)
     }
   }
 

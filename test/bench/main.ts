@@ -30,6 +30,7 @@ import { inScratchDirectory } from './scratch.ts'
 import { backupBench } from './store/backup.ts'
 import { enginesBench } from './store/engines.ts'
 import { failoverBench } from './store/failover.ts'
+import { sessionsBench } from './store/sessions.ts'
 import { handoverBench } from './store/handover.ts'
 import { accessCostBench } from './store/access-cost.ts'
 import { httpCostBench } from './store/http-cost.ts'
@@ -279,6 +280,10 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   failover: {
     summary: 'how long clients wait while nodes are killed, drained, joined or restarted (--only SCENARIO, --runs N)',
     run: values => failoverBench({ only: values.only, runs: integerOption(values, 'runs', undefined) })
+  },
+  sessions: {
+    summary: 'whether many clients keep their ephemeral keys through a leader change (--n CLIENTS, --only SCENARIO)',
+    run: values => sessionsBench(integerOption(values, 'n', undefined), values.only)
   },
   rebalance: {
     summary: 'how long data takes to move when nodes join (--n KEYS; or --gigabytes PER_NODE, --seconds S, --runs N)',

@@ -25,8 +25,9 @@ import type { CallOptions, Consistency } from '../options.ts'
 import type { WriteTurn } from '../writes/turn.ts'
 
 /**
- * Marks a call that renews a lease. It waits for no other call of its client, and counts against no limit, so the
- * holder of a lease must have only one in flight. It must write only internal keys, which have no order.
+ * Marks a call that renews, starts or ends a lease. It waits for no other call of its client, and counts against no
+ * limit, so the holder of a lease must have only one in flight. It must write only internal keys, which have no
+ * order.
  */
 export const RENEWAL = Symbol('renewal')
 

@@ -25,6 +25,11 @@ const BLOCKED_MS = 250
 
 /** The requests of a snapshot get this many timeouts. They may be queued at low priority, and have no other node. */
 const SNAPSHOT_TIMEOUTS = 3
+/**
+ * The shortest timeout of a heartbeat, which leaves its lease time for three attempts. Thousands of clients send theirs
+ * to one leader. When that is slow, their checks and relayed retries would multiply its load.
+ */
+const HEARTBEAT_TIMEOUT_MS = 2500
 
 interface ProgressChecksComponents {
   readonly router: Router
@@ -49,6 +54,7 @@ export class ProgressChecks {
   /** The timeout of a call's attempts, which includes the time to transfer a large request. */
   timeoutMsOf(call: Call): number {
     if (call.payload.kind === 'snapshot') return SNAPSHOT_TIMEOUTS * this.#timeoutMs
+    if (call.isRenewal && call.payload.kind === 'transaction') return Math.max(HEARTBEAT_TIMEOUT_MS, this.#timeoutMs)
     return this.#timeoutMs + Math.floor(call.bytes / SLOW_BYTES_PER_MS)
   }
 

@@ -208,6 +208,11 @@ export class Runner {
     this.#transport.flushNow?.()
   }
 
+  /** True if the next connection may have another token. */
+  get hasRenewableToken(): boolean {
+    return hasRenewableToken(this.#transport)
+  }
+
   /** Sets a timer that closing the runner cancels. */
   setTimer(ms: number, fire: () => void): CancelTimer {
     return this.#closed ? () => {} : this.#timers.set(ms, fire)

@@ -3,13 +3,15 @@
  * key, renews the session's lease, and ends it when the client closes. A node deletes the keys.
  *
  * Only the cluster decides that a session is over. Unlike the holder of a lock, the client keeps trying through an
- * outage of any length, because the lease does not run while the cluster is down.
+ * outage of any length, because the lease does not run while the cluster is down. It does the same while it waits
+ * for a valid token. Other refusals may be permanent, so the client gives the session up and reports the loss at once.
+ * Its owner cannot write the keys then, so the loss is reported again if the refusals end.
  *
  * Owns the current session and its heartbeat.
  */
 import { backoff } from '../../../membership/base/index.ts'
 import { delay } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError, type StoreErrorCode } from '../../errors.ts'
 import type { TransactionStep } from '../../protocol/client-messages.ts'
 import { ENDED, leaseKey, OPEN, SESSION_MAX, stateKey, tieKey } from '../../protocol/ephemeral-records.ts'
 import { keyText } from '../../protocol/key-range.ts'
@@ -19,7 +21,7 @@ import type { Fence, FenceCheck } from './fence.ts'
 import type { CallOptions, FilledSessionOptions } from '../options.ts'
 import { awaitShared, readRecord, requireLevel, writeRecords } from '../records.ts'
 import { KEYS_ONLY, readMany } from '../requests.ts'
-import { RENEWAL } from '../calls/call.ts'
+import { RENEWAL, type RenewalOptions } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import { commit, startTime } from '../transactions/commit.ts'
 import { VERSIONS } from '../versions.ts'
@@ -29,6 +31,13 @@ const HEARTBEAT_MS = 2000
 /** Ties are first pruned at this number, and then whenever their number has doubled. */
 const PRUNE_FROM = 1000
 const PRUNE_BATCH = 1000
+
+const TOKEN_REFUSALS: readonly StoreErrorCode[] = Object.freeze(['STORE_UNAUTHENTICATED', 'STORE_FORBIDDEN'])
+const REFUSALS: readonly StoreErrorCode[] = Object.freeze([
+  ...TOKEN_REFUSALS,
+  'STORE_WRONG_CLUSTER',
+  'STORE_NOT_SUPPORTED'
+])
 
 const NO_VALUE = new Uint8Array(0)
 
@@ -75,21 +84,46 @@ export class EphemeralKeys {
     const runner = this.#runner
     await requireLevel(runner, 'an ephemeral key')
     const number = 1 + (Number.parseInt(runner.random.id().slice(0, 13), 16) % SESSION_MAX)
-    const version = await writeRecords(runner, [
-      { kind: 'put', key: stateKey(number), value: OPEN, ifVersion: 0 },
-      { kind: 'put', key: leaseKey(number), value: NO_VALUE, ttlMs: LEASE_MS }
-    ]).catch((cause: StoreError) => {
+    const version = await writeRecords(
+      runner,
+      [
+        { kind: 'put', key: stateKey(number), value: OPEN, ifVersion: 0 },
+        { kind: 'put', key: leaseKey(number), value: NO_VALUE, ttlMs: LEASE_MS }
+      ],
+      { [RENEWAL]: true }
+    ).catch((cause: StoreError) => {
       // An empty session may have been opened, but the caller's write has not been sent.
       throw new StoreError(cause.code, cause.message, { cause, waitingFor: cause.waitingFor })
     })
-    const session = new EphemeralSession(runner, number, version, cause => {
-      this.#session = undefined
-      const reason = cause?.message ?? `the cluster received no heartbeat for ${LEASE_MS / 1000} s`
-      const message = `this client's ephemeral keys are lost, and must be written again: ${reason}`
-      if (!this.#isClosed) this.#owner.lost(new StoreError('EPHEMERAL_KEYS_LOST', message, { cause }))
+    const session = new EphemeralSession(runner, number, version, {
+      warn: this.#owner.warn,
+      lost: cause => {
+        this.#session = undefined
+        this.#report(cause)
+        if (cause !== undefined && REFUSALS.includes(cause.code)) this.#reportOnceAdmitted(number, cause)
+      }
     })
     if (!this.#isClosed) session.start()
     return (this.#session = session)
+  }
+
+  #report(cause: StoreError | undefined): void {
+    const reason = cause?.message ?? `the cluster received no heartbeat for ${LEASE_MS / 1000} s`
+    const message = `this client's ephemeral keys are lost, and must be written again: ${reason}`
+    if (!this.#isClosed) this.#owner.lost(new StoreError('EPHEMERAL_KEYS_LOST', message, { cause }))
+  }
+
+  /** Reading a session's state needs the same permission as a heartbeat. */
+  #reportOnceAdmitted(session: number, cause: StoreError): void {
+    this.#runner.setTimer(HEARTBEAT_MS, () => {
+      void readRecord(this.#runner, stateKey(session)).then(
+        () => this.#report(cause),
+        (error: unknown) => {
+          if (!(error instanceof StoreError)) throw error
+          this.#reportOnceAdmitted(session, cause)
+        }
+      )
+    })
   }
 
   /** Ends the session, and waits until its keys are deleted. */
@@ -113,22 +147,27 @@ interface Tie {
   readonly tieVersion: number
 }
 
+interface SessionOwner extends Pick<EphemeralKeysOwner, 'warn'> {
+  readonly lost: (cause?: StoreError) => void
+}
+
 class EphemeralSession implements Fence {
   readonly #runner: Runner
   readonly #number: number
   readonly #check: FenceCheck
-  readonly #onLost: (cause?: StoreError) => void
+  readonly #owner: SessionOwner
   readonly #ties = new Map<string, Tie>()
   /** Infinity while the ties are being pruned. */
   #pruneAt = PRUNE_FROM
   #cancelHeartbeat = (): void => {}
   #isOver = false
+  #awaitsToken = false
 
-  constructor(runner: Runner, number: number, version: number, onLost: (cause?: StoreError) => void) {
+  constructor(runner: Runner, number: number, version: number, owner: SessionOwner) {
     this.#runner = runner
     this.#number = number
     this.#check = { kind: 'check', key: stateKey(number), ifVersion: version }
-    this.#onLost = onLost
+    this.#owner = owner
   }
 
   start(inMs = HEARTBEAT_MS): void {
@@ -139,6 +178,7 @@ class EphemeralSession implements Fence {
     const runner = this.#runner
     const steps = [this.#check, { kind: 'put', key: leaseKey(this.#number), value: NO_VALUE, ttlMs: LEASE_MS } as const]
     const parts = splitTransaction(steps, runner.router.partitions)
+    const nextAt = runner.clock.now() + HEARTBEAT_MS
     try {
       await commit(
         runner,
@@ -148,17 +188,28 @@ class EphemeralSession implements Fence {
     } catch (error) {
       if (!(error instanceof StoreError)) throw error
       if (error.code === 'CONDITION_FAILED') return this.#lose()
+      if (runner.hasRenewableToken && TOKEN_REFUSALS.includes(error.code)) return this.#awaitToken(error)
       return error.code === 'TRANSACTION_CONFLICT' || isTransient(error) ? this.start(RETRY_MS) : this.#lose(error)
     }
-    this.start()
+    this.#awaitsToken = false
+    // The lease has been running since the heartbeat arrived, however long its commit took. The minimum spares a slow
+    // leader.
+    this.start(Math.max(HEARTBEAT_MS / 2, nextAt - runner.clock.now()))
     if (this.#ties.size >= this.#pruneAt) await this.#prune()
+  }
+
+  #awaitToken({ message }: StoreError): void {
+    if (!this.#awaitsToken && !this.#isOver)
+      this.#owner.warn(`this client cannot renew its ephemeral keys until it has a valid token: ${message}`)
+    this.#awaitsToken = true
+    this.start(HEARTBEAT_MS / 4)
   }
 
   #lose(cause?: StoreError): void {
     if (this.#isOver) return
     this.#isOver = true
     this.#cancelHeartbeat()
-    this.#onLost(cause)
+    this.#owner.lost(cause)
   }
 
   check(): FenceCheck {
@@ -205,7 +256,7 @@ class EphemeralSession implements Fence {
           ties.map(({ key }) => key),
           { [KEYS_ONLY]: true, [VERSIONS]: versions }
         )
-        await Promise.all(ties.filter((tie, index) => tie.version !== versions[index]).map(tie => this.#untie(tie)))
+        await this.#untie(ties.filter((tie, index) => tie.version !== versions[index]))
       }
       this.#pruneAt = Math.max(PRUNE_FROM, 2 * this.#ties.size)
     } catch (error) {
@@ -215,14 +266,20 @@ class EphemeralSession implements Fence {
     }
   }
 
-  async #untie(tie: Tie): Promise<void> {
+  async #untie(ties: readonly Tie[]): Promise<void> {
+    if (ties.length === 0) return
     try {
-      await writeRecords(this.#runner, [{ kind: 'del', key: tieKey(this.#number, tie.key), ifVersion: tie.tieVersion }])
+      await writeRecords(
+        this.#runner,
+        ties.map(({ key, tieVersion }) => ({ kind: 'del', key: tieKey(this.#number, key), ifVersion: tieVersion }))
+      )
     } catch (error) {
-      // If the tie has changed, the key has been written again.
+      // If a tie has changed, its key has been written again.
       if (!(error instanceof StoreError) || error.code !== 'CONDITION_FAILED') throw error
+      const half = ties.length >> 1
+      if (half > 0) await Promise.all([this.#untie(ties.slice(0, half)), this.#untie(ties.slice(half))])
     }
-    if (this.#ties.get(keyText(tie.key)) === tie) this.#ties.delete(keyText(tie.key))
+    for (const tie of ties) if (this.#ties.get(keyText(tie.key)) === tie) this.#ties.delete(keyText(tie.key))
   }
 
   async end({ deadlineMs, attemptTimeoutMs }: Limits): Promise<void> {
@@ -231,9 +288,10 @@ class EphemeralSession implements Fence {
     this.#isOver = true
     this.#cancelHeartbeat()
     const ending = [{ kind: 'put', key, value: ENDED } as const, { kind: 'del', key: leaseKey(this.#number) } as const]
-    await writeRecords(runner, ending, { deadlineMs: Math.min(deadlineMs, 3 * attemptTimeoutMs) })
+    await writeRecords(runner, ending, { deadlineMs: Math.min(deadlineMs, 3 * attemptTimeoutMs), [RENEWAL]: true })
     const remainingMs = runner.countdown({ deadlineMs })
-    for (let attempt = 0; (await readRecord(runner, key, { deadlineMs: remainingMs() })).version > 0; attempt++) {
+    const options = (): RenewalOptions => ({ deadlineMs: remainingMs(), [RENEWAL]: true })
+    for (let attempt = 0; (await readRecord(runner, key, options())).version > 0; attempt++) {
       if (remainingMs() <= 1)
         throw new StoreError('STORE_DEADLINE_EXCEEDED', `they were not gone after ${deadlineMs} ms`)
       await delay(runner.clock, backoff(attempt, 5, RETRY_MS))

@@ -20,6 +20,7 @@ const RETRY_LOOP = 'store/client/transactions/retry-loop.ts'
 const GUARDED = 'store/client/transactions/guarded-commit.ts'
 const LOCK_FENCE = 'store/client/locks/lock-fence.ts'
 const SESSION = 'store/client/writes/ephemeral-keys.ts'
+const BATCHER = 'store/node/heartbeat-batcher.ts'
 const REAPER = 'store/node/session-reaper.ts'
 const LEADER = 'store/replication/leader'
 
@@ -31,6 +32,8 @@ const PROCESSES = 'test/process/job-worker.test.ts'
 const LOOKAHEAD = 'test/unit/store/client/queue/lookahead.test.ts'
 const FENCES = 'test/unit/store/client/writes/fenced-writes.test.ts'
 const EPHEMERAL = 'test/unit/store/client/writes/ephemeral-keys.test.ts'
+const RENEWALS = 'test/unit/store/client/calls/renewals.test.ts'
+const BATCHES = 'test/unit/store/node/heartbeat-batcher.test.ts'
 const LASTING = 'test/unit/store/backup/ephemeral-keys.test.ts'
 const RANGES = 'test/unit/store/commands/ranges.test.ts'
 
@@ -219,6 +222,39 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     SIMULATED
   ),
   ephemeral('E4', 'the ties of live keys are pruned', SESSION, 'tie.version !== versions[index]', 'true', EPHEMERAL),
+  ephemeral(
+    'E5',
+    'renewals wait in the client',
+    'store/client/calls/call-limiter.ts',
+    'call.isRenewal ||',
+    '',
+    RENEWALS
+  ),
+  ephemeral(
+    'E5',
+    'renewals share the limits of the node',
+    'store/node/data-handler.ts',
+    '(request, account, remote, bytes)',
+    '(request, kind, remote, bytes)',
+    RENEWALS
+  ),
+  ephemeral(
+    'E5',
+    'renewals share the limit of the partition',
+    `${LEADER}/leader.ts`,
+    '&& !isRenewal(request)',
+    '',
+    RENEWALS
+  ),
+  ephemeral(
+    'E6',
+    'renewals in a batch skip their checks',
+    BATCHER,
+    '({ steps }) => steps)',
+    '({ steps }) => steps.slice(1))',
+    BATCHES
+  ),
+  ephemeral('E6', 'renewals in a batch share its failure', BATCHER, "if (response.kind === 'committed')", '', BATCHES),
 
   range(
     'S10',

@@ -38,19 +38,19 @@ interface Played {
   /** The requests that the runner has sent to the replica. */
   readonly asked: Request[]
   readonly answers: ReadonlyMap<Ticket, ReplicaResponse>
-  run(ticket: Ticket, number?: number): void
+  run(ticket: Ticket, number?: number, isRenewal?: boolean): void
   /** Responds to the two reads of a run: the check for an existing result, and the command's own read. */
   read(value?: string): Promise<void>
 }
 
-function runnerWith(command: (value: string | undefined) => unknown): Played {
+function runnerWith(command: (value: string | undefined) => unknown, clock: Partial<Clock> = {}): Played {
   const asked: Request[] = []
   const answers = new Map<Ticket, ReplicaResponse>()
   const time = { now: 0 }
   const runner = new CommandRunner(
     {
       commands: { test: async store => command(await store.get('k')) },
-      clock: { now: () => time.now, setTimer: () => () => {} } as unknown as Clock,
+      clock: { now: () => time.now, setTimer: () => () => {}, ...clock } as unknown as Clock,
       log: silentLog,
       order: new ClientOrder({ setTimer: () => () => {} }),
       apply: (_partition, request) => {
@@ -71,8 +71,13 @@ function runnerWith(command: (value: string | undefined) => unknown): Played {
     time,
     asked,
     answers,
-    run: (ticket, number = 1) => {
-      runner.run(ticket, { id: { client: 'c', number, base: 0 }, command: 'test', tag: Buffer.from('k'), input }, PLACE)
+    run: (ticket, number = 1, isRenewal = false) => {
+      runner.run(
+        ticket,
+        { id: { client: 'c', number, base: 0 }, command: 'test', tag: Buffer.from('k'), input },
+        PLACE,
+        isRenewal
+      )
     },
     read: async value => {
       for (let question = 0; question < 2; question++) {
@@ -204,4 +209,28 @@ test('returns an indefinite error for an applied command whose result has left t
   runner.onResponse(asked.shift()!.ticket, { kind: 'written', seq: 3 })
   await turn()
   expect(answers.get(1)).toMatchObject({ code: 'OPERATION_EXPIRED', definite: false })
+})
+
+test('renewals pass the backlog of their tag, and alternate with it', async () => {
+  const { runner, asked, run } = runnerWith(() => null)
+  for (const number of [1, 2, 3, 4, 5, 6]) run(number, number, number > 4)
+  const started: number[] = []
+  while (asked.length > 0) {
+    const { ticket, id } = asked.shift() as Request & { kind: 'commandRead' }
+    started.push(id.number)
+    runner.onResponse(ticket, REDIRECT)
+    await turn()
+  }
+  expect(started).toEqual([1, 5, 2, 6, 3, 4])
+})
+
+test('a renewal starts although other commands have used up the turn', async () => {
+  const { runner, time, asked, run } = runnerWith(() => null, { afterTurn: () => {} })
+  for (const number of [1, 2]) run(number, number)
+  time.now += 100
+  runner.onResponse(asked.shift()!.ticket, REDIRECT)
+  await turn()
+  expect(asked).toEqual([])
+  run(3, 3, true)
+  expect(asked).toMatchObject([{ id: { number: 3 }, isRenewal: true }])
 })

@@ -11,7 +11,7 @@
  */
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { type Channel, CHANNELS } from '../../../../../membership/environment/environment.ts'
+import { type Channel, CHANNELS, RENEWAL_STREAM } from '../../../../../membership/environment/environment.ts'
 import { FrameDecoder, FrameEncoder } from '../../../../../membership/transport/framing/frame-codec.ts'
 import { encodeMessage } from '../../../../../membership/transport/framing/message-codec.ts'
 import { FRAME_BYTES_TARGET, SendQueue } from '../../../../../membership/transport/framing/send-queue.ts'
@@ -396,4 +396,12 @@ test('does not copy a large byte array, and copies small arrays so that they do 
   ])
   expect(long.buffer.byteLength).toBeLessThan(MIB + 100)
   for (const bytes of [short, deep]) expect(bytes.buffer.byteLength).toBeLessThan(UNSEGMENTED_BYTES_MAX)
+})
+
+test('renewals overtake the backlog of the client channel, but not membership messages', () => {
+  const pipe = new Pipe()
+  pipe.send(client, 'call')
+  pipe.send(client, 'renewal', RENEWAL_STREAM)
+  pipe.send(membership, 'probe')
+  expect(pipe.step()!.map(([, message]) => message)).toEqual(['probe', 'renewal', 'call'])
 })

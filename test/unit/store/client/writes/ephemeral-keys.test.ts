@@ -1,8 +1,8 @@
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { INTERNALS } from '../../../../../store/client/internals.ts'
-import { recordPages } from '../../../../../store/client/records.ts'
+import { recordPages, writeRecords } from '../../../../../store/client/records.ts'
 import type { Client } from '../../../../../store/index.ts'
-import { SESSIONS_PREFIX } from '../../../../../store/protocol/ephemeral-records.ts'
+import { ENDED, leaseKey, SESSIONS_PREFIX, stateKey, tieKey } from '../../../../../store/protocol/ephemeral-records.ts'
 import { prefixEnd } from '../../../../../store/protocol/key-range.ts'
 import { inWorld, range } from '../queue/world.ts'
 
@@ -162,3 +162,37 @@ test('keys in an unavailable partition do not delay the deletion of others', () 
     },
     { ...NODES, replicas: 1 }
   ))
+
+test('many keys are deleted with one transaction per partition', () =>
+  inWorld(async ({ db, connect }) => {
+    const owner = await connect()
+    await owner.batch(
+      range(900).map(key => ({ type: 'put', key: `{tag}${key}`, value: '' })),
+      EPHEMERAL
+    )
+    const before = await db.delEntry('{tag}')
+    await owner.close()
+    expect(await db.count()).toBe(0)
+    // The prepare, the commit and the probe.
+    expect((await db.delEntry('{tag}')) - before).toBe(3)
+  }))
+
+test('a tie that is larger than a page is deleted too', () =>
+  inWorld(async ({ db, until }) => {
+    await writeRecords(db[INTERNALS]().runner, [
+      { kind: 'put', key: tieKey(1, Buffer.from('key')), value: new Uint8Array(3 * 2 ** 20) },
+      { kind: 'put', key: stateKey(1), value: ENDED },
+      { kind: 'put', key: leaseKey(1), value: new Uint8Array(0), ttlMs: 1 }
+    ])
+    await until(async () => (await records(db)) === 0)
+  }))
+
+test('the heartbeats that reach a paused node save their sessions', () =>
+  inWorld(async ({ world, db, connect }) => {
+    for (const key of range(10)) await (await connect()).put(`${key}`, '', EPHEMERAL)
+    world.pause('a')
+    await world.sleep(11_000)
+    world.resume('a')
+    await world.sleep(5000)
+    expect(await db.count()).toBe(10)
+  }))
