@@ -126,7 +126,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs('Q8', 'the notice of a start stays in the process', WORKER, 'this.#components.runner.flush()', '', ATTEMPTS),
   jobs('Q8', 'a notice is never awaited', RUNNING, 'lost >= UNCONFIRMED_LOSSES_MAX', 'false', ATTEMPTS),
   jobs('Q9', 'no suspect runs alone', VERDICTS, "? 'last' : 'alone'", "? 'last' : 'last'", QUEUES),
-  jobs('Q9', 'a suspect starts beside running jobs', GATE, 'this.#running.size > 0', 'false', RACES),
+  jobs('Q9', 'a suspect starts beside running jobs', GATE, 'if (this.#running.size > 0)', 'if (false)', RACES),
   jobs('Q9', 'each worker has its own gate', GATE, '!gates.has(key)', 'true', ATTEMPTS),
   jobs(
     'Q9',
