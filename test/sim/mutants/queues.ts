@@ -140,7 +140,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs('Q10', 'the losses of live workers add up', VERDICTS, 'history.lost - 1', 'history.lost', ATTEMPTS),
   jobs('Q10', 'a buried delivery does not continue', ENDINGS, 'lapse?.[0] === `${worker}/${token}`', 'false', ATTEMPTS),
   jobs('Q10', 'a lease never grows', RUNNING, 'overruns - OVERRUNS_TOLERATED', '0', ATTEMPTS),
-  jobs('Q11', 'an outage costs an attempt', HANDLER, "fault === 'cluster'", 'false', SIMULATED),
+  jobs('Q11', 'an outage costs an attempt', HANDLER, "return 'refused'", 'return undefined', SIMULATED),
   jobs('Q11', 'a worker does not back off', SLOTS, "outcome[2] === 'refused'", 'false', ATTEMPTS),
   jobs('Q11', 'a handler that swallows JOB_LOST completes its job', RUNNING, ': this.#loss', ': undefined', ATTEMPTS),
 
