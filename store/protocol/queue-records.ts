@@ -10,6 +10,7 @@
  *     h/n/due                 when a worker should next claim, written only if that changes
  *     h/n/inbox/<id>          a job that a transaction has added, and that is in no list yet
  *     h/z                     stops a scan of `h/`, which would otherwise step over the deleted keys after it
+ *     h/z/sealed              marks a shard of a removed queue (queue-removal.ts). Level 3
  *     job/<id>                the state of a job
  *     value/<id>              its value
  *     waiting/<position>      the lists of jobs. Each item names one job

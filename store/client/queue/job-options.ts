@@ -25,7 +25,7 @@ export interface JobOptions {
    */
   readonly delayMs?: number | undefined
   /**
-   * How often the job is delivered before it becomes a dead letter, from 1 to 1,000,000.
+   * How often the handler may fail before the job becomes a dead letter, from 1 to 1,000,000.
    * @default 5
    */
   readonly attempts?: number | undefined

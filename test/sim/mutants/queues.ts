@@ -28,6 +28,7 @@ const SIMULATED = 'test/sim/store/queues.test.ts'
 const RACES = 'test/sim/store/queue-races.test.ts'
 const QUEUES = 'test/unit/store/client/queue/queue.test.ts'
 const ATTEMPTS = 'test/unit/store/client/queue/attempts.test.ts'
+const REMOVAL = 'test/unit/store/client/queue/removal.test.ts'
 const PROCESSES = 'test/process/job-worker.test.ts'
 const LOOKAHEAD = 'test/unit/store/client/queue/lookahead.test.ts'
 const FENCES = 'test/unit/store/client/writes/fenced-writes.test.ts'
@@ -143,6 +144,16 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs('Q11', 'an outage costs an attempt', HANDLER, "return 'refused'", 'return undefined', SIMULATED),
   jobs('Q11', 'a worker does not back off', SLOTS, "outcome[2] === 'refused'", 'false', ATTEMPTS),
   jobs('Q11', 'a handler that swallows JOB_LOST completes its job', RUNNING, ': this.#loss', ': undefined', ATTEMPTS),
+  jobs('Q12', 'a sealed shard takes jobs', SHARD, "this.#found === 'seal'", 'false', REMOVAL),
+  jobs(
+    'Q12',
+    'a transaction ignores the seal',
+    'store/client/queue/producer.ts',
+    'level >= REMOVAL_LEVEL',
+    'level < 0',
+    REMOVAL
+  ),
+  jobs('Q12', 'a removal deletes a newer name', 'store/client/queue/removal.ts', 'key, ifVersion }', 'key }', REMOVAL),
 
   jobs('ahead', 'a last attempt is claimed ahead', DELIVERIES, 'index >= limit && isDelicate', 'false', LOOKAHEAD),
   jobs('ahead', 'jobs wait behind a slow handler', SLOTS, 'now >= this.#stalledAt', 'now < 0', LOOKAHEAD),
