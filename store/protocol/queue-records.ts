@@ -214,7 +214,7 @@ export const holderOf = (running: JobRecord): [worker: string, token: string] =>
 /** An item of a list. `since` is the wall-clock time at which the job entered it, or became due. */
 export type ListItem = readonly [id: string, since: number]
 
-/** How far a delivery has come. Once it is `liable`, its stage only increases. Level 3. */
+/** How far a delivery has come. Its stage only increases. Level 3. */
 export const STAGES = Object.freeze({
   claimed: 0,
   started: 1,

@@ -73,10 +73,10 @@ export async function notice(shard: Shard, { worker, liable, leaseMs }: Notice):
   shard.put(PATHS.worker(worker), { ...record, until } satisfies WorkerRecord)
 }
 
-/** Rounds and notices of a start can overtake each other, so the stages from `liable` on are never taken back. */
+/** Rounds and notices of a start can overtake each other, so a stage is never taken back. */
 function atStage(held: HeldJob, stage: Stage | undefined): HeldJob {
   const [id, since, known = STAGES.claimed, ...history] = held
-  return stage === undefined || (known >= STAGES.liable && known > stage) ? held : [id, since, stage, ...history]
+  return stage === undefined || known > stage ? held : [id, since, stage, ...history]
 }
 
 /** Delivers the first waiting jobs, and adds them to `jobs`. */

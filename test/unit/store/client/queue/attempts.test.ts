@@ -87,6 +87,17 @@ describe('crashes', () => {
     })
   )
 
+  test('jobs that were running in a crash come back with the next number', () =>
+    inWorld(async scene => {
+      await Promise.all(range(100).map(number => scene.db.queue('a').add(number, { id: `{t}${number}` })))
+      const attempts: number[] = []
+      await supervise(scene, { a: 100 }, ({ attempt }, crash) => {
+        const runs = attempts.push(attempt)
+        return runs < 100 ? never() : runs === 100 && crash()
+      })
+      expect(attempts).toEqual(range(200).map(run => (run < 100 ? 1 : 2)))
+    }))
+
   test('a suspect that yields to another job is not buried for its crash', () =>
     inWorld(async scene => {
       const { db } = scene
