@@ -7,7 +7,7 @@
  *
  * A call that is backing off holds no slot, so that an unavailable partition does not block the others. Two kinds of
  * call are exempt from all limits. The leader lookups of watches have no deadline, and there is at most one per
- * partition. Renewals must never wait, and there is at most one per lease.
+ * partition. Renewals must never wait, and their holders bound their number.
  *
  * Pure.
  */

@@ -26,7 +26,7 @@ import type { WriteTurn } from '../writes/turn.ts'
 
 /**
  * Marks a call that renews, starts or ends a lease. It waits for no other call of its client, and counts against no
- * limit, so the holder of a lease must have only one in flight. It must write only internal keys, which have no
+ * limit, so the holder of a lease must bound how many it has in flight. It must write only internal keys, which have no
  * order.
  */
 export const RENEWAL = Symbol('renewal')
