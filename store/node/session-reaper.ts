@@ -37,15 +37,17 @@ export interface SessionReaperComponents {
   readonly heartbeats: Pick<HeartbeatBatcher, 'flush'>
 }
 
-/**
- * The keys of one page make one transaction per partition. So a page is as large as a scan allows, except that its
- * keys must fit into one part of a transaction.
- */
+/** The limits of one transaction, and of one page of a scan. */
 const PAGE_BYTES = 2 * 2 ** 20
+const STEPS_MAX = 4000
+/** The ties of this many pages are grouped by partition, because each group costs a two-phase commit. */
+const PAGES_AT_ONCE = 8
 /** Per session. A home has room for 1,024 decisions. */
 const TRANSACTIONS_AT_ONCE = 128
 const SESSIONS_AT_ONCE = 8
 const RETRY_MS = 500
+
+type Tie = readonly [record: Buffer, key: Buffer]
 
 export class SessionReaper {
   readonly #components: SessionReaperComponents
@@ -164,7 +166,6 @@ export class SessionReaper {
   }
 
   async #reap(session: number, isEnded: boolean): Promise<void> {
-    const { partitions, keyBytesMax } = this.#cluster
     // From here on, every write of the session fails its check of the state, so the list of keys is complete.
     if (!isEnded)
       await this.#commit([
@@ -172,24 +173,38 @@ export class SessionReaper {
         { kind: 'put', key: stateKey(session), value: ENDED }
       ])
     let isComplete = true
-    for await (const ties of this.#pages(tiesPrefix(session))) {
-      const byPartition = new Map<number, TransactionStep[]>()
-      for (const [tie, key] of ties) {
-        const partition = partitionOf(key, partitions)
-        const steps = byPartition.get(partition) ?? []
-        byPartition.set(partition, steps)
-        steps.push({ kind: 'del', key: tie })
-        // Clients write the ties, so a value need not be a valid key.
-        if (key.length <= keyBytesMax && !isInternalKey(key)) steps.push({ kind: 'del', key, session })
-      }
-      const parts = byPartition.entries()
-      const deleteParts = async (): Promise<void> => {
-        for (const [partition, steps] of parts) if (!(await this.#deleteKeys(partition, steps))) isComplete = false
-      }
-      await Promise.all(Array.from({ length: Math.min(byPartition.size, TRANSACTIONS_AT_ONCE) }, deleteParts))
-    }
+    const pages: Tie[][] = []
+    for await (const page of this.#pages(tiesPrefix(session)))
+      if (pages.push(page) === PAGES_AT_ONCE && !(await this.#untie(session, pages.splice(0).flat())))
+        isComplete = false
+    if (!(await this.#untie(session, pages.flat()))) isComplete = false
     if (!isComplete) throw new StoreError('PARTITION_UNAVAILABLE', 'a partition with keys of the session has failed')
     await this.#commit([{ kind: 'del', key: stateKey(session) }])
+  }
+
+  /** Deletes the keys, and then the ties of those that are gone. @returns true if all are */
+  async #untie(session: number, ties: readonly Tie[]): Promise<boolean> {
+    const { partitions, keyBytesMax } = this.#cluster
+    const byPartition = new Map<number, Tie[]>()
+    for (const tie of ties) {
+      const partition = partitionOf(tie[1], partitions)
+      if (byPartition.get(partition)?.push(tie) === undefined) byPartition.set(partition, [tie])
+    }
+    const groups = [...byPartition].flatMap(([partition, own]) => split(own).map(group => ({ partition, group })))
+    const [waiting, loose]: [Iterable<(typeof groups)[number]>, Tie[][]] = [groups.values(), []]
+    const deleteGroups = async (): Promise<void> => {
+      for (const { partition, group } of waiting) {
+        // The home of a transaction needs a step of its own.
+        const steps: TransactionStep[] = [{ kind: 'del', key: group[0]![0] }]
+        // Clients write the ties, so a value need not be a valid key.
+        for (const [, key] of group)
+          if (key.length <= keyBytesMax && !isInternalKey(key)) steps.push({ kind: 'del', key, session })
+        if (await this.#deleteKeys(partition, steps)) loose.push(group.slice(1))
+      }
+    }
+    await Promise.all(Array.from({ length: Math.min(groups.length, TRANSACTIONS_AT_ONCE) }, deleteGroups))
+    for (const group of split(loose.flat())) await this.#commit(group.map(([key]) => ({ kind: 'del', key })))
+    return loose.length === groups.length
   }
 
   async #deleteKeys(partition: number, steps: readonly TransactionStep[]): Promise<boolean> {
@@ -250,6 +265,21 @@ export class SessionReaper {
     if (response.kind === 'error') throw new StoreError(response.code, response.message)
     return response
   }
+}
+
+/** Cuts ties into groups that each fit into a transaction. */
+function split(ties: readonly Tie[]): Tie[][] {
+  const groups: Tie[][] = []
+  let bytes = Infinity
+  for (const tie of ties) {
+    const size = tie[0].length + tie[1].length
+    if ((bytes += size) <= PAGE_BYTES && groups.at(-1)!.length < STEPS_MAX) groups.at(-1)!.push(tie)
+    else {
+      groups.push([tie])
+      bytes = size
+    }
+  }
+  return groups
 }
 
 /** @param entry undefined if it has left memory */
