@@ -36,7 +36,7 @@ export class RetryLaterError extends Error {
    */
   constructor(delayMs: number) {
     super('the handler asked for a later retry')
-    this.delayMs = checkDelayMs(delayMs, 'delayMs')
+    this.delayMs = checkDelayMs(delayMs, 'the delayMs of a RetryLaterError')
   }
 }
 
@@ -114,7 +114,9 @@ function describeOne(thrown: unknown): JobError {
     // Handlers often throw plain objects, such as a response, whose fields are the only clue.
     if (typeof thrown === 'object' && thrown !== null && !('message' in thrown)) return describeThrown(inspect(thrown))
     const { code } = Object(thrown) as { readonly code?: unknown }
-    if (typeof code === 'number') return { ...describeThrown(thrown), code: String(code) }
+    // The number of a DOMException is a legacy alias of its name.
+    if (typeof code === 'number' && !(thrown instanceof DOMException))
+      return { ...describeThrown(thrown), code: String(code) }
   } catch {
     // The object has a getter or an `inspect` method that throws. `describeThrown` copes with that.
   }

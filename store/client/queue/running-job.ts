@@ -171,7 +171,7 @@ export class RunningJob implements Fence {
     if ((await readRecord(runner, key, options)).version === this.#claim.version) return false
     this.#loss = new StoreError(
       'JOB_LOST',
-      `the job '${this.id}' has been completed or has passed to another worker, so the transaction had no effect`
+      `the job '${this.id}' has been completed or removed, or has passed to another worker, so the transaction had no effect`
     )
     throw this.#loss
   }

@@ -101,8 +101,8 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'Q5',
     'a lease ends first at the shard',
     DELIVERIES,
-    'shard.after(leaseMs)',
-    'shard.after(leaseMs >> 2)',
+    'Math.max(shard.after(leaseMs)',
+    'Math.max(shard.after(leaseMs >> 2)',
     SIMULATED
   ),
   jobs('Q6', 'a worker ignores the events of the inbox', NEWS, 'link?.addToInbox(id, actAt)', '{}', QUEUES),

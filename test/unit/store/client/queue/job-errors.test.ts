@@ -13,6 +13,7 @@ test('a failure keeps its causes, the members of an aggregate, and numeric codes
   const failure = describeFailure(new TypeError('fetch failed', { cause: new AggregateError(refused) }))
   expect(failure.cause?.errors?.[0]).toEqual({ name: 'Error', message: 'v6', code: '14' })
   expect(messageChain(failure)).toBe('fetch failed: AggregateError: v6; { status: 503 }')
+  expect(describeFailure(new DOMException('late', 'TimeoutError'))).toEqual({ name: 'TimeoutError', message: 'late' })
 })
 
 test('any graph of causes is cut to its limits', () => {
