@@ -96,7 +96,8 @@ describe('a backup with a job in each state', () => {
     expect(await db.queues()).toEqual(['jobs'])
     expect(await db.keys().all()).toEqual([])
     expect((await readerOf(db, 'inbox').state()).inbox).toHaveLength(1)
-    expect(await queue.counts()).toMatchObject({ waiting: 2, delayed: 1, running: 1, dead: 1 })
+    // The lease of the running job has expired since the backup.
+    expect(await queue.counts()).toMatchObject({ waiting: 3, delayed: 1, running: 0, dead: 1 })
     expect(await queue.get('dead')).toMatchObject({ state: 'dead', error: { message: 'no data' } })
     await queue.add('again', { id: 'waiting' })
     expect(await queue.retry('dead')).toBe(true)
