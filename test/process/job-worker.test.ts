@@ -54,7 +54,7 @@ test('a crash buries its own job, but none that has not started and none of anot
   await Promise.all(ids.map(id => a.add(id === '{t}5' ? { kills: true } : {}, { id, attempts: 1 })))
   await a.add({ kills: true, waitMs: 300 }, { id: 'poison', attempts: 3 })
   await b.add({ waitMs: 3000 }, { id: 'healthy', attempts: 3 })
-  const runs = await supervise(3000)
+  const runs = await supervise(8000)
   expect(runs).toEqual(expect.arrayContaining(ids))
   expect([await a.get('{t}5'), await a.get('poison')]).toMatchObject([{ state: 'dead' }, { state: 'dead' }])
   expect(await b.get('healthy')).toBeUndefined()

@@ -14,6 +14,8 @@ import { type ClaimLimits, NO_CLAIM, type ShardLink } from './shard-link.ts'
 
 /** Jobs that were claimed ahead are handed back if one has not started after this long. */
 const STALL_MS = 3 * LOOKAHEAD_MS
+/** After handlers have blocked for this long, the next waits a turn, in which the responses to renewals are read. */
+const TURN_MS_MAX = 50
 /** While the store fails the calls of its handlers, a worker pauses between them. */
 const PAUSE_MS = Object.freeze({ first: 50, max: 2000 })
 
@@ -46,6 +48,8 @@ export class Slots implements GateMember {
   readonly #unstarted = new Map<RunningJob, ShardLink>()
   #running = 0
   #scheduledStarts = 0
+  /** The time of the first start since the last step. */
+  #turnAt: number | undefined
   /** When to ask the gate again. */
   #admitAt = Infinity
   #pauses = 0
@@ -119,6 +123,7 @@ export class Slots implements GateMember {
   }
 
   step(now: number): void {
+    this.#turnAt = undefined
     // Asking the gate comes first, because a suspect closes it.
     const next = this.#next(now)
     const isStalled = now >= this.#stalledAt
@@ -154,7 +159,8 @@ export class Slots implements GateMember {
   readonly #startNext = (): void => {
     this.#scheduledStarts--
     const now = this.#components.clock.now()
-    const job = this.#next(now)
+    this.#turnAt ??= now
+    const job = now - this.#turnAt > TURN_MS_MAX ? undefined : this.#next(now)
     if (job !== undefined) void this.#run(job, this.#unstarted.get(job)!, now)
     if (job === undefined || this.#scheduledStarts === 0) this.wake()
   }
