@@ -68,6 +68,8 @@ export class ProcessGate {
   leave(member: GateMember): void {
     this.#members.delete(member)
     this.#waiting.delete(member)
+    // The handlers of a closed client may never return, and no suspect could then run alone.
+    for (const [job, turn] of this.#running) if (turn.member === member) this.#running.delete(job)
     if (this.#solo?.member === member) this.#solo = undefined
     this.#wakeAll()
   }

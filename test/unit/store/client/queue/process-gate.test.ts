@@ -1,0 +1,24 @@
+import { expect, test } from 'vitest'
+import { type GateMember, ProcessGate } from '../../../../../store/client/queue/process-gate.ts'
+import { RunningJob } from '../../../../../store/client/queue/running-job.ts'
+import { type DeliveryKind, STAGES } from '../../../../../store/protocol/queue-records.ts'
+
+const member = (): GateMember => ({
+  wake: () => {},
+  isQuiet: () => true,
+  hasDueJobs: () => false,
+  renewMissed: () => {},
+  renewingUntil: now => now
+})
+
+const job = (kind: DeliveryKind): RunningJob =>
+  new RunningJob(['1-0', kind, 1, kind, null], { prefix: '', version: 1, leaseMs: 1000, hasLease: () => true })
+
+test('a suspect waits six leases for the handler of another worker, but not once that worker has ended', () => {
+  const [gate, own, other, suspect] = [new ProcessGate(), member(), member(), job('alone')]
+  for (const each of [own, other]) gate.join(each)
+  gate.started(other, job('early'), 0)
+  expect(gate.admit(own, suspect, 10)).toBe(6000)
+  gate.leave(other)
+  expect([gate.admit(own, suspect, 20), suspect.stage]).toEqual([20, STAGES.liable])
+})
