@@ -19,6 +19,7 @@
  *     worker/<id>             the jobs that a worker has claimed
  *     expiry/<due>/<serial>   when to look whether a worker's lease has expired
  *     lapsed/<id>             the jobs that a worker lost with its lease, in case it comes back. Level 3
+ *     lapses                  the latest workers with such a record. Level 3
  *
  * One scan of `h/` gives the state of the shard, and workers watch `h/n/`. All values except those of jobs are JSON.
  *
@@ -90,7 +91,8 @@ export const PATHS = Object.freeze({
   job: (id: string): string => `job/${escape(id)}`,
   value: (id: string): string => `value/${escape(id)}`,
   worker: (id: string): string => `worker/${id}`,
-  lapsed: (id: string): string => `lapsed/${id}`
+  lapsed: (id: string): string => `lapsed/${id}`,
+  lapses: 'lapses'
 })
 
 /** The ID of a job, if this is the path of its record in the inbox. */

@@ -23,8 +23,8 @@ import type { Shard } from './shard.ts'
 /** With this many workers, a command stays within its limit of keys even if each has `batchMax` jobs. */
 const EXPIRED_WORKERS_MAX = 4
 
-/** A worker that has been silent for this long is taken to have died. */
-const LAPSED_TTL_MS = 24 * 3_600_000
+/** A shard remembers this many expired leases. A TTL would keep its partition from becoming idle. */
+const LAPSED_MAX = 256
 
 export type Held = readonly [token: string, job: HeldJob]
 
@@ -78,7 +78,19 @@ async function endLease(shard: Shard, worker: string, { round, item, jobs }: Wor
     if (held[2] !== undefined) ids[token] = held[0]
     return lost(job, held)
   })
-  if (Object.keys(ids).length > 0) shard.put(PATHS.lapsed(worker), { round, ids } satisfies LapsedRecord, LAPSED_TTL_MS)
+  if (Object.keys(ids).length === 0) return
+  const workers = [...(await lapsedWorkers(shard)).filter(other => other !== worker), worker]
+  if (workers.length > LAPSED_MAX) shard.del(PATHS.lapsed(workers.shift()!))
+  shard.put(PATHS.lapses, workers)
+  shard.put(PATHS.lapsed(worker), { round, ids } satisfies LapsedRecord)
+}
+
+/** The workers that may have a `LapsedRecord`, oldest first. */
+const lapsedWorkers = async (shard: Shard): Promise<string[]> => (await shard.read<string[]>([PATHS.lapses]))[0] ?? []
+
+export async function forgetLapses(shard: Shard): Promise<void> {
+  for (const worker of await lapsedWorkers(shard)) shard.del(PATHS.lapsed(worker))
+  shard.del(PATHS.lapses)
 }
 
 /**

@@ -8,7 +8,7 @@
  */
 import { PATHS, type WorkerRecord } from '../../protocol/queue-records.ts'
 import type { PurgeState, RemovalResults, RemovalStep } from '../../protocol/queue-removal.ts'
-import { endExpiredLeases } from './endings.ts'
+import { endExpiredLeases, forgetLapses } from './endings.ts'
 import type { Shard } from './shard.ts'
 
 /** The record of a worker may list `batchMax` IDs, and a command reads at most 16 MiB from ranges. */
@@ -54,6 +54,7 @@ async function seal(shard: Shard): Promise<RemovalResults['seal']> {
     await shard.save()
     return 'again'
   }
+  await forgetLapses(shard)
   shard.seal()
   return 'sealed'
 }

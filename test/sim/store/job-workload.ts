@@ -22,8 +22,8 @@ const KINDS = ['plain', 'plain', 'transaction', 'transaction', 'transaction', 'f
 /** The share of jobs that kill their process. */
 const KILLERS = 0.02
 const SHARED_IDS = ['{a}1', '{a}2', 'b', 'c']
-/** The records that an empty shard keeps, those that expire after a day, and the name of the queue. */
-const LASTING_RECORD = /\0(?:h\/[az]|h\/c\/\d+|h\/n\/due|lapsed\/\w+)?$/
+/** The records that an empty shard keeps, including those of dead workers, and the name of the queue. */
+const LASTING_RECORD = /\0(?:h\/[az]|h\/c\/\d+|h\/n\/due|lapses|lapsed\/\w+)?$/
 
 interface TrackedJob {
   readonly number: number

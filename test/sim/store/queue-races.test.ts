@@ -136,6 +136,29 @@ describe('queues', () => {
     expect(jobs).toMatchObject([{ state: 'dead' }, { state: 'delayed' }])
   })
 
+  test('Q10: a shard remembers 256 expired leases, until its queue is removed', async () => {
+    const { simulation, db, has } = await staged()
+    await simulation.settle(db.queue('jobs').add('v', { id: 'x' }))
+    const tag = shardPrefix('jobs', shardOfJob('x'))
+    for (let index = 0; index < 258; index++) {
+      const work = {
+        worker: `w${index}.`,
+        round: 1,
+        leaseMs: 1,
+        limit: 1,
+        ahead: 0,
+        held: [],
+        finished: [],
+        stages: []
+      }
+      await simulation.settle(runCommand(db[INTERNALS]().runner, QUEUE_COMMAND, { work }, { tag }))
+      await simulation.runFor(20)
+    }
+    expect([has('lapsed/w0.'), has('lapsed/w1.'), has('lapsed/w256.')]).toEqual([false, true, true])
+    await simulation.settle(db.queue('jobs').remove())
+    expect(has('lapse')).toBe(false)
+  })
+
   test('the last attempt after a crash waits for the running jobs of its worker', async () => {
     const { simulation, db, other, host, starts, has, until } = await staged()
     const queue = db.queue<string>('jobs')
