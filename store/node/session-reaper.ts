@@ -182,7 +182,7 @@ export class SessionReaper {
     await this.#commit([{ kind: 'del', key: stateKey(session) }])
   }
 
-  /** Deletes the keys, and then the ties of those that are gone. @returns true if all are */
+  /** Deletes the ties with their keys. @returns true if all are gone */
   async #untie(session: number, ties: readonly Tie[]): Promise<boolean> {
     const { partitions, keyBytesMax } = this.#cluster
     const byPartition = new Map<number, Tie[]>()
@@ -191,20 +191,19 @@ export class SessionReaper {
       if (byPartition.get(partition)?.push(tie) === undefined) byPartition.set(partition, [tie])
     }
     const groups = [...byPartition].flatMap(([partition, own]) => split(own).map(group => ({ partition, group })))
-    const [waiting, loose]: [Iterable<(typeof groups)[number]>, Tie[][]] = [groups.values(), []]
+    const waiting = groups.values()
+    let isComplete = true
     const deleteGroups = async (): Promise<void> => {
       for (const { partition, group } of waiting) {
-        // The home of a transaction needs a step of its own.
-        const steps: TransactionStep[] = [{ kind: 'del', key: group[0]![0] }]
+        const steps = group.map(([record]): TransactionStep => ({ kind: 'del', key: record }))
         // Clients write the ties, so a value need not be a valid key.
         for (const [, key] of group)
           if (key.length <= keyBytesMax && !isInternalKey(key)) steps.push({ kind: 'del', key, session })
-        if (await this.#deleteKeys(partition, steps)) loose.push(group.slice(1))
+        if (!(await this.#deleteKeys(partition, steps))) isComplete = false
       }
     }
     await Promise.all(Array.from({ length: Math.min(groups.length, TRANSACTIONS_AT_ONCE) }, deleteGroups))
-    for (const group of split(loose.flat())) await this.#commit(group.map(([key]) => ({ kind: 'del', key })))
-    return loose.length === groups.length
+    return isComplete
   }
 
   async #deleteKeys(partition: number, steps: readonly TransactionStep[]): Promise<boolean> {
