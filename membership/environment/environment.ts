@@ -135,7 +135,7 @@ export const CHANNELS = Object.freeze({ membership: 0, client: 1, store: 2, bulk
 export type Channel = (typeof CHANNELS)[keyof typeof CHANNELS]
 
 /** The stream of the client channel that renews leases. Under congestion, it is sent before the channel's others. */
-export const RENEWAL_STREAM = -1
+export const RENEWAL_STREAM: number = 2 ** 31 - 1
 
 /**
  * Sends messages between processes. A message is a tree of plain objects, arrays, strings, finite numbers, booleans,
