@@ -212,6 +212,11 @@ export class TransferSender implements ScheduledTransfer {
     return this.#complete ? this.#position >= this.#term.data.commit : !this.#hasPermit || this.#awaitsRate
   }
 
+  /** True while the receiver has responded, has been sent nothing, and waits for its turn. */
+  get isQueued(): boolean {
+    return this.#hasResponded && this.#position < 0 && !this.#hasSentData && this.isParked
+  }
+
   #isSilent(now: number): boolean {
     return this.#silentSince !== undefined && now - this.#silentSince >= SILENT_MS * this.#state.slowdown.factor
   }

@@ -385,8 +385,16 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a leader is steady during a handover',
     rule: 'S17',
     file: 'store/replication/leader/leader.ts',
-    find: 'isSent && this.handover.quiescent',
+    find: 'isSent && this.handover.ignoresMembers',
     replace: 'isSent',
+    test: RUNS
+  },
+  {
+    name: 'a leader is steady while a transfer runs',
+    rule: 'S17',
+    file: 'store/replication/transfer/sender.ts',
+    find: '&& !this.#hasSentData && this.isParked',
+    replace: '',
     test: RUNS
   },
   {
@@ -450,7 +458,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a leader stays steady although it is closing',
     rule: 'S17',
     file: 'store/replication/leader/leader.ts',
-    find: 'this.#wasSteady &&= this.handover.quiescent',
+    find: 'this.#wasSteady &&= this.handover.ignoresMembers',
     replace: '',
     test: RUNS
   },

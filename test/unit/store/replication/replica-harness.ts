@@ -136,6 +136,8 @@ export class ReplicaNet {
   readonly full = new Set<string>()
   /** Whether replicas count as small enough to be pushed. */
   pushes = false
+  /** If false, full transfers wait for their turn. */
+  hasPermits = true
   /** The stores that want other replicas first. */
   readonly deferring = new Set<string>()
   /** How long each store wants its senders to wait before a chunk. */
@@ -257,7 +259,7 @@ export class ReplicaNet {
       isPaused: () => false,
       replicasBeforeRaise: () => Infinity,
       mayPush: () => this.pushes,
-      acquire: () => true,
+      acquire: () => this.hasPermits,
       release: () => {},
       ready: () => true,
       admit: () => true,

@@ -445,6 +445,33 @@ describe('the reports of a run', () => {
     expect([reported(net), net.replica('A').awaitsOnlyAcks]).toEqual([['A advance', 'A appended', 'A appended'], false])
   })
 
+  /** A's transfer to D waits for a permit. */
+  function queued(): BlockNet {
+    const net = started()
+    net.hasPermits = false
+    net.view(2, 'ABCD', 'ABD')
+    net.pass(100)
+    return net
+  }
+
+  test('cause one input while a handover waits for its turn', () => {
+    const net = queued()
+    expect([reported(net), net.replica('A').awaitsOnlyAcks]).toEqual([['A advance'], true])
+    net.hasPermits = true
+    net.pass(1000)
+    expect([net.replica('D').isMember, net.data('D')]).toEqual([true, net.data('A')])
+  })
+
+  test('reach the replica again once that transfer has started', () => {
+    const net = queued()
+    reported(net)
+    net.hasPermits = true
+    net.lost = of('*', undefined, 'D')
+    net.input('A', { kind: 'tick' })
+    expect(net.replica('A').awaitsOnlyAcks).toBe(false)
+    expect(reported(net)).toEqual(['A advance', 'A appended', 'A appended'])
+  })
+
   test('reach the replica once a tick has found that the leader is closing', () => {
     const net = started()
     net.write('A', 'x', '1')
