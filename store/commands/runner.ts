@@ -54,7 +54,7 @@ interface CommandRunnerComponents {
    */
   readonly apply: (partition: number, request: Request) => boolean
   /** Commits a transaction of this node's own, with the command's partition as its home. */
-  readonly commit: (scope: CommandScope, writes: readonly Operation[]) => Promise<ReplicaResponse>
+  readonly commit: (partition: number, writes: readonly Operation[]) => Promise<ReplicaResponse>
   /** Responds to a client. */
   readonly respond: (ticket: Ticket, response: ReplicaResponse) => void
   readonly epoch: () => number
@@ -343,7 +343,7 @@ export class CommandRunner {
       })
     }
     const commitNow = async (writes: readonly Operation[]): Promise<void> => {
-      const response = await uncontained(() => this.#components.commit(job.scope, writes))
+      const response = await uncontained(() => this.#components.commit(job.scope.partition, writes))
       if (response.kind !== 'error') return
       const message = `the command waits for a write to another partition: ${response.message}`
       const interruption = this.#rejection('STORE_OVERLOADED', message)

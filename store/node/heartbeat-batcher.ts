@@ -15,7 +15,7 @@ import type { ReplicaResponse } from '../replication/protocol/effects.ts'
 import type { PartitionCalls } from './partition-calls.ts'
 
 interface HeartbeatBatcherComponents {
-  readonly environment: Pick<Environment, 'clock' | 'random'>
+  readonly environment: Pick<Environment, 'clock'>
   readonly host: PartitionHost
   readonly calls: PartitionCalls
 }
@@ -38,8 +38,6 @@ export class HeartbeatBatcher {
   /** Heartbeats that arrive before this time wait for it. */
   #nextAt = -Infinity
   #cancelTimer: CancelTimer | undefined
-  #clientId: string | undefined
-  #operations = 0
   #isStopped = false
 
   constructor(components: HeartbeatBatcherComponents) {
@@ -64,23 +62,9 @@ export class HeartbeatBatcher {
   }
 
   async #commit(batch: readonly Heartbeat[]): Promise<void> {
-    const { environment, host, calls } = this.#components
-    const { partition } = batch[0]!
-    const base = host.replica(partition)?.data?.commit
-    if (base !== undefined && batch.length > 1) {
+    if (batch.length > 1) {
       const steps = batch.flatMap(({ steps }) => steps)
-      const client = (this.#clientId ??= environment.random.id())
-      const response = await calls.local(ticket =>
-        host.apply(partition, {
-          kind: 'transaction',
-          ticket,
-          id: { client, number: ++this.#operations, base },
-          startedAt: Math.max(0, Math.floor(environment.clock.wallNow())),
-          local: { partition, steps, indexes: [...steps.keys()] },
-          remote: [],
-          isRenewal: true
-        })
-      )
+      const response = await this.#components.calls.commit(batch[0]!.partition, steps, { isRenewal: true })
       if (this.#isStopped) return
       if (response.kind === 'committed') return batch.forEach(({ respond }) => respond(response))
     }

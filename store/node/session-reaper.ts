@@ -6,6 +6,7 @@
  *
  * Owns one search at a time, the sessions that are being reaped, and the timer that repeats the search after a failure.
  */
+import { Semaphore } from '../../membership/base/index.ts'
 import { type CancelTimer, type Environment, inMicrotask } from '../../membership/environment/index.ts'
 import { partitionOf } from '../../ring/index.ts'
 import { StoreError } from '../errors.ts'
@@ -21,33 +22,30 @@ import {
   stateKey,
   tiesPrefix
 } from '../protocol/ephemeral-records.ts'
-import { isInternalKey } from '../protocol/internal-keys.ts'
 import { prefixEnd } from '../protocol/key-range.ts'
 import { entriesOf, type ScanSpec } from '../protocol/scan-messages.ts'
-import { splitTransaction } from '../protocol/transaction-parts.ts'
 import type { Leader } from '../replication/leader/leader.ts'
-import type { ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
+import type { ReplicaResponse } from '../replication/protocol/effects.ts'
 import type { HeartbeatBatcher } from './heartbeat-batcher.ts'
 import type { PartitionCalls } from './partition-calls.ts'
+import { batchGroups, deletionSteps, groupTies, type Tie, type TieGroup } from './tie-groups.ts'
 
 export interface SessionReaperComponents {
-  readonly environment: Pick<Environment, 'clock' | 'log' | 'random'>
+  readonly environment: Pick<Environment, 'clock' | 'log'>
   readonly host: PartitionHost
   readonly calls: PartitionCalls
   readonly heartbeats: Pick<HeartbeatBatcher, 'flush'>
 }
 
-/** The limits of one transaction, and of one page of a scan. */
 const PAGE_BYTES = 2 * 2 ** 20
-const STEPS_MAX = 4000
-/** The ties of this many pages are grouped by partition, because each group costs a two-phase commit. */
+/** The ties of this many pages are grouped by partition, because each group costs two entries there. */
 const PAGES_AT_ONCE = 8
 /** Per session. A home has room for 1,024 decisions. */
-const TRANSACTIONS_AT_ONCE = 128
+const GROUPS_AT_ONCE = 128
+/** If there are more groups than that, this many share a transaction. */
+const GROUPS_SHARED = 16
 const SESSIONS_AT_ONCE = 8
 const RETRY_MS = 500
-
-type Tie = readonly [record: Buffer, key: Buffer]
 
 export class SessionReaper {
   readonly #components: SessionReaperComponents
@@ -64,8 +62,6 @@ export class SessionReaper {
   #mustSearch = false
   #isStopped = false
   #cancelRetry: CancelTimer | undefined
-  #clientId: string | undefined
-  #operations = 0
 
   constructor(components: SessionReaperComponents) {
     this.#components = components
@@ -184,38 +180,29 @@ export class SessionReaper {
 
   /** Deletes the ties with their keys. @returns true if all are gone */
   async #untie(session: number, ties: readonly Tie[]): Promise<boolean> {
-    const { partitions, keyBytesMax } = this.#cluster
-    const byPartition = new Map<number, Tie[]>()
-    for (const tie of ties) {
-      const partition = partitionOf(tie[1], partitions)
-      if (byPartition.get(partition)?.push(tie) === undefined) byPartition.set(partition, [tie])
-    }
-    const groups = [...byPartition].flatMap(([partition, own]) => split(own).map(group => ({ partition, group })))
-    const waiting = groups.values()
-    let isComplete = true
-    const deleteGroups = async (): Promise<void> => {
-      for (const { partition, group } of waiting) {
-        const steps = group.map(([record]): TransactionStep => ({ kind: 'del', key: record }))
-        // Clients write the ties, so a value need not be a valid key.
-        for (const [, key] of group)
-          if (key.length <= keyBytesMax && !isInternalKey(key)) steps.push({ kind: 'del', key, session })
-        if (!(await this.#deleteKeys(partition, steps))) isComplete = false
-      }
-    }
-    await Promise.all(Array.from({ length: Math.min(groups.length, TRANSACTIONS_AT_ONCE) }, deleteGroups))
-    return isComplete
-  }
-
-  async #deleteKeys(partition: number, steps: readonly TransactionStep[]): Promise<boolean> {
     const { clock } = this.#components.environment
-    const startedAt = clock.now()
-    if (startedAt < (this.#skippedUntil.get(partition) ?? -Infinity)) return false
-    const isDone = await this.#attempt(() => this.#commit(steps))
-    if (!isDone) this.#skippedUntil.set(partition, 2 * clock.now() - startedAt)
-    return isDone
+    const { partitions, keyBytesMax } = this.#cluster
+    const left = new Set(groupTies(ties, partitions))
+    const isDue = ({ partition }: TieGroup): boolean => clock.now() >= (this.#skippedUntil.get(partition) ?? -Infinity)
+    const commit = async (groups: readonly TieGroup[]): Promise<boolean> => {
+      const isDone = await this.#attempt(() => this.#commit(deletionSteps(session, groups, keyBytesMax)))
+      if (isDone) for (const group of groups) left.delete(group)
+      return isDone
+    }
+    // After a failure, each partition gets its own transaction, so that an unavailable one keeps only its own keys.
+    let mayShare = left.size > GROUPS_AT_ONCE && [...left].every(isDue)
+    await inParallel(batchGroups([...left], GROUPS_SHARED), GROUPS_AT_ONCE / GROUPS_SHARED, async batch => {
+      if (mayShare && !(await commit(batch))) mayShare = false
+    })
+    await inParallel([...left], GROUPS_AT_ONCE, async group => {
+      const startedAt = clock.now()
+      if (isDue(group) && !(await commit([group]))) this.#skippedUntil.set(group.partition, 2 * clock.now() - startedAt)
+    })
+    return left.size === 0
   }
 
   async *#pages(prefix: Uint8Array): AsyncGenerator<[Buffer, Buffer][]> {
+    const { calls, host } = this.#components
     const [partition, to] = [this.#partition, prefixEnd(prefix)]
     let bytesMax = PAGE_BYTES
     for (let from: Uint8Array | null = prefix; from !== null; ) {
@@ -229,7 +216,9 @@ export class SessionReaper {
         limit: WIRE_LIMITS.scanItemsMax,
         bytesMax
       }
-      const response = await this.#request(ticket => this.#components.host.reads.scans.request(ticket, partition, scan))
+      const response = await this.#request(() =>
+        calls.local(ticket => host.reads.scans.request(ticket, partition, scan))
+      )
       if (response.kind !== 'page') throw new Error(`invariant: a scan was settled by '${response.kind}'`)
       yield entriesOf(response.page)
       from = response.page.next
@@ -239,46 +228,25 @@ export class SessionReaper {
   }
 
   async #commit(steps: readonly TransactionStep[]): Promise<void> {
-    const { environment, host } = this.#components
-    const parts = splitTransaction(steps, this.#cluster.partitions)
-    const local = parts.find(({ partition }) => partition === this.#partition)!
-    const client = (this.#clientId ??= environment.random.id())
-    await this.#request((ticket, leader) =>
-      host.apply(this.#partition, {
-        kind: 'transaction',
-        ticket,
-        id: { client, number: ++this.#operations, base: leader.data.commit },
-        startedAt: Math.max(0, Math.floor(environment.clock.wallNow())),
-        rank: undefined,
-        local,
-        remote: parts.filter(part => part !== local)
-      })
-    )
+    await this.#request(() => this.#components.calls.commit(this.#partition, steps))
   }
 
   /** @throws {StoreError} the replica's error */
-  async #request(send: (ticket: Ticket, leader: Leader) => void): Promise<ReplicaResponse> {
-    const leader = this.#leader
-    if (leader === undefined) throw new StoreError('NOT_LEADER', 'this node no longer leads the sessions')
-    const response = await this.#components.calls.local(ticket => send(ticket, leader))
+  async #request(send: () => Promise<ReplicaResponse>): Promise<ReplicaResponse> {
+    if (this.#leader === undefined) throw new StoreError('NOT_LEADER', 'this node no longer leads the sessions')
+    const response = await send()
     if (response.kind === 'error') throw new StoreError(response.code, response.message)
     return response
   }
 }
 
-/** Cuts ties into groups that each fit into a transaction. */
-function split(ties: readonly Tie[]): Tie[][] {
-  const groups: Tie[][] = []
-  let bytes = Infinity
-  for (const tie of ties) {
-    const size = tie[0].length + tie[1].length
-    if ((bytes += size) <= PAGE_BYTES && groups.at(-1)!.length < STEPS_MAX) groups.at(-1)!.push(tie)
-    else {
-      groups.push([tie])
-      bytes = size
-    }
-  }
-  return groups
+async function inParallel<Item>(
+  items: readonly Item[],
+  limit: number,
+  task: (item: Item) => Promise<void>
+): Promise<void> {
+  const slots = new Semaphore(limit)
+  await Promise.all(items.map(item => slots.use(() => task(item))))
 }
 
 /** @param entry undefined if it has left memory */

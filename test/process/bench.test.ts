@@ -11,6 +11,7 @@ import { failoverBench } from '../bench/store/failover.ts'
 import { idleBench } from '../bench/store/idle.ts'
 import { kvBench } from '../bench/store/kv.ts'
 import { rebalanceBench } from '../bench/store/rebalance.ts'
+import { sessionsBench } from '../bench/store/sessions.ts'
 
 const KEYS = 2000
 /** Size of one key and value in the rebalance benchmark. */
@@ -107,6 +108,13 @@ describe('benchmarks', () => {
     expect(row!.medianGapMs).toBeGreaterThan(0)
     expect(row!.gapMs).toBeGreaterThanOrEqual(row!.medianGapMs)
     await expect(failoverBench({ only: 'nothing' })).rejects.toMatchObject({ code: 'USAGE' })
+  })
+
+  test('sessions: live clients keep their keys through a kill of the leader', async () => {
+    const [row] = await sessionsBench(20, 'kill')
+    expect(row).toMatchObject({ clients: 20, scenario: 'kill', lostKeys: 0 })
+    expect(row!.deletedAfterMs).toBeGreaterThan(0)
+    await expect(sessionsBench(20, 'nothing')).rejects.toMatchObject({ code: 'USAGE' })
   })
 
   test('rebalance: moves the lower bound, with no duplicate moves', async () => {

@@ -1,9 +1,11 @@
 import { expect, onTestFinished, test, vi } from 'vitest'
+import { partitionOf } from '../../../../../ring/index.ts'
 import { INTERNALS } from '../../../../../store/client/internals.ts'
 import { recordPages, writeRecords } from '../../../../../store/client/records.ts'
 import type { Client } from '../../../../../store/index.ts'
 import { ENDED, leaseKey, SESSIONS_PREFIX, stateKey, tieKey } from '../../../../../store/protocol/ephemeral-records.ts'
 import { prefixEnd } from '../../../../../store/protocol/key-range.ts'
+import { createTestWorld } from '../../../../../store/testing/index.ts'
 import { inWorld, range } from '../queue/world.ts'
 
 const EPHEMERAL = { ephemeral: true }
@@ -176,6 +178,29 @@ test('many keys are deleted with one transaction per partition', () =>
     // The prepare, the commit and the probe.
     expect((await db.delEntry('{tag}')) - before).toBe(3)
   }))
+
+test('partitions that share a transaction with an unavailable one lose their keys too', async () => {
+  const [world, partitions] = [createTestWorld(1), 256]
+  await world.run(async () => {
+    const nodes = await world.startCluster(NODES.nodes, { replicas: 1, partitions })
+    const [db, owner] = [await world.connect(), await world.connect()]
+    const keys = range(600).map(String)
+    await owner.batch(
+      keys.map(key => ({ type: 'put', key, value: '' })),
+      EPHEMERAL
+    )
+    const holderOf = (key: string | Uint8Array): number =>
+      nodes.findIndex(node => node.replicas.get(partitionOf(key, partitions))?.data !== undefined)
+    const lost = (holderOf(SESSIONS_PREFIX) + 1) % nodes.length
+    const available = keys.filter(key => holderOf(key) !== lost)
+    for (const machine of [NODES.nodes[lost]!, owner]) world.crash(machine)
+    await world.sleep(30_000)
+    expect(await db.hasMany(available)).toEqual(available.map(() => false))
+    await world.startNode(NODES.nodes[lost]!)
+    while ((await records(db)) > 0) await world.sleep(1000)
+    expect(await db.count()).toBe(0)
+  })
+})
 
 test('a tie that is larger than a page is deleted too', () =>
   inWorld(async ({ db, until }) => {
