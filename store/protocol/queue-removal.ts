@@ -15,12 +15,6 @@ import { nameKey, PATHS, queueOfKey } from './queue-records.ts'
 /** The path of a shard's seal. It also takes over from `stateEnd`, and stops a scan before the deleted keys. */
 export const SEAL_PATH = `${PATHS.stateEnd}/sealed`
 
-/** A client registers a name again once its registration is this old. */
-export const REGISTRATION_MS = 24 * 3_600_000
-
-/** A seal outlasts the registrations from before it, and then leaves nothing of the queue behind. */
-export const SEAL_TTL_MS = 30 * REGISTRATION_MS
-
 /** The most jobs that one command deletes. A larger batch would hold up the node's other requests. */
 export const PURGED_JOBS_MAX = 256
 

@@ -4,6 +4,7 @@
  */
 import { lost, withHistory } from '../../protocol/job-attempts.ts'
 import { type KeyRange, prefixEnd } from '../../protocol/key-range.ts'
+import { reportedState } from '../../protocol/queue-duplicates.ts'
 import {
   emptyHead,
   type Head,
@@ -186,6 +187,16 @@ export class ShardReader {
     const isRunning = found[0] !== undefined && parse<JobRecord>(found[0]).state === 'running'
     const [job] = decodeJobs([id], found, isRunning ? (await this.#expired(await this.state(0))).expired : new Map())
     return job
+  }
+
+  /** Unlike `job`, it does not read the value. */
+  async stateOf(id: string): Promise<JobState | undefined> {
+    const [record] = await this.#read([PATHS.job(id)])
+    if (record === undefined) return undefined
+    const job = parse<JobRecord>(record)
+    if (job.state !== 'running') return reportedState(job)
+    const { expired } = await this.#expired(await this.state(0))
+    return reportedState(expired.get(id)?.job ?? job)
   }
 
   #readJobs(ids: readonly string[]): Promise<(Buffer | undefined)[]> {

@@ -27,14 +27,15 @@ import {
 } from '../../protocol/queue-records.ts'
 import { REMOVAL_LEVEL } from '../../protocol/levels.ts'
 import { type AddResult, type ReportedState, reportedState } from '../../protocol/queue-duplicates.ts'
-import { REGISTRATION_MS, SEAL_PATH, unsealWrites } from '../../protocol/queue-removal.ts'
+import { SEAL_PATH, unsealWrites } from '../../protocol/queue-removal.ts'
 import type { WarnOnce } from '../../warnings.ts'
 import { runCommand } from '../commands.ts'
 import { isTransient, RETRY_MS } from '../locks/coordination.ts'
 import { CALL_NAMES, callDeadlineMs, type CallOptions } from '../options.ts'
-import { awaitShared, readRecord, requireLevel, writeRecords } from '../records.ts'
+import { awaitShared, requireLevel, writeRecords } from '../records.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { TransactionRun } from '../transactions/run.ts'
+import { ShardReader } from './inspect.ts'
 import { type DuplicateJob, JOB_NAMES, type JobOptions, newJob, queueName } from './job-options.ts'
 
 const ENQUEUE_NAMES = Object.freeze([...JOB_NAMES, 'onDuplicate'])
@@ -62,11 +63,8 @@ export class Producer {
   readonly #warn: WarnOnce
   /** By shard prefix. Invariant: a shard is here exactly while `#drain` runs for it. */
   readonly #waiting = new Map<string, Fifo<AddCall>>()
-  /** By queue, its first registration, and the epoch and wall-clock time of its latest. */
-  readonly #registrations = new Map<
-    string,
-    { readonly first: Promise<unknown>; epoch: number | undefined; at: number }
-  >()
+  /** By queue, its first registration, and the epoch of its latest. */
+  readonly #registrations = new Map<string, { readonly first: Promise<unknown>; epoch: number | undefined }>()
 
   constructor(runner: Runner, warn: WarnOnce) {
     this.#runner = runner
@@ -75,12 +73,11 @@ export class Producer {
 
   /**
    * Records the name of a queue for listings. A restore replaces the names and begins a new epoch, so this is repeated
-   * in each epoch, and before the seals of a removal can expire. Only the first time is awaited.
+   * in each epoch. Only the first time is awaited.
    * @throws {StoreError} always a definite error
    */
   register(queue: string): Promise<unknown> {
     const epoch = this.#runner.router.view?.epoch
-    const at = this.#runner.clock.wallNow()
     const known = this.#registrations.get(queue)
     if (known === undefined) {
       const first = this.#writeName(queue).catch((cause: StoreError) => {
@@ -88,11 +85,10 @@ export class Producer {
         throw definite(cause)
       })
       if (this.#registrations.size >= REGISTRATIONS_MAX) this.#registrations.clear()
-      this.#registrations.set(queue, { first, epoch, at })
+      this.#registrations.set(queue, { first, epoch })
       return first
     }
-    if (known.epoch !== epoch || at - known.at > REGISTRATION_MS) {
-      known.at = at
+    if (known.epoch !== epoch) {
       known.epoch = epoch
       // After a failure, the next call tries again.
       this.#writeName(queue).catch(() => (known.epoch = undefined))
@@ -132,9 +128,8 @@ export class Producer {
 
   /** A job that has just ceased to exist was most likely running. */
   async #readState(queue: string, id: string, { deadlineMs, signal }: CallOptions = {}): Promise<ReportedState> {
-    const key = Buffer.from(shardPrefix(queue, shardOfJob(id)) + PATHS.job(id))
-    const { value } = await readRecord(this.#runner, key, { deadlineMs, signal })
-    return value === undefined ? 'running' : stateIn(value)
+    const reader = new ShardReader(this.#runner, shardPrefix(queue, shardOfJob(id)), { deadlineMs, signal })
+    return (await reader.stateOf(id)) ?? 'running'
   }
 
   async #reportDuplicate(queue: string, existing: DuplicateJob, options: JobOptions | undefined): Promise<void> {
@@ -156,7 +151,8 @@ export class Producer {
     const existing = await run.inOrder(async () => {
       await this.register(queue)
       const [other] = isUnique ? [] : await run.read([jobKey], true)
-      if (other !== undefined) return stateIn(other)
+      // The record of a job still says that it is running after its lease has expired.
+      if (other !== undefined) return stateIn(other) === 'running' ? await this.#readState(queue, id) : stateIn(other)
       const record: JobRecord = { ...settings, state: 'new', attempt: 0, bytes: bytes.length }
       const item: InboxItem = [settings.delayMs, Math.floor(this.#runner.clock.wallNow())]
       run.writeRecords([

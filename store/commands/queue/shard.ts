@@ -21,7 +21,7 @@ import {
   sortable
 } from '../../protocol/queue-records.ts'
 import { type ReportedState, reportedState } from '../../protocol/queue-duplicates.ts'
-import { SEAL_PATH, SEAL_TTL_MS, unsealWrites } from '../../protocol/queue-removal.ts'
+import { SEAL_PATH, unsealWrites } from '../../protocol/queue-removal.ts'
 import type { BuiltInStore } from '../command.ts'
 
 const JSON_VALUE = Object.freeze({ valueEncoding: 'json' } as const)
@@ -226,7 +226,7 @@ export class Shard {
   /** Replaces the records of a shard without jobs and workers by the seal. Call it instead of `save`. */
   seal(): void {
     for (const path of [PATHS.head, PATHS.clock(this.head.clockEnd), PATHS.due, PATHS.stateEnd]) this.del(path)
-    this.put(SEAL_PATH, true, SEAL_TTL_MS)
+    this.put(SEAL_PATH, true)
   }
 }
 

@@ -155,3 +155,14 @@ describe('a full restore', () => {
     expect(await restore(db, FIXTURE)).toMatchObject({ complete: true })
   })
 })
+
+test('a removed queue stays removed after a restore, until it gets a job', async () => {
+  const [source, target, directory] = [await start(), await start(8), newPath()]
+  await STATES.dead(source)
+  await source.queue('jobs').remove()
+  await backup(source, directory)
+  await restore(target, directory)
+  expect(await target.queues()).toEqual([])
+  await STATES.waiting(target)
+  expect([await target.queues(), await handle(target, 1)]).toEqual([['jobs'], ['waiting 1']])
+})

@@ -15,6 +15,7 @@ import { inWorld, never, range } from './world.ts'
 
 const NONE = { waiting: 0, delayed: 0, running: 0, dead: 0 }
 const HOUR = 3_600_000
+const SEALS = range(SHARDS).map(() => SEAL_PATH)
 
 /** Leaves jobs in the inbox, as a client does that dies after its commit. */
 async function enqueueAndDie(client: Client, delays: Record<string, number>): Promise<void> {
@@ -26,7 +27,7 @@ async function enqueueAndDie(client: Client, delays: Record<string, number>): Pr
   })
 }
 
-/** The paths of the records of the queue `jobs` that do not expire, or are clocks. */
+/** The paths of the records of the queue `jobs`. A TTL is marked, because it keeps its partition from idling. */
 async function leftovers(db: Client): Promise<string[]> {
   const paths: string[] = []
   for (const shard of range(SHARDS)) {
@@ -35,7 +36,7 @@ async function leftovers(db: Client): Promise<string[]> {
     for await (const page of pages)
       for (const [index, [key]] of entriesOf(page).entries()) {
         const path = key.subarray(from.length).toString()
-        if (page.ttlsMs![index] === 0 || (path.startsWith('h/') && path !== SEAL_PATH)) paths.push(path)
+        paths.push(page.ttlsMs![index] === 0 ? path : `${path} with a TTL`)
       }
   }
   return paths
@@ -71,7 +72,7 @@ describe('purge', () => {
       if (state === 'all') {
         expect(await queue.remove()).toEqual({ count: 7, found: true, removed: true })
         await world.sleep(15_000)
-        expect([await db.queues(), await leftovers(db)]).toEqual([['jobs2'], []])
+        expect([await db.queues(), await leftovers(db)]).toEqual([['jobs2'], SEALS])
       } else {
         expect(await queue.purge(state)).toBe(before[state])
         expect(await queue.counts()).toMatchObject({ ...before, [state]: 0 })
@@ -134,7 +135,7 @@ describe('remove', () => {
       expect(await queue.remove()).toMatchObject({ count: 40, removed: true })
       await expect(jobs[0]!.transaction(tx => tx.put('effect', ''))).rejects.toMatchObject({ code: 'JOB_LOST' })
       await until(() => jobs.every(job => job.signal.aborted))
-      expect([await db.queues(), await leftovers(db)]).toEqual([[], []])
+      expect([await db.queues(), await leftovers(db)]).toEqual([[], SEALS])
       await queue.add(null, { id: '{a}0', delayMs: 500 })
       await until(() => jobs.length === 41)
       await Promise.all(stops.map(stop => stop()))
