@@ -31,12 +31,15 @@ export class JobHandler {
   async run(job: RunningJob): Promise<Outcome> {
     const { handler, transact } = this.#components
     let value: unknown
+    if (job.isExtra) this.#warnOfExtraRun(job, 'it is not known to have caused the loss of its worker')
     try {
       value = decodeUserValue(job.value!)
       await job.run(handler, value, transact)
       return [job.token, null]
     } catch (error) {
       const manner = this.#mannerOf(job, error)
+      if (job.kind !== 'early' && typeof manner === 'string' && manner !== 'final')
+        this.#warnOfExtraRun(job, 'an outage or a lost lease costs no attempt')
       if (typeof manner !== 'number') void this.#report(error, job, value)
       const failure = [job.token, describeFailure(error)] as const
       return manner === undefined ? failure : [...failure, manner]
@@ -59,6 +62,24 @@ export class JobHandler {
       // `instanceof` throws for a revoked proxy, which is an error of the handler like any other.
       return undefined
     }
+  }
+
+  /** Programs may take `attempts` for a limit on the runs of a job. */
+  #warnOfExtraRun({ id }: RunningJob, reason: string): void {
+    this.warnOnce(
+      'extra run',
+      `the job ${JSON.stringify(id)} of the queue '${this.#queue}' may run more often than its attempts, because ${reason}. ` +
+        'Use job.transaction for effects that must happen once'
+    )
+  }
+
+  /** Warns that the worker is starting no jobs because a suspect waits (rule Q9). */
+  heldUp({ id }: RunningJob): void {
+    this.warnOnce(
+      'held up',
+      `the job ${JSON.stringify(id)} of the queue '${this.#queue}' must run alone after a crash, and has waited longer ` +
+        'than leaseMs for other handlers in this process. Its worker starts no other job meanwhile'
+    )
   }
 
   /** Reports a job whose handler succeeded too late. */

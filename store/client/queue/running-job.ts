@@ -45,6 +45,8 @@ export class RunningJob implements Fence {
   readonly leaseMs: number
   /** How long the job keeps other handlers from starting, if it runs alone. It doubles while crashes go unexplained. */
   readonly aloneMs: number
+  /** True if the job would be a dead letter if each lost delivery had cost an attempt. */
+  readonly isExtra: boolean
   stage: Stage = STAGES.claimed
   /** What the latest successful round has told the shard about the job. */
   confirmed: Stage | 'ended' | undefined
@@ -74,6 +76,7 @@ export class RunningJob implements Fence {
     this.value = value ?? undefined
     this.leaseMs = doubledMs(overruns - OVERRUNS_TOLERATED)
     this.aloneMs = doubledMs(-spare)
+    this.isExtra = spare < 0
     this.#claim = claim
     this.#awaitsConfirmation = lost >= UNCONFIRMED_LOSSES_MAX
   }

@@ -30,6 +30,8 @@ interface SlotsComponents {
   readonly wake: () => void
   /** Called when a lease has run out before its job could start. */
   readonly onExpired: () => void
+  /** Called while a suspect has waited for its turn for longer than a lease. */
+  readonly onHeldUp: (job: RunningJob) => void
 }
 
 export function afterTurn(clock: Clock, callback: () => void): void {
@@ -148,6 +150,7 @@ export class Slots implements GateMember {
         for (const other of link.held.values()) this.handBack(other)
       } else if (now >= this.#closedUntil(now) || this.gate.hasTakenOn(job)) {
         const at = this.gate.admit(this, job, now)
+        if (at > now && job.kind === 'alone' && now - job.claimedAt > job.leaseMs) this.#components.onHeldUp(job)
         if (at > now) return void (this.#admitAt = at)
         if (!job.needsRound) return job
         blocked = [...(blocked ?? []), link]

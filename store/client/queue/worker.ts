@@ -116,7 +116,8 @@ export class Worker {
         run: (job, link) => this.#run(job, link),
         renew: (link, leaseMs) => this.#notify(link, { leaseMs }),
         wake: () => this.#schedule(),
-        onExpired: () => this.#handler.warnOnce('lease', expired)
+        onExpired: () => this.#handler.warnOnce('lease', expired),
+        onHeldUp: job => this.#handler.heldUp(job)
       },
       slots
     )

@@ -5,6 +5,7 @@ import { type Client, GiveUpError, type Job, RetryLaterError, StoreError } from 
 import { seedsToRun } from '../../../../effort.ts'
 import { inWorld, list, never, range, type Scene } from './world.ts'
 
+const EXTRA_RUN: unknown = expect.stringContaining('may run more often than its attempts')
 const leaseMs = 1000
 const onError = (): void => {}
 
@@ -111,7 +112,7 @@ describe('crashes', () => {
     }))
 
   test('suspects leave other queues half of the time, and do not make them wait for a long handler', () =>
-    inWorld(async ({ world, db, connect, work, until }) => {
+    inWorld(async ({ world, db, connect, work, until, warnings }) => {
       await Promise.all(range(20).map(number => db.queue('jobs').add(number, { attempts: 2 })))
       const dying = await connect()
       let [started, waitMsMax] = [0, 0]
@@ -125,6 +126,7 @@ describe('crashes', () => {
       while (started < 40) await Promise.all([db.queue('quick').add(world.now), world.sleep(200)])
       await world.sleep(2000)
       expect(waitMsMax).toBeLessThan(2 * leaseMs)
+      expect(warnings).toEqual([expect.stringContaining('has waited longer than leaseMs')])
     }))
 
   test('a job that postpones itself does not collect the crashes of its lifetime', () =>
@@ -143,7 +145,7 @@ describe('crashes', () => {
     { flushes: true, expected: 1 },
     { flushes: false, expected: 3 }
   ])('a job is buried although a crash loses the queued messages: %o', ({ flushes, expected }) =>
-    inWorld(async ({ world, db, connect, work }) => {
+    inWorld(async ({ world, db, connect, work, warnings }) => {
       await db.queue('jobs').add('v', { id: 'x', attempts: 1 })
       let runs = 0
       for (const index of range(5)) {
@@ -158,6 +160,7 @@ describe('crashes', () => {
         await world.sleep(3000)
       }
       expect([runs, (await db.queue('jobs').get('x'))?.state]).toEqual([expected, 'dead'])
+      expect(warnings).toEqual(range(expected - 1).map(() => EXTRA_RUN))
     })
   )
 
@@ -178,6 +181,10 @@ describe('crashes', () => {
       for (const state of ['running', 'waiting', 'dead'] as const)
         expect(await list(queue, state)).toHaveLength(counts[state])
       expect(await queue.get('{t}0')).toMatchObject({ state: 'dead', error: { code: 'WORKER_LOST' } })
+      const states: string[] = []
+      for (const id of ['{t}0', '{t}2'])
+        await db.transaction(tx => tx.enqueue(queue, 0, { id, onDuplicate: ({ state }) => states.push(state) }))
+      expect(states).toEqual(['dead', 'waiting'])
       for (const number of range(12).reverse())
         expect(await queue[number < 2 ? 'delete' : 'cancel'](`{t}${number}`)).toBe(true)
       expect(await queue.counts()).toMatchObject({ running: 0, waiting: 0, dead: 0 })
@@ -257,13 +264,14 @@ describe('errors', () => {
   test.each([full, new Error('wrapped', { cause: full }), new AggregateError([full])])(
     'an outage costs no attempt, and the worker backs off: $name',
     error =>
-      inWorld(async ({ world, db, work }) => {
+      inWorld(async ({ world, db, work, warnings }) => {
         const queue = db.queue('jobs')
         await Promise.all(range(100).map(number => queue.add(number, { attempts: 1 })))
         let [isFull, runs] = [true, 0]
         work(() => (runs++, isFull && Promise.reject(error)), { concurrency: 2, onError })
         await world.sleep(60_000)
         expect(runs).toBeLessThan(100)
+        expect(warnings).toEqual([EXTRA_RUN])
         isFull = false
         await world.sleep(20_000)
         expect(await queue.counts()).toMatchObject({ waiting: 0, delayed: 0, dead: 0 })
