@@ -1,12 +1,14 @@
 /** `coterie queue`: shows, purges and removes queues, and lists, adds, retries, deletes or cancels their jobs. */
 import { count, decodeText, duration, list, number } from '../../../membership/base/index.ts'
 import type { Client } from '../../client/client.ts'
+import { INTERNALS } from '../../client/internals.ts'
 import { messageChain } from '../../client/queue/job-errors.ts'
 import type { JobInfo, QueueCounts } from '../../client/queue/types.ts'
+import { readRecord } from '../../client/records.ts'
 import { jsonResult } from '../../http/json-values.ts'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import { RECORDS_LEVEL } from '../../protocol/levels.ts'
-import { QUEUE_LIMITS } from '../../protocol/queue-records.ts'
+import { nameKey, QUEUE_LIMITS } from '../../protocol/queue-records.ts'
 import { PURGE_STATES } from '../../protocol/queue-removal.ts'
 import {
   type Arguments,
@@ -79,12 +81,20 @@ async function mapInBatches<T>(items: readonly string[], call: (item: string) =>
 const hasQueueLevel = ({ view }: Client<string, Buffer>): boolean =>
   decodeAgreedState(view!.state).controls.level >= RECORDS_LEVEL
 
+/** An unknown queue counts as empty, so a mistyped name would go unnoticed. */
+async function noteIfUnknown(client: Client<string, Buffer>, terminal: Terminal, name: string): Promise<void> {
+  const { version } = await readRecord(client[INTERNALS]().runner, Buffer.from(nameKey(name)))
+  if (version === 0) terminal.error(printableLine(`the queue '${name}' does not exist: coterie queue lists the queues`))
+}
+
 async function showCounts(given: Arguments, terminal: Terminal, only: string | undefined): Promise<number> {
   const queues = await withClient(parseTarget(given, terminal), async client => {
     const names = only === undefined ? await client.queues() : [only]
     if (names.length === 0 && !given.flag('json'))
       terminal.out(hasQueueLevel(client) ? 'no queues' : `no queues: they need cluster level ${RECORDS_LEVEL}`)
-    return await mapInBatches(names, async name => ({ name, ...(await client.queue(name).counts()) }))
+    const counted = await mapInBatches(names, async name => ({ name, ...(await client.queue(name).counts()) }))
+    if (only !== undefined && !given.flag('json')) await noteIfUnknown(client, terminal, only)
+    return counted
   })
   const rows = queues.map(({ name, waiting, delayed, running, dead, oldestAgeMs }) => [
     name,
@@ -213,6 +223,7 @@ async function purge(given: Arguments, terminal: Terminal, name: string, word: s
   const noun = state === 'dead' ? 'dead letter' : `${state} job`
   const deleted = await withClient(parseTarget(given, terminal), async client => {
     const queue = client.queue(name)
+    if (!given.flag('json')) await noteIfUnknown(client, terminal, name)
     if (!given.flag('yes')) {
       const jobs = (await queue.counts())[state]
       if (jobs === 0) return 0

@@ -109,6 +109,8 @@ test('says that a dead letter has the ID, and asks before it purges or removes a
     out: ["removed the queue 'old' with 1 job"]
   })
   expect(await queue(['remove', 'old', '--yes'])).toMatchObject({ code: 3, errors: ["the queue 'old' does not exist"] })
+  for (const line of ['show old', 'purge old dead'])
+    expect(await queue(line.split(' '))).toMatchObject({ code: 0, errors: [expect.stringContaining('does not exist')] })
 })
 
 test.each([
