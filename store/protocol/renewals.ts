@@ -19,8 +19,8 @@ const INPUT_BYTES_MAX = 256 * 1024
 export function isRenewal(request: ClientRequest): boolean {
   if (request.kind === 'transaction') return isHeartbeat(request.steps)
   if (request.kind !== 'run') return false
-  if (request.command === LOCK_COMMAND) return decode<LockInput>(request.input)?.act === 'renew'
-  const input = request.command === QUEUE_COMMAND ? decode<QueueInput>(request.input) : null
+  if (request.command === LOCK_COMMAND) return decode<LockInput>(request.input, 'renew')?.act === 'renew'
+  const input = request.command === QUEUE_COMMAND ? decode<QueueInput>(request.input, 'worker') : null
   return (input?.work ?? input?.notice) !== undefined
 }
 
@@ -31,8 +31,10 @@ function isHeartbeat(steps: readonly TransactionStep[]): boolean {
   return sessionRecordOf(check.key)?.isLease === false && sessionRecordOf(put.key)?.isLease === true
 }
 
-function decode<Input>(input: Uint8Array): Partial<Input> | null {
+/** @param word occurs in every renewal, and spares most other inputs the decoding */
+function decode<Input>(input: Uint8Array, word: string): Partial<Input> | null {
   if (input.length > INPUT_BYTES_MAX) return null
+  if (!Buffer.from(input.buffer, input.byteOffset, input.length).includes(word)) return null
   try {
     return decodeBuiltInInput(input) as Partial<Input> | null
   } catch (error) {
