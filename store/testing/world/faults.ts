@@ -24,7 +24,7 @@ export interface LinkFaults {
   readonly lossProbability: number
   /**
    * The probability that a message is delivered twice. Real transports never do this, but protocols must stay safe if
-   * it happens.
+   * it happens. The exception is `definite`: a node may refuse one copy of a client's request and apply the other.
    * @default 0
    */
   readonly duplicateProbability: number

@@ -118,6 +118,8 @@ class QueueScenario {
       else this.#faults.disturb()
       if (random.chance(0.03)) {
         victims.count('nearly full disk')
+        // A refusal is not logged. It is definite because a transport delivers each request at most once.
+        simulation.network.faults.setEverywhere({ duplicateProbability: 0 })
         this.#fullUntilMs = simulation.nowMs + random.between(1000, 8000)
       }
     }
