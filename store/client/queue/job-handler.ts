@@ -39,7 +39,7 @@ export class JobHandler {
     } catch (error) {
       const manner = this.#mannerOf(job, error)
       if (job.kind !== 'early' && typeof manner === 'string' && manner !== 'final')
-        this.#warnOfExtraRun(job, 'an outage or a lost lease costs no attempt')
+        this.#warnOfExtraRun(job, 'an outage or a lost lease normally costs no attempt')
       if (typeof manner !== 'number') void this.#report(error, job, value)
       const failure = [job.token, describeFailure(error)] as const
       return manner === undefined ? failure : [...failure, manner]
@@ -78,7 +78,7 @@ export class JobHandler {
     this.warnOnce(
       'held up',
       `the job ${JSON.stringify(id)} of the queue '${this.#queue}' must run alone after a crash, and has waited longer ` +
-        'than leaseMs for other handlers in this process. Its worker starts no other job meanwhile'
+        'than leaseMs for its turn in this process. Its worker starts no other job meanwhile'
     )
   }
 

@@ -152,7 +152,8 @@ export class Producer {
       await this.register(queue)
       const [other] = isUnique ? [] : await run.read([jobKey], true)
       // The record of a job still says that it is running after its lease has expired.
-      if (other !== undefined) return stateIn(other) === 'running' ? await this.#readState(queue, id) : stateIn(other)
+      if (other !== undefined)
+        return stateIn(other) === 'running' ? await this.#readState(queue, id, run.callOptions()) : stateIn(other)
       const record: JobRecord = { ...settings, state: 'new', attempt: 0, bytes: bytes.length }
       const item: InboxItem = [settings.delayMs, Math.floor(this.#runner.clock.wallNow())]
       run.writeRecords([
