@@ -10,7 +10,7 @@ import { type WebSocketTransport, formatMetrics } from '../../membership/index.t
 import { BUCKET_BOUNDS_MS, type DurationTotals } from '../histogram.ts'
 import { OPERATION_KINDS } from '../admin/operation-meter.ts'
 import type { NodeStatus } from '../admin/status.ts'
-import type { QueueCounts } from '../client/queue/types.ts'
+import type { QueueCounts } from '../client/queue/job-info.ts'
 import type { QueueReport } from './queue-report.ts'
 import type { ViewChangeLog } from './view-change-log.ts'
 

@@ -12,7 +12,7 @@
 import { Semaphore } from '../../membership/base/index.ts'
 import type { Clock, Log } from '../../membership/environment/index.ts'
 import { INTERNALS } from '../client/internals.ts'
-import type { QueueCounts } from '../client/queue/types.ts'
+import type { QueueCounts } from '../client/queue/job-info.ts'
 import { RECORDS_LEVEL } from '../protocol/levels.ts'
 import type { ByteClient } from './keys.ts'
 

@@ -3,7 +3,7 @@ import { count, decodeText, duration, list, number } from '../../../membership/b
 import type { Client } from '../../client/client.ts'
 import { INTERNALS } from '../../client/internals.ts'
 import { messageChain } from '../../client/queue/job-errors.ts'
-import type { JobInfo, QueueCounts } from '../../client/queue/types.ts'
+import type { JobInfo, QueueCounts } from '../../client/queue/job-info.ts'
 import { readRecord } from '../../client/records.ts'
 import { jsonResult } from '../../http/json-values.ts'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'

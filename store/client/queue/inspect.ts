@@ -26,7 +26,7 @@ import type { CallOptions } from '../options.ts'
 import { recordPages } from '../records.ts'
 import { INTERNAL, readMany } from '../requests.ts'
 import type { Runner } from '../calls/runner.ts'
-import type { JobInfo, JobState, QueueCounts } from './types.ts'
+import type { JobInfo, JobState, QueueCounts } from './job-info.ts'
 
 const PAGE_RECORDS = 1024
 /** A listing holds the values of this many jobs at a time. */

@@ -16,7 +16,8 @@ import { requireLevel } from '../records.ts'
 import { ShardReader } from './inspect.ts'
 import { checkJobId, checkQueueName } from './job-options.ts'
 import { type QueueRemoval, Remover } from './removal.ts'
-import type { AddOptions, AnyType, Job, JobInfo, JobState, QueueCounts, WorkOptions } from './types.ts'
+import type { JobInfo, JobState, QueueCounts } from './job-info.ts'
+import type { AddOptions, AnyType, Job, WorkOptions } from './types.ts'
 import { type QueueComponents, Worker } from './worker.ts'
 
 const LISTS = Object.freeze(['waiting', 'delayed', 'running', 'dead'] as const)

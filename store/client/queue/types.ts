@@ -1,5 +1,4 @@
 /** The public types of queues. */
-import type { JobError } from '../../protocol/queue-records.ts'
 import type { CallOptions } from '../options.ts'
 import type { Transaction, TransactionOptions } from '../transactions/transaction.ts'
 import type { JobOptions } from './job-options.ts'
@@ -54,37 +53,4 @@ export interface Job<T = unknown, K = AnyType, V = AnyType> {
     body: (tx: Transaction<K, V>) => Result | Promise<Result>,
     options?: TransactionOptions
   ): Promise<Result>
-}
-
-/** `delayed` includes the jobs that wait for a retry, and `dead` jobs have failed their last attempt. */
-export type JobState = 'waiting' | 'delayed' | 'running' | 'dead'
-
-/** A stored job, as returned by {@link Queue.get} and {@link Queue.jobs}. */
-export interface JobInfo<T = unknown> {
-  /** The ID of the job. */
-  readonly id: string
-  /** The value that the job was added with. */
-  readonly value: T
-  /** A delayed job that is due changes its state when a worker next looks for jobs. */
-  readonly state: JobState
-  /** The number of attempts that have started. */
-  readonly attempt: number
-  /** The maximum number of attempts. */
-  readonly attempts: number
-  /** The error of the last failed attempt. Its `code` is `WORKER_LOST` if the worker's lease expired. */
-  readonly error?: JobError
-}
-
-/** The result of {@link Queue.counts}. */
-export interface QueueCounts {
-  /** The jobs that are due. */
-  readonly waiting: number
-  /** The jobs that wait for their delay, or for a retry. */
-  readonly delayed: number
-  /** The jobs that workers hold. Those of a dead worker count until its lease expires. */
-  readonly running: number
-  /** The dead letters. */
-  readonly dead: number
-  /** How long the oldest waiting job has been due, in milliseconds by the wall clock. 0 if no job is waiting. */
-  readonly oldestAgeMs: number
 }
