@@ -93,7 +93,8 @@ async function showCounts(given: Arguments, terminal: Terminal, only: string | u
     if (names.length === 0 && !given.flag('json'))
       terminal.out(hasQueueLevel(client) ? 'no queues' : `no queues: they need cluster level ${RECORDS_LEVEL}`)
     const counted = await mapInBatches(names, async name => ({ name, ...(await client.queue(name).counts()) }))
-    if (only !== undefined && !given.flag('json')) await noteIfUnknown(client, terminal, only)
+    if (only !== undefined && !given.flag('json') && total(counted[0]!) === 0)
+      await noteIfUnknown(client, terminal, only)
     return counted
   })
   const rows = queues.map(({ name, waiting, delayed, running, dead, oldestAgeMs }) => [
