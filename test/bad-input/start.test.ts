@@ -10,13 +10,13 @@ import { connect as connectTcp, createServer } from 'node:net'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { silentLog } from '../../membership/environment/system.ts'
 import { createMemoryHub, phiAccrual, UnicastBroadcaster, WindowedPing } from '../../membership/index.ts'
-import { run } from '../../store/cli/run.ts'
 import { withMemoryDefaults } from '../../store/node/machine-memory.ts'
 import { type NodeOptions, REPLICATION_DEFAULTS, resolveNodeOptions } from '../../store/node/options.ts'
 import { connect } from '../../store/client/connect.ts'
 import { createNode, startNode } from '../../store/start.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { runCli } from '../../store/testing/verify/node-process.ts'
+import { runInTerminal } from '../unit/store/cli/terminal.ts'
 import { deadAddress, failure, Nodes } from './nodes.ts'
 
 let nodes: Nodes
@@ -254,21 +254,8 @@ describe('the command line', () => {
     ['leave with a positional argument', ['leave', 'n1'], /expected: coterie leave/]
   ]
   test.each(wrong)('%s: exit code 2 and a message', async (_name, args, message) => {
-    const [lines, errors]: [string[], string[]] = [[], []]
-    const code = await run(args, {
-      out: line => {
-        lines.push(line)
-      },
-      write: bytes => {
-        lines.push(String(bytes))
-      },
-      error: line => {
-        errors.push(line)
-      },
-      input: () => Promise.resolve(new Uint8Array()),
-      interruption: () => new AbortController().signal
-    })
-    expect({ code, lines }).toEqual({ code: 2, lines: [] })
+    const { code, out, errors } = await runInTerminal(args)
+    expect({ code, out }).toEqual({ code: 2, out: [] })
     expect(errors.join('\n')).toMatch(message)
   })
 

@@ -12,6 +12,7 @@ import { pathToFileURL } from 'node:url'
 import ts from 'typescript'
 import { freePorts } from '../../examples/hundred-nodes/ports.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
+import { CLI } from '../../store/testing/verify/node-process.ts'
 import { ROOT } from '../unit/repository.ts'
 import { announcedOutput, fileNameOf, firstMissingLine, type Sample } from './markdown.ts'
 
@@ -50,7 +51,7 @@ export class Project {
     const modules = join(this.directory, 'node_modules')
     mkdirSync(join(modules, '.bin'), { recursive: true })
     symlinkSync(ROOT, join(modules, 'coterie'))
-    const cli = `#!/bin/sh\nexec '${process.execPath}' '${ROOT}/dist/store/cli/main.js' "$@"\n`
+    const cli = `#!/bin/sh\nexec '${process.execPath}' '${CLI}' "$@"\n`
     writeFileSync(join(modules, '.bin/coterie'), cli, { mode: 0o755 })
   }
 

@@ -1,5 +1,4 @@
 /** `coterie backup` and `coterie restore` as processes that are killed at random points, against real nodes. */
-import { type ChildProcess, execFile } from 'node:child_process'
 import { existsSync, readdirSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -8,6 +7,7 @@ import { connect, type NodeStatus } from '../../store/index.ts'
 import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
 import { seedsToRun } from '../effort.ts'
 import { contentsOf, fill, scratchPaths } from '../unit/store/backup/scratch.ts'
+import { launchCli, type Run } from './cli.ts'
 
 const newPath = scratchPaths()
 const PARTITIONS = 32
@@ -15,27 +15,14 @@ const CONTENTS = Object.fromEntries(Array.from({ length: 3000 }, (_, key) => [`k
 /** At this rate a command would take five minutes. */
 const SLOW = '--rate=1kB'
 
-interface Run {
-  readonly child: ChildProcess
-  readonly ended: Promise<{ code: number | null; stdout: string; stderr: string }>
-}
+const coterie = (...args: string[]): Run => launchCli(args)
 
-function coterie(...args: string[]): Run {
-  let child!: ChildProcess
-  const ended: Run['ended'] = new Promise(resolve => {
-    child = execFile(process.execPath, ['dist/store/cli/main.js', ...args], (_, stdout, stderr) => {
-      resolve({ code: child.exitCode, stdout, stderr })
-    })
-  })
-  return { child, ended }
-}
+const json = async (...args: string[]): Promise<unknown> => JSON.parse((await coterie(...args, '--json').result).stdout)
 
-const json = async (...args: string[]): Promise<unknown> => JSON.parse((await coterie(...args, '--json').ended).stdout)
-
-async function killWhen({ child, ended }: Run, condition: () => boolean | Promise<boolean>): Promise<void> {
+async function killWhen({ child, result }: Run, condition: () => boolean | Promise<boolean>): Promise<void> {
   await expect.poll(async () => child.exitCode !== null || (await condition()), { interval: 5 }).toBe(true)
   child.kill('SIGKILL')
-  await ended
+  await result
 }
 
 test.each(seedsToRun(1))('a backup and a restore resume after SIGKILL (seed %i)', async seed => {
@@ -59,7 +46,7 @@ test.each(seedsToRun(1))('a backup and a restore resume after SIGKILL (seed %i)'
     const isRestoring = async (): Promise<boolean> =>
       ((await db.nodeStatus(cluster.address(0))) as NodeStatus).restoring === true
     await killWhen(coterie('restore', directory, SLOW, node), isRestoring)
-    expect((await coterie('status', node).ended).stdout).toMatch(/A backup is being restored[^]*restore --abort/)
+    expect((await coterie('status', node).result).stdout).toMatch(/A backup is being restored[^]*restore --abort/)
     await expect(db.put('a', 'b', { deadlineMs: 1000 })).rejects.toMatchObject({ code: 'STORE_RESTORING' })
     expect(await json('restore', directory, node)).toMatchObject({ ok: true, keys: 3000, resumed: true })
     expect(await contentsOf(db)).toEqual(CONTENTS)
@@ -71,7 +58,7 @@ test.each(seedsToRun(1))('a backup and a restore resume after SIGKILL (seed %i)'
 
   const damaged = join(directory, readdirSync(directory)[3]!)
   truncateSync(damaged, 100)
-  const { code, stderr } = await coterie('backup', directory, '--check').ended
+  const { code, stderr } = await coterie('backup', directory, '--check').result
   expect(code).toBe(1)
   expect(stderr).toContain(`BACKUP_DAMAGED: the backup file ${damaged} is truncated`)
 })

@@ -4,9 +4,10 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, expect, test } from 'vitest'
-import type { Terminal } from '../../store/cli/command.ts'
 import { run } from '../../store/cli/run.ts'
-import { CLI, NodeProcess } from '../../store/testing/verify/node-process.ts'
+import { NodeProcess } from '../../store/testing/verify/node-process.ts'
+import { fakeTerminal } from '../unit/store/cli/terminal.ts'
+import { launchCli } from './cli.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'coterie-configuration-'))
 afterAll(() => {
@@ -14,18 +15,15 @@ afterAll(() => {
 })
 
 const path = (name: string): string => join(folder, name)
-const coterie = (
-  args: readonly string[],
-  environment: Record<string, string> = {}
-): { status: number | null; stdout: string; stderr: string } =>
-  spawnSync(process.execPath, [CLI, ...args], { encoding: 'utf8', env: { ...process.env, ...environment } })
+const coterie = (args: readonly string[], environment: Record<string, string> = {}) =>
+  launchCli(args, { env: { ...process.env, ...environment } }).result
 
-test('config prints the options that start would use, with their sources', () => {
+test('config prints the options that start would use, with their sources', async () => {
   writeFileSync(path('node.json'), JSON.stringify({ listen: '127.0.0.1:7999', zone: 'rack-7', seed: ['127.0.0.1:1'] }))
-  const { status, stdout } = coterie(['config', '--config', path('node.json'), '--zone', 'rack-8', '--json'], {
+  const { code, stdout } = await coterie(['config', '--config', path('node.json'), '--zone', 'rack-8', '--json'], {
     COTERIE_EXPECT: '3'
   })
-  expect(status).toBe(0)
+  expect(code).toBe(0)
   expect(JSON.parse(stdout)).toEqual({
     ok: true,
     settings: [
@@ -37,9 +35,9 @@ test('config prints the options that start would use, with their sources', () =>
   })
 })
 
-test('a misspelt variable fails the start and suggests the right name', () => {
-  const { status, stderr } = coterie(['start'], { COTERIE_DIRECTORYY: path('x') })
-  expect(status).toBe(2)
+test('a misspelt variable fails the start and suggests the right name', async () => {
+  const { code, stderr } = await coterie(['start'], { COTERIE_DIRECTORYY: path('x') })
+  expect(code).toBe(2)
   expect(stderr).toContain('unknown variable COTERIE_DIRECTORYY; did you mean COTERIE_DIRECTORY?')
 })
 
@@ -61,21 +59,12 @@ test('a node loads the commands module named in its file, and coterie run calls 
   const node = new NodeProcess(['--directory', path('commands-data'), '--config', path('commands.json')])
   try {
     const { address } = (await node.event('ready')) as { address: string }
-    const printed: string[] = []
-    const terminal: Terminal = {
-      out: line => {
-        printed.push(line)
-      },
-      write: () => {},
-      error: () => {},
-      input: () => Promise.resolve(Buffer.from('\uFEFF{"key":"a","by":-3}')),
-      interruption: () => new AbortController().signal
-    }
+    const { terminal, out } = fakeTerminal({ input: () => Promise.resolve(Buffer.from('\uFEFF{"key":"a","by":-3}')) })
     const asked = ['--tag', 'a', '--node', address]
     expect(await run(['run', 'add', '{"key":"a","by":2}', ...asked], terminal)).toBe(0)
     expect(await run(['run', 'add', '--stdin', '--json', ...asked], terminal)).toBe(1)
-    expect(printed[0]).toBe('{"sum":2,"before":{"base64":"/w=="}}')
-    expect(JSON.parse(printed[1]!)).toMatchObject({
+    expect(out[0]).toBe('{"sum":2,"before":{"base64":"/w=="}}')
+    expect(JSON.parse(out[1]!)).toMatchObject({
       code: 'COMMAND_FAILED',
       definite: true,
       cause: { name: 'Error', message: 'too little', code: 'TOO_LITTLE' }
@@ -124,17 +113,21 @@ test('with mutual TLS, the node serves only clients that trust its CA and presen
   ])
   try {
     const { address } = (await node.event('ready')) as { address: string }
-    expect(coterie(['put', 'a', 'secret', '--node', address, ...files])).toMatchObject({ status: 0 })
-    expect(coterie(['get', 'a', '--node', address, ...files])).toMatchObject({ status: 0, stdout: 'secret\n' })
-    expect(coterie(['status', '--node', address, ...files]).stdout).toContain('All keys can be read and written')
+    expect(await coterie(['put', 'a', 'secret', '--node', address, ...files])).toMatchObject({ code: 0 })
+    expect(await coterie(['get', 'a', '--node', address, ...files])).toMatchObject({ code: 0, stdout: 'secret\n' })
+    expect((await coterie(['status', '--node', address, ...files])).stdout).toContain(
+      'All keys can be read and written'
+    )
     const variables = {
       COTERIE_TLS_CA: path('cert.pem'),
       COTERIE_TLS_CERT: path('cert.pem'),
       COTERIE_TLS_KEY: path('key.pem')
     }
-    expect(coterie(['get', 'a', '--node', address], variables)).toMatchObject({ status: 0, stdout: 'secret\n' })
-    expect(coterie(['get', 'a', '--node', address, '--tls-ca', path('cert.pem'), '--deadline', '3s']).status).toBe(1)
-    expect(coterie(['get', 'a', '--node', address, '--deadline', '3s']).status).toBe(1)
+    expect(await coterie(['get', 'a', '--node', address], variables)).toMatchObject({ code: 0, stdout: 'secret\n' })
+    expect(
+      (await coterie(['get', 'a', '--node', address, '--tls-ca', path('cert.pem'), '--deadline', '3s'])).code
+    ).toBe(1)
+    expect((await coterie(['get', 'a', '--node', address, '--deadline', '3s'])).code).toBe(1)
   } finally {
     await node.kill()
   }

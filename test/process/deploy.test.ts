@@ -17,7 +17,7 @@ import { PRESETS } from '../../membership/model/options.ts'
 import { createSecret } from '../../membership/index.ts'
 import { EXIT } from '../../store/cli/command.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
-import { CLI, NodeProcess } from '../../store/testing/verify/node-process.ts'
+import { NodeProcess, runCli } from '../../store/testing/verify/node-process.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'coterie-deploy-'))
 afterAll(() => {
@@ -214,13 +214,11 @@ test('three nodes with that command bootstrap a cluster, pass all probes and exi
 })
 
 describe('the systemd unit', () => {
-  test('contains a valid example configuration', () => {
+  test('contains a valid example configuration', async () => {
     const file = join(folder, 'node.json')
     writeFileSync(file, /^# {3}(\{.*\})$/m.exec(unit)![1]!)
-    const { status, stdout, stderr } = spawnSync(process.execPath, [CLI, 'config', '--config', file], {
-      encoding: 'utf8'
-    })
-    expect(status, stderr).toBe(0)
+    const { code, stdout, stderr } = await runCli(['config', '--config', file])
+    expect(code, stderr).toBe(0)
     expect(stdout).toContain('10.0.0.3:7000')
   })
 

@@ -2,8 +2,7 @@
  * `coterie import` and `coterie export` as processes, against a node on LevelDB: round trips, pipes, signals and
  * failures.
  */
-import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
-import { once } from 'node:events'
+import { spawn } from 'node:child_process'
 import { chmod, chown, mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -11,6 +10,7 @@ import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { silentLog } from '../../membership/environment/system.ts'
 import { type Client, connect, type CoterieNode, startNode } from '../../store/index.ts'
 import { CLI } from '../../store/testing/verify/node-process.ts'
+import { launchCli, type Result, resultOf } from './cli.ts'
 
 const HOUR_MS = 3_600_000
 
@@ -47,31 +47,13 @@ afterAll(async () => {
   await rm(folder, { recursive: true, force: true })
 })
 
-interface Result {
-  code: number | null
-  stdout: string
-  stderr: string
-}
+const commandLine = (args: readonly string[]): string[] => [...args, '--node', node.address, '--deadline', '60s']
 
-const commandLine = (args: readonly string[]): string[] => [CLI, ...args, '--node', node.address, '--deadline', '60s']
-
-function launch(...args: string[]): { child: ChildProcessWithoutNullStreams; result: Promise<Result> } {
-  const child = spawn(process.execPath, commandLine(args), { cwd: folder })
-  return { child, result: resultOf(child) }
-}
+const launch = (...args: string[]) => launchCli(commandLine(args), { cwd: folder })
 
 /** Runs a bash command line in which "$@" is the CLI with `args`. */
 const inShell = (line: string, ...args: string[]): Promise<Result> =>
-  resultOf(spawn('bash', ['-c', line, 'bash', process.execPath, ...commandLine(args)], { cwd: folder }))
-
-function resultOf(child: ChildProcessWithoutNullStreams): Promise<Result> {
-  const output = { stdout: '', stderr: '' }
-  for (const name of ['stdout', 'stderr'] as const)
-    child[name].setEncoding('utf8').on('data', (text: string) => {
-      output[name] += text
-    })
-  return once(child, 'close').then(([code]) => ({ code: code as number | null, ...output }))
-}
+  resultOf(spawn('bash', ['-c', line, 'bash', process.execPath, CLI, ...commandLine(args)], { cwd: folder }))
 
 function run(args: string[], input = ''): Promise<Result> {
   const { child, result } = launch(...args)

@@ -3,7 +3,6 @@ import { execFile } from 'node:child_process'
 import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { CLI } from '../../store/testing/verify/node-process.ts'
 
 const MIB = 1024 * 1024
 
@@ -11,7 +10,7 @@ const MIB = 1024 * 1024
 type Shape = readonly [start: string, part: string, times: number, end: string]
 
 const PROGRAM = `
-  import { readRecords } from '${new URL('../bulk/reader.js', pathToFileURL(CLI)).href}'
+  import { readRecords } from '${pathToFileURL('dist/store/bulk/reader.js').href}'
   async function* bytesOf([start, part, times, end]) {
     yield Buffer.from(start)
     for (let left = times; left > 0; left -= 8192) yield Buffer.from(part.repeat(Math.min(left, 8192)))

@@ -3,13 +3,12 @@
  * TTLs, watch cursors and retry records must all survive, also if the migration is killed.
  * test/unit/store/storage/directory/migration.test.ts interrupts every step in the simulator.
  */
-import { execFile, spawn } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtemp, readdir, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { promisify } from 'node:util'
 import { MemoryLevel } from 'memory-level'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { Database, StorageFactory } from '../../membership/environment/environment.ts'
@@ -19,6 +18,7 @@ import type { OperationId } from '../../store/protocol/client-messages.ts'
 import { levelStorage, startNode } from '../../store/start.ts'
 import { BINARY } from '../../store/storage/database/layout.ts'
 import { parseSegmentName } from '../../store/storage/segments/segment-store.ts'
+import { runCli } from '../../store/testing/verify/node-process.ts'
 import {
   type ClientMemory,
   CLUSTER_NAME,
@@ -31,7 +31,6 @@ import {
   YEARS_MS
 } from './layout-2-contents.ts'
 
-const CLI = fileURLToPath(new URL('../../dist/store/cli/main.js', import.meta.url))
 const PROGRAM = fileURLToPath(new URL('../../dist/test/process/migration-program.js', import.meta.url))
 
 let root: string
@@ -95,14 +94,8 @@ async function startAndCheck(storage: StorageFactory = levelStorage): Promise<st
     }
     expect(changes).toEqual(new Map(PUTS.watched.map(({ key, value }) => [key, value])))
 
-    const { stdout } = await promisify(execFile)(process.execPath, [
-      CLI,
-      'export',
-      '--node',
-      node.address,
-      '--deadline',
-      '60s'
-    ])
+    const { code, stdout, stderr } = await runCli(['export', '--node', node.address, '--deadline', '60s'])
+    expect(code, stderr).toBe(0)
     const records = stdout
       .trimEnd()
       .split('\n')

@@ -5,6 +5,7 @@
 import { cp, readFile, symlink, writeFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { LEVELS } from '../../store/protocol/levels.ts'
+import { cliIn } from './cli.ts'
 
 export const NEXT_VERSION = '99.0.0'
 export const NEXT_LEVEL = LEVELS.max + 1
@@ -54,5 +55,5 @@ export async function packNextRelease(directory: string): Promise<string> {
     if (!find.test(text)) throw new Error(`${file} no longer matches ${find.source}`)
     await writeFile(join(directory, file), text.replace(find, replace))
   }
-  return join(directory, 'dist/store/cli/main.js')
+  return cliIn(directory)
 }

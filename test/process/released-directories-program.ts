@@ -15,6 +15,7 @@ import { mkdir } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import type * as Coterie from 'coterie'
+import { cliIn } from './cli.ts'
 import { RELEASED, writeLife } from './released-contents.ts'
 
 const [build = '', out = ''] = process.argv.slice(2).map(path => resolve(path))
@@ -27,7 +28,7 @@ interface Node {
 
 function start(directory: string, args: readonly string[]): Promise<Node> {
   const fixed = ['start', '--directory', join(out, directory), '--listen', '127.0.0.1:0', '--preset', 'test', '--json']
-  const child = spawn(process.execPath, [join(build, 'dist/store/cli/main.js'), ...fixed, ...args], {
+  const child = spawn(process.execPath, [cliIn(build), ...fixed, ...args], {
     stdio: ['ignore', 'pipe', 'inherit']
   })
   return new Promise((resolve, reject) => {

@@ -1,5 +1,4 @@
 /** `coterie check` finds bits that were flipped in the files of running processes, and the cluster repairs them. */
-import { execFile } from 'node:child_process'
 import { open, readdir, readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
@@ -8,8 +7,8 @@ import type { CheckReport } from '../../store/client/scrub.ts'
 import { connect } from '../../store/client/connect.ts'
 import { checkDisks } from '../../store/testing/verify/disk-check.ts'
 import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
+import { launchCli } from './cli.ts'
 
-const MAIN = join(import.meta.dirname, '../../dist/store/cli/main.js')
 const PARTITIONS = 4
 const KEYS = Array.from({ length: 200 }, (_, index) => `key ${index}`)
 /** Large enough to stay in a segment. */
@@ -34,12 +33,10 @@ test('repairs flipped bits in segments and tables, and changes the number of rep
   onTestFinished(() => cluster.close())
   const client = await connect([1, 2].map(index => cluster.address(index)))
   onTestFinished(() => client.close())
-  const coterie = (...args: string[]): Promise<{ code: unknown; out: string }> =>
-    new Promise(resolve => {
-      execFile(process.execPath, [MAIN, ...args, '--node', cluster.address(1)], (error, out, errors) => {
-        resolve({ code: error?.code ?? 0, out: out + errors })
-      })
-    })
+  const coterie = async (...args: string[]) => {
+    const { code, stdout, stderr } = await launchCli([...args, '--node', cluster.address(1)]).result
+    return { code, out: stdout + stderr }
+  }
   await Promise.all(KEYS.map(key => client.put(key, valueOf(key))))
   await cluster.idle(client)
   // A restart turns LevelDB's log into a table.

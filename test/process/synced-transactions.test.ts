@@ -6,10 +6,11 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { dirname, resolve } from 'node:path'
+import { dirname } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../ring/index.ts'
+import { CLI } from '../../store/testing/verify/node-process.ts'
 import { findProgram } from '../programs.ts'
 import { scratchPaths } from '../unit/store/backup/scratch.ts'
 
@@ -46,7 +47,7 @@ async function trace(options: readonly string[], work: (address: string) => Prom
   const file = newPath()
   const tracing = ['-f', '-qq', '--seccomp-bpf', '-y', '-s', '70000', '-o', file]
   const calls = ['-e', 'trace=write,writev,pwrite64,pwritev,fsync,fdatasync']
-  const start = [resolve('dist/store/cli/main.js'), 'start', '--found', '--listen=127.0.0.1:0', '--log=text']
+  const start = [CLI, 'start', '--found', '--listen=127.0.0.1:0', '--log=text']
   const child = spawn(STRACE!, [...tracing, ...calls, process.execPath, ...start, ...options], { detached: true })
   await once(child, 'spawn')
   const closed = once(child, 'close')

@@ -2,7 +2,6 @@
  * The CLI behind a tunnel to one node. The nodes run in this process. The CLI runs in a process of its own, whose
  * connections to any port but the tunnel's are refused.
  */
-import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { type AddressInfo, connect as connectTcp, createServer } from 'node:net'
@@ -15,7 +14,7 @@ import type { Health } from '../../store/admin/cluster-health.ts'
 import { findWitness } from '../../store/cli/connection.ts'
 import { backup, createToken, type NodeOptions, type NodeStatus, startNode } from '../../store/index.ts'
 import { CLUSTER } from '../unit/membership/transport/tls/certificates.ts'
-import { ROOT } from '../unit/repository.ts'
+import { launchCli } from './cli.ts'
 
 const firewall = (port: number): string => `
 import { Socket } from 'node:net'
@@ -62,13 +61,8 @@ async function behindTunnel(
   onTestFinished(() => void tunnel.close())
   const { port } = tunnel.address() as AddressInfo
 
-  const coterie = (...args: string[]): Promise<{ code: unknown; out: string; errors: string }> => {
-    const preload = `data:text/javascript,${encodeURIComponent(firewall(port))}`
-    const words = ['--import', preload, join(ROOT, 'dist/store/cli/main.js'), ...args, '--node', `127.0.0.1:${port}`]
-    return new Promise(resolve => {
-      execFile(process.execPath, words, (error, out, errors) => resolve({ code: error?.code ?? 0, out, errors }))
-    })
-  }
+  const nodeArgs = ['--import', `data:text/javascript,${encodeURIComponent(firewall(port))}`]
+  const coterie = (...args: string[]) => launchCli([...args, '--node', `127.0.0.1:${port}`], { nodeArgs }).result
   return {
     nodes,
     coterie,
@@ -80,8 +74,8 @@ async function behindTunnel(
     sent: () => sent,
     path: (name: string) => join(directory, name),
     async status(...args: string[]) {
-      const { code, out } = await coterie('status', '--json', '--all', '--exit-code', ...args)
-      return { ...(JSON.parse(out) as { ok: boolean; health: Health; nodes: { state?: string }[] }), code }
+      const { code, stdout } = await coterie('status', '--json', '--all', '--exit-code', ...args)
+      return { ...(JSON.parse(stdout) as { ok: boolean; health: Health; nodes: { state?: string }[] }), code }
     }
   }
 }
@@ -100,7 +94,7 @@ describe.concurrent('behind a tunnel to one node', () => {
     expect(report.nodes.map(({ state }) => state)).toEqual(['ready', 'ready', 'ready', 'ready'])
 
     const plan = await coterie('plan', '--join', '1', '--json')
-    const { stores } = JSON.parse(plan.out) as { stores: { space: unknown }[] }
+    const { stores } = JSON.parse(plan.stdout) as { stores: { space: unknown }[] }
     expect(stores.filter(({ space }) => space !== null)).toHaveLength(4)
 
     const [upgrade, exported, backedUp, check, force] = await Promise.all([
@@ -110,21 +104,21 @@ describe.concurrent('behind a tunnel to one node', () => {
       coterie('check'),
       coterie('force', '--lost', hidden[0]!)
     ])
-    expect(JSON.parse(upgrade.out)).toMatchObject({ ok: true, nodes: { length: 4 } })
-    expect([exported.code, exported.out.trim().split('\n').length]).toEqual([0, 20])
-    expect(exported.errors).toMatch(/cannot reach .*, and a snapshot needs a direct connection to every leader/)
-    expect(backedUp.errors).toContain('SNAPSHOT_FAILED: this machine cannot reach')
-    for (const { code, errors } of [backedUp, check, force]) {
-      expect([code, errors]).toEqual([1, expect.stringContaining(`next: ${ADVICE}`)])
-      expect(errors).toContain(`this machine cannot reach ${hidden[0]}, ${hidden[1]} and ${hidden[2]}, although`)
+    expect(JSON.parse(upgrade.stdout)).toMatchObject({ ok: true, nodes: { length: 4 } })
+    expect([exported.code, exported.stdout.trim().split('\n').length]).toEqual([0, 20])
+    expect(exported.stderr).toMatch(/cannot reach .*, and a snapshot needs a direct connection to every leader/)
+    expect(backedUp.stderr).toContain('SNAPSHOT_FAILED: this machine cannot reach')
+    for (const { code, stderr } of [backedUp, check, force]) {
+      expect([code, stderr]).toEqual([1, expect.stringContaining(`next: ${ADVICE}`)])
+      expect(stderr).toContain(`this machine cannot reach ${hidden[0]}, ${hidden[1]} and ${hidden[2]}, although`)
     }
 
     await backup(db, path('backup'))
     await db.clear()
-    expect((await coterie('restore', path('backup'))).out).toContain('restored 20 keys')
+    expect((await coterie('restore', path('backup'))).stdout).toContain('restored 20 keys')
     expect(await coterie('replicas', '2')).toMatchObject({
       code: 0,
-      out: expect.stringContaining('2 replicas') as string
+      stdout: expect.stringContaining('2 replicas') as string
     })
   })
 
@@ -149,7 +143,7 @@ describe.concurrent('behind a tunnel to one node', () => {
     expect([code, health.state, health.partitions.unavailable]).toEqual([1, 'unknown', 0])
     expect(health.findings).toMatchObject([{ kind: 'out-of-reach', nodes: hidden }])
     for (const failed of await Promise.all([coterie('upgrade'), coterie('replicas', '2')]))
-      expect([failed.code, failed.errors]).toEqual([1, expect.stringContaining(`next: ${ADVICE}`)])
+      expect([failed.code, failed.stderr]).toEqual([1, expect.stringContaining(`next: ${ADVICE}`)])
   })
 
   test('a node that has been removed does not count as out of reach', async context => {

@@ -12,10 +12,9 @@ import { WebSocket, WebSocketServer } from 'ws'
 import { RELEASE_VERSION } from '../../../membership/base/index.ts'
 import { type Log, silentLog } from '../../../membership/index.ts'
 import { decodeMessage } from '../../../membership/transport/index.ts'
-import type { Terminal } from '../../../store/cli/command.ts'
-import { run } from '../../../store/cli/run.ts'
 import { connect } from '../../../store/client/connect.ts'
 import { startNode } from '../../../store/start.ts'
+import { transcriptOf } from './cli/terminal.ts'
 
 /** The hellos of the nodes and the clients of commits 3586704, 125a2c0 and 00df34b. */
 const BUILDS = [
@@ -90,12 +89,10 @@ describe.each(BUILDS)('with a build of wire version $wire', ({ wire, node, clien
   })
 
   test.each(['status', 'get key', 'upgrade'])('coterie %s does the same', async command => {
-    const lines: string[] = []
-    const print = (line: string): void => void lines.push(line)
-    const terminal = { out: print, error: print, environment: {} } as unknown as Terminal
     const target = ['--node', await earlierNode(node), '--deadline', `${DEADLINE_MS}ms`]
-    expect(await run([...command.split(' '), ...target], terminal)).toBe(command === 'status' ? 1 : 2)
-    expectExplained(lines.join('\n'))
+    const { code, text } = await transcriptOf([...command.split(' '), ...target])
+    expect(code).toBe(command === 'status' ? 1 : 2)
+    expectExplained(text)
   })
 
   test('a node that is dialled sends its version, and logs the steps once', async () => {

@@ -7,7 +7,6 @@ import { partitionOf } from '../../../../ring/index.ts'
 import { filesOf } from '../../../../store/backup/check.ts'
 import { onFile } from '../../../../store/backup/files.ts'
 import { type Manifest, readManifest } from '../../../../store/backup/manifest.ts'
-import { run } from '../../../../store/cli/run.ts'
 import {
   abortRestore,
   backup,
@@ -20,6 +19,7 @@ import {
   startNode
 } from '../../../../store/index.ts'
 import { startTestCluster, type TestCluster } from '../../../../store/testing/index.ts'
+import { runInTerminal } from '../cli/terminal.ts'
 import { contentsOf, fill, scratchPaths } from './scratch.ts'
 
 const newPath = scratchPaths()
@@ -206,14 +206,7 @@ describe('the CLI', () => {
   afterAll(() => node.close())
 
   async function coterie(...args: string[]): Promise<{ code: number; out: string; errors: string }> {
-    const [out, errors]: [string[], string[]] = [[], []]
-    const code = await run([...args, `--node=${node.address}`], {
-      out: line => out.push(line),
-      write: () => {},
-      error: line => errors.push(line),
-      input: () => Promise.resolve(new Uint8Array()),
-      interruption: () => new AbortController().signal
-    })
+    const { code, out, errors } = await runInTerminal([...args, `--node=${node.address}`])
     return { code, out: out.join('\n'), errors: errors.join('\n') }
   }
 

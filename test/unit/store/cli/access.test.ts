@@ -1,21 +1,15 @@
 /** Tests `coterie secret`, `token` and `revoke`, and the credentials of the other commands. */
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { run } from '../../../../store/cli/run.ts'
 import { SecuredCluster } from '../access/cluster.ts'
+import { runInTerminal } from './terminal.ts'
 
 const cluster = new SecuredCluster()
 beforeAll(() => cluster.form(1))
 afterAll(() => cluster.close())
 
 async function coterie(args: string[], environment = {}): Promise<{ code: number; out: string; errors: string }> {
-  const [out, errors]: [string[], string[]] = [[], []]
-  const code = await run(args, {
-    environment: { COTERIE_NODE: cluster.addresses[0], ...environment },
-    out: line => out.push(line),
-    write: bytes => out.push(Buffer.from(bytes).toString()),
-    error: line => errors.push(line),
-    input: async () => new Uint8Array(0),
-    interruption: () => new AbortController().signal
+  const { code, out, errors } = await runInTerminal(args, {
+    environment: { COTERIE_NODE: cluster.addresses[0], ...environment }
   })
   return { code, out: out.join('\n').trim(), errors: errors.join('\n') }
 }

@@ -1,31 +1,12 @@
 /** Tests argument parsing: options, durations, usage errors and help. No test here contacts a node. */
 import { describe, expect, test } from 'vitest'
-import { Arguments, codeOf, type CliCommand, type Terminal, UsageError } from '../../../../store/cli/command.ts'
+import { Arguments, codeOf, type CliCommand, UsageError } from '../../../../store/cli/command.ts'
 import { nextStep } from '../../../../store/cli/advice.ts'
-import { COMMANDS, run } from '../../../../store/cli/run.ts'
+import { COMMANDS } from '../../../../store/cli/run.ts'
 import { STORE_ERROR_CODES, StoreError } from '../../../../store/errors.ts'
+import { runInTerminal } from './terminal.ts'
 
-interface Result {
-  readonly code: number
-  readonly lines: string[]
-  readonly errors: string[]
-}
-
-async function coterie(...args: string[]): Promise<Result> {
-  const [lines, errors]: [string[], string[]] = [[], []]
-  const terminal: Terminal = {
-    out: line => {
-      lines.push(line)
-    },
-    write: () => {},
-    error: line => {
-      errors.push(line)
-    },
-    input: () => Promise.resolve(new Uint8Array()),
-    interruption: () => new AbortController().signal
-  }
-  return { code: await run(args, terminal), lines, errors }
-}
+const coterie = (...args: string[]) => runInTerminal(args)
 
 describe('usage errors', () => {
   const wrong: readonly (readonly [string[], RegExp, RegExp])[] = [
@@ -81,24 +62,24 @@ describe('usage errors', () => {
     [['start'], /--directory is required/, /coterie start --directory data --found/]
   ]
   test.each(wrong)('%j prints the problem and advice', async (args, message, next) => {
-    const { code, lines, errors } = await coterie(...args)
+    const { code, out, errors } = await coterie(...args)
     expect(errors[0]).toMatch(message)
     expect(errors[1]).toMatch(/^next: /)
     expect(errors[1]).toMatch(next)
-    expect({ code, lines }).toEqual({ code: 2, lines: [] })
+    expect({ code, out }).toEqual({ code: 2, out: [] })
   })
 
   test('are also printed as one JSON object on standard output with --json', async () => {
-    const { code, lines, errors } = await coterie('get', '--json')
-    expect({ code, count: lines.length }).toEqual({ code: 2, count: 1 })
-    const error = JSON.parse(lines[0]!) as { message: string; next: string }
+    const { code, out, errors } = await coterie('get', '--json')
+    expect({ code, count: out.length }).toEqual({ code: 2, count: 1 })
+    const error = JSON.parse(out[0]!) as { message: string; next: string }
     expect(error).toMatchObject({ ok: false, code: 'USAGE' })
     expect(errors).toEqual([`coterie get: ${error.message}`, `next: ${error.next}`])
     const refused = await coterie('get', 'a', '--json', '--node', 'here')
-    expect(JSON.parse(refused.lines[0]!)).toMatchObject({ ok: false, code: 'STORE_INVALID_OPTIONS', definite: true })
-    expect((await coterie('get', '--', 'a', 'b', '--json')).lines, 'that is a key').toEqual([])
-    expect(JSON.parse((await coterie('strat', '--json')).lines[0]!)).toMatchObject({ code: 'USAGE' })
-    expect(JSON.parse((await coterie('start', '--json')).lines[0]!)).toMatchObject({ event: 'failed', code: 'USAGE' })
+    expect(JSON.parse(refused.out[0]!)).toMatchObject({ ok: false, code: 'STORE_INVALID_OPTIONS', definite: true })
+    expect((await coterie('get', '--', 'a', 'b', '--json')).out, 'that is a key').toEqual([])
+    expect(JSON.parse((await coterie('strat', '--json')).out[0]!)).toMatchObject({ code: 'USAGE' })
+    expect(JSON.parse((await coterie('start', '--json')).out[0]!)).toMatchObject({ event: 'failed', code: 'USAGE' })
   })
 
   test('have advice for every error code', () => {
@@ -180,7 +161,7 @@ describe('durations', () => {
       ['start', ['join-timeout-ms', 'rereplicate-after-ms']],
       ['verify', ['minutes']]
     ] as const) {
-      const help = (await coterie(command, '--help')).lines.join('\n').replace(/\n {4,}/g, ' ')
+      const help = (await coterie(command, '--help')).out.join('\n').replace(/\n {4,}/g, ' ')
       for (const option of options)
         expect(help).toMatch(new RegExp(`--${option} <time> .*; a plain number means (seconds|milliseconds|minutes)`))
     }
@@ -188,7 +169,7 @@ describe('durations', () => {
 })
 
 test('prints help for every common way of asking for it', async () => {
-  const help = (await coterie('get', '--help')).lines
+  const help = (await coterie('get', '--help')).out
   expect(help[0]).toMatch(/^Usage: coterie get <key> \[options\]/)
   for (const args of [
     ['help', 'get'],
@@ -196,12 +177,12 @@ test('prints help for every common way of asking for it', async () => {
     ['--help', 'get'],
     ['get', '--help', '--unknown']
   ])
-    expect(await coterie(...args), args.join(' ')).toMatchObject({ code: 0, lines: help })
-  const general = (await coterie('--help')).lines
-  for (const args of [['help'], ['-h']]) expect((await coterie(...args)).lines).toEqual(general)
+    expect(await coterie(...args), args.join(' ')).toMatchObject({ code: 0, out: help })
+  const general = (await coterie('--help')).out
+  for (const args of [['help'], ['-h']]) expect((await coterie(...args)).out).toEqual(general)
   for (const { name } of COMMANDS) expect(general).toContainEqual(expect.stringMatching(`^  ${name} `))
-  expect((await coterie('--version')).lines[0]).toMatch(/^\d+\.\d+\.\d+/)
-  expect(await coterie()).toMatchObject({ code: 2, lines: [], errors: general })
+  expect((await coterie('--version')).out[0]).toMatch(/^\d+\.\d+\.\d+/)
+  expect(await coterie()).toMatchObject({ code: 2, out: [], errors: general })
 })
 
 test("takes an error's code from its cause", () => {

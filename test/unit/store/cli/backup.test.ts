@@ -1,20 +1,10 @@
 /** The arguments and the output of `coterie backup` and `coterie restore`. test/process/backup.test.ts runs them. */
 import { describe, expect, test } from 'vitest'
 import { progressText } from '../../../../store/cli/commands/backup.ts'
-import { run } from '../../../../store/cli/run.ts'
 import { FIXTURE } from '../backup/scratch.ts'
+import { transcriptOf } from './terminal.ts'
 
-async function coterie(...args: string[]): Promise<{ code: number; text: string }> {
-  const lines: string[] = []
-  const code = await run([...args, '--node=127.0.0.1:0'], {
-    out: line => lines.push(line),
-    write: () => {},
-    error: line => lines.push(line),
-    input: () => Promise.resolve(new Uint8Array()),
-    interruption: () => new AbortController().signal
-  })
-  return { code, text: lines.join('\n') }
-}
+const coterie = (...args: string[]) => transcriptOf([...args, '--node=127.0.0.1:0'])
 
 describe('coterie backup and coterie restore', () => {
   test('--check needs no cluster', async () => {

@@ -6,10 +6,9 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { homedir, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, describe, expect, test } from 'vitest'
-import type { Terminal } from '../../../../store/cli/command.ts'
 import { configuredArguments } from '../../../../store/cli/options/configuration.ts'
 import { getCommand } from '../../../../store/cli/commands/data.ts'
-import { run } from '../../../../store/cli/run.ts'
+import { runInTerminal } from './terminal.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'coterie-options-'))
 afterAll(() => {
@@ -30,20 +29,8 @@ async function coterie(
 ): Promise<{ code: number; out: string; errors: string }> {
   if (file !== undefined)
     writeFileSync(FILE, Buffer.isBuffer(file) || typeof file === 'string' ? file : JSON.stringify(file))
-  const [out, errors]: [string[], string[]] = [[], []]
-  const terminal: Terminal = {
-    environment: env,
-    out: line => {
-      out.push(line)
-    },
-    write: () => {},
-    error: line => {
-      errors.push(line)
-    },
-    input: () => Promise.resolve(new Uint8Array()),
-    interruption: () => new AbortController().signal
-  }
-  const code = await run([command, ...args, ...(file === undefined ? [] : ['--config', FILE])], terminal)
+  const words = [command, ...args, ...(file === undefined ? [] : ['--config', FILE])]
+  const { code, out, errors } = await runInTerminal(words, { environment: env })
   return { code, out: out.join('\n'), errors: errors.join('\n').replaceAll(FILE, 'node.json') }
 }
 

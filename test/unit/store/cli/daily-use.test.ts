@@ -1,13 +1,15 @@
 /** The conveniences of the CLI: waiting, exit codes, COTERIE_NODE, counting, deleting by prefix and completion. */
-import { execFile, execFileSync, spawnSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import { MemoryLevel } from 'memory-level'
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import { freePorts } from '../../../../examples/hundred-nodes/ports.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import type { Terminal } from '../../../../store/cli/command.ts'
-import { COMMANDS, run } from '../../../../store/cli/run.ts'
+import { COMMANDS } from '../../../../store/cli/run.ts'
 import { type Client, connect, type CoterieNode, type NodeOptions, startNode } from '../../../../store/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
+import { runCli } from '../../../../store/testing/verify/node-process.ts'
+import { runInTerminal } from './terminal.ts'
 
 const CLUSTER = 'shop\nhealthy, 9 of 9 nodes'
 const nodes: CoterieNode[] = []
@@ -22,19 +24,8 @@ async function start(options: Partial<NodeOptions>): Promise<CoterieNode> {
   return node
 }
 
-async function coterie(args: string[], terminal: Partial<Terminal> = {}) {
-  const [out, errors]: [string[], string[]] = [[], []]
-  const code = await run(args, {
-    environment: { COTERIE_NODE: nodes[0]!.address },
-    out: line => out.push(line),
-    write: bytes => out.push(Buffer.from(bytes).toString()),
-    error: line => errors.push(line),
-    input: () => Promise.resolve(new Uint8Array()),
-    interruption: () => new AbortController().signal,
-    ...terminal
-  })
-  return { code, out, errors }
-}
+const coterie = (args: string[], terminal: Partial<Terminal> = {}) =>
+  runInTerminal(args, { environment: { COTERIE_NODE: nodes[0]!.address }, ...terminal })
 
 beforeAll(async () => {
   const { address } = await start({ found: true, replicas: 1, clusterName: CLUSTER, zone: 'a\nb' })
@@ -156,13 +147,10 @@ test('status waits for a state, and can exit with the health', async () => {
 })
 
 test('a newline in a name or a key cannot forge a line of output', async () => {
-  const main = new URL('../../../../dist/store/cli/main.js', import.meta.url).pathname
-  const lines = (...args: string[]) =>
-    new Promise<string[]>(resolve => {
-      execFile(process.execPath, [main, ...args, '--node', nodes[0]!.address], (_, out, errors) =>
-        resolve((out + errors).trimEnd().split('\n'))
-      )
-    })
+  const lines = async (...args: string[]): Promise<string[]> => {
+    const { stdout, stderr } = await runCli([...args, '--node', nodes[0]!.address])
+    return (stdout + stderr).trimEnd().split('\n')
+  }
   const [members, unknown] = await Promise.all([lines('members'), lines('run', 'a\nforged', '--tag', 'a')])
   expect(members).toHaveLength(3)
   expect(members[0]).toContain('shop\\nhealthy')

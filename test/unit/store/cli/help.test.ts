@@ -4,20 +4,13 @@ import { readdirSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import type { CliCommand } from '../../../../store/cli/command.ts'
 import { commandHelp } from '../../../../store/cli/help.ts'
-import { COMMAND_GROUPS, COMMANDS, run } from '../../../../store/cli/run.ts'
+import { COMMAND_GROUPS, COMMANDS } from '../../../../store/cli/run.ts'
+import { runInTerminal } from './terminal.ts'
 
 async function help(columns: number | undefined, ...args: string[]): Promise<string[]> {
-  const lines: string[] = []
-  const code = await run([...args, '--help'], {
-    columns,
-    out: line => lines.push(line),
-    write: () => {},
-    error: line => expect.fail(line),
-    input: () => Promise.resolve(new Uint8Array()),
-    interruption: () => new AbortController().signal
-  })
-  expect(code).toBe(0)
-  return lines
+  const { code, out, errors } = await runInTerminal([...args, '--help'], { columns })
+  expect({ code, errors }).toEqual({ code: 0, errors: [] })
+  return out
 }
 
 const ALL_PAGES = [[], ...COMMANDS.map(({ name }) => [name])]

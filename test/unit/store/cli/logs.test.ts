@@ -10,11 +10,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, describe, expect, test, vi } from 'vitest'
 import { createSystemClock, silentLog } from '../../../../membership/environment/system.ts'
-import type { Terminal } from '../../../../store/cli/command.ts'
 import { NodeLog } from '../../../../store/cli/node-log.ts'
 import { run } from '../../../../store/cli/run.ts'
 import { createNode, type CoterieNode } from '../../../../store/start.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
+import { fakeTerminal } from './terminal.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'coterie-logs-'))
 afterAll(() => {
@@ -37,28 +37,19 @@ async function started(
   isTerminal = false,
   enough: (errors: string[]) => boolean = () => true
 ) {
-  const [lines, errors]: [string[], string[]] = [[], []]
   const interruption = new AbortController()
-  const terminal: Terminal = {
-    out: line => {
-      lines.push(line)
-    },
-    write: () => {},
-    error: line => {
-      errors.push(line)
-    },
+  const { terminal, out, errors } = fakeTerminal({
     interactiveErrors: isTerminal,
-    input: () => Promise.resolve(new Uint8Array()),
     interruption: () => interruption.signal
-  }
+  })
   const ended = run(
     ['start', '--directory', directory(), '--listen', '127.0.0.1:0', '--found', '--partitions', '8', ...args],
     terminal
   )
-  await until(() => lines.length === 2 && enough(errors))
+  await until(() => out.length === 2 && enough(errors))
   interruption.abort(new Error('interrupted by SIGHUP'))
   expect(await ended).toBe(0)
-  return { lines, errors }
+  return { lines: out, errors }
 }
 
 describe('coterie start', () => {

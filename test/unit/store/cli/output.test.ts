@@ -4,10 +4,9 @@ import { Socket } from 'node:net'
 import { devNull } from 'node:os'
 import { Writable } from 'node:stream'
 import { expect, test, vi } from 'vitest'
-import type { Terminal } from '../../../../store/cli/command.ts'
 import { secretCommand } from '../../../../store/cli/commands/access.ts'
 import { OutputStream } from '../../../../store/cli/output.ts'
-import { run } from '../../../../store/cli/run.ts'
+import { runInTerminal } from './terminal.ts'
 
 /** A pipe whose writes fail with `code`. */
 function brokenPipe(code: string): OutputStream {
@@ -17,17 +16,13 @@ function brokenPipe(code: string): OutputStream {
 }
 
 async function runInto(output: OutputStream, args: readonly string[]): Promise<{ code: number; errors: string[] }> {
-  const errors: string[] = []
-  const terminal: Terminal = {
+  const { code, errors } = await runInTerminal(args, {
     out: line => output.write(`${line}\n`),
     write: bytes => output.write(bytes),
-    error: line => errors.push(line),
-    input: () => Promise.resolve(new Uint8Array()),
-    interruption: () => new AbortController().signal,
     drained: () => output.drained(),
     flushed: () => output.flushed()
-  }
-  return { code: await run(args, terminal), errors }
+  })
+  return { code, errors }
 }
 
 test.each(['--version', 'help', 'scan --help', 'secret --json', 'completion bash'])(

@@ -7,8 +7,8 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { Database } from '../../../../membership/environment/environment.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { leaveWarning } from '../../../../store/cli/commands/leave.ts'
-import { run } from '../../../../store/cli/run.ts'
 import { connect, type CoterieNode, startNode } from '../../../../store/index.ts'
+import { runInTerminal } from './terminal.ts'
 
 const PARTITIONS = 64
 const nodes: CoterieNode[] = []
@@ -31,29 +31,9 @@ afterAll(async () => {
   await Promise.all(nodes.map(node => node.close()))
 })
 
-interface Result {
-  code: number
-  lines: string[]
-  errors: string[]
-}
+const coterie = (...args: string[]) => runInTerminal([...args, '--node', nodes[0]!.address])
 
-async function coterie(...args: string[]): Promise<Result> {
-  const [lines, errors]: [string[], string[]] = [[], []]
-  const terminal = {
-    out: (line: string) => {
-      lines.push(line)
-    },
-    write: () => {},
-    error: (line: string) => {
-      errors.push(line)
-    },
-    input: () => Promise.resolve(new Uint8Array()),
-    interruption: () => new AbortController().signal
-  }
-  return { code: await run([...args, '--node', nodes[0]!.address], terminal), lines, errors }
-}
-
-const plan = (...args: string[]): Promise<Result> => coterie('plan', ...args)
+const plan = (...args: string[]) => coterie('plan', ...args)
 
 interface Json {
   moves: number
@@ -64,9 +44,9 @@ interface Json {
 }
 
 test('plan moves only the share of the joining nodes', async () => {
-  const { code, lines } = await plan('--join', '2', '--json')
+  const { code, out } = await plan('--join', '2', '--json')
   expect(code).toBe(0)
-  const json = JSON.parse(lines.at(-1)!) as Json
+  const json = JSON.parse(out.at(-1)!) as Json
   expect(json).toMatchObject({ moves: PARTITIONS, lowerBound: PARTITIONS, fewestLiveReplicas: 3, withoutMajority: 0 })
   expect(json.stores.map(({ before, after }) => `${before} ${after}`).sort()).toEqual([
     '0 32',
@@ -80,46 +60,44 @@ test('plan moves only the share of the joining nodes', async () => {
 
 test('plan counts a draining node as live and a removed node as lost', async () => {
   const { address } = nodes[1]!
-  const drained = JSON.parse((await plan('--drain', address, '--json')).lines.at(-1)!) as Json
+  const drained = JSON.parse((await plan('--drain', address, '--json')).out.at(-1)!) as Json
   expect(drained).toMatchObject({ moves: 48, fewestLiveReplicas: 3 })
-  const gone = JSON.parse((await plan('--remove', nodes[1]!.status().storeId, '--json')).lines.at(-1)!) as Json
+  const gone = JSON.parse((await plan('--remove', nodes[1]!.status().storeId, '--json')).out.at(-1)!) as Json
   expect(gone).toMatchObject({ moves: 48, fewestLiveReplicas: 2, withoutMajority: 0 })
-  const two = JSON.parse(
-    (await plan('--remove', address, '--remove', nodes[2]!.address, '--json')).lines.at(-1)!
-  ) as Json
+  const two = JSON.parse((await plan('--remove', address, '--remove', nodes[2]!.address, '--json')).out.at(-1)!) as Json
   expect(two.fewestLiveReplicas).toBe(1)
   expect(two.withoutMajority).toBeGreaterThan(0)
 })
 
 test('plan prints a readable summary', async () => {
-  const { code, lines } = await plan('--join', '1')
+  const { code, out } = await plan('--join', '1')
   expect(code).toBe(0)
-  expect(lines[0]).toMatch(
+  expect(out[0]).toMatch(
     /^from epoch \d+: 38 replicas would move \(minimum 38\); \d+ partitions would get a new preferred leader$/
   )
-  expect(lines[2]).toBe('about 0 B of live data would move')
-  expect(lines).toHaveLength(4 + 5)
+  expect(out[2]).toBe('about 0 B of live data would move')
+  expect(out).toHaveLength(4 + 5)
 })
 
 test('plan previews another number of replicas, and replicas prints the current number', async () => {
-  expect(JSON.parse((await plan('--replicas', '4', '--json')).lines[0]!)).toMatchObject({
+  expect(JSON.parse((await plan('--replicas', '4', '--json')).out[0]!)).toMatchObject({
     moves: PARTITIONS,
     replicas: 4
   })
-  expect((await plan('--replicas', '5')).lines).toContainEqual(expect.stringContaining('only 4 nodes can hold data'))
-  expect(await coterie('replicas')).toMatchObject({ code: 0, lines: ['3 replicas of each partition'] })
+  expect((await plan('--replicas', '5')).out).toContainEqual(expect.stringContaining('only 4 nodes can hold data'))
+  expect(await coterie('replicas')).toMatchObject({ code: 0, out: ['3 replicas of each partition'] })
   for (const wrong of ['0', '17', '2.5', 'many']) {
-    expect(await plan('--replicas', wrong), wrong).toMatchObject({ code: 2, lines: [] })
-    expect(await coterie('replicas', wrong), wrong).toMatchObject({ code: 2, lines: [] })
+    expect(await plan('--replicas', wrong), wrong).toMatchObject({ code: 2, out: [] })
+    expect(await coterie('replicas', wrong), wrong).toMatchObject({ code: 2, out: [] })
   }
 })
 
 test('check finds no damage in an intact cluster', async () => {
-  expect(await coterie('check')).toMatchObject({ code: 0, lines: [expect.stringMatching(/^ok: .* no damage$/)] })
+  expect(await coterie('check')).toMatchObject({ code: 0, out: [expect.stringMatching(/^ok: .* no damage$/)] })
 })
 
 test('plan rejects invalid changes', async () => {
-  expect(await plan()).toMatchObject({ code: 2, lines: [] })
+  expect(await plan()).toMatchObject({ code: 2, out: [] })
   expect(await plan('--join', '-1')).toMatchObject({ code: 2 })
   const unknown = await plan('--remove', '127.0.0.1:1')
   expect(unknown.code).toBe(2)
@@ -127,26 +105,26 @@ test('plan rejects invalid changes', async () => {
     "STORE_INVALID_OPTIONS: --remove: '127.0.0.1:1' is neither the address nor the store ID of a member"
   )
   // A property of Object.prototype must not pass as a store ID.
-  expect(await plan('--drain', 'constructor')).toMatchObject({ code: 2, lines: [] })
+  expect(await plan('--drain', 'constructor')).toMatchObject({ code: 2, out: [] })
   for (const weight of ['-5', '1001'])
-    expect(await plan('--join', '1', '--weight', weight), weight).toMatchObject({ code: 2, lines: [] })
+    expect(await plan('--join', '1', '--weight', weight), weight).toMatchObject({ code: 2, out: [] })
 })
 
 test('explain shows who reported the joining nodes and how the change was decided', async () => {
   const { epoch } = nodes[0]!.status()
-  const { code, lines } = await coterie('explain')
+  const { code, out } = await coterie('explain')
   expect(code).toBe(0)
-  expect(lines.join('\n')).toMatch(new RegExp(`^epoch ${epoch}: decided`))
-  for (const node of nodes.slice(1)) expect(lines.join('\n')).toContain(`join ${node.address}: `)
-  const founding = JSON.parse((await coterie('explain', '1', '--json')).lines[0]!) as { epoch: number; learned: string }
+  expect(out.join('\n')).toMatch(new RegExp(`^epoch ${epoch}: decided`))
+  for (const node of nodes.slice(1)) expect(out.join('\n')).toContain(`join ${node.address}: `)
+  const founding = JSON.parse((await coterie('explain', '1', '--json')).out[0]!) as { epoch: number; learned: string }
   expect(founding).toMatchObject({ epoch: 1, learned: 'founded' })
   expect((await coterie('explain', '99')).errors[0]).toMatch(/^STORE_INVALID_OPTIONS: .* has no record of epoch 99$/)
 })
 
 test('explain describes the first configuration, which has no votes or alerts', async () => {
-  const { code, lines } = await coterie('explain', '1')
+  const { code, out } = await coterie('explain', '1')
   expect(code).toBe(0)
-  expect(lines).toEqual([
+  expect(out).toEqual([
     expect.stringMatching(/^epoch 1: founded \d+(\.\d)? (s|min) ago$/),
     '  the cluster was bootstrapped with these members'
   ])
@@ -169,7 +147,7 @@ test('coterie status and /status report the same health and fields', async () =>
     health: object
     nodes: { node: string }[]
   }
-  const command = JSON.parse((await coterie('status', '--json', '--all')).lines.at(-1)!) as Report
+  const command = JSON.parse((await coterie('status', '--json', '--all')).out.at(-1)!) as Report
   const page = (await (await fetch(`http://${nodes[2]!.address}/status`)).json()) as Report
   expect(page).toMatchObject({ ok: true, health: command.health })
   const fields = ({ nodes }: Report): string[] => nodes.map(node => Object.keys(node).join())
@@ -180,18 +158,16 @@ test('coterie status and /status report the same health and fields', async () =>
 test('status and explain name a removed node by its address', async () => {
   const healthy = await coterie('status')
   expect(healthy).toMatchObject({ code: 0, errors: [] })
-  expect(healthy.lines[0]).toBe('healthy, 4 of 4 nodes, 64 partitions on 3 replicas')
+  expect(healthy.out[0]).toBe('healthy, 4 of 4 nodes, 64 partitions on 3 replicas')
   const gone = nodes.pop()!
   await gone.kill()
   await expect.poll(() => nodes[0]!.status().members).toBe(3)
-  const { lines } = await coterie('explain')
-  expect(lines.join('\n')).toMatch(
-    new RegExp(`^  remove ${gone.address}: \\d+ reports \\(\\d+ needed\\) from 127`, 'm')
-  )
-  for (const line of lines) expect(Number(/alert (-?\d+) ms before/.exec(line)?.[1] ?? 0)).toBeLessThan(60_000)
+  const { out } = await coterie('explain')
+  expect(out.join('\n')).toMatch(new RegExp(`^  remove ${gone.address}: \\d+ reports \\(\\d+ needed\\) from 127`, 'm'))
+  for (const line of out) expect(Number(/alert (-?\d+) ms before/.exec(line)?.[1] ?? 0)).toBeLessThan(60_000)
   const missing = await coterie('status', '--json')
   expect(missing.code).toBe(0)
-  const status = JSON.parse(missing.lines.at(-1)!) as {
+  const status = JSON.parse(missing.out.at(-1)!) as {
     health: { summary: string }
     nodes: { missing: { address: string }[] }[]
   }
@@ -203,6 +179,6 @@ test('status and explain name a removed node by its address', async () => {
 })
 
 test('check fails while a node that holds replicas is absent', async () => {
-  const { code, lines } = await coterie('check', '--json')
-  expect([code, JSON.parse(lines[0]!)]).toMatchObject([1, { ok: false, code: 'CHECK_INCOMPLETE', damage: [] }])
+  const { code, out } = await coterie('check', '--json')
+  expect([code, JSON.parse(out[0]!)]).toMatchObject([1, { ok: false, code: 'CHECK_INCOMPLETE', damage: [] }])
 })

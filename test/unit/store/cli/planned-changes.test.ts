@@ -4,9 +4,9 @@ import { expect, onTestFinished, test } from 'vitest'
 import type { Database } from '../../../../membership/environment/environment.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { parseRate } from '../../../../store/cli/commands/rebalance.ts'
-import { run } from '../../../../store/cli/run.ts'
 import { ViewChangeLog } from '../../../../store/http/view-change-log.ts'
 import { type CoterieNode, type NodeOptions, startNode } from '../../../../store/index.ts'
+import { runInTerminal, transcriptOf } from './terminal.ts'
 
 const PARTITIONS = 16
 
@@ -22,19 +22,8 @@ async function formed(size: number) {
   const first = await start({ found: true, expect: size, partitions: PARTITIONS, replicas: Math.min(size, 3) })
   const join = (): Promise<CoterieNode> => start({ seeds: [first.address] })
   const nodes = [first, ...(await Promise.all(Array.from({ length: size - 1 }, join)))]
-  const coterie = async (...args: string[]): Promise<{ code: number; text: string }> => {
-    const lines: string[] = []
-    const print = (line: string): void => void lines.push(line)
-    const terminal = {
-      out: print,
-      error: print,
-      write: () => {},
-      input: () => Promise.resolve(new Uint8Array()),
-      interruption: () => new AbortController().signal
-    }
-    const code = await run(args.includes('--node') ? args : [...args, '--node', first.address], terminal)
-    return { code, text: lines.join('\n') }
-  }
+  const coterie = (...args: string[]) =>
+    transcriptOf(args.includes('--node') ? args : [...args, '--node', first.address])
   expect((await coterie('status', '--wait', 'balanced')).code).toBe(0)
   const rebalances: number[] = []
   first.on('rebalance', ({ plan }) => void (plan.moves.length > 0 && rebalances.push(plan.moves.length)))
@@ -197,8 +186,7 @@ test.each([
   'rebalance --rate 20Mbit',
   'rebalance --rate 3GiB'
 ])('%s is a usage error', async line => {
-  const terminal = { out() {}, error() {}, write() {}, input: () => Promise.resolve(new Uint8Array()) }
-  expect(await run(line.split(' '), { ...terminal, interruption: () => new AbortController().signal })).toBe(2)
+  expect((await runInTerminal(line.split(' '))).code).toBe(2)
 })
 
 test.each([

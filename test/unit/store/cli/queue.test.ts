@@ -1,10 +1,10 @@
 /** Tests `coterie queue`, and what a token for monitoring sees of queues. */
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { Terminal } from '../../../../store/cli/command.ts'
-import { run } from '../../../../store/cli/run.ts'
 import { type Client, connect } from '../../../../store/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
 import { SecuredCluster } from '../access/cluster.ts'
+import { runInTerminal } from './terminal.ts'
 
 const cluster = new SecuredCluster()
 let token: string
@@ -21,19 +21,12 @@ afterAll(async () => {
   await cluster.close()
 })
 
-async function queue(args: string[], terminal: Partial<Terminal> = {}) {
-  const [out, errors]: [string[], string[]] = [[], []]
-  const code = await run(['queue', ...args], {
+const queue = (args: string[], terminal: Partial<Terminal> = {}) =>
+  runInTerminal(['queue', ...args], {
     environment: { COTERIE_NODE: cluster.addresses[0], COTERIE_TOKEN: token },
-    out: line => out.push(line),
-    write: () => {},
-    error: line => errors.push(line),
     input: () => Promise.resolve(Buffer.from('[1]')),
-    interruption: () => new AbortController().signal,
     ...terminal
   })
-  return { code, out, errors }
-}
 
 const json = async (...args: string[]): Promise<unknown[]> =>
   (await queue([...args, '--json'])).out.map(line => JSON.parse(line) as unknown)

@@ -3,9 +3,10 @@ import { MemoryLevel } from 'memory-level'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { Database } from '../../../../membership/environment/environment.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
-import { Arguments, type CliCommand, type Terminal, UsageError } from '../../../../store/cli/command.ts'
+import { Arguments, type CliCommand, UsageError } from '../../../../store/cli/command.ts'
 import { scanCommand, watchCommand } from '../../../../store/cli/commands/range.ts'
 import { type Client, connect, type CoterieNode, startNode } from '../../../../store/index.ts'
+import { fakeTerminal } from './terminal.ts'
 
 let node: CoterieNode
 let db: Client<Buffer, Buffer>
@@ -34,20 +35,8 @@ interface Run {
 }
 
 function run(command: CliCommand, args: readonly string[]): Run {
-  const lines: string[] = []
-  const errors: string[] = []
   const controller = new AbortController()
-  const terminal: Terminal = {
-    out: line => {
-      lines.push(line)
-    },
-    write: () => {},
-    error: line => {
-      errors.push(line)
-    },
-    input: () => Promise.resolve(new Uint8Array()),
-    interruption: () => controller.signal
-  }
+  const { terminal, out: lines, errors } = fakeTerminal({ interruption: () => controller.signal })
   const code = command.run(
     new Arguments(command, [...args, '--node', node.address, '--deadline-ms', '50000']),
     terminal
@@ -107,15 +96,7 @@ test('scan escapes control characters unless --raw is set', async () => {
   await db.put(Buffer.from('t\u001b[2J'), Buffer.from('1\n2\xff', 'latin1'))
   expect(await lines(['--prefix', 't'])).toEqual(['t\\x1b[2J\t1\\n2\\xff'])
   const written: Uint8Array[] = []
-  const terminal: Terminal = {
-    out: () => {},
-    write: bytes => {
-      written.push(bytes)
-    },
-    error: () => {},
-    input: () => Promise.resolve(new Uint8Array()),
-    interruption: () => new AbortController().signal
-  }
+  const { terminal } = fakeTerminal({ write: bytes => written.push(bytes) })
   expect(
     await scanCommand.run(new Arguments(scanCommand, ['--prefix', 't', '--raw', '--node', node.address]), terminal)
   ).toBe(0)

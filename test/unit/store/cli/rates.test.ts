@@ -1,8 +1,9 @@
 /** Every `--rate` accepts the same spellings. */
 import { expect, test } from 'vitest'
 import { parseBytesPerSecond } from '../../../../store/cli/options/rate.ts'
-import { COMMANDS, run } from '../../../../store/cli/run.ts'
+import { COMMANDS } from '../../../../store/cli/run.ts'
 import { FIXTURE } from '../backup/scratch.ts'
+import { runInTerminal } from './terminal.ts'
 
 const SPELLINGS = Object.entries({
   '500000': 5e5,
@@ -31,15 +32,9 @@ test.each(COMMANDS.filter(({ options }) => 'rate' in options).map(({ name }) => 
   'coterie %s accepts all spellings, and nothing else',
   async name => {
     const isRefused = async (rate: string): Promise<boolean> => {
-      const errors: string[] = []
       // The invalid address ends the command once it has parsed the rate.
-      await run([name, ...(name === 'rebalance' ? [] : [FIXTURE]), `--rate=${rate}`, '--node=nowhere'], {
-        out() {},
-        write() {},
-        error: line => errors.push(line),
-        input: () => Promise.resolve(new Uint8Array()),
-        interruption: () => new AbortController().signal
-      })
+      const args = [name, ...(name === 'rebalance' ? [] : [FIXTURE]), `--rate=${rate}`, '--node=nowhere']
+      const { errors } = await runInTerminal(args)
       return errors.join().includes('--rate must be')
     }
     for (const rate of [...SPELLINGS.map(([text]) => text), 'default']) expect(await isRefused(rate), rate).toBe(false)

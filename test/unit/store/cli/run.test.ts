@@ -2,8 +2,8 @@
 import { MemoryLevel } from 'memory-level'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { silentLog } from '../../../../membership/environment/system.ts'
-import { run } from '../../../../store/cli/run.ts'
 import { type CoterieNode, startNode } from '../../../../store/index.ts'
+import { runInTerminal } from './terminal.ts'
 
 let node: CoterieNode
 
@@ -21,17 +21,10 @@ beforeAll(async () => {
 
 afterAll(() => node.close())
 
-async function coterieRun(command: string, input: string) {
-  const [out, errors]: [string[], string[]] = [[], []]
-  const code = await run(['run', command, '--stdin', '--tag', 'a', '--node', node.address], {
-    out: line => out.push(line),
-    write: () => {},
-    error: line => errors.push(line),
-    input: () => Promise.resolve(Buffer.from(input)),
-    interruption: () => new AbortController().signal
+const coterieRun = (command: string, input: string) =>
+  runInTerminal(['run', command, '--stdin', '--tag', 'a', '--node', node.address], {
+    input: () => Promise.resolve(Buffer.from(input))
   })
-  return { code, out, errors }
-}
 
 test.each([
   ['{"id":9007199254740993}', '{"id":9007199254740992}', '9007199254740993'],

@@ -6,6 +6,7 @@ import type { Database } from '../../../../../membership/environment/environment
 import { silentLog } from '../../../../../membership/environment/system.ts'
 import { run } from '../../../../../store/cli/run.ts'
 import { type Client, connect, type CoterieNode, startNode } from '../../../../../store/index.ts'
+import { fakeTerminal } from '../../cli/terminal.ts'
 
 const TTL_MS = 300
 const nodes: CoterieNode[] = []
@@ -145,16 +146,7 @@ test('rejects an invalid TTL', async () => {
 })
 
 test('coterie put --ttl', async () => {
-  const errors: string[] = []
-  const terminal = {
-    out: () => {},
-    write: () => {},
-    error: (line: string) => {
-      errors.push(line)
-    },
-    input: () => Promise.resolve(new Uint8Array()),
-    interruption: () => new AbortController().signal
-  }
+  const { terminal, errors } = fakeTerminal()
   const put = (ttl: string): Promise<number> =>
     run(['put', 'd', 'x', '--ttl', ttl, '--node', nodes[0]!.address], terminal)
   const watch = await db.watch('d').ready()
