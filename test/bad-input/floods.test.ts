@@ -5,7 +5,8 @@ import { createWebSocketTransport } from '../../membership/transport/index.ts'
 import { type Client, connect, type CoterieNode } from '../../store/index.ts'
 import { WIRE_LIMITS } from '../../store/protocol/wire-limits.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
-import { deadAddress, Nodes } from './nodes.ts'
+import { freeAddress } from '../real-io.ts'
+import { Nodes } from './nodes.ts'
 import { frame, HELLO, Stranger } from './stranger.ts'
 
 let nodes: Nodes
@@ -53,7 +54,7 @@ test.each<[string, keyof typeof CHANNELS, unknown, number?]>([
   ]
 ])('%s', async (_name, channel, message, perMessage = 1) => {
   nodes.warnings.length = 0
-  const peer = await Stranger.connect(node.address, { ...HELLO, address: await deadAddress() })
+  const peer = await Stranger.connect(node.address, { ...HELLO, address: await freeAddress() })
   const part = frame(CHANNELS[channel], message)
   peer.send(Buffer.alloc((MESSAGES / perMessage) * part.length, part))
   await peer.whenClosed()

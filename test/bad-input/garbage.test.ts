@@ -14,7 +14,7 @@ import type { Client } from '../../store/client/client.ts'
 import { connect } from '../../store/client/connect.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { type Exit, NodeProcess } from '../../store/testing/verify/node-process.ts'
-import { deadAddress } from './nodes.ts'
+import { freeAddress } from '../real-io.ts'
 import { frame, HELLO, pack, piece, Stranger, tcp } from './stranger.ts'
 import { WIRE_VERSIONS } from '../../membership/base/versions.ts'
 
@@ -211,7 +211,7 @@ test.each([
   ['a million invalid envelopes', () => flood(2)],
   ['deltas that yield a gigabyte', () => Buffer.concat([LONG_MESSAGE, Buffer.alloc(990_000 * REPEAT.length, REPEAT)])]
 ])("a member's frame with %s closes the connection, with bounded CPU and memory", async (_name, create) => {
-  const member = await Stranger.connect(address, { ...HELLO, address: await deadAddress() })
+  const member = await Stranger.connect(address, { ...HELLO, address: await freeAddress() })
   member.send(create())
   await member.whenClosed()
   await expectServing()
@@ -227,7 +227,7 @@ test.each([
   ['numbered properties', () => ({ list: new Array<unknown>(100_000).fill({ 1000: 1 }) })],
   ['an order that names 65,536 stores', () => ({ force: { epoch: 1, abandoned: ['s65535'], survivors } })]
 ])("a member's request with %s is refused, with bounded CPU and memory", async (_name, create) => {
-  const member = await Stranger.connect(address, { ...HELLO, address: await deadAddress() })
+  const member = await Stranger.connect(address, { ...HELLO, address: await freeAddress() })
   member.send(frame(1, { kind: 'force', request: 1, cluster: 1, ...create() }))
   expect(await member.answer(1)).toMatchObject({ code: 'STORE_INVALID_MESSAGE' })
   member.close()

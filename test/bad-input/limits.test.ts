@@ -11,7 +11,8 @@ import { type Client, type Commands, connect, type CoterieNode, createService, c
 import { fitsInTags, ForceOrder } from '../../store/protocol/force-order.ts'
 import { encodeQueue, type LockRefusal, queueKey } from '../../store/protocol/lock-records.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
-import { deadAddress, Nodes } from './nodes.ts'
+import { freeAddress } from '../real-io.ts'
+import { Nodes } from './nodes.ts'
 
 const [KIB, MIB] = [1024, 1024 * 1024]
 const YEAR_MS = 365 * 24 * 3_600_000
@@ -53,7 +54,7 @@ beforeAll(async () => {
   nodes = await Nodes.create()
   // Both nodes share this thread with the client, and must not suspect each other while it encodes a batch.
   const options = { commandTimeoutMs: 60_000, durability: 'os', membership: { preset: 'wan' } } as const
-  const listen = await deadAddress()
+  const listen = await freeAddress()
   members = await Promise.all([
     nodes.start({ ...options, listen, found: true, expect: 2, partitions: PARTITIONS, replicas: 2 }, { commands }),
     nodes.start({ ...options, seeds: [listen] }, { commands })

@@ -4,7 +4,6 @@
  * Owns: the nodes and the directories, until `close()`.
  */
 import { cp, mkdtemp, rm } from 'node:fs/promises'
-import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Log } from '../../membership/environment/environment.ts'
@@ -83,19 +82,6 @@ export async function failure(promise: Promise<unknown>): Promise<{ code: string
   const { code, message } = error as { code?: unknown; message: string }
   if (typeof code !== 'string') throw error
   return { code, message }
-}
-
-/** Returns an address that nothing listens on, by binding a free port and releasing it. */
-export async function deadAddress(): Promise<string> {
-  const server = createServer()
-  await new Promise<void>(resolve => {
-    server.listen(0, '127.0.0.1', resolve)
-  })
-  const { port } = server.address() as { port: number }
-  await new Promise(resolve => {
-    server.close(resolve)
-  })
-  return `127.0.0.1:${port}`
 }
 
 /** Like `failure`, for a call that may also throw synchronously. */

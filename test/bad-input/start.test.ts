@@ -16,8 +16,9 @@ import { connect } from '../../store/client/connect.ts'
 import { createNode, startNode } from '../../store/start.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { runCli } from '../../store/testing/verify/node-process.ts'
+import { freeAddress, freeAddresses } from '../real-io.ts'
 import { runInTerminal } from '../unit/store/cli/terminal.ts'
-import { deadAddress, failure, Nodes } from './nodes.ts'
+import { failure, Nodes } from './nodes.ts'
 
 let nodes: Nodes
 
@@ -267,7 +268,7 @@ describe('the command line', () => {
   })
 
   test('no node responds: exit code 1 and STORE_NO_SEED', async () => {
-    const result = await runCli(['get', 'a', '--node', await deadAddress(), '--deadline-ms', '300'])
+    const result = await runCli(['get', 'a', '--node', await freeAddress(), '--deadline-ms', '300'])
     expect(result).toMatchObject({ code: 1, signal: null, stdout: '' })
     expect(result.stderr).toMatch(/^STORE_NO_SEED: /)
   })
@@ -310,7 +311,7 @@ describe('addresses', () => {
   })
 
   test('an unreachable seed: MEMBERSHIP_JOIN_TIMEOUT after joinTimeoutMs', async () => {
-    const seed = await deadAddress()
+    const seed = await freeAddress()
     const begun = performance.now()
     const { code } = await failure(nodes.start({ seeds: [seed], membership: { joinTimeoutMs: 500 } }))
     expect(code).toBe('MEMBERSHIP_JOIN_TIMEOUT')
@@ -319,7 +320,7 @@ describe('addresses', () => {
   })
 
   test('a client with unreachable seeds: STORE_NO_SEED', async () => {
-    const { code, message } = await failure(connect([await deadAddress()], { deadlineMs: 300 }))
+    const { code, message } = await failure(connect([await freeAddress()], { deadlineMs: 300 }))
     expect(code).toBe('STORE_NO_SEED')
     expect(message).toContain('127.0.0.1')
   })
@@ -348,9 +349,9 @@ describe('addresses', () => {
 describe('aborting a start', () => {
   test("while waiting for a seed rejects with the signal's reason, and frees the port and the directory", async () => {
     const controller = new AbortController()
-    const [listen, directory, reason] = [await deadAddress(), nodes.directory(), new Error('enough')]
+    const [listen, directory, reason] = [await freeAddress(), nodes.directory(), new Error('enough')]
     const starting = startNode(
-      { directory, listen, seeds: [await deadAddress()] },
+      { directory, listen, seeds: [await freeAddress()] },
       { signal: controller.signal, log: silentLog }
     )
     starting.catch(() => {})
@@ -429,7 +430,7 @@ describe('joining', () => {
   })
 
   test('when two nodes bootstrap at once, one creates the cluster and the other joins', async () => {
-    const [a, b] = [await deadAddress(), await deadAddress()]
+    const [a, b] = (await freeAddresses(2)) as [string, string]
     const started = await Promise.all([nodes.found({ listen: a, seeds: [b] }), nodes.found({ listen: b, seeds: [a] })])
     const ids = started.map(node => node.status().clusterId)
     expect(ids[0]).toBe(ids[1])

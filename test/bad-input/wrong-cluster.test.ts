@@ -9,7 +9,8 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { type Client, connect, type CoterieNode } from '../../store/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
-import { deadAddress, failure, Nodes } from './nodes.ts'
+import { freeAddress } from '../real-io.ts'
+import { failure, Nodes } from './nodes.ts'
 
 let nodes: Nodes
 
@@ -55,7 +56,7 @@ test('seeds from two clusters are refused, and the error names both', async () =
   const [one, two] = [await nodes.found({ clusterName: 'one' }), await nodes.found({ clusterName: 'two' })]
   for (const seeds of [
     [one.address, two.address],
-    [two.address, one.address, await deadAddress()]
+    [two.address, one.address, await freeAddress()]
   ]) {
     const error = await failure(connect(seeds, { deadlineMs: WAIT_TIMEOUT_MS }))
     expect(error).toMatchObject({ code: 'STORE_WRONG_CLUSTER' })
@@ -72,7 +73,7 @@ test('a failed first start leaves the directory usable with any name, seeds or s
   const taken = await failure(nodes.found({ directory, clusterName: 'two', listen: one.address }))
   expect(taken).toMatchObject({ code: 'TRANSPORT_ADDRESS_IN_USE' })
   const late = await failure(
-    nodes.start({ directory, clusterName: 'three', seeds: [await deadAddress()], membership: { joinTimeoutMs: 300 } })
+    nodes.start({ directory, clusterName: 'three', seeds: [await freeAddress()], membership: { joinTimeoutMs: 300 } })
   )
   expect(late).toMatchObject({ code: 'MEMBERSHIP_JOIN_TIMEOUT' })
   const node = await nodes.start({ directory, clusterName: 'one', seeds: [one.address] })

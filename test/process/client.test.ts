@@ -1,9 +1,9 @@
 /** Tests the client against real processes that crash or change address. The simulator covers the many variations. */
-import { type AddressInfo, createServer } from 'node:net'
 import { afterEach, expect, test } from 'vitest'
 import type { Client } from '../../store/client/client.ts'
 import { connect } from '../../store/client/connect.ts'
 import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
+import { freeAddress } from '../real-io.ts'
 
 const cleanups: (() => Promise<void>)[] = []
 
@@ -17,19 +17,6 @@ async function formCluster(): Promise<{ cluster: ProcessCluster; client: Client 
   const client = await connect(cluster.addresses)
   cleanups.push(() => client.close())
   return { cluster, client }
-}
-
-/** Returns an unused address. */
-async function freeAddress(): Promise<string> {
-  const server = createServer()
-  await new Promise<void>(resolve => {
-    server.listen(0, '127.0.0.1', resolve)
-  })
-  const { port } = server.address() as AddressInfo
-  await new Promise(resolve => {
-    server.close(resolve)
-  })
-  return `127.0.0.1:${port}`
 }
 
 test('with two of three nodes killed, a put names the missing stores and a watch survives', async () => {

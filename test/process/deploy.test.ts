@@ -12,12 +12,12 @@ import { type IPodDisruptionBudget, PodDisruptionBudget } from 'kubernetes-model
 import { type IService, Service } from 'kubernetes-models/v1'
 import { afterAll, describe, expect, test } from 'vitest'
 import { parse, parseAllDocuments } from 'yaml'
-import { freePorts } from '../../examples/hundred-nodes/ports.ts'
 import { PRESETS } from '../../membership/model/options.ts'
 import { createSecret } from '../../membership/index.ts'
 import { EXIT } from '../../store/cli/command.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { NodeProcess, runCli } from '../../store/testing/verify/node-process.ts'
+import { freeAddresses } from '../real-io.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'coterie-deploy-'))
 afterAll(() => {
@@ -182,7 +182,7 @@ describe('scale.sh', () => {
 })
 
 test('three nodes with that command bootstrap a cluster, pass all probes and exit in time', async () => {
-  const addresses = (await freePorts(3)).map(port => `127.0.0.1:${port}`)
+  const addresses = await freeAddresses(3)
   const seeds = join(folder, 'seeds')
   writeFileSync(seeds, addresses.join('\n'))
   const secret = join(folder, 'secret')

@@ -3,36 +3,13 @@
  * lost (rule M15).
  */
 import { mkdtempSync, rmSync } from 'node:fs'
-import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
 import { connect } from '../../store/client/connect.ts'
 import { eventually, WAIT_TIMEOUT_MS, sleep } from '../../store/testing/verify/eventually.ts'
 import { type NodeEvent, NodeProcess, runCli } from '../../store/testing/verify/node-process.ts'
-
-/** Returns unused addresses. */
-async function freeAddresses(count: number): Promise<string[]> {
-  const servers = Array.from({ length: count }, () => createServer())
-  await Promise.all(
-    servers.map(
-      server =>
-        new Promise<void>(resolve => {
-          server.listen(0, '127.0.0.1', resolve)
-        })
-    )
-  )
-  const addresses = servers.map(server => `127.0.0.1:${(server.address() as AddressInfo).port}`)
-  await Promise.all(
-    servers.map(
-      server =>
-        new Promise(resolve => {
-          server.close(resolve)
-        })
-    )
-  )
-  return addresses
-}
+import { freeAddresses } from '../real-io.ts'
 
 /** Machines that run nodes with identical options, except for the listen address. */
 class Machines {

@@ -8,7 +8,6 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, onTestFinished, test } from 'vitest'
-import { freePorts } from '../../examples/hundred-nodes/ports.ts'
 import { partitionOf } from '../../ring/index.ts'
 import type { Client } from '../../store/client/client.ts'
 import { connect } from '../../store/client/connect.ts'
@@ -19,6 +18,7 @@ import { startTestCluster } from '../../store/testing/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { NodeProcess, runCli } from '../../store/testing/verify/node-process.ts'
 import { StoppedDirectory } from '../../store/testing/verify/stopped-directory.ts'
+import { freeAddress } from '../real-io.ts'
 import {
   type Acknowledged,
   EPHEMERAL_KEY,
@@ -49,8 +49,7 @@ async function start(root: string): Promise<{ client: Client; address: string; k
   const nodes: NodeProcess[] = []
   const kill = (): Promise<unknown> => Promise.all(nodes.map(node => node.kill()))
   onTestFinished(async () => void (await kill()))
-  const [port] = await freePorts(1)
-  const address = `127.0.0.1:${port}`
+  const address = await freeAddress()
   for (let index = 0; index < NODES; index++) {
     const args = index === 0 ? ['--listen', address] : ['--listen', '127.0.0.1:0', '--seed', address]
     nodes.push(new NodeProcess(['--directory', join(root, `node-${index}`), ...args]))

@@ -5,7 +5,6 @@
  */
 import { execFile } from 'node:child_process'
 import { mkdtemp, rm } from 'node:fs/promises'
-import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -14,6 +13,7 @@ import { afterEach, beforeEach, expect, test } from 'vitest'
 import { silentLog } from '../../membership/index.ts'
 import { connect } from '../../store/client/connect.ts'
 import { type CoterieNode, startNode } from '../../store/start.ts'
+import { freeAddress } from '../real-io.ts'
 import { contentsOf, RELEASED } from './released-contents.ts'
 
 const ARCHIVES = { 2: 'released-directories.tar.gz', 3: 'layout-3.tar.gz', 4: 'layout-4.tar.gz' }
@@ -30,19 +30,6 @@ afterEach(async () => {
   await Promise.all(nodes.map(node => node.close()))
   await rm(root, { recursive: true, force: true })
 })
-
-/** Returns an unused address. */
-async function freeAddress(): Promise<string> {
-  const server = createServer()
-  await new Promise<void>(resolve => {
-    server.listen(0, '127.0.0.1', resolve)
-  })
-  const { port } = server.address() as { port: number }
-  await new Promise(resolve => {
-    server.close(resolve)
-  })
-  return `127.0.0.1:${port}`
-}
 
 const ROWS = ([2, 3, 4] as const).flatMap(layout =>
   RELEASED.map(cluster => [layout, cluster.nodes.join(), cluster] as const)

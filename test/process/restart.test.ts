@@ -5,7 +5,6 @@
  * Tests that expect no data movement use four nodes, so that the replicas divide evenly. Otherwise a returning node may
  * get one replica fewer than it had.
  */
-import { type AddressInfo, createServer } from 'node:net'
 import { afterEach, expect, test } from 'vitest'
 import type { Client } from '../../store/client/client.ts'
 import { connect } from '../../store/client/connect.ts'
@@ -14,6 +13,7 @@ import type { NodeStatus } from '../../store/admin/status.ts'
 import { checkHistory } from '../../store/testing/verify/checker.ts'
 import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
+import { freeAddress } from '../real-io.ts'
 import { load, missing, Traffic } from './traffic.ts'
 
 const cleanups: (() => Promise<void>)[] = []
@@ -41,20 +41,6 @@ function startTraffic(clients: readonly Client[], seed: number): Traffic {
     await traffic.stop()
   })
   return traffic
-}
-
-/** Returns an unused address that is not in `others`. */
-async function freeAddress(others: readonly string[]): Promise<string> {
-  const server = createServer()
-  await new Promise<void>(resolve => {
-    server.listen(0, '127.0.0.1', resolve)
-  })
-  const { port } = server.address() as AddressInfo
-  await new Promise(resolve => {
-    server.close(resolve)
-  })
-  const address = `127.0.0.1:${port}`
-  return others.includes(address) ? await freeAddress(others) : address
 }
 
 /** Sums the rebalance statistics of all nodes. */

@@ -11,7 +11,7 @@
  */
 import { createServer as createHttpServer, get } from 'node:http'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
-import { afterEach, describe, expect, test, vi } from 'vitest'
+import { afterEach, describe, expect, test } from 'vitest'
 import { WebSocket, WebSocketServer } from 'ws'
 import {
   CHANNELS,
@@ -29,30 +29,10 @@ import {
   type WebSocketTransport
 } from '../../../../membership/transport/websocket/transport.ts'
 import type { WebSocketTransportOptions } from '../../../../membership/transport/websocket/options.ts'
-import { WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
+import { freePort, until } from '../../../real-io.ts'
 import { transportConformance } from '../../conformance.ts'
 import { Simulation } from '../../../../store/testing/world/simulation.ts'
 import { WIRE_VERSIONS } from '../../../../membership/base/versions.ts'
-
-const until = (condition: () => boolean): Promise<void> =>
-  vi.waitFor(
-    () => {
-      if (!condition()) throw new Error('the condition does not hold')
-    },
-    { timeout: WAIT_TIMEOUT_MS, interval: 1 }
-  )
-
-async function freePort(): Promise<number> {
-  const server = createServer()
-  await new Promise<void>(resolve => {
-    server.listen(0, '127.0.0.1', resolve)
-  })
-  const { port } = server.address() as AddressInfo
-  await new Promise<void>(resolve => {
-    server.close(() => resolve())
-  })
-  return port
-}
 
 transportConformance('WebSocket transport', {
   create: (address?: Address) =>

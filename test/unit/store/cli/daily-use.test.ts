@@ -2,13 +2,13 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import { MemoryLevel } from 'memory-level'
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
-import { freePorts } from '../../../../examples/hundred-nodes/ports.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import type { Terminal } from '../../../../store/cli/command.ts'
 import { COMMANDS } from '../../../../store/cli/run.ts'
 import { type Client, connect, type CoterieNode, type NodeOptions, startNode } from '../../../../store/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
 import { runCli } from '../../../../store/testing/verify/node-process.ts'
+import { freeAddress } from '../../../real-io.ts'
 import { runInTerminal } from './terminal.ts'
 
 const CLUSTER = 'shop\nhealthy, 9 of 9 nodes'
@@ -30,7 +30,7 @@ const coterie = (args: string[], terminal: Partial<Terminal> = {}) =>
 beforeAll(async () => {
   const { address } = await start({ found: true, replicas: 1, clusterName: CLUSTER, zone: 'a\nb' })
   db = await connect([address])
-  nowhere = `127.0.0.1:${(await freePorts(1))[0]}`
+  nowhere = await freeAddress()
 })
 
 beforeEach(async () => {
@@ -99,7 +99,7 @@ describe('COTERIE_NODE', () => {
 })
 
 test('commands wait for a node that is not listening yet, and say so only on a terminal', async () => {
-  const listen = `127.0.0.1:${(await freePorts(1))[0]}`
+  const listen = await freeAddress()
   const commands = [
     ['put', 'a', '1'],
     ['status'],

@@ -8,12 +8,12 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, describe, expect, test, vi } from 'vitest'
+import { afterAll, describe, expect, test } from 'vitest'
 import { createSystemClock, silentLog } from '../../../../membership/environment/system.ts'
 import { NodeLog } from '../../../../store/cli/node-log.ts'
 import { run } from '../../../../store/cli/run.ts'
 import { createNode, type CoterieNode } from '../../../../store/start.ts'
-import { WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
+import { until } from '../../../real-io.ts'
 import { fakeTerminal } from './terminal.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'coterie-logs-'))
@@ -23,13 +23,6 @@ afterAll(() => {
 
 let directories = 0
 const directory = (): string => join(folder, String(directories++))
-const until = (condition: () => boolean): Promise<void> =>
-  vi.waitFor(
-    () => {
-      if (!condition()) throw new Error('the condition does not hold')
-    },
-    { timeout: WAIT_TIMEOUT_MS, interval: 5 }
-  )
 
 /** Runs a node until it is ready and `enough` returns true, then stops it. */
 async function started(

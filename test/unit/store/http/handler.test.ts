@@ -10,6 +10,7 @@ import { readiness } from '../../../../store/http/health.ts'
 import type { Overview } from '../../../../store/http/overview.ts'
 import { createNode, type CoterieNode, startNode } from '../../../../store/start.ts'
 import { WIRE_LIMITS } from '../../../../store/protocol/client-messages.ts'
+import { freePort } from '../../../real-io.ts'
 
 /** The client's connect timeout. */
 const CONNECT_MS = 10_000
@@ -474,18 +475,6 @@ test('a node closes promptly and logs no error despite open streams, idle connec
 })
 
 describe('HTTP is served', () => {
-  const freePort = async (): Promise<number> => {
-    const server = createServer()
-    await new Promise<void>(resolve => {
-      server.listen(0, '127.0.0.1', resolve)
-    })
-    const { port } = server.address() as AddressInfo
-    await new Promise(resolve => {
-      server.close(resolve)
-    })
-    return port
-  }
-
   test.each([
     ['nowhere', false],
     ['on a port of its own', true]

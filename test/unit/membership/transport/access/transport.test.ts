@@ -19,8 +19,8 @@ import { parseSecrets } from '../../../../../membership/transport/access/secrets
 import { signToken } from '../../../../../membership/transport/access/tokens.ts'
 import { decodeHello, encodeHello } from '../../../../../membership/transport/websocket/hello.ts'
 import { UNAUTHENTICATED_MAX } from '../../../../../membership/transport/websocket/listener.ts'
+import { until } from '../../../../real-io.ts'
 import { CLUSTER, STRANGER } from '../tls/certificates.ts'
-import { until } from '../websocket/scripted-peer.ts'
 
 const secret = createSecret()
 const token = signToken(parseSecrets(secret)[0]!, { name: 'app', permissions: {} })

@@ -6,7 +6,7 @@ import { nextTurn } from '../../../../../membership/environment/system.ts'
 import { Delivery } from '../../../../../membership/transport/websocket/delivery.ts'
 import { createWebSocketTransport } from '../../../../../membership/transport/websocket/transport.ts'
 import { seedsToRun } from '../../../../effort.ts'
-import { until } from './scripted-peer.ts'
+import { until } from '../../../../real-io.ts'
 
 test.each(seedsToRun(20))('no turn takes much more than a slice, whatever the frames are (seed %i)', async seed => {
   const random = new SeededRandom(seed)

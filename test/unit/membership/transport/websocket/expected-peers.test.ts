@@ -3,8 +3,8 @@ import { expect, onTestFinished, test } from 'vitest'
 import { type Channel, CHANNELS } from '../../../../../membership/environment/environment.ts'
 import { ExpectedPeers, STEP_MS, STEPS_MAX } from '../../../../../membership/transport/websocket/expected-peers.ts'
 import { createWebSocketTransport } from '../../../../../membership/transport/websocket/transport.ts'
+import { until } from '../../../../real-io.ts'
 import { ManualClock } from '../../../store/client/fixture.ts'
-import { until } from './scripted-peer.ts'
 
 async function expecting() {
   const clock = new ManualClock()

@@ -1,7 +1,7 @@
 import { expect, onTestFinished, test } from 'vitest'
 import { CHANNELS, type Transport } from '../../../../../membership/environment/environment.ts'
 import { createWebSocketTransport } from '../../../../../membership/transport/websocket/transport.ts'
-import { until } from './scripted-peer.ts'
+import { until } from '../../../../real-io.ts'
 
 test('flushNow writes the queued messages within the turn, and only once', async () => {
   const [from, to] = [0, 1].map(

@@ -8,7 +8,7 @@
 import { get, request as httpRequest, type ServerResponse } from 'node:http'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
-import { afterEach, describe, expect, test, vi } from 'vitest'
+import { afterEach, describe, expect, test } from 'vitest'
 import { WebSocket } from 'ws'
 import { CHANNELS, type Address, type LinkEvent, type Log } from '../../../../../membership/environment/environment.ts'
 import { parseDescriptorLimit, socketsWithin } from '../../../../../membership/transport/websocket/descriptor-limit.ts'
@@ -18,18 +18,10 @@ import { linger } from '../../../../../membership/transport/websocket/linger.ts'
 import { type GuardedHttpRequest, RequestGuard } from '../../../../../membership/transport/websocket/request-guard.ts'
 import { createWebSocketTransport } from '../../../../../membership/transport/websocket/transport.ts'
 import type { WebSocketTransportOptions } from '../../../../../membership/transport/websocket/options.ts'
-import { WAIT_TIMEOUT_MS } from '../../../../../store/testing/verify/eventually.ts'
 import { heapBytes } from '../../../../../store/testing/plugins/heap.ts'
+import { until } from '../../../../real-io.ts'
 import { CLUSTER } from '../tls/certificates.ts'
 import { WIRE_VERSIONS } from '../../../../../membership/base/versions.ts'
-
-const until = (condition: () => boolean): Promise<void> =>
-  vi.waitFor(
-    () => {
-      if (!condition()) throw new Error('the condition does not hold')
-    },
-    { timeout: WAIT_TIMEOUT_MS, interval: 1 }
-  )
 
 const open: { close(): unknown }[] = []
 afterEach(async () => {

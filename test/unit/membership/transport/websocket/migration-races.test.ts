@@ -6,7 +6,6 @@
  * WebSocket has recovered; both sides move; a hello is mistaken for a frame; a connection closes although the peer may
  * have moved it; a closed connection gets another WebSocket; a different process can move a connection.
  */
-import { type AddressInfo, createServer } from 'node:net'
 import { afterEach, expect, test } from 'vitest'
 import { CHANNELS, type LinkEvent } from '../../../../../membership/environment/environment.ts'
 import {
@@ -14,8 +13,9 @@ import {
   type WebSocketTransport
 } from '../../../../../membership/transport/websocket/transport.ts'
 import type { WebSocketTransportOptions } from '../../../../../membership/transport/websocket/options.ts'
+import { freePort, until } from '../../../../real-io.ts'
 import { ManualClock } from '../../../store/client/fixture.ts'
-import { expectMessages, ScriptedPeer, until, type ScriptedSocket } from './scripted-peer.ts'
+import { expectMessages, ScriptedPeer, type ScriptedSocket } from './scripted-peer.ts'
 
 /** Slightly more than the time after which an unacknowledged connection has stalled. */
 const STALL_MS = 2500
@@ -31,18 +31,6 @@ interface Node {
   readonly clock: ManualClock
   readonly messages: unknown[]
   readonly links: string[]
-}
-
-async function freePort(): Promise<number> {
-  const server = createServer()
-  await new Promise<void>(resolve => {
-    server.listen(0, '127.0.0.1', resolve)
-  })
-  const { port } = server.address() as AddressInfo
-  await new Promise<void>(resolve => {
-    server.close(() => resolve())
-  })
-  return port
 }
 
 /** Starts a transport with a manual clock. */

@@ -6,8 +6,7 @@
  *
  * migration-races.test.ts covers the cases that depend on the order of single events.
  */
-import { type AddressInfo, createServer } from 'node:net'
-import { afterEach, describe, expect, test, vi } from 'vitest'
+import { afterEach, describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import { CHANNELS, type Channel, type LinkEvent } from '../../../../../membership/environment/environment.ts'
 import {
@@ -15,28 +14,9 @@ import {
   type WebSocketTransport
 } from '../../../../../membership/transport/websocket/transport.ts'
 import type { WebSocketTransportOptions } from '../../../../../membership/transport/websocket/options.ts'
-import { WAIT_TIMEOUT_MS } from '../../../../../store/testing/verify/eventually.ts'
 import { seedsToRun } from '../../../../effort.ts'
+import { freePort, until } from '../../../../real-io.ts'
 import { Relay } from './relay.ts'
-
-const until = (condition: () => boolean): Promise<void> =>
-  vi.waitFor(
-    () => {
-      if (!condition()) throw new Error('the condition does not hold')
-    },
-    { timeout: WAIT_TIMEOUT_MS, interval: 1 }
-  )
-async function freePort(): Promise<number> {
-  const server = createServer()
-  await new Promise<void>(resolve => {
-    server.listen(0, '127.0.0.1', resolve)
-  })
-  const { port } = server.address() as AddressInfo
-  await new Promise<void>(resolve => {
-    server.close(() => resolve())
-  })
-  return port
-}
 
 const delay = (ms: number): Promise<void> =>
   new Promise(resolve => {

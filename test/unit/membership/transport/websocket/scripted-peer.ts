@@ -4,7 +4,7 @@
  * Owns its port and its WebSockets, all on loopback.
  */
 import type { AddressInfo } from 'node:net'
-import { expect, vi } from 'vitest'
+import { expect } from 'vitest'
 import { WebSocket, WebSocketServer } from 'ws'
 import { CHANNELS } from '../../../../../membership/environment/environment.ts'
 import {
@@ -15,15 +15,7 @@ import {
   type MoveFrame
 } from '../../../../../membership/transport/websocket/hello.ts'
 import { ROLE_HEADER } from '../../../../../membership/transport/websocket/upgrade-request.ts'
-import { WAIT_TIMEOUT_MS } from '../../../../../store/testing/verify/eventually.ts'
-
-export const until = (condition: () => boolean, what = 'the condition does not hold'): Promise<void> =>
-  vi.waitFor(
-    () => {
-      if (!condition()) throw new Error(what)
-    },
-    { timeout: WAIT_TIMEOUT_MS, interval: 1 }
-  )
+import { until } from '../../../../real-io.ts'
 
 const ACK = 0x20
 const ACK_BYTES = 5
