@@ -6,15 +6,13 @@
 import { expect } from 'vitest'
 import { pendingHandovers } from '../../../../store/admin/rebalance-progress.ts'
 import type { ReplicaNet } from '../replication/replica-harness.ts'
-import { createNet, test } from '../replication/routes.ts'
+import { formNet, test } from '../replication/routes.ts'
 
 const waits = (net: ReplicaNet, name: string): ReturnType<typeof pendingHandovers> =>
   pendingHandovers(net.now, [net.replica(name)])
 
 test('reports a partition without a majority as waiting for the missing stores', () => {
-  const net = createNet('ABC')
-  net.view(1, 'ABC', 'ABC')
-  net.settle()
+  const net = formNet()
   net.view(2, 'ADE', 'ADE')
   net.pass(1000)
   expect(waits(net, 'A')).toMatchObject({

@@ -12,16 +12,9 @@ import { compacted, type Entry, inheritedBallot, OUTCOME_KEPT_BYTES_MAX } from '
 import { entryOf, readSummaries } from '../../../../store/log/entry-summary.ts'
 import type { OperationId } from '../../../../store/protocol/client-messages.ts'
 import { bytes, of, put, type ReplicaNet } from '../replication/replica-harness.ts'
-import { createNet, test } from '../replication/routes.ts'
+import { createNet, formNet, test } from '../replication/routes.ts'
 import { GROUP } from '../replication/module-harness.ts'
 import { commit, memoryDatabase, opened } from '../storage/store-harness.ts'
-
-function formed(options = {}): ReplicaNet {
-  const net = createNet('ABC', options)
-  net.view(1, 'ABC', 'ABC')
-  net.settle()
-  return net
-}
 
 let tickets = 5000
 
@@ -69,7 +62,7 @@ const valuesOf = (looked: CommandReadResult | undefined): unknown =>
 
 describe('what a command reads', () => {
   test('includes uncommitted entries, and falls back to the stored data', () => {
-    const net = formed()
+    const net = formNet()
     net.input('A', { kind: 'write', ticket: 1, id: net.operation(1), operations: [put('x', '1'), put('z', '1')] })
     net.pass(500)
     net.store('B').slow = net.store('C').slow = true
@@ -87,7 +80,7 @@ describe('what a command reads', () => {
   })
 
   test('must be unchanged when the entry is logged, or the command has to run again', () => {
-    const net = formed()
+    const net = formNet()
     const [first, second] = [look(net, 'A', ['x'])!, look(net, 'A', ['x'])!]
     const tickets = [write(net, 'A', first, '1'), write(net, 'A', second, '2')]
     net.settle()
@@ -99,7 +92,7 @@ describe('what a command reads', () => {
   })
 
   test('S3: is invalid in another term, where the same indexes may refer to other entries', () => {
-    const net = formed()
+    const net = formNet()
     const { ballot, ...rest } = look(net, 'A', ['x'])!
     const ticket = write(net, 'A', { ballot: { ...ballot, attempt: ballot.attempt + 1 }, ...rest }, '1')
     net.settle()
@@ -109,7 +102,7 @@ describe('what a command reads', () => {
 
 describe('the result of a command (S9)', () => {
   test('is returned for every retry, and the command is applied once', () => {
-    const net = formed()
+    const net = formNet()
     const id = net.operation(1)
     const looked = look(net, 'A', ['x'], id)!
     const [first, other] = [write(net, 'A', looked, '1', id), write(net, 'A', looked, '2', id)]
@@ -127,7 +120,7 @@ describe('the result of a command (S9)', () => {
     ['a handover, by a full transfer', 'ABCD', 'DBC', 'D', {}],
     ['a handover, after the values were dropped', 'ABCD', 'DBC', 'D', { logBytesMax: 1 }]
   ])('is the same after %s', (_, live, seats, leader, options) => {
-    const net = formed(options)
+    const net = formNet('ABC', options)
     const id = net.operation(1)
     const first = write(net, 'A', look(net, 'A', ['x'], id)!, '1', id)
     net.settle()
@@ -156,7 +149,7 @@ describe('the result of a command (S9)', () => {
   })
 
   test('is not returned before the entry is committed', () => {
-    const net = formed()
+    const net = formNet()
     net.lost = of('append', 'A')
     const first = write(net, 'A', look(net, 'A', ['x'])!, '1')
     const second = write(net, 'A', look(net, 'A', ['x'])!, '2')

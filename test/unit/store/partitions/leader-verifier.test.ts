@@ -3,12 +3,10 @@ import { expect } from 'vitest'
 import { LeaderVerifier } from '../../../../store/partitions/leader-verifier.ts'
 import { ManualClock } from '../client/fixture.ts'
 import { id } from '../replication/replica-harness.ts'
-import { createNet, test } from '../replication/routes.ts'
+import { formNet, test } from '../replication/routes.ts'
 
 function setUp() {
-  const net = createNet('ABC', {}, { leaseMs: 800, leaseDriftPercent: 5, leaseReadsMin: 4 })
-  net.view(1, 'ABC', 'ABC')
-  net.settle()
+  const net = formNet('ABC', {}, { leaseMs: 800, leaseDriftPercent: 5, leaseReadsMin: 4 })
   const clock = new ManualClock()
   const reads: ((succeeded: boolean) => void)[] = []
   let requests = 0

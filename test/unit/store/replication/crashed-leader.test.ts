@@ -9,14 +9,7 @@ import { describe, expect } from 'vitest'
 import type { LinkEvent } from '../../../../membership/environment/environment.ts'
 import { CrashDetector } from '../../../../store/partitions/crash-detector.ts'
 import { id, of, type ReplicaNet } from './replica-harness.ts'
-import { createNet, test } from './routes.ts'
-
-function formed(genesis = 'ABC'): ReplicaNet {
-  const net = createNet(genesis)
-  net.view(1, genesis, genesis)
-  net.settle()
-  return net
-}
+import { createNet, formNet, test } from './routes.ts'
 
 /** Tells these stores that other stores have crashed. */
 function notice(net: ReplicaNet, at: string, crashed: string): void {
@@ -26,7 +19,7 @@ function notice(net: ReplicaNet, at: string, crashed: string): void {
 
 describe('a replica', () => {
   test('replaces a crashed leader if it is next in order, without a view change or a tick', () => {
-    const net = formed()
+    const net = formNet()
     net.crash('A')
     notice(net, 'BC', 'A')
     expect(net.leader).toBe('B')
@@ -40,7 +33,7 @@ describe('a replica', () => {
   })
 
   test('skips all crashed stores', () => {
-    const net = formed('ABCDE')
+    const net = formNet('ABCDE')
     net.crash('A')
     net.crash('B')
     notice(net, 'CDE', 'A')
@@ -65,7 +58,7 @@ describe('a replica', () => {
   })
 
   test('names the missing stores when too few are left, and leads when one of them is back', () => {
-    const net = formed()
+    const net = formNet()
     net.crash('A')
     net.crash('C')
     const crashed = new Set([id('A')])
@@ -90,7 +83,7 @@ describe('a replica', () => {
   })
 
   test('keeps its leader when a follower crashes', () => {
-    const net = formed()
+    const net = formNet()
     net.crash('B')
     notice(net, 'AC', 'B')
     expect(net.leader).toBe('A')
@@ -98,7 +91,7 @@ describe('a replica', () => {
   })
 
   test('loses nothing that was acknowledged, and the crashed store follows when it is back', () => {
-    const net = formed()
+    const net = formNet()
     const ticket = net.write('A', 'x', '1')
     net.settle()
     expect(net.answer(ticket)).toBe('written 2')
@@ -113,7 +106,7 @@ describe('a replica', () => {
   })
 
   test('two live stores that cannot reach each other do not keep deposing each other', () => {
-    const net = formed()
+    const net = formNet()
     net.lost = envelope =>
       (envelope.from === 'A' && envelope.to === 'B') || (envelope.from === 'B' && envelope.to === 'A')
     notice(net, 'B', 'A')

@@ -7,13 +7,11 @@
 import { describe, expect } from 'vitest'
 import type { Entry, Group } from '../../../../store/log/entries.ts'
 import { ballot, bytes, id, type ReplicaNet } from './replica-harness.ts'
-import { createNet, test } from './routes.ts'
+import { formNet, test } from './routes.ts'
 
 /** A leads ABC. All stores know that x = 1 is committed, but only the leader knows that of x = 2. */
 function behind(): ReplicaNet {
-  const net = createNet('ABC')
-  net.view(1, 'ABC', 'ABC')
-  net.settle()
+  const net = formNet()
   net.write('A', 'x', '1')
   net.pass(2000)
   net.write('A', 'x', '2')

@@ -9,13 +9,11 @@
 import { describe, expect } from 'vitest'
 import { inheritedBallot } from '../../../../store/log/entries.ts'
 import { type Matching, of, type ReplicaNet } from './replica-harness.ts'
-import { createNet, test } from './routes.ts'
+import { formNet, test } from './routes.ts'
 
 /** The placement of group ABC changes. A has committed the stop sign, but no other store knows that. */
 function stopped(slots: string, live = 'ABCD'): ReplicaNet {
-  const net = createNet('ABC')
-  net.view(1, 'ABC', 'ABC')
-  net.settle()
+  const net = formNet()
   for (let i = 0; i < 5; i++) {
     net.write('A', `k${i}`, `v${i}`)
     net.settle()

@@ -11,19 +11,12 @@
 import { describe, expect } from 'vitest'
 import { ReplicaData } from '../../../../store/log/replica-data.ts'
 import { type Entry, entryBytes } from '../../../../store/log/entries.ts'
-import { ballot, id, of, type ReplicaNet } from './replica-harness.ts'
-import { createNet, route, test } from './routes.ts'
-
-function formed(genesis = 'ABC', options = {}): ReplicaNet {
-  const net = createNet(genesis, options)
-  net.view(1, genesis, genesis)
-  net.settle()
-  return net
-}
+import { ballot, id, of } from './replica-harness.ts'
+import { formNet, route, test } from './routes.ts'
 
 describe('writes (S2)', () => {
   test('a write completes once it is durable on a majority, in which the leader counts like any member', () => {
-    const net = formed()
+    const net = formNet()
     net.store('B').slow = net.store('C').slow = true
     const ticket = net.write('A', 'x', '1')
     net.settle()
@@ -34,7 +27,7 @@ describe('writes (S2)', () => {
   })
 
   test("the leader's own disk may be the slow one", () => {
-    const net = formed()
+    const net = formNet()
     net.store('A').slow = true
     const ticket = net.write('A', 'x', '1')
     net.settle()
@@ -42,7 +35,7 @@ describe('writes (S2)', () => {
   })
 
   test('a later promise reports an entry that became durable with it, and an append is no longer acknowledged', () => {
-    const net = formed()
+    const net = formNet()
     net.store('B').slow = true
     net.write('A', 'x', '1')
     net.settle()
@@ -63,7 +56,7 @@ describe('writes (S2)', () => {
   })
 
   test('only committed entries are applied', () => {
-    const net = formed()
+    const net = formNet()
     net.lost = of('append', 'A')
     net.write('A', 'x', 'never')
     net.pass(100)
@@ -86,7 +79,7 @@ describe('writes (S2)', () => {
   })
 
   test('an append writes only its entries, and a later tick applies each key once, with the new applied index', () => {
-    const net = formed()
+    const net = formNet()
     net.pass(500)
     net.store('B').slow = true
     for (const value of ['1', '2', '3']) {
@@ -103,7 +96,7 @@ describe('writes (S2)', () => {
   })
 
   test('the backlog of unapplied entries is bounded under writes', () => {
-    const net = formed('ABC', { batchEntriesMax: 4 })
+    const net = formNet('ABC', { batchEntriesMax: 4 })
     net.pass(500)
     let waits = 0
     for (let i = 0; i < 30; i++) {
@@ -116,7 +109,7 @@ describe('writes (S2)', () => {
   })
 
   test('a restart finds the applied items, and the later entries in the log', () => {
-    const net = formed()
+    const net = formNet()
     for (const value of ['1', '2', '3']) {
       net.write('A', 'x', value)
       net.settle()
@@ -132,7 +125,7 @@ describe('writes (S2)', () => {
   })
 
   test('a repeated append is acknowledged only once its entries are durable', () => {
-    const net = formed()
+    const net = formNet()
     net.store('B').slow = true
     net.write('A', 'x', '1')
     net.turn()
@@ -146,7 +139,7 @@ describe('writes (S2)', () => {
   })
 
   test('logs converge without a retry storm when appends are lost, duplicated and reordered', () => {
-    const net = formed('ABC', { batchEntriesMax: 2 })
+    const net = formNet('ABC', { batchEntriesMax: 2 })
     for (let i = 0; i < 8; i++) {
       net.write('A', `k${i}`, 'v')
       net.turn()
@@ -165,7 +158,7 @@ describe('writes (S2)', () => {
   })
 
   test('a stale ack or mismatch does not undo progress', () => {
-    const net = formed()
+    const net = formNet()
     for (let i = 0; i < 3; i++) net.write('A', `k${i}`, 'v')
     net.settle()
     const held = net.replica('A').leader!.members.matchIndex('B' as never)
@@ -192,7 +185,7 @@ describe('writes (S2)', () => {
 
   test('at most four batches, or one large entry, are in flight to a follower', () => {
     const underWay = (count: number, valueBytes: number): number => {
-      const net = formed('ABC', { batchEntriesMax: 4, batchBytesMax: 1000, logEntriesMax: 100, logBytesMax: 100_000 })
+      const net = formNet('ABC', { batchEntriesMax: 4, batchBytesMax: 1000, logEntriesMax: 100, logBytesMax: 100_000 })
       for (let i = 0; i < count; i++) {
         net.write('A', `k${i}`, 'v'.repeat(valueBytes))
         net.turn()
@@ -245,7 +238,7 @@ describe('writes (S2)', () => {
   })
 
   test("a new leader's first entry goes out at once, however long the history is", () => {
-    const net = formed('ABC', { batchEntriesMax: 2, logEntriesMax: 100 })
+    const net = formNet('ABC', { batchEntriesMax: 2, logEntriesMax: 100 })
     for (let i = 0; i < 40; i++) {
       net.write('A', `k${i}`, 'v')
       net.settle()
@@ -259,7 +252,7 @@ describe('writes (S2)', () => {
 
 describe('reads', () => {
   test('a read waits for a majority to confirm the ballot after the read came', () => {
-    const net = formed()
+    const net = formNet()
     const ticket = net.read('A', 'x')
     net.settle(of('confirmed'))
     expect(net.answer(ticket)).toBe('waits')
@@ -268,7 +261,7 @@ describe('reads', () => {
   })
 
   test('a leader that was deposed without knowing it serves no reads', () => {
-    const net = formed()
+    const net = formNet()
     net.write('A', 'x', 'old')
     net.settle()
     net.lost = of('*', undefined, 'A')
@@ -285,7 +278,7 @@ describe('reads', () => {
   })
 
   test('a read sees what is committed, whether or not the disk has it', () => {
-    const net = formed()
+    const net = formNet()
     net.write('A', 'x', '1')
     net.settle()
     net.store('A').slow = true
@@ -298,7 +291,7 @@ describe('reads', () => {
   })
 
   test('reads are bounded like writes', () => {
-    const net = formed('ABC', { waitingMax: 3 })
+    const net = formNet('ABC', { waitingMax: 3 })
     const tickets = [1, 2, 3, 4].map(() => net.read('A', 'x'))
     expect(tickets.map(ticket => net.answer(ticket))).toEqual(['waits', 'waits', 'waits', 'STORE_OVERLOADED'])
     net.settle()
@@ -310,7 +303,7 @@ describe('reads', () => {
 
 describe('retries (S9)', () => {
   test('a retried operation is logged once, at its leader, at the next leader, and after the next generation', () => {
-    const net = formed('ABC')
+    const net = formNet()
     const operation = net.operation(1)
     net.write('A', 'x', '1', operation)
     const retried = net.write('A', 'x', '1', operation)
@@ -328,7 +321,7 @@ describe('retries (S9)', () => {
   })
 
   test('an operation is still deduplicated after its values are dropped, and after all stores restart', () => {
-    const net = formed('ABC', { logBytesMax: 200, logEntriesMax: 100 })
+    const net = formNet('ABC', { logBytesMax: 200, logEntriesMax: 100 })
     const operation = net.operation(1)
     net.write('A', 'x', '1', operation)
     for (let i = 0; i < 10; i++) {
@@ -346,7 +339,7 @@ describe('retries (S9)', () => {
   })
 
   test('an operation whose entry was truncated is logged again, and completes with the new entry', () => {
-    const net = formed()
+    const net = formNet()
     const operation = net.operation(1)
     net.lost = of('append', 'A')
     const first = net.write('A', 'x', '1', operation)
@@ -369,7 +362,7 @@ describe('retries (S9)', () => {
   })
 
   test('a write older than the log is rejected as expired, and a new write needs a base', () => {
-    const net = formed('ABC', { logEntriesMax: 4 })
+    const net = formNet('ABC', { logEntriesMax: 4 })
     const old = net.operation(1)
     net.write('A', 'x', '1', old)
     for (let i = 0; i < 20; i++) {
@@ -388,7 +381,7 @@ describe('retries (S9)', () => {
   })
 
   test('a write whose base is beyond the log is rejected, because it could be applied twice', () => {
-    const net = formed('ABC', { logEntriesMax: 4 })
+    const net = formNet('ABC', { logEntriesMax: 4 })
     const misled = net.operation(14)
     const first = net.write('A', 'x', '1', misled)
     net.settle()
@@ -406,7 +399,7 @@ describe('retries (S9)', () => {
   })
 
   test('the dedup window does not shrink under a burst', () => {
-    const net = formed('ABC', { logEntriesMax: 8, batchEntriesMax: 50, waitingMax: 1000 })
+    const net = formNet('ABC', { logEntriesMax: 8, batchEntriesMax: 50, waitingMax: 1000 })
     const operation = net.operation(net.replica('A').data!.commit)
     net.write('A', 'x', '1', operation)
     net.settle()

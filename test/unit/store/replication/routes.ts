@@ -5,6 +5,9 @@
  * Owns the route of the running test.
  */
 import { beforeEach, describe, test as testOnce } from 'vitest'
+import type { Durability } from '../../../../store/replication/protocol/effects.ts'
+import type { LeaseOptions } from '../../../../store/replication/state/leases.ts'
+import type { ReplicaOptions } from '../../../../store/replication/state/replica-state.ts'
 import { BlockNet } from './block-harness.ts'
 import { ReplicaNet } from './replica-harness.ts'
 
@@ -44,3 +47,16 @@ export function route(): Route {
 /** Creates a net on the route of the running test. */
 export const createNet = (...parameters: ConstructorParameters<typeof ReplicaNet>): ReplicaNet =>
   new NETS[route()](...parameters)
+
+/** Creates a net whose stores, one for each letter of `genesis`, have formed a group. The first store leads it. */
+export function formNet(
+  genesis = 'ABC',
+  options?: Partial<ReplicaOptions>,
+  leases?: LeaseOptions,
+  durability?: Durability
+): ReplicaNet {
+  const net = createNet(genesis, options, leases, durability)
+  net.view(1, genesis, genesis)
+  net.settle()
+  return net
+}

@@ -7,7 +7,7 @@
 import { describe, expect } from 'vitest'
 import { RetryTimer } from '../../../../store/replication/state/retry-timer.ts'
 import { type Envelope, of, OPTIONS, type ReplicaNet } from './replica-harness.ts'
-import { createNet, test } from './routes.ts'
+import { formNet, test } from './routes.ts'
 
 describe('RetryTimer', () => {
   test('waits twice the response time, but at least the minimum', () => {
@@ -73,9 +73,7 @@ function passSlowly(
 }
 
 function formed(): ReplicaNet {
-  const net = createNet('ABC')
-  net.view(1, 'ABC', 'ABC')
-  net.settle()
+  const net = formNet()
   for (let i = 0; i < 30; i++) {
     net.write('A', `k${i}`, `v${i}`)
     net.settle()

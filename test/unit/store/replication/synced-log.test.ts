@@ -6,12 +6,10 @@
 import { describe, expect } from 'vitest'
 import type { Durability } from '../../../../store/replication/protocol/effects.ts'
 import { brief, of, type ReplicaNet } from './replica-harness.ts'
-import { createNet, test } from './routes.ts'
+import { formNet, test } from './routes.ts'
 
 function formed(durability: Durability): ReplicaNet {
-  const net = createNet('ABC', {}, undefined, durability)
-  net.view(1, 'ABC', 'ABC')
-  net.settle()
+  const net = formNet('ABC', {}, undefined, durability)
   net.pass(500)
   return net
 }
@@ -165,9 +163,7 @@ describe('a stop sign', () => {
   })
 
   test('the expiry index is not trimmed before the removals are synced', () => {
-    const net = createNet('A', {}, undefined, 'os')
-    net.view(1, 'A', 'A')
-    net.settle()
+    const net = formNet('A', {}, undefined, 'os')
     net.writeFor('A', 'x', '1', 100)
     net.pass(3000)
     const index = (): number => net.store('A').disk.expiries.get(1)?.length ?? 0

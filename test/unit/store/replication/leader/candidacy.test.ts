@@ -8,7 +8,7 @@ import { isQuorum } from '../../../../../store/replication/leader/candidacy.ts'
 import { majorityOf } from '../../../../../membership/model/voters.ts'
 import { type Ballot, type Entry, inheritedBallot } from '../../../../../store/log/entries.ts'
 import { of, type ReplicaNet } from '../replica-harness.ts'
-import { createNet, test } from '../routes.ts'
+import { formNet, test } from '../routes.ts'
 
 const sealed = (sure: number, doubted: number): { doubted?: true }[] => [
   ...Array.from({ length: sure }, () => ({})),
@@ -40,9 +40,7 @@ describe('promises form a quorum', () => {
 
 /** A group in which B is down and has lost an acknowledged entry that only A still has. */
 function bereft(): ReplicaNet {
-  const net = createNet('ABC')
-  net.view(1, 'ABC', 'ABC')
-  net.settle()
+  const net = formNet()
   net.pass(500)
   net.write('A', 'x', '1')
   net.settle()

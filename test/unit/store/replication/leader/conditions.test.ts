@@ -7,14 +7,7 @@ import type { Operation, OperationId } from '../../../../../store/protocol/clien
 import { Conditions } from '../../../../../store/replication/leader/conditions.ts'
 import { FakeHost, FakeTerm } from '../module-harness.ts'
 import { bytes, of, put, type ReplicaNet } from '../replica-harness.ts'
-import { createNet, test } from '../routes.ts'
-
-function formed(options = {}): ReplicaNet {
-  const net = createNet('ABC', options)
-  net.view(1, 'ABC', 'ABC')
-  net.settle()
-  return net
-}
+import { formNet, test } from '../routes.ts'
 
 const onlyIf = (ifVersion: number, key: string, value: string): Operation => ({ ...put(key, value), ifVersion })
 
@@ -37,7 +30,7 @@ function told(net: ReplicaNet, ticket: number): string {
 
 describe('what a condition is compared with', () => {
   test("a key's version is the index of the entry that wrote it, or 0 without a value", () => {
-    const net = formed()
+    const net = formNet()
     const first = write(net, 'A', [onlyIf(0, 'x', '1')])
     net.pass(500)
     const [again, wrong, right] = [
@@ -60,7 +53,7 @@ describe('what a condition is compared with', () => {
   })
 
   test('a batch is atomic, and its conditions see the state before it', () => {
-    const net = formed()
+    const net = formNet()
     const failing = write(net, 'A', [put('x', '1'), onlyIf(0, 'x', '2'), onlyIf(4, 'y', '3')])
     net.pass(500)
     expect(told(net, failing)).toBe('operation 2 met 0')
@@ -72,7 +65,7 @@ describe('what a condition is compared with', () => {
   })
 
   test('S10: a condition sees uncommitted writes, and its response waits for them to commit', () => {
-    const net = formed()
+    const net = formNet()
     net.store('B').slow = net.store('C').slow = true
     const first = write(net, 'A', [onlyIf(0, 'x', '1')])
     net.settle()
@@ -91,7 +84,7 @@ describe('what a condition is compared with', () => {
   })
 
   test('S10: a condition that depends on a write that never commits does not succeed', () => {
-    const net = formed()
+    const net = formNet()
     net.lost = of('append', 'A')
     const first = write(net, 'A', [put('x', '1')])
     net.settle()
@@ -111,7 +104,7 @@ describe('what a condition is compared with', () => {
   })
 
   test.each([0, 200])('a condition sees writes made while the disk is read: after %i ms', laterMs => {
-    const net = formed()
+    const net = formNet()
     write(net, 'A', [put('x', '1')])
     net.pass(500)
     // The disk is read in this turn, and returns the state of that moment.
@@ -129,7 +122,7 @@ describe('what a condition is compared with', () => {
   })
 
   test('a leader that is deposed during the disk read writes nothing and reports that', () => {
-    const net = formed()
+    const net = formNet()
     write(net, 'A', [put('x', '1')])
     net.pass(500)
     const conditional = write(net, 'A', [onlyIf(2, 'x', '2')])
@@ -148,7 +141,7 @@ describe('what a condition is compared with', () => {
 describe('versions that a client has read', () => {
   /** `x` has the version 2, and is only on disk. One condition has been tested. */
   function afterCondition(): ReplicaNet {
-    const net = formed()
+    const net = formNet()
     write(net, 'A', [onlyIf(0, 'x', '1')])
     net.pass(500)
     return net
@@ -205,7 +198,7 @@ test('a version is current although the commit index was learned from a transfer
 
 describe('retries (S9)', () => {
   test('a retry of a successful write succeeds, although its condition no longer holds', () => {
-    const net = formed()
+    const net = formNet()
     const id = net.operation(1)
     const first = write(net, 'A', [onlyIf(0, 'x', '1')], id)
     net.settle()
@@ -215,7 +208,7 @@ describe('retries (S9)', () => {
   })
 
   test('a retry of a failed write fails and does nothing, although its condition now holds', () => {
-    const net = formed()
+    const net = formNet()
     write(net, 'A', [put('x', '1')])
     const id = net.operation(1)
     const first = write(net, 'A', [onlyIf(0, 'x', '2')], id)
@@ -231,7 +224,7 @@ describe('retries (S9)', () => {
     ['another leader, which has it in its log', 'BC', 'ABC', 'B'],
     ['a handover, by a full transfer', 'ABCD', 'DBC', 'D']
   ])('the same after %s', (_, live, slots, leader) => {
-    const net = formed({ logBytesMax: 1 })
+    const net = formNet('ABC', { logBytesMax: 1 })
     write(net, 'A', [put('x', '1')])
     net.settle()
     const id = net.operation(2)

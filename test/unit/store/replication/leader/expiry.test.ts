@@ -10,14 +10,7 @@ import fc from 'fast-check'
 import { expect } from 'vitest'
 import { expiryOf } from '../../../../../store/replication/leader/expiry.ts'
 import { bytes, id, of, type ReplicaNet } from '../replica-harness.ts'
-import { createNet, test } from '../routes.ts'
-
-function formed(stores = 'ABC', options = {}): ReplicaNet {
-  const net = createNet(stores, options)
-  net.view(1, stores, stores)
-  net.settle()
-  return net
-}
+import { formNet, test } from '../routes.ts'
 
 const expiries = (net: ReplicaNet, store = 'A'): string[] =>
   net
@@ -32,7 +25,7 @@ function read(net: ReplicaNet, store: string, key: string): string {
 }
 
 test('a value lasts for its TTL, and then one entry removes it everywhere', () => {
-  const net = formed()
+  const net = formNet()
   net.writeFor('A', 'x', '1', 500)
   net.write('A', 'y', '1')
   net.pass(450)
@@ -45,7 +38,7 @@ test('a value lasts for its TTL, and then one entry removes it everywhere', () =
 })
 
 test('a rewritten or deleted value is left alone, and its new TTL applies', () => {
-  const net = formed()
+  const net = formNet()
   for (const key of 'abc') net.writeFor('A', key, '1', 300)
   net.pass(100)
   net.write('A', 'a', '2')
@@ -58,7 +51,7 @@ test('a rewritten or deleted value is left alone, and its new TTL applies', () =
 })
 
 test('a write that arrives while the index is read is left alone', () => {
-  const net = formed()
+  const net = formNet()
   net.writeFor('A', 'x', '1', 300)
   net.pass(250)
   // The search starts, and the disk does not respond before the next write is logged.
@@ -75,7 +68,7 @@ test('a write that arrives while the index is read is left alone', () => {
 })
 
 test('a new leader continues from the latest time in the log', () => {
-  const net = formed('ABC', { expiryStampMs: 400 })
+  const net = formNet('ABC', { expiryStampMs: 400 })
   net.writeFor('A', 'x', '1', 1000)
   // The time was logged at 400 and at 800.
   net.pass(900)
@@ -91,7 +84,7 @@ test('a new leader continues from the latest time in the log', () => {
 })
 
 test("times in an old leader's uncommitted entries do not count", () => {
-  const net = formed('ABC', { expiryStampMs: 700 })
+  const net = formNet('ABC', { expiryStampMs: 700 })
   net.writeFor('A', 'x', '1', 10_000)
   net.pass(100)
   net.lost = of('*', 'A')
@@ -108,7 +101,7 @@ test("times in an old leader's uncommitted entries do not count", () => {
 })
 
 test('a restart, a full transfer and a delta preserve expiry times', () => {
-  const net = formed('ABC', { expiryStampMs: 100, logEntriesMax: 4, logBytesMax: 400 })
+  const net = formNet('ABC', { expiryStampMs: 100, logEntriesMax: 4, logBytesMax: 400 })
   net.writeFor('A', 'x', '1', 20_000)
   for (let round = 0; round < 30; round++) {
     net.write('A', 'y', String(round))
@@ -129,7 +122,7 @@ test('a restart, a full transfer and a delta preserve expiry times', () => {
 })
 
 test('a delta carries expiry times', () => {
-  const net = formed('ABC', { logBytesMax: 400, logEntriesMax: 200, expiryStampMs: 1_000_000 })
+  const net = formNet('ABC', { logBytesMax: 400, logEntriesMax: 200, expiryStampMs: 1_000_000 })
   net.crash('C')
   net.view(2, 'AB', 'ABC')
   net.writeFor('A', 'x', '1', 60_000)
@@ -148,7 +141,7 @@ test('a delta carries expiry times', () => {
 
 /** Writes a value with a TTL, then enough entries for the log to compact it. */
 function forgotten(): ReplicaNet {
-  const net = formed('ABC', { expiryStampMs: 1_000_000 })
+  const net = formNet('ABC', { expiryStampMs: 1_000_000 })
   net.writeFor('A', 'x', '1', 5000)
   for (let round = 0; round < 40; round++) {
     net.write('A', 'y', String(round))
@@ -181,7 +174,7 @@ test('partition time survives compaction, across a leader change, a restart and 
 })
 
 test('the first leader of a generation also continues from the latest time', () => {
-  const net = formed('ABC', { expiryStampMs: 1_000_000 })
+  const net = formNet('ABC', { expiryStampMs: 1_000_000 })
   net.writeFor('A', 'x', '1', 5000)
   net.pass(4000)
   net.crash('A')
@@ -223,7 +216,7 @@ function ttlOf(net: ReplicaNet, key: string, store = 'A'): number | undefined {
 }
 
 test('keepTtl keeps the expiry time, whether the value is uncommitted, in memory or on the disk', () => {
-  const net = formed()
+  const net = formNet()
   keep(net, 'x', '1', 3000)
   keep(net, 'x', '2', 9000)
   net.settle()
@@ -239,7 +232,7 @@ test('keepTtl keeps the expiry time, whether the value is uncommitted, in memory
 })
 
 test('keepTtl leaves a permanent key permanent', () => {
-  const net = formed()
+  const net = formNet()
   net.write('A', 'x', '1')
   keep(net, 'x', '2', 100)
   keep(net, 'y', '1')
@@ -248,7 +241,7 @@ test('keepTtl leaves a permanent key permanent', () => {
 })
 
 test('a key that is rewritten with keepTtl all the time expires on time, and starts a new TTL', () => {
-  const net = formed()
+  const net = formNet()
   keep(net, 'x', '1', 500)
   net.settle()
   // No tick, so the leader has not looked for expired values.
@@ -261,7 +254,7 @@ test('a key that is rewritten with keepTtl all the time expires on time, and sta
 })
 
 test.each(['A', 'ABC'])('an orderly restart of all of %s loses none of the time that has passed', stores => {
-  const net = formed(stores, { expiryStampMs: 1_000_000 })
+  const net = formNet(stores, { expiryStampMs: 1_000_000 })
   keep(net, 'x', '1', 5000)
   net.pass(3000)
   net.closing.changeView(new Map([...stores].map(store => [id(store), 0])))
@@ -282,7 +275,7 @@ test.each([
   ['another leader', 'BAC'],
   ['another group', 'DBC']
 ])('a handover to %s loses none of the time that has passed', (_, slots) => {
-  const net = formed('ABC', { expiryStampMs: 1_000_000 })
+  const net = formNet('ABC', { expiryStampMs: 1_000_000 })
   keep(net, 'x', '1', 9000)
   net.pass(4000)
   net.view(2, 'ABCD', slots)
@@ -292,7 +285,7 @@ test.each([
 })
 
 test('values are removed in bounded batches, even if all are due at once', () => {
-  const net = formed('ABC', { logEntriesMax: 100 })
+  const net = formNet('ABC', { logEntriesMax: 100 })
   for (let key = 0; key < 10; key++) net.writeFor('A', `k${key}`, '1', 300)
   net.pass(3000)
   expect(net.data('B')).toEqual({})
@@ -300,7 +293,7 @@ test('values are removed in bounded batches, even if all are due at once', () =>
 })
 
 test('without TTLs, the index is not read and nothing is logged', () => {
-  const net = formed()
+  const net = formNet()
   net.write('A', 'x', '1')
   net.pass(20_000)
   expect(net.replica('A').data!.log.last).toBe(2)

@@ -8,8 +8,8 @@
  */
 import { describe, expect } from 'vitest'
 import { compareBallots, NO_BALLOT, type Entry } from '../../../../../store/log/entries.ts'
-import { ballot, of, put, type ReplicaNet } from '../replica-harness.ts'
-import { createNet, test } from '../routes.ts'
+import { ballot, of, put } from '../replica-harness.ts'
+import { createNet, formNet, test } from '../routes.ts'
 
 const noop = (seq: number, by: ReturnType<typeof ballot>): Entry => ({ seq, ballot: by, body: { kind: 'noop' } })
 const write = (seq: number, by: ReturnType<typeof ballot>, key: string, value: string): Entry => ({
@@ -18,16 +18,9 @@ const write = (seq: number, by: ReturnType<typeof ballot>, key: string, value: s
   body: { kind: 'write', id: { client: 'old', number: seq, base: 0 }, operations: [put(key, value)] }
 })
 
-function formed(genesis = 'ABC', options = {}): ReplicaNet {
-  const net = createNet(genesis, options)
-  net.view(1, genesis, genesis)
-  net.settle()
-  return net
-}
-
 describe('leader election (S4)', () => {
   test('the first store in the order leads without an election, and commits an entry of its own', () => {
-    const net = formed()
+    const net = formNet()
     expect(net.leader).toBe('A')
     expect(net.log('A')).toEqual(['1 noop'])
     expect(net.replica('A').data!.commit).toBe(1)
@@ -44,7 +37,7 @@ describe('leader election (S4)', () => {
   })
 
   test('the next store replaces a leader that left the configuration, and a returning store does not take over', () => {
-    const net = formed()
+    const net = formNet()
     net.crash('A')
     net.view(2, 'BC', 'ABC')
     net.settle()
@@ -56,7 +49,7 @@ describe('leader election (S4)', () => {
   })
 
   test('a leader hands over to the first store once that has caught up, and writes wait instead of failing', () => {
-    const net = formed()
+    const net = formNet()
     net.crash('A')
     net.view(2, 'BC', 'ABC')
     net.settle()
@@ -71,7 +64,7 @@ describe('leader election (S4)', () => {
   })
 
   test('a silent leader that is still in the configuration is replaced after takeoverMs', () => {
-    const net = formed()
+    const net = formNet()
     net.crash('A')
     const ticket = net.write('B', 'x', '1')
     expect(net.answer(ticket), 'the client made B ask').toBe('NOT_LEADER')
@@ -82,7 +75,7 @@ describe('leader election (S4)', () => {
   })
 
   test('a request to lead with a stale ballot is rejected with the highest ballot, and deposes no leader', () => {
-    const net = formed()
+    const net = formNet()
     net.receive('C', 'B', { kind: 'transferLeader', generation: 0, seen: NO_BALLOT, releaseId: 0 })
     net.settle()
     expect(net.leader).toBe('A')
@@ -94,7 +87,7 @@ describe('leader election (S4)', () => {
   })
 
   test('without a live majority, a request fails and names the missing stores, even at a leader that was serving', () => {
-    const net = formed()
+    const net = formNet()
     const waiting = net.read('A', 'x')
     net.view(2, 'A', 'ABC')
     expect(net.answer(waiting), 'an unconfirmed read waits no longer').toBe('PARTITION_UNAVAILABLE')
@@ -109,7 +102,7 @@ describe('leader election (S4)', () => {
 
 describe('promises (S3, S4)', () => {
   test('a promise is durable before it is sent, and lower ballots are rejected even after a restart', () => {
-    const net = formed()
+    const net = formNet()
     net.store('B').slow = true
     net.receive('C', 'B', { kind: 'prepare', generation: 0, ballot: ballot(5, 1, 'C') })
     net.turn()
@@ -139,7 +132,7 @@ describe('promises (S3, S4)', () => {
   })
 
   test('a promise is not sent if an append has replaced the reported end of the log', () => {
-    const net = formed()
+    const net = formNet()
     const [first, second] = [ballot(1, 0, 'A'), ballot(2, 1, 'C')]
     const append = (by: typeof first, entries: Entry[]): void => {
       net.receive(by.store, 'B', {
@@ -167,7 +160,7 @@ describe('promises (S3, S4)', () => {
   })
 
   test('a ballot is started at most once: a restart in the same epoch increases the attempt', () => {
-    const net = formed()
+    const net = formNet()
     net.crash('A')
     net.restart('A')
     net.settle()
@@ -277,7 +270,7 @@ describe('log adoption (S3)', () => {
   })
 
   test('adopted entries are not readable before an entry of the new ballot commits', () => {
-    const net = formed()
+    const net = formNet()
     const ticket = net.write('A', 'x', '1')
     net.settle(of('appended'))
     net.crash('A')
@@ -293,7 +286,7 @@ describe('log adoption (S3)', () => {
   })
 
   test('an append that does not match its preceding position is rejected, and conflicting uncommitted entries are replaced', () => {
-    const net = formed()
+    const net = formNet()
     const first = ballot(1, 0, 'A')
     net.receive('A', 'B', {
       kind: 'append',
@@ -334,7 +327,7 @@ describe('log adoption (S3)', () => {
 
   test('a group recovers with only its leader and a member that needs a full transfer', () => {
     // C was away while the log was compacted. Then B, which had everything, leaves, and A starts a new ballot.
-    const net = formed('ABC', { logEntriesMax: 4, logBytesMax: 200 })
+    const net = formNet('ABC', { logEntriesMax: 4, logBytesMax: 200 })
     net.crash('C')
     net.view(2, 'AB', 'ABC')
     for (let i = 0; i < 30; i++) {
@@ -355,7 +348,7 @@ describe('log adoption (S3)', () => {
   })
 
   test('the last entry is never compacted, because its ballot decides elections', () => {
-    const net = formed('ABC', { logEntriesMax: 4, batchEntriesMax: 50 })
+    const net = formNet('ABC', { logEntriesMax: 4, batchEntriesMax: 50 })
     for (let i = 0; i < 10; i++) net.write('A', `k${i}`, 'v')
     net.settle()
     net.pass(100)
@@ -369,7 +362,7 @@ describe('log adoption (S3)', () => {
 
 describe('genesis (S1)', () => {
   test('a store of the genesis epoch starts with an empty replica, and any other store needs a transfer', () => {
-    const net = formed()
+    const net = formNet()
     net.view(2, 'ABCD', 'ABC')
     expect(net.replica('A').group!.generation).toBe(0)
     expect(net.replica('D').group).toBeUndefined()
@@ -380,7 +373,7 @@ describe('genesis (S1)', () => {
   })
 
   test('a store that gets its slot in a later epoch does not start the partition again', () => {
-    const net = formed()
+    const net = formNet()
     net.view(2, 'ABCD', 'DAB', 'D')
     expect(net.replica('D').group).toBeUndefined()
     expect(net.replica('D').data).toBeUndefined()
@@ -388,7 +381,7 @@ describe('genesis (S1)', () => {
 })
 
 test('a leader that steps down in the turn of a write still logs it, so its disk has the history that it reports', () => {
-  const net = formed()
+  const net = formNet()
   net.write('A', 'k', 'v')
   net.receive('B', 'A', { kind: 'prepare', generation: 0, ballot: ballot(1, 5, 'B') })
   net.sync('A')

@@ -9,7 +9,7 @@ import { describe, expect } from 'vitest'
 import { Leases } from '../../../../../store/replication/state/leases.ts'
 import { LeaseMessage } from '../../../../../store/replication/protocol/lease-messages.ts'
 import { id, of, type ReplicaNet } from '../replica-harness.ts'
-import { createNet, test } from '../routes.ts'
+import { formNet, test } from '../routes.ts'
 
 const OPTIONS = { leaseMs: 1000, leaseDriftPercent: 5, leaseReadsMin: 1 }
 const [A, B] = [id('A'), id('B')]
@@ -135,9 +135,7 @@ describe('a lease between two stores', () => {
 
 /** A group ABC that A leads, with leases of both others, and x = 1 on all disks. */
 function leased(): ReplicaNet {
-  const net = createNet('ABC', {}, OPTIONS)
-  net.view(1, 'ABC', 'ABC')
-  net.settle()
+  const net = formNet('ABC', {}, OPTIONS)
   net.write('A', 'x', '1')
   net.pass(1200)
   const read = net.read('A', 'x')
@@ -152,9 +150,7 @@ const confirms = (net: ReplicaNet): number => net.sent.filter(of('confirm')).len
 describe('reads under leases', () => {
   test('frequent reads of one partition trigger a lease, and rare reads do not', () => {
     const questions = (everyMs: number): number => {
-      const net = createNet('ABC', {}, { leaseMs: 800, leaseDriftPercent: 5, leaseReadsMin: 4 })
-      net.view(1, 'ABC', 'ABC')
-      net.settle()
+      const net = formNet('ABC', {}, { leaseMs: 800, leaseDriftPercent: 5, leaseReadsMin: 4 })
       let asked = 0
       for (let time = 0; time < 2000; time += everyMs) {
         net.now += everyMs

@@ -2,7 +2,7 @@
 import { expect, vi } from 'vitest'
 import { Verification } from '../../../../../store/replication/transfer/verification.ts'
 import { of, type ReplicaNet } from '../replica-harness.ts'
-import { createNet, test } from '../routes.ts'
+import { formNet, test } from '../routes.ts'
 
 function write(net: ReplicaNet, count: number): void {
   for (let index = 0; index < count; index++) {
@@ -14,9 +14,7 @@ function write(net: ReplicaNet, count: number): void {
 
 /** A group of A and B. C was a member, and has stopped with its replica. */
 function withoutC(): ReplicaNet {
-  const net = createNet('ABC')
-  net.view(1, 'ABC', 'ABC')
-  net.settle()
+  const net = formNet()
   write(net, 4)
   net.pass(500)
   net.crash('C')

@@ -16,7 +16,7 @@ import { keyText } from '../../../../../store/protocol/key-range.ts'
 import type { GroupMessage } from '../../../../../store/replication/protocol/messages.ts'
 import type { Item } from '../../../../../store/log/item-block.ts'
 import { ballot, brief, bytes, of, put, type ReplicaNet } from '../replica-harness.ts'
-import { createNet, test } from '../routes.ts'
+import { createNet, formNet, test } from '../routes.ts'
 import { appliedItems } from '../../log/applied-items.ts'
 
 type Data = Map<string, { value: Uint8Array; seq: number }>
@@ -107,9 +107,7 @@ describe('a delta', () => {
 
   /** Three stores with data; B is away and misses `later`. */
   function missing(later: (net: ReplicaNet) => void, options = {}): ReplicaNet {
-    const net = createNet('ABC', { ...OPTIONS, ...options })
-    net.view(1, 'ABC', 'ABC')
-    net.settle()
+    const net = formNet('ABC', { ...OPTIONS, ...options })
     net.pass(500)
     for (let i = 0; i < 30; i++) {
       net.write('A', `key ${i}`, `first ${i}`)

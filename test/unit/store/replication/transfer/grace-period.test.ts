@@ -7,14 +7,12 @@
  */
 import { describe, expect } from 'vitest'
 import type { ReplicaNet } from '../replica-harness.ts'
-import { createNet, test } from '../routes.ts'
+import { formNet, test } from '../routes.ts'
 
 const GRACE_MS = 10_000
 
 function formed(genesis: string, options = {}): ReplicaNet {
-  const net = createNet(genesis, { rereplicateAfterMs: GRACE_MS, ...options })
-  net.view(1, genesis, genesis)
-  net.settle()
+  const net = formNet(genesis, { rereplicateAfterMs: GRACE_MS, ...options })
   for (let i = 0; i < 8; i++) {
     net.write('A', `k${i}`, String(i))
     net.settle()

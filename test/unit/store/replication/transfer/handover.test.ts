@@ -11,14 +11,7 @@ import { describe, expect } from 'vitest'
 import { unpackItems } from '../../../../../store/log/item-block.ts'
 import type { GroupMessage } from '../../../../../store/replication/protocol/messages.ts'
 import { ballot, of, type ReplicaNet } from '../replica-harness.ts'
-import { createNet, test } from '../routes.ts'
-
-function formed(genesis = 'ABC', options = {}): ReplicaNet {
-  const net = createNet(genesis, options)
-  net.view(1, genesis, genesis)
-  net.settle()
-  return net
-}
+import { createNet, formNet, test } from '../routes.ts'
 
 function fill(net: ReplicaNet, count: number, name = 'A'): void {
   for (let i = 0; i < count; i++) {
@@ -33,7 +26,7 @@ const generations = (net: ReplicaNet): (number | undefined)[] =>
 
 describe('stop signs (S5)', () => {
   test('a new store gets a full transfer, then a stop sign ends the group and the next group serves', () => {
-    const net = formed()
+    const net = formNet()
     fill(net, 30)
     net.view(2, 'ABCD', 'ABD')
     net.pass(1000)
@@ -50,7 +43,7 @@ describe('stop signs (S5)', () => {
     [4, 800],
     [100, 3200]
   ])('with a slowdown of %i, the write pause times out after %i ms', (factor, pauseMs) => {
-    const net = formed()
+    const net = formNet()
     fill(net, 3)
     net.slowdown.factor = factor
     // A write that is not acknowledged keeps the leader from proposing the stop sign.
@@ -66,7 +59,7 @@ describe('stop signs (S5)', () => {
   })
 
   test('a stop sign is proposed only once a majority of the next group durably has all earlier entries', () => {
-    const net = formed()
+    const net = formNet()
     fill(net, 10)
     net.view(2, 'ABCDEF', 'DEF')
     net.store('E').slow = net.store('F').slow = true
@@ -78,7 +71,7 @@ describe('stop signs (S5)', () => {
   })
 
   test('a handover waits as long as necessary for a store that is receiving its full transfer', () => {
-    const net = formed()
+    const net = formNet()
     fill(net, 10)
     net.view(2, 'ABCD', 'DAB')
     net.lost = of('chunk')
@@ -91,7 +84,7 @@ describe('stop signs (S5)', () => {
   })
 
   test('a handover waits until a majority of the next group has acknowledged everything', () => {
-    const net = formed()
+    const net = formNet()
     fill(net, 5)
     net.view(2, 'ABCDEF', 'DEF')
     net.store('F').slow = true
@@ -112,7 +105,7 @@ describe('stop signs (S5)', () => {
   })
 
   test('a store with a different entry before the stop sign is incomplete, and keeps only committed entries', () => {
-    const net = formed()
+    const net = formNet()
     net.lost = of('appended')
     net.write('A', 'x', '1')
     net.settle()
@@ -131,7 +124,7 @@ describe('stop signs (S5)', () => {
   })
 
   test('writes continue during transfers, wait for the stop sign, and are never lost', () => {
-    const net = formed()
+    const net = formNet()
     fill(net, 30)
     net.view(2, 'ABCD', 'BCD')
     const tickets: number[] = []
@@ -149,7 +142,7 @@ describe('stop signs (S5)', () => {
   })
 
   test('the next leader of the old group proposes an adopted stop sign again at the same index, and nothing after it', () => {
-    const net = formed()
+    const net = formNet()
     fill(net, 3)
     // The stop sign reaches B's log, and the leader crashes before any store learns that it is committed.
     net.view(2, 'ABCD', 'ABD')
@@ -170,7 +163,7 @@ describe('stop signs (S5)', () => {
   })
 
   test('a member that has the entry before the stop sign is complete even if the stop sign never reached it', () => {
-    const net = formed()
+    const net = formNet()
     fill(net, 3)
     net.lost = of('append', undefined, 'C')
     net.write('A', 'x', '1')
@@ -188,7 +181,7 @@ describe('stop signs (S5)', () => {
   })
 
   test('a store responds to messages of an older generation with the new group', () => {
-    const net = formed()
+    const net = formNet()
     fill(net, 3)
     net.view(2, 'ABCD', 'ABD')
     net.pass(1000)
@@ -213,7 +206,7 @@ describe('stop signs (S5)', () => {
   })
 
   test('a newer placement replaces the target before the stop sign, and a receiver that is still wanted keeps its data', () => {
-    const net = formed('ABC')
+    const net = formNet()
     fill(net, 20)
     net.view(2, 'ABCDE', 'ADE')
     net.store('E').slow = true
@@ -230,7 +223,7 @@ describe('stop signs (S5)', () => {
   })
 
   test('a group that lost a majority right after its stop sign recovers with one complete member and one receiver', () => {
-    const net = formed()
+    const net = formNet()
     fill(net, 10)
     net.view(2, 'ABCDEF', 'DEF')
     net.store('F').slow = true
@@ -249,7 +242,7 @@ describe('stop signs (S5)', () => {
 
 describe('a store that missed the end of a generation', () => {
   test('learns of it from the stores in the placement if the rest of its group is gone', () => {
-    const net = formed()
+    const net = formNet()
     fill(net, 5)
     net.lost = of('*', undefined, 'C')
     net.view(2, 'ABCDEF', 'DEF')
@@ -270,7 +263,7 @@ describe('a store that missed the end of a generation', () => {
   })
 
   test('keeps asking them, with backoff, if they know no more than it does', () => {
-    const net = formed()
+    const net = formNet()
     net.crash('B')
     net.crash('C')
     net.view(2, 'ADE', 'ADE')
@@ -283,7 +276,7 @@ describe('a store that missed the end of a generation', () => {
 
 describe('receivers (S6)', () => {
   test("a receiver's reported progress survives a restart and a missed generation", () => {
-    const net = formed()
+    const net = formNet()
     fill(net, 3)
     // C follows in generation 0, and has committed but not applied the last entries.
     net.write('A', 'x', '1')
@@ -317,7 +310,7 @@ describe('receivers (S6)', () => {
   })
 
   test('an ack of an earlier round is ignored, because the replica may have been released since', () => {
-    const net = formed()
+    const net = formNet()
     fill(net, 3)
     net.view(2, 'ABCD', 'ABD')
     net.settle(of('chunk catchUp'))
@@ -345,7 +338,7 @@ describe('receivers (S6)', () => {
   })
 
   test('a full transfer never replaces a log that has its last entry and more', () => {
-    const net = formed('ABC', { logEntriesMax: 4, logBytesMax: 150 })
+    const net = formNet('ABC', { logEntriesMax: 4, logBytesMax: 150 })
     fill(net, 6)
     net.crash('C')
     net.view(2, 'AB', 'ABC')
@@ -408,7 +401,7 @@ describe('receivers (S6)', () => {
   })
 
   test('a full transfer goes live only with all entries that its chunks may reflect (S2)', () => {
-    const net = formed()
+    const net = formNet()
     fill(net, 5)
     net.view(2, 'ABCD', 'ABD')
     net.settle(of('chunk'))
@@ -425,7 +418,7 @@ describe('receivers (S6)', () => {
   })
 
   test('a leader that receives a transfer steps down', () => {
-    const net = formed()
+    const net = formNet()
     fill(net, 3)
     const group = net.replica('A').group!
     net.receive('B', 'A', {
@@ -442,7 +435,7 @@ describe('receivers (S6)', () => {
   })
 
   test('a lost catch-up message is detected even while later messages are acknowledged', () => {
-    const net = formed('ABC', { batchEntriesMax: 1 })
+    const net = formNet('ABC', { batchEntriesMax: 1 })
     fill(net, 5)
     net.view(2, 'ABCD', 'ABD')
     net.settle(({ message }) => message.kind === 'groupUpdate')
@@ -458,7 +451,7 @@ describe('receivers (S6)', () => {
   })
 
   test('a slow full transfer under load does not restart, because the log retains its entries', () => {
-    const net = formed('ABC', { logEntriesMax: 8, logBytesMax: 400, chunkBytes: 1 })
+    const net = formNet('ABC', { logEntriesMax: 8, logBytesMax: 400, chunkBytes: 1 })
     fill(net, 40)
     net.view(2, 'ABCD', 'ABD')
     for (let i = 0; i < 30; i++) {
@@ -474,7 +467,7 @@ describe('receivers (S6)', () => {
   })
 
   test("a receiver's log does not grow with the duration of the full transfer", () => {
-    const net = formed('ABC', { logEntriesMax: 8, logBytesMax: 400, chunkBytes: 1, patienceMs: 1_000_000 })
+    const net = formNet('ABC', { logEntriesMax: 8, logBytesMax: 400, chunkBytes: 1, patienceMs: 1_000_000 })
     fill(net, 60)
     net.view(2, 'ABCD', 'ABD')
     let log = 0
@@ -494,7 +487,7 @@ describe('receivers (S6)', () => {
   })
 
   test('only a few catch-up messages are in flight, however large their entries are', () => {
-    const net = formed('ABC', { logBytesMax: 1_000_000, batchBytesMax: 10 })
+    const net = formNet('ABC', { logBytesMax: 1_000_000, batchBytesMax: 10 })
     fill(net, 10)
     net.view(2, 'ABCD', 'ABD')
     // Hold back the second chunk.
@@ -510,7 +503,7 @@ describe('receivers (S6)', () => {
   })
 
   test("a receiver refuses a transfer if its placement differs from the sender's", () => {
-    const net = formed()
+    const net = formNet()
     const group = net.replica('A').group!
     net.view(2, 'ABCD', 'ABD', 'D')
     net.receive('A', 'D', {
@@ -530,7 +523,7 @@ describe('receivers (S6)', () => {
 
 describe('release (S5, S6)', () => {
   function left(): ReplicaNet {
-    const net = formed()
+    const net = formNet()
     fill(net, 5)
     net.lost = of('release')
     net.view(2, 'ABCD', 'ABD')
@@ -542,7 +535,7 @@ describe('release (S5, S6)', () => {
   }
 
   test('a replica is released only while every member of the new group is complete', () => {
-    const net = formed()
+    const net = formNet()
     fill(net, 5)
     net.view(2, 'ABCDE', 'ADE')
     net.store('E').slow = true
@@ -568,7 +561,7 @@ describe('release (S5, S6)', () => {
 
   /** The new group is in place but E is incomplete, so C must keep its replica. C has requested a release. */
   function waiting(): ReplicaNet {
-    const net = formed()
+    const net = formNet()
     fill(net, 5)
     net.view(2, 'ABCDE', 'ADE')
     net.store('E').slow = true

@@ -5,7 +5,7 @@
  */
 import { describe, expect } from 'vitest'
 import { type Envelope, of, type ReplicaNet } from '../replica-harness.ts'
-import { createNet, test } from '../routes.ts'
+import { formNet, test } from '../routes.ts'
 
 const write = (net: ReplicaNet, count: number, prefix: string): void => {
   for (let i = 0; i < count; i++) {
@@ -16,16 +16,9 @@ const write = (net: ReplicaNet, count: number, prefix: string): void => {
   net.pass(200)
 }
 
-function formed(options = {}): ReplicaNet {
-  const net = createNet('ABC', options)
-  net.view(1, 'ABC', 'ABC')
-  net.settle()
-  return net
-}
-
 /** C restarts after so many writes that it needs a full transfer. */
 function returningC(): ReplicaNet {
-  const net = formed()
+  const net = formNet()
   write(net, 10, 'k')
   net.crash('C')
   net.view(2, 'AB', 'ABC')
@@ -44,7 +37,7 @@ const oneChunk = (): ((envelope: Parameters<ReturnType<typeof of>>[0]) => boolea
 const copiesAt = (net: ReplicaNet, name: string): number[] => [...net.store(name).disk.data.keys()]
 
 test('the slot was lost while the first chunk was in flight', () => {
-  const net = formed()
+  const net = formNet()
   write(net, 30, 'k')
   net.view(2, 'ABCD', 'ABD')
   net.pass(100, of('chunk', undefined, 'D'))
@@ -69,7 +62,7 @@ test('the generation ended without the member that was receiving the full transf
 })
 
 test('appends from a leader with a longer log have overtaken the full transfer', () => {
-  const net = formed({ batchEntriesMax: 64 })
+  const net = formNet('ABC', { batchEntriesMax: 64 })
   write(net, 5, 'k')
   net.crash('C')
   net.view(2, 'AB', 'ABC')

@@ -5,12 +5,10 @@
 import { describe, expect } from 'vitest'
 import type { StoreId } from '../../../../../membership/model/configuration.ts'
 import { of, OPTIONS, type ReplicaNet } from '../replica-harness.ts'
-import { createNet, test } from '../routes.ts'
+import { formNet, test } from '../routes.ts'
 
 function formed(genesis = 'ABC', options = {}): ReplicaNet {
-  const net = createNet(genesis, options)
-  net.view(1, genesis, genesis)
-  net.settle()
+  const net = formNet(genesis, options)
   net.pass(500)
   return net
 }

@@ -7,15 +7,13 @@
 import { expect } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import { type Matching, of, type ReplicaNet } from '../replica-harness.ts'
-import { createNet, test } from '../routes.ts'
+import { formNet, test } from '../routes.ts'
 
 /**
  * A leads ABC, and D is to receive a transfer. No handover follows, because the placement's other stores are absent.
  */
 function formed(options = {}): ReplicaNet {
-  const net = createNet('ABC', options, undefined, 'os')
-  net.view(1, 'ABC', 'ABC')
-  net.settle()
+  const net = formNet('ABC', options, undefined, 'os')
   for (const key of ['a', 'b', 'c', 'd', 'e', 'f']) write(net, key)
   net.pass(500)
   return net
