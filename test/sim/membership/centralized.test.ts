@@ -28,17 +28,7 @@ async function form(
 ): Promise<Ensemble> {
   const cluster = new MembershipCluster({ seed: 1, ...simulation })
   const size = voters + agents
-  const processes = Array.from({ length: size }, (_, index) =>
-    cluster.start(
-      addressOf(index),
-      {
-        ...options,
-        ...(index === 0 ? { found: true, expect: size } : {}),
-        role: index < voters ? 'voter' : 'agent'
-      },
-      durable
-    )
-  )
+  const processes = cluster.startInOrder(size, { voters, options, durable })
   await cluster.simulation.settle(Promise.all(processes.map(({ started }) => started)), 60_000)
   await cluster.converge(size)
   return { cluster, voters: processes.slice(0, voters), agents: processes.slice(voters) }

@@ -25,15 +25,7 @@ async function form(
 ): Promise<MembershipCluster> {
   const cluster = new MembershipCluster({ seed: 1 })
   const size = voters + agents
-  for (let i = 0; i < size; i++) {
-    const founding = i === 0 ? { found: true, expect: size } : {}
-    cluster.start(
-      addressOf(i),
-      { ...options, ...founding, role: i < voters ? 'voter' : 'agent' },
-      durable,
-      tampering(i)
-    )
-  }
+  cluster.startInOrder(size, { voters, options, durable, tampering })
   await cluster.converge(size)
   await cluster.simulation.runFor(2000)
   return cluster

@@ -32,6 +32,14 @@ export interface Process {
   started: Promise<void>
 }
 
+interface Lineup {
+  /** The number of voters, which have the lowest addresses. The others are agents. @default all */
+  readonly voters?: number
+  readonly options?: Partial<MembershipOptions>
+  readonly durable?: boolean
+  readonly tampering?: (index: number) => Tampering
+}
+
 /** A fold that hashes every configuration, so that different histories give different states. */
 const fold: NonNullable<MembershipComponents<number>['fold']> = {
   initial: configuration => mix(17, configuration.id),
@@ -89,6 +97,17 @@ export class MembershipCluster {
   ) {
     this.#components = components
     this.simulation = options instanceof Simulation ? options : new Simulation(options)
+  }
+
+  /** Creates a cluster, forms it, and leaves it idle for `idleMs`. */
+  static async formed(
+    { seed, size, idleMs }: { seed: number; size: number; idleMs: number },
+    options: Partial<MembershipOptions> = {}
+  ): Promise<MembershipCluster> {
+    const cluster = new MembershipCluster({ seed })
+    await cluster.form(size, options)
+    await cluster.simulation.runFor(idleMs)
+    return cluster
   }
 
   /** Starts or restarts a process at an address, with a disk if it is durable. */
@@ -169,6 +188,15 @@ export class MembershipCluster {
         : this.start(addressOf(index), options)
     )
     return started.sort((a, b) => (a.address < b.address ? -1 : 1))
+  }
+
+  /** Starts `count` processes in the order of their addresses. The first bootstraps the cluster. */
+  startInOrder(count: number, { voters = count, options, durable, tampering }: Lineup = {}): Process[] {
+    return Array.from({ length: count }, (_, index) => {
+      const founding = index === 0 ? { found: true, expect: count } : {}
+      const role = index < voters ? 'voter' : 'agent'
+      return this.start(addressOf(index), { ...options, ...founding, role }, durable, tampering?.(index))
+    })
   }
 
   async form(count: number, options: Partial<MembershipOptions> = {}): Promise<Process[]> {

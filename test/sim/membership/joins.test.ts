@@ -19,16 +19,8 @@ import { WIRE_VERSIONS } from '../../../membership/base/versions.ts'
 const JOIN_MS = 1500
 
 /** A cluster that has been idle for a while. */
-async function formed(
-  size: number,
-  seed: number,
-  options: Partial<MembershipOptions> = {}
-): Promise<MembershipCluster> {
-  const cluster = new MembershipCluster({ seed })
-  await cluster.form(size, options)
-  await cluster.simulation.runFor(1500)
-  return cluster
-}
+const formed = (size: number, seed: number, options?: Partial<MembershipOptions>): Promise<MembershipCluster> =>
+  MembershipCluster.formed({ seed, size, idleMs: 1500 }, options)
 
 const addressesOf = ({ membership }: Process): string[] =>
   membership.configuration.members.map(({ address }) => address).sort()
@@ -489,10 +481,7 @@ describe('known failures of the Java implementation', () => {
           return message
         }
       })
-      for (let index = 0; index < 7; index++) {
-        const founding = index === 0 ? { found: true, expect: 7 } : {}
-        cluster.start(addressOf(index), { seeds: [addressOf(0)], ...founding }, false, listening(addressOf(index)))
-      }
+      cluster.startInOrder(7, { options: { seeds: [addressOf(0)] }, tampering: index => listening(addressOf(index)) })
       await cluster.converge(7)
       await cluster.simulation.runFor(1500)
       // Five of seven are one short of a fast quorum. Without the coordinator, four remain, a bare majority.

@@ -106,9 +106,7 @@ describe('formation (rule M8)', () => {
 describe('joins (section 4.1, rule M6)', () => {
   test('20 processes that join 100 at once enter in one view change', async () => {
     for (const unicastMembersMax of [11, 128]) {
-      const cluster = new MembershipCluster({ seed: 1 })
-      await cluster.form(100, { unicastMembersMax })
-      await cluster.simulation.runFor(1000)
+      const cluster = await MembershipCluster.formed({ seed: 1, size: 100, idleMs: 1000 }, { unicastMembersMax })
       for (let i = 100; i < 120; i++) cluster.start(addressOf(i), { unicastMembersMax })
       await cluster.converge(120)
       expect(cluster.epoch).toBe(3)
@@ -177,9 +175,7 @@ describe('joins (section 4.1, rule M6)', () => {
   })
 
   test('rule M6: a crash-looping joiner does not block removals', async () => {
-    const cluster = new MembershipCluster({ seed: 3 })
-    await cluster.form(10)
-    await cluster.simulation.runFor(1000)
+    const cluster = await MembershipCluster.formed({ seed: 3, size: 10, idleMs: 1000 })
     const looping = addressOf(20)
     const again = (): void => {
       cluster.start(looping)
@@ -216,9 +212,7 @@ describe('crashes (rules M1, M5, M10)', () => {
   ] as const) {
     test(`${dead} of ${size} crash at once and are removed in one view change, in about a second`, async () => {
       for (const seed of seedsToRun(size === 100 ? 1 : 5)) {
-        const cluster = new MembershipCluster({ seed })
-        await cluster.form(size)
-        await cluster.simulation.runFor(2000)
+        const cluster = await MembershipCluster.formed({ seed, size, idleMs: 2000 })
         for (let i = 0; i < dead; i++) cluster.crash(addressOf((i * 3) % size))
         const tookMs = await cluster.converge(size - dead)
         expect(cluster.epoch).toBe(3)
@@ -236,9 +230,7 @@ describe('crashes (rules M1, M5, M10)', () => {
   ] as const) {
     test(`${dead} of ${size} lose power silently and are removed`, async () => {
       for (const seed of seedsToRun(3)) {
-        const cluster = new MembershipCluster({ seed })
-        await cluster.form(size)
-        await cluster.simulation.runFor(2000)
+        const cluster = await MembershipCluster.formed({ seed, size, idleMs: 2000 })
         for (let i = 0; i < dead; i++) cluster.crash(addressOf((i * 3) % size), true)
         const tookMs = await cluster.converge(size - dead)
         // There are no refusals, so four probes must time out, one per second, before the alerts settle.
@@ -262,9 +254,7 @@ describe('crashes (rules M1, M5, M10)', () => {
 
   test('when one of two crashes, the other is isolated and decides nothing', async () => {
     for (const silent of [false, true]) {
-      const cluster = new MembershipCluster({ seed: 1 })
-      await cluster.form(2)
-      await cluster.simulation.runFor(1000)
+      const cluster = await MembershipCluster.formed({ seed: 1, size: 2, idleMs: 1000 })
       const survivor = cluster.processes.get(addressOf(0))!
       cluster.crash(addressOf(1), silent)
       const end = await cluster.simulation.run({
@@ -280,9 +270,7 @@ describe('crashes (rules M1, M5, M10)', () => {
 
   test('a process that restarts immediately with the same store ID and address replaces its former member', async () => {
     for (const seed of seedsToRun(10)) {
-      const cluster = new MembershipCluster({ seed })
-      await cluster.form(5)
-      await cluster.simulation.runFor(2000)
+      const cluster = await MembershipCluster.formed({ seed, size: 5, idleMs: 2000 })
       cluster.crash(addressOf(2))
       await cluster.simulation.runFor(cluster.simulation.random.below(300))
       cluster.start(addressOf(2))
@@ -296,9 +284,7 @@ describe('crashes (rules M1, M5, M10)', () => {
   test("a fresh process at a crashed member's address does not have to wait for the silence timeout", async () => {
     for (const seed of seedsToRun(10)) {
       for (const silent of [false, true]) {
-        const cluster = new MembershipCluster({ seed })
-        await cluster.form(5)
-        await cluster.simulation.runFor(2000)
+        const cluster = await MembershipCluster.formed({ seed, size: 5, idleMs: 2000 })
         cluster.crash(addressOf(2), silent)
         cluster.loseDisk(addressOf(2))
         await cluster.simulation.runFor(cluster.simulation.random.below(300))
@@ -331,9 +317,7 @@ describe('partitions and pauses (rules M7, M10, M12)', () => {
 
   test('two halves of four are isolated, decide nothing, and continue unchanged when the partition heals', async () => {
     for (const seed of seedsToRun(5)) {
-      const cluster = new MembershipCluster({ seed })
-      await cluster.form(4)
-      await cluster.simulation.runFor(2000)
+      const cluster = await MembershipCluster.formed({ seed, size: 4, idleMs: 2000 })
       cluster.simulation.network.faults.partition([addressOf(0), addressOf(1)], [addressOf(2), addressOf(3)])
       await cluster.simulation.runFor(20_000)
       expect(cluster.live.map(process => process.membership.status)).toEqual([
@@ -351,9 +335,7 @@ describe('partitions and pauses (rules M7, M10, M12)', () => {
 
   test('a member whose incoming messages vanish is removed and does not flap', async () => {
     for (const seed of seedsToRun(5)) {
-      const cluster = new MembershipCluster({ seed })
-      await cluster.form(8)
-      await cluster.simulation.runFor(2000)
+      const cluster = await MembershipCluster.formed({ seed, size: 8, idleMs: 2000 })
       const deaf = addressOf(3)
       cluster.simulation.network.faults.setIngress(deaf, { blocked: true })
       await cluster.simulation.runFor(30_000)
@@ -369,9 +351,7 @@ describe('partitions and pauses (rules M7, M10, M12)', () => {
 
   test('M5: one broken link among three removes no member', async () => {
     for (const seed of seedsToRun(5)) {
-      const cluster = new MembershipCluster({ seed })
-      await cluster.form(3)
-      await cluster.simulation.runFor(2000)
+      const cluster = await MembershipCluster.formed({ seed, size: 3, idleMs: 2000 })
       cluster.simulation.network.faults.partition([addressOf(0)], [addressOf(1)])
       await cluster.simulation.runFor(60_000)
       expect(cluster.epoch).toBe(2)
@@ -384,9 +364,7 @@ describe('partitions and pauses (rules M7, M10, M12)', () => {
   test('M12: a member that missed a decision has it within one probe', async () => {
     const learned = new Set<string>()
     for (const seed of seedsToRun(10)) {
-      const cluster = new MembershipCluster({ seed })
-      await cluster.form(6)
-      await cluster.simulation.runFor(2000)
+      const cluster = await MembershipCluster.formed({ seed, size: 6, idleMs: 2000 })
       cluster.crash(addressOf(5))
       // It reports the crash like the others, and misses only the decision.
       await cluster.simulation.runFor(600)
@@ -408,9 +386,7 @@ describe('partitions and pauses (rules M7, M10, M12)', () => {
 
   test('a process that was paused for a minute learns of its removal and rejoins', async () => {
     for (const seed of seedsToRun(5)) {
-      const cluster = new MembershipCluster({ seed })
-      await cluster.form(6)
-      await cluster.simulation.runFor(2000)
+      const cluster = await MembershipCluster.formed({ seed, size: 6, idleMs: 2000 })
       cluster.simulation.host(addressOf(1)).pause()
       await cluster.simulation.runFor(60_000)
       cluster.simulation.host(addressOf(1)).resume()
@@ -535,7 +511,7 @@ describe('storage (rule M4)', () => {
 
   test('a failed disk write halts the process with an error, and the others continue', async () => {
     const cluster = new MembershipCluster({ seed: 1 })
-    for (let i = 0; i < 4; i++) cluster.start(addressOf(i), i === 0 ? { found: true, expect: 4 } : {}, true)
+    cluster.startInOrder(4, { durable: true })
     await cluster.converge(4)
     await cluster.simulation.runFor(2000)
     const broken = cluster.processes.get(addressOf(1))!

@@ -429,8 +429,7 @@ describe('without message loss', () => {
   test('agents send alerts and fetch decisions, and only voters vote (rule M13)', async () => {
     for (const seed of seedsToRun(5)) {
       const cluster = new MembershipCluster({ seed })
-      for (let index = 0; index < 7; index++)
-        cluster.start(addressOf(index), index === 0 ? { found: true, expect: 7 } : index < 3 ? {} : { role: 'agent' })
+      cluster.startInOrder(7, { voters: 3 })
       await cluster.converge(7)
       await cluster.simulation.runFor(3000)
       const rise = await increases(cluster, async () => {
@@ -463,8 +462,7 @@ describe('without message loss', () => {
 
   test('the bootstrapping process writes two configurations and a vote, and a joiner one configuration', async () => {
     const cluster = new MembershipCluster({ seed: 1 })
-    for (let index = 0; index < 3; index++)
-      cluster.start(addressOf(index), index === 0 ? { found: true, expect: 3 } : {}, true)
+    cluster.startInOrder(3, { durable: true })
     await cluster.converge(3)
     expect([0, 1, 2].map(index => metricsOf(cluster, index).counters.recordsWritten)).toEqual([3, 1, 1])
     cluster.finish()

@@ -84,16 +84,11 @@ async function formed(outage: Outage): Promise<MembershipCluster> {
     { seed, renewsConnections, network: { lossProbability } },
     detector === undefined ? {} : { detector }
   )
-  const start = (index: number): void => {
-    cluster.start(addressOf(index), {
-      ...(index === 0 ? { found: true, expect: size } : {}),
-      role: index < voters ? 'voter' : 'agent'
-    })
-  }
-  for (let index = 0; index < size; index++) start(index)
+  cluster.startInOrder(size, { voters })
   await cluster.converge(size)
   await cluster.simulation.runFor(2000 + cluster.simulation.random.below(12_000))
-  for (let index = size; index < size + joiners; index++) start(index)
+  for (let index = size; index < size + joiners; index++)
+    cluster.start(addressOf(index), { role: index < voters ? 'voter' : 'agent' })
   if (joiners > 0) await cluster.simulation.runFor(1000)
   return cluster
 }

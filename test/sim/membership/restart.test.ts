@@ -26,8 +26,7 @@ const range = (count: number): number[] => Array.from({ length: count }, (_, ind
 async function formed(seed: number, size: number): Promise<MembershipCluster> {
   const cluster = new MembershipCluster({ seed })
   cluster.watchDisks()
-  for (const index of range(size))
-    cluster.start(addressOf(index), index === 0 ? { found: true, expect: size } : {}, true)
+  cluster.startInOrder(size, { durable: true })
   await cluster.converge(size)
   await cluster.simulation.runFor(2000)
   return cluster
@@ -279,8 +278,7 @@ describe('disks and addresses', () => {
       const cluster = new MembershipCluster({ seed })
       cluster.watchDisks()
       const size = 2 + (seed % 3)
-      for (const index of range(size))
-        cluster.start(addressOf(index), index === 0 ? { found: true, expect: size } : {}, true)
+      cluster.startInOrder(size, { durable: true })
       const founder = cluster.processes.get(addressOf(0))!
       // In half of the seeds, no other process learns of it before the restart.
       founder.membership.on('proposal', () => {

@@ -133,9 +133,7 @@ test.each([
   { size: 3, lagMs: 300 },
   { size: 8, lagMs: 300 }
 ])('joiners that reach $size members $lagMs ms apart enter in one view change', async ({ size, lagMs }) => {
-  const cluster = new MembershipCluster({ seed: 1 })
-  await cluster.form(size)
-  await cluster.simulation.runFor(2000)
+  const cluster = await MembershipCluster.formed({ seed: 1, size, idleMs: 2000 })
   const { epoch } = cluster
   cluster.start(addressOf(size))
   await cluster.simulation.runFor(lagMs)

@@ -42,8 +42,7 @@ class Nodes {
     const nodes = new Nodes(seed, size)
     const { cluster, simulation } = nodes
     await cluster.form()
-    nodes.client = cluster.client()
-    await simulation.settle(nodes.client.open())
+    nodes.client = await cluster.connect()
     nodes.log = logOf(
       simulation,
       [...cluster.nodes.keys()].map(index => cluster.addressOf(index))

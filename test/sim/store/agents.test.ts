@@ -20,8 +20,7 @@ test("three voters and four agents serve, and reassign a crashed agent's slots t
   const { configuration } = cluster.nodes.get(6)!.membership
   expect(configuration.epoch).toBe(2)
   expect(configuration.members.filter(isVoter)).toHaveLength(3)
-  const client = cluster.client()
-  await simulation.settle(client.open())
+  const client = await cluster.connect()
   await simulation.settle(
     Promise.all(Array.from({ length: KEYS }, (_, key) => client.put(`key ${key}`, `value ${key}`)))
   )

@@ -98,7 +98,7 @@ async function blackout(seed: number, durability: NonNullable<NodeOptions['durab
   // Log rotation may lose an unsynced batch that precedes a synced one. Under 'os', such a store detects that at
   // startup and is replaced.
   const disk = { rotationProbability: durability === 'sync' ? 0.05 : 0 }
-  const cluster = new StoreCluster({
+  const cluster = await StoreCluster.formed({
     seed,
     size,
     partitions: PARTITIONS,
@@ -107,11 +107,9 @@ async function blackout(seed: number, durability: NonNullable<NodeOptions['durab
     disk,
     replication: { rereplicateAfterMs: 0 }
   })
-  await cluster.form()
   const { simulation } = cluster
   const random = simulation.random.fork('test')
-  const client = cluster.client(20_000)
-  await simulation.settle(client.open())
+  const client = await cluster.connect(20_000)
   const writers = Array.from({ length: WORKERS }, (_, worker) => new Writer(client, keyOf(worker), simulation.clock))
   await simulation.runFor(random.between(200, 1500))
   let floor = writers.map(({ acknowledged }) => acknowledged)
@@ -179,8 +177,7 @@ async function recover(seed: number, durability: NonNullable<NodeOptions['durabi
   await comeBack(dark, how)
   await cluster.rest(REST_MS_MAX)
   if (how.addresses !== 'all new') await goOn(dark)
-  const again = cluster.client(20_000)
-  await simulation.settle(again.open())
+  const again = await cluster.connect(20_000)
   await simulation.settle(Promise.all(writers.map(writer => writer.stop())))
   const found = await simulation.settle(again.getMany(writers.map(({ key }) => key)))
   writers.forEach(({ key, sent }, worker) => {

@@ -39,16 +39,14 @@ afterEach(() => {
 /** Returns a client that knows every partition's leader and has written to it. */
 async function clientOf(cluster: StoreCluster): Promise<Client> {
   const { simulation } = cluster
-  const client = cluster.client(60_000)
-  await simulation.settle(client.open())
+  const client = await cluster.connect(60_000)
   await simulation.settle(Promise.all(keysOf(cluster.options.partitions).map(key => client.put(key, 'old'))))
   await simulation.runFor(100)
   return client
 }
 
 async function formed(options: Partial<StoreClusterOptions> = {}): Promise<[StoreCluster, Client]> {
-  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: PARTITIONS, ...options })
-  await cluster.form()
+  const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: PARTITIONS, ...options })
   await cluster.rest()
   return [cluster, await clientOf(cluster)]
 }

@@ -2,7 +2,6 @@
 import { afterEach, expect, test, vi } from 'vitest'
 import { CHANNELS, delay } from '../../../membership/environment/index.ts'
 import { partitionOf } from '../../../ring/index.ts'
-import type { Client } from '../../../store/client/client.ts'
 import { StoreError } from '../../../store/errors.ts'
 import { CallBlockWriter, decodeCallBlock, isCallBlock } from '../../../store/node/call-block.ts'
 import { PartitionHost } from '../../../store/partitions/host.ts'
@@ -45,8 +44,7 @@ function formsOfCalls(cluster: StoreCluster): Set<string>[] {
 /** Runs transfers in four workers while `during` runs. Then the accounts must add up, and no lock may be left. */
 async function underTransfers(cluster: StoreCluster, during: () => Promise<unknown>): Promise<void> {
   const { simulation } = cluster
-  const client: Client = cluster.client()
-  await simulation.settle(client.open())
+  const client = await cluster.connect()
   let [isOver, committed] = [false, 0]
   const workers = Array.from({ length: 4 }, async () => {
     while (!isOver) {

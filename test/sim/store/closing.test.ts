@@ -32,9 +32,8 @@ const GONE: readonly (readonly [string, 'before' | 'meanwhile', (cluster: StoreC
 for (const [how, when, goes] of GONE) {
   for (const size of [2, 3]) {
     test(`a node of ${size} closes at once while another one ${how}`, async () => {
-      const cluster = new StoreCluster({ seed: 2, size, partitions: 16 })
+      const cluster = await StoreCluster.formed({ seed: 2, size, partitions: 16 })
       const { simulation, nodes } = cluster
-      await cluster.form()
       await cluster.rest()
       if (when === 'before') goes(cluster)
       const startedMs = simulation.nowMs

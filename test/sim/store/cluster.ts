@@ -128,6 +128,21 @@ export class StoreCluster {
     })
   }
 
+  /** Creates a cluster and forms it. To prepare something before the nodes start, use the constructor and `form`. */
+  static async formed(options: StoreClusterOptions): Promise<StoreCluster> {
+    const cluster = new StoreCluster(options)
+    await cluster.form()
+    return cluster
+  }
+
+  /** Forms a cluster, writes keys with `fill`, and runs until it is at rest. */
+  static async filled(options: StoreClusterOptions, keys: number, value: string): Promise<StoreCluster> {
+    const cluster = await StoreCluster.formed(options)
+    await cluster.fill(await cluster.connect(), keys, value)
+    await cluster.rest()
+    return cluster
+  }
+
   /** A node's current address. */
   addressOf(index: number): string {
     return this.#moved.get(index) ?? addressOf((this.options.firstHost ?? 0) + index)
@@ -266,6 +281,18 @@ export class StoreCluster {
     )
     const seeds = Array.from({ length: this.options.size }, (_, index) => this.addressOf(index))
     return new Client({ transport: this.pages.observe(transport), clock, random, log }, { seeds, deadlineMs })
+  }
+
+  /** Like `client`, and runs until the client is open. */
+  async connect(deadlineMs?: number): Promise<Client> {
+    const client = this.client(deadlineMs)
+    await this.simulation.settle(client.open())
+    return client
+  }
+
+  /** Writes `key 0`, `key 1` and so on concurrently, and runs until all are acknowledged. */
+  async fill(client: Client, keys: number, value: string): Promise<void> {
+    await this.simulation.settle(Promise.all(Array.from({ length: keys }, (_, key) => client.put(`key ${key}`, value))))
   }
 
   /** Describes why the cluster is not at rest. Undefined once all nodes agree and all data matches the placement. */

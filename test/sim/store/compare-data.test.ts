@@ -4,8 +4,7 @@ import { StoreCluster } from './cluster.ts'
 
 /** A cluster in which a key expires every 500 ms for the next 15 s. */
 async function expiring(): Promise<StoreCluster> {
-  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 2 })
-  await cluster.form()
+  const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: 2 })
   await cluster.rest()
   const client = cluster.client()
   const puts = Array.from({ length: 30 }, (_, key) => client.put(`{tag}${key}`, 'x', { ttlMs: 500 * (key + 1) }))

@@ -4,8 +4,7 @@ import { decodeAgreedState, encodeAgreedState } from '../../../store/protocol/ag
 import { StoreCluster } from './cluster.ts'
 
 async function formed() {
-  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 4 })
-  await cluster.form()
+  const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: 4 })
   await cluster.rest()
   const nodes = [...cluster.nodes.values()]
   const revoked = () => nodes.map(node => node.membership.state.controls.revoked)

@@ -18,12 +18,10 @@ afterEach(() => {
 async function afterJoin() {
   const disk = { totalBytes: TOTAL_BYTES, freeBytes: TOTAL_BYTES }
   const gauge = () => ({ capacity: () => Promise.resolve({ ...disk }), usedBytes: () => Promise.resolve(0) })
-  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 8, gauge })
-  await cluster.form()
-  const client = cluster.client()
+  const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: 8, gauge })
+  const client = await cluster.connect()
   const { simulation } = cluster
-  await simulation.settle(client.open())
-  await simulation.settle(Promise.all(Array.from({ length: KEYS }, (_, key) => client.put(`key ${key}`, 'value'))))
+  await cluster.fill(client, KEYS, 'value')
   cluster.start(3)
   await cluster.rest()
   const deleting = () => [...cluster.nodes.values()].filter(({ storeId }) => cluster.oracle.strayOn(storeId))

@@ -67,14 +67,13 @@ class Observer {
 for (const leaseMs of [0, 3000]) {
   test(`a deposed leader that clients reach returns nothing stale: ${leaseMs === 0 ? 'without leases' : `with leases of ${leaseMs} ms`}`, async () => {
     for (const seed of seedsToRun(2)) {
-      const cluster = new StoreCluster({
+      const cluster = await StoreCluster.formed({
         seed,
         size: SIZE,
         partitions: 1,
         replication: { leaseMs, leaseReadsMin: 1, rereplicateAfterMs: 60_000 }
       })
       const { simulation } = cluster
-      await cluster.form()
       const writer = new Observer(cluster, 0, async (client, turn) => {
         await client.put(KEY, String(turn))
         return {}

@@ -21,10 +21,8 @@ interface Running {
 }
 
 async function formed(seed: number, options: Partial<StoreClusterOptions> = {}): Promise<Running> {
-  const cluster = new StoreCluster({ seed, size: NODES, partitions: 4, ...options })
-  await cluster.form()
-  const client = cluster.client(30_000)
-  await cluster.simulation.settle(client.open())
+  const cluster = await StoreCluster.formed({ seed, size: NODES, partitions: 4, ...options })
+  const client = await cluster.connect(30_000)
   await writeAll({ cluster, client }, 'first')
   await cluster.rest()
   // Until the values are applied, and a checkpoint has written them to the database.

@@ -14,18 +14,8 @@ import { addressOf, StoreCluster, type StoreClusterOptions } from './cluster.ts'
 const PARTITIONS = 16
 const KEYS = 60
 
-async function formed(options: Partial<StoreClusterOptions> = {}): Promise<StoreCluster> {
-  const cluster = new StoreCluster({ seed: 1, size: 5, partitions: PARTITIONS, ...options })
-  await cluster.form()
-  const client = cluster.client()
-  const { simulation } = cluster
-  await simulation.settle(client.open())
-  await simulation.settle(
-    Promise.all(Array.from({ length: KEYS }, (_, key) => client.put(`key ${key}`, 'x'.repeat(50))))
-  )
-  await cluster.rest()
-  return cluster
-}
+const formed = (options: Partial<StoreClusterOptions> = {}): Promise<StoreCluster> =>
+  StoreCluster.filled({ seed: 1, size: 5, partitions: PARTITIONS, ...options }, KEYS, 'x'.repeat(50))
 
 /** True if a store still has a replica, is in a group, or leads. */
 function usesOf(cluster: StoreCluster, index: number): string[] {
@@ -185,8 +175,7 @@ test('with too few other nodes a drain fails and changes nothing, and leaving mo
   expect(node.status().epoch).toBe(epoch)
   await simulation.settle(node.leave())
   cluster.nodes.delete(1)
-  const client = cluster.client(1000)
-  await simulation.settle(client.open())
+  const client = await cluster.connect(1000)
   await simulation.settle(Promise.all(Array.from({ length: KEYS }, (_, key) => client.put(`key ${key}`, 'later'))))
   // Without this node, no partition would have a majority.
   const other = cluster.nodes.get(2)!
@@ -225,16 +214,14 @@ test('a drain survives leader crashes', async () => {
 
 test('a store that is drained while receiving snapshots keeps no partial snapshot', async () => {
   for (const seed of seedsToRun(8)) {
-    const cluster = new StoreCluster({
+    const cluster = await StoreCluster.formed({
       seed,
       size: 4,
       partitions: 64,
       replication: { chunkBytes: 4096, transfersMax: 2 }
     })
-    await cluster.form()
-    const client = cluster.client()
+    const client = await cluster.connect()
     const { simulation } = cluster
-    await simulation.settle(client.open())
     for (let round = 0; round < 6; round++) {
       await simulation.settle(
         Promise.all(Array.from({ length: 60 }, (_, key) => client.put(`key ${round} ${key}`, 'x'.repeat(2000))))

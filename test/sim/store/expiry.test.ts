@@ -5,9 +5,8 @@ import { StoreCluster } from './cluster.ts'
 const TTL_MS = 3000
 
 test('a key lives for its TTL, unless a later write removes the TTL', async () => {
-  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 4 })
+  const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: 4 })
   const { simulation } = cluster
-  await cluster.form()
   await cluster.rest()
   const client = cluster.client()
   const read = (): Promise<unknown> => simulation.settle(client.getMany(['expiring', 'rewritten']))

@@ -3,9 +3,8 @@ import { expect, test } from 'vitest'
 import { StoreCluster } from './cluster.ts'
 
 test('a stall makes neither an earlier nor a later view change look older', async () => {
-  const cluster = new StoreCluster({ seed: 1, size: 1, replicas: 1, partitions: 2 })
+  const cluster = await StoreCluster.formed({ seed: 1, size: 1, replicas: 1, partitions: 2 })
   const { simulation } = cluster
-  await cluster.form()
   const node = cluster.nodes.get(0)!
   const host = simulation.host(node.address)
   const { clock } = host.environment

@@ -63,13 +63,12 @@ interface Watched {
 
 /** A cluster of five in which a client has put and got keys for a while. */
 async function watched(seed: number, keys: number, replication: NodeOptions['replication'] = {}): Promise<Watched> {
-  const cluster = new StoreCluster({
+  const cluster = await StoreCluster.formed({
     seed,
     size: 5,
     partitions: PARTITIONS,
     replication: { rereplicateAfterMs: 60_000, ...replication }
   })
-  await cluster.form()
   await cluster.rest()
   const meter = new GapMeter(cluster, keys)
   await cluster.simulation.runFor(WATCH_MS)

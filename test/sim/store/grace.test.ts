@@ -16,17 +16,15 @@ const ENTRY_BYTES_MAX = 120
 async function formed(
   options: Partial<StoreClusterOptions>
 ): Promise<{ cluster: StoreCluster; put: (prefix: string) => Promise<void> }> {
-  const cluster = new StoreCluster({
+  const cluster = await StoreCluster.formed({
     seed: 1,
     size: 5,
     partitions: PARTITIONS,
     replication: { rereplicateAfterMs: GRACE_MS },
     ...options
   })
-  await cluster.form()
-  const client = cluster.client()
+  const client = await cluster.connect()
   const { simulation } = cluster
-  await simulation.settle(client.open())
   const put = async (prefix: string): Promise<void> => {
     await simulation.settle(
       Promise.all(Array.from({ length: KEYS }, (_, key) => client.put(`${prefix} ${key}`, VALUE)))

@@ -23,10 +23,8 @@ const KEYS = Array.from({ length: PARTITIONS }, (_, partition) => {
 const THROTTLED = Object.freeze({ transferBytesPerSecondMax: 4000, transfersMax: 1 })
 
 async function formed(options: Partial<StoreClusterOptions>): Promise<{ cluster: StoreCluster; client: Client }> {
-  const cluster = new StoreCluster({ seed: 1, size: 4, partitions: PARTITIONS, ...options })
-  await cluster.form()
-  const client = cluster.client(3000)
-  await cluster.simulation.settle(client.open())
+  const cluster = await StoreCluster.formed({ seed: 1, size: 4, partitions: PARTITIONS, ...options })
+  const client = await cluster.connect(3000)
   await cluster.simulation.settle(Promise.all(KEYS.map(key => client.put(key, 'x'.repeat(4000)))))
   await expectHealthy(cluster)
   return { cluster, client }

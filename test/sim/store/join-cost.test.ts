@@ -12,9 +12,8 @@ test.each([
   { size: 3, joiners: 2, perMoveMax: 27 }
 ])('$joiners join $size: at most $perMoveMax messages per move, and none per untouched partition', async row => {
   for (const seed of seedsToRun(1)) {
-    const cluster = new StoreCluster({ seed, size: row.size, zones: 1000, partitions: PARTITIONS })
+    const cluster = await StoreCluster.formed({ seed, size: row.size, zones: 1000, partitions: PARTITIONS })
     const { simulation } = cluster
-    await cluster.form()
     const puts = Array.from(
       { length: 2 * PARTITIONS },
       (_, key) => ({ type: 'put', key: `${key}`, value: 'v' }) as const

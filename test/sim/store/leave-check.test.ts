@@ -6,9 +6,13 @@ const REFUSED = { code: 'STORE_TOO_FEW_STORES', definite: false }
 
 /** A cluster with one partition. A crashed member of its group is replaced after 20 s. */
 async function formed(size: number) {
-  const cluster = new StoreCluster({ seed: 1, size, partitions: 1, replication: { rereplicateAfterMs: 20_000 } })
+  const cluster = await StoreCluster.formed({
+    seed: 1,
+    size,
+    partitions: 1,
+    replication: { rereplicateAfterMs: 20_000 }
+  })
   const { simulation, nodes } = cluster
-  await cluster.form()
   const client = cluster.client()
   await simulation.settle(client.put('key', 'before'))
   await cluster.rest()
@@ -199,9 +203,8 @@ test('a cancellation that is not agreed yet keeps a drained node from leaving', 
 })
 
 test('no handover makes a partition depend on a node that has begun to leave', async () => {
-  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 8 })
+  const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: 8 })
   const { simulation, nodes } = cluster
-  await cluster.form()
   const [stayer, weightless, leaver] = [nodes.get(0)!, nodes.get(1)!, nodes.get(2)!]
   // Between its last check and its removal, a node closes its services. This one takes its time.
   let close = (): void => {}
@@ -228,9 +231,8 @@ test('no handover makes a partition depend on a node that has begun to leave', a
 })
 
 test('the last two members can leave one right after the other', async () => {
-  const cluster = new StoreCluster({ seed: 1, size: 2, partitions: 1, replicas: 1 })
+  const cluster = await StoreCluster.formed({ seed: 1, size: 2, partitions: 1, replicas: 1 })
   const { simulation, nodes } = cluster
-  await cluster.form()
   const first = nodes.get(0)!.leave()
   simulation.network.faults.setEverywhere({ latencyMs: 20, jitterMs: 0 })
   await simulation.run({ untilMs: simulation.nowMs + 30_000, until: () => nodes.get(1)!.status().members === 1 })
@@ -239,9 +241,8 @@ test('the last two members can leave one right after the other', async () => {
 
 /** A cluster of voters with the given weight, and three agents. */
 async function withAgents(size: number, weight: number) {
-  const cluster = new StoreCluster({ seed: 1, size, partitions: 4, replicas: 1 })
+  const cluster = await StoreCluster.formed({ seed: 1, size, partitions: 4, replicas: 1 })
   const { simulation, nodes } = cluster
-  await cluster.form()
   const voters = [...nodes.values()]
   const agents = [0, 1, 2].map(index => cluster.start(size + index, { role: 'agent' }))
   await cluster.rest()

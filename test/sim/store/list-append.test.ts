@@ -9,11 +9,9 @@ const WORKERS = 6
 const TRANSACTIONS = 80
 
 async function anomalyWith(wrap: (client: Client) => ListDatabase): Promise<string | undefined> {
-  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 4 })
+  const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: 4 })
   const { simulation } = cluster
-  await cluster.form()
-  const client = cluster.client()
-  await simulation.settle(client.open())
+  const client = await cluster.connect()
   const workload = new ListAppendWorkload({ clock: simulation.clock, random: simulation.random.fork('lists') }, 'list')
   const isDone = (): boolean => workload.history.length >= TRANSACTIONS
   await simulation.settle(Promise.all(Array.from({ length: WORKERS }, () => workload.run(wrap(client), isDone))))

@@ -4,7 +4,6 @@
  * Mutations caught: claims are compared by the numbers of their periods; an outage ends the job.
  */
 import { expect, test, vi } from 'vitest'
-import type { Client } from '../../../store/client/client.ts'
 import { claim } from '../../../store/commands/claim.ts'
 import type { CommandStore } from '../../../store/commands/command.ts'
 import type { SimulatedHost } from '../../../store/testing/world/host.ts'
@@ -20,10 +19,8 @@ interface World {
 }
 
 async function form(): Promise<World> {
-  const cluster = new StoreCluster({ seed: 1, size: 1, replicas: 1, partitions: 1 })
-  await cluster.form()
-  const client: Client = cluster.client()
-  await cluster.simulation.settle(client.open())
+  const cluster = await StoreCluster.formed({ seed: 1, size: 1, replicas: 1, partitions: 1 })
+  const client = await cluster.connect()
   const runs: World['runs'] = async (periodMs, during) => {
     const periods: number[] = []
     const ending = new AbortController()

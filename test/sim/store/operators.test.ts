@@ -111,9 +111,8 @@ class Operators {
 
 test.each(seedsToRun(30))('no mix of operators costs a partition its majority, seed %i', async seed => {
   const [size, replicas] = SHAPES[seed % SHAPES.length]!
-  const cluster = new StoreCluster({ seed, size, replicas, partitions: PARTITIONS })
+  const cluster = await StoreCluster.formed({ seed, size, replicas, partitions: PARTITIONS })
   const { simulation, nodes, oracle } = cluster
-  await cluster.form()
   const client = cluster.client()
   await simulation.settle(Promise.all(KEYS.map(key => client.put(key, 'before'))))
   await simulation.settle(client.close())

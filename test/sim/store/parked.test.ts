@@ -19,7 +19,7 @@ afterEach(() => {
 const TICKS_PER_SECOND_MAX = 1
 
 test('after a crash, handovers sleep through the grace period and in the queue, and still use the whole rate', async () => {
-  const cluster = new StoreCluster({
+  const cluster = await StoreCluster.formed({
     seed: 1,
     size: 4,
     partitions: PARTITIONS,
@@ -27,9 +27,7 @@ test('after a crash, handovers sleep through the grace period and in the queue, 
     replication: { rereplicateAfterMs: GRACE_MS, transfersMax: 1, transferBytesPerSecondMax: RATE, chunkBytes: 100 }
   })
   const { simulation } = cluster
-  await cluster.form()
-  const client = cluster.client()
-  await simulation.settle(client.open())
+  const client = await cluster.connect()
   await simulation.settle(
     client.batch(
       Array.from({ length: 1600 }, (_, key) => ({ type: 'put', key: `key ${key}`, value: 'x'.repeat(100) })),

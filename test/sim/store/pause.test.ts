@@ -6,12 +6,10 @@ import { StoreCluster } from './cluster.ts'
 const KEYS = Array.from({ length: 32 }, (_, index) => `key ${index}`)
 
 test.each(seedsToRun(2))('a pause of one second causes no view change and fails no write: seed %i', async seed => {
-  const cluster = new StoreCluster({ seed, size: 5, partitions: 16 })
+  const cluster = await StoreCluster.formed({ seed, size: 5, partitions: 16 })
   const { simulation } = cluster
-  await cluster.form()
   await cluster.rest()
-  const client = cluster.client()
-  await simulation.settle(client.open())
+  const client = await cluster.connect()
   const epochs = (): unknown[] => [...cluster.nodes.values()].map(node => node.status().epoch)
   const before = epochs()
 

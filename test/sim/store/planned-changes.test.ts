@@ -10,12 +10,10 @@ import { runStoreScenario } from './scenario.ts'
 const PARTITIONS = 16
 
 async function formed(size: number, options: Partial<StoreClusterOptions> = {}, valueBytes = 100) {
-  const cluster = new StoreCluster({ seed: 1, size, partitions: PARTITIONS, ...options })
+  const cluster = await StoreCluster.formed({ seed: 1, size, partitions: PARTITIONS, ...options })
   const { simulation, nodes } = cluster
   const settle = simulation.settle.bind(simulation)
-  await cluster.form()
-  const client = cluster.client()
-  await settle(client.open())
+  const client = await cluster.connect()
   await settle(Promise.all(Array.from({ length: 100 }, (_, key) => client.put(`${key}`, 'x'.repeat(valueBytes)))))
   await cluster.rest()
   const last = nodes.get(size - 1)!

@@ -41,16 +41,14 @@ interface Running {
 }
 
 async function formed(seed: number, size: number): Promise<Running> {
-  const cluster = new StoreCluster({
+  const cluster = await StoreCluster.formed({
     seed,
     size,
     partitions: 4,
     durability: 'os',
     replication: { rereplicateAfterMs: (seed % 2) * 60_000 }
   })
-  await cluster.form()
-  const client = cluster.client(20_000)
-  await cluster.simulation.settle(client.open())
+  const client = await cluster.connect(20_000)
   return { cluster, client, random: cluster.simulation.random.fork('test') }
 }
 

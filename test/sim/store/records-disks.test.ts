@@ -10,7 +10,7 @@ const KEYS = Array.from({ length: 20 }, (_, index) => `online/${index}`)
 
 test('a nearly full disk refuses new jobs and keys, but workers drain the queue and sessions continue', async () => {
   let freeBytes = 50 * GIB
-  const cluster = new StoreCluster({
+  const cluster = await StoreCluster.formed({
     seed: 1,
     size: 3,
     partitions: 4,
@@ -20,7 +20,6 @@ test('a nearly full disk refuses new jobs and keys, but workers drain the queue 
     })
   })
   const { simulation } = cluster
-  await cluster.form()
   const [db, server] = [cluster.client(), cluster.client()]
   const queue = db.queue<string>('jobs')
   await simulation.settle(server.put('online', '', EPHEMERAL))
@@ -50,9 +49,8 @@ test('a nearly full disk refuses new jobs and keys, but workers drain the queue 
 })
 
 test('a check finds no damage in ephemeral keys, and a replica from a snapshot knows their session', async () => {
-  const cluster = new StoreCluster({ seed: 1, size: 2, replicas: 3, partitions: 2, segmentFiles: true })
+  const cluster = await StoreCluster.formed({ seed: 1, size: 2, replicas: 3, partitions: 2, segmentFiles: true })
   const { simulation } = cluster
-  await cluster.form()
   const [db, server] = [cluster.client(), cluster.client()]
   const expectClean = async (): Promise<void> => {
     await cluster.rest()

@@ -117,9 +117,8 @@ test.each(CUTS)(
 )
 
 test('the cluster counts a relayed write once', async () => {
-  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 1 })
+  const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: 1 })
   const { simulation } = cluster
-  await cluster.form()
   const client = cluster.client()
   await simulation.settle(client.put('key', 'direct'))
   simulation.network.faults.setLink('client 1', addressOf(leaderOf(cluster, 0)), { blocked: true })
@@ -130,11 +129,9 @@ test('the cluster counts a relayed write once', async () => {
 
 test('a client that reaches both sides of a network partition uses what the minority side still serves, even if it connected later', async () => {
   for (const seed of seedsToRun(2)) {
-    const cluster = new StoreCluster({ seed, size: 5, partitions: 16 })
+    const cluster = await StoreCluster.formed({ seed, size: 5, partitions: 16 })
     const { simulation } = cluster
-    await cluster.form()
-    const early = cluster.client()
-    await simulation.settle(early.open())
+    const early = await cluster.connect()
     const workers = [new Worker(cluster, early, 0)]
     await simulation.runFor(1000)
     const [smaller, larger] = [
@@ -148,8 +145,7 @@ test('a client that reaches both sides of a network partition uses what the mino
       everyMs: 100
     })
     expect(cluster.nodes.get(2)!.status().members).toBe(3)
-    const late = cluster.client()
-    await simulation.settle(late.open())
+    const late = await cluster.connect()
     workers.push(new Worker(cluster, late, 1))
     await simulation.runFor(15_000)
     // Any three stores have two on one side.

@@ -16,10 +16,8 @@ const PARTITIONS = 8
 const KEYS = Array.from({ length: 40 }, (_, index) => `key ${index}`)
 
 async function formed(size: number): Promise<StoreCluster> {
-  const cluster = new StoreCluster({ seed: 1, size, partitions: PARTITIONS, zones: 3 })
-  await cluster.form()
-  const client = cluster.client()
-  await cluster.simulation.settle(client.open())
+  const cluster = await StoreCluster.formed({ seed: 1, size, partitions: PARTITIONS, zones: 3 })
+  const client = await cluster.connect()
   await cluster.simulation.settle(Promise.all(KEYS.map(key => client.put(key, key))))
   await cluster.rest()
   return cluster

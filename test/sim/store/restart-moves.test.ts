@@ -7,8 +7,12 @@ import { StoreCluster } from './cluster.ts'
 const GRACE_MS = 20_000
 
 async function formed(size: number): Promise<StoreCluster> {
-  const cluster = new StoreCluster({ seed: 1, size, partitions: 16, replication: { rereplicateAfterMs: GRACE_MS } })
-  await cluster.form()
+  const cluster = await StoreCluster.formed({
+    seed: 1,
+    size,
+    partitions: 16,
+    replication: { rereplicateAfterMs: GRACE_MS }
+  })
   await cluster.rest()
   return cluster
 }

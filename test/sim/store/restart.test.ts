@@ -25,16 +25,14 @@ interface Running {
 
 async function formed(seed: number): Promise<Running> {
   const replication = { rereplicateAfterMs: 60_000 }
-  const cluster = new StoreCluster({
+  const cluster = await StoreCluster.formed({
     seed,
     size: SIZE,
     partitions: PARTITIONS,
     replication,
     disk: { rotationProbability: 0.05 }
   })
-  await cluster.form()
-  const client = cluster.client(20_000)
-  await cluster.simulation.settle(client.open())
+  const client = await cluster.connect(20_000)
   const running = { cluster, client, random: cluster.simulation.random.fork('test') }
   await write(running, 'first')
   return running
@@ -119,9 +117,13 @@ describe('groups that lost their majority', () => {
 })
 
 test('a restarted node takes part immediately, and is not ready before then', async () => {
-  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 16, replication: { rereplicateAfterMs: 60_000 } })
+  const cluster = await StoreCluster.formed({
+    seed: 1,
+    size: 3,
+    partitions: 16,
+    replication: { rereplicateAfterMs: 60_000 }
+  })
   const { simulation, nodes, starts } = cluster
-  await cluster.form()
   await cluster.rest()
   const { storeId } = nodes.get(0)!
   await simulation.settle(nodes.get(0)!.close())

@@ -80,8 +80,7 @@ describe('a restore', () => {
     const { simulation } = cluster
     const random = simulation.random.fork('faults')
     const below = (limit: number): number => Math.floor(random.next() * limit)
-    const reader = cluster.client(300)
-    await target.settle(reader.open())
+    const reader = await cluster.connect(300)
     let phase = 'restoring' as 'restoring' | 'finishing' | 'finished'
     const seen: string[] = []
     const reading = (async () => {
@@ -119,8 +118,7 @@ describe('a restore', () => {
   test('is the reported cause for writes that wait in the client', async () => {
     const target = await Target.form(1, 3)
     await target.settle(target.start())
-    const client = target.cluster.client(2000)
-    await target.settle(client.open())
+    const client = await target.cluster.connect(2000)
     const batch = KEYS.map(key => ({ type: 'del', key }) as const)
     const codesOf = async (writes: Promise<unknown>[]): Promise<Set<unknown>> =>
       new Set(await target.settle(Promise.all(writes.map(write => write.catch((error: StoreError) => error.code)))))

@@ -13,11 +13,9 @@ const DURATION_MS = 10_000
 test.each([150, 320, 400, 480, 1100])(
   'writes with pauses of %i ms cause no retry',
   async pauseMs => {
-    const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 16 })
-    await cluster.form()
+    const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: 16 })
     const { simulation } = cluster
-    const client = cluster.client()
-    await simulation.settle(client.open())
+    const client = await cluster.connect()
     const write = (): Promise<unknown> => simulation.settle(Promise.all(KEYS.map(key => client.put(key, 'value'))))
     await write()
     await cluster.rest()

@@ -14,12 +14,10 @@ const keyOf = (number: number): string => `key ${String(number).padStart(3, '0')
 const KEYS = Array.from({ length: 100 }, (_, number) => keyOf(number))
 
 async function filled(options: StoreClusterOptions): Promise<{ cluster: StoreCluster; client: Client }> {
-  const cluster = new StoreCluster(options)
+  const cluster = await StoreCluster.formed(options)
   const { simulation } = cluster
-  await cluster.form()
   await cluster.rest()
-  const client = cluster.client(60_000)
-  await simulation.settle(client.open())
+  const client = await cluster.connect(60_000)
   await simulation.settle(client.batch(KEYS.map(key => ({ type: 'put', key, value: 'first' }))))
   return { cluster, client }
 }
@@ -47,8 +45,7 @@ test('a scan reaches a leader through a relay, with a few requests', async () =>
 test.each([3000, 0])('a deposed leader that clients reach serves no old page, with leaseMs %i', async leaseMs => {
   const { cluster, client } = await filled({ seed: 1, size: 3, partitions: 4, replication: { leaseMs } })
   const { simulation } = cluster
-  const reader = cluster.client(60_000)
-  await simulation.settle(reader.open())
+  const reader = await cluster.connect(60_000)
   await simulation.settle(reader.keys().all())
   simulation.network.faults.partition([addressOf(0)], [addressOf(1), addressOf(2)])
   await simulation.settle(client.batch(KEYS.map(key => ({ type: 'put', key, value: 'second' }))))

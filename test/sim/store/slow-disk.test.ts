@@ -22,8 +22,7 @@ test("a slow disk's backlog stays within the node's limit, and the node eventual
   const slow = cluster.start(2, { seeds: [cluster.addressOf(0)], bytesInFlightMax: LIMIT })
   await simulation.settle(Promise.all(cluster.starts.values()))
   await cluster.rest()
-  const client = cluster.client()
-  await simulation.settle(client.open())
+  const client = await cluster.connect()
   // In partitions that the slow node leads, it would reject writes, and clients would wait.
   const keys = Array.from({ length: 1000 }, (_, index) => `key ${index}`)
     .filter(key => slow.replicas.get(partitionOf(Buffer.from(key), PARTITIONS))?.leader === undefined)
@@ -69,12 +68,15 @@ test.each([
   ['at once', 0],
   ['after its first transfer', 1]
 ])('a new store whose disk hangs %s delays no other store, and gets its replicas later', async (_, transfers) => {
-  const cluster = new StoreCluster({ seed: 5, size: 4, partitions: PARTITIONS, replication: { transfersMax: 1 } })
-  await cluster.form()
+  const cluster = await StoreCluster.formed({
+    seed: 5,
+    size: 4,
+    partitions: PARTITIONS,
+    replication: { transfersMax: 1 }
+  })
   const { simulation } = cluster
-  const client = cluster.client()
-  await simulation.settle(client.open())
-  await simulation.settle(Promise.all(Array.from({ length: 100 }, (_, key) => client.put(`key ${key}`, VALUE))))
+  const client = await cluster.connect()
+  await cluster.fill(client, 100, VALUE)
   await cluster.rest()
   const [hung, sound] = [cluster.start(4), cluster.start(5)]
   await simulation.settle(Promise.all(cluster.starts.values()))

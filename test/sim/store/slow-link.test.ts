@@ -12,11 +12,9 @@ const KEYS = 8
 const BYTES_PER_MS = 1000
 
 test('large values are sent once over a slow link', async () => {
-  const cluster = new StoreCluster({ seed: 5, size: 3, partitions: 4 })
-  await cluster.form()
+  const cluster = await StoreCluster.formed({ seed: 5, size: 3, partitions: 4 })
   const { simulation } = cluster
-  const client = cluster.client()
-  await simulation.settle(client.open())
+  const client = await cluster.connect()
   for (let key = 0; key < KEYS; key++) await simulation.settle(client.put(`key ${key}`, VALUE))
   await cluster.rest()
   // A value that is not applied yet would travel as a log entry, whose header only the sender counts.

@@ -9,11 +9,9 @@ import { checkHealth, expectHealthy } from './health-check.ts'
 import { StoreCluster } from './cluster.ts'
 
 test('a starved node is reported and leads nothing, so that requests are fast again; it leads again after its probation', async () => {
-  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 8 })
+  const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: 8 })
   const { simulation } = cluster
-  await cluster.form()
-  const client = cluster.client()
-  await simulation.settle(client.open())
+  const client = await cluster.connect()
   await expectHealthy(cluster)
   const [node, host] = [cluster.nodes.get(0)!, simulation.host(cluster.addressOf(0))]
   const leading = (): number => node.status().partitions.leading

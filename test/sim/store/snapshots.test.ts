@@ -56,10 +56,9 @@ const withCode = (code: string): Error => expect.objectContaining({ code }) as E
 
 /** A cluster in which every key is 'old'. `reader` takes the snapshots. */
 async function formed(options: Partial<StoreClusterOptions> = {}) {
-  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: PARTITIONS, ...options })
+  const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: PARTITIONS, ...options })
   const { simulation } = cluster
   const settle = simulation.settle.bind(simulation)
-  await cluster.form()
   await cluster.rest()
   const seeds = [...cluster.nodes.keys()].map(index => cluster.addressOf(index))
   const { transport, clock, random, log } = simulation.client('reader')

@@ -72,8 +72,7 @@ class Disks {
     disks.foreign.push(...foreign)
     await disks.cluster.form()
     await disks.cluster.rest()
-    disks.client = disks.cluster.client()
-    await disks.simulation.settle(disks.client.open())
+    disks.client = await disks.cluster.connect()
     return disks
   }
 

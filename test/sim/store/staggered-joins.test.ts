@@ -18,11 +18,9 @@ test.each(seedsToRun(6))('seed %i', async seed => {
   const { size, joiners } = SHAPES[seed % SHAPES.length]!
   const replication = { transferBytesPerSecondMax: BYTES_PER_SECOND / size, chunkBytes: 4096 }
   const zones = seed % 2 === 0 ? 3 : 1000
-  const cluster = new StoreCluster({ seed, size, zones, partitions: PARTITIONS, replication })
+  const cluster = await StoreCluster.formed({ seed, size, zones, partitions: PARTITIONS, replication })
   const { simulation, nodes } = cluster
-  await cluster.form()
-  const client = cluster.client()
-  await simulation.settle(client.open())
+  const client = await cluster.connect()
   await simulation.settle(Promise.all(Array.from({ length: 4 * PARTITIONS }, (_, key) => client.put(`${key}`, VALUE))))
   await cluster.rest()
   const { membership } = nodes.get(0)!

@@ -32,11 +32,10 @@ class Steady {
 
   static async start(): Promise<Steady> {
     const steady = new Steady()
-    const { cluster, simulation } = steady
+    const { cluster } = steady
     await cluster.form()
     await cluster.rest()
-    steady.client = cluster.client(60_000)
-    await simulation.settle(steady.client.open())
+    steady.client = await cluster.connect(60_000)
     await steady.writeUntil(1000)
     expect(steady.leader.awaitsOnlyAcks).toBe(true)
     return steady

@@ -17,22 +17,18 @@ const RATE = 20_000
 /** The most by which a chunk exceeds `chunkBytes`: its last value, and the keys. */
 const PIECE_BYTES_MAX = 4096 + 1100
 
-async function formed(): Promise<StoreCluster> {
-  const cluster = new StoreCluster({
-    seed: 1,
-    size: 4,
-    partitions: PARTITIONS,
-    driftPercent: 0,
-    replication: { rereplicateAfterMs: 0, transfersMax: 1, transferBytesPerSecondMax: RATE, chunkBytes: 4096 }
-  })
-  await cluster.form()
-  const client = cluster.client()
-  const { simulation } = cluster
-  await simulation.settle(client.open())
-  await simulation.settle(Promise.all(Array.from({ length: KEYS }, (_, key) => client.put(`key ${key}`, VALUE))))
-  await cluster.rest()
-  return cluster
-}
+const formed = (): Promise<StoreCluster> =>
+  StoreCluster.filled(
+    {
+      seed: 1,
+      size: 4,
+      partitions: PARTITIONS,
+      driftPercent: 0,
+      replication: { rereplicateAfterMs: 0, transfersMax: 1, transferBytesPerSecondMax: RATE, chunkBytes: 4096 }
+    },
+    KEYS,
+    VALUE
+  )
 
 /** Samples every store each 100 ms until the cluster is at rest. */
 async function watched(cluster: StoreCluster, look: () => void): Promise<void> {
@@ -139,11 +135,16 @@ test('after a crash during a rebalance, partitions that lost a replica are trans
 
 test.each(seedsToRun(2))('seed %i: large values keep to the rate limit, and do not look like a stall', async seed => {
   const replication = { transferBytesPerSecondMax: RATE, chunkBytes: 4096 }
-  const cluster = new StoreCluster({ seed, size: 1, replicas: 1, partitions: PARTITIONS, driftPercent: 0, replication })
-  await cluster.form()
+  const cluster = await StoreCluster.formed({
+    seed,
+    size: 1,
+    replicas: 1,
+    partitions: PARTITIONS,
+    driftPercent: 0,
+    replication
+  })
   const { simulation } = cluster
-  const client = cluster.client()
-  await simulation.settle(client.open())
+  const client = await cluster.connect()
   const largest = 7 * RATE
   for (let key = 0; key < 24; key++) {
     const bytes = key % 2 === 0 ? largest : logUniform(simulation.random, 100, largest)

@@ -100,8 +100,7 @@ class TransactionScenario {
     const { victims } = this.#faults
     const levels = new LevelPlan(cluster, victims)
     await levels.form(durationMs)
-    const client = cluster.client()
-    await simulation.settle(client.open())
+    const client = await cluster.connect()
     const watch = new SimulatedWatch(cluster, client, PREFIX, random.fork('watch'))
     const watching = this.#guard(watch.run())
     const working = this.#work(client)

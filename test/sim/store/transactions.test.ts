@@ -24,8 +24,7 @@ async function formed(options: Partial<StoreClusterOptions> = {}, level = LEVELS
   const cluster = new StoreCluster({ seed: 1, size: 3, partitions: PARTITIONS, ...options })
   cluster.levels.set(0, { min: LEVELS.min, max: level })
   await cluster.form()
-  const client = cluster.client(20_000)
-  await cluster.simulation.settle(client.open())
+  const client = await cluster.connect(20_000)
   await cluster.rest()
   return [cluster, client]
 }

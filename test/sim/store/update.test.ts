@@ -18,18 +18,8 @@ const KEYS = 60
 const RELEASE_TAGS = levelTags(LEVELS, FIRST_LEVEL)
 const UPDATED_TAGS = levelTags(LEVELS, LEVELS.max)
 
-async function formed(): Promise<StoreCluster> {
-  const cluster = new StoreCluster({ seed: 1, size: 5, partitions: PARTITIONS })
-  await cluster.form()
-  const client = cluster.client()
-  const { simulation } = cluster
-  await simulation.settle(client.open())
-  await simulation.settle(
-    Promise.all(Array.from({ length: KEYS }, (_, key) => client.put(`key ${key}`, 'x'.repeat(50))))
-  )
-  await cluster.rest()
-  return cluster
-}
+const formed = (): Promise<StoreCluster> =>
+  StoreCluster.filled({ seed: 1, size: 5, partitions: PARTITIONS }, KEYS, 'x'.repeat(50))
 
 interface Rebalance {
   readonly epoch: number

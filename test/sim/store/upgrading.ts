@@ -95,8 +95,7 @@ export class UpgradingCluster extends StoreCluster {
   /** Starts a workload. The returned function stops it, and checks that its history is linearizable. */
   async startTraffic(): Promise<() => Promise<WorkloadResult>> {
     const { simulation } = this
-    const client = this.client()
-    await simulation.settle(client.open())
+    const client = await this.connect()
     let isOver = false
     const work = runWorkload(
       { clock: simulation.clock, random: simulation.random.fork('traffic') },

@@ -27,8 +27,7 @@ test('a bootstrapping node reports how many members are missing, and which seed 
 })
 
 test('a node that restarts alone names the members that it is waiting for', async () => {
-  const cluster = new StoreCluster({ seed: 2, size: 3, partitions: 8, traceLines: Infinity })
-  await cluster.form()
+  const cluster = await StoreCluster.formed({ seed: 2, size: 3, partitions: 8, traceLines: Infinity })
   for (const index of [0, 1, 2]) cluster.crash(index, true)
   cluster.start(0)
   await cluster.simulation.runFor(30_000)

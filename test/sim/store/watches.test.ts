@@ -11,8 +11,7 @@ import { addressOf, StoreCluster, type StoreClusterOptions } from './cluster.ts'
 import { SimulatedMirror } from './simulated-mirror.ts'
 
 async function formed(options: Partial<StoreClusterOptions> = {}) {
-  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 8, ...options })
-  await cluster.form()
+  const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: 8, ...options })
   const [watcher, writer] = [cluster.client(), cluster.client(60_000)]
   await cluster.simulation.settle(Promise.all([watcher.open(), writer.open()]))
   await cluster.rest()
