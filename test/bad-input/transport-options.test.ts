@@ -5,7 +5,7 @@
  * Mutations caught: an undefined option overrides its default; an unknown channel closes the connection; a misspelt TLS
  * option is passed to `node:tls`, which ignores it.
  */
-import { afterEach, describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test } from 'vitest'
 import {
   CHANNELS,
   createJsonLog,
@@ -22,14 +22,10 @@ import { CLUSTER } from '../unit/membership/transport/tls/certificates.ts'
 import { refusal } from './nodes.ts'
 
 const listen = { host: '127.0.0.1', port: 0 }
-const open: Transport[] = []
-afterEach(async () => {
-  await Promise.all(open.splice(0).map(transport => transport.close()))
-})
 
 async function started(options: WebSocketTransportOptions = {}): Promise<Transport> {
   const transport = createWebSocketTransport({ listen, ...options })
-  open.push(transport)
+  onTestFinished(() => transport.close())
   await transport.start()
   return transport
 }
@@ -131,7 +127,7 @@ describe.each([
     'memory',
     async () => {
       const transport = createMemoryHub().transport('a:1')
-      open.push(transport)
+      onTestFinished(() => transport.close())
       await transport.start()
       return transport
     }

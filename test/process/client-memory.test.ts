@@ -6,7 +6,7 @@ import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { connect as dial, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, test } from 'vitest'
+import { beforeEach, describe, expect, onTestFinished, test } from 'vitest'
 import type { Client } from '../../store/client/client.ts'
 import { connect } from '../../store/client/connect.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
@@ -25,7 +25,6 @@ describe.runIf(process.platform === 'linux')('a node with 128 MiB of heap', () =
   let node: NodeProcess
   let address: string
   let db: Client<string, Buffer>
-  const sockets: Socket[] = []
 
   const memoryMib = async (field: 'VmRSS' | 'VmHWM'): Promise<number> =>
     Number(new RegExp(`${field}:\\s+(\\d+)`).exec(await readFile(`/proc/${node.pid}/status`, 'utf8'))![1]) / KIB
@@ -35,27 +34,23 @@ describe.runIf(process.platform === 'linux')('a node with 128 MiB of heap', () =
       ['--found', '--listen', '127.0.0.1:0', '--directory', directory, '--partitions', String(partitions)],
       ['--max-old-space-size=128']
     )
+    onTestFinished(() => node.kill())
     address = (await node.event('ready')).address
     db = await connect<string, Buffer>([address], { valueEncoding: 'buffer', deadlineMs: WAIT_TIMEOUT_MS })
+    onTestFinished(() => db.close())
     await db.put('large', VALUE)
     return await memoryMib('VmRSS')
   }
 
   beforeEach(async () => {
     directory = await mkdtemp(join(tmpdir(), 'coterie-client-memory-'))
-  })
-
-  afterEach(async () => {
-    for (const socket of sockets.splice(0)) socket.destroy()
-    await db.close()
-    await node.kill()
-    await rm(directory, { recursive: true })
+    onTestFinished(() => rm(directory, { recursive: true }))
   })
 
   function send(...parts: (string | Buffer)[]): Socket {
     const socket = dial(Number(address.split(':')[1]), '127.0.0.1').on('error', () => {})
     for (const part of parts) socket.write(part)
-    sockets.push(socket)
+    onTestFinished(() => void socket.destroy())
     return socket
   }
 

@@ -1,26 +1,12 @@
 /** Tests the client against real processes that crash or change address. The simulator covers the many variations. */
-import { afterEach, expect, test } from 'vitest'
-import type { Client } from '../../store/client/client.ts'
+import { expect, test } from 'vitest'
 import { connect } from '../../store/client/connect.ts'
-import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
 import { freeAddress } from '../real-io.ts'
-
-const cleanups: (() => Promise<void>)[] = []
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup()
-})
-
-async function formCluster(): Promise<{ cluster: ProcessCluster; client: Client }> {
-  const cluster = await ProcessCluster.form({ nodes: 3, args: [] })
-  cleanups.push(() => cluster.close())
-  const client = await connect(cluster.addresses)
-  cleanups.push(() => client.close())
-  return { cluster, client }
-}
+import { connected, formCluster } from './cluster.ts'
 
 test('with two of three nodes killed, a put names the missing stores and a watch survives', async () => {
-  const { cluster, client } = await formCluster()
+  const cluster = await formCluster({ nodes: 3 })
+  const client = await connected(cluster.addresses)
   await client.put('k', 'before')
   const watcher = await client.watch('k', { deadlineMs: 5000 }).ready()
   const event = watcher.next()
@@ -39,7 +25,8 @@ test('with two of three nodes killed, a put names the missing stores and a watch
 })
 
 test('an idle client follows nodes that change their addresses one at a time', async () => {
-  const { cluster, client } = await formCluster()
+  const cluster = await formCluster({ nodes: 3 })
+  const client = await connected(cluster.addresses)
   await client.put('k', 'v')
   const former = [...cluster.addresses]
   for (const index of former.keys()) {

@@ -5,43 +5,17 @@
  * Mutations caught: a leader considers a placement complete because its members equal the group's, although its
  * generation has ended or it has logged a stop sign.
  */
-import { afterEach, expect, test } from 'vitest'
+import { expect, test } from 'vitest'
 import type { Client } from '../../store/client/client.ts'
-import { connect } from '../../store/client/connect.ts'
 import type { NodeStatus } from '../../store/admin/status.ts'
 import { checkHistory } from '../../store/testing/verify/checker.ts'
 import type { WorkloadResult } from '../../store/testing/verify/workload.ts'
-import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
+import type { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
 import { sleep } from '../../store/testing/verify/eventually.ts'
+import { connected, formCluster, startTraffic } from './cluster.ts'
 import { load, missing, Traffic } from './traffic.ts'
 
 const NODES = 5
-const cleanups: (() => Promise<void>)[] = []
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup()
-})
-
-async function formCluster(args: readonly string[] = []): Promise<ProcessCluster> {
-  const cluster = await ProcessCluster.form({ nodes: NODES, args })
-  cleanups.push(() => cluster.close())
-  return cluster
-}
-
-async function connected(seeds: readonly string[]): Promise<Client> {
-  const client = await connect(seeds)
-  cleanups.push(() => client.close())
-  return client
-}
-
-/** Starts traffic that stops when the test ends, even on failure. */
-function startTraffic(clients: readonly Client[], seed: number): Traffic {
-  const traffic = new Traffic(clients, seed)
-  cleanups.push(async () => {
-    await traffic.stop()
-  })
-  return traffic
-}
 
 const others = (...absent: readonly number[]): number[] =>
   Array.from({ length: NODES }, (_, index) => index).filter(index => !absent.includes(index))
@@ -61,7 +35,7 @@ async function survives(
   happen: (cluster: ProcessCluster, observer: Client, traffic: Traffic) => Promise<void>,
   args: readonly string[] = []
 ): Promise<void> {
-  const cluster = await formCluster(args)
+  const cluster = await formCluster({ nodes: NODES, args })
   const clients = [await connected([cluster.address(0)]), await connected([cluster.address(4)])]
   const observer = clients[0]!
   await load(observer)
@@ -115,7 +89,7 @@ test('loses no write with durability os when two processes are killed at once', 
 })
 
 test('a paused node serves no stale reads when it resumes', async () => {
-  const cluster = await formCluster()
+  const cluster = await formCluster({ nodes: NODES })
   const paused = 3
   // The second client initially knows only the paused node, and keeps sending it requests.
   const clients = [await connected([cluster.address(0)]), await connected([cluster.address(paused)])]
@@ -136,7 +110,7 @@ test('a paused node serves no stale reads when it resumes', async () => {
 
 // On a slow machine the pause may end in a view change. sim/store/pause.test.ts checks that one second causes none.
 test('a short pause loses no write', async () => {
-  const cluster = await formCluster()
+  const cluster = await formCluster({ nodes: NODES })
   const client = await connected([cluster.address(1)])
   await load(client)
   await cluster.settled(client)

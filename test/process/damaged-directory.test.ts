@@ -8,22 +8,16 @@
  */
 import { open, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { afterEach, expect, test } from 'vitest'
-import { connect } from '../../store/client/connect.ts'
+import { expect, test } from 'vitest'
 import { checkHistory } from '../../store/testing/verify/checker.ts'
 import { checkDisks } from '../../store/testing/verify/disk-check.ts'
-import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
+import { connected, formCluster } from './cluster.ts'
 import { hasTornTail, tearTail } from './torn-tail.ts'
 import { load, missing, Traffic } from './traffic.ts'
 
 const NODES = 3
 const VICTIM = 2
 const PARTITIONS = 16
-const cleanups: (() => Promise<void>)[] = []
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup()
-})
 
 /** @param change undefined deletes the files */
 async function changeFiles(
@@ -68,10 +62,8 @@ const damages: readonly (readonly [string, RegExp, ((bytes: Buffer) => Buffer) |
 ]
 
 test('a node reports a damaged directory, and with --repair recovers as a new store', async () => {
-  const cluster = await ProcessCluster.form({ nodes: NODES, partitions: PARTITIONS })
-  cleanups.push(() => cluster.close())
-  const client = await connect([0, 1].map(index => cluster.address(index)))
-  cleanups.push(() => client.close())
+  const cluster = await formCluster({ nodes: NODES, partitions: PARTITIONS })
+  const client = await connected([0, 1].map(index => cluster.address(index)))
   await load(client)
   const directory = cluster.directory(VICTIM)
   const tried = damages
@@ -108,10 +100,8 @@ test('a node reports a damaged directory, and with --repair recovers as a new st
 })
 
 test('a node killed during writes truncates its torn log tail and catches up', async () => {
-  const cluster = await ProcessCluster.form({ nodes: NODES, partitions: PARTITIONS })
-  cleanups.push(() => cluster.close())
-  const client = await connect([0, 1].map(index => cluster.address(index)))
-  cleanups.push(() => client.close())
+  const cluster = await formCluster({ nodes: NODES, partitions: PARTITIONS })
+  const client = await connected([0, 1].map(index => cluster.address(index)))
   await load(client)
   const { storeId } = (await cluster.settled(client))[VICTIM]!
   const traffic = new Traffic([client], 1)

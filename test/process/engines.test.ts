@@ -4,29 +4,20 @@
  *
  * Mutation caught: an engine does not wait for the disk, or tears a batch.
  */
-import { afterEach, expect, test } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
 import { ENGINES } from '../../examples/engines/index.ts'
-import type { Client } from '../../store/client/client.ts'
-import { connect } from '../../store/client/connect.ts'
 import { checkHistory } from '../../store/testing/verify/checker.ts'
+import { connected } from './cluster.ts'
 import { EngineCluster } from './engine-cluster.ts'
 import { load, missing, Traffic } from './traffic.ts'
 
 const NAMES = Object.keys(ENGINES)
 const CLUSTERS = [['level', ...NAMES], ...NAMES.map(name => [name, name, name])]
 
-let cluster: EngineCluster | undefined
-let client: Client | undefined
-
-afterEach(async () => {
-  await client?.close()
-  await cluster?.close()
-  client = cluster = undefined
-})
-
 test.each(CLUSTERS)('%s, %s, %s: loses no acknowledged write when all nodes are killed', async (...engines) => {
-  cluster = await EngineCluster.form(engines)
-  client = await connect(cluster.addresses)
+  const cluster = await EngineCluster.form(engines)
+  onTestFinished(() => cluster.close())
+  const client = await connected(cluster.addresses)
   await load(client)
   const traffic = new Traffic([client], 1)
   for (let kill = 0; kill < 3; kill++) {

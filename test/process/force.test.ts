@@ -1,18 +1,11 @@
 /** Tests `coterie force` on a cluster of processes that has lost two of five nodes along with their directories. */
 import { rm } from 'node:fs/promises'
-import { afterEach, expect, test } from 'vitest'
-import { connect } from '../../store/client/connect.ts'
+import { expect, test } from 'vitest'
 import { StoreError } from '../../store/errors.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { runCli } from '../../store/testing/verify/node-process.ts'
-import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
+import { connected, formCluster } from './cluster.ts'
 import { load, missing } from './traffic.ts'
-
-const cleanups: (() => Promise<void>)[] = []
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup()
-})
 
 interface Report {
   readonly carriedOut: boolean
@@ -22,10 +15,8 @@ interface Report {
 }
 
 test('coterie force previews the loss, and with --accept-loss makes the partitions available again', async () => {
-  const cluster = await ProcessCluster.form({ nodes: 5, partitions: 32 })
-  cleanups.push(() => cluster.close())
-  const client = await connect(cluster.addresses.slice(0, 3))
-  cleanups.push(() => client.close())
+  const cluster = await formCluster({ nodes: 5, partitions: 32 })
+  const client = await connected(cluster.addresses.slice(0, 3))
   await load(client)
   const lost = (await cluster.settled(client)).slice(3).map(({ storeId }) => storeId)
   await Promise.all([3, 4].map(index => cluster.node(index).kill()))

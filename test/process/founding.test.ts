@@ -5,7 +5,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, expect, test } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
 import { connect } from '../../store/client/connect.ts'
 import { eventually, WAIT_TIMEOUT_MS, sleep } from '../../store/testing/verify/eventually.ts'
 import { type NodeEvent, NodeProcess, runCli } from '../../store/testing/verify/node-process.ts'
@@ -50,12 +50,6 @@ class Machines {
   }
 }
 
-let machines: Machines | undefined
-afterEach(async () => {
-  await machines?.close()
-  machines = undefined
-})
-
 /** Waits until the nodes are ready, and returns their cluster IDs. */
 async function clustersOf(nodes: readonly NodeProcess[]): Promise<Set<string>> {
   const joined = await Promise.all(
@@ -79,7 +73,8 @@ async function writeAndRead(addresses: readonly string[], key: string): Promise<
 
 test.each([[3], [5]])('%i nodes that start one at a time bootstrap one cluster and serve requests', async size => {
   const addresses = await freeAddresses(size)
-  const all = (machines = new Machines(addresses, size))
+  const all = new Machines(addresses, size)
+  onTestFinished(() => all.close())
   const nodes: NodeProcess[] = []
   for (const index of addresses.keys()) {
     nodes.push(all.start(index))
@@ -90,7 +85,8 @@ test.each([[3], [5]])('%i nodes that start one at a time bootstrap one cluster a
 })
 
 test('losing a disk during or after bootstrap does not create a second cluster', async () => {
-  const all = (machines = new Machines(await freeAddresses(4), 3))
+  const all = new Machines(await freeAddresses(4), 3)
+  onTestFinished(() => all.close())
   const [a, b, c, d] = [0, 1, 2, 3] as const
   all.start(a)
   all.start(b)

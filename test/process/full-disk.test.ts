@@ -12,14 +12,13 @@ import { mkdtemp, rm, statfs, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { afterEach, expect, test } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
 import type { Client } from '../../store/client/client.ts'
-import { connect } from '../../store/client/connect.ts'
 import type { StoreError } from '../../store/errors.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { runCli } from '../../store/testing/verify/node-process.ts'
-import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
 import { StoppedDirectory } from '../../store/testing/verify/stopped-directory.ts'
+import { connected, formCluster } from './cluster.ts'
 
 const run = promisify(execFile)
 
@@ -34,22 +33,18 @@ const WRITES_MAX = (2 * DISK_MIB * 1024 * 1024) / VALUE_BYTES
 const TOGETHER = 256
 const CANNOT_MOUNT = 'this process may not mount a file system: run as root, with CAP_SYS_ADMIN'
 
-const cleanups: (() => Promise<unknown>)[] = []
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup()
-})
-
 /** Mounts a tmpfs of `DISK_MIB`. Returns undefined if mounting is not permitted. */
 async function smallDisk(): Promise<string | undefined> {
   const path = await mkdtemp(join(tmpdir(), 'coterie-disk-'))
-  cleanups.push(() => rm(path, { recursive: true, force: true }))
+  onTestFinished(() => rm(path, { recursive: true, force: true }))
   try {
     await run('mount', ['-t', 'tmpfs', '-o', `size=${DISK_MIB}m`, 'coterie-test', path])
   } catch {
     return undefined
   }
-  cleanups.push(() => run('umount', [path]))
+  onTestFinished(async () => {
+    await run('umount', [path])
+  })
   return path
 }
 
@@ -112,10 +107,8 @@ test('nodes with nearly full disks reject new data, keep serving reads and delet
   const disks = [await smallDisk(), await smallDisk(), await smallDisk()].filter(disk => disk !== undefined)
   if (disks.length < 3) return context.skip(CANNOT_MOUNT)
   const directories = new Map(disks.map((disk, index) => [index, join(disk, 'data')]))
-  const cluster = await ProcessCluster.form({ nodes: 3, partitions: 16, directories })
-  cleanups.push(() => cluster.close())
-  const client = await connect(cluster.addresses)
-  cleanups.push(() => client.close())
+  const cluster = await formCluster({ nodes: 3, partitions: 16, directories })
+  const client = await connected(cluster.addresses)
   const coterie = (...args: string[]): ReturnType<typeof runCli> => runCli([...args, '--node', cluster.address(0)])
   const http = (path: string, init?: RequestInit): Promise<Response> =>
     fetch(`http://${cluster.address(0)}${path}`, init)
@@ -175,10 +168,8 @@ test('a node with a full disk exits with the reason, loses nothing, and catches 
   const disk = await smallDisk()
   if (disk === undefined) return context.skip(CANNOT_MOUNT)
   const directory = join(disk, 'data')
-  const cluster = await ProcessCluster.form({ nodes: 3, partitions: 16, directories: new Map([[VICTIM, directory]]) })
-  cleanups.push(() => cluster.close())
-  const client = await connect([0, 1].map(index => cluster.address(index)))
-  cleanups.push(() => client.close())
+  const cluster = await formCluster({ nodes: 3, partitions: 16, directories: new Map([[VICTIM, directory]]) })
+  const client = await connected([0, 1].map(index => cluster.address(index)))
   const { storeId } = (await cluster.settled(client))[VICTIM]!
   const acknowledged = new Map<string, string>()
 

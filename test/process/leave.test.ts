@@ -1,22 +1,13 @@
 /** Tests `coterie leave` on a cluster of processes: its output, its refusals, and that the node's process exits. */
-import { afterEach, expect, test } from 'vitest'
-import { connect } from '../../store/client/connect.ts'
+import { expect, test } from 'vitest'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { runCli } from '../../store/testing/verify/node-process.ts'
-import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
+import { connected, formCluster } from './cluster.ts'
 import { load, missing } from './traffic.ts'
 
-const cleanups: (() => Promise<void>)[] = []
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup()
-})
-
 test('a leaving node drains, leaves the cluster and exits with code 0', async () => {
-  const cluster = await ProcessCluster.form({ nodes: 5, partitions: 32 })
-  cleanups.push(() => cluster.close())
-  const client = await connect(cluster.addresses.slice(0, 2))
-  cleanups.push(() => client.close())
+  const cluster = await formCluster({ nodes: 5, partitions: 32 })
+  const client = await connected(cluster.addresses.slice(0, 2))
   await load(client)
   await cluster.settled(client)
   const leave = (index: number, ...args: string[]): ReturnType<typeof runCli> =>
@@ -54,8 +45,7 @@ test('a leaving node drains, leaves the cluster and exits with code 0', async ()
 })
 
 test('every command succeeds when all nodes leave at once', async () => {
-  const cluster = await ProcessCluster.form({ nodes: 3, partitions: 32 })
-  cleanups.push(() => cluster.close())
+  const cluster = await formCluster({ nodes: 3, partitions: 32 })
   const answers = await Promise.all(
     [0, 1, 2].map(index => runCli(['leave', '--now', '--node', cluster.address(index)], { timeoutMs: WAIT_TIMEOUT_MS }))
   )
@@ -64,10 +54,8 @@ test('every command succeeds when all nodes leave at once', async () => {
 
 test('the command fails if the node exits in the middle of its drain', async () => {
   // A missing node's replicas are not replaced during the grace period, so the data stays unsettled for the whole test.
-  const cluster = await ProcessCluster.form({ nodes: 5, partitions: 32, args: ['--rereplicate-after-ms', '600000'] })
-  cleanups.push(() => cluster.close())
-  const client = await connect([cluster.address(1)])
-  cleanups.push(() => client.close())
+  const cluster = await formCluster({ nodes: 5, partitions: 32, args: ['--rereplicate-after-ms', '600000'] })
+  const client = await connected([cluster.address(1)])
   await load(client)
   // With this node paused, some of the data cannot move.
   cluster.node(0).signal('SIGSTOP')
@@ -82,8 +70,7 @@ test('the command fails if the node exits in the middle of its drain', async () 
 })
 
 test('both the node and the command fail if the other members are gone', async () => {
-  const cluster = await ProcessCluster.form({ nodes: 2, partitions: 8, replicas: 2 })
-  cleanups.push(() => cluster.close())
+  const cluster = await formCluster({ nodes: 2, partitions: 8, replicas: 2 })
   await cluster.node(1).kill()
   const result = await runCli(['leave', '--now', '--node', cluster.address(0), '--deadline', '2s'], {
     timeoutMs: WAIT_TIMEOUT_MS

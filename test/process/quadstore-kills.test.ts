@@ -8,8 +8,8 @@ import { once } from 'node:events'
 import { expect, onTestFinished, test } from 'vitest'
 import { connect } from '../../store/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
-import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
 import { scaled } from '../effort.ts'
+import { formCluster } from './cluster.ts'
 
 const WRITER = 'dist/test/process/quadstore-writer.js'
 const INDEXES = 6
@@ -26,8 +26,7 @@ async function killWriter(address: string, round: number): Promise<void> {
 }
 
 test("quadstore's indexes agree after its clients are killed in mid-batch", async () => {
-  const cluster = await ProcessCluster.form({ nodes: 3, partitions: 16 })
-  onTestFinished(() => cluster.close())
+  const cluster = await formCluster({ nodes: 3, partitions: 16 })
   const kills = scaled(5)
   for (let round = 0; round < kills; round++) await killWriter(cluster.address(round % 3), round)
   const db = await connect([...cluster.addresses], { deadlineMs: WAIT_TIMEOUT_MS })

@@ -5,43 +5,14 @@
  * Tests that expect no data movement use four nodes, so that the replicas divide evenly. Otherwise a returning node may
  * get one replica fewer than it had.
  */
-import { afterEach, expect, test } from 'vitest'
-import type { Client } from '../../store/client/client.ts'
-import { connect } from '../../store/client/connect.ts'
+import { expect, test } from 'vitest'
 import { StoreError } from '../../store/errors.ts'
 import type { NodeStatus } from '../../store/admin/status.ts'
 import { checkHistory } from '../../store/testing/verify/checker.ts'
-import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { freeAddress } from '../real-io.ts'
-import { load, missing, Traffic } from './traffic.ts'
-
-const cleanups: (() => Promise<void>)[] = []
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup()
-})
-
-async function formCluster(nodes: number, args: readonly string[] = []): Promise<ProcessCluster> {
-  const cluster = await ProcessCluster.form({ nodes, args })
-  cleanups.push(() => cluster.close())
-  return cluster
-}
-
-async function connected(seeds: readonly string[]): Promise<Client> {
-  const client = await connect(seeds)
-  cleanups.push(() => client.close())
-  return client
-}
-
-/** Starts traffic that stops when the test ends, even on failure. */
-function startTraffic(clients: readonly Client[], seed: number): Traffic {
-  const traffic = new Traffic(clients, seed)
-  cleanups.push(async () => {
-    await traffic.stop()
-  })
-  return traffic
-}
+import { connected, formCluster, startTraffic } from './cluster.ts'
+import { load, missing } from './traffic.ts'
 
 /** Sums the rebalance statistics of all nodes. */
 function moved(statuses: readonly NodeStatus[]): {
@@ -61,7 +32,7 @@ function moved(statuses: readonly NodeStatus[]): {
 }
 
 test('a rolling restart under traffic fails no operation and sends no snapshot', async () => {
-  const cluster = await formCluster(4, ['--rereplicate-after-ms', '60000'])
+  const cluster = await formCluster({ nodes: 4, args: ['--rereplicate-after-ms', '60000'] })
   const client = await connected(cluster.addresses)
   await load(client)
   const traffic = startTraffic([client], 1)
@@ -83,7 +54,7 @@ test('a rolling restart under traffic fails no operation and sends no snapshot',
 })
 
 test('killing all nodes and restarting them in another order on other ports moves and loses nothing', async () => {
-  const cluster = await formCluster(4)
+  const cluster = await formCluster({ nodes: 4 })
   const client = await connected(cluster.addresses)
   await load(client)
   const traffic = startTraffic([client], 2)
@@ -103,7 +74,7 @@ test('killing all nodes and restarting them in another order on other ports move
 })
 
 test('killing all nodes and restarting them on new ports with one seed moves and loses nothing', async () => {
-  const cluster = await formCluster(4)
+  const cluster = await formCluster({ nodes: 4 })
   const client = await connected(cluster.addresses)
   await load(client)
   await cluster.settled(client)
@@ -123,7 +94,7 @@ test('killing all nodes and restarting them on new ports with one seed moves and
 })
 
 test('after all nodes are killed and one stays down, the rest serve all keys, and it catches up when it returns', async () => {
-  const cluster = await formCluster(4, ['--rereplicate-after-ms', '60000'])
+  const cluster = await formCluster({ nodes: 4, args: ['--rereplicate-after-ms', '60000'] })
   const client = await connected(cluster.addresses)
   await load(client)
   await cluster.settled(client)
@@ -153,7 +124,7 @@ test('after all nodes are killed and one stays down, the rest serve all keys, an
 })
 
 test('partitions without quorum name the missing stores, and recover when those return', async () => {
-  const cluster = await formCluster(5)
+  const cluster = await formCluster({ nodes: 5 })
   const client = await connected(cluster.addresses.slice(0, 3))
   await load(client)
   const stores = (await cluster.settled(client)).map(({ storeId }) => storeId)

@@ -1,13 +1,12 @@
 /** `coterie check` finds bits that were flipped in the files of running processes, and the cluster repairs them. */
 import { open, readdir, readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, test } from 'vitest'
 import { RejoinFile } from '../../store/cli/rejoin-file.ts'
 import type { CheckReport } from '../../store/client/scrub.ts'
-import { connect } from '../../store/client/connect.ts'
 import { checkDisks } from '../../store/testing/verify/disk-check.ts'
-import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
 import { launchCli } from './cli.ts'
+import { connected, formCluster } from './cluster.ts'
 
 const PARTITIONS = 4
 const KEYS = Array.from({ length: 200 }, (_, index) => `key ${index}`)
@@ -29,10 +28,8 @@ async function flip(
 }
 
 test('repairs flipped bits in segments and tables, and changes the number of replicas', async () => {
-  const cluster = await ProcessCluster.form({ nodes: 3, partitions: PARTITIONS })
-  onTestFinished(() => cluster.close())
-  const client = await connect([1, 2].map(index => cluster.address(index)))
-  onTestFinished(() => client.close())
+  const cluster = await formCluster({ nodes: 3, partitions: PARTITIONS })
+  const client = await connected([1, 2].map(index => cluster.address(index)))
   const coterie = async (...args: string[]) => {
     const { code, stdout, stderr } = await launchCli([...args, '--node', cluster.address(1)]).result
     return { code, out: stdout + stderr }

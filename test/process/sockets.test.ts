@@ -3,14 +3,14 @@
  *
  * Mutations caught: sockets are counted only after the WebSocket upgrade; no descriptors are reserved for files.
  */
-import { type ChildProcess, spawn } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { mkdtemp, rm } from 'node:fs/promises'
-import { connect as connectTcp, type Socket } from 'node:net'
+import { connect as connectTcp } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
 import { connect } from '../../store/client/connect.ts'
 import { CLI, type NodeEvent, NodeProcess } from '../../store/testing/verify/node-process.ts'
 
@@ -20,20 +20,9 @@ const IDLE = 400
 const VALUES = 40
 const VALUE_BYTES = 512 * 1024
 
-let root: string
-let node: ChildProcess | undefined
-const idle: Socket[] = []
-
-beforeEach(async () => {
-  root = await mkdtemp(join(tmpdir(), 'coterie-sockets-'))
-})
-afterEach(async () => {
-  for (const socket of idle.splice(0)) socket.destroy()
-  node?.kill('SIGKILL')
-  await rm(root, { recursive: true, force: true })
-})
-
 test('idle connections beyond the open file limit affect neither the node nor its clients', async () => {
+  const root = await mkdtemp(join(tmpdir(), 'coterie-sockets-'))
+  onTestFinished(() => rm(root, { recursive: true, force: true }))
   const args = [
     'start',
     '--json',
@@ -47,11 +36,10 @@ test('idle connections beyond the open file limit affect neither the node nor it
     '--replicas',
     '1'
   ]
-  const child = (node = spawn(
-    'sh',
-    ['-c', `ulimit -n ${DESCRIPTORS}; exec "$0" "$@"`, process.execPath, CLI, ...args],
-    { stdio: ['pipe', 'pipe', 'pipe'] }
-  ))
+  const child = spawn('sh', ['-c', `ulimit -n ${DESCRIPTORS}; exec "$0" "$@"`, process.execPath, CLI, ...args], {
+    stdio: ['pipe', 'pipe', 'pipe']
+  })
+  onTestFinished(() => void child.kill('SIGKILL'))
   let errors = ''
   child.stderr.on('data', (data: Buffer) => {
     errors += data.toString()
@@ -65,11 +53,10 @@ test('idle connections beyond the open file limit affect neither the node nor it
   })
   const early = await connect([address])
   for (let index = 0; index < IDLE; index++) {
-    idle.push(
-      connectTcp(Number(address.split(':')[1]), '127.0.0.1')
-        .on('error', () => {})
-        .resume()
-    )
+    const idle = connectTcp(Number(address.split(':')[1]), '127.0.0.1')
+      .on('error', () => {})
+      .resume()
+    onTestFinished(() => void idle.destroy())
   }
   const values = Array.from({ length: VALUES }, () => randomBytes(VALUE_BYTES / 2).toString('hex'))
   for (const [index, value] of values.entries()) await early.put(`key ${index}`, value)

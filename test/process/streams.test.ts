@@ -5,19 +5,14 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { beforeEach, expect, onTestFinished, test } from 'vitest'
 import { CLI, type Exit, NodeProcess, runCli as run } from '../../store/testing/verify/node-process.ts'
 
 let folder: string
-const children: ChildProcess[] = []
 
 beforeEach(async () => {
   folder = await mkdtemp(join(tmpdir(), 'coterie-streams-'))
-})
-
-afterEach(async () => {
-  for (const child of children.splice(0)) child.kill('SIGKILL')
-  await rm(folder, { recursive: true, force: true })
+  onTestFinished(() => rm(folder, { recursive: true, force: true }))
 })
 
 /** Runs a bash command line in which "$@" is the CLI with `args`. */
@@ -28,7 +23,7 @@ function shell(
   const child = spawn('bash', ['-c', line, 'bash', process.execPath, CLI, ...args], {
     stdio: ['ignore', 'pipe', 'pipe']
   })
-  children.push(child)
+  onTestFinished(() => void child.kill('SIGKILL'))
   const reader = createInterface({ input: child.stdout! })[Symbol.asyncIterator]()
   const exit = new Promise<Exit>(resolve => {
     child.once('exit', (code, signal) => {

@@ -13,7 +13,7 @@ import { ChildProcess } from 'node:child_process'
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { checkHistory } from '../../store/testing/verify/checker.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import type { HistoryOperation } from '../../store/testing/verify/history.ts'
@@ -21,12 +21,6 @@ import { checkVersions } from '../../store/testing/verify/versions.ts'
 import { runCli } from '../../store/testing/verify/node-process.ts'
 import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
 import type { VerifyReport } from '../../store/testing/verify/report.ts'
-
-const directories: string[] = []
-
-afterEach(async () => {
-  for (const directory of directories.splice(0)) await rm(directory, { recursive: true, force: true })
-})
 
 interface Line {
   readonly process: number
@@ -73,7 +67,7 @@ const operationOf = ({
 
 test('verifies a cluster of processes, and writes every operation to the history file', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'coterie-verify-'))
-  directories.push(directory)
+  onTestFinished(() => rm(directory, { recursive: true, force: true }))
   const path = join(directory, 'history.jsonl')
   const { code, stdout, stderr } = await runCli([
     'verify',
@@ -127,7 +121,7 @@ const killsOf = ({ events }: VerifyReport): number => events.kill + events.killT
 
 test('verifies a cluster under churn', { timeout: 6 * WAIT_TIMEOUT_MS }, async () => {
   const directory = await mkdtemp(join(tmpdir(), 'coterie-verify-'))
-  directories.push(directory)
+  onTestFinished(() => rm(directory, { recursive: true, force: true }))
   const path = join(directory, 'history.jsonl')
   // With this seed one node leaves first, and then one is killed. A slow machine needs a longer run to get that far.
   const args = ['verify', '--nodes', '5', '--churn', '--seed', '14', '--json', '--history', path]

@@ -11,7 +11,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, afterEach, describe, expect, test } from 'vitest'
+import { afterAll, describe, expect, onTestFinished, test } from 'vitest'
 import { SEEDS_TIMEOUT_MS, SeedList, type Seeds, systemLookup } from '../../../../membership/environment/seeds.ts'
 import type { HostLookup } from '../../../../membership/environment/environment.ts'
 import {
@@ -19,7 +19,6 @@ import {
   createSystemClock,
   createSystemRandom,
   Membership,
-  type MemoryTransport,
   silentLog
 } from '../../../../membership/index.ts'
 import { Client, connect, type CoterieNode, startNode } from '../../../../store/index.ts'
@@ -159,12 +158,6 @@ describe('SeedList', () => {
 })
 
 describe('membership', () => {
-  let open: (Membership | MemoryTransport)[] = []
-  afterEach(async () => {
-    for (const resource of open.reverse()) await resource.close()
-    open = []
-  })
-
   test('joins through a name that does not resolve at first, and warns only once', async () => {
     const hub = createMemoryHub()
     const warnings: string[] = []
@@ -184,7 +177,8 @@ describe('membership', () => {
         { environment: { clock, random: createSystemRandom(), log, transport, lookup } },
         { clusterName: 's', preset: 'test', ...options }
       )
-      open.push(transport, membership)
+      onTestFinished(() => transport.close())
+      onTestFinished(() => membership.close())
       await membership.start()
       return membership
     }
@@ -202,7 +196,8 @@ describe('membership', () => {
       { environment: { clock, random: createSystemRandom(), log: silentLog, transport, lookup: failLookup } },
       { clusterName: 's', preset: 'test', joinTimeoutMs: 300, seeds: ['dns:coterie.svc:7000'] }
     )
-    open.push(transport, membership)
+    onTestFinished(() => transport.close())
+    onTestFinished(() => membership.close())
     await expect(membership.start()).rejects.toMatchObject({
       code: 'MEMBERSHIP_JOIN_TIMEOUT',
       message: expect.stringContaining('dns:coterie.svc:7000: the name was not found')

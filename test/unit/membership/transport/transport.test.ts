@@ -11,7 +11,7 @@
  */
 import { createServer as createHttpServer, get } from 'node:http'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
-import { afterEach, describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test } from 'vitest'
 import { WebSocket, WebSocketServer } from 'ws'
 import {
   CHANNELS,
@@ -92,15 +92,12 @@ test('decoded bytes share no memory with their frame', () => {
 
 describe('WebSocket transport: large messages', () => {
   const LARGE = 8 * 1024 * 1024
-  const open: WebSocketTransport[] = []
-  afterEach(async () => {
-    await Promise.all(open.splice(0).map(transport => transport.close()))
-  })
 
   /** Connects two transports. The second records strings as they are, and byte arrays by their length. */
   async function pair() {
     const [a, b] = [createWebSocketTransport(), createWebSocketTransport({ listen: { host: '127.0.0.1', port: 0 } })]
-    open.push(a, b)
+    onTestFinished(() => a.close())
+    onTestFinished(() => b.close())
     const arrived: unknown[] = []
     b.receive(CHANNELS.store, message => {
       arrived.push(message instanceof Uint8Array ? message.length : message)
@@ -169,7 +166,7 @@ describe('WebSocket transport: large messages', () => {
     await closed
     expect([a.isBusy(to, CHANNELS.store, 1), a.queuedBytes(to)]).toEqual([false, 0])
     const successor = createWebSocketTransport({ listen: { host: '127.0.0.1', port: Number(to.split(':')[1]) } })
-    open.push(successor)
+    onTestFinished(() => successor.close())
     successor.receive(CHANNELS.store, message => {
       arrived.push(message instanceof Uint8Array ? message.length : message)
     })
@@ -218,11 +215,6 @@ describe('WebSocket transport: large messages', () => {
 })
 
 describe('WebSocket transport: invalid peers and limits', () => {
-  const open: { close(): unknown }[] = []
-  afterEach(async () => {
-    await Promise.all(open.splice(0).map(resource => resource.close()))
-  })
-
   /** Starts a transport, and records its link events, messages and warnings. */
   async function node(options: WebSocketTransportOptions = {}) {
     const warnings: string[] = []
@@ -231,7 +223,7 @@ describe('WebSocket transport: invalid peers and limits', () => {
     }
     const log: Log = { debug() {}, info() {}, warn: record, error: record }
     const transport = createWebSocketTransport({ listen: { host: '127.0.0.1', port: 0 }, log, ...options })
-    open.push(transport)
+    onTestFinished(() => transport.close())
     const links: LinkEvent[] = []
     const received: unknown[] = []
     transport.onLink(event => {
@@ -350,7 +342,7 @@ describe('WebSocket transport: invalid peers and limits', () => {
     ])
     expect(server.links).toEqual([])
     const successor = new WebSocketServer({ port: 0, host: '127.0.0.1' })
-    open.push(successor)
+    onTestFinished(() => successor.close())
     await new Promise(resolve => {
       successor.on('listening', resolve)
     })

@@ -1,7 +1,7 @@
 /** Rule B5 for backups with several damaged files: the report, and restores that skip the damaged partitions. */
 import { cpSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest'
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { silentLog } from '../../../../membership/environment/index.ts'
 import { partitionOf } from '../../../../ring/index.ts'
 import { filesOf } from '../../../../store/backup/check.ts'
@@ -18,20 +18,20 @@ import {
   type RestoreOptions,
   startNode
 } from '../../../../store/index.ts'
-import { startTestCluster, type TestCluster } from '../../../../store/testing/index.ts'
+import { startTestCluster } from '../../../../store/testing/index.ts'
 import { runInTerminal } from '../cli/terminal.ts'
 import { contentsOf, fill, scratchPaths } from './scratch.ts'
 
 const newPath = scratchPaths()
 const PARTITIONS = 4
 const original = newPath()
-const clusters: TestCluster[] = []
 let manifest: Manifest
 let contents: Record<string, string>
 
 async function start(partitions = 2): Promise<Client> {
-  clusters.push(await startTestCluster({ partitions }))
-  return clusters.at(-1)!.db
+  const cluster = await startTestCluster({ partitions })
+  onTestFinished(() => cluster.close())
+  return cluster.db
 }
 
 const partitionOfKey = (key: string): number => partitionOf(Buffer.from(key), PARTITIONS)
@@ -40,7 +40,8 @@ const contentsWithout = (...partitions: number[]): Record<string, string> =>
 
 // Each partition gets a first file of several blocks, and a second file of changes and deletions.
 beforeAll(async () => {
-  const db = await start(PARTITIONS)
+  await using cluster = await startTestCluster({ partitions: PARTITIONS })
+  const { db } = cluster
   const keys = Array.from({ length: 400 }, (_, index) => `key:${index}`)
   await fill(db, Object.fromEntries(keys.map(key => [key, key.padEnd(16_000, '.')])))
   const first = newPath()
@@ -51,10 +52,6 @@ beforeAll(async () => {
   contents = await contentsOf(db)
   manifest = await readManifest(original)
   expect(manifest.partitions.map(({ files }) => files.length)).toEqual([2, 2, 2, 2])
-})
-
-afterEach(async () => {
-  await Promise.all(clusters.splice(0).map(cluster => cluster.close()))
 })
 
 function copy(): { directory: string; file: (partition: number, index: number) => string } {

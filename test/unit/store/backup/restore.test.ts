@@ -1,7 +1,7 @@
 /** `restore` and `abortRestore` against in-memory clusters (rules B7, B8 and B10). */
 import { cpSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test } from 'vitest'
 import { assessHealth } from '../../../../store/admin/cluster-health.ts'
 import { encodeManifest, readManifest } from '../../../../store/backup/manifest.ts'
 import { restoreOrder } from '../../../../store/backup/restore-writer.ts'
@@ -17,22 +17,17 @@ import {
   restore,
   type RestoreOptions
 } from '../../../../store/index.ts'
-import { startTestCluster, type TestCluster } from '../../../../store/testing/index.ts'
+import { startTestCluster } from '../../../../store/testing/index.ts'
 import { contentsOf, fill, FIXTURE, FIXTURE_KEYS, scratchPaths } from './scratch.ts'
 
 const newPath = scratchPaths()
 const HOUR_MS = 3_600_000
-const clusters: TestCluster[] = []
 
 async function start(partitions = 4): Promise<{ db: Client; node: CoterieNode }> {
   const cluster = await startTestCluster({ partitions })
-  clusters.push(cluster)
+  onTestFinished(() => cluster.close())
   return { db: cluster.db, node: cluster.nodes[0]! }
 }
-
-afterEach(async () => {
-  await Promise.all(clusters.splice(0).map(cluster => cluster.close()))
-})
 
 /** Copies the fixture as if it had been taken this long ago. */
 async function fixture(ageMs = 0): Promise<string> {

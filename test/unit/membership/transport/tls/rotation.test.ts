@@ -10,10 +10,10 @@ import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from '
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { connect as connectTls } from 'node:tls'
-import { afterAll, afterEach, beforeAll, expect, test } from 'vitest'
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { silentLog } from '../../../../../membership/index.ts'
 import { reloadingTls, type TransportTls } from '../../../../../membership/transport/tls/options.ts'
-import { type Client, connect, type CoterieNode, startNode, tlsFromFiles } from '../../../../../store/index.ts'
+import { connect, type CoterieNode, startNode, tlsFromFiles } from '../../../../../store/index.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'coterie-rotation-'))
 const at = (name: string): string => join(directory, name)
@@ -83,16 +83,12 @@ function install(name: string): void {
   copyFileSync(at(`${name}.key`), at('tls.key'))
 }
 
-const open: (CoterieNode | Client)[] = []
 beforeAll(() => {
   authority('old')
   authority('new')
   certificate('first', 'old')
   certificate('second', 'old')
   certificate('third', 'new')
-})
-afterEach(async () => {
-  for (const resource of open.splice(0).reverse()) await resource.close()
 })
 afterAll(() => {
   rmSync(directory, { recursive: true, force: true })
@@ -132,12 +128,12 @@ test('a cluster rotates its certificates and its authority without a restart, an
       { directory: at(name), partitions: 16, membership: { preset: 'test' }, ...options },
       { tls: tlsFromFiles(files), log: name === 'a' ? logger : silentLog }
     )
-    open.push(node)
+    onTestFinished(() => node.close())
     return node
   }
   const first = await start('a', { found: true })
   const early = await connect([first.address], { tls: tlsFromFiles(files) })
-  open.push(early)
+  onTestFinished(() => early.close())
   expect(await presentedName(first.address)).toBe('first')
 
   install('second')
@@ -177,7 +173,7 @@ test('a cluster rotates its certificates and its authority without a restart, an
   expect(second.status().members).toBe(2)
   await early.put('k', 'v')
   const late = await connect([second.address], { tls: tlsFromFiles({ ...files, servername: 'nodes.test' }) })
-  open.push(late)
+  onTestFinished(() => late.close())
   expect(await late.get('k')).toBe('v')
   expect(log.filter(text => text.includes('BEGIN'))).toEqual([])
 })

@@ -4,7 +4,7 @@
  *
  * Mutations caught: a TLS failure looks like a stopped node to a client, to `coterie status` or to a joiner.
  */
-import { afterEach, describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test } from 'vitest'
 import { connect, startNode } from '../../../../../store/index.ts'
 import { CHANNELS, type LinkEvent } from '../../../../../membership/environment/environment.ts'
 import { createSystemClock, createSystemRandom, silentLog } from '../../../../../membership/environment/system.ts'
@@ -21,14 +21,9 @@ import { CLUSTER, EXPIRED, STRANGER } from './certificates.ts'
 const MUTUAL = { ...CLUSTER, ca: CLUSTER.cert, requestCert: true }
 
 describe('TLS', () => {
-  const open: { close(): unknown }[] = []
-  afterEach(async () => {
-    for (const resource of open.splice(0).reverse()) await resource.close()
-  })
-
   async function node(options: WebSocketTransportOptions) {
     const transport = createWebSocketTransport({ listen: { host: '127.0.0.1', port: 0 }, ...options })
-    open.push(transport)
+    onTestFinished(() => transport.close())
     const received: unknown[] = []
     transport.receive(CHANNELS.store, message => {
       received.push(message)
@@ -124,17 +119,17 @@ describe('TLS', () => {
 
     const clock = createSystemClock()
     const transport = createWebSocketTransport({ clock, tls })
-    open.push(transport)
+    onTestFinished(() => transport.close())
     const options = fillSessionOptions({ seeds: [address], deadlineMs: 300 })
     const runner = new Runner({ transport, clock, random: createSystemRandom(), log: silentLog }, options)
-    open.push(runner)
+    onTestFinished(() => runner.close())
     await expect(runner.ask(address, { kind: 'status' })).rejects.toMatchObject({
       code: 'STORE_DEADLINE_EXCEEDED',
       message: expect.stringMatching(`: the node at ${reason}$`)
     })
 
     const directory = await mkdtemp(join(tmpdir(), 'coterie-tls-'))
-    open.push({ close: () => rm(directory, { recursive: true }) })
+    onTestFinished(() => rm(directory, { recursive: true }))
     await expect(
       startNode({ directory, seeds: [address], membership: { joinTimeoutMs: 500 } }, { tls: MUTUAL })
     ).rejects.toMatchObject({
@@ -145,11 +140,11 @@ describe('TLS', () => {
 
   test('serves a client with a certificate, and not a client without TLS', async () => {
     const directory = await mkdtemp(join(tmpdir(), 'coterie-tls-'))
-    open.push({ close: () => rm(directory, { recursive: true }) })
+    onTestFinished(() => rm(directory, { recursive: true }))
     const started = await startNode({ directory, found: true, partitions: 16, replicas: 1 }, { tls: MUTUAL })
-    open.push(started)
+    onTestFinished(() => started.close())
     const client = await connect([started.address], { tls: { ...CLUSTER, ca: CLUSTER.cert } })
-    open.push(client)
+    onTestFinished(() => client.close())
     await client.put('key', 'value')
     expect(await client.get('key')).toBe('value')
     await expect(connect([started.address], { deadlineMs: 500 })).rejects.toMatchObject({ code: 'STORE_NO_SEED' })

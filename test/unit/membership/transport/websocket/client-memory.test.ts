@@ -1,5 +1,5 @@
 /** All client connections of a transport share one memory limit in each direction. */
-import { afterEach, describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test } from 'vitest'
 import { WebSocket } from 'ws'
 import { CHANNELS, type Remote } from '../../../../../membership/environment/environment.ts'
 import { silentLog } from '../../../../../membership/environment/system.ts'
@@ -83,16 +83,6 @@ describe('InboundBudget', () => {
 })
 
 describe('a transport', () => {
-  const open: { close(): unknown }[] = []
-  afterEach(async () => {
-    await Promise.all(
-      open
-        .splice(0)
-        .reverse()
-        .map(resource => resource.close())
-    )
-  })
-
   async function start(
     options: WebSocketTransportOptions
   ): Promise<WebSocketTransport & { readonly reasons: string[] }> {
@@ -106,11 +96,7 @@ describe('a transport', () => {
       },
       ...options
     })
-    open.push({
-      close: () => {
-        transport.kill()
-      }
-    })
+    onTestFinished(() => transport.kill())
     await transport.start()
     return Object.assign(transport, { reasons })
   }
@@ -120,11 +106,7 @@ describe('a transport', () => {
   /** A client that ignores pings, and so acknowledges no frame. */
   async function rawClient(server: WebSocketTransport): Promise<WebSocket> {
     const socket = new WebSocket(`ws://${server.address}/transport`, { autoPong: false }).on('error', () => {})
-    open.push({
-      close: () => {
-        socket.terminate()
-      }
-    })
+    onTestFinished(() => socket.terminate())
     await new Promise(resolve => {
       socket.once('open', resolve)
     })

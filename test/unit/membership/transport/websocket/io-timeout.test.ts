@@ -4,7 +4,7 @@
  *
  * Mutations caught: a timeout is a single timer; every connection attempt has the same timeout.
  */
-import { afterEach, describe, expect, test, vi } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import {
   type CancelTimer,
   CHANNELS,
@@ -16,14 +16,9 @@ import { createWebSocketTransport } from '../../../../../membership/transport/we
 import type { WebSocketTransportOptions } from '../../../../../membership/transport/websocket/options.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../../store/testing/verify/eventually.ts'
 
-const open: { close(): unknown }[] = []
-afterEach(async () => {
-  await Promise.all(open.splice(0).map(resource => resource.close()))
-})
-
 async function node(options: WebSocketTransportOptions = {}) {
   const transport = createWebSocketTransport({ listen: { host: '127.0.0.1', port: 0 }, ...options })
-  open.push(transport)
+  onTestFinished(() => transport.close())
   const links: LinkEvent[] = []
   const received: unknown[] = []
   transport.onLink(event => {

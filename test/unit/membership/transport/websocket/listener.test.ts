@@ -8,7 +8,7 @@
 import { get, request as httpRequest, type ServerResponse } from 'node:http'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
-import { afterEach, describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test } from 'vitest'
 import { WebSocket } from 'ws'
 import { CHANNELS, type Address, type LinkEvent, type Log } from '../../../../../membership/environment/environment.ts'
 import { parseDescriptorLimit, socketsWithin } from '../../../../../membership/transport/websocket/descriptor-limit.ts'
@@ -22,11 +22,6 @@ import { heapBytes } from '../../../../../store/testing/plugins/heap.ts'
 import { until } from '../../../../real-io.ts'
 import { CLUSTER } from '../tls/certificates.ts'
 import { WIRE_VERSIONS } from '../../../../../membership/base/versions.ts'
-
-const open: { close(): unknown }[] = []
-afterEach(async () => {
-  await Promise.all(open.splice(0).map(resource => resource.close()))
-})
 
 async function node(options: WebSocketTransportOptions = {}) {
   const warnings: string[] = []
@@ -43,7 +38,7 @@ async function node(options: WebSocketTransportOptions = {}) {
     error: record
   }
   const transport = createWebSocketTransport({ listen: { host: '127.0.0.1', port: 0 }, log, ...options })
-  open.push(transport)
+  onTestFinished(() => transport.close())
   const links: LinkEvent[] = []
   const received: unknown[] = []
   transport.onLink(event => {
@@ -68,7 +63,7 @@ function tcp(port: number): Socket & { text: string } {
     .on('data', (text: string) => {
       socket.text += text
     })
-  open.push({ close: () => socket.destroy() })
+  onTestFinished(() => void socket.destroy())
   return socket
 }
 
@@ -89,11 +84,9 @@ describe('an unresponsive peer', () => {
     await new Promise<void>(resolve => {
       silent.listen(0, '127.0.0.1', resolve)
     })
-    open.push({
-      close: () => {
-        for (const socket of sockets) socket.destroy()
-        silent.close()
-      }
+    onTestFinished(() => {
+      for (const socket of sockets) socket.destroy()
+      silent.close()
     })
     const address: Address = `127.0.0.1:${(silent.address() as AddressInfo).port}`
     const user = await client({ connectTimeoutMs: 100, ...options })
@@ -235,11 +228,7 @@ describe('closing a transport', () => {
       from.reply(new Uint8Array(2 * LARGE))
     })
     const paused = new WebSocket(`ws://${server.address}/transport`)
-    open.push({
-      close: () => {
-        paused.terminate()
-      }
-    })
+    onTestFinished(() => paused.terminate())
     await new Promise(resolve => {
       paused.once('open', resolve)
     })
@@ -453,7 +442,7 @@ describe('fragmented frames', () => {
   test('many empty frames retain no memory', async () => {
     const server = await node()
     const socket = new WebSocket(`ws://${server.address}/transport`)
-    open.push({ close: () => socket.terminate() })
+    onTestFinished(() => socket.terminate())
     await new Promise(resolve => {
       socket.once('open', resolve)
     })

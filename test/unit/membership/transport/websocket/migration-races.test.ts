@@ -6,7 +6,7 @@
  * WebSocket has recovered; both sides move; a hello is mistaken for a frame; a connection closes although the peer may
  * have moved it; a closed connection gets another WebSocket; a different process can move a connection.
  */
-import { afterEach, expect, test } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
 import { CHANNELS, type LinkEvent } from '../../../../../membership/environment/environment.ts'
 import {
   createWebSocketTransport,
@@ -20,11 +20,6 @@ import { expectMessages, ScriptedPeer, type ScriptedSocket } from './scripted-pe
 /** Slightly more than the time after which an unacknowledged connection has stalled. */
 const STALL_MS = 2500
 
-const open: { close(): unknown }[] = []
-afterEach(async () => {
-  await Promise.all(open.splice(0).map(resource => resource.close()))
-})
-
 interface Node {
   readonly transport: WebSocketTransport
   readonly port: number
@@ -37,7 +32,7 @@ interface Node {
 async function node(options: WebSocketTransportOptions = {}): Promise<Node> {
   const [port, clock] = [await freePort(), new ManualClock()]
   const transport = createWebSocketTransport({ listen: { host: '127.0.0.1', port }, clock, ...options })
-  open.push(transport)
+  onTestFinished(() => transport.close())
   const messages: unknown[] = []
   const links: string[] = []
   transport.receive(CHANNELS.store, message => {
@@ -52,7 +47,7 @@ async function node(options: WebSocketTransportOptions = {}): Promise<Node> {
 
 async function scriptedPeer(): Promise<{ peer: ScriptedPeer; address: string }> {
   const peer = new ScriptedPeer()
-  open.push(peer)
+  onTestFinished(() => peer.close())
   return { peer, address: await peer.listen() }
 }
 

@@ -1,0 +1,26 @@
+/** Starts clusters of processes, clients and traffic. When the running test ends, they stop in reverse order. */
+import { onTestFinished } from 'vitest'
+import type { Client } from '../../store/client/client.ts'
+import { connect } from '../../store/client/connect.ts'
+import { type ClusterOptions, ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
+import { Traffic } from './traffic.ts'
+
+export async function formCluster(options: ClusterOptions): Promise<ProcessCluster> {
+  const cluster = await ProcessCluster.form(options)
+  onTestFinished(() => cluster.close())
+  return cluster
+}
+
+export async function connected(seeds: readonly string[]): Promise<Client> {
+  const client = await connect(seeds)
+  onTestFinished(() => client.close())
+  return client
+}
+
+export function startTraffic(clients: readonly Client[], seed: number): Traffic {
+  const traffic = new Traffic(clients, seed)
+  onTestFinished(async () => {
+    await traffic.stop()
+  })
+  return traffic
+}
