@@ -21,7 +21,7 @@ const [TAB, NEWLINE, SPACE, QUOTE, COMMA, COLON, OPEN_ARRAY, BACKSLASH, CLOSE_AR
 ].map(character => character.charCodeAt(0))
 
 /** True for the characters of numbers, `true`, `false` and `null`. */
-const isKeysOnly = (code: number): boolean =>
+const isBare = (code: number): boolean =>
   code !== QUOTE &&
   code !== COMMA &&
   code !== COLON &&
@@ -151,7 +151,7 @@ class Splitter {
   #token(code: number): void {
     const previous = this.#previous
     // Removing this whitespace would turn `1 2` into `12`.
-    if (this.#spaced && isKeysOnly(code) && isKeysOnly(previous))
+    if (this.#spaced && isBare(code) && isBare(previous))
       throw this.#invalid(`a comma or quotation marks are missing on line ${this.#line}`)
     if (code === QUOTE) this.#inString = true
     else if (code === COMMA) this.#size.tokens++
