@@ -6,7 +6,7 @@ export { checks, type Checks, type Filled, type Optional, describeValue, withDef
 export { DeadlineQueue } from './deadline-queue.ts'
 export { MembershipError, TransportError } from './errors.ts'
 export { Fifo } from './fifo.ts'
-export { ForwardClock } from './forward-clock.ts'
+export { ForwardClock, type Lease, type Moment, timeLeft, timeLeftAt } from './forward-clock.ts'
 export { JointSignal } from './joint-signal.ts'
 export { checkEnvironment } from './option-validation.ts'
 export { editDistance, misspelledNameProblem, unknownNameProblem } from './option-names.ts'

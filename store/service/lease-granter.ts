@@ -8,8 +8,9 @@
  *
  * Pure.
  */
+import { type Moment, timeLeft } from '../../membership/base/index.ts'
 import type { Assignment, Instance } from './assignment.ts'
-import { expiredBy, grantMsMax, leaseFrom, type Moment, timeLeft } from './lease.ts'
+import { expiredBy, grantMsMax, leaseFrom } from './lease.ts'
 import { type OwnershipOutbox, RETRY_MS } from './outbox.ts'
 
 /** A confirmation is renewed after this fraction of the shortest `leaseMs`. */

@@ -4,9 +4,9 @@
  *
  * Pure.
  */
-import { backoff } from '../../membership/base/index.ts'
+import { backoff, type Lease, type Moment, timeLeft } from '../../membership/base/index.ts'
 import { type Assignment, grantersFor, type Instance } from './assignment.ts'
-import { expiredBy, grantMsMax, isValid, type Lease, type Moment, timeLeft } from './lease.ts'
+import { expiredBy, grantMsMax, isValid } from './lease.ts'
 import type { OwnershipOutbox } from './outbox.ts'
 import type { OwnershipTerm } from './ownership-term.ts'
 

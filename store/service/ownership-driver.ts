@@ -4,7 +4,7 @@
  *
  * Owns the protocol's timer, the pending quorum confirmation, and the state store.
  */
-import { ForwardClock } from '../../membership/base/index.ts'
+import { ForwardClock, type Moment } from '../../membership/base/index.ts'
 import {
   type Address,
   type CancelTimer,
@@ -20,7 +20,6 @@ import type { ServicePort } from '../node/service-router.ts'
 import { MemberTags } from '../node/member-tags.ts'
 import type { OwnershipMessage } from '../protocol/ownership-messages.ts'
 import { computeAssignment, instanceId, instancesOf, type ServiceAnnouncement, tagValue } from './assignment.ts'
-import type { Moment } from './lease.ts'
 import type { ResolvedServiceOptions } from './options.ts'
 import type { StateStore } from './state-store.ts'
 import {

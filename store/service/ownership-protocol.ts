@@ -13,14 +13,14 @@
  *
  * Pure.
  */
-import { backoff } from '../../membership/base/index.ts'
+import { backoff, type Moment } from '../../membership/base/index.ts'
 import type { Address } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { noHandoverPending, type OwnershipMessage, type OwnershipMessageBody } from '../protocol/ownership-messages.ts'
 import type { Assignment, Instance } from './assignment.ts'
 import { AssignmentHistory } from './assignment-history.ts'
 import { ExpiryTracker } from './expiry-tracker.ts'
-import { grantMsMax, leaseFrom, type Moment } from './lease.ts'
+import { grantMsMax, leaseFrom } from './lease.ts'
 import { LeaseGranter } from './lease-granter.ts'
 import { type OwnershipEffect, OwnershipOutbox, type ReleasedState, RETRY_MS } from './outbox.ts'
 import { OwnerLeases } from './owner-leases.ts'

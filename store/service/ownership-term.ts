@@ -11,10 +11,10 @@
  *
  * Pure.
  */
+import type { Lease } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { Instance } from './assignment.ts'
 import type { HistoryEntry } from './assignment-history.ts'
-import type { Lease } from './lease.ts'
 
 /** An instance that may hold the partition's state. */
 interface Predecessor {

@@ -1,7 +1,7 @@
-/** The types, keys and retry rules that locks and elections (lock.ts) share with periodic jobs (once-per.ts). */
+/** The types and keys that locks and elections (lock.ts) share with periodic jobs (once-per.ts). */
 import type { Clock, Random } from '../../../membership/environment/index.ts'
 import { optionChecks } from '../../validation.ts'
-import { StoreError, type StoreErrorCode } from '../../errors.ts'
+import type { StoreError } from '../../errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import type { RenewalOptions } from '../calls/call.ts'
 import type { CommandEntry, RunOptions } from '../commands.ts'
@@ -72,24 +72,6 @@ export interface CoordinationComponents {
   readonly deadlineMs: number
   readonly attemptTimeoutMs: number
 }
-
-/** The delay before a retry after a transient error. */
-export const RETRY_MS = 100
-
-const TRANSIENT_CODES: readonly StoreErrorCode[] = Object.freeze([
-  'STORE_DEADLINE_EXCEEDED',
-  'PARTITION_UNAVAILABLE',
-  'OPERATION_EXPIRED',
-  'STORE_OVERLOADED',
-  'STORE_RESTORING',
-  'STORE_DISK_FULL'
-])
-
-/** True for an error caused by an outage or by overload. The same request may succeed later. */
-export const isTransient = (error: unknown): error is StoreError =>
-  error instanceof StoreError &&
-  (TRANSIENT_CODES.includes(error.code) ||
-    (error.code === 'COMMAND_FAILED' && (error.cause as Error | undefined)?.name === 'TimeoutError'))
 
 /** Returns the key of a lock, an election or a job. The name is its tag, so all its records share one partition. */
 export function coordinationKey(kind: 'lock' | 'elect' | 'once', name: string): string {

@@ -9,39 +9,23 @@
  *
  * Owns two timers, and listeners on the signals that release the lock.
  */
-import { type Clock, delay } from '../../../membership/environment/index.ts'
-import { ForwardClock, whenAborted } from '../../../membership/base/index.ts'
+import { delay } from '../../../membership/environment/index.ts'
+import { whenAborted } from '../../../membership/base/index.ts'
 import { StoreError } from '../../errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import type { LockInput } from '../../protocol/lock-records.ts'
 import { wasAborted, watchfulSignal } from '../../watchful-signal.ts'
 import { RENEWAL } from '../calls/call.ts'
-import { type CoordinationComponents, isTransient, RETRY_MS } from './coordination.ts'
+import { isTransient, LEASE_FRACTION, RETRY_MS, startLease } from '../outages.ts'
+import type { CoordinationComponents } from './coordination.ts'
 import { createLockFence, FENCE, type LockFence } from './lock-fence.ts'
 import type { Lock } from './lock-types.ts'
 
-const LEASE_FRACTION = 0.9
 const NOT_RENEWED = 'the lock was not renewed in time'
 
 interface LockHolder {
   readonly key: string
   readonly holder: string
-}
-
-/** Shared by all leases on a clock, so that a jump that one of them sees also counts for a renewal in flight. */
-const wallClocks = new WeakMap<Clock, ForwardClock>()
-
-/**
- * Starts a lease. Call it before sending the request for the lease. The monotonic clock stops while a machine is
- * suspended, so the lease also expires by the wall clock.
- * @returns a function that returns the remaining milliseconds
- */
-export function startLease(clock: Clock, ttlMs: number): () => number {
-  const wallClock = wallClocks.get(clock) ?? new ForwardClock()
-  wallClocks.set(clock, wallClock)
-  const wallNow = (): number => wallClock.read(clock.now(), clock.wallNow(), clock.now())
-  const [since, wallSince] = [clock.now(), wallNow()]
-  return () => ttlMs * LEASE_FRACTION - Math.max(clock.now() - since, wallNow() - wallSince)
 }
 
 /** Releases a lock, or leaves its queue. */
@@ -104,7 +88,7 @@ export class HeldLock implements Lock {
     this.#leftMs = leftMs
     for (const cancel of this.#timers) cancel()
     this.#timers = [
-      clock.setTimer(Math.max(0, leftMs()), () => {
+      clock.setTimer(leftMs(), () => {
         this.#abandon(NOT_RENEWED, this.#components.rejection())
       }),
       clock.setTimer(Math.max(0, leftMs() - this.#grant.ttlMs * (LEASE_FRACTION - 1 / 3)), () => {

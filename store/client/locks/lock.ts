@@ -11,14 +11,9 @@ import { StoreError } from '../../errors.ts'
 import { blamed } from '../calls/deadline-blame.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import { decodeLock, isHeld, LOCK_TTL_MS_MAX, type LockRefusal, type TakeInput } from '../../protocol/lock-records.ts'
-import {
-  type CoordinationComponents,
-  coordinationKey,
-  isTransient,
-  type LockOptions,
-  RETRY_MS
-} from './coordination.ts'
-import { abandon, type Grant, HeldLock, startLease } from './held-lock.ts'
+import { isTransient, RETRY_MS, startLease } from '../outages.ts'
+import { type CoordinationComponents, coordinationKey, type LockOptions } from './coordination.ts'
+import { abandon, type Grant, HeldLock } from './held-lock.ts'
 import type { Lock } from './lock-types.ts'
 import type { CallOptions } from '../options.ts'
 import { WaiterGroup } from './waiter-group.ts'

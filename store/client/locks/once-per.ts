@@ -8,14 +8,8 @@ import { whenAborted } from '../../../membership/base/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
 import { BUILT_IN, type ClaimInput } from '../../protocol/built-in-inputs.ts'
-import {
-  type CoordinationComponents,
-  coordinationKey,
-  isTransient,
-  type OnceOptions,
-  RETRY_MS,
-  type JobContext
-} from './coordination.ts'
+import { isTransient, RETRY_MS } from '../outages.ts'
+import { type CoordinationComponents, coordinationKey, type OnceOptions, type JobContext } from './coordination.ts'
 
 /**
  * A long wait checks the wall clock at this interval. Timers follow the monotonic clock, which drifts and stops during

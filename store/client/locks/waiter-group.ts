@@ -11,7 +11,6 @@
  */
 import { delay } from '../../../membership/environment/index.ts'
 import { whenAborted } from '../../../membership/base/index.ts'
-import { StoreError } from '../../errors.ts'
 import {
   decodeLock,
   decodeQueue,
@@ -22,7 +21,8 @@ import {
   wakeKey
 } from '../../protocol/lock-records.ts'
 import { FROM_NOW } from '../../protocol/watch-messages.ts'
-import { type CoordinationComponents, isTransient, RETRY_MS } from './coordination.ts'
+import { isPositionLost, isTransient, RETRY_MS } from '../outages.ts'
+import type { CoordinationComponents } from './coordination.ts'
 import type { ChangeFeed } from '../watch/feed.ts'
 
 /** Maximum number of a group's waiters in the lock's queue. Further ones wait in the client, in order. */
@@ -159,10 +159,7 @@ export class WaiterGroup {
   }
 
   async #recover(error: unknown, signal: AbortSignal): Promise<void> {
-    // The log no longer has the position, or has lost its end.
-    const isPositionLost =
-      error instanceof StoreError && (error.code === 'WATCH_TOO_OLD' || error.code === 'STORE_INVALID_OPTIONS')
-    if (isPositionLost || isTransient(error)) {
+    if (isPositionLost(error) || isTransient(error)) {
       await delay(this.#components.clock, RETRY_MS, signal)
       return
     }

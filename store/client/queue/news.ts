@@ -6,10 +6,9 @@
  * Owns the feed, and the timer that replaces it after a failure.
  */
 import type { CancelTimer } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../errors.ts'
 import { type DueRecord, inboxId, newsPrefix, PATHS } from '../../protocol/queue-records.ts'
 import { FROM_NOW } from '../../protocol/watch-messages.ts'
-import { isTransient, RETRY_MS } from '../locks/coordination.ts'
+import { isPositionLost, isTransient, RETRY_MS } from '../outages.ts'
 import type { Runner } from '../calls/runner.ts'
 import { startQueueFeed } from '../watch/create-source.ts'
 import type { ChangeFeed } from '../watch/feed.ts'
@@ -75,9 +74,7 @@ export class QueueNews {
       }
     } catch (error) {
       this.stop()
-      // The log no longer has the position, or has lost its end.
-      const isGap = error instanceof StoreError && ['WATCH_TOO_OLD', 'STORE_INVALID_OPTIONS'].includes(error.code)
-      if (!isGap && !isTransient(error)) return this.#owner.failed(error)
+      if (!isPositionLost(error) && !isTransient(error)) return this.#owner.failed(error)
       for (const { link } of this.#shards.values()) link.mustRead = true
       this.#cancelRestart = this.#runner.setTimer(RETRY_MS, () => this.start())
     }

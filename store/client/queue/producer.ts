@@ -30,7 +30,7 @@ import { type AddResult, type ReportedState, reportedState } from '../../protoco
 import { SEAL_PATH, unsealWrites } from '../../protocol/queue-removal.ts'
 import type { WarnOnce } from '../../warnings.ts'
 import { runCommand } from '../commands.ts'
-import { isTransient, RETRY_MS } from '../locks/coordination.ts'
+import { isTransient, RETRY_MS } from '../outages.ts'
 import { CALL_NAMES, callDeadlineMs, type CallOptions } from '../options.ts'
 import { awaitShared, requireLevel, writeRecords } from '../records.ts'
 import type { Runner } from '../calls/runner.ts'

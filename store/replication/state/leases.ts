@@ -20,7 +20,7 @@
  *
  * Pure.
  */
-import { ForwardClock } from '../../../membership/base/index.ts'
+import { ForwardClock, type Lease, timeLeftAt } from '../../../membership/base/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { LeaseMessage } from '../protocol/lease-messages.ts'
 
@@ -80,13 +80,9 @@ export const RENEW_FRACTION = 1 / 3
 const ASKED_MAX = 4
 
 /** A lease that another store granted to this one. */
-interface HeldLease {
+interface HeldLease extends Lease {
   readonly request: number
   readonly lease: number
-  /** The expiry time on the monotonic clock. */
-  readonly until: number
-  /** The offset between the clocks at the time of the request. */
-  readonly offset: number
 }
 
 /** The demand for leases from one granter. */
@@ -154,9 +150,7 @@ export class Leases implements ReplicaLeases {
 
   holds(now: number, granter: StoreId): number | undefined {
     const held = this.#held.get(granter)
-    if (held === undefined) return undefined
-    // Use whichever clock shows more elapsed time.
-    return now + Math.max(0, this.#offset - held.offset) < held.until ? held.lease : undefined
+    return held !== undefined && timeLeftAt(held, now, this.#offset) > 0 ? held.lease : undefined
   }
 
   use(now: number, granter: StoreId, reads: number): void {

@@ -7,7 +7,7 @@
  */
 import { SeededRandom } from '../../../membership/environment/index.ts'
 import { connect } from '../../client/connect.ts'
-import { isTransient } from '../../client/locks/coordination.ts'
+import { isTransient } from '../../client/outages.ts'
 import { StoreError } from '../../errors.ts'
 import { machineNow, sleep } from './eventually.ts'
 import { EFFECTS, PRESENT, QUEUE, type WorkerEvent } from './worker-history.ts'

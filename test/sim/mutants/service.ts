@@ -110,8 +110,8 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a lease does not run down while the machine is suspended',
     rule: 'T7',
-    file: 'store/service/lease.ts',
-    find: 'lease.until - now - Math.max(0, wall - now - lease.offset)',
+    file: 'membership/base/forward-clock.ts',
+    find: 'lease.until - now - Math.max(0, offset - lease.offset)',
     replace: 'lease.until - now',
     test: 'test/unit/store/service/leases.test.ts'
   },

@@ -10,12 +10,11 @@
  * Invariants: at most one running process owns a partition at any moment, and a state that arrives is the state that
  * the previous owner released. Without `crashes`, every state arrives.
  */
-import { wire } from '../../../membership/base/index.ts'
+import { wire, type Moment } from '../../../membership/base/index.ts'
 import type { Address, Clock } from '../../../membership/environment/environment.ts'
 import type { Configuration, Member, MemberId, StoreId } from '../../../membership/model/configuration.ts'
 import { invalidServiceMessage, OwnershipMessage } from '../../../store/protocol/ownership-messages.ts'
 import { computeAssignment, instanceId, tagValue } from '../../../store/service/assignment.ts'
-import type { Moment } from '../../../store/service/lease.ts'
 import {
   type ReleasedState,
   type LoadResult,

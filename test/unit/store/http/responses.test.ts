@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { isTransient } from '../../../../store/client/locks/coordination.ts'
+import { isTransient } from '../../../../store/client/outages.ts'
 import { STORE_ERROR_CODES, StoreError } from '../../../../store/errors.ts'
 import { errorResponse } from '../../../../store/http/responses.ts'
 

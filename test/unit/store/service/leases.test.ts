@@ -8,7 +8,8 @@ import type { Member, MemberId, StoreId } from '../../../../membership/model/con
 import { computeAssignment, type Assignment, tagValue } from '../../../../store/service/assignment.ts'
 import { AssignmentHistory } from '../../../../store/service/assignment-history.ts'
 import { LeaseGranter } from '../../../../store/service/lease-granter.ts'
-import { isValid, leaseFrom, expiredBy, type Moment } from '../../../../store/service/lease.ts'
+import type { Moment } from '../../../../membership/base/index.ts'
+import { isValid, leaseFrom, expiredBy } from '../../../../store/service/lease.ts'
 import { OwnershipProtocol, type OwnershipEffect } from '../../../../store/service/ownership-protocol.ts'
 
 const at = (now: number, wall = now): Moment => ({ now, wall: 1_000_000 + wall })
