@@ -2,8 +2,8 @@
  * Observes a rebalance: why the cluster changed, what has to move, and each node's progress.
  *
  * Three nodes hold 2,000 keys. A fourth node joins, and then one crashes. Each node emits `view-change` with the reason
- * for the change and `rebalance` with the plan, which is the same on every node. `node.status()` reports how many of
- * its moves a node has completed.
+ * for the change and `rebalance` with the plan, which is the same on every node. `waitFor` follows the progress, and
+ * `node.status()` reports how many of its moves a node has completed.
  *
  * Run it: npm run example -- observe-rebalance
  */
@@ -12,12 +12,9 @@ import { formatExplanation } from 'coterie/membership'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as delay } from 'node:timers/promises'
 
 const PARTITIONS = 64
 const KEYS = 2000
-/** Timeout for each rebalance, which normally takes a second or two. */
-const DEADLINE_MS = 30_000
 
 const directory = await mkdtemp(join(tmpdir(), 'coterie-observe-'))
 const nodes = new Map<string, CoterieNode>()
@@ -68,40 +65,23 @@ function observe(node: CoterieNode): void {
   })
 }
 
-/** Prints each node's progress until the rebalance of `epoch` is complete. */
-async function printProgress(epoch: number): Promise<void> {
-  const printed = new Map<string, number>()
-  const endMs = performance.now() + DEADLINE_MS
-  for (;;) {
-    let settled = 0
-    let leftovers = 0
-    let current = true
-    for (const [name, node] of nodes) {
-      const status = node.status()
-      current &&= status.epoch >= epoch
-      settled += status.partitions.settled
-      leftovers += status.partitions.leftovers
-      const progress = status.rebalances.find(rebalance => rebalance.epoch === epoch)
-      if (progress === undefined || progress.done === (printed.get(name) ?? 0)) continue
-      printed.set(name, progress.done)
-      console.log(
-        `  ${name}: ${progress.done} of ${progress.planned} moves done, ${progress.bytes} bytes received, ${progress.duplicates} moves done twice`
-      )
-    }
-    // A settled partition has all its replicas complete and in place. Leftovers are old replicas not yet deleted.
-    if (current && settled === PARTITIONS && leftovers === 0) break
-    if (performance.now() > endMs)
-      throw new Error(`only ${settled} of ${PARTITIONS} partitions are settled after ${DEADLINE_MS} ms`)
-    await delay(20)
+/** Waits for the rebalance, and prints its progress and then each node's share. */
+async function followRebalance(node: CoterieNode): Promise<void> {
+  await node.waitFor('balanced', { onProgress: ({ summary }) => console.log(`  ${summary}`) })
+  for (const [name, member] of nodes) {
+    const { epoch, rebalances } = member.status()
+    const share = rebalances.find(rebalance => rebalance.epoch === epoch)
+    if (share === undefined || share.planned === 0) continue
+    const { planned, done, bytes, duplicates } = share
+    console.log(`  ${name}: ${done} of ${planned} moves done, ${bytes} bytes received, ${duplicates} moves done twice`)
   }
-  console.log('  rebalance complete')
 }
 
 async function main(): Promise<void> {
   const first = await start('a', true, { found: true, expect: 3 })
   const seeds = [first.address]
   await Promise.all([start('b', false, { seeds }), start('c', false, { seeds })])
-  await printProgress(2)
+  await followRebalance(first)
   const db = await connect(seeds)
   try {
     await db.batch(
@@ -110,13 +90,13 @@ async function main(): Promise<void> {
     )
     console.log(`\nwrote ${KEYS} keys; now d joins`)
     await start('d', false, { seeds })
-    await printProgress(3)
+    await followRebalance(first)
 
     console.log('\nnow b crashes')
     const crashed = nodes.get('b')!
     nodes.delete('b')
     await crashed.kill()
-    await printProgress(4)
+    await followRebalance(first)
 
     const values = await db.getMany(Array.from({ length: KEYS }, (_, index) => `key ${index}`))
     const kept = values.filter(value => value !== undefined).length

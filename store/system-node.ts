@@ -1,15 +1,18 @@
 /**
- * The node that `createNode` returns: a `StoreNode` with an HTTP server, `connect` and `kill`.
+ * The node that `createNode` returns: a `StoreNode` with an HTTP server, `connect`, `waitFor` and `kill`.
  *
  * Owns the HTTP server.
  */
-import type { Log, Transport } from '../membership/environment/index.ts'
+import type { Clock, Log, Transport } from '../membership/environment/index.ts'
 import { accessOf } from './access/gate.ts'
+import type { Health } from './admin/cluster-health.ts'
+import type { WaitGoal } from './admin/wait.ts'
 import { callSignal } from './validation.ts'
 import type { Client } from './client/client.ts'
 import type { AnyCommands } from './client/commands.ts'
 import type { ConnectOptions } from './client/connect.ts'
 import { INTERNALS } from './client/internals.ts'
+import type { WaitOptions } from './client/wait.ts'
 import { StoreError } from './errors.ts'
 import { StoreNode } from './node/node.ts'
 import type { NodeOptions } from './node/options.ts'
@@ -29,6 +32,15 @@ export interface CoterieNode extends StoreNode {
   ): Promise<Client<K, V, C>>
   // Last, so that `ReturnType` finds a client of strings.
   connect(options?: Omit<ConnectOptions, 'tls'>): Promise<Client>
+  /**
+   * Waits until this node has joined and the cluster is available, healthy or balanced, like `coterie status --wait`.
+   * It can be called while `start()` is pending.
+   * @returns the cluster's health at that moment
+   * @throws {StoreError} STORE_DEADLINE_EXCEEDED, with the reason in its message; STORE_ABORTED; STORE_CLOSED if the
+   * node has not been started or is closed; STORE_FAILED; STORE_INVALID_OPTIONS; STORE_NOT_SUPPORTED if the node has a
+   * `transport` plugin, in which case call `waitFor` on a client
+   */
+  waitFor(goal: WaitGoal, options?: WaitOptions): Promise<Health>
   /**
    * Simulates a crash, for tests. Destroys every socket and stops the node, so that nothing more is sent or written. A
    * `transport` plugin needs a `kill` method for this; without one, it is closed normally.
@@ -58,6 +70,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
   readonly #http: NodeHttpServer | undefined
   readonly #setup: SystemNodeSetup
   readonly #transport: Transport & { readonly kill?: () => void }
+  readonly #clock: Clock
   readonly #log: Log
   readonly #notices: StartNotices
   readonly #onClosed = new Set<() => void>()
@@ -67,6 +80,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
     super(components, options)
     this.#setup = setup
     this.#transport = components.environment.transport
+    this.#clock = components.environment.clock
     this.#log = components.environment.log
     this.#notices = new StartNotices(components.environment)
     this.#http = setup.createHttpServer(this)
@@ -74,6 +88,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
     this.start = this.start.bind(this)
     this.close = this.close.bind(this)
     this.connect = this.connect.bind(this)
+    this.waitFor = this.waitFor.bind(this)
     this.kill = this.kill.bind(this)
   }
 
@@ -121,7 +136,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
     if (hasTransportPlugin && options.transport === undefined) {
       throw new StoreError(
         'STORE_NOT_SUPPORTED',
-        'this node has a transport plugin: pass a transport of the same kind to connect() as the option transport'
+        'this node has a transport plugin: pass a transport of the same kind to connect() as the option transport, and use that client'
       )
     }
     if (!this.#wasStarted) throw new StoreError('STORE_CLOSED', 'the node has not been started')
@@ -145,6 +160,12 @@ export class SystemNode extends StoreNode implements CoterieNode {
     client.on('open', () => this.#onClosed.add(notify))
     client.on('closing', () => this.#onClosed.delete(notify))
     return client
+  }
+
+  async waitFor(goal: WaitGoal, options?: WaitOptions): Promise<Health> {
+    if (!this.#wasStarted) throw new StoreError('STORE_CLOSED', 'the node has not been started')
+    const { waitOnNode } = await import('./node-wait.ts')
+    return await waitOnNode(this, this.#clock, goal, options)
   }
 
   async kill(): Promise<void> {

@@ -48,6 +48,7 @@ import { RESTORE_ADVICE } from '../protocol/restore-state.ts'
 export type { Finding } from './findings.ts'
 export { type KnownCluster, type NodeReport, partitionStatesOf } from './member-states.ts'
 
+/** The health of a cluster, as `coterie status` reports it. */
 export interface Health {
   /**
    * - `healthy`: every partition has a leader and all its replicas.
@@ -61,7 +62,9 @@ export interface Health {
   readonly summary: string
   /** Problems come before notes. */
   readonly findings: readonly Finding[]
+  /** The number of working nodes, and the number including those that are down or missing. */
   readonly nodes: { readonly present: number; readonly total: number }
+  /** Partition counts, and the number of `replicas` that each should have. */
   readonly partitions: {
     readonly total: number
     readonly unavailable: number

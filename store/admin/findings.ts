@@ -14,7 +14,7 @@ import {
   number
 } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
-import { recoveryOf } from '../partitions/disk-monitor.ts'
+import { recoveryOf } from '../protocol/disk-reserve.ts'
 import type { PartitionState } from './partition-states.ts'
 import type {
   KnownCluster,
@@ -29,7 +29,9 @@ import { hasStalled, movementOf } from './movement.ts'
 import { DAMAGE_ADVICE } from './scrub-status.ts'
 import type { NodeStatus } from './status.ts'
 
+/** One result of a health check. */
 export interface Finding {
+  /** Later releases may add kinds. */
   readonly kind: /** None of the queried nodes responded. */
     | 'no-answer'
     /** The caller cannot reach members that another member reaches. */
@@ -88,6 +90,7 @@ export interface Finding {
     | 'zones'
   /** A `problem` needs attention or time. A `note` is only informational. */
   readonly severity: 'problem' | 'note'
+  /** A description for people. */
   readonly message: string
   /** What the operator should do, if anything. */
   readonly next?: string

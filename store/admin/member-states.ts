@@ -21,6 +21,10 @@ export interface StatusReport {
 export type NodeReport =
   StatusReport | { readonly node: string; readonly error: { readonly code: string; readonly message: string } }
 
+/** The statuses of the nodes that have responded. */
+export const statusesIn = (reports: readonly NodeReport[]): NodeStatus[] =>
+  reports.flatMap(report => ('status' in report ? [report.status] : []))
+
 /** The cluster according to the latest known configuration. */
 export interface KnownCluster {
   /** The address of each member, by store ID. */

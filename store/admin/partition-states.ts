@@ -10,7 +10,7 @@
  */
 import { majorityOf, type StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex, Placement } from '../../ring/index.ts'
-import { isQuorum } from '../replication/leader/candidacy.ts'
+import { isQuorum } from '../protocol/promise-quorum.ts'
 import {
   compareGroups,
   type ReplicaSummary,

@@ -15,7 +15,7 @@ import type { ClusterView } from '../protocol/client-messages.ts'
 import { StoreError } from '../errors.ts'
 import type { NodeReport } from '../admin/cluster-health.ts'
 import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
-import type { StatusReport } from '../admin/member-states.ts'
+import { statusesIn, type StatusReport } from '../admin/member-states.ts'
 import type { Survey } from '../admin/survey.ts'
 import type { NodeExplanation, NodeStatus } from '../admin/status.ts'
 import { describeOutOfReach, OUT_OF_REACH_ADVICE, reachesMore } from '../admin/reach.ts'
@@ -273,10 +273,6 @@ export async function fetchStatuses(
     )
   })
 }
-
-/** The statuses of the nodes that have responded. */
-export const statusesIn = (reports: readonly NodeReport[]): NodeStatus[] =>
-  reports.flatMap(report => ('status' in report ? [report.status] : []))
 
 /** Fetches the statuses of the nodes that respond within `deadlineMs`, and skips the others. */
 export async function respondingStatuses(

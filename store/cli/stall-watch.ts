@@ -7,7 +7,8 @@ import type { NodeStatus } from '../admin/status.ts'
 import { StoreError } from '../errors.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { type Terminal, withAdvice } from './command.ts'
-import { type ClusterTarget, fetchStatuses, isOutOfReach, respondingStatuses, statusesIn } from './connection.ts'
+import { statusesIn } from '../admin/member-states.ts'
+import { type ClusterTarget, fetchStatuses, isOutOfReach, respondingStatuses } from './connection.ts'
 
 /** The minimum interval between two queries of all members. */
 const QUERY_MS = 5000

@@ -73,6 +73,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   readonly #storageHooks: StorageHooks
   readonly #services: ServiceRouter
   readonly #notices: StartNotices
+  readonly #stopped = new AbortController()
   #directory: DataDirectory | undefined
   #running: RunningNode | undefined
   #state: NodeStatus['state'] = 'joining'
@@ -169,6 +170,14 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   get followsCluster(): boolean {
     const status = this.#failure === undefined ? this.#running?.membership.status : undefined
     return status === 'member' || status === 'leaving'
+  }
+
+  /**
+   * Aborted when the node fails or starts to close. The reason is a `StoreError`.
+   * @internal
+   */
+  get stopped(): AbortSignal {
+    return this.#stopped.signal
   }
 
   /**
@@ -497,6 +506,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     const { log } = this.#environment
     this.#failure = error
     this.#state = 'failed'
+    this.#stopped.abort(new StoreError('STORE_FAILED', `the node has failed: ${error.message}`, { cause: error }))
     log.error(
       { store: this.storeId, error },
       'this node has failed and stopped serving: fix the cause of the error, then restart the node'
@@ -513,6 +523,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   async #close(): Promise<void> {
     this.#state = 'closed'
     this.#notices.stop()
+    this.#stopped.abort(new StoreError('STORE_CLOSED', 'the node is closed'))
     // Wait for a start in progress, or its resources would stay open. `start` reports its error.
     if (this.#opening !== undefined) await this.#opening.catch(() => {})
     this.#running?.stopReporting()

@@ -14,6 +14,7 @@ import { foreignOptions, refuseUnknownOptions } from '../client/options.ts'
 import { Client } from '../client/client.ts'
 import type { AnyCommands } from '../client/commands.ts'
 import type { ConnectOptions } from '../client/connect.ts'
+import { waitOnNode } from '../node-wait.ts'
 import { StoreNode } from '../node/node.ts'
 import type { NodeOptions } from '../node/options.ts'
 import { checkPlugins, type NodeComponents, type StartPlugins } from '../node/plugins.ts'
@@ -209,7 +210,7 @@ export class TestWorld {
     const unused = TRANSPORT_OPTIONS.filter(option => options[option] !== undefined && options[option] !== false)
     this.#warnUnused([...unused, ...(tls === undefined ? [] : ['tls'])], log)
     const { directory = DIRECTORY } = options
-    const node = Object.assign(
+    const node: CoterieNode = Object.assign(
       new StoreNode({ environment, bootId: host.bootId, fold: agreedState, ...components } as NodeComponents, {
         ...(others.length === 0 ? { found: true, partitions: 16 } : { seeds: others }),
         ...options,
@@ -219,6 +220,7 @@ export class TestWorld {
       }),
       {
         connect: this.connect.bind(this),
+        waitFor: (...args: Parameters<CoterieNode['waitFor']>) => waitOnNode(node, environment.clock, ...args),
         kill: async () => {
           this.crash(name)
         }

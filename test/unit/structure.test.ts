@@ -105,6 +105,25 @@ const MEMBERSHIP_ENTRIES = [
   'transport/client'
 ].map(name => `membership/${name}.ts`)
 
+/** The files that assess a cluster from the status of its nodes. The client needs them for `waitFor`. */
+const HEALTH_CHECKS = [
+  'burst',
+  'cluster-health',
+  'cluster-report',
+  'findings',
+  'member-states',
+  'movement',
+  'partition-states',
+  'quorum-loss',
+  'replica-summary',
+  'scrub-status',
+  'status',
+  'survey',
+  'upgrade',
+  'upgrade-findings',
+  'wait'
+].map(name => `store/admin/${name}.ts`)
+
 /** What every folder of a layer may import. */
 const FOR_ALL: Readonly<Record<string, readonly string[]>> = {
   membership: ['membership/base', 'membership/environment'],
@@ -217,8 +236,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
     'store/partitions',
     'store/admin'
   ],
-  // Only for the type of a node's status.
-  'store/client': ['store/protocol', 'store/admin/status.ts'],
+  'store/client': ['store/protocol', ...HEALTH_CHECKS],
   'store/adapters': ['store/protocol', 'store/client'],
   'store/backup': ['store/protocol', 'store/client'],
   'store/bulk': ['store/protocol', 'store/client'],
@@ -336,7 +354,8 @@ describe('coterie/client', () => {
 
   test('loads no server and no native code', () => {
     const wrong = loadedBy(ENTRY).filter(
-      ({ to }) => SERVER.test(to) || !(to.startsWith('node:') || FOLDERS.test(to) || PACKAGES.includes(to))
+      ({ to }) =>
+        SERVER.test(to) || !(to.startsWith('node:') || FOLDERS.test(to) || [...HEALTH_CHECKS, ...PACKAGES].includes(to))
     )
     expect(wrong.map(({ from, to }) => `${from} imports ${to}`)).toEqual([])
   })

@@ -1,49 +1,38 @@
 /**
  * `coterie status`: prints the cluster's health, any problems with advice on fixing them, and the state of each node.
  */
-import { setTimeout as delay } from 'node:timers/promises'
 import { createSystemClock } from '../../../membership/environment/index.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { disagreement, type Finding, type Health, type NodeReport } from '../../admin/cluster-health.ts'
 import { STATUS_TIMEOUT_MS, plainReport, reportCluster } from '../../admin/cluster-report.ts'
 import { reportedBy, unknownHealth } from '../../admin/reach.ts'
-import { StoreError } from '../../errors.ts'
+import {
+  firstAbsent,
+  type Inspection,
+  isWaitGoal,
+  WAIT_GOALS,
+  WAIT_MS,
+  waitForGoal,
+  waitTimeout
+} from '../../admin/wait.ts'
 import { isCatchingUp, type NodeStatus } from '../../admin/status.ts'
 import { count, duration } from '../../../membership/base/index.ts'
 import { accessLines } from '../access-summary.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError, withAdvice } from '../command.ts'
-import {
-  type ClusterTarget,
-  fetchOwnStatuses,
-  findWitness,
-  parseTarget,
-  silentIn,
-  statusesIn,
-  viewAt
-} from '../connection.ts'
+import { statusesIn } from '../../admin/member-states.ts'
+import { type ClusterTarget, fetchOwnStatuses, findWitness, parseTarget, silentIn, viewAt } from '../connection.ts'
 import { SPACE_HEAD, spaceCells } from '../space-columns.ts'
 import { definitionList, table } from '../table.ts'
 import { jsonLine } from '../text.ts'
 
 /** In larger clusters, ready nodes are listed only if `--node` names them or `--all` is set. */
 const LISTED_MAX = 20
-/** The delay between two inspections of `--wait`, and its default timeout. */
-const POLL_MS = 250
-const WAIT_MS = 300_000
 
 /** Fetches the cluster view from the node with the highest epoch. Returns undefined if no member responds. */
 async function viewOf(answers: readonly NodeReport[], target: ClusterTarget): Promise<ClusterView | undefined> {
   const members = answers.flatMap(answer => ('status' in answer && answer.status.epoch > 0 ? [answer] : []))
   const [newest] = members.sort((a, b) => b.status.epoch - a.status.epoch)
   return newest === undefined ? undefined : await viewAt(newest.node, target)
-}
-
-interface Inspection {
-  /** Reports from the nodes named by `--node`. */
-  readonly named: readonly NodeReport[]
-  /** Reports from all members. */
-  readonly all: readonly NodeReport[]
-  readonly health: Health
 }
 
 const isAccessError = ({ code }: { readonly code: string }): boolean =>
@@ -58,54 +47,44 @@ async function inspectCluster(target: ClusterTarget): Promise<Inspection> {
   const refusal = named.find(report => 'error' in report && isAccessError(report.error))
   if (refusal !== undefined && 'error' in refusal && named.every(report => 'error' in report)) throw refusal.error
   const others = { ...target, deadlineMs: Math.min(target.deadlineMs, STATUS_TIMEOUT_MS) }
+  const view = await viewOf(named, others)
   const { nodes, health } = await reportCluster(
-    await viewOf(named, others),
+    view,
     named,
     asked => fetchOwnStatuses(asked, others),
     createSystemClock()
   )
+  const found = { named, all: nodes, epoch: view?.epoch ?? 0, health }
   const witness = await findWitness(silentIn(nodes), others)
-  if (witness === undefined) return { named, all: nodes, health }
+  if (witness === undefined) return found
   const { node, outOfReach, report } = witness
-  if (report === undefined) return { named, all: nodes, health: unknownHealth(node, health, outOfReach) }
+  if (report === undefined) return { ...found, health: unknownHealth(node, health, outOfReach) }
   const reported = new Map(report.statuses.map(answer => [answer.node, answer]))
   const all = nodes.map(answer => ('error' in answer ? (reported.get(answer.node) ?? answer) : answer))
-  return { named, all, health: reportedBy(node, report.health, outOfReach) }
+  return { ...found, all, health: reportedBy(node, report.health, outOfReach) }
 }
 
-const isPendingMove = ({ kind, nodes }: Finding): boolean =>
-  kind === 'moving' || kind === 'announced' || (kind === 'paused' && nodes.length > 0)
-
-/** The conditions of `--wait`. Each implies the conditions before it. */
-const GOALS: Readonly<Record<string, (health: Health) => boolean>> = Object.freeze({
-  available: ({ state, findings }) =>
-    (state === 'healthy' || state === 'degraded') && !findings.some(({ kind }) => kind === 'electing'),
-  healthy: ({ state }) => state === 'healthy',
-  balanced: ({ state, findings }) => state === 'healthy' && !findings.some(isPendingMove)
-})
-
-/** Inspects the cluster until all named nodes have joined it and its health meets `goal`. */
+/** Inspects the cluster until all named nodes have joined it and it meets `goal`. */
 async function waitFor(goal: string, target: ClusterTarget, timeoutMs: number): Promise<Inspection> {
-  const isMet = Object.hasOwn(GOALS, goal) ? GOALS[goal] : undefined
-  if (isMet === undefined) {
+  if (!isWaitGoal(goal)) {
     throw new UsageError(`--wait must be available, healthy or balanced, not '${goal}'`, 'for example: --wait healthy')
   }
-  const endsAt = performance.now() + timeoutMs
+  const clock = createSystemClock()
+  const endsAt = clock.now() + timeoutMs
   const polled = { ...target, deadlineMs: Math.min(timeoutMs, STATUS_TIMEOUT_MS) }
-  for (;;) {
-    const found = await inspectCluster(polled)
-    const absent = found.named.find(report => 'error' in report || report.status.state !== 'ready')
-    if (absent === undefined && isMet(found.health)) return found
-    const error = absent !== undefined && 'error' in absent ? absent.error : undefined
-    // Waiting does not cure a refused token or an incompatible version.
-    if (error !== undefined && error.code !== 'STORE_DEADLINE_EXCEEDED') throw error
-    if (performance.now() >= endsAt) {
-      const reason = error?.message ?? (isMet(found.health) ? `${absent!.node} is not ready` : found.health.summary)
-      const timeout = new StoreError('STORE_DEADLINE_EXCEEDED', `not ${goal} after ${duration(timeoutMs)}: ${reason}`)
-      throw withAdvice(timeout, found.health.findings.find(({ next }) => next)?.next ?? 'wait longer with --deadline')
+  return await waitForGoal(goal, {
+    clock,
+    inspect: () => inspectCluster(polled),
+    inspected: ({ named, health }, obstacle) => {
+      const absent = firstAbsent(named)
+      // Waiting does not cure a refused token or an incompatible version.
+      if (absent !== undefined && 'error' in absent && absent.error.code !== 'STORE_DEADLINE_EXCEEDED')
+        throw absent.error
+      if (obstacle === undefined || clock.now() < endsAt) return
+      const advice = health.findings.find(({ next }) => next)?.next ?? 'wait longer with --deadline'
+      throw withAdvice(waitTimeout(goal, timeoutMs, obstacle), advice)
     }
-    await delay(POLL_MS)
-  }
+  })
 }
 
 /** The exit codes of `--exit-code`. */
@@ -288,7 +267,7 @@ export const statusCommand: CliCommand = {
     wait: {
       type: 'string',
       value: 'state',
-      choices: Object.keys(GOALS),
+      choices: WAIT_GOALS,
       help: 'first wait until the --node addresses have joined and the cluster is available (every partition has a leader and a majority), healthy, or balanced (healthy, and no data is moving). Fails after --deadline (default 5m)'
     },
     'exit-code': {

@@ -20,25 +20,15 @@
  *
  * Pure.
  */
-import { majorityOf, type StoreId } from '../../../membership/model/index.ts'
+import type { StoreId } from '../../../membership/model/index.ts'
 import type { EffectQueue } from '../protocol/effects.ts'
 import { comparePositions } from '../../log/entries.ts'
+import { isQuorum } from '../../protocol/promise-quorum.ts'
 import type { GroupMessage } from '../protocol/messages.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import type { Term } from '../state/term.ts'
 
 export type PromiseMessage = GroupMessage & { kind: 'promise' }
-
-/** True if these promises are enough to lead a group of `members` stores. */
-export function isQuorum(received: Iterable<{ readonly doubted?: true }>, members: number): boolean {
-  const majority = majorityOf(members)
-  let [all, complete] = [0, 0]
-  for (const { doubted } of received) {
-    all++
-    if (doubted !== true) complete++
-  }
-  return all === members || (all >= majority && complete > members - majority)
-}
 
 export class Candidacy {
   readonly #state: ReplicaState

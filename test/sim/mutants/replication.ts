@@ -77,7 +77,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'a candidate leads with its own promise alone',
     rule: 'S3',
-    file: 'store/replication/leader/candidacy.ts',
+    file: 'store/protocol/promise-quorum.ts',
     find: 'all === members || (all >= majority && complete > members - majority)',
     replace: 'all >= 1'
   },
@@ -835,7 +835,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'a store that lost power counts as having a complete log',
     rule: 'S8',
-    file: 'store/replication/leader/candidacy.ts',
+    file: 'store/protocol/promise-quorum.ts',
     find: 'if (doubted !== true) complete++',
     replace: 'complete++',
     test: 'test/sim/store/power.test.ts'
@@ -843,7 +843,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'a majority that lost power elects a leader alone',
     rule: 'S8',
-    file: 'store/replication/leader/candidacy.ts',
+    file: 'store/protocol/promise-quorum.ts',
     find: 'complete > members - majority)',
     replace: '(complete > members - majority || all - complete >= majority))',
     test: 'test/sim/store/power.test.ts'

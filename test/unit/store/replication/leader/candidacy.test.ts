@@ -4,7 +4,7 @@
  */
 import { describe, expect } from 'vitest'
 import type { StoreId } from '../../../../../membership/model/configuration.ts'
-import { isQuorum } from '../../../../../store/replication/leader/candidacy.ts'
+import { isQuorum } from '../../../../../store/protocol/promise-quorum.ts'
 import { majorityOf } from '../../../../../membership/model/voters.ts'
 import { type Ballot, type Entry, inheritedBallot } from '../../../../../store/log/entries.ts'
 import { of, type ReplicaNet } from '../replica-harness.ts'
