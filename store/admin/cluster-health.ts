@@ -25,6 +25,7 @@ import {
   placementViolations,
   problem,
   rebalanceProgress,
+  singleNode,
   slowNodes,
   stuckLocks,
   tooFewNodes,
@@ -80,6 +81,8 @@ interface FormedCluster {
   readonly partitions: readonly PartitionState[]
   readonly statuses: readonly StatusReport[]
   readonly members: number
+  /** The number of replicas that each partition needs for the cluster to be healthy. */
+  readonly replicas: number
   readonly missing: readonly MissingNode[]
   /** The store IDs of the members that are silent, failed or rejoining. */
   readonly down: ReadonlySet<string>
@@ -134,7 +137,9 @@ function assessFindings(
     return healthWithoutPlacement('waiting', findings, { present: members - down.size, total: expect })
   }
   const working = statuses.filter(({ status }) => states.working.get(status.storeId as StoreId) === status)
-  return summarize({ cluster, placement, partitions, statuses, members, missing, down, seed }, [
+  const isDevNode = members + missing.length === 1 && working[0]?.status.dev === true
+  const replicas = isDevNode ? 1 : placement.replicas
+  return summarize({ cluster, placement, partitions, statuses, members, replicas, missing, down, seed }, [
     ...conflicts,
     ...memberFindings,
     ...goneNodes(missing, statuses, members, placement),
@@ -142,7 +147,9 @@ function assessFindings(
     ...fullDisks(statuses),
     ...stuckLocks(statuses),
     ...slowNodes(statuses),
-    ...placementViolations(placement, partitions, joinFlags, missing.length > 0),
+    ...(isDevNode
+      ? singleNode(placement, joinFlags)
+      : placementViolations(placement, partitions, joinFlags, missing.length > 0)),
     ...incompleteReplicas(partitions, cluster, placement.replicas),
     ...rebalanceProgress(statuses, cluster),
     ...pausedRebalance(statuses.map(({ status }) => status)),
@@ -190,7 +197,7 @@ function healthWithoutPlacement(state: Health['state'], findings: readonly Findi
 
 /** Adds the finding about availability, and derives the overall state. */
 function summarize(formed: FormedCluster, findings: Finding[]): Health {
-  const { cluster, placement, partitions, members, missing, down } = formed
+  const { cluster, placement, partitions, members, replicas, missing, down } = formed
   const unavailable = partitions.filter(({ state }) => state === 'unavailable')
   const recovering = partitions.filter(({ state }) => state === 'recovering').length
   const isDiskFull = findings.some(({ kind }) => kind === 'disk-full')
@@ -217,9 +224,9 @@ function summarize(formed: FormedCluster, findings: Finding[]): Health {
   findings.sort((a, b) => Number(a.severity === 'note') - Number(b.severity === 'note'))
   const state =
     unavailable.length > 0 || isRestoring ? 'unavailable' : findings[0]?.severity === 'problem' ? 'degraded' : 'healthy'
-  const size = `${number(nodes.present)} of ${count(nodes.total, 'node')}, ${count(placement.partitions, 'partition')} on ${count(placement.replicas, 'replica')}`
+  const size = `${number(nodes.present)} of ${count(nodes.total, 'node')}, ${count(placement.partitions, 'partition')} on ${count(replicas, 'replica')}`
   const moving = findings.some(({ kind }) => kind === 'moving') ? ', data is moving' : ''
-  const underReplicated = partitions.filter(partition => isUnderReplicated(partition, placement.replicas)).length
+  const underReplicated = partitions.filter(partition => isUnderReplicated(partition, replicas)).length
   return {
     state,
     summary:
@@ -230,7 +237,7 @@ function summarize(formed: FormedCluster, findings: Finding[]): Health {
       total: placement.partitions,
       unavailable: unavailable.length,
       underReplicated,
-      replicas: placement.replicas
+      replicas
     }
   }
 }

@@ -292,6 +292,13 @@ export function placementViolations(
   return findings
 }
 
+/** Replaces `placementViolations` for a development node that is the only member. */
+export function singleNode({ replicas }: KnownPlacement, joinFlags: string): Finding[] {
+  if (replicas === 1) return []
+  const next = `for ${count(replicas, 'replica')}, ${addNodesAdvice(replicas - 1, joinFlags)}`
+  return [{ ...note('few-copies', [], 'This development node has the only replica of each key'), next }]
+}
+
 /** Replicas that are stalled, that still have to be rebuilt, or that are catching up. */
 export function incompleteReplicas(
   partitions: readonly PartitionState[],

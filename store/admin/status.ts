@@ -99,6 +99,8 @@ export interface NodeStatus {
   readonly state: 'joining' | 'ready' | 'waiting' | 'failed' | 'closed'
   /** Whether the node votes on view changes; absent until it has joined. */
   readonly role?: Role
+  /** Present if the node was started with the option `dev`. */
+  readonly dev?: true
   /** The time since the node opened its directory and started to listen, in milliseconds; 0 before that. */
   readonly uptimeMs: number
   /** The status of the node's membership, such as `member` or `isolated`. */

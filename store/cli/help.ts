@@ -35,7 +35,7 @@ export function generalHelp(groups: readonly CommandGroup[], terminalColumns = C
     }),
     '',
     ...paragraph('To get started, run a single-node cluster in one terminal:', columns),
-    ...exampleLines(['coterie start --directory data --found'], columns),
+    ...exampleLines(['coterie start --dev --directory data'], columns),
     'and use it from another:',
     ...exampleLines(['coterie put greeting hello', 'coterie get greeting', 'coterie status'], columns),
     '',

@@ -5,7 +5,7 @@
  */
 import type { MembershipOptions } from '../../membership/index.ts'
 import type { StoreSettings } from '../protocol/agreed-state.ts'
-import type { ResolvedNodeOptions } from './options.ts'
+import { type ResolvedNodeOptions, startsAlone } from './options.ts'
 
 export interface IgnoredOption {
   readonly option: string
@@ -29,6 +29,13 @@ export function ignoredSettings(
       message: `the option ${option} ${options[option]} is ignored: the cluster ${option === 'replicas' ? 'has' : 'was bootstrapped with'} ${option} ${settings[option]}; ${advice}`
     })
   )
+}
+
+/** The option `dev` on a node that has restarted in a cluster of several `members`. */
+export function outgrownDev(options: ResolvedNodeOptions, members: number): IgnoredOption[] {
+  if (!options.dev || !startsAlone(options) || members === 1) return []
+  const message = `the cluster has grown to ${members} nodes, so replace the option dev with seeds: without them, this node would create a second cluster if it lost its directory`
+  return [{ option: 'dev', message }]
 }
 
 /** Entries of the option `membership` that the node has overridden. */

@@ -14,6 +14,7 @@ import { heldWeightsOf } from '../protocol/announcement.ts'
 import { isRestoring } from '../protocol/restore-state.ts'
 
 export interface StatusSources extends Pick<NodeStatus, 'storeId' | 'address' | 'state' | 'levels'> {
+  readonly isDev: boolean
   readonly access: NodeStatus['access']
   readonly clock: Clock
   readonly logBytesMax: number
@@ -42,6 +43,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     ...(nextLevel === undefined ? {} : { nextLevel }),
     state,
     ...(self === undefined ? {} : { role: roleOf(self) }),
+    ...(sources.isDev ? { dev: true } : {}),
     uptimeMs: running === undefined ? 0 : Math.round(clock.now() - running.startedAt),
     ...(isRestoring(view?.state.controls.restore) ? { restoring: true } : {}),
     ...(announcement === undefined

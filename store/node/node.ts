@@ -244,6 +244,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       storeId: this.storeId,
       address: this.address,
       state: this.#state,
+      isDev: this.#options.dev,
       access: accessStatus(this.#environment.transport),
       levels: this.#plugins.levels,
       clock: this.#environment.clock,

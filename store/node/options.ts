@@ -19,7 +19,8 @@ import type { Identity } from '../storage/database/layout.ts'
 
 /**
  * The first argument of `startNode` and `createNode`. Every node needs a `directory`. To bootstrap a cluster, set
- * `found` on one node, or `expect` and `seeds` on all nodes. To join an existing cluster, set `seeds`.
+ * `found` on one node, or `expect` and `seeds` on all nodes. To join an existing cluster, set `seeds`. For a single
+ * node on your own machine, set `dev`.
  */
 export interface NodeOptions extends AccessOptions {
   /**
@@ -56,6 +57,13 @@ export interface NodeOptions extends AccessOptions {
    * @default false
    */
   readonly found?: boolean | undefined
+  /**
+   * Runs a single node for development. It implies `found` unless `seeds` or `expect` is set, and the cluster counts as
+   * healthy with one replica while this node is its only member. Nothing else differs: when other nodes join, each
+   * partition gets its `replicas`.
+   * @default false
+   */
+  readonly dev?: boolean | undefined
   /**
    * Set this on all nodes after restoring their directories from file-system snapshots. The node then neither joins nor
    * serves until a forced recovery has raised all versions above those that were rolled back. Leave it out of later
@@ -269,6 +277,7 @@ const NAMES = Object.freeze([
   'clusterName',
   'seeds',
   'found',
+  'dev',
   'restored',
   'expect',
   'partitions',
@@ -309,6 +318,7 @@ const DEFAULTS: Omit<
   clusterName: 'coterie',
   seeds: [],
   found: false,
+  dev: false,
   restored: false,
   zone: '',
   weight: 1,
@@ -334,6 +344,10 @@ function withLogBudget(filled: PartitionHostOptions, given: NodeOptions['replica
   const isImplied = given?.logDiskBytes == null && filled.logBytesMax !== REPLICATION_DEFAULTS.logBytesMax
   return isImplied ? { ...filled, logDiskBytes: 1024 * filled.logBytesMax } : filled
 }
+
+/** True if the options mention no other node. */
+export const startsAlone = ({ seeds, expect }: Pick<ResolvedNodeOptions, 'seeds' | 'expect'>): boolean =>
+  expect === undefined && Array.isArray(seeds) && seeds.length === 0
 
 /**
  * Fills in defaults, then validates.
@@ -365,7 +379,8 @@ export function resolveNodeOptions(options: Partial<NodeOptions> = {}): Resolved
   refuseReservedTags(resolved.tags)
   if (!['voter', 'agent'].includes(resolved.role))
     invalid(`role must be 'voter' or 'agent', not ${JSON.stringify(resolved.role)}`)
-  if (resolved.found && resolved.role === 'agent')
+  const found = (optionChecks.boolean(resolved.dev, 'dev') && startsAlone(resolved)) || resolved.found
+  if (found && resolved.role === 'agent')
     invalid('an agent cannot bootstrap a cluster, because it has no vote: set found on a voter')
   if (typeof resolved.standIn === 'object' && (resolved.standIn as unknown) !== null)
     integer(resolved.standIn.port, 'standIn.port', 1, 65_535)
@@ -385,7 +400,7 @@ export function resolveNodeOptions(options: Partial<NodeOptions> = {}): Resolved
     const [minimum, maximum] = REPLICATION_RANGES[name as keyof PartitionHostOptions] ?? [1, 2 ** 31]
     integer(value, `replication.${name}`, minimum, maximum)
   }
-  return resolved
+  return { ...resolved, found }
 }
 
 /** The facts about a node that are known only at startup. */

@@ -54,7 +54,7 @@ import type { DataDirectory } from './data-directory.ts'
 import type { StartableDetector } from './detector.ts'
 import type { NodeEvents, Rebalance } from './events.ts'
 import { Forcing } from './forcing.ts'
-import { type IgnoredOption, ignoredMembershipOptions, ignoredSettings } from './ignored-options.ts'
+import { type IgnoredOption, ignoredMembershipOptions, ignoredSettings, outgrownDev } from './ignored-options.ts'
 import { LevelRecorder } from './level-recorder.ts'
 import { membershipOptions, refuseReservedTags, type ResolvedNodeOptions } from './options.ts'
 import { PlacementTracker } from './placement-tracker.ts'
@@ -229,7 +229,11 @@ export class RunningNode {
   changeView(change: ViewChange<AgreedState>): Rebalance | undefined {
     const { configuration, state } = change
     const { identity, storeId } = this.#components.directory
-    if (this.placement.view === undefined) this.#warnAbout(ignoredSettings(this.#options, state))
+    if (this.placement.view === undefined)
+      this.#warnAbout([
+        ...ignoredSettings(this.#options, state),
+        ...outgrownDev(this.#options, configuration.members.length)
+      ])
     const addresses = configuration.members.filter(member => member.storeId !== storeId).map(member => member.address)
     void identity.update({
       clusterId: configuration.clusterId,

@@ -136,7 +136,7 @@ async function start(given: Arguments, terminal: Terminal): Promise<number> {
     try {
       if (seeds === undefined) return await run(given, options, loaded, terminal)
       // The new store must join the cluster, even if the flags tell it to bootstrap one or to wait for a restore.
-      const joining = { ...options, found: false, restored: false, expect: undefined, seeds }
+      const joining = { ...options, found: false, dev: false, restored: false, expect: undefined, seeds }
       return await run(given, joining, loaded, terminal, () => rejoin.remove())
     } catch (error) {
       // The files of a storage module are unknown, so they cannot be moved.
@@ -236,6 +236,10 @@ export const startCommand: CliCommand = {
       value: 'engine',
       choices: ENGINE_NAMES,
       help: 'storage engine: level, sqlite (needs the package libsql), lmdb (needs the package lmdb), or the path of a module that exports a storage function. A directory cannot change engines (default level)'
+    },
+    dev: {
+      type: 'boolean',
+      help: 'run a single node for development, which is healthy on its own. It implies --found unless --seed or --expect is given. When other nodes join, the data is replicated to them'
     },
     found: {
       type: 'boolean',
@@ -383,10 +387,10 @@ export const startCommand: CliCommand = {
     json: { type: 'boolean', help: 'print events as JSON, one object per line' }
   },
   examples: [
-    'coterie start --directory data --found',
+    'coterie start --dev --directory data',
     'coterie start --directory data --listen 10.0.0.1:7000 --expect 3 --seed 10.0.0.1:7000 --seed 10.0.0.2:7000 --seed 10.0.0.3:7000',
     'coterie start --directory data --listen 10.0.0.4:7000 --seed 10.0.0.1:7000',
-    'coterie start --directory data --found --commands ./commands.mjs'
+    'coterie start --dev --directory data --commands ./commands.mjs'
   ],
   run: start
 }

@@ -36,6 +36,7 @@ function read(given: Arguments): StartOptions {
     listen: given.text('listen') ?? DEFAULT_ADDRESS,
     seeds: given.texts('seed'),
     found: given.flag('found'),
+    ...(given.flag('dev') ? { dev: true } : {}),
     ...(given.flag('restored') ? { restored: true } : {}),
     tags: parseTags(given.texts('tag')),
     standIn: standIn(given),
@@ -129,7 +130,7 @@ export function directoryOf(given: Arguments): string {
   if (directory !== undefined) return directory
   throw new UsageError(
     '--directory is required: the data directory of this node',
-    'start a single-node cluster with coterie start --directory data --found; see coterie start --help for larger clusters'
+    'start a single-node cluster with coterie start --dev --directory data; see coterie start --help for larger clusters'
   )
 }
 

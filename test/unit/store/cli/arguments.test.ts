@@ -59,7 +59,7 @@ describe('usage errors', () => {
     [['stop'], /unknown command 'stop'$/, /Ctrl-C or SIGTERM.* coterie leave/],
     [['--node', '127.0.0.1:7000', 'get'], /expected a command before '--node'$/, /coterie <command> \[options\]/],
     [['help', 'gte'], /unknown command 'gte'; did you mean coterie get\?$/, /./],
-    [['start'], /--directory is required/, /coterie start --directory data --found/]
+    [['start'], /--directory is required/, /coterie start --dev --directory data/]
   ]
   test.each(wrong)('%j prints the problem and advice', async (args, message, next) => {
     const { code, out, errors } = await coterie(...args)

@@ -1,0 +1,57 @@
+/** The option `dev`: one node that is healthy on its own, and grows into an ordinary cluster. */
+import { expect, test } from 'vitest'
+import { silentLog } from '../../../../membership/index.ts'
+import { resolveNodeOptions } from '../../../../store/node/options.ts'
+import { createTestWorld } from '../../../../store/testing/index.ts'
+
+/** Overrides what a test world would fill in. */
+const DEV = { dev: true, found: false, seeds: [] }
+
+test('a development node restarts, and gets three replicas when two nodes join', async () => {
+  const world = createTestWorld(1)
+  const warned: unknown[] = []
+  const log = { ...silentLog, warn: ({ option }: { option?: unknown }) => void warned.push(option) }
+  await world.run(async () => {
+    await world.startNode('a', DEV, { log })
+    const db = await world.connect()
+    await db.put('guest', 'ada')
+    world.crash('a')
+    await world.startNode('a', DEV, { log })
+    expect(await db.waitFor('balanced')).toMatchObject({
+      summary: 'healthy, 1 of 1 node, 16 partitions on 1 replica',
+      findings: [{ kind: 'few-copies', severity: 'note' }],
+      partitions: { underReplicated: 0 }
+    })
+    expect(warned).toEqual([])
+
+    await world.startNode('b', { dev: true })
+    await expect(db.waitFor('healthy', { deadlineMs: 3000 })).rejects.toThrow('Every key has 2 replicas instead of 3')
+    await world.startNode('c')
+    expect((await db.waitFor('healthy')).summary).toContain('3 of 3 nodes, 16 partitions on 3 replicas')
+    world.crash('a')
+    expect(await db.get('guest')).toBe('ada')
+
+    const restarted = await world.startNode('a', DEV, { log })
+    expect((await restarted.waitFor('healthy')).nodes).toEqual({ present: 3, total: 3 })
+    expect(warned).toContain('dev')
+    world.crash('b')
+    world.crash('c')
+    await expect(db.waitFor('available', { deadlineMs: 10_000 })).rejects.toThrow('No key can be read or written')
+  })
+})
+
+test.each([
+  [{}, true],
+  [{ seeds: ['127.0.0.1:7001'] }, false],
+  [{ seeds: () => [] }, false],
+  [{ expect: 3 }, false],
+  [{ expect: 3, found: true }, true]
+])('dev with %o bootstraps alone: %s', (options, found) => {
+  expect(resolveNodeOptions({ directory: 'data', dev: true, ...options }).found).toBe(found)
+})
+
+test.each([{ dev: 'false' as never }, { dev: true, role: 'agent' as const }])('%o is refused', options => {
+  expect(() => resolveNodeOptions({ directory: 'data', ...options })).toThrow(
+    expect.objectContaining({ code: 'STORE_INVALID_OPTIONS' })
+  )
+})
