@@ -134,7 +134,10 @@ test('a node waits from its start with its own rights, and a token needs the mon
   const secret = createSecret()
   const storage = (): Database =>
     new MemoryLevel({ storeEncoding: 'view', keyEncoding: 'view', valueEncoding: 'view' }) as unknown as Database
-  await using node = createNode({ directory: 'wait-test', dev: true, partitions: 1, secret }, { storage, log: silentLog })
+  await using node = createNode(
+    { directory: 'wait-test', dev: true, partitions: 1, secret },
+    { storage, log: silentLog }
+  )
   expect(await failure(node.waitFor('healthy'))).toMatchObject({ code: 'STORE_CLOSED' })
   await Promise.all([node.start(), node.waitFor('balanced')])
   await using reader = await node.connect({ token: createToken('reader', { secret, read: [''] }) })
