@@ -40,10 +40,25 @@ function isDisplaced(key: Buffer, value: Buffer): boolean {
   return name.includes('}.wake/') || (name.endsWith('}.queue') && !isQueue(value.toString()))
 }
 
+/** Returns a test for whether a range has no keys. One read answers for all the ranges before the key that it finds. */
+function emptinessTest(database: Database): (gte: Uint8Array, lt: Uint8Array) => Promise<boolean> {
+  let gap: { gte: Uint8Array; lt: Uint8Array } | undefined
+  const isInGap = (gte: Uint8Array, lt: Uint8Array): boolean =>
+    gap !== undefined && Buffer.compare(gap.gte, gte) <= 0 && Buffer.compare(lt, gap.lt) <= 0
+  return async (gte, lt) => {
+    if (isInGap(gte, lt)) return true
+    // The first byte of a key is its kind.
+    gap = { gte, lt: Uint8Array.of(gte[0]! + 1) }
+    for await (const [first] of pagesOf(database, { ...gap, limit: 1, values: false })) gap.lt = first![0]
+    return isInGap(gte, lt)
+  }
+}
+
 async function* findDisplacedKeys(
   database: Database,
   { engine, partitions }: OpenedStore
 ): AsyncGenerator<DisplacedKey> {
+  const isEmpty = emptinessTest(database)
   for (const [partition, { state, entries, archive }] of partitions) {
     const { dataId, applied } = state
     if (dataId === undefined) continue
@@ -62,7 +77,8 @@ async function* findDisplacedKeys(
       return isDisplaced(found.key, found.value) ? [found] : []
     }
     const range = { gte: dataKey(partition, dataId, FROM), lt: dataKey(partition, dataId, TO), values: false }
-    for await (const page of pagesOf(database, range)) {
+    const pages = (await isEmpty(range.gte, range.lt)) ? [] : pagesOf(database, range)
+    for await (const page of pages) {
       for (const key of page.map(([stored]) => userKeyOf(stored)).filter(isInternalKey)) {
         if (unapplied.has(Buffer.from(key).toString('latin1'))) continue
         const [values] = await engine.reader.fetch([{ partition, dataId, keys: [key] }])
