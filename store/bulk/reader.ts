@@ -1,12 +1,11 @@
 /**
  * Streams the records of an input file: detects its encoding and format, and assigns each record its key.
  *
- * The caller opens and closes the source.
+ * The caller opens and closes the source. The CSV parser is loaded when a file needs it.
  */
 import { StoreError } from '../errors.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
 import { asBuffer, count, unawaited } from '../../membership/base/index.ts'
-import { csvRows } from './csv-rows.ts'
 import { decode, encodingNamed, encodingOf, withUnixLines } from './decoding.ts'
 import { jsonRows } from './json-rows.ts'
 import { KeyTemplate, wrapperHint } from './key-template.ts'
@@ -161,6 +160,7 @@ async function* rowsOf(
         ? withUnixLines(new TextDecoder('windows-1252').decode(head, { stream: true }))
         : sample
     const isOptional = options.key === undefined && options.defaultKey !== undefined
+    const { csvRows } = await import('./csv-rows.ts')
     yield* csvRows(decode(all, { encoding, fallBack }), {
       sample: legible,
       delimiter,

@@ -7,10 +7,10 @@ import { createReadStream, fstatSync } from 'node:fs'
 import { createInterface } from 'node:readline/promises'
 import type { Readable } from 'node:stream'
 import { isatty } from 'node:tty'
+import { RELEASE_VERSION } from '../../membership/base/index.ts'
 import { StoreError } from '../errors.ts'
-import type { Terminal } from './command.ts'
+import { EXIT, type Terminal } from './command.ts'
 import { OutputStream } from './output.ts'
-import { run } from './run.ts'
 import { catchSignals } from './signals.ts'
 import { printableFields } from './text.ts'
 
@@ -83,4 +83,15 @@ const terminal: Terminal = {
       : undefined
 }
 
-process.exitCode = await run(process.argv.slice(2), terminal)
+async function main(args: readonly string[]): Promise<number> {
+  // The version needs none of the commands. If it cannot be written, `run` meets the same error and reports it.
+  if (args[0] === '--version') {
+    terminal.out(RELEASE_VERSION)
+    const [written] = await Promise.allSettled([stdout.flushed()])
+    if (written.status === 'fulfilled') return EXIT.ok
+  }
+  const { run } = await import('./run.ts')
+  return await run(args, terminal)
+}
+
+process.exitCode = await main(process.argv.slice(2))

@@ -3,6 +3,7 @@ import { count, duration, JointSignal, size } from '../../../membership/base/ind
 import { createSystemClock, delay } from '../../../membership/environment/index.ts'
 import { describeOutOfReach, OUT_OF_REACH_ADVICE } from '../../admin/reach.ts'
 import type { BackupSummary } from '../../backup/check.ts'
+import { abortRestore, backup, checkBackup, restore } from '../../backup/api.ts'
 import { type BackupDamage, BackupDamagedError, describeFile, STILL_RESTORABLE } from '../../backup/damage.ts'
 import type { BackupProgress, ProgressListener } from '../../backup/progress.ts'
 import type { RestoreResult } from '../../backup/restore.ts'
@@ -75,7 +76,6 @@ export const backupCommand: CliCommand = {
     const [directory = ''] = given.positionals
     if (given.flag('check')) return await check(directory, given, terminal)
     const options = { ...sharedOptions(given, terminal), from: given.text('from') }
-    const { backup } = await import('../../backup/backup.ts')
     const target = parseTarget(given, terminal)
     const { result, elapsedMs } = await withBytesClient(target, db =>
       withProgress(terminal, progress =>
@@ -145,7 +145,6 @@ async function unlessTunnelled<Result>(
 
 async function check(directory: string, given: Arguments, terminal: Terminal): Promise<number> {
   refuseOptions(given, '--check', ['from', 'rate'])
-  const { checkBackup } = await import('../../backup/check.ts')
   const { result, elapsedMs } = await withProgress(terminal, progress => checkBackup(directory, progress)).catch(
     (error: unknown) => {
       throw listDamage(error, terminal, SKIP_ADVICE)
@@ -203,7 +202,6 @@ export const restoreCommand: CliCommand = {
       versionsAbove: given.integer('versions-above')
     }
     const target = parseTarget(given, terminal)
-    const { restore } = await import('../../backup/restore.ts')
     // A wrong path is reported first, and even if the cluster is down.
     await (await import('../../backup/manifest.ts')).readManifest(directory)
     const next =
@@ -281,7 +279,6 @@ function listDamage(error: unknown, terminal: Terminal, next: string | undefined
 async function abort(given: Arguments, terminal: Terminal): Promise<number> {
   refuseOptions(given, '--abort', ['prefix', 'overwrite', 'keep-ttl', 'skip-damaged', 'versions-above', 'rate'])
   if (given.positionals.length > 0) throw new UsageError('--abort takes no directory', 'run coterie restore --abort')
-  const { abortRestore } = await import('../../backup/restore.ts')
   const { deadlineMs } = sharedOptions(given, terminal)
   const aborted = await withBytesClient(parseTarget(given, terminal), db => abortRestore(db, { deadlineMs }))
   const text = aborted
