@@ -10,6 +10,7 @@ import { positiveInteger, positiveNumber, runProgram, UsageError } from '../prog
 import { compareBench } from './compare/compare.ts'
 import { WORKLOAD_NAMES } from './compare/workloads.ts'
 import { growthBench } from './large/growth.ts'
+import { startupBench } from './store/startup.ts'
 import { MOVE_PARTS, movesBench } from './large/moves.ts'
 import { KEY_BYTES, VALUE_BYTES } from './large/records.ts'
 import { SCALE_PHASES, scaleBench } from './large/scale.ts'
@@ -260,6 +261,10 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
           })
         )
       )
+  },
+  startup: {
+    summary: 'CPU time of imports, short commands and first programs (--against DIRECTORY, --runs N)',
+    run: values => startupBench({ against: values.against, runs: integerOption(values, 'runs', undefined), progress })
   },
   idle: {
     summary: 'CPU and memory of an idle node (--seconds S)',
