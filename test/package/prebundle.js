@@ -6,7 +6,7 @@
  * With the installed packages, an ES module from esbuild would fail at its first `require('events')`, and webpack would
  * warn about the optional native addons of `ws`.
  */
-import { readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createRequire, isBuiltin } from 'node:module'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -62,3 +62,9 @@ for (const [name, define] of Object.entries(PACKAGES)) {
     output: { file: join(root, `dist/prebundled/${name}.js`), comments: false, postBanner: licenses }
   })
 }
+
+// Node.js gets the installed `ws` through this file. The package's own ES module wrapper makes it scan eight files for
+// their exports, which takes longer than running them.
+const shim = join(root, 'dist/prebundled/ws.cjs')
+const code = "const { WebSocket, WebSocketServer } = require('ws')\nmodule.exports = { WebSocket, WebSocketServer }\n"
+if (!existsSync(shim) || readFileSync(shim, 'utf8') !== code) writeFileSync(shim, code)

@@ -3,7 +3,7 @@
  * `npm publish`, and on installation from a git URL.
  *
  * After `npm ci` it runs the whole build. Otherwise it builds only what is published, without checking types. That
- * build has no source maps, no comments in the JavaScript, and only the declarations that the exports refer to.
+ * build has only the declarations that the exports refer to.
  *
  * Old output is removed first, so that the output of deleted sources is not published.
  */
@@ -46,32 +46,16 @@ function removeUnusedDeclarations(folders) {
  */
 const withoutDefaultBuffer = declarations => declarations.replace(/(?<=\dArray|Buffer)<ArrayBufferLike>/g, '')
 
-/** Indents with tabs, and removes the comments from JavaScript. Names and line breaks stay, for stack traces. */
-async function shrink(folders) {
-  const { minifySync } = await import('rolldown/utils')
-  const options = { module: true, compress: false, mangle: false, codegen: { removeWhitespace: false } }
-  for (const file of folders.flatMap(filesIn)) {
-    const text = readFileSync(file, 'utf8')
-    if (file.endsWith('.d.ts')) {
-      writeFileSync(
-        file,
-        withoutDefaultBuffer(text).replace(/^(?: {4})+/gm, spaces => '\t'.repeat(spaces.length / 4))
-      )
-      continue
-    }
-    const { code, errors } = minifySync(file, text, options)
-    if (errors.length > 0) throw new Error(`${file}: ${errors[0].message}`)
-    writeFileSync(file, code)
-  }
-}
+const withTabs = text => text.replace(/^(?: {4})+/gm, spaces => '\t'.repeat(spaces.length / 4))
 
 /** Keeps the built tests and examples of a clone. The next `npm run build` rebuilds everything. */
-async function buildPublished() {
+function buildPublished() {
   const folders = ['membership', 'ring', 'store'].map(name => join(dist, name))
   for (const path of [...folders, join(dist, '.tsbuildinfo')]) rmSync(path, { recursive: true, force: true })
-  run('node node_modules/typescript-native/bin/tsc -p test/package/tsconfig.package.json')
+  run('node node_modules/typescript-native/bin/tsc -p test/package/tsconfig.package.json --emitDeclarationOnly')
   removeUnusedDeclarations(folders)
-  await shrink(folders)
+  for (const file of folders.flatMap(filesIn))
+    writeFileSync(file, withTabs(withoutDefaultBuffer(readFileSync(file, 'utf8'))))
   run('npm run bundle --silent')
 }
 
@@ -79,7 +63,7 @@ if (!hasCompiler() && isPacking) run('npm ci --ignore-scripts --include=dev --no
 if (existsSync(BUILT_MARKER)) {
   rmSync(BUILT_MARKER)
 } else if (hasCompiler() && (isPacking || isInGitClone)) {
-  await buildPublished()
+  buildPublished()
   if (!isPacking) writeFileSync(BUILT_MARKER, '')
 } else if (hasCompiler()) {
   rmSync(dist, { recursive: true, force: true })

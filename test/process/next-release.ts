@@ -1,11 +1,12 @@
 /**
- * Creates a later release from the published files of this build. It offers one more level, with a request `mark` that
+ * Creates a later release from the sources of this one. It offers one more level, with a request `mark` that
  * logs an entry of the new kind `mark` in every partition that the node leads.
  */
-import { cp, readFile, symlink, writeFile } from 'node:fs/promises'
-import { join, resolve } from 'node:path'
+import { readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import { LEVELS } from '../../store/protocol/levels.ts'
 import { cliIn } from './cli.ts'
+import { buildSeparateModules } from '../separate-modules.ts'
 
 export const NEXT_VERSION = '99.0.0'
 export const NEXT_LEVEL = LEVELS.max + 1
@@ -46,10 +47,7 @@ const PATCHES: readonly (readonly [file: string, find: RegExp, replace: string])
 
 /** Writes the package to `directory`, and returns the path of its CLI. */
 export async function packNextRelease(directory: string): Promise<string> {
-  const filter = (path: string): boolean => !/\.(map|d\.ts)$/.test(path)
-  for (const name of ['package.json', 'dist/membership', 'dist/ring', 'dist/store'])
-    await cp(name, join(directory, name), { recursive: true, filter })
-  await symlink(resolve('node_modules'), join(directory, 'node_modules'), 'junction')
+  buildSeparateModules(directory)
   for (const [file, find, replace] of PATCHES) {
     const text = await readFile(join(directory, file), 'utf8')
     if (!find.test(text)) throw new Error(`${file} no longer matches ${find.source}`)

@@ -1,10 +1,11 @@
 /**
- * Benchmark: what optional mechanisms gain. Each scenario runs on this checkout, and on a copy in which one edit turns
+ * Benchmark: what optional mechanisms gain. Each scenario runs on two copies of this checkout. In one, an edit turns
  * the mechanism off.
  */
-import { cp, mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises'
+import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { buildSeparateModules } from '../../separate-modules.ts'
 import { applyMutant, type Mutant } from '../../sim/mutants/mutant.ts'
 import { cliOf, THIS_CHECKOUT } from '../compare/checkout.ts'
 import { repeat, type Row } from '../large/report.ts'
@@ -48,10 +49,7 @@ export interface MechanismsOptions {
   readonly progress?: (text: string) => void
 }
 
-async function copyWithout(name: string, mechanism: Mechanism, root: string): Promise<void> {
-  for (const path of ['dist/membership', 'dist/ring', 'dist/store', 'package.json'])
-    await cp(join(THIS_CHECKOUT, path), join(root, path), { recursive: true })
-  await symlink(join(THIS_CHECKOUT, 'node_modules'), join(root, 'node_modules'))
+async function turnOff(name: string, mechanism: Mechanism, root: string): Promise<void> {
   const built = join(root, 'dist', mechanism.file.replace(/\.ts$/, '.js'))
   await writeFile(built, applyMutant({ ...mechanism, name, rule: name }, await readFile(built, 'utf8')))
 }
@@ -62,9 +60,11 @@ export async function mechanismsBench(options: MechanismsOptions = {}): Promise<
   for (const name of names) {
     const copy = await mkdtemp(join(tmpdir(), 'coterie-without-'))
     try {
-      await copyWithout(name, MECHANISMS[name], copy)
+      const roots = { on: join(copy, 'on'), off: join(copy, 'off') }
+      for (const root of Object.values(roots)) buildSeparateModules(root, THIS_CHECKOUT)
+      await turnOff(name, MECHANISMS[name], roots.off)
       const medians = await repeat(runs, progress, async report => {
-        for (const [mechanism, root] of Object.entries({ on: THIS_CHECKOUT, off: copy }))
+        for (const [mechanism, root] of Object.entries(roots))
           report({ table: name, mechanism, ...(await MECHANISMS[name].scenario(cliOf(root), records)) })
       })
       rows.push(...medians)

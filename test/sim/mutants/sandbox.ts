@@ -4,11 +4,12 @@
  * Owns its directory and the child processes that it starts.
  */
 import { fork, spawn } from 'node:child_process'
-import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { cpSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import ts from 'typescript'
 import type { CancelTimer } from '../../../membership/environment/environment.ts'
 import { createSystemClock } from '../../../membership/environment/system.ts'
+import { buildSeparateModules } from '../../separate-modules.ts'
 import { applyMutant, type Mutant } from './mutant.ts'
 
 /** Virtual time for which each seed runs. */
@@ -16,7 +17,7 @@ const DURATION_MS = 20_000
 /** A seed or a test file that takes longer than this is stuck, which counts as catching the mutant. */
 const STUCK_MS = 600_000
 
-const COPIED = ['dist', 'membership', 'ring', 'store', 'test', 'package.json', 'tsconfig.json', 'vitest.config.ts']
+const COPIED = ['dist', 'membership', 'ring', 'store', 'test', 'tsconfig.json', 'vitest.config.ts']
 const COMPILER_OPTIONS: ts.CompilerOptions = {
   target: ts.ScriptTarget.ES2022,
   module: ts.ModuleKind.ESNext,
@@ -40,7 +41,7 @@ export class Sandbox {
     this.#directory = directory
     const filter = (path: string): boolean => !/\.(map|d\.ts)$/.test(path)
     for (const name of COPIED) cpSync(name, join(directory, name), { recursive: true, filter })
-    symlinkSync(resolve('node_modules'), join(directory, 'node_modules'))
+    buildSeparateModules(directory)
   }
 
   /**

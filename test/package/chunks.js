@@ -1,0 +1,110 @@
+/**
+ * Merges the package's modules into a few files in `dist/chunks/`. Node.js spends more time on finding, reading and
+ * linking hundreds of small modules than on running them.
+ *
+ * Every module keeps its path in `dist/`, as a file that re-exports from its chunk. A process therefore has one copy of
+ * each class, whichever paths it imports, and the tests run the code that is published.
+ *
+ * The compiler's output also works without this step. `test/separate-modules.ts` relies on that.
+ */
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { dirname, isAbsolute, join, relative } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { build } from 'rolldown'
+
+const root = fileURLToPath(new URL('../..', import.meta.url))
+const dist = join(root, 'dist')
+
+/**
+ * What programs commonly load. Two modules share a chunk if the same uses need them, so no use loads more than it needs,
+ * and chunks cannot import each other in a cycle. A module that none of them imports statically has a file of its own.
+ */
+const USES = {
+  ring: 'ring/index',
+  membership: 'membership/index',
+  client: 'store/client/index',
+  node: 'store/start',
+  store: 'store/index',
+  cli: 'store/cli/run',
+  launcher: 'store/cli/program',
+  worker: 'membership/detection/stand-in/worker'
+}
+
+/** These modules act as soon as they are loaded, so they must not share a file with others. */
+const PROGRAMS = [USES.launcher, USES.worker, 'store/cli/signals']
+
+/** The path of a source file from the root, without its extension. */
+const nameOf = file => relative(root, file).replaceAll('\\', '/').slice(0, -'.ts'.length)
+
+const sources = ['membership', 'ring', 'store']
+  .flatMap(folder => readdirSync(join(root, folder), { recursive: true }).map(file => join(root, folder, file)))
+  .filter(file => file.endsWith('.ts') && !nameOf(file).startsWith('store/http/page/'))
+  .sort()
+
+const options = {
+  input: Object.fromEntries(sources.map(file => [nameOf(file), file])),
+  cwd: root,
+  platform: 'node',
+  external: id => !id.startsWith('.') && !isAbsolute(id),
+  transform: { target: 'es2023' },
+  treeshake: { moduleSideEffects: false },
+  write: false
+}
+
+/** Returns the chunk of each module that has one. */
+async function assignChunks() {
+  // In this output, a module imports from the module that defines a name, not from an index that re-exports it.
+  const { output } = await build({ ...options, output: { preserveModules: true, minify: false } })
+  const importsOf = new Map(output.map(({ fileName, imports }) => [fileName, imports]))
+  const chunks = new Map()
+  for (const [use, entry] of Object.entries(USES)) {
+    const needed = new Set([`${entry}.js`])
+    for (const file of needed) {
+      for (const imported of importsOf.get(file) ?? []) needed.add(imported)
+      chunks.set(file, chunks.has(file) ? `${chunks.get(file)}-${use}` : use)
+    }
+  }
+  for (const name of PROGRAMS) chunks.delete(`${name}.js`)
+  return id => chunks.get(`${nameOf(id)}.js`)
+}
+
+const chunkOf = await assignChunks()
+
+/** Gives a module in a chunk the URL of its own path, beside which it finds the dashboard and the worker script. */
+const originalUrls = {
+  name: 'original-urls',
+  transform: {
+    filter: { code: 'import.meta.url' },
+    handler(code, id) {
+      const url = `import.meta.url.replace(/chunks\\/[^/]+$/, '${nameOf(id)}.js')`
+      return { code: code.replaceAll('import.meta.url', () => url), map: null }
+    }
+  }
+}
+
+const { output } = await build({
+  ...options,
+  plugins: [originalUrls],
+  preserveEntrySignatures: 'allow-extension',
+  output: {
+    dir: dist,
+    chunkFileNames: 'chunks/[name].js',
+    codeSplitting: { includeDependenciesRecursively: false, groups: [{ name: chunkOf, debugName: 'uses' }] },
+    minifyInternalExports: false,
+    comments: { legal: false, jsdoc: false },
+    // One character outside Latin-1 would double the memory that the text of a chunk takes.
+    minify: { compress: false, mangle: false, codegen: { removeWhitespace: false, asciiOnly: true } },
+    sourcemap: true,
+    sourcemapExcludeSources: true
+  }
+})
+
+// A build may run beside tests that are loading these files, so unchanged ones are not rewritten.
+for (const { fileName, code, source } of output) {
+  const [file, text] = [join(dist, fileName), code ?? source]
+  mkdirSync(dirname(file), { recursive: true })
+  if (!existsSync(file) || readFileSync(file, 'utf8') !== text) writeFileSync(file, text)
+}
+const current = new Set(output.map(({ fileName }) => fileName))
+for (const name of readdirSync(join(dist, 'chunks')))
+  if (!current.has(`chunks/${name}`)) rmSync(join(dist, 'chunks', name))

@@ -1,0 +1,45 @@
+/** What the built entry points load. test/package/chunks.js merges their modules. */
+import { execFileSync } from 'node:child_process'
+import { existsSync, readFileSync } from 'node:fs'
+import { dirname, join, relative } from 'node:path'
+import { expect, test } from 'vitest'
+
+/** The built files that importing `entry` loads, the source files in them, and the packages that they import. */
+function loadedBy(entry: string) {
+  const files = new Set([`dist/${entry}.js`])
+  const contents: string[] = []
+  for (const file of files) {
+    for (const [, path] of readFileSync(file, 'utf8').matchAll(/^(?:import |(?:im|ex)port .* from )"(.*)";$/gm)) {
+      if (path!.startsWith('.')) files.add(join(dirname(file), path!))
+      else contents.push(path!)
+    }
+    if (!existsSync(`${file}.map`)) continue
+    const { sources } = JSON.parse(readFileSync(`${file}.map`, 'utf8')) as { sources: string[] }
+    contents.push(...sources.map(source => relative('.', join(dirname(file), source))))
+  }
+  return { files, contents }
+}
+
+const OPTIONAL =
+  /^(?:csv-parse|prom-client|memory-level|store\/(?:testing\/|http\/(?:overview|metrics)|backup\/(?:backup|restore)))/
+
+test.each([
+  { entry: 'store/index', has: 'store/node/node.ts', lacks: /^store\/cli\// },
+  { entry: 'store/start', has: 'store/node/node.ts', lacks: /^store\/client\/client/ },
+  { entry: 'store/client/index', has: 'store/client/client.ts', lacks: /^store\/(?:node|storage|http)\// },
+  { entry: 'membership/index', has: 'membership/model/configuration.ts', lacks: /^store\// },
+  { entry: 'store/cli/run', has: 'store/cli/help.ts', lacks: /^store\/(?:node\/node|client\/client|cli\/signals)\./ },
+  { entry: 'store/cli/program', has: 'store/cli/signals.ts', lacks: /^#ws|^store\/cli\/commands\// }
+])('$entry loads few files, and nothing that it does not need', ({ entry, has, lacks }) => {
+  const { files, contents } = loadedBy(entry)
+  expect(contents).toContain(has)
+  expect(contents.filter(name => OPTIONAL.test(name) || lacks.test(name))).toEqual([])
+  expect(files.size).toBeLessThanOrEqual(30)
+})
+
+test('a class is the same through every path', () => {
+  const program = `const paths = ['coterie', 'coterie/client', './dist/store/index.js', './dist/store/errors.js']
+    const modules = await Promise.all(paths.map(path => import(path)))
+    console.log([...new Set(modules.map(({ StoreError }) => StoreError))].map(({ name }) => name).join())`
+  expect(String(execFileSync(process.execPath, ['--input-type=module', '--eval', program]))).toBe('StoreError\n')
+})
