@@ -26,7 +26,7 @@ export const PARTITIONS = 8
 /** A clock that advances only when the test says so. */
 export class ManualClock implements Clock {
   #now = 1000
-  #timers: { at: number; callback: () => void }[] = []
+  readonly #timers = new Set<{ at: number; callback: () => void }>()
 
   now(): number {
     return this.#now
@@ -37,23 +37,23 @@ export class ManualClock implements Clock {
 
   setTimer(delayMs: number, callback: () => void): () => void {
     const timer = { at: this.#now + delayMs, callback }
-    this.#timers.push(timer)
+    this.#timers.add(timer)
     return () => {
-      this.#timers = this.#timers.filter(other => other !== timer)
+      this.#timers.delete(timer)
     }
   }
 
   get timers(): number {
-    return this.#timers.length
+    return this.#timers.size
   }
 
   /** Fires the due timers in order, and settles promises in between. */
   async advance(milliseconds: number): Promise<void> {
     const end = this.#now + milliseconds
     for (;;) {
-      const due = this.#timers.filter(timer => timer.at <= end).sort((a, b) => a.at - b.at)[0]
+      const due = [...this.#timers].filter(timer => timer.at <= end).sort((a, b) => a.at - b.at)[0]
       if (due === undefined) break
-      this.#timers = this.#timers.filter(timer => timer !== due)
+      this.#timers.delete(due)
       this.#now = Math.max(this.#now, due.at)
       due.callback()
       await nextTurn()

@@ -79,10 +79,11 @@ async function hostWithLayout3(place: SegmentPlace): Promise<EngineHost> {
   return host
 }
 
-function expectUnchanged(host: EngineHost, kinds: readonly (keyof typeof ranges)[]): void {
+/** Compares the records as text, because Vitest is slow to compare byte arrays. */
+function expectUnchanged(host: EngineHost, kinds: readonly (keyof typeof ranges)[], before = original): void {
   const texts = (records: DatabaseRecord[]): string[] =>
     kinds.flatMap(kind => within(ranges[kind], records).flat().map(text))
-  expect(texts(recordsOf(host))).toEqual(texts(original))
+  expect(texts(recordsOf(host))).toEqual(texts(before))
 }
 
 async function expectMigrated(host: EngineHost): Promise<void> {
@@ -170,7 +171,7 @@ describe.each(PLACES)('with segments in %s', place => {
         await interrupt(host, event, fault)
         const { version } = decodeIdentity(host.disk.content.get(identityKey)!)
         versions.add(version)
-        if (version === 3) expect(within(ranges.data, recordsOf(host))).toEqual(within(ranges.data, before))
+        if (version === 3) expectUnchanged(host, ['data'], before)
         await host.simulation.settle(host.open())
         expect(keyIndexProblem(recordsOf(host))).toBeUndefined()
         expect(host.disk.content.get(indexKey(ONLY_IN_LOG))).toBeDefined()
