@@ -13,7 +13,7 @@ import type { WorkloadResult } from '../../store/testing/verify/workload.ts'
 import type { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
 import { sleep } from '../../store/testing/verify/eventually.ts'
 import { connected, formCluster, startTraffic } from './cluster.ts'
-import { load, missing, Traffic } from './traffic.ts'
+import { load, missing, type Traffic } from './traffic.ts'
 
 const NODES = 5
 
