@@ -15,6 +15,8 @@ import { EngineHost, type RunningStore } from '../engine-host.ts'
 import { NO_COPIES, stateOf } from '../engine-model.ts'
 
 const VALUES = [Buffer.alloc(HASHED_BYTES_MIN, 'a'), Buffer.alloc(300, 'b'), Buffer.alloc(HASHED_BYTES_MIN + 1, 'c')]
+/** Vitest is slow to compare large byte arrays. */
+const TEXTS = VALUES.map(value => value.toString('latin1'))
 const KEYS = VALUES.map((_, index) => Buffer.from(`key ${index}`))
 const DAMAGED = { code: 'STORE_DIRECTORY_DAMAGED' }
 const HEADER_BYTES = 21
@@ -48,8 +50,10 @@ describe.each([
     return { host, store, frame }
   }
 
-  const valuesOf = ({ engine }: RunningStore): Buffer[] =>
-    engine.reader.fetchSync({ partition: 0, dataId: 1, keys: KEYS }).map(item => Buffer.from(item!.value))
+  const valuesOf = ({ engine }: RunningStore): string[] =>
+    engine.reader
+      .fetchSync({ partition: 0, dataId: 1, keys: KEYS })
+      .map(item => Buffer.from(item!.value).toString('latin1'))
   const readEntry = (host: EngineHost, { engine }: RunningStore): Promise<unknown> =>
     host.simulation.settle(engine.reader.entries(0, 1, { from: 1, to: 1, bytesMax: Infinity, keysOnly: false }))
 
@@ -57,10 +61,10 @@ describe.each([
     const { host, store, frame } = await logged(level)
     // Level 1 knows only the checksum of all bytes.
     expect(frame.readUInt32BE(13) === checksumOf(frame.subarray(HEADER_BYTES))).toBe(level === FIRST_LEVEL)
-    expect(valuesOf(store)).toEqual(VALUES)
+    expect(valuesOf(store)).toEqual(TEXTS)
     host.crash(true)
     const recovered = await host.simulation.settle(host.open())
-    expect(valuesOf(recovered)).toEqual(VALUES)
+    expect(valuesOf(recovered)).toEqual(TEXTS)
     expect(await readEntry(host, recovered)).toMatchObject([{ body: { operations: { length: VALUES.length } } }])
   })
 
