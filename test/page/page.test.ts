@@ -213,6 +213,7 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
   test('keeps the result of a rebalance that was paused, and shows that an announcement holds the next', async () => {
     const [first, last] = [nodes[0]!, nodes[3]!]
     await first.configure({ kind: 'pauseRebalance' })
+    await shows('#summary').toContain('RebalancePaused')
     await last.update({ weight: 2 })
     const complete = new RegExp(`Epoch ${last.status().epoch}: .*Rebalance complete\\..*to move(\\d+).*done\\1 `)
     await shows('#rebalance').toContain('An operator has paused rebalancing.')
@@ -220,7 +221,8 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     await shows('#rebalance').toMatch(complete)
 
     await first.configure({ kind: 'announce', nodes: 5, timeoutMs: 600_000 })
-    await shows('#rebalance').toContain('Rebalance complete. Waiting: an announced change is not complete.')
+    await shows('#rebalance').toContain('Rebalance complete. Waiting for the rest of an announced change.')
+    expect(await text('#summary')).toContain('RebalanceAnnounced')
     await first.configure({ kind: 'endAnnouncement' })
     await shows('#rebalance').not.toContain('announced')
     expect(await text('#rebalance')).toMatch(complete)
@@ -240,6 +242,37 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     expect(await text('#rebalance')).not.toContain('complete')
     expect(await page.locator('#ring .flow').count()).toBeGreaterThan(0)
     await restore()
+  })
+
+  test('shows a rebalance of 100 nodes without scrolling, and lists every node on a phone', async () => {
+    await alter(overview => ({
+      ...overview,
+      nodes: Array.from({ length: 100 }, (_, index) => ({ ...overview.nodes[0], storeId: `store ${index}` })),
+      health: {
+        ...overview.health,
+        findings: Array.from({ length: 20 }, (_, index) => ({
+          severity: 'note',
+          nodes: [],
+          message: `node ${index} is draining`
+        }))
+      },
+      activity: 'building',
+      rebalance: { ...overview.rebalance, done: 1, leftMs: 5000 }
+    }))
+    await shows('#members h2').toBe('Nodes 100 members')
+    const bottomOf = (selector: string): Promise<number> =>
+      page.evaluate(`document.querySelector('${selector}').getBoundingClientRect().bottom + scrollY`)
+    const original = page.viewportSize()!
+    for (const width of [1366, 1024, 375]) {
+      await page.setViewportSize({ width, height: 600 })
+      expect(await bottomOf('#rebalance')).toBeLessThan(600)
+    }
+    expect(await bottomOf('#members tr.node:last-child')).toBeLessThanOrEqual(await bottomOf('#members'))
+    await page.press('#health summary', 'Enter')
+    expect(await page.locator('#health li:visible').count()).toBe(20)
+    await page.setViewportSize(original)
+    await restore()
+    await shows('#members h2').toBe('Nodes 4 members')
   })
 
   test('reports an unresponsive node, and recovers when it responds again', async () => {

@@ -3,7 +3,7 @@ import { html, nothing, type TemplateResult } from 'lit-html'
 import type { Finding, Health } from '../../admin/cluster-health.ts'
 import type { Overview } from '../overview.ts'
 import { session } from './api.ts'
-import { list } from './format.ts'
+import { count, list } from './format.ts'
 
 export type DashboardTab = 'overview' | 'keys'
 
@@ -14,6 +14,9 @@ const SIGNS: Readonly<Record<Health['state'], string>> = Object.freeze({
   waiting: '…',
   unknown: '?'
 })
+
+/** Further notes are folded away. Each draining node has one, and they would push the rebalance off the screen. */
+const NOTES_SHOWN_MAX = 2
 
 export function navigationBar(overview: Overview | undefined, view: DashboardTab): TemplateResult {
   const { clusterName = '', epoch = 0, servedBy, nodes = [] } = overview ?? {}
@@ -44,14 +47,20 @@ function exposureWarning(addresses: readonly string[]): TemplateResult | typeof 
 export const healthPanel = ({ health, exposed }: Overview): TemplateResult =>
   html`${headline(health)}${exposureWarning(exposed)}`
 
+const findingList = (findings: readonly Finding[]): TemplateResult =>
+  html`<ul>${findings.map(finding => html`<li>${findingText(finding)}</li>`)}</ul>`
+
 function headline({ state, summary, findings }: Health): TemplateResult {
   const others = findings.filter(({ message }) => !summary.includes(message))
+  const folded = others.filter(({ severity }) => severity === 'note').slice(NOTES_SHOWN_MAX)
+  const shown = others.filter(finding => !folded.includes(finding))
   const next = findings.find(({ message, next }) => summary.includes(message) && next !== undefined)?.next
   return banner(
     state,
     html`
     <h1>${summary}</h1>
     ${next === undefined ? nothing : html`<p class="next">Next: ${next}</p>`}
-    ${others.length === 0 ? nothing : html`<ul>${others.map(finding => html`<li>${findingText(finding)}</li>`)}</ul>`}`
+    ${shown.length === 0 ? nothing : findingList(shown)}
+    ${folded.length === 0 ? nothing : html`<details><summary>${count(folded.length, 'more note')}</summary>${findingList(folded)}</details>`}`
   )
 }

@@ -11,6 +11,8 @@ export interface RebalanceSummary {
   readonly tone: '' | 'move' | 'warn' | 'bad'
 }
 
+const PAUSED: RebalanceSummary = { value: 'Paused', note: 'an operator has paused rebalancing', tone: 'warn' }
+
 /** Describes the overview's `activity`, for both the summary and the panel. */
 export function rebalanceSummary({ activity, moving, stalled, rebalance, stuck, health }: Overview): RebalanceSummary {
   const { planned = 0, done = 0, superseded = 0 } = rebalance ?? {}
@@ -24,14 +26,15 @@ export function rebalanceSummary({ activity, moving, stalled, rebalance, stuck, 
     case 'stalled':
       return { value: 'Stalled', note: `${count(stalled.length, 'partition')} should move`, tone: 'bad' }
     case 'paused':
-      return { value: 'Paused', note: 'an operator has paused rebalancing', tone: 'warn' }
+      return PAUSED
     case 'grace':
       return { value: 'Waiting', note: 'a missing node may return', tone: 'warn' }
     case 'quorum':
       return { value: 'Waiting', note: 'a quorum is missing', tone: 'bad' }
     case 'idle':
+      if (left <= 0 && health.findings.some(({ kind }) => kind === 'paused')) return PAUSED
       if (left <= 0 && health.findings.some(({ kind }) => kind === 'announced'))
-        return { value: 'Waiting', note: 'an announced change is not complete', tone: '' }
+        return { value: 'Announced', note: 'waiting for the rest of an announced change', tone: 'move' }
       if (left <= 0) return { value: 'Idle', note: 'nothing is moving', tone: '' }
       // A partition without a quorum has no leader that could report its handover.
       return Object.keys(stuck).length > 0
@@ -54,7 +57,7 @@ export function rebalancePanel(overview: Overview): TemplateResult {
         : value === 'Idle'
           ? 'Nothing is moving. The next rebalance will appear here.'
           : present
-    return html`<h2>Rebalance</h2><p class="quiet">${text}</p>`
+    return html`<div><h2>Rebalance</h2><p class="quiet">${text}</p></div>`
   }
   const { epoch, planned, lowerBound, done, superseded, duplicates, bytes, bytesPerSecond, leftMs } = rebalance
   const { since, movedOn = 0 } = rebalance
@@ -71,9 +74,11 @@ export function rebalancePanel(overview: Overview): TemplateResult {
   const past = epoch < current && left === 0 && !isActive ? 'Rebalance complete. ' : ''
   const outcome = value === 'Idle' ? 'Rebalance complete.' : past + present
   return html`
-    <h2>Rebalance</h2>
-    <p>${title}. ${outcome}</p>
-    <div class="bar" aria-hidden="true"><i class="done" style=${width(total - left)}></i><i class="running" style=${width(inFlight)}></i></div>
+    <div>
+      <h2>Rebalance</h2>
+      <p>${title}. ${outcome}</p>
+      <div class="bar" aria-hidden="true"><i class="done" style=${width(total - left)}></i><i class="running" style=${width(inFlight)}></i></div>
+    </div>
     <dl class="figures">
       ${figure('replicas to move', number(total), lowerBound === total ? 'the minimum' : `minimum ${number(lowerBound)}`)}
       ${figure('done', number(done), total < planned || superseded === 0 ? '' : `${number(superseded)} no longer needed`)}
