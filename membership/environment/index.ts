@@ -18,6 +18,7 @@ export {
   type StorageFactory,
   type Transport
 } from './environment.ts'
+export { readRecord } from './read-record.ts'
 export { SeededRandom } from './seeded-random.ts'
 export { areStaticSeeds, seedsProblem, SeedList, type Seeds } from './seeds.ts'
 export {

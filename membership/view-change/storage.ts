@@ -8,6 +8,7 @@
  * Owns: five keys of the given database.
  */
 import type { Database } from '../environment/environment.ts'
+import { readRecord } from '../environment/read-record.ts'
 import type { Fold } from '../model/fold.ts'
 import type { DurableRecord, StoredState } from '../protocol/effects.ts'
 import { type FoundingRecord, validateFoundingRecord } from '../protocol/founding-messages.ts'
@@ -70,8 +71,7 @@ export class MemberStorage<State> {
    * @throws if the stored data cannot be decoded
    */
   async loadBootstrap(): Promise<FoundingRecord | undefined> {
-    const record = await this.#database.get(BOOTSTRAP_KEY, { keyEncoding: KEY_ENCODING, valueEncoding: VALUE_ENCODING })
-    return decode(record, validateFoundingRecord)
+    return decode(await readRecord(this.#database, BOOTSTRAP_KEY), validateFoundingRecord)
   }
 
   /** Writes a record with fsync. */

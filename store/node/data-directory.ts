@@ -4,6 +4,7 @@
  *
  * Owns the database, the engine and the directory lock, from `open` to `close`.
  */
+import { readRecord } from '../../membership/environment/index.ts'
 import { wire } from '../../membership/base/index.ts'
 import type { Database, Environment } from '../../membership/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
@@ -179,7 +180,7 @@ export async function recordDamage({ identity, engine }: DataDirectory, error: u
 const { decode: checkMarks } = wire.codec(StoredMarks, problem => new TypeError(problem))
 
 async function readMarks(database: Database, { identity, engine }: OpenedStore): Promise<WriteMarks> {
-  const record = (await database.get(marksKey, BINARY)) as Uint8Array | undefined
+  const record = await readRecord(database, marksKey)
   const stored = record === undefined ? undefined : decodeMarks(record, checkMarks)
   return new WriteMarks({ run: identity.incarnation, start: engine.startMark, mark: () => engine.mark, stored })
 }

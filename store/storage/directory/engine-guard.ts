@@ -12,12 +12,12 @@
 import { existsSync } from 'node:fs'
 import { chmod, lstat, readdir, rm, stat, writeFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
-import type { Database } from '../../../membership/environment/index.ts'
+import { type Database, readRecord } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../errors.ts'
 import { modesIn, OTHERS_ENTER, SETGID } from '../../file-modes.ts'
 import { syncDirectory } from '../../files.ts'
 import { diskMessage } from '../disk-errors.ts'
-import { BINARY, identityKey } from '../database/layout.ts'
+import { identityKey } from '../database/layout.ts'
 import { segmentName } from '../segments/segment-store.ts'
 
 export const ENGINE_MARKER = 'STORAGE-PLUGIN'
@@ -101,7 +101,7 @@ function refuseOthers(directory: string, names: readonly string[], isUsed: (file
 const hasMarkedData = (names: readonly string[]): boolean =>
   names.includes(ENGINE_MARKER) && names.some(name => name !== ENGINE_MARKER && name !== 'lost+found')
 
-const hasStore = async (database: Database): Promise<boolean> => (await database.get(identityKey, BINARY)) !== undefined
+const hasStore = async (database: Database): Promise<boolean> => (await readRecord(database, identityKey)) !== undefined
 
 async function changeMarker(directory: string, change: (path: string) => Promise<void>): Promise<void> {
   try {

@@ -14,7 +14,7 @@
  * The caller owns the returned engine.
  */
 import { RELEASE_VERSION } from '../../../membership/base/index.ts'
-import type { Database, Environment } from '../../../membership/environment/index.ts'
+import { type Database, type Environment, readRecord } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../errors.ts'
 import { describeLevels, type LevelRange, LEVELS } from '../../protocol/levels.ts'
 import type { Durability } from '../../replication/protocol/effects.ts'
@@ -251,7 +251,7 @@ async function startIdentity(
   { database, random, segmentFiles }: OpenComponents,
   { directory, clusterName, levels }: OpenOptions
 ): Promise<Identity> {
-  const stored = (await database.get(identityKey, BINARY)) as Uint8Array | undefined
+  const stored = await readRecord(database, identityKey)
   // The identity is the first record that is ever written, and nothing deletes it.
   if (stored === undefined) {
     const files = segmentFiles?.isPreferred === true ? (await segmentFiles.open(directory).list()).size : 0
@@ -331,8 +331,7 @@ async function beginRun(
 async function checkBatches(database: Database, directory: string): Promise<number> {
   const numbers = (await database.keys<Uint8Array>({ ...ranges.batches, keyEncoding: 'view' }).all()).map(numberOfBatch)
   const last = numbers.at(-1) ?? 0
-  if (last > 0)
-    checkBatchNumbers(numbers, decodeBatch(last, (await database.get(batchKey(last), BINARY)) as Uint8Array))
+  if (last > 0) checkBatchNumbers(numbers, decodeBatch(last, (await readRecord(database, batchKey(last)))!))
   if (last === 0 && (await hasRecords(database, ranges.states)))
     throw damaged('the number of the last batch is missing')
   if (numbers.length > 1) {

@@ -10,7 +10,7 @@
  */
 import { inspect } from 'node:util'
 import { abandonIfPromise } from '../../../membership/base/index.ts'
-import { type Database, nextTurn } from '../../../membership/environment/index.ts'
+import { type Database, nextTurn, readRecord } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../errors.ts'
 import { isCorruption } from '../checksum.ts'
 import { diskErrorIn } from '../disk-errors.ts'
@@ -54,8 +54,7 @@ async function keeps(database: Database, keyBytes: number): Promise<boolean> {
   other[key.length - 1] = 0x62
   await write(database, [key])
   return (
-    isSame((await database.get(key, BINARY)) as Uint8Array | undefined, Buffer.from('value')) &&
-    (await database.get(other, BINARY)) === undefined
+    isSame(await readRecord(database, key), Buffer.from('value')) && (await readRecord(database, other)) === undefined
   )
 }
 
@@ -116,11 +115,11 @@ const REQUIREMENTS: readonly (readonly [need: string, probe: (database: Database
     }
   ],
   [
-    'returning undefined for a missing key, as abstract-level 2 and later do',
+    'returning undefined for a missing key (get may reject with LEVEL_NOT_FOUND instead)',
     async database => {
       const absent = probeKey(1)
       return (
-        (await database.get(absent, BINARY)) === undefined &&
+        (await readRecord(database, absent)) === undefined &&
         (await database.getMany([absent], BINARY))[0] === undefined
       )
     }
@@ -199,7 +198,7 @@ function refuse(directory: string, missing: readonly string[], cause?: unknown):
   throw new StoreError(
     'STORE_INVALID_OPTIONS',
     `the storage given for ${directory} is unsuitable: it does not support ${missing.join('; ')}. ` +
-      'Use an abstract-level 2 or later database that stores bytes, such as classic-level or memory-level, or omit storage',
+      'Use an abstract-level database that stores bytes, such as classic-level or memory-level, or omit storage',
     { cause }
   )
 }

@@ -15,9 +15,9 @@ import { unlinkSync } from 'node:fs'
 import { connect, createServer, type Server } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { Database } from '../../../membership/environment/index.ts'
+import { type Database, readRecord } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../errors.ts'
-import { BINARY, decodeIdentity, identityKey } from '../database/layout.ts'
+import { decodeIdentity, identityKey } from '../database/layout.ts'
 
 /** Releases the lock. Resolves when another process can take it. */
 export type Unlock = () => Promise<void>
@@ -74,7 +74,7 @@ async function take(path: string): Promise<Server> {
  */
 async function readStoreId(database: Database): Promise<string | undefined> {
   try {
-    const record: unknown = await database.get(identityKey, BINARY)
+    const record: unknown = await readRecord(database, identityKey)
     return record instanceof Uint8Array ? decodeIdentity(record).storeId : undefined
   } catch {
     return undefined

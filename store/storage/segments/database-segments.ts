@@ -9,7 +9,7 @@
  * synced batch. The marker counts these writes, because an engine may skip a batch that changes nothing, as SQLite
  * does. Its value has no other meaning.
  */
-import type { Clock, Database } from '../../../membership/environment/index.ts'
+import { type Clock, type Database, readRecord } from '../../../membership/environment/index.ts'
 import { read48, write48 } from '../../log/big-endian.ts'
 import { type DatabaseChange, deleteRange, type KeyBounds, writeBatch, writeError } from '../database/batches.ts'
 import { retryTransient } from '../disk-errors.ts'
@@ -55,7 +55,7 @@ export class DatabaseSegments implements SegmentStore {
   async append(segment: number, size: number): Promise<SegmentAppender> {
     const { database, clock, syncEarlier } = this.#components
     const markerKey = chunkKey(segment, 0)
-    let marker = (await retryTransient(clock, () => database.get(markerKey, BINARY))) as Uint8Array | undefined
+    let marker = await retryTransient(clock, () => readRecord(database, markerKey))
     const syncAll = async (): Promise<void> => {
       await syncEarlier?.()
       const count = marker?.length === MARKER_BYTES ? read48(marker, 0) : 0

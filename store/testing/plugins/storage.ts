@@ -4,7 +4,7 @@
  * Owns: the databases that it opens, in subdirectories of `directory`.
  */
 import { MemoryLevel } from 'memory-level'
-import { type Database, SeededRandom, type StorageFactory } from '../../../membership/environment/index.ts'
+import { type Database, readRecord, SeededRandom, type StorageFactory } from '../../../membership/environment/index.ts'
 import { compactable } from '../../storage/database/compactor.ts'
 import { checkDatabase, selfTestStorage } from '../../storage/directory/self-test.ts'
 import { recordsOf } from '../../storage/reads/record-source.ts'
@@ -171,7 +171,7 @@ export const STORAGE_CHECKS: readonly Check<StorageSetting>[] = [
               const keys = [inputs.key(), inputs.key(), inputs.key()]
               const read = async (from: Database): Promise<string[]> => {
                 const values = (await from.getMany(keys, BYTES)) as (Uint8Array | undefined)[]
-                values.push((await from.get(keys[0]!, BYTES)) as Uint8Array | undefined)
+                values.push(await readRecord(from, keys[0]!))
                 return texts(values.map((value, index) => [keys[index % keys.length]!, value] as const))
               }
               expect(await read(database), 'the values of three keys').toEqual(await read(model))
@@ -234,7 +234,7 @@ export const STORAGE_CHECKS: readonly Check<StorageSetting>[] = [
         const database = await open('long')
         const value = Buffer.alloc(LARGE_VALUE_BYTES, 'coterie')
         await database.put(bytes('key'), value, BYTES)
-        const found = (await database.get(bytes('key'), BYTES)) as Uint8Array | undefined
+        const found = await readRecord(database, bytes('key'))
         expect(found !== undefined && Buffer.compare(found, value) === 0, 'the value is read back intact').toBe(true)
       })
   },
@@ -244,13 +244,13 @@ export const STORAGE_CHECKS: readonly Check<StorageSetting>[] = [
       withDatabases(setting, supervisor, async open => {
         const database = await open('memory')
         await database.put(bytes('key'), bytes('first'), BYTES)
-        const first = (await database.get(bytes('key'), BYTES)) as Uint8Array
+        const first = (await readRecord(database, bytes('key')))!
         await database.put(bytes('key'), bytes('other'), BYTES)
         for (let index = 0; index < 100; index++) {
           await database.put(bytes(`more ${index}`), bytes('more'), BYTES)
           supervisor.progressed()
         }
-        await database.get(bytes('more 1'), BYTES)
+        await readRecord(database, bytes('more 1'))
         expect(Buffer.from(first).toString(), 'the value that was read first').toBe('first')
       })
   },

@@ -7,6 +7,7 @@
 import {
   createSystemClock,
   type Database,
+  readRecord,
   silentLog,
   type StorageFactory
 } from '../../../membership/environment/index.ts'
@@ -55,7 +56,7 @@ export class StoppedDirectory {
     await openDatabase(database, directory)
     let engine: StorageEngine | undefined
     try {
-      const record = (await database.get(identityKey, BINARY)) as Uint8Array | undefined
+      const record = await readRecord(database, identityKey)
       if (record === undefined) throw damaged(`${directory} has no identity`)
       const identity = decodeIdentity(record)
       checkLevel(directory, identity)

@@ -69,9 +69,11 @@ class Torn extends Memory {
 
 /** Behaves like abstract-level 1. */
 class Throwing extends Memory {
+  readonly code: string = 'LEVEL_NOT_FOUND'
+
   override async _get(key: Uint8Array, options: object): Promise<Uint8Array | undefined> {
     const value = await super._get(key, options)
-    if (value === undefined) throw Object.assign(new Error('Entry not found'), { code: 'LEVEL_NOT_FOUND' })
+    if (value === undefined) throw Object.assign(new Error('Entry not found'), { code: this.code })
     return value
   }
 }
@@ -143,9 +145,9 @@ const wrong: readonly (readonly [string, () => unknown, RegExp])[] = [
   ['a map', () => new Map(), /does not support open\(\)/],
   ['keys that are text', () => new Memory({ storeEncoding: 'utf8' }), /does not support binary keys and values/],
   [
-    'an error for a key that is absent',
-    () => new Throwing(OPTIONS),
-    /does not support returning undefined for a missing key.*abstract-level 2/
+    'an unknown error for a key that is absent',
+    () => Object.assign(new Throwing(OPTIONS), { code: 'MISSING' }),
+    /does not support returning undefined for a missing key.*LEVEL_NOT_FOUND/
   ],
   ['keys that are too short', () => new TinyKeys(OPTIONS), /does not support keys of 77 bytes \(MDB_BAD_VALSIZE\)/],
   ['no snapshots', () => new Live(OPTIONS), /does not support snapshot iterators/],
@@ -183,6 +185,18 @@ test('the self-test of a suitable storage leaves the database unchanged', async 
     await database.close()
   }
   await rm(directory, { recursive: true })
+})
+
+test('a node starts and restarts on a database of abstract-level 1', async () => {
+  const database = new Throwing(OPTIONS)
+  for (const before of [undefined, 'value']) {
+    const node = await start(() => database)
+    const db = await node.connect()
+    expect(await db.get('key')).toBe(before)
+    await db.put('key', 'value')
+    await db.close()
+    await node.close()
+  }
 })
 
 test('only one node at a time can use a database', async () => {
