@@ -19,7 +19,7 @@ import { MembershipError } from './base/errors.ts'
 import { type MembershipMessage, validateMessage, toWire } from './protocol/messages.ts'
 
 /** Effects that the runner performs itself. */
-type RunnerEffectKind = 'persist' | 'send' | 'send-to-all' | 'reply' | 'warn' | 'wake'
+type RunnerEffectKind = 'persist' | 'send' | 'send-to-all' | 'reply' | 'info' | 'warn' | 'wake'
 
 /** An effect that the runner hands to `Membership`. */
 export type ReportedEffect<State> = Exclude<MembershipEffect<State>, { kind: RunnerEffectKind }>
@@ -181,8 +181,9 @@ export class MachineRunner<State> {
         this.counters.messagesSent[effect.message.kind]++
         ;(effect.peer as Remote).reply(toWire(effect.message))
         break
+      case 'info':
       case 'warn':
-        log.warn(effect.fields, effect.message)
+        log[effect.kind](effect.fields, effect.message)
         break
       case 'wake':
         this.#cancelWake()

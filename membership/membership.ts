@@ -273,6 +273,11 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
     return this.#runner.machine?.waitsFor
   }
 
+  /** @internal The number of joiners that wait at the formation gate. */
+  get heldCount(): number {
+    return this.#runner.machine?.heldCount ?? 0
+  }
+
   /**
    * Returns a frozen copy of this process's counters and gauges. It takes a few microseconds. See
    * {@link formatMetrics}.

@@ -53,6 +53,8 @@ export class Candidates {
    * seeds.
    */
   readonly #heard = new Map<Address, { readonly atMs: number; readonly by: StoreId | undefined }>()
+  /** When each seed was first called since it last responded. Invariant: the keys are seeds. */
+  readonly #calledMs = new Map<Address, number>()
   #turn = 0
   /** The highest process count that another process has recently reported. */
   #most = { count: 0, heardMs: -Infinity }
@@ -85,7 +87,8 @@ export class Candidates {
   seeds(seeds: readonly Address[], groups: readonly SeedGroup[] = seeds.map(seed => [seed])): void {
     this.#groups = groups
     this.#seeds = [...new Set(seeds)]
-    for (const address of this.#heard.keys()) if (!this.#seeds.includes(address)) this.#heard.delete(address)
+    for (const bySeed of [this.#heard, this.#calledMs])
+      for (const address of bySeed.keys()) if (!this.#seeds.includes(address)) bySeed.delete(address)
   }
 
   /** Records a message from a fresh process. */
@@ -104,6 +107,7 @@ export class Candidates {
    */
   answered(now: number, address: Address, by?: StoreId): void {
     if (this.#seeds.includes(address)) this.#heard.set(address, { atMs: now, by })
+    this.#calledMs.delete(address)
   }
 
   /**
@@ -148,6 +152,11 @@ export class Candidates {
       const heardMs = by === undefined ? atMs : Math.max(atMs, this.#known.get(by)?.heardMs ?? -Infinity)
       return now - heardMs > forMs
     })
+  }
+
+  /** Whether a seed has left a call unanswered. A seed in a long list may be silent only because it was not called. */
+  isOverdue(now: number, seed: Address): boolean {
+    return now - (this.#calledMs.get(seed) ?? now) >= this.#turnMs
   }
 
   /** The highest known count of present processes. In a large cluster, only the lowest-ID processes know them all. */
@@ -204,7 +213,10 @@ export class Candidates {
     const others = [...this.#seeds, ...addresses].filter(
       address => address !== this.#self.address && !lowest.includes(address)
     )
-    return [...new Set([...lowest, ...silent, ...inTurn(others, 1, this.#turn++)])]
+    const called = [...new Set([...lowest, ...silent, ...inTurn(others, 1, this.#turn++)])]
+    for (const address of called)
+      if (this.#seeds.includes(address) && !this.#calledMs.has(address)) this.#calledMs.set(address, now)
+    return called
   }
 
   #add(member: Member, known: Candidate): void {

@@ -112,7 +112,6 @@ export class BootstrapVote {
   /** Since when a quorum has been present, and since when `expect` processes have been present. */
   #enoughSinceMs: number | undefined
   #completeSinceMs: number | undefined
-  #hasWarnedOfSeeds = false
 
   constructor(
     components: BootstrapVoteComponents,
@@ -208,24 +207,33 @@ export class BootstrapVote {
     return Math.min(this.#nextCallMs, this.#proposal === undefined ? this.#dueMs() : this.#nextSendMs)
   }
 
+  /** The number of processes that are present, including those that only other processes have heard from. */
+  presentCount(now: number): number {
+    return this.#candidates.count(now)
+  }
+
   /** Describes what this process is waiting for, without a full stop. Undefined once the vote is decided. */
   waitsFor(now: number): string | undefined {
     if (this.#decided !== undefined) return undefined
     const { present, quorum, seedCount, seedsPresent, vacant } = this.#presence(now)
-    const count = this.#candidates.count(now)
-    const lacking = Math.max(Math.max(this.#expect, quorum.size) - count, quorum.seeds - seedsPresent)
+    const count = this.presentCount(now)
     const silent = new Set(this.#candidates.silentSeeds(now))
     const unheard = vacant.filter(address => silent.has(address) && !this.#foreign.has(address))
+    const overdue = unheard.filter(address => this.#candidates.isOverdue(now, address))
+    const lacksSeeds = seedsPresent + unheard.length - overdue.length < quorum.seeds
     const differences = [...this.#differences.values(), ...this.#foreign.values()].map(({ text }) => text)
-    const cluster = `the cluster '${this.#options.clusterName}'`
+    const goal = `to bootstrap the cluster '${this.#options.clusterName}'`
+    // A seed that this process has not heard from may be included in `count`, so the two shortfalls cannot be added.
     const clauses = [
-      lacking > 0
-        ? `waiting for ${lacking} of ${count + lacking} nodes to bootstrap ${cluster}: start them with the same options`
-        : `about to bootstrap ${cluster}`,
+      count < this.#expect
+        ? `waiting for ${this.#expect - count} of ${this.#expect} nodes ${goal}: start them with the same options`
+        : lacksSeeds || count < quorum.size
+          ? `waiting for more seeds ${goal}: start them, or remove those that never ran from every seed list`
+          : `about ${goal}`,
       `present: ${listAddresses(present.map(({ address }) => address).sort(), count)}`
     ]
-    if (unheard.length > 0) clauses.push(`no response from ${listAddresses(unheard)}`)
-    if (seedsPresent < quorum.seeds) {
+    if (overdue.length > 0) clauses.push(`no response from ${listAddresses(overdue)}`)
+    if (lacksSeeds) {
       const needed =
         quorum.seeds > Math.floor(seedCount / 2) + 1 ? `${quorum.seeds} of the ${seedCount}` : 'more than half of the'
       clauses.push(`${needed} seeds must respond, because they may already belong to the cluster`)
@@ -300,18 +308,6 @@ export class BootstrapVote {
       this.#now +
       backoff(this.#calls, this.#options.joinRetryMs, this.#candidates.turnMs, this.#jitter(this.#calls, 5n))
     this.#calls++
-    if (!this.#hasWarnedOfSeeds && this.#now >= this.#startedMs + this.#options.foundingCheckMs) this.#warnOfSeeds()
-  }
-
-  /** Warns if enough processes and a majority of the seeds are present, but too few seeds for a quorum. */
-  #warnOfSeeds(): void {
-    const { present, quorum, seedCount, seedsPresent } = this.#presence(this.#now)
-    if (present.length < quorum.size || 2 * seedsPresent <= seedCount || seedsPresent >= quorum.seeds) return
-    this.#hasWarnedOfSeeds = true
-    this.#out.warn(
-      `${seedsPresent} of the ${seedCount} seeds respond, which was enough for Coterie 0.1.0, but with expect ` +
-        `${this.#expect} the bootstrap needs ${quorum.seeds}: start more seeds, or remove those that never ran from every seed list`
-    )
   }
 
   #callTo(to: Address, answer: boolean): FoundingMessage {

@@ -86,6 +86,11 @@ export class JoinHandler {
     this.#gate?.advance(now)
   }
 
+  /** The number of joiners that wait at the formation gate. */
+  get heldCount(): number {
+    return this.#gate?.size ?? 0
+  }
+
   get nextAtMs(): number {
     return Math.min(this.admission.nextAtMs, this.#gate?.nextAtMs ?? Infinity)
   }

@@ -79,6 +79,7 @@ export class JoinProtocol {
   /** True once observers have been contacted. From then on this process may have been admitted without knowing it. */
   #hasRequested = false
   #reason = 'no seed responded'
+  #heldCount = 0
   /** Addresses that lead to a process of another version or to this process itself, each with a description. */
   readonly #unusable = new Map<Address, Obstacle>()
   /**
@@ -134,6 +135,11 @@ export class JoinProtocol {
   get known(): Address[] {
     const best = this.#lastResponder === undefined ? [] : [this.#lastResponder]
     return [...new Set([...best, ...this.#seeds, ...this.#learned])].slice(0, NAMED_MAX)
+  }
+
+  /** The number of joiners that the bootstrapping process last reported to hold. */
+  get heldCount(): number {
+    return this.#heldCount
   }
 
   /** Describes what this process is waiting for. */
@@ -287,6 +293,7 @@ export class JoinProtocol {
         break
       case 'join-held':
         this.#setLastResponder(peer)
+        this.#heldCount = answer.held
         this.#reason = `the bootstrapping process is waiting for joiners: it has ${answer.held} and expects ${answer.expected}`
         this.#retryAfter(now, this.#options.joinRetryMaxMs)
         break

@@ -202,7 +202,9 @@ export class PendingMember<State> {
     this.#vote?.advance(now)
     this.#restart?.advance(now)
     if (this.#joining === undefined) return
-    if (this.#waitingNotice?.isDue(now) === true) this.#out.warn(this.waitsFor(now)!)
+    const present = this.#restart?.presentCount(now) ?? this.#vote?.presentCount(now) ?? this.#joining.heldCount
+    const level = this.#waitingNotice?.due(now, present)
+    if (level !== undefined) this.#out.push({ kind: level, message: this.waitsFor(now)!, fields: {} })
     this.#fail(this.#joining.advance(now, () => this.#restart?.progress(now) ?? this.#vote?.waitsFor(now)))
   }
 

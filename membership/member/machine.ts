@@ -117,6 +117,11 @@ export class MembershipMachine<State> {
     return this.#member?.edges
   }
 
+  /** The number of joiners that wait at the formation gate. */
+  get heldCount(): number {
+    return this.#member?.heldCount ?? 0
+  }
+
   /** Describes what this process is waiting for before it can become a member. */
   get waitsFor(): string | undefined {
     return this.#pending?.waitsFor(this.#now)

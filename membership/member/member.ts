@@ -247,6 +247,11 @@ export class ActiveMember<State> {
     return this.#departure.stage === 'staying' && (this.#view as View | undefined) !== undefined
   }
 
+  /** The number of joiners that wait at the formation gate. */
+  get heldCount(): number {
+    return this.#joinHandler.heldCount
+  }
+
   get edges(): EdgeCounts {
     return this.#monitor.counts
   }

@@ -85,7 +85,7 @@ export type MembershipEffect<State> =
   | { readonly kind: 'spent'; readonly error: MembershipError }
   /** Continuing would be unsafe. No further effects follow. */
   | { readonly kind: 'halt'; readonly error: MembershipError }
-  | { readonly kind: 'warn'; readonly message: string; readonly fields: Readonly<Record<string, unknown>> }
+  | { readonly kind: 'info' | 'warn'; readonly message: string; readonly fields: Readonly<Record<string, unknown>> }
   /** Apply a `tick` at this time. Replaces the previous `wake`. */
   | { readonly kind: 'wake'; readonly atMs: number }
 

@@ -202,6 +202,13 @@ export class Restart<State> {
     return Math.min(this.#announcer.nextAtMs, this.#current.former.nextAtMs, this.#current.quorum.nextAtMs)
   }
 
+  /** The number of members that are alive or have restarted. */
+  presentCount(now: number): number {
+    if (this.#current === undefined) return 0
+    const { quorum } = this.#current
+    return quorum.configuration.members.length - quorum.missing(now).length
+  }
+
   /** Lists the members that this process is waiting for, without a full stop. Undefined if all are present. */
   waitsFor(now: number): string | undefined {
     if (this.#current === undefined) return undefined

@@ -215,7 +215,7 @@ export class RunningNode {
       log: environment.log,
       configure: change => this.configure(change)
     })
-    this.#formation = new FormationNotice(environment)
+    this.#formation = new FormationNotice(environment, () => membership.heldCount)
     const announceDamage = (): void => {
       MemberTags.of(membership).setLater(DAMAGED_TAG, 'files')
     }

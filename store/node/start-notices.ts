@@ -35,7 +35,7 @@ export class StartNotices {
     const check = (): void => {
       const now = clock.now()
       if (progress() !== advanced.to) advanced = { to: progress(), at: now }
-      if (now - advanced.at >= QUIET_MS && notice.isDue(now))
+      if (now - advanced.at >= QUIET_MS && notice.due(now) !== undefined)
         log.warn({ seconds: Math.round((now - startedAt) / 1000) }, `the start is waiting for ${what}`)
       this.#timers.set(result, clock.setTimer(CHECK_MS, check))
     }

@@ -111,7 +111,9 @@ test('a node that is still joining exits on SIGTERM', async () => {
     '--listen',
     '127.0.0.1:0',
     '--seed',
-    '127.0.0.1:1'
+    '127.0.0.1:1',
+    '--log-level',
+    'info'
   ])
   let stderr = ''
   child.stderr!.on('data', (data: Buffer) => {

@@ -274,6 +274,8 @@ export class Driver {
       case 'removed':
         process.removed = true
         break
+      case 'info':
+        break
       case 'warn':
         this.warnings.push(`${process.address} ${effect.message} ${JSON.stringify(effect.fields)}`)
         break

@@ -42,7 +42,9 @@ function start(expected?: number) {
   /** Advances time until there is an effect other than a message. */
   const until = (untilMs: number): MembershipEffect<undefined> | undefined => {
     for (; now <= untilMs; now += 10) {
-      const news = machine.apply(now, { kind: 'tick' }).find(({ kind }) => !['send', 'wake', 'warn'].includes(kind))
+      const news = machine
+        .apply(now, { kind: 'tick' })
+        .find(({ kind }) => !['send', 'wake', 'info', 'warn'].includes(kind))
       if (news !== undefined) return news
     }
     return undefined

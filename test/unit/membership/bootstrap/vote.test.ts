@@ -396,6 +396,13 @@ describe('a vote', () => {
     expect(run(5000, 60_000, [b, c])).toContain('prepare')
   })
 
+  test('does not report seeds as missing that only other processes have heard from', () => {
+    const { vote, say } = bench(20, [...SEEDS, ...Array.from({ length: 16 }, (_, index) => `seed${index}:7000`)])
+    say(0, b, { kind: 'call', to: 'b:7000', others: [], count: 20, answer: true })
+    vote.advance(0)
+    expect(vote.waitsFor(0)).toBe("about to bootstrap the cluster 'test'; present: a:7000, b:7000 and 18 more")
+  })
+
   test('never starts while half of the seeds are silent, however many others are present', () => {
     const { vote, run } = bench(3)
     const others = Array.from({ length: 10 }, (_, index) => makeMember(`late ${index}`))
@@ -406,19 +413,19 @@ describe('a vote', () => {
     expect(run(120_000, 240_000, [b, c, ...others])).toContain('prepare')
   })
 
-  test('warns once if a majority of the seeds is too few, and starts without the silent seeds', () => {
+  test('says so if a majority of the seeds is too few, and starts without the silent seeds', () => {
     const seeds = [...SEEDS, 'e:7000', 'f:7000', 'g:7000']
     const present = [b, c, d, makeMember('e')]
     const low = bench(3, seeds)
     low.run(0, 20_000, [b, c])
     expect(low.warnings).toEqual([])
     expect(low.run(20_000, 120_000, present)).toEqual(new Set(['call']))
-    expect(low.warnings).toEqual([
-      expect.stringMatching(/^5 of the 7 seeds respond.* needs 6.* remove those that never ran/)
-    ])
+    expect(low.vote.waitsFor(120_000)).toMatch(
+      /^waiting for more seeds.* remove those that never ran.* 6 of the 7 seeds must/
+    )
     const advised = bench(3, seeds.slice(0, 5))
     expect(advised.run(0, 120_000, present)).toContain('prepare')
-    expect(advised.warnings.join()).not.toContain('seeds respond')
+    expect(advised.vote.waitsFor(120_000)).not.toContain('seeds')
   })
 
   test('ignores processes with different options, and fails if they are the majority', () => {
