@@ -22,6 +22,8 @@ import { count, duration, list, number } from '../../membership/base/index.ts'
  */
 const POLL_MS = 1000
 const IDLE_POLL_MS = 5000
+/** Catching up is part of every restart and join. It is a problem only if no replica completes for this long. */
+const CATCH_UP_MS = 10_000
 
 /** The problems that a node can detect from its own status. Other problems are logged where they occur. */
 const PROBLEM_KINDS: ReadonlySet<Finding['kind']> = new Set([
@@ -101,6 +103,8 @@ export class NodeLog {
   #seen = new Set<string>()
   /** Messages of logged problems that are not resolved yet, by key. */
   readonly #logged = new Map<string, string>()
+  /** Set while this node has incomplete replicas. `sinceMs` is when their number last fell. */
+  #catchUp: { readonly incomplete: number; readonly sinceMs: number; readonly isStuck: boolean } | undefined
   #isolated = false
   #cancel: CancelTimer = () => {}
 
@@ -210,6 +214,15 @@ export class NodeLog {
     )
   }
 
+  /** Once true, it stays true until all replicas are complete, so that the problem is not reported as resolved early. */
+  #isCatchUpStuck(incomplete: number): boolean {
+    const [before, now] = [this.#catchUp, this.#clock.now()]
+    const sinceMs = before === undefined || incomplete < before.incomplete ? now : before.sinceMs
+    const isStuck = before?.isStuck === true || now - sinceMs >= CATCH_UP_MS
+    this.#catchUp = incomplete === 0 ? undefined : { incomplete, sinceMs, isStuck }
+    return incomplete > 0 && isStuck
+  }
+
   #checkProblems(
     status: NodeStatus,
     { configuration: { members }, state: { expect, placement, abandoned } }: ViewChange<AgreedState>
@@ -220,9 +233,9 @@ export class NodeLog {
     const addresses = Object.fromEntries(members.map(({ storeId, address }) => [storeId, address]))
     const report = { node: status.address, status: { ...status, inventory: summarizeReplicas(this.#node.replicas) } }
     const { findings } = assessHealth([report], { addresses, expect, placement, abandoned })
+    const isStuck = this.#isCatchUpStuck(status.partitions.incomplete)
     // Remote followers lag briefly after every handover. If the lag persists, they log it themselves.
-    const isOwn = ({ kind }: Finding): boolean =>
-      PROBLEM_KINDS.has(kind) && (kind !== 'incomplete' || status.partitions.incomplete > 0)
+    const isOwn = ({ kind }: Finding): boolean => PROBLEM_KINDS.has(kind) && (kind !== 'incomplete' || isStuck)
     const problems = new Map(
       findings
         .filter(finding => finding.severity === 'problem' && isOwn(finding))

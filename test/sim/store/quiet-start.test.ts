@@ -1,5 +1,6 @@
 /** A normal start logs no warning, however long it takes. A start that is stuck warns, with the right counts. */
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
+import { NodeLog } from '../../../store/cli/node-log.ts'
 import type { NodeOptions } from '../../../store/node/options.ts'
 import { seedsToRun } from '../../effort.ts'
 import { addressOf, StoreCluster } from './cluster.ts'
@@ -61,4 +62,23 @@ describe.each(seedsToRun(1))('seed %i', seed => {
     await cluster.simulation.runFor(20_000)
     expect(warnings(cluster)).toContainEqual(expect.stringContaining('waiting for 1 of 4 members'))
   })
+})
+
+test('coterie start warns that a node is catching up only once that makes no progress', async () => {
+  const cluster = create(1, 3)
+  await start(cluster, [1, 2], byVote(3), 0)
+  const node = cluster.start(0, byVote(3)(0))
+  new NodeLog(node, cluster.simulation.host(addressOf(0)).environment).start()
+  await cluster.simulation.settle(Promise.all(cluster.starts.values()))
+  await cluster.rest()
+  const status = node.status()
+  const follower = [...node.replicas.values()].find(({ leader }) => leader === undefined)!
+  vi.spyOn(follower, 'mayBeBehind', 'get').mockReturnValue(true)
+  for (const incomplete of [4, 3, 2, 1]) {
+    vi.spyOn(node, 'status').mockReturnValue({ ...status, partitions: { ...status.partitions, incomplete } })
+    await cluster.simulation.runFor(6000)
+  }
+  expect(warnings(cluster)).toEqual([])
+  await cluster.simulation.runFor(20_000)
+  expect(warnings(cluster)).toEqual([expect.stringContaining('is catching up')])
 })
