@@ -2,6 +2,7 @@
 const EXAMPLES: Readonly<Record<string, () => Promise<unknown>>> = {
   accounts: () => import('./accounts/main.ts'),
   'alternate-storage': () => import('./alternate-storage.ts'),
+  embedded: () => import('./embedded/main.ts'),
   'http-service': () => import('./http-service.ts'),
   'hundred-nodes': () => import('./hundred-nodes/main.ts'),
   jobs: () => import('./jobs/main.ts'),
