@@ -51,6 +51,9 @@ class Stores {
       }
     }
     const log = {
+      debug: ({ to }: { to: StoreId }) => {
+        this.dropped.push(`${name}: no warning for ${to}`)
+      },
       warn: ({ reason }: { reason: string }) => {
         this.dropped.push(`${name}: ${reason}`)
       },
@@ -164,10 +167,7 @@ test('ignores messages for the previous store at its address', () => {
   view(b, { A: 1, B: 3, C: 2 })
   sendBoth(a, 'C')
   expect(stores.received).toEqual([])
-  expect(stores.dropped).toEqual([
-    'B: TypeError: the message is for another store ID',
-    'B: TypeError: the message is for another store ID'
-  ])
+  expect(stores.dropped).toEqual(['B: no warning for C', 'B: no warning for C'])
   view(a, { A: 1, B: 3, C: 2 })
   sendBoth(a, 'B')
   expect(stores.received).toEqual(['B < A prepare 3', 'B < A ask'])
