@@ -21,6 +21,7 @@ import {
   joinFlagsOf,
   joiningNodes,
   noResponse,
+  noView,
   pausedRebalance,
   placementViolations,
   problem,
@@ -94,7 +95,7 @@ const hasStatus = (report: NodeReport): report is StatusReport => 'status' in re
 
 /**
  * @param reports one for each queried node; at least one
- * @param cluster undefined if none of the nodes that responded is a member
+ * @param cluster undefined if none of the nodes that responded is a member, or none has returned its view
  */
 export function assessHealth(
   reports: readonly NodeReport[],
@@ -122,7 +123,9 @@ function assessFindings(
   const conflicts = conflictingNodes(statuses)
   if (cluster === undefined) {
     const findings = [...conflicts, ...joiningNodes(statuses, undefined)]
-    return healthWithoutPlacement('waiting', findings, { present: 0, total: statuses.length })
+    const nodes = { present: 0, total: statuses.length }
+    if (findings.length === 0) return healthWithoutPlacement('unknown', [noView(statuses)], nodes)
+    return healthWithoutPlacement('waiting', findings, nodes)
   }
   const { placement, expect, addresses } = cluster
   const states = classifyMembers(reports, cluster)

@@ -146,6 +146,13 @@ export function noResponse(reports: readonly NodeReport[]): Finding {
   )
 }
 
+/** For the case that members returned their status, but stopped responding before they returned their view. */
+export function noView(statuses: readonly StatusReport[]): Finding {
+  const nodes = addressesOf(statuses)
+  const next = 'check again; the node may be busy or shutting down'
+  return problem('no-answer', nodes, `${list(nodes)} did not return the list of members in time`, next)
+}
+
 export function tooFewNodes(members: number, expect: number, joinFlags: string): Finding {
   const needed = Math.max(1, expect - members)
   const message = `Waiting for ${number(needed)} of ${count(expect, 'node')}: nothing can be stored until they have joined`

@@ -301,6 +301,13 @@ test('reports a cluster that is still waiting for nodes', () => {
   expect(joining).toMatchObject({ state: 'waiting', findings: [{ kind: 'joining' }] })
 })
 
+test('the health is unknown if a member returns its status, but not its view', () => {
+  expect(assessHealth([up('a', 'abc')], undefined)).toMatchObject({
+    state: 'unknown',
+    findings: [{ kind: 'no-answer' }]
+  })
+})
+
 test('reports that no node responds, or that nodes disagree', () => {
   expect(assessHealth([down('a')], undefined)).toMatchObject({
     state: 'unknown',
