@@ -3,7 +3,7 @@
  *
  * It covers what most services need: reads and writes, optimistic concurrency with ETags, expiry, a change stream,
  * errors mapped to HTTP statuses, and graceful shutdown. For convenience it runs three nodes in one process. In
- * production, run one node and one copy of this server per process.
+ * production, run one node and one copy of this server per process, as embedded/server.ts does.
  *
  * Run it: npm run example -- http-service
  *

@@ -18,6 +18,11 @@ type Fact = readonly [phrase: string, path: string, name: string, unit?: number]
 const FACTS: Readonly<Record<string, readonly Fact[]>> = {
   adapters: [['exceed # KiB', 'protocol/wire-limits.ts', 'keyBytesMax', 1024]],
   'ephemeral-keys': [['heartbeat every # seconds', 'client/writes/ephemeral-keys.ts', 'HEARTBEAT_MS', 1000]],
+  rebalances: [
+    ['# minutes by default', 'admin/wait.ts', 'WAIT_MS', 60_000],
+    ['has # seconds to return', 'node/options.ts', 'rereplicateAfterMs', 1000],
+    ['no progress for # seconds', 'admin/rebalance-progress.ts', 'STALL_MS', 1000]
+  ],
   'import-export': [
     ['first # million distinct keys', 'bulk/seen-keys.ts', 'SEEN_KEYS_MAX', 1_000_000],
     ['first # KiB', 'bulk/reader.ts', 'HEAD_BYTES', 1024],
@@ -79,4 +84,8 @@ test('the tutorial shows the current version', () => {
   const { version } = JSON.parse(read('package.json')) as { version: string }
   const shown = read('store/docs/getting-started.md').match(/(?<= )\d+\.\d+\.\d+$/gm)
   expect(new Set(shown)).toEqual(new Set([version]))
+})
+
+test('the guide to embedding shows the server of its example', () => {
+  expect(read('store/docs/guides/embedding.md')).toContain(read('examples/embedded/server.ts').replace(/^.*\n/, ''))
 })

@@ -86,6 +86,12 @@ describe('the examples', () => {
     expect(run).toMatchObject({ code: 0, stderr: '', leftBehind: [], alive: [] })
   })
 
+  test('embedded loses no visit when a process is replaced', async () => {
+    const run = await runCopy(project, 'embedded/main.ts', ['replace'])
+    expect(run.stdout).toMatch(/[1-9]\d* of \d+ visits were acknowledged/)
+    expect(run).toMatchObject({ code: 0, leftBehind: [], alive: [] })
+  })
+
   test('start their processes when they are built, too', async () => {
     expect(await runProgram('run.js', ['accounts'])).toMatchObject({ code: 0, stderr: '', leftBehind: [], alive: [] })
   })
