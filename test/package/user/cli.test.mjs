@@ -1,7 +1,8 @@
 // Uses the command line, the page and the simulator of the installed package.
 import { createTestWorld } from 'coterie/testing'
 import assert from 'node:assert/strict'
-import { readdirSync } from 'node:fs'
+import { spawnSync } from 'node:child_process'
+import { readdirSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { coterie, withNode } from './cli.mjs'
 
@@ -43,12 +44,16 @@ test('the simulator runs commands and crashes clients', async () => {
   })
 })
 
-test('the package has the monitoring examples, and no source maps', () => {
+test('source maps lead stack traces to the source files, without a copy of the sources', () => {
+  const program = "import('coterie').then(({ startNode }) => startNode({}))"
+  const { stderr } = spawnSync(process.execPath, ['--enable-source-maps', '--eval', program], { encoding: 'utf8' })
+  assert.match(stderr, /at startNode \(.*store\/start\.ts:\d+/)
+  for (const file of readdirSync('node_modules/coterie', { recursive: true }).filter(name => name.endsWith('.map')))
+    assert.equal(JSON.parse(readFileSync(`node_modules/coterie/${file}`, 'utf8')).sourcesContent, undefined, file)
+})
+
+test('the package has the monitoring examples', () => {
   const files = readdirSync('node_modules/coterie', { recursive: true })
-  assert.deepEqual(
-    files.filter(file => file.endsWith('.map')),
-    []
-  )
   for (const pattern of [/^examples\/deploy\/.*grafana/, /^examples\/deploy\/.*alerts/])
     assert.ok(
       files.some(file => pattern.test(file)),
