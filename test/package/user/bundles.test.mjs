@@ -78,7 +78,9 @@ for (const bundler of Object.keys(BUNDLERS)) {
       const { warnings, code } = await bundleAndRun(bundler, format, 'coterie/client')
       assert.deepEqual(warnings, [])
       assert.equal(
-        /classic-level|node-gyp-build|msgpackr-extract|class (?:StoreNode|Listener)\b/.exec(code)?.[0],
+        /classic-level|node-gyp-build|msgpackr-extract|\b(?:StoreNode|Listener) = class|class (?:StoreNode|Listener)\b/.exec(
+          code
+        )?.[0],
         undefined
       )
     })
