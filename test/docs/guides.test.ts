@@ -1,6 +1,6 @@
 /** Checks the defaults and limits that the guides state against the constants in the source. */
 import { expect, test } from 'vitest'
-import { read } from '../unit/repository.ts'
+import { paths, read } from '../unit/repository.ts'
 
 const MIB = 2 ** 20
 
@@ -78,6 +78,11 @@ test.each(Object.entries(FACTS))('guides/%s.md states the numbers of the source'
     phrase.replace('#', (constant(path, name) / unit).toLocaleString('en-US'))
   )
   expect(phrases.filter(phrase => !text.includes(phrase))).toEqual([])
+})
+
+test('of the guides and operations pages, only the one on upgrades names releases', () => {
+  const pages = paths.filter(path => /^store\/docs\/(guides|operations)\/.*\.md$/.test(path))
+  expect(pages.filter(path => /\s0\.\d+\.\d+(?!\.?\d)/.test(read(path)))).toEqual(['store/docs/operations/upgrade.md'])
 })
 
 test('the tutorial shows the current version', () => {

@@ -33,6 +33,12 @@ export interface Sample {
   readonly setup: readonly Block[]
 }
 
+/** Adds a block to a program. If the program ends by closing `db`, and perhaps its node, those lines stay last. */
+function continued(program: string, block: string): string {
+  const end = /(?<=\n)await db\.close\(\)\n(?:await \w+\.close\(\)\n)*$/.exec(program)?.index ?? program.length
+  return `${program.slice(0, end)}\n${block}${program.slice(end)}`
+}
+
 /** A `ts` or `js` block with an import starts a program. A block without one continues the previous program. */
 export function samplesOf(page: string, markdown = read(page)): Sample[] {
   const samples: Sample[] = []
@@ -42,7 +48,7 @@ export function samplesOf(page: string, markdown = read(page)): Sample[] {
     const previous = samples.at(-1)
     if (fileNameOf(block) !== undefined || flags.includes('setup')) setup.push(block)
     else if (language !== 'ts' && language !== 'js') continue
-    else if (previous !== undefined && !/^import /m.test(code)) previous.code += `\n${code}`
+    else if (previous !== undefined && !/^import /m.test(code)) previous.code = continued(previous.code, code)
     else samples.push({ page, line, language, code, compileOnly: flags.includes('compile-only'), setup: [...setup] })
   }
   return samples

@@ -59,17 +59,21 @@ export class Project {
    * Runs a sample in a process of its own.
    *
    * @param cluster the address that replaces all addresses of a sample that `needsCluster`
-   * @throws {Error} if the sample fails, or does not print what it announces
+   * @param exitMs how long the process may live after the sample's last line
+   * @throws {Error} if the sample fails, does not exit by itself, or does not print what it announces
    */
-  async runSample(sample: Sample, cluster?: string): Promise<void> {
+  async runSample(sample: Sample, cluster?: string, exitMs = WAIT_TIMEOUT_MS): Promise<void> {
     for (const block of sample.setup) {
       const name = fileNameOf(block)
       if (name === undefined) await this.runScript(block.code)
       else writeFileSync(join(this.directory, name), block.code)
     }
     const code = cluster === undefined ? await withFreePorts(sample.code) : sample.code.replace(ADDRESS, cluster)
-    // A sample may leave its servers running. Tests of node:test start only after the last line.
-    const exit = code.includes("'node:test'") ? '' : "process.stdout.write('', () => process.exit())"
+    // The timer fires only if something else keeps the process alive. Tests of node:test start after the last line.
+    const watchdog = `setTimeout(() => {
+      throw new Error('the sample does not exit: ' + process.getActiveResourcesInfo())
+    }, ${exitMs}).unref()`
+    const exit = code.includes("'node:test'") ? '' : watchdog
     writeFileSync(join(this.directory, 'sample.mjs'), `${toJavaScript(code, sample.page)}\n${exit}\n`)
     await this.#run(process.execPath, ['sample.mjs'], announcedOutput(code))
   }

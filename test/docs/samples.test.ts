@@ -60,6 +60,17 @@ describe('the sample runner', () => {
     expect(samples.map(({ code }) => code)).toEqual(["import 'a'\n\nsecond()\n", "import 'b'\n"])
   })
 
+  test('continues a program before it closes its client', () => {
+    const closing = 'await db.close()\nawait node.close()'
+    const [sample] = samplesOf('page.md', page(`import 'a'\n${closing}`, 'second()', 'third()'))
+    expect(sample!.code).toBe(`import 'a'\n\nsecond()\n\nthird()\n${closing}\n`)
+  })
+
+  test('rejects a sample that does not exit by itself', async () => {
+    const [sample] = samplesOf('page.md', page('setInterval(() => {}, 1000)'))
+    await expect(inProject(project => project.runSample(sample!, undefined, 1))).rejects.toThrow('does not exit')
+  })
+
   test('expects the announced lines in order', () => {
     expect(firstMissingLine(['a (1)', 'took … s'], 'a  (1)\nnoise\ntook 3 s\n')).toBeUndefined()
     expect(firstMissingLine(['b', 'a'], 'a\nb\n')).toBe('a')
