@@ -28,7 +28,7 @@ check_basics () {
   node extract-example.mjs "$root/README.md" > readme-example.mjs
   for run in first second; do
     answer=$(node readme-example.mjs)
-    [ "$answer" = hello ] || { echo "the $run run of the README's example printed: $answer"; exit 1; }
+    [ "$answer" = invoiced ] || { echo "the $run run of the README's example printed: $answer"; exit 1; }
   done
   npx coterie --help > /dev/null
   node service.mjs
