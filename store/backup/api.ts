@@ -1,8 +1,11 @@
 /** The public functions for backups. Each loads its implementation on the first call, since few programs use them. */
+import { LazyModule } from '../lazy-module.ts'
 import type { BackupOptions, BackupResult } from './backup.ts'
 import type { BackupSummary, CheckBackupOptions } from './check.ts'
 import type { RestoreOptions, RestoreResult } from './restore.ts'
 import type { AnyClient } from '../client/client.ts'
+
+export const restoreModule = new LazyModule(() => import('./restore.ts'))
 
 /**
  * Backs up a running cluster. The backup shows all keys at one moment, with whole transactions, versions and TTLs. It
@@ -42,7 +45,7 @@ export async function checkBackup(directory: string, options: CheckBackupOptions
  * cannot store a key; STORE_NO_SEED; the errors of {@link checkBackup} and of `Client.put`
  */
 export async function restore(db: AnyClient, directory: string, options: RestoreOptions = {}): Promise<RestoreResult> {
-  return await (await import('./restore.ts')).restore(db, directory, options)
+  return await (await restoreModule.get()).restore(db, directory, options)
 }
 
 /**
@@ -57,5 +60,5 @@ export async function abortRestore(
   db: AnyClient,
   options: Pick<RestoreOptions, 'deadlineMs' | 'signal'> = {}
 ): Promise<boolean> {
-  return await (await import('./restore.ts')).abortRestore(db, options)
+  return await (await restoreModule.get()).abortRestore(db, options)
 }

@@ -4,6 +4,7 @@
  * The caller opens and closes the source. The CSV parser is loaded when a file needs it.
  */
 import { StoreError } from '../errors.ts'
+import { LazyModule } from '../lazy-module.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
 import { asBuffer, count, unawaited } from '../../membership/base/index.ts'
 import { decode, encodingNamed, encodingOf, withUnixLines } from './decoding.ts'
@@ -11,6 +12,8 @@ import { jsonRows } from './json-rows.ts'
 import { KeyTemplate, wrapperHint } from './key-template.ts'
 import { checkSize, type InputRecord, isNative, keyedRecord, nativeRecord, withNativeNames } from './records.ts'
 import type { Row } from './row.ts'
+
+export const csvModule = new LazyModule(() => import('./csv-rows.ts'))
 
 /** Number of leading bytes used to detect the encoding, format, delimiter and header. */
 const HEAD_BYTES = 64 * 1024
@@ -160,7 +163,7 @@ async function* rowsOf(
         ? withUnixLines(new TextDecoder('windows-1252').decode(head, { stream: true }))
         : sample
     const isOptional = options.key === undefined && options.defaultKey !== undefined
-    const { csvRows } = await import('./csv-rows.ts')
+    const { csvRows } = await csvModule.get()
     yield* csvRows(decode(all, { encoding, fallBack }), {
       sample: legible,
       delimiter,

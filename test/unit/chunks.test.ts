@@ -43,3 +43,16 @@ test('a class is the same through every path', () => {
     console.log([...new Set(modules.map(({ StoreError }) => StoreError))].map(({ name }) => name).join())`
   expect(String(execFileSync(process.execPath, ['--input-type=module', '--eval', program]))).toBe('StoreError\n')
 })
+
+test('code that is loaded on demand works on the virtual time of a test world', () => {
+  const program = `import { abortRestore, readRecords } from 'coterie'
+    import { createTestWorld } from 'coterie/testing'
+    const world = createTestWorld(1)
+    await world.run(async () => {
+      async function* file() { yield Buffer.from('key,value\\na,1\\n') }
+      for await (const { key } of readRecords(file())) console.log(String(key))
+      await world.startNode('a')
+      console.log(String(await abortRestore(await world.connect())))
+    })`
+  expect(String(execFileSync(process.execPath, ['--input-type=module', '--eval', program]))).toBe('a\nfalse\n')
+})

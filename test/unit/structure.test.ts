@@ -132,6 +132,7 @@ const FOR_ALL: Readonly<Record<string, readonly string[]>> = {
     'membership/',
     'ring',
     'store/errors.ts',
+    'store/lazy-module.ts',
     'store/validation.ts',
     'store/file-modes.ts',
     'store/files.ts',
