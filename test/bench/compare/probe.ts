@@ -5,7 +5,7 @@
  * The query of its URL has the checkout's `root`, and the `directory` for the socket, which is named after the process
  * ID. Checkouts differ, so a counter whose class or method does not exist is absent from the result.
  */
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { Session } from 'node:inspector/promises'
 import { createRequire } from 'node:module'
 import { createServer } from 'node:net'
@@ -156,14 +156,20 @@ const commands = {
     await session.post('Profiler.startPreciseCoverage', { callCount: true, detailed: false })
     return {}
   },
-  /** The calls of each of the product's functions since the previous command, by `URL#offset`. */
+  /** The calls of each of the product's functions since the previous command, by `file#offset`. */
   async takeCoverage(): Promise<Counts> {
     const { result } = await session.post('Profiler.takePreciseCoverage')
     const files = result.filter(({ url }) => url.startsWith(dist) && !url.startsWith(`${dist}test/`))
     return Object.fromEntries(
-      files.flatMap(({ url, functions }) =>
-        functions.map(({ ranges: [whole] }) => [`${url}#${whole!.startOffset}`, whole!.count])
-      )
+      files.flatMap(({ url, functions }) => {
+        // In a chunk, a comment with its path precedes each module.
+        const modules = [...readFileSync(new URL(url), 'utf8').matchAll(/^\/\/ \S+\.ts$/gm)]
+        const fileAt = (offset: number): string => modules.findLast(({ index }) => index <= offset)?.[0] ?? url
+        return functions.map(({ ranges: [whole] }) => [
+          `${fileAt(whole!.startOffset)}#${whole!.startOffset}`,
+          whole!.count
+        ])
+      })
     )
   }
 }
