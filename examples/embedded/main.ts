@@ -10,11 +10,11 @@ import { type Client, connect } from 'coterie'
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
-import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
+import { freePorts } from '../hundred-nodes/ports.ts'
 import { callDuring, isReady, type Outcome, PATHS, summarize } from './callers.ts'
 
 /** The extension is .ts or .js, like that of this file. */
@@ -62,14 +62,6 @@ const processes = new Map<number, ChildProcess>()
 /** Aborted on Ctrl-C, or when a process exits by itself. */
 const failed = new AbortController()
 process.once('SIGINT', () => failed.abort(new Error('interrupted')))
-
-async function freePorts(count: number): Promise<number[]> {
-  const servers = Array.from({ length: count }, () => createServer().listen(0, '127.0.0.1'))
-  await Promise.all(servers.map(server => once(server, 'listening')))
-  const free = servers.map(server => (server.address() as AddressInfo).port)
-  await Promise.all(servers.map(server => once(server.close(), 'close')))
-  return free
-}
 
 async function untilReady(index: number): Promise<void> {
   while (!(await isReady(ports[index]!))) await delay(100, undefined, { signal: failed.signal })
