@@ -74,6 +74,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
   readonly #log: Log
   readonly #notices: StartNotices
   readonly #onClosed = new Set<() => void>()
+  #listening: Promise<unknown> | undefined
   #wasStarted = false
 
   constructor(components: NodeComponents, options: NodeOptions, setup: SystemNodeSetup) {
@@ -98,7 +99,8 @@ export class SystemNode extends StoreNode implements CoterieNode {
     callSignal({ signal })
     this.#wasStarted = true
     try {
-      await this.#notices.during('the HTTP server to listen', this.#http?.listen())
+      this.#listening = this.#notices.during('the HTTP server to listen', this.#http?.listen())
+      await this.#listening
     } catch (error) {
       this.#wasStarted = false
       throw error
@@ -163,6 +165,8 @@ export class SystemNode extends StoreNode implements CoterieNode {
   }
 
   async waitFor(goal: WaitGoal, options?: WaitOptions): Promise<Health> {
+    // If this fails, `start` reports the error, and the node counts as not started.
+    await Promise.allSettled([this.#listening])
     if (!this.#wasStarted) throw new StoreError('STORE_CLOSED', 'the node has not been started')
     const { waitOnNode } = await import('./node-wait.ts')
     return await waitOnNode(this, this.#clock, goal, options)

@@ -76,7 +76,8 @@ function obstacleTo(goal: WaitGoal, { named, all, epoch, health }: Inspection): 
   if (absent !== undefined) return `${absent.node} is not ready`
   if (goal === 'available') return undefined
   // Just after a join, the old view looks complete, and a leader that has not heard of the new one has nothing to move.
-  if (statusesIn([...named, ...all]).some(status => status.epoch !== epoch))
+  const epochs = statusesIn([...named, ...all]).map(status => status.epoch)
+  if (epochs.some(own => own > epoch || (own < epoch && goal === 'balanced')))
     return 'The latest view change has not reached every node yet'
   if (goal === 'healthy') return undefined
   const move = health.findings.find(isPendingMove)

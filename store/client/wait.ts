@@ -28,7 +28,7 @@ export interface WaitOptions {
   readonly signal?: AbortSignal | null | undefined
   /**
    * Called after each check of the cluster, including the last: up to four times per second. If it throws, the wait
-   * rejects with that error.
+   * rejects with that error. A promise that it returns is not awaited.
    */
   readonly onProgress?: ((progress: WaitProgress) => void) | undefined
 }
@@ -143,6 +143,7 @@ function checkArguments(
 ): Pick<WaitOptions, 'onProgress'> & { readonly deadlineMs: number; readonly signal: AbortSignal | undefined } {
   if (!isWaitGoal(goal))
     optionChecks.fail(`the goal must be 'available', 'healthy' or 'balanced', not ${describeValue(goal)}`)
+  if (options instanceof AbortSignal) optionChecks.fail('pass the signal as an option: waitFor(goal, { signal })')
   refuseUnknownNames(options, [...CALL_NAMES, 'onProgress'])
   const { deadlineMs, onProgress } = options
   if (onProgress !== undefined) optionChecks.callable(onProgress, 'onProgress', 'receives the progress')

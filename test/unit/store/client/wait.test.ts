@@ -1,6 +1,7 @@
 /** `waitFor` on clients and nodes. */
 import { MemoryLevel } from 'memory-level'
-import { getEventListeners } from 'node:events'
+import { getEventListeners, once } from 'node:events'
+import { type AddressInfo, createServer } from 'node:net'
 import { describe, expect, test, vi } from 'vitest'
 import { type Database, silentLog } from '../../../../membership/index.ts'
 import {
@@ -140,6 +141,9 @@ test('a node waits from its start with its own rights, and a token needs the mon
   )
   expect(await failure(node.waitFor('healthy'))).toMatchObject({ code: 'STORE_CLOSED' })
   await Promise.all([node.start(), node.waitFor('balanced')])
+  expect(await failure(node.waitFor('healthy', AbortSignal.abort() as never))).toMatchObject({
+    code: 'STORE_INVALID_OPTIONS'
+  })
   await using reader = await node.connect({ token: createToken('reader', { secret, read: [''] }) })
   expect(await failure(reader.waitFor('healthy'))).toMatchObject({ code: 'STORE_FORBIDDEN' })
   await using monitor = await node.connect({ token: createToken('monitor', { secret, monitor: true }) })
@@ -149,4 +153,15 @@ test('a node waits from its start with its own rights, and a token needs the mon
 test('the nodes of a test cluster can wait', async () => {
   await using cluster = await startTestCluster()
   expect(await cluster.nodes[0]!.waitFor('balanced')).toMatchObject({ state: 'healthy' })
+})
+
+test('a wait ends if the start fails on the HTTP port', async () => {
+  await using server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const http = `127.0.0.1:${(server.address() as AddressInfo).port}`
+  await using node = createNode({ directory: 'wait-test', dev: true, http }, { log: silentLog })
+  expect(await Promise.all([failure(node.start()), failure(node.waitFor('healthy'))])).toMatchObject([
+    { code: 'TRANSPORT_ADDRESS_IN_USE' },
+    { code: 'STORE_CLOSED' }
+  ])
 })
