@@ -20,10 +20,12 @@ const FIXED: readonly (readonly [name: keyof StoreSettings, advice: string])[] =
 
 /** Options that differ from the cluster's settings. They apply only when a cluster is bootstrapped. */
 export function ignoredSettings(
-  options: Pick<ResolvedNodeOptions, keyof StoreSettings>,
+  options: Pick<ResolvedNodeOptions, keyof StoreSettings | 'found'>,
   settings: StoreSettings
 ): IgnoredOption[] {
-  return FIXED.filter(([name]) => options[name] !== undefined && options[name] !== settings[name]).map(
+  // A cluster that has grown from one node gets the usual options of three, and nothing is wrong with that.
+  const given = settings.expect === 1 && !options.found ? { ...options, expect: undefined } : options
+  return FIXED.filter(([name]) => given[name] !== undefined && given[name] !== settings[name]).map(
     ([option, advice]) => ({
       option,
       message: `the option ${option} ${options[option]} is ignored: the cluster ${option === 'replicas' ? 'has' : 'was bootstrapped with'} ${option} ${settings[option]}; ${advice}`
@@ -31,7 +33,7 @@ export function ignoredSettings(
   )
 }
 
-/** The option `dev` on a node that has restarted in a cluster of several `members`. */
+/** The option `dev` on a node whose cluster has grown to several `members`. */
 export function outgrownDev(options: ResolvedNodeOptions, members: number): IgnoredOption[] {
   if (!options.dev || !startsAlone(options) || members === 1) return []
   const message = `the cluster has grown to ${members} nodes, so replace the option dev with seeds: without them, this node would create a second cluster if it lost its directory`

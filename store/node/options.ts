@@ -17,6 +17,9 @@ import { checkAddress, checkListenAddress } from '../protocol/address.ts'
 import { RESERVED_TAGS } from '../protocol/force-order.ts'
 import type { Identity } from '../storage/database/layout.ts'
 
+/** Enough for six nodes. A cluster starts and grows several times faster than with the usual count. */
+const DEV_PARTITIONS = 64
+
 /**
  * The first argument of `startNode` and `createNode`. Every node needs a `directory`. To bootstrap a cluster, set
  * `found` on one node, or `expect` and `seeds` on all nodes. To join an existing cluster, set `seeds`. For a single
@@ -59,8 +62,8 @@ export interface NodeOptions extends AccessOptions {
   readonly found?: boolean | undefined
   /**
    * Runs a single node for development. It implies `found` unless `seeds` or `expect` is set, and the cluster counts as
-   * healthy with one replica while this node is its only member. Nothing else differs: when other nodes join, each
-   * partition gets its `replicas`.
+   * healthy with one replica while this node is its only member. When other nodes join, each partition gets its
+   * `replicas`.
    * @default false
    */
   readonly dev?: boolean | undefined
@@ -80,7 +83,7 @@ export interface NodeOptions extends AccessOptions {
   readonly expect?: number | undefined
   /**
    * The number of partitions: a power of two up to 65,536. It is fixed when the cluster is bootstrapped.
-   * @default 1024
+   * @default 1024, or 64 for a `dev` node that starts alone
    */
   readonly partitions?: number | undefined
   /**
@@ -424,7 +427,11 @@ export function membershipOptions(
   const explicit = partitions === undefined ? {} : { partitions }
   // Rule R1: the cluster compares these settings, and refuses a node that would place partitions differently. The
   // number of replicas can change later, so a node that joins does not state it.
-  const defaults = { partitions: 1024, replicas: replicas ?? 3, expect: expect ?? 1 }
+  const defaults = {
+    partitions: options.dev && startsAlone(options) ? DEV_PARTITIONS : 1024,
+    replicas: replicas ?? 3,
+    expect: expect ?? 1
+  }
   const settings = { placement: facts.placement, ...(isBootstrapping ? defaults : {}), ...explicit }
   const withoutSelf = (addresses: readonly Address[]): Address[] =>
     [...new Set(addresses)].filter(address => address !== facts.address)

@@ -229,11 +229,10 @@ export class RunningNode {
   changeView(change: ViewChange<AgreedState>): Rebalance | undefined {
     const { configuration, state } = change
     const { identity, storeId } = this.#components.directory
-    if (this.placement.view === undefined)
-      this.#warnAbout([
-        ...ignoredSettings(this.#options, state),
-        ...outgrownDev(this.#options, configuration.members.length)
-      ])
+    const isFirstView = this.placement.view === undefined
+    const { length: members } = configuration.members
+    if (isFirstView) this.#warnAbout(ignoredSettings(this.#options, state))
+    if (isFirstView || members - change.joined.length === 1) this.#warnAbout(outgrownDev(this.#options, members))
     const addresses = configuration.members.filter(member => member.storeId !== storeId).map(member => member.address)
     void identity.update({
       clusterId: configuration.clusterId,

@@ -274,7 +274,7 @@ export const startCommand: CliCommand = {
     partitions: {
       type: 'string',
       value: 'n',
-      help: 'number of partitions, a power of two; fixed when the cluster is created (default 1024)'
+      help: 'number of partitions, a power of two; fixed when the cluster is created (default 1024). A --dev node that starts alone creates 64'
     },
     replicas: {
       type: 'string',

@@ -60,6 +60,9 @@ function settingOf(name: string, specs: OptionSpecs, variable: string, text: str
   return values.length === 0 ? [] : [{ ...setting, values }]
 }
 
+/** Wrapper scripts may have their own `COTERIE_DEV` or `COTERIE_REV`, which must not keep a node from starting. */
+const LENIENT_OPTION = 'dev'
+
 /**
  * Reads a node's options. An empty variable counts as unset. A misspelt option is an error, but any other unknown
  * variable only causes a warning, because it may belong to a wrapper script.
@@ -76,6 +79,10 @@ export function nodeVariables(specs: OptionSpecs, environment: NodeJS.ProcessEnv
       if (name?.startsWith('tls-') === true) warn(`${variable} is empty and was ignored`)
       return []
     }
+    if (name === LENIENT_OPTION && parseBoolean(text) === undefined) {
+      warn(`${variable} is neither true nor false, and was ignored`)
+      return []
+    }
     if (name !== undefined) return settingOf(name, specs, variable, text)
     // Client commands in the node's container read these.
     if (CLIENT_VARIABLES.some(client => variableOf(client) === variable)) return []
@@ -89,7 +96,7 @@ export function nodeVariables(specs: OptionSpecs, environment: NodeJS.ProcessEnv
     const misspelt = variable.startsWith(PREFIX)
       ? nearest(variable.slice(PREFIX.length).toLowerCase().replaceAll('_', '-'), names)
       : undefined
-    if (misspelt !== undefined) {
+    if (misspelt !== undefined && misspelt !== LENIENT_OPTION) {
       throw new UsageError(
         `unknown variable ${variable}; did you mean ${variableOf(misspelt)}?`,
         `unset it, or use the name of an option: --join-timeout is ${variableOf('join-timeout')}`

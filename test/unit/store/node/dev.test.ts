@@ -1,11 +1,13 @@
 /** The option `dev`: one node that is healthy on its own, and grows into an ordinary cluster. */
 import { expect, test } from 'vitest'
 import { silentLog } from '../../../../membership/index.ts'
+import { nodeVariables } from '../../../../store/cli/options/variables.ts'
 import { resolveNodeOptions } from '../../../../store/node/options.ts'
 import { createTestWorld } from '../../../../store/testing/index.ts'
 
 /** Overrides what a test world would fill in. */
 const DEV = { dev: true, found: false, seeds: [] }
+const UNSET = { partitions: undefined }
 
 test('a development node restarts, and gets three replicas when two nodes join', async () => {
   const world = createTestWorld(1)
@@ -26,7 +28,8 @@ test('a development node restarts, and gets three replicas when two nodes join',
 
     await world.startNode('b', { dev: true })
     await expect(db.waitFor('healthy', { deadlineMs: 3000 })).rejects.toThrow('Every key has 2 replicas instead of 3')
-    await world.startNode('c')
+    await world.startNode('c', { expect: 3 }, { log })
+    expect(warned.splice(0)).toEqual(['dev'])
     expect((await db.waitFor('healthy')).summary).toContain('3 of 3 nodes, 16 partitions on 3 replicas')
     world.crash('a')
     expect(await db.get('guest')).toBe('ada')
@@ -54,4 +57,27 @@ test.each([{ dev: 'false' as never }, { dev: true, role: 'agent' as const }])('%
   expect(() => resolveNodeOptions({ directory: 'data', ...options })).toThrow(
     expect.objectContaining({ code: 'STORE_INVALID_OPTIONS' })
   )
+})
+
+test.each([{ COTERIE_REV: '1' }, { COTERIE_DEV: 'staging' }])(
+  "a script's own variable %o is only warned about",
+  env => {
+    const warnings: string[] = []
+    expect(nodeVariables({ dev: { type: 'boolean', help: '' } }, env, text => warnings.push(text))).toEqual([])
+    expect(warnings).toEqual([expect.stringContaining(Object.keys(env)[0]!)])
+  }
+)
+
+test('a development cluster has 64 partitions, and keeps them when its nodes restart with ordinary options', async () => {
+  const world = createTestWorld(2)
+  await world.run(async () => {
+    await world.startNode('a', { ...DEV, ...UNSET })
+    await Promise.all(['b', 'c'].map(name => world.startNode(name, UNSET)))
+    const db = await world.connect()
+    await db.waitFor('balanced')
+    const names = ['a', 'b', 'c']
+    for (const name of names) world.crash(name)
+    await Promise.all(names.map(name => world.startNode(name, { ...UNSET, found: false, expect: 3 })))
+    expect((await db.waitFor('healthy')).summary).toContain('3 of 3 nodes, 64 partitions on 3 replicas')
+  })
 })
