@@ -13,9 +13,9 @@
  * disk often caps a transfer far below its limit, and halving an unused limit would change nothing. Otherwise the
  * limits grow.
  *
- * On a machine that its clients nearly fill, any transfer exceeds that latency. So up to `PROGRESS_FACTOR` times its
- * minimum, a limit gives way only to *overload*, which is a higher latency. A higher minimum instead would starve the
- * clients of a slow machine.
+ * On a machine that its clients nearly fill, any transfer exceeds that latency. So up to its *progress rate*, a limit
+ * gives way only to *overload*, which is a higher latency. A minimum at that rate would starve the clients of a slow
+ * machine.
  *
  * Where clients only read, the limits follow the latency of reads instead. A read spends most of its time waiting for
  * the event loop before the node sees it, so the mean delay of the node's ticks is added.
@@ -27,14 +27,13 @@ import { TokenBucket } from './token-bucket.ts'
 
 const LATENCY_FACTOR = 1.5
 const OVERLOAD_FACTOR = 2.2
-const PROGRESS_FACTOR = 1.6
 /** The lower bounds for the normal latency, so that jitter on a fast node does not slow a transfer. */
 const LATENCY_FLOOR_MS = Object.freeze({ write: 7, read: 2 })
 const WINDOW_MS = 1000
 /** A window with fewer requests gives no latency estimate, unless they took as long in total as this many slow ones. */
 const SAMPLES_MIN = 4
-/** The lowest byte limit, as a share of the maximum. */
-const SHARE_MIN = 1 / 32
+/** The lowest byte limit and its progress rate, as shares of the maximum. */
+const BYTE_SHARES = Object.freeze({ min: 1 / 30, progress: 1 / 20 })
 /** The factor by which the limits grow per window: while there are clients, and while there are none. */
 const GROWTH = Object.freeze({ observed: 1.25, unobserved: 2 })
 /**
@@ -52,6 +51,7 @@ const COMPARISON_SHARE = 0.4
  * request. A receiver's debt is what all its senders have sent ahead, so it may be long.
  */
 const WORK_LIMIT = Object.freeze({ rateMin: 100, rateMax: 100_000, burstMs: 5, debtMs: 10_000 })
+const WORK_PROGRESS_RATE = 160
 
 export interface TransferRateStatus {
   /** Bytes sent in the last full second, and the current limit per second. */
@@ -65,7 +65,7 @@ export const workOf = ({ bytes, records, replicas }: Workload): number =>
   bytes * WORK_MS.byte + records * WORK_MS.record + replicas * WORK_MS.replica
 
 const byteLimit = (rateMax: number): TokenBucket =>
-  new TokenBucket({ rateMin: SHARE_MIN * rateMax, rateMax, burstMs: 1000, debtMs: 1000 })
+  new TokenBucket({ rateMin: BYTE_SHARES.min * rateMax, rateMax, burstMs: 1000, debtMs: 1000 })
 
 type Strain = 'none' | 'slow' | 'overloaded'
 
@@ -211,14 +211,15 @@ export class TransferRate {
     // A joiner has never served clients at rest. It lowers the work limit to find out what latency it can reach.
     if (!(isSending || isWorking) || (latency.isUnknown && this.#work.isAtMinimum)) latency.learn(meanMs)
     const strain = latency.strainAt(meanMs)
-    follow(this.#bytes, bytes, isSending && !latency.isUnknown ? strain : 'none')
-    follow(this.#work, workMs, isWorking ? strain : 'none')
+    const progressRate = BYTE_SHARES.progress * this.#bytes.options.rateMax
+    follow(this.#bytes, progressRate, bytes, isSending && !latency.isUnknown ? strain : 'none')
+    follow(this.#work, WORK_PROGRESS_RATE, workMs, isWorking ? strain : 'none')
   }
 }
 
-function follow(limit: TokenBucket, achieved: number, strain: Strain): void {
+function follow(limit: TokenBucket, progressRate: number, achieved: number, strain: Strain): void {
   const raised = limit.rate * GROWTH.observed
   const lowered = Math.min(limit.rate, achieved) / 2
-  const tolerated = Math.min(raised, PROGRESS_FACTOR * limit.options.rateMin)
+  const tolerated = Math.min(raised, progressRate)
   limit.setRate({ none: raised, slow: Math.max(lowered, tolerated), overloaded: lowered }[strain])
 }
