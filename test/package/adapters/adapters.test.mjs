@@ -284,7 +284,7 @@ test('the samples of the guide run', async () => {
   const samples = [...guide.matchAll(/```js.*\n([^]*?)```/g)].map(([, code]) => code)
   expect(samples).toHaveLength(3)
   await times(samples.length, async index => {
-    const code = samples[index].replace('127.0.0.1:7000', cluster.seeds[0]).replace('(3000)', "(0, '127.0.0.1')")
+    const code = samples[index].replace('127.0.0.1:7001', cluster.seeds[0]).replace('(3000)', "(0, '127.0.0.1')")
     writeFileSync(`sample-${index}.mjs`, `${code}\nprocess.exit()`)
     await promisify(execFile)(process.execPath, [`sample-${index}.mjs`], { env: { SESSION_SECRET: 'test' } })
   })
