@@ -106,9 +106,9 @@ describe('the rate', () => {
     const rate = schedule()
     send(rate, 0, 5000, 20, false)
     send(rate, 5000, 8000, 60)
-    expect(rate.status(13_000).bytesPerSecondMax).toBe(Math.round(MAX / 30))
+    expect(rate.status(13_000).bytesPerSecondMax).toBe(Math.round(MAX / 28))
     // It never stops.
-    expect(send(rate, 13_000, 5000, 60)).toBeGreaterThan(((5 * MAX) / 30) * 0.8)
+    expect(send(rate, 13_000, 5000, 60)).toBeGreaterThan(((5 * MAX) / 28) * 0.8)
     send(rate, 18_000, 20_000, 30)
     expect(rate.status(38_000).bytesPerSecondMax).toBe(MAX)
   })
@@ -123,7 +123,7 @@ describe('the rate', () => {
       const achieved = 1 + Math.floor(expected * random.next())
       node.rate.sent(now, achieved)
       for (let write = 0; write < 4; write++) node.rate.answered(now, latencyMs)
-      const floor = latencyMs > 44 ? MAX / 30 : Math.min(MAX / 20, 1.25 * expected)
+      const floor = latencyMs > 44 ? MAX / 28 : Math.min(MAX / 18, 1.25 * expected)
       expected = latencyMs > 30 ? Math.max(floor, Math.min(expected, achieved) / 2) : Math.min(MAX, 1.25 * expected)
       expect(node.status(now + 1000).bytesPerSecondMax).toBe(Math.round(expected))
     }
@@ -140,7 +140,7 @@ describe('the rate', () => {
   })
 
   test.each([
-    { latencyMs: 900, limit: Math.round(MAX / 30) },
+    { latencyMs: 900, limit: Math.round(MAX / 28) },
     { latencyMs: 60, limit: MAX }
   ])('with one write of $latencyMs ms in a second, becomes $limit', ({ latencyMs, limit }) => {
     const rate = schedule()
@@ -156,7 +156,7 @@ describe('the rate', () => {
     send(rate, 5000, 2000, 10, false)
     send(rate, 7000, 2000, 200, false)
     send(rate, 9000, 8000, 50)
-    expect(rate.status(17_000).bytesPerSecondMax).toBe(Math.round(MAX / 30))
+    expect(rate.status(17_000).bytesPerSecondMax).toBe(Math.round(MAX / 28))
   })
 
   test('recovers once clients stop writing', () => {
@@ -189,7 +189,7 @@ describe('the rate', () => {
       send(rate, start, 1000, 100)
       send(rate, start + 1000, 1000, 100, false)
     }
-    expect(rate.status(60_000).bytesPerSecondMax).toBe(Math.round(MAX / 30))
+    expect(rate.status(60_000).bytesPerSecondMax).toBe(Math.round(MAX / 28))
   })
 })
 
