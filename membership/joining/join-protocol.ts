@@ -35,6 +35,11 @@ const LEARNED_MAX = 64
 const ASKED_MAX = 3
 /** The number of initial attempts that contact only one seed, unless that seed fails, redirects or refuses. */
 const SOLE_ATTEMPTS = 3
+
+/** Why a join is pending until a member responds, from the least to the most informative. */
+const NO_RESPONSE = 'no seed responded'
+const NO_CLUSTER = 'only other joiners responded: start a member or, if the cluster is new, set the option expect'
+const NO_MEMBER = 'the processes that responded are waiting to rejoin'
 /** The retry delay multiplier while the cluster probably does not exist yet. */
 const SLOW_RETRY_FACTOR = 5
 /** Maximum number of addresses shared with another joiner. */
@@ -78,7 +83,7 @@ export class JoinProtocol {
   #requested: string | undefined
   /** True once observers have been contacted. From then on this process may have been admitted without knowing it. */
   #hasRequested = false
-  #reason = 'no seed responded'
+  #reason = NO_RESPONSE
   #heldCount = 0
   /** Addresses that lead to a process of another version or to this process itself, each with a description. */
   readonly #unusable = new Map<Address, Obstacle>()
@@ -298,7 +303,11 @@ export class JoinProtocol {
         this.#retryAfter(now, this.#options.joinRetryMaxMs)
         break
       case 'join-redirect':
-        if (!this.#isForeign(answer.cluster)) this.#learn(now, answer.addresses)
+        if (this.#isForeign(answer.cluster)) break
+        this.#learn(now, answer.addresses)
+        if (answer.cluster.clusterId !== '' && [NO_RESPONSE, NO_CLUSTER].includes(this.#reason))
+          this.#reason = NO_MEMBER
+        else if (this.#reason === NO_RESPONSE) this.#reason = NO_CLUSTER
         break
       case 'join-refused':
         if (answer.cluster !== undefined && this.#isForeign(answer.cluster)) {

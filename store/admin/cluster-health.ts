@@ -136,7 +136,8 @@ function assessFindings(
   const joinFlags = joinFlagsOf(statuses, seed)
   const memberFindings = [...unhealthyMembers(states, cluster, missing.length), ...joiningNodes(statuses, states)]
   if (placement === undefined) {
-    const findings = [...conflicts, tooFewNodes(members, expect, joinFlags), ...memberFindings]
+    const held = Math.max(...statuses.map(({ status }) => status.heldJoiners ?? 0))
+    const findings = [...conflicts, tooFewNodes(members + held, expect, joinFlags), ...memberFindings]
     return healthWithoutPlacement('waiting', findings, { present: members - down.size, total: expect })
   }
   const working = statuses.filter(({ status }) => states.working.get(status.storeId as StoreId) === status)

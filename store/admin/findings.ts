@@ -153,8 +153,8 @@ export function noView(statuses: readonly StatusReport[]): Finding {
   return problem('no-answer', nodes, `${list(nodes)} did not return the list of members in time`, next)
 }
 
-export function tooFewNodes(members: number, expect: number, joinFlags: string): Finding {
-  const needed = Math.max(1, expect - members)
+export function tooFewNodes(running: number, expect: number, joinFlags: string): Finding {
+  const needed = Math.max(1, expect - running)
   const message = `Waiting for ${number(needed)} of ${count(expect, 'node')}: nothing can be stored until they have joined`
   return problem('too-few-nodes', [], message, addNodesAdvice(needed, joinFlags))
 }

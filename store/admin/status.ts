@@ -117,6 +117,8 @@ export interface NodeStatus {
   readonly configurationId: string
   /** The number of members in that configuration. */
   readonly members: number
+  /** The number of running nodes that this node will admit once the rest of `expect` has started; absent if none. */
+  readonly heldJoiners?: number
   /**
    * The stores that this node saw leave without being drained, up to the latest 256. A store is listed until it
    * returns, or until its grace period is over and every partition on this node has replaced its replica.

@@ -30,6 +30,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
   const self = view?.configuration.members.find(member => member.storeId === storeId)
   const { level = 0, nextLevel } = view?.state.controls ?? {}
   const waitsFor = membership?.waitsFor
+  const heldJoiners = membership?.heldCount ?? 0
   const awaitsQuorum = running?.forcing.awaitsQuorum()
   const stats = directory?.rebalanceStats ?? new RebalanceStats()
   const announcement = running?.announcement.status
@@ -57,6 +58,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     epoch: view?.configuration.epoch ?? 0,
     configurationId: view?.configuration.id ?? '',
     members: view?.configuration.members.length ?? 0,
+    ...(heldJoiners === 0 ? {} : { heldJoiners }),
     missing: running?.placement.missingStores() ?? [],
     dead: running?.placement.deadStores() ?? [],
     placementDigest: placement?.digest ?? '',

@@ -297,6 +297,8 @@ test('reports a cluster that is still waiting for nodes', () => {
     summary: 'Waiting for 2 of 3 nodes: nothing can be stored until they have joined',
     nodes: { present: 1, total: 3 }
   })
+  const holding = assessHealth([up('a', 'a', { state: 'waiting', heldJoiners: 1 })], cluster(undefined, 'a'))
+  expect(holding.summary).toContain('Waiting for 1 of 3 nodes')
   const joining = assessHealth([up('b', 'b', { state: 'joining', epoch: 0 })], undefined)
   expect(joining).toMatchObject({ state: 'waiting', findings: [{ kind: 'joining' }] })
 })
