@@ -12,12 +12,21 @@ import { idleBench } from '../bench/store/idle.ts'
 import { kvBench } from '../bench/store/kv.ts'
 import { rebalanceBench } from '../bench/store/rebalance.ts'
 import { sessionsBench } from '../bench/store/sessions.ts'
+import { startupBench } from '../bench/store/startup.ts'
 
 const KEYS = 2000
 /** Size of one key and value in the rebalance benchmark. */
 const ENTRY_BYTES = 112
 
 describe('benchmarks', () => {
+  test('startup: measures the peers and every program', async () => {
+    const rows = await startupBench({ runs: 1 })
+    expect(rows.map(({ program }) => program)).toEqual(
+      expect.arrayContaining(["import('bullmq')", 'coterie get', 'README, second run', 'three nodes, second run'])
+    )
+    for (const { cpuMs } of rows) expect(cpuMs).toBeGreaterThan(0)
+  })
+
   test('compare: has a row for each workload and checkout', async () => {
     const options = { against: [THIS_CHECKOUT], nodes: 1, warmUpMs: 300, windows: 1, windowMs: 500 }
     const rows = (await compareBench({ ...options, workloads: ['put-if', 'put-watched'] })) as TimingRow[]
