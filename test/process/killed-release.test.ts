@@ -34,7 +34,8 @@ import {
 
 const RELEASES = [
   { version: '0.2.0', level: 1 },
-  { version: '0.3.0', level: 2 }
+  { version: '0.3.0', level: 2 },
+  { version: '0.4.0', level: 3 }
 ]
 
 async function unpack(version: string): Promise<string> {
@@ -133,8 +134,8 @@ test('the killed cluster of 0.3.0 holds the ephemeral key that its restart must 
   expect(operations.filter(operation => key.equals(operation.key)).map(({ kind }) => kind)).toEqual(['put'])
 })
 
-test('a backup of 0.3.0 is restored with its keys and jobs', async () => {
-  const root = await unpack('0.3.0')
+test.each(RELEASES.slice(1))('a backup of $version is restored with its keys and jobs', async ({ version }) => {
+  const root = await unpack(version)
   const cluster = await startTestCluster({ partitions: 4 })
   onTestFinished(() => cluster.close())
   await restore(cluster.db, join(root, 'backup'), { keepTtl: true })

@@ -18,12 +18,13 @@ import { LEVELS } from '../../store/protocol/levels.ts'
 import { FORMAT_VERSIONS } from '../../store/protocol/versions.ts'
 import type { Sample } from './formats/format.ts'
 import { MESSAGES } from './formats/messages.ts'
+import { QUEUES } from './formats/queues.ts'
 import { RECORDS } from './formats/records.ts'
 import { kindPaths, sampleOf } from './formats/samples.ts'
 import { SCHEMAS } from './formats/schemas.ts'
 
 /** The highest level of the latest release. Its fixtures, and those of lower levels, are final. */
-const RELEASED_LEVEL = 2
+const RELEASED_LEVEL = 3
 
 /** The hints that were added since that release (rule U2). The fixtures of the next level will record them. */
 const NEW_HINTS: string[] = []
@@ -54,7 +55,7 @@ const FIELDS = [
   ...Object.entries(SCHEMAS).flatMap(([name, { format }]) => linesOf(name, format))
 ]
 
-const HAND_WRITTEN = new Map<string, Sample>(Object.entries({ ...MESSAGES, ...RECORDS }))
+const HAND_WRITTEN = new Map<string, Sample>(Object.entries({ ...MESSAGES, ...RECORDS, ...QUEUES }))
 
 /** The schema and the path of each derived sample, by the sample's name. */
 const DERIVED = new Map(

@@ -1,0 +1,87 @@
+/**
+ * The formats of a queue. Its inputs, results and records have no codec: their field names are sent and stored as they
+ * are. So the sample is a transcript of the queue's command on one shard.
+ */
+import { queue } from '../../../store/commands/queue/queue.ts'
+import * as records from '../../../store/protocol/queue-records.ts'
+import type { RemovalInput } from '../../../store/protocol/queue-removal.ts'
+import { computed, type Sample, value } from './format.ts'
+
+const PREFIX = records.shardPrefix('q', 1)
+const LEASE_MS = 100
+
+const add = (id: string, delayMs = 0) => ({ id, value, delayMs, attempts: 3, backoffMs: 7, isUnique: false })
+
+const round = (worker: string, round: number, rest: Partial<records.WorkRound>) => ({
+  work: { worker, round, leaseMs: LEASE_MS, held: [], stages: [], finished: [], limit: 0, ahead: 0, ...rest }
+})
+
+const cause = { name: 'n', message: 'm' }
+const error: Required<records.JobError> = { ...cause, code: 'c', cause, errors: [cause] }
+const MANNERS = ['final', 'interrupted', 'refused', 'late', 9] as const
+const IDS = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']
+
+/** A number lets that many milliseconds pass. */
+const SCRIPT: readonly (records.QueueInput | RemovalInput | number)[] = [
+  { add: [...IDS.map(id => add(id)), add('{later}', 1000), add('a')] },
+  round('w', 1, { limit: 7, ahead: 1 }),
+  round('w', 2, {
+    held: ['1-7'],
+    stages: [records.STAGES.started],
+    finished: [...MANNERS.map((manner, at) => [`1-${at}`, error, manner] as const), ['1-5', error], ['1-6', null]]
+  }),
+  2 * LEASE_MS,
+  { removal: { kind: 'expire' } },
+  round('w', 3, { held: ['1-7'], stages: [records.STAGES.started] }),
+  { notice: { worker: 'w', liable: '1-7', leaseMs: LEASE_MS } },
+  round('x', 1, { limit: 2 }),
+  { change: { act: 'retry', id: 'a' } },
+  { change: { act: 'cancel', id: 'a' } },
+  { removal: { kind: 'purge', ids: ['{later}'], state: 'delayed' } },
+  { removal: { kind: 'seal' } },
+  { removal: { kind: 'purge', ids: IDS } },
+  { removal: { kind: 'seal' } }
+]
+
+/** Returns each input with its result and the records that it leaves. */
+async function transcript(): Promise<unknown[]> {
+  const stored = new Map<string, { content: unknown; expires: number }>()
+  let now = 0
+  const get = (key: string) => structuredClone(stored.get(key)?.content)
+  const sorted = () => [...stored.keys()].sort().map(key => [key, get(key)] as const)
+  const store = {
+    tag: Buffer.from(PREFIX),
+    wallNow: () => 50_000 + now,
+    get,
+    getMany: (keys: string[]) => keys.map(get),
+    getRange: ({ prefix, gte, limit }: { prefix: string; gte: string; limit: number }) =>
+      sorted()
+        .filter(([key]) => key.startsWith(prefix) && key >= gte)
+        .slice(0, limit),
+    ttlOf: (key: string) => stored.get(key)!.expires - now,
+    put: (key: string, content: unknown, { ttlMs = Infinity } = {}) =>
+      stored.set(key, { content: structuredClone(content), expires: now + ttlMs }),
+    del: (key: string) => stored.delete(key)
+  }
+  const steps: unknown[] = []
+  for (const input of SCRIPT) {
+    if (typeof input === 'number') now += input
+    else {
+      const result = await queue(store as never, input)
+      steps.push([input, result, sorted().map(([key, content]) => [key.slice(PREFIX.length), content])])
+    }
+  }
+  return steps
+}
+
+export const QUEUES: Readonly<Record<string, Sample>> = {
+  'queue keys': computed(() => [
+    records.QUEUE_COMMAND,
+    PREFIX,
+    records.nameKey('q'),
+    records.newsPrefix('q'),
+    records.PATHS.inbox('{a}'),
+    IDS.map(records.shardOfJob)
+  ]),
+  'queue transcript': computed(transcript)
+}
