@@ -33,7 +33,7 @@ const WINDOW_MS = 1000
 /** A window with fewer requests gives no latency estimate, unless they took as long in total as this many slow ones. */
 const SAMPLES_MIN = 4
 /** The lowest byte limit and its progress rate, as shares of the maximum. */
-const BYTE_SHARES = Object.freeze({ min: 1 / 28, progress: 1 / 18 })
+const BYTE_SHARES = Object.freeze({ min: 1 / 28, progress: 1 / 19 })
 /** The factor by which the limits grow per window: while there are clients, and while there are none. */
 const GROWTH = Object.freeze({ observed: 1.25, unobserved: 2 })
 /**

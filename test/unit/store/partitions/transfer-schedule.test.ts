@@ -123,7 +123,7 @@ describe('the rate', () => {
       const achieved = 1 + Math.floor(expected * random.next())
       node.rate.sent(now, achieved)
       for (let write = 0; write < 4; write++) node.rate.answered(now, latencyMs)
-      const floor = latencyMs > 44 ? MAX / 28 : Math.min(MAX / 18, 1.25 * expected)
+      const floor = latencyMs > 44 ? MAX / 28 : Math.min(MAX / 19, 1.25 * expected)
       expected = latencyMs > 30 ? Math.max(floor, Math.min(expected, achieved) / 2) : Math.min(MAX, 1.25 * expected)
       expect(node.status(now + 1000).bytesPerSecondMax).toBe(Math.round(expected))
     }
