@@ -24,6 +24,7 @@ import type { RebalanceCounts } from '../../../store/partitions/rebalance-stats.
 import { StoredMarks } from '../../../store/peers/write-marks.ts'
 import { createAgreedStateFold, decodeAgreedState, encodeAgreedState } from '../../../store/protocol/agreed-state.ts'
 import { CHANGE_TAG, encodeProposal } from '../../../store/protocol/cluster-change.ts'
+import * as ephemeral from '../../../store/protocol/ephemeral-records.ts'
 import { ordersOf, withOrder } from '../../../store/protocol/force-order.ts'
 import { keyLimitTags } from '../../../store/protocol/key-limit.ts'
 import { levelTags } from '../../../store/protocol/levels.ts'
@@ -373,6 +374,11 @@ export const RECORDS: Readonly<Record<string, Sample>> = {
     bytes => locks.decodeQueue(bytes.toString())
   ),
   'lock keys': computed(() => [locks.queueKey('k'), locks.wakeKey('k', 'w')]),
+  'ephemeral keys': computed(() => [
+    [ephemeral.leaseKey(1), ephemeral.stateKey(2), ephemeral.tieKey(3, key)],
+    [ephemeral.OPEN, ephemeral.ENDED],
+    [1, ephemeral.SESSION_MAX].map(ephemeral.ephemeralExpiry)
+  ]),
   claim: computed(claimRecord),
   service: computed(serviceRecords),
 
