@@ -51,7 +51,7 @@ test('rule M6: a sole voter probes a joining voter again, so a dead joiner canno
 })
 
 test('rule M6: a joiner that arrives while a sole voter probes does not make the responses stale', async () => {
-  for (let delayMs = 300; delayMs <= 700; delayMs += 40) {
+  for (let delayMs = 300; delayMs <= 1900; delayMs += 40) {
     const cluster = await form(1, 3)
     const { simulation, epoch } = cluster
     simulation.network.faults.setIngress(addressOf(9), { latencyMs: 100 })
@@ -62,7 +62,7 @@ test('rule M6: a joiner that arrives while a sole voter probes does not make the
     cluster.start(addressOf(10), { role: 'agent' }, false, {
       incoming: message => (message.kind === 'probe' && sentBy(message, agents) ? undefined : message)
     })
-    await simulation.runFor(1500 - delayMs)
+    await simulation.runFor(2200 - delayMs)
     const isAdmitted = cluster.epoch > epoch
     cluster.crash(addressOf(9), true)
     await simulation.runFor(3000)
