@@ -65,8 +65,11 @@ export const describeFailures = (addresses: readonly Address[], health: NodeHeal
     return failure === undefined ? [] : [`${address} ${failure}`]
   })
 
-const describeError = ({ code, message }: ErrorResponse): string =>
-  INTERNAL_ERRORS[code] === undefined ? `${code}: ${message}` : `${INTERNAL_ERRORS[code]} (${message})`
+function describeError({ code, message }: ErrorResponse): string {
+  const description = INTERNAL_ERRORS[code]
+  if (description === undefined) return `${code}: ${message}`
+  return description === message ? message : `${description} (${message})`
+}
 
 /** A replica of the partition that is missing or failing. */
 interface MissingReplica {

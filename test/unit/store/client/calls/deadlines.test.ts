@@ -120,6 +120,15 @@ test('the error names a leader that is the only silent node', async () => {
   expect(error.message).toContain('another node leads the partition')
 })
 
+test('the error does not repeat a response that says the same as its code', async () => {
+  const fixture = await Fixture.open()
+  const message = 'another node leads the partition'
+  const error = await late(fixture, fixture.client.get('k'), sent => {
+    if (!answerView(sent, fixture)) fixture.refuse(sent, 'NOT_LEADER', { message })
+  })
+  expect(error.message.split('the last response was: ')[1]).toBe(message)
+})
+
 test('the error reports an overloaded node, and names the target of a status request', async () => {
   const fixture = await Fixture.open()
   const busy = await late(fixture, fixture.client.get('k'), sent => {
