@@ -10,7 +10,7 @@ import { connect } from '../../../store/index.ts'
 import { type NodeProcess, runCli } from '../../../store/testing/verify/node-process.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { UsageError } from '../../program.ts'
-import { medianRows } from '../samples.ts'
+import { medianRows, ratio } from '../samples.ts'
 import { Traffic } from '../store/traffic.ts'
 import { CLIENT_INTERVAL_MS, CLIENTS, JOINERS, untilBalanced } from './growth.ts'
 import { type Db, INDEX_BYTES, KnownRecords } from './known-records.ts'
@@ -170,7 +170,7 @@ class Run {
       cpuMs,
       cpuUsPerRecord: records && (1000 * cpuMs) / records,
       ...peaks,
-      diskOverLive: diskUsed / sum(statuses.map(({ space }) => space.liveBytes)),
+      diskOverLive: ratio(diskUsed, sum(statuses.map(({ space }) => space.liveBytes))),
       viewChanges: statuses[0]!.epoch - epochBefore
     }
   }
