@@ -75,6 +75,14 @@ const withoutSnapshots = (environment: Environment): Environment => ({
   }
 })
 
+function onClockRead(environment: Environment, listener: () => void): Environment {
+  const now = (): number => {
+    listener()
+    return environment.clock.now()
+  }
+  return { ...environment, clock: { ...environment.clock, now } }
+}
+
 export class StoreCluster {
   readonly simulation: Simulation
   readonly oracle: StoreOracle
@@ -157,7 +165,9 @@ export class StoreCluster {
   /** Starts a node on its host, or starts it again on the same disk. */
   start(index: number, options: Partial<NodeOptions> = {}): StoreNode {
     const host = this.#host(index)
-    const environment = host.running ? host.environment : host.restart()
+    const environment = onClockRead(host.running ? host.environment : host.restart(), () => {
+      if (this.nodes.has(index)) this.oracle.runs(this.nodes.get(index)!)
+    })
     const seeds = [...this.nodes.keys()].map(other => this.addressOf(other))
     const { zones = 1000, replication, durability, clusterName, gauge } = this.options
     const heard: Listener = (partition, message, isRun) => {

@@ -1,5 +1,5 @@
 /**
- * The oracle of the store's simulation. It inspects every replica after each event, records everything that was
+ * The oracle of the store's simulation. It inspects the replicas after each event, records everything that was
  * committed or promised, and throws at the first contradiction.
  *
  * It checks the invariants of store/docs/internals/invariants.md:
@@ -34,8 +34,20 @@ export interface OracleComponents extends DiskContents {
   readonly clock: (node: StoreNode) => Clock
 }
 
+/** A replica that is a leader or a candidate. */
+interface Leading {
+  readonly partition: number
+  readonly memory: PartitionMemory
+  readonly replica: Replica
+}
+
+const failureAt = ({ address, storeId }: StoreNode, partition: number, cause: unknown): Error =>
+  new Error(`partition ${partition} at ${address} (${storeId.slice(0, 6)}): ${(cause as Error).message}`, { cause })
+
 export class StoreOracle {
   readonly #partitions = new Map<number, PartitionMemory>()
+  /** The leaders of each node that has not run since it was last checked. */
+  readonly #idleLeaders = new WeakMap<StoreNode, readonly Leading[]>()
   readonly #components: OracleComponents
   readonly #disks: StoreDisks
   readonly #sent: SentCheck
@@ -83,26 +95,45 @@ export class StoreOracle {
     return this.#memory(partition).chain.at(-1)
   }
 
-  /** Checks every replica of every running node. */
+  /** Called when a node reads its clock. Replicas take the time as an argument, so they change only after that. */
+  runs(node: StoreNode): void {
+    this.#idleLeaders.delete(node)
+  }
+
+  /** Checks every replica of the nodes that have run, and all leaders, which also depend on disks, time and peers. */
   check(): void {
-    for (const node of this.#components.nodes())
+    for (const node of this.#components.nodes()) {
+      if (this.#idleLeaders.has(node)) continue
       for (const [partition, replica] of node.replicas)
         if (replica.leader !== undefined) this.#noteServing(this.#memory(partition), replica)
+    }
     for (const node of this.#components.nodes()) {
-      for (const [partition, replica] of node.replicas) {
+      if (!this.#idleLeaders.has(node)) this.#idleLeaders.set(node, this.#checkNode(node))
+      for (const leading of this.#idleLeaders.get(node)!) {
         try {
-          replica.invariants()
-          const memory = this.#memory(partition)
-          this.#checkReplica(partition, memory, replica)
-          this.#checkLease(memory, node, replica)
+          this.#checkBallot(leading)
+          this.#checkLease(leading.memory, node, leading.replica)
         } catch (cause) {
-          throw new Error(
-            `partition ${partition} at ${node.address} (${replica.self.slice(0, 6)}): ${(cause as Error).message}`,
-            { cause }
-          )
+          throw failureAt(node, leading.partition, cause)
         }
       }
     }
+  }
+
+  /** Checks a node's replicas, and returns those that lead. */
+  #checkNode(node: StoreNode): Leading[] {
+    const leaders: Leading[] = []
+    for (const [partition, replica] of node.replicas) {
+      const memory = this.#memory(partition)
+      if (replica.leader !== undefined) leaders.push({ partition, memory, replica })
+      try {
+        replica.invariants()
+        this.#checkReplica(partition, memory, replica)
+      } catch (cause) {
+        throw failureAt(node, partition, cause)
+      }
+    }
+    return leaders
   }
 
   /** Checks a sent message: what it reports must be on disk, and its promises must never decrease. */
@@ -149,8 +180,20 @@ export class StoreOracle {
     )
   }
 
+  /** Invariant 21. A ballot counts as started once it is durable. No other store can learn of it before then. */
+  #checkBallot({ partition, memory, replica: { self, group, leader } }: Leading): void {
+    if (group === undefined || leader === undefined || memory.leaders.has(leader)) return
+    if ((group.forced ?? 0) < memory.forced) return
+    if (!this.#disks.hasPromised(partition, self, group.generation, leader.ballot)) return
+    memory.leaders.add(leader)
+    const name = `${group.generation}/${ballotText(leader.ballot)}`
+    const other = memory.ballots.get(name)
+    if (other !== undefined && other !== leader) throw new Error(`invariant 21: ballot ${name} was started twice`)
+    memory.ballots.set(name, leader)
+  }
+
   #checkReplica(partition: number, memory: PartitionMemory, replica: Replica): void {
-    const { group, data: copy, leader } = replica
+    const { group, data: copy } = replica
     if (replica.view?.genesis.forced !== undefined) this.#restoreBases.add(replica.view.genesis.base)
     // A generation that a force has ended is no longer part of the history.
     if (group === undefined || (group.forced ?? 0) < memory.forced) return
@@ -160,18 +203,6 @@ export class StoreOracle {
       throw new Error(
         `invariant 20: promised ${ballotText(sent)} in generation ${group.generation}, and now only ${ballotText(replica.promised)}`
       )
-    }
-    // A ballot counts as started once it is durable. No other store can learn of it before then.
-    if (
-      leader !== undefined &&
-      !memory.leaders.has(leader) &&
-      this.#disks.hasPromised(partition, replica.self, group.generation, leader.ballot)
-    ) {
-      memory.leaders.add(leader)
-      const name = `${group.generation}/${ballotText(leader.ballot)}`
-      const other = memory.ballots.get(name)
-      if (other !== undefined && other !== leader) throw new Error(`invariant 21: ballot ${name} was started twice`)
-      memory.ballots.set(name, leader)
     }
     if (copy === undefined) return
     const from = Math.max(memory.compared.get(copy) ?? 0, copy.log.compactedIndex)
