@@ -29,6 +29,7 @@ const RACES = 'test/sim/store/queue-races.test.ts'
 const QUEUES = 'test/unit/store/client/queue/queue.test.ts'
 const ATTEMPTS = 'test/unit/store/client/queue/attempts.test.ts'
 const REMOVAL = 'test/unit/store/client/queue/removal.test.ts'
+const ADMISSION = 'test/unit/store/client/queue/process-gate.test.ts'
 const PROCESSES = 'test/process/job-worker.test.ts'
 const LOOKAHEAD = 'test/unit/store/client/queue/lookahead.test.ts'
 const FENCES = 'test/unit/store/client/writes/fenced-writes.test.ts'
@@ -119,7 +120,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs('Q7', 'a worker reads before it has subscribed', WORKER, '&& this.#news.covers(link)', '', RACES),
   jobs('Q7', 'a worker does not read after a gap', NEWS, 'link.mustRead = true', '{}', RACES),
   jobs('Q7', 'an older state replaces a newer one', LINK, 'version <= this.#version', 'false', RACES),
-  jobs('Q5', 'blocking handlers start without a renewal', GATE, 'now < this.#startCheckAt', 'true', PROCESSES),
+  jobs('Q5', 'blocking handlers start without a renewal', GATE, 'now < this.#startCheckAt', 'true', ADMISSION),
   jobs('Q5', 'blocking handlers end without a renewal', GATE, 'now < this.#endCheckAt', 'true', PROCESSES),
   jobs('Q8', 'a job that has not started is buried', VERDICTS, 'stage === STAGES.liable &&', '', RACES),
   jobs('Q8', 'a loss counts as a failure', VERDICTS, "count(failing, 'lost')", "count(failing, 'failures')", ATTEMPTS),

@@ -14,7 +14,8 @@ const SHAPES = [
   { size: 6, joiners: 6 }
 ]
 
-test.each(seedsToRun(6))('seed %i', async seed => {
+/** Returns the number of copies, relative to a join of the same nodes in one view change. */
+async function joinOneByOne(seed: number): Promise<number> {
   const { size, joiners } = SHAPES[seed % SHAPES.length]!
   const replication = { transferBytesPerSecondMax: BYTES_PER_SECOND / size, chunkBytes: 4096 }
   const zones = seed % 2 === 0 ? 3 : 1000
@@ -30,13 +31,25 @@ test.each(seedsToRun(6))('seed %i', async seed => {
     cluster.start(index, { replication: { chunkBytes: 4096 } })
     await simulation.settle(cluster.starts.get(index)!)
     await simulation.runFor(simulation.random.between(500, 4000))
-    for (const node of nodes.values()) expect(node.status().transfers.standsStill).toBeUndefined()
+    for (const node of nodes.values()) expect(node.status().transfers.standsStill, `seed ${seed}`).toBeUndefined()
   }
   const { configuration } = membership
-  expect(configuration.epoch).toBe(before.epoch + joiners)
+  expect(configuration.epoch, `seed ${seed}`).toBe(before.epoch + joiners)
   await cluster.rest(600_000)
   await cluster.compareData()
   const together = foldPlacement.next(before, { ...configuration, epoch: before.epoch + 1 })
   const copies = [...nodes.values()].reduce((sum, node) => sum + node.status().rebalanceTotals.snapshots, 0)
-  expect(copies).toBeLessThanOrEqual(1.1 * plan(before, together).moves.length)
+  return copies / plan(before, together).moves.length
+}
+
+// The senders' order alone gives a mean of 1.06, and with the receivers' order it is 1.02.
+test('staggered joins copy at most a tenth more, and 4 % more on average', { timeout: 2_400_000 }, async () => {
+  const seeds = seedsToRun(6)
+  let sum = 0
+  for (const seed of seeds) {
+    const ratio = await joinOneByOne(seed)
+    expect(ratio, `seed ${seed}`).toBeLessThanOrEqual(1.1)
+    sum += ratio
+  }
+  if (seeds.length > 1) expect(sum / seeds.length).toBeLessThanOrEqual(1.04)
 })

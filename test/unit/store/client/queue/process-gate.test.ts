@@ -22,3 +22,13 @@ test('a suspect waits six leases for the handler of another worker, but not once
   gate.leave(other)
   expect([gate.admit(own, suspect, 20), suspect.stage]).toEqual([20, STAGES.liable])
 })
+
+test('no handler starts while any worker of the process waits for a renewal', () => {
+  let isRenewed = false
+  const [gate, own, next] = [new ProcessGate(), member(), job('early')]
+  gate.join(own)
+  gate.join({ ...member(), renewingUntil: now => (isRenewed || now < 500 ? now : 1500) })
+  expect([0, 600, 601].map(now => gate.admit(own, next, now))).toEqual([0, 1500, 1500])
+  isRenewed = true
+  expect(gate.admit(own, next, 602)).toBe(602)
+})
