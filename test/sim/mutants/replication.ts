@@ -242,7 +242,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     rule: 'S10',
     file: 'store/log/replica-data.ts',
     find: 'this.#indexUnapplied() return this.#unapplied.get',
-    replace: 'return this.#unapplied.get'
+    replace: 'return this.#unapplied.get',
+    test: 'test/unit/store/log/encoded-log.test.ts'
   },
   {
     name: 'retainChanges misses changes committed before the call',
