@@ -831,7 +831,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/replication/state/disk.ts',
     find: "synced || change === 'more' || ",
     replace: '',
-    test: 'test/sim/store/power.test.ts'
+    test: 'test/unit/store/replication/state/disk.test.ts'
   },
   {
     name: 'a store that lost power counts as having a complete log',

@@ -199,7 +199,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/storage/wal/entry-finder.ts',
     find: 'this.#replayed.get(key)!.set(seq,',
     replace: 'if (!this.#replayed.get(key)!.has(seq)) this.#replayed.get(key)!.set(seq,',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/storage/wal/entry-finder.test.ts'
   },
   {
     name: 'storage: recovery applies a stored entry that a later segment has replaced',

@@ -28,7 +28,13 @@ export const WRITE_ORDER_MUTANTS: readonly Mutant[] = [
   ),
   mutant('a write that waited too long for a lock loses its place', NODE, "code === 'NOT_READY' ||", ''),
   mutant('a write with an old base takes no place', NODE, 'this.delayed(request)', 'void 0', PLACES),
-  mutant('writes are resent in any order', 'store/client/calls/attempts.ts', '&& wouldOvertake(call, to)', '&& false'),
+  mutant(
+    'writes are resent in any order',
+    'store/client/calls/attempts.ts',
+    '&& wouldOvertake(call, to)',
+    '&& false',
+    TURNS
+  ),
   mutant(
     'a command overtakes the writes in its tag',
     CLIENT,
