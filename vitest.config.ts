@@ -44,8 +44,9 @@ export default defineConfig(({ mode }) => ({
     testTimeout: 300_000,
     hookTimeout: 300_000,
     expect: { poll: { timeout: 120_000 } },
-    // One more than the cores of the machines it is meant for: some files wait for processes of their own.
-    maxWorkers: 3,
+    // One more than the cores of the machines it is meant for: some files wait for processes of their own. Benchmarks
+    // fill the cores and use the default deadlines, so they run one at a time.
+    maxWorkers: mode === 'extended' ? 1 : 3,
     // Reloading the modules takes as long as most test files do, so only the long run, with fewer and heavier files,
     // isolates them.
     isolate: mode === 'long' || mode === 'extended',
