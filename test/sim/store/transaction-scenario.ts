@@ -222,7 +222,8 @@ class TransactionScenario {
   async #checkAtRest(client: Client): Promise<void> {
     const { simulation, oracle, nodes } = this.#cluster
     for (const action of ['transaction', 'batch', 'readOnly', 'command', 'scan', 'snapshot'] as const)
-      if (!(await simulation.settle(this.#workload.step(client, action)))) this.#fail(`a ${action} failed at rest`)
+      if (!(await simulation.settle(this.#workload.step(client, action))))
+        this.#fail(`a ${action} failed at rest: ${String(this.#workload.lastError)}`)
     const leaders = () =>
       [...nodes.values()].flatMap(({ replicas }) => [...replicas.values()].flatMap(r => r.leader ?? []))
     const isClean = (): boolean =>

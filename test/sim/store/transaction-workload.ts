@@ -63,6 +63,8 @@ export class TransactionWorkload {
   readonly #versions: { readonly key: string; readonly value: string; readonly version: number }[] = []
   #values = 0
   snapshotReads = 0
+  /** The error of the latest call that failed. */
+  lastError: StoreError | undefined
 
   constructor(cluster: StoreCluster, truth: TrueState, random: SeededRandom) {
     this.#cluster = cluster
@@ -90,6 +92,7 @@ export class TransactionWorkload {
       await this.#perform(client, call)
     } catch (error) {
       if (!(error instanceof StoreError) || /INVALID|COMMAND_UNKNOWN/.test(error.code)) throw error
+      this.lastError = error
       if (error.definite) call.outcome = 'failed'
       return error.code === 'CONDITION_FAILED'
     }
