@@ -37,6 +37,8 @@ export class Holds {
   readonly #holds = new Map<string, { readonly partitions: readonly HeldPartition[]; readonly cancel: CancelTimer }>()
   /** Since when there has been a hold without interruption. */
   #heldSince = 0
+  /** When the last of those holds expires. */
+  #heldUntil = 0
   /** The milliseconds that holds may still take, as of `#budgetAt`. Negative after a long hold. */
   #budgetMs: number = SNAPSHOT_LIMITS.holdMs
   #budgetAt: number
@@ -49,8 +51,9 @@ export class Holds {
   /** Brings the budget up to date. It must be called before every change to `#holds`. */
   #account(): number {
     const now = this.#components.clock.now()
-    const rate = TIME_SHARE - (this.#holds.size > 0 ? 1 : 0)
-    this.#budgetMs = Math.min(SNAPSHOT_LIMITS.holdMs, this.#budgetMs + rate * (now - this.#budgetAt))
+    // A hold outlasts its expiry only while the process is stalled, when writes would wait anyway.
+    const heldMs = this.#holds.size > 0 ? Math.max(0, Math.min(now, this.#heldUntil) - this.#budgetAt) : 0
+    this.#budgetMs = Math.min(SNAPSHOT_LIMITS.holdMs, this.#budgetMs + TIME_SHARE * (now - this.#budgetAt) - heldMs)
     return (this.#budgetAt = now)
   }
 
@@ -64,9 +67,10 @@ export class Holds {
   start(partitions: readonly HeldPartition[], holdMs: number): string | undefined {
     const { clock, random } = this.#components
     const now = this.#account()
-    if (this.#holds.size === 0) this.#heldSince = now
+    if (this.#holds.size === 0) this.#heldSince = this.#heldUntil = now
     const leftMs = this.#heldSince + holdMs - now
     if (this.#budgetMs < -DEBT_MS_MAX || leftMs <= 0) return undefined
+    this.#heldUntil = Math.max(this.#heldUntil, now + leftMs)
     const id = random.id()
     for (const { leader } of partitions) leader.hold.start()
     this.#holds.set(id, { partitions, cancel: clock.setTimer(leftMs, () => this.cancel(id)) })

@@ -28,6 +28,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
   mutant('B2', 'an expired hold still counts', HOLDS, '() => this.cancel(id)', '() => this.resumeCommits(partitions)'),
   mutant('B2', 'a hold never expires', HOLDS, '() => this.cancel(id)', '() => {}'),
   mutant('B2', 'holds have no budget', HOLDS, 'this.#budgetMs < -DEBT_MS_MAX ||', ''),
+  mutant('B2', 'a stall counts as a hold', HOLDS, 'Math.min(now, this.#heldUntil)', 'now'),
   mutant(
     'B2',
     'a deposed leader is not noticed',

@@ -150,6 +150,25 @@ describe('holds', () => {
     expect(longestMs).toBeLessThanOrEqual(510)
   })
 
+  test.each([
+    { holdMs: 250, stallMs: 2000, waitMs: 0 },
+    { holdMs: 250, stallMs: 60_000, waitMs: 0 },
+    { holdMs: 1000, stallMs: 2000, waitMs: 5500 },
+    { holdMs: 1000, stallMs: 60_000, waitMs: 0 }
+  ])('a hold of $holdMs ms costs no more if its node stalls for $stallMs ms', async ({ holdMs, stallMs, waitMs }) => {
+    const { cluster, simulation, settle, addressOf, read, taken, runner: createRunner } = await formed()
+    const [runner, address] = [await createRunner(), addressOf(KEYS[0]!)]
+    // All nodes stall, so that none is removed.
+    const hosts = [...cluster.nodes.keys()].map(index => simulation.host(cluster.addressOf(index)))
+    await settle(requestStep(runner, address, { kind: 'hold', holdMs }, {}))
+    for (const host of hosts) host.pause()
+    await simulation.runFor(stallMs)
+    for (const host of hosts) host.resume()
+    const located = await settle(requestStep(runner, address, { kind: 'locate' }, {}))
+    expect(located.kind === 'located' && located.waitMs).toBeCloseTo(waitMs, -2)
+    expect(await read(await taken())).toEqual(ALL_OLD)
+  })
+
   test.each(['all keys', 'a tag'])('a deposed leader supplies nothing to a snapshot of %s', async scope => {
     const { cluster, simulation, settle, reader, writer, leaderOf, read, taken } = await formed({ size: 5 })
     const key = KEYS[0]!
