@@ -22,6 +22,7 @@ interface Runs {
   /** The failures that a shard has accepted. */
   failures: number
   isRunning: boolean
+  isBuriedAsLost?: boolean
 }
 
 /** The message of the errors that handlers throw by themselves. */
@@ -55,6 +56,7 @@ export class AttemptOracle {
     if (runs.isRunning && state === 'delayed' && error?.message === OWN_ERROR && ++runs.failures >= attempts)
       this.#fail(`Q8: job ${job} is retried after ${runs.failures} failures`)
     runs.isRunning &&= state === 'running'
+    runs.isBuriedAsLost = state === 'dead' && error?.code === WORKER_LOST
     if (state !== 'dead') return
     const { ownErrors, worker } = runs
     if (error?.code !== WORKER_LOST) {
@@ -63,9 +65,9 @@ export class AttemptOracle {
       this.#fail(`Q9: job ${job} was buried for a crash that job ${worker.killedBy} caused`)
   }
 
-  /** Checks a dead letter that is left after the faults have healed. */
-  remains(job: number, code: string | undefined): void {
-    const { actor, hasEnded } = this.#runs.get(job)!.worker
-    if (code === WORKER_LOST && actor.isLive && !hasEnded) this.#fail(`Q10: job ${job} is dead, but its worker lives`)
+  /** True for a dead letter whose worker lives, and must take it back with its next round (rule Q10). */
+  awaitsAcquittal(job: number): boolean {
+    const runs = this.#runs.get(job)
+    return runs?.isBuriedAsLost === true && runs.worker.actor.isLive && !runs.worker.hasEnded
   }
 }

@@ -244,12 +244,16 @@ export class JobWorkload {
     this.#goneAtMs.set(id, this.#cluster.simulation.nowMs)
   }
 
-  /** The records that should be gone once the workers have caught up, which are all but those of dead letters. */
+  /** What should be gone once the workers have caught up, which is all but the dead letters that deserve it. */
   pending(state: State): string[] {
     const records = [...state].filter(([key]) => key.includes('session/queue/') && !LASTING_RECORD.test(key))
     const isDead = (key: string): boolean =>
       key.includes('\0dead/') || state.get(key.replace('\0value/', '\0job/'))?.includes('"state":"dead"') === true
-    return records.filter(([key]) => !isDead(key)).map(record => JSON.stringify(record))
+    const innocent = [...this.#stored.values()].filter(({ number }) => this.#oracle.awaitsAcquittal(number))
+    return [
+      ...records.filter(([key]) => !isDead(key)).map(record => JSON.stringify(record)),
+      ...innocent.map(({ number }) => `Q10: job ${number} is dead, but its worker lives`)
+    ]
   }
 
   /** Compares the counts and the dead letters with the true state, and deletes the dead letters. */
@@ -261,8 +265,7 @@ export class JobWorkload {
         this.#fail(`the counts are ${counts}, but only ${dead} dead letters are left`)
     }
     await expectCounts(this.#stored.size)
-    for await (const { id, value, attempt, error } of queue.jobs('dead')) {
-      this.#oracle.remains(value, error?.code)
+    for await (const { id, value, attempt } of queue.jobs('dead')) {
       if (attempt !== this.#jobs[value]!.options.attempts) this.#fail(`job ${value} is dead after attempt ${attempt}`)
       this.#removals.set(id, 1)
       await queue.delete(id)

@@ -94,13 +94,20 @@ export class PresenceWorkload {
     }
   }
 
-  /** The keys of processes that have ended, and the processes that have yet to learn that their key is gone. */
+  /** The keys and sessions that await deletion, and the processes that have yet to learn that their key is gone. */
   pending(state: State): string[] {
     const orphans = [...this.#ties].filter(
       ([, session]) => !this.#owners.get(session)!.isLive || state.get(text(stateKey(session))) !== 'open'
     )
     const unaware = [...this.#announced].filter(({ isLive, host }) => isLive && !state.has(PREFIX + host.name))
-    return [...orphans.map(([key]) => key), ...unaware.map(({ host }) => `${host.name} does not know of its loss`)]
+    const ended = [...this.#owners.keys()]
+      .map(session => text(stateKey(session)))
+      .filter(key => state.get(key) === 'ended')
+    return [
+      ...orphans.map(([key]) => key),
+      ...ended,
+      ...unaware.map(({ host }) => `${host.name} does not know of its loss`)
+    ]
   }
 
   /** Once all processes have ended, exactly the keys whose last put was plain must be left. */
