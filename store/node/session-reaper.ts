@@ -46,6 +46,8 @@ const GROUPS_AT_ONCE = 128
 const GROUPS_SHARED = 16
 const SESSIONS_AT_ONCE = 8
 const RETRY_MS = 500
+/** A partition is skipped for at most this long, because a stall of the process prolongs a failure without limit. */
+const SKIP_MS_MAX = 10_000
 
 export class SessionReaper {
   readonly #components: SessionReaperComponents
@@ -196,7 +198,8 @@ export class SessionReaper {
     })
     await inParallel([...left], GROUPS_AT_ONCE, async group => {
       const startedAt = clock.now()
-      if (isDue(group) && !(await commit([group]))) this.#skippedUntil.set(group.partition, 2 * clock.now() - startedAt)
+      if (!isDue(group) || (await commit([group]))) return
+      this.#skippedUntil.set(group.partition, clock.now() + Math.min(clock.now() - startedAt, SKIP_MS_MAX))
     })
     return left.size === 0
   }

@@ -292,9 +292,11 @@ class EphemeralSession implements Fence {
     const remainingMs = runner.countdown({ deadlineMs })
     const options = (): RenewalOptions => ({ deadlineMs: remainingMs(), [RENEWAL]: true })
     for (let attempt = 0; (await readRecord(runner, key, options())).version > 0; attempt++) {
-      if (remainingMs() <= 1)
+      const delayMs = backoff(attempt, 5, RETRY_MS)
+      // A read without time for its response would blame the nodes.
+      if (remainingMs() <= 1.5 * delayMs)
         throw new StoreError('STORE_DEADLINE_EXCEEDED', `they were not gone after ${deadlineMs} ms`)
-      await delay(runner.clock, backoff(attempt, 5, RETRY_MS))
+      await delay(runner.clock, delayMs)
     }
   }
 }

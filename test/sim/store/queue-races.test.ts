@@ -2,11 +2,13 @@
  * Stages the races that the rules of queues, fences and ephemeral keys prevent, and that the random scenario
  * (queue-scenario.ts) rarely hits.
  */
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
+import { partitionOf } from '../../../ring/index.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { runCommand } from '../../../store/client/commands.ts'
 import { INTERNALS } from '../../../store/client/internals.ts'
 import { ShardLink } from '../../../store/client/queue/shard-link.ts'
+import { SESSIONS_PREFIX } from '../../../store/protocol/ephemeral-records.ts'
 import {
   QUEUE_COMMAND,
   type QueueInput,
@@ -266,5 +268,40 @@ describe('ephemeral keys', () => {
     cluster.crash(0)
     cluster.start(0)
     await until(() => !has('presence') && !has('/state'))
+  })
+
+  /** Gives `other` a key in each of two partitions, and pauses the node that does not have the sessions. */
+  async function withPausedPartition() {
+    const stage = await staged(2)
+    const { cluster, simulation, other } = stage
+    for (let key = 0; key < 8; key++) await simulation.settle(other.put(`presence ${key}`, 'v', { ephemeral: true }))
+    const home = cluster.nodes.get(0)!.replicas.get(partitionOf(SESSIONS_PREFIX, 2))?.leader === undefined ? 1 : 0
+    const paused = simulation.host(addressOf(1 - home))
+    paused.pause()
+    return { ...stage, paused, reaper: simulation.host(addressOf(home)) }
+  }
+
+  test('E3: a stall during a failed deletion does not postpone the next one as long', async () => {
+    const { simulation, host, paused, reaper, has, until } = await withPausedPartition()
+    host.crash()
+    await until(() => has('ended'))
+    await simulation.runFor(500)
+    reaper.pause()
+    await simulation.runFor(120_000)
+    reaper.resume()
+    await simulation.runFor(3000)
+    expect(has('presence')).toBe(true)
+    paused.resume()
+    await simulation.runFor(11_000)
+    expect(has('presence')).toBe(false)
+  })
+
+  test('a close that runs out of time does not blame a node that responds', async () => {
+    const { simulation, other } = await withPausedPartition()
+    const trace = vi.spyOn(simulation, 'trace')
+    await simulation.settle(other.close())
+    expect(trace.mock.calls.flat().filter(text => text.includes('was closed before'))).toEqual([
+      expect.stringContaining('they were not gone after 10000 ms')
+    ])
   })
 })
