@@ -244,7 +244,7 @@ export class JobWorkload {
     this.#goneAtMs.set(id, this.#cluster.simulation.nowMs)
   }
 
-  /** What should be gone once the workers have caught up, which is all but the dead letters that deserve it. */
+  /** The work that is left: the records of jobs that are not dead, and the dead letters that await acquittal. */
   pending(state: State): string[] {
     const records = [...state].filter(([key]) => key.includes('session/queue/') && !LASTING_RECORD.test(key))
     const isDead = (key: string): boolean =>
