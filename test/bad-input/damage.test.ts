@@ -27,7 +27,8 @@ import {
   isPointer,
   rebalanceStatsKey,
   type Pointer,
-  ranges
+  ranges,
+  userKeyOf
 } from '../../store/storage/database/layout.ts'
 import { isLogSegment, segmentName } from '../../store/storage/segments/segment-store.ts'
 import { type CoterieNode, levelStorage, setAside } from '../../store/start.ts'
@@ -372,13 +373,19 @@ describe('a damaged directory is rejected, serves nothing, and can be replaced b
   })
 })
 
-/** Returns the oldest value pointer into a segment of the given kind. */
+/**
+ * Returns the oldest pointer to a current value in a segment of the given kind. A stopped node may not have applied its
+ * last entries, and never reads the values that they overwrite.
+ */
 async function pointerInto(kind: 'log' | 'values'): Promise<Pointer> {
   const records = await readUndamaged(database =>
     database.iterator<Uint8Array, Uint8Array>({ ...ranges.data, ...BINARY }).all()
   )
+  const current = await client.getEntries(records.map(([key]) => Buffer.from(userKeyOf(key)).toString()))
   return records
-    .map(([key, record]) => decodeValue(key, record).value)
+    .map(([key, record]) => decodeValue(key, record))
+    .filter(({ seq }, index) => seq === current[index]!.version)
+    .map(({ value }) => value)
     .filter(isPointer)
     .filter(({ segment }) => isLogSegment(segment) === (kind === 'log'))
     .sort((a, b) => a.segment - b.segment)[0]!
@@ -456,10 +463,10 @@ async function expectStop(code: string, file = ''): Promise<void> {
     error = reason
   })
   await again.start()
-  // Session reads rotate over the replicas, so the victim eventually reads every key.
+  // Session reads go to random replicas, so the victim eventually reads every key.
   await eventually(WAIT_TIMEOUT_MS, async () => {
     await expectCorrectReads()
-    return error === undefined ? 'it has not failed' : undefined
+    return error === undefined ? `it has not failed: ${JSON.stringify(again.status())}` : undefined
   })
   expect(error).toMatchObject({ code, message: expect.stringContaining(file) as string })
   expect(again.status().state).toBe('failed')
