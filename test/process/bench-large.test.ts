@@ -62,7 +62,7 @@ test('rebalance with a size measures the move, its limit, the clients and the di
 })
 
 test('moves measures a join without and with clients, each from the loaded directories', async () => {
-  const size = { recordsMax: 500, runs: 1, partitions: 8, baselineMs: 2000, retentionMs: 0 }
+  const size = { recordsMax: 500, runs: 1, partitions: 8, warmUpMs: 2000, baselineMs: 2000, retentionMs: 0 }
   const rows = await movesBench({ parts: ['100b'], ...size })
   expect(rows).toMatchObject([
     { data: '100b', clients: 0, system: 'this', timeRatio: 1, cpuUntilIdleMs: expect.any(Number) },

@@ -127,7 +127,7 @@ describe('benchmarks', () => {
   })
 
   test('rebalance: moves the lower bound, with no duplicate moves', async () => {
-    const [row] = await rebalanceBench({ keys: KEYS, joins: [2] })
+    const [row] = await rebalanceBench({ keys: KEYS, joins: [2], warmUpMs: 0 })
     expect(row).toMatchObject({ joined: 2, duplicates: 0, failed: 0 })
     // On a busy machine the processes may join one at a time.
     expect(row!.viewChanges).toBeLessThanOrEqual(2)

@@ -10,7 +10,7 @@ import type { ProcessCluster } from '../../../store/testing/verify/process-clust
 import { measureLevelCopy } from '../limits/level-copy.ts'
 import { ratio } from '../samples.ts'
 import { totals } from '../store/rebalance.ts'
-import { Traffic } from '../store/traffic.ts'
+import { Traffic, WARM_UP_MS } from '../store/traffic.ts'
 import { keyOf, randomBelow, randomValue, RECORD_BYTES } from './records.ts'
 import { repeat, type Row } from './report.ts'
 import { CoterieSubject, REPLICAS } from './subjects.ts'
@@ -37,8 +37,7 @@ const LIMIT_RECORDS_MAX = 300_000
 /** Eight clients that each start an operation at most every 8 ms: a service with about 1,000 operations per second. */
 export const CLIENTS = 8
 export const CLIENT_INTERVAL_MS = 8
-const WARM_UP_MS = 3000
-const BASELINE_MS = 5000
+export const BASELINE_MS = 5000
 const POLL_MS = Object.freeze({ min: 250, max: 2000 })
 const POLLS_UNTIL_END = 8
 const MOVE_TIMEOUT_MS = 3_600_000

@@ -10,8 +10,8 @@ import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts
 import { cliOf, findCheckout, THIS_CHECKOUT } from '../compare/checkout.ts'
 import { medianRows, ratio } from '../samples.ts'
 import { cpuTimeMs } from '../store/cpu-time.ts'
-import { Traffic } from '../store/traffic.ts'
-import { CLIENT_INTERVAL_MS, CLIENTS, JOINERS, untilBalanced } from './growth.ts'
+import { Traffic, WARM_UP_MS } from '../store/traffic.ts'
+import { BASELINE_MS, CLIENT_INTERVAL_MS, CLIENTS, JOINERS, untilBalanced } from './growth.ts'
 import { keyOf, randomBelow, randomValue } from './records.ts'
 import type { Row } from './report.ts'
 import { sum, untilIdle } from './usage.ts'
@@ -37,7 +37,9 @@ export interface MovesOptions {
   readonly runs?: number | undefined
   /** @default 1024 */
   readonly partitions?: number
-  /** How long clients run before a move: once to warm up, and once for their baseline. @default 4000 */
+  /** How long clients run before their baseline. @default 10,000 */
+  readonly warmUpMs?: number
+  /** How long the clients' baseline is measured before a move. @default 5000 */
   readonly baselineMs?: number
   /** How long a node keeps the garbage in its segments after it has started. @default 30,000 */
   readonly retentionMs?: number
@@ -49,7 +51,7 @@ const IDLE_TIMEOUT_MS = 120_000
 /** Old replicas are deleted 2 s after the last transfer. */
 const QUIET_MS = 3000
 
-type Waits = Required<Pick<MovesOptions, 'baselineMs' | 'retentionMs'>>
+type Waits = Required<Pick<MovesOptions, 'warmUpMs' | 'baselineMs' | 'retentionMs'>>
 
 /** Owns: one checkout's cluster, which runs only while it is loaded or measured. */
 class Subject {
@@ -106,7 +108,7 @@ class Subject {
   async #grow(
     client: Client<string, Uint8Array>,
     clients: number,
-    { baselineMs, retentionMs }: Waits
+    { warmUpMs, baselineMs, retentionMs }: Waits
   ): Promise<Record<string, number | undefined>> {
     const cluster = this.#cluster
     const startedMs = performance.now()
@@ -119,8 +121,8 @@ class Subject {
     const write = (): Promise<void> => client.put(keyOf(randomBelow(records)), randomValue(valueBytes))
     const traffic = new Traffic(mix(0.5, read, write), clients, CLIENT_INTERVAL_MS)
     try {
-      if (clients > 0) await delay(baselineMs)
-      traffic.take()
+      if (clients > 0) await delay(warmUpMs)
+      const warmUp = traffic.take()
       if (clients > 0) await delay(baselineMs)
       const before = traffic.take()
       const [beganMs, cpuBeforeMs] = [performance.now(), cpuMsOf(FOUNDERS)]
@@ -136,9 +138,10 @@ class Subject {
       }
       return {
         ...cost,
+        clientRateBefore: before.opsPerSecond,
         clientRateRatio: ratio(during.opsPerSecond, before.opsPerSecond),
         clientP99Ratio: ratio(during.p99Ms, before.p99Ms),
-        errors: during.failed
+        errors: warmUp.failed + before.failed + during.failed
       }
     } finally {
       await traffic.stop()
@@ -148,8 +151,8 @@ class Subject {
 
 /** In a row, `timeRatio` divides this checkout's time by the system's time in the same round. */
 export async function movesBench(options: MovesOptions = {}): Promise<Row[]> {
-  const { against = [], parts = MOVE_PARTS, recordsMax = Infinity, runs = 3 } = options
-  const { partitions = 1024, baselineMs = 4000, retentionMs = 30_000, progress = () => {} } = options
+  const { against = [], parts = MOVE_PARTS, recordsMax = Infinity, runs = 3, partitions = 1024 } = options
+  const { warmUpMs = WARM_UP_MS, baselineMs = BASELINE_MS, retentionMs = 30_000, progress = () => {} } = options
   const checkouts = new Map([['this', THIS_CHECKOUT], ...against.map(path => [path, findCheckout(path)] as const)])
   const rows: Row[] = []
   for (const part of parts) {
@@ -168,7 +171,7 @@ export async function movesBench(options: MovesOptions = {}): Promise<Row[]> {
         for (let run = 1; run <= runs; run++) {
           const round: Row[] = []
           for (const subject of subjects) {
-            const result = await subject.move(clients, { baselineMs, retentionMs })
+            const result = await subject.move(clients, { warmUpMs, baselineMs, retentionMs })
             const timeRatio = ratio((round[0]?.ms as number | undefined) ?? result.ms, result.ms)
             round.push({ table: 'moves', data: part, clients, system: subject.name, ...result, timeRatio })
             progress(`run ${run} of ${runs}: ${JSON.stringify(medianRows([round]).at(-1))}`)

@@ -60,6 +60,8 @@ interface Phase {
   readonly records?: number
   /** By default, `PROBES` run. */
   readonly clients?: (() => Traffic) | 'none'
+  /** How long the clients run before the phase is measured. */
+  readonly warmUpMs?: number
   readonly leavesGarbage?: boolean
   /** Returns a duration if only a part of the work is timed. */
   readonly run: () => Promise<unknown>
@@ -142,18 +144,22 @@ class Run {
   }
 
   /** Runs a phase, waits until the nodes are idle, and returns its row. */
-  async measure(phase: string, { records, clients, leavesGarbage = false, run }: Phase): Promise<Row> {
+  async measure(phase: string, { records, clients, warmUpMs = 0, leavesGarbage = false, run }: Phase): Promise<Row> {
     const { cluster, db } = this
     const { quietMs = 35_000 } = this.#options
     const epochBefore = (await cluster.statuses(db))[0]!.epoch
     const traffic = clients === 'none' ? undefined : (clients?.() ?? this.traffic(PROBES.workers, PROBES.intervalMs))
+    if (warmUpMs > 0) await delay(warmUpMs)
+    const failedBefore = traffic?.take().failed ?? 0
     const meter = new UsageMeter(this.#pids)
     const beganMs = performance.now()
     let figures: Pick<Row, string>
     try {
       const timedMs = await run()
       const ms = typeof timedMs === 'number' ? timedMs : performance.now() - beganMs
-      const { opsPerSecond, p99Ms, failed } = traffic?.take() ?? {}
+      const sample = traffic?.take()
+      const { opsPerSecond, p99Ms } = sample ?? {}
+      const failed = sample && failedBefore + sample.failed
       figures = { ms, usPerRecord: records && (1000 * ms) / records, opsPerSecond, p99Ms, failed }
     } finally {
       await traffic?.stop()
@@ -213,7 +219,8 @@ function phasesOf(run: Run, data: KnownRecords, backup: string, windowMs: number
         return await run.restart(2)
       }
     },
-    clients: { clients, run: () => delay(windowMs) },
+    // This is the baseline of `grow`, and two nodes have just restarted.
+    clients: { clients, warmUpMs: windowMs, run: () => delay(windowMs) },
     grow: {
       records: Math.round((data.count * NODES * JOINERS) / (NODES + JOINERS)),
       clients,

@@ -17,6 +17,7 @@ import { promisify } from 'node:util'
 import { type BackupResult, type Client, connect, Importer, type InputRecord } from '../../../store/index.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { quantile, rounded } from '../samples.ts'
+import { WARM_UP_MS } from './traffic.ts'
 
 export interface BackupBenchOptions {
   /** The size of all keys and values. @default 100 MB */
@@ -126,7 +127,7 @@ export async function backupBench({ bytes = 1e8, valueBytes = 1000, progress }: 
     )
     const incremental = await coterie(cluster, 'backup', second, `--from=${first}`)
     progress('measuring the latency of a client')
-    await p99During(db, keys, value, delay(BASELINE_MS / 3))
+    await p99During(db, keys, value, delay(WARM_UP_MS))
     const p99BeforeMs = await p99During(db, keys, value, delay(BASELINE_MS))
     const loaded = coterie(cluster, 'backup', third)
     const p99DuringMs = await p99During(db, keys, value, loaded)

@@ -2,11 +2,12 @@
  * Benchmark: the cost of nodes joining simultaneously. A three-node cluster with 100,000 values of 100 bytes adds 1,
  * then 5, then 20 nodes, while a client keeps reading and writing.
  */
+import { setTimeout as delay } from 'node:timers/promises'
 import { connect } from '../../../store/index.ts'
 import type { NodeStatus } from '../../../store/admin/status.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { rounded } from '../samples.ts'
-import { Traffic } from './traffic.ts'
+import { Traffic, WARM_UP_MS } from './traffic.ts'
 
 export interface RebalanceRow {
   readonly joined: number
@@ -70,12 +71,15 @@ export interface RebalanceBenchOptions {
    * @default [1, 5, 20]
    */
   readonly joins?: readonly number[]
+  /** How long the client runs before the baseline of each step. @default 10,000 */
+  readonly warmUpMs?: number
 }
 
-/** Takes about a minute. */
+/** Takes a few minutes. */
 export async function rebalanceBench({
   keys = KEYS,
-  joins = JOINS
+  joins = JOINS,
+  warmUpMs = WARM_UP_MS
 }: RebalanceBenchOptions = {}): Promise<RebalanceRow[]> {
   const cluster = await ProcessCluster.form({ nodes: FIRST_NODES, partitions: PARTITIONS })
   const client = await connect<string, Uint8Array>(cluster.addresses, { valueEncoding: 'view', deadlineMs: 30_000 })
@@ -99,10 +103,9 @@ export async function rebalanceBench({
     try {
       for (const joined of joins) {
         const [{ epoch }] = (await cluster.settled(client, undefined, SETTLE_TIMEOUT_MS)) as [NodeStatus]
+        await delay(warmUpMs)
         traffic.take()
-        await new Promise<void>(resolve => {
-          setTimeout(resolve, UNDISTURBED_MS)
-        })
+        await delay(UNDISTURBED_MS)
         const before = traffic.take()
         const beganMs = performance.now()
         await cluster.grow(joined)

@@ -2,6 +2,12 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { quantile } from '../samples.ts'
 
+/**
+ * How long clients run before their baseline is measured. Until the JIT compiler has optimized the request path, nodes
+ * serve a fraction of their normal rate, and a baseline from that time hides most of a disturbance.
+ */
+export const WARM_UP_MS = 10_000
+
 export interface TrafficSample {
   readonly opsPerSecond: number
   readonly p99Ms: number
