@@ -113,6 +113,21 @@ describe.each(['sending', 'receiving'])('while the node is %s full transfers', a
   })
 })
 
+test('an engine is empty once its last replica is deleted, however often the states were written', async () => {
+  const { host, simulation, engine, receive, release } = await start()
+  for (const partition of [0, 0, 1, 1]) await receive(partition, 1, 2)
+  for (const partition of [0, 1]) {
+    expect(engine.isEmpty).toBe(false)
+    await release(partition, 1)
+    await simulation.runFor(10_000)
+  }
+  expect(engine.isEmpty).toBe(true)
+  await receive(0, 2, 2)
+  host.crash(false)
+  const { engine: restarted } = await simulation.settle(host.open())
+  expect(restarted.isEmpty).toBe(false)
+})
+
 test('small replicas share a step, a large one takes several, and each step is paced', async () => {
   // Simulated files stall for seconds, which would start a round between two releases.
   const { simulation, pacing, receive, release, stored } = await start('database')
