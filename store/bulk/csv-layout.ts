@@ -20,6 +20,8 @@ export interface Layout extends Dialect {
   readonly line: number
   /** The non-blank lines above the header, trimmed. */
   readonly preamble: readonly string[]
+  /** The column names of a file without a header. `line` and `preamble` then refer to its first row. */
+  readonly columns?: readonly string[] | undefined
 }
 
 interface SampleRow {
@@ -33,6 +35,7 @@ interface SampleRow {
 interface ScoredLayout extends Layout {
   /**
    * Compared lexicographically: has the expected names, number of rows that fit, is the first row, number of columns.
+   * Without a header, the first and third are whether most rows are split, and how many.
    */
   readonly score: readonly number[]
 }
@@ -42,6 +45,7 @@ interface ScoredLayout extends Layout {
  * @param given the delimiter, if known
  * @param names the columns that the header is expected to have
  * @param quoting false if quotation marks are ordinary text
+ * @param columns the column names, if the file has no header
  * @returns undefined if all lines are blank
  * @throws {InputError} if two delimiters fit equally well
  */
@@ -49,14 +53,17 @@ export function layoutOf(
   sample: string,
   given: string | undefined,
   names: readonly string[],
-  quoting: boolean | undefined
+  quoting: boolean | undefined,
+  columns?: readonly string[]
 ): Layout | undefined {
   const [directive = '', declared] = SEP_LINE.exec(sample) ?? []
   const known = given ?? declared
   const text = directive === '' ? sample : sample.slice(directive.length - 1)
-  const candidates = (known === undefined ? DELIMITERS : [known]).flatMap(
-    delimiter => candidateOf(rowsOf(text, delimiter, quoting), delimiter, names) ?? []
-  )
+  const candidates = (known === undefined ? DELIMITERS : [known]).flatMap(delimiter => {
+    const rows = rowsOf(text, delimiter, quoting)
+    if (columns === undefined) return candidateOf(rows, delimiter, names) ?? []
+    return headerlessCandidate(rows, delimiter, columns, directive === '' ? 1 : 2)
+  })
   const compare = (a: ScoredLayout, b: ScoredLayout): number =>
     b.score.map((value, index) => value - a.score[index]!).find(order => order !== 0) ?? 0
   const [best, second] = candidates.sort(compare)
@@ -88,13 +95,7 @@ function candidateOf(
   const header = named.find(row => !isTitle(row)) ?? headerByShape(rows, width)
   const fitting = rows.filter(row => row.line >= header.line && row.width <= header.width)
   const full = fitting.filter(row => row.cells.length >= header.width)
-  const padded =
-    header.width > 1 &&
-    header.raw
-      .trimEnd()
-      .split(delimiter)
-      .slice(1, header.width)
-      .every(cell => cell.startsWith(' '))
+  const padded = isPadded(header, delimiter)
   const preamble = rows.slice(0, rows.indexOf(header)).map(row => row.raw.trim())
   // A delimiter that splits only a title, or only a few values, is worse than none.
   const splitsMost =
@@ -108,6 +109,47 @@ function candidateOf(
   ]
   return { delimiter, line: header.line, padded, preamble, score }
 }
+
+/** Nothing marks the first record, so only the comments above it are skipped. */
+function headerlessCandidate(
+  rows: readonly SampleRow[],
+  delimiter: string,
+  columns: readonly string[],
+  firstLine: number
+): ScoredLayout {
+  const isFull = ({ cells, width }: SampleRow): boolean => cells.length >= columns.length && width <= columns.length
+  const first = rows.findIndex(row => isFull(row) || !/^#+\s/.test(row.raw))
+  const comments = first < 0 ? rows : rows.slice(0, first)
+  const data = rows.slice(comments.length)
+  const split = data.filter(({ cells }) => cells.length > 1)
+  const filled = split.filter(({ width }) => width > 1)
+  const padded = filled.length > 0 && filled.every(row => isPadded(row, delimiter))
+  const splits = columns.length > 1 && split.length > 0
+  // If the number of names is wrong, the true delimiter must still beat one that fits a few rows by chance.
+  const splitsMost = splits && 2 * split.length > data.length
+  const last = comments.at(-1)
+  return {
+    delimiter,
+    line: last === undefined ? firstLine : last.line + lineBreaksIn(last.raw),
+    padded,
+    preamble: comments.map(row => row.raw.trim()),
+    columns,
+    score: [
+      Number(splitsMost),
+      data.filter(isFull).length,
+      splits ? split.length : -split.length,
+      splits ? columns.length : 1
+    ]
+  }
+}
+
+const isPadded = ({ raw, width }: SampleRow, delimiter: string): boolean =>
+  width > 1 &&
+  raw
+    .trimEnd()
+    .split(delimiter)
+    .slice(1, width)
+    .every(cell => cell.startsWith(' '))
 
 export const isComment = (line: string): boolean => line.startsWith('#')
 

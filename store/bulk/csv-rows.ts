@@ -25,6 +25,8 @@ const FINDINGS = Object.freeze({
     `read what may be several fields or rows as one quoted field in ${count(rows, 'row')} (use --quoting off if quotation marks are ordinary text)`
 })
 
+const HEADERLESS_HINT = 'if the file has no header, name its columns with --columns (the option columns)'
+
 type Finding = keyof typeof FINDINGS
 
 export interface CsvOptions {
@@ -33,6 +35,8 @@ export interface CsvOptions {
   readonly delimiter: string | undefined
   /** Whether quotation marks enclose cells. Undefined means that they do in CSV, and may in TSV. */
   readonly quoting: boolean | undefined
+  /** The column names, if the file has no header. */
+  readonly columns: readonly string[] | undefined
   /** Columns that the header is expected to have. */
   readonly names: readonly string[]
   /** Whether a file without the columns in `names` is also valid. */
@@ -42,15 +46,16 @@ export interface CsvOptions {
 
 /** Yields the data rows, up to the first malformed row. @throws {InputError} at that row */
 export async function* csvRows(texts: AsyncIterable<string>, options: CsvOptions): AsyncGenerator<Row> {
-  const { sample, delimiter, quoting, names, note } = options
-  const layout = layoutOf(sample, delimiter, names, quoting) ?? {
+  const { sample, delimiter, quoting, columns, names, note } = options
+  const layout = layoutOf(sample, delimiter, names, quoting, columns) ?? {
     delimiter: delimiter ?? ',',
     line: 1,
     padded: false,
     preamble: []
   }
   const [title] = layout.preamble
-  if (title !== undefined) note(`the header is on line ${layout.line}; skipped the text above it: ${quoted(title)}`)
+  const start = columns === undefined ? 'the header is' : 'the records start'
+  if (title !== undefined) note(`${start} on line ${layout.line}; skipped the text above it: ${quoted(title)}`)
   const findings = new Map<Finding, { readonly line: number; rows: number }>()
   let table: Table | undefined
   let last: ScannedRow | undefined
@@ -61,6 +66,7 @@ export async function* csvRows(texts: AsyncIterable<string>, options: CsvOptions
   try {
     for await (const row of scanRows(texts, layout, sample, quoting)) {
       if (row.cells.every(cell => cell.trim() === '' || cell === '\x1a')) continue
+      if (columns !== undefined) table ??= new Table({ ...row, cells: columns }, layout)
       if (table === undefined) {
         table = new Table(row, layout)
         noteHeader(row, table, options)
@@ -90,9 +96,9 @@ function noteHeader({ line }: ScannedRow, table: Table, { names, note }: CsvOpti
   const { header } = table
   const isConfirmed = names.length > 0 && names.every(name => table.hasColumn(name))
   if (!isConfirmed && header.some(isNumber))
-    note(`line ${line} is used as the header, although it looks like data: ${quotedList(header)}`)
+    note(`line ${line} is used as the header, although it looks like data: ${quotedList(header)}; ${HEADERLESS_HINT}`)
   // Without this note, a file with no header would silently lose its first record.
-  else if (names.length === 0) note(`line ${line} is used as the header: ${quotedList(header)}`)
+  else if (names.length === 0) note(`line ${line} is used as the header: ${quotedList(header)}; ${HEADERLESS_HINT}`)
   const renaming = renamingNote(header, table.columns, names)
   if (renaming !== undefined) note(renaming)
 }
@@ -198,9 +204,10 @@ class Table {
 
   #misfit({ line, cells }: ScannedRow, hint: string): InputError {
     const { header } = this
+    const source = this.#layout.columns === undefined ? 'the header has' : '--columns names'
     return new InputError(
       line,
-      `the row has ${count(cells.length, 'field')}, but the header has ${header.length} (${quotedList(header)}); ${hint}`
+      `the row has ${count(cells.length, 'field')}, but ${source} ${header.length} (${quotedList(header)}); ${hint}`
     )
   }
 }

@@ -73,6 +73,9 @@ class Scanner {
     this.#layout = layout
     this.#sample = sample
     this.#quoting = quoting
+    if (layout.columns === undefined) return
+    this.#width = layout.columns.length
+    this.#mayBeUnquoted = quoting === undefined && layout.delimiter === '\t'
   }
 
   /** The line on which the next row starts. */

@@ -8,6 +8,7 @@ import { LazyModule } from '../lazy-module.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
 import { asBuffer, count, unawaited } from '../../membership/base/index.ts'
 import { decode, encodingNamed, encodingOf, withUnixLines } from './decoding.ts'
+import { InputError, quoted } from './input-error.ts'
 import { jsonRows } from './json-rows.ts'
 import { KeyTemplate, wrapperHint } from './key-template.ts'
 import { checkSize, type InputRecord, isNative, keyedRecord, nativeRecord, withNativeNames } from './records.ts'
@@ -51,6 +52,11 @@ export interface InputOptions {
    */
   readonly delimiter?: string | undefined
   /**
+   * The column names of a CSV or TSV file that has no header, in order.
+   * @default the file's header names them
+   */
+  readonly columns?: readonly string[] | undefined
+  /**
    * Whether quotation marks enclose the fields of a CSV or TSV file. If false, they are ordinary text.
    * @default true for CSV, and detected for TSV
    */
@@ -88,13 +94,26 @@ export function readRecords(
     throw new StoreError('STORE_INVALID_OPTIONS', 'a delimiter applies only to CSV')
   if (options.quoting !== undefined && typeof options.quoting !== 'boolean')
     throw new StoreError('STORE_INVALID_OPTIONS', 'quoting must be true or false')
+  const columns = options.columns === undefined ? undefined : checkColumns(options.columns)
+  if (columns !== undefined && format?.startsWith('json') === true)
+    throw new StoreError('STORE_INVALID_OPTIONS', 'column names apply only to CSV and TSV')
   const encoding = options.encoding === undefined ? undefined : encodingNamed(options.encoding)
   const [template, fallback] = [options.key, options.defaultKey].map(text =>
     text === undefined ? undefined : new KeyTemplate(text)
   )
   const note = unawaited('note', options.note ?? (() => {}))
-  const rows = rowsOf(source, { ...options, encoding, note }, template?.names ?? ['key', 'value'])
+  const rows = rowsOf(source, { ...options, columns, encoding, note }, template?.names ?? ['key', 'value'])
   return recordsOf(rows, Buffer.from(options.prefix ?? ''), template, fallback, note)
+}
+
+/** Returns the names, trimmed like those of a header. @throws {StoreError} STORE_INVALID_OPTIONS */
+function checkColumns(columns: unknown): string[] {
+  const names = Array.isArray(columns) ? Array.from(columns, name => (typeof name === 'string' ? name.trim() : '')) : []
+  if (names.length === 0 || names.includes(''))
+    throw new StoreError('STORE_INVALID_OPTIONS', 'columns must be a list of names, none of them empty')
+  const repeated = names.toSorted().find((name, index, sorted) => name === sorted[index + 1])
+  if (repeated !== undefined) throw new StoreError('STORE_INVALID_OPTIONS', `columns has ${quoted(repeated)} twice`)
+  return names
 }
 
 async function* recordsOf(
@@ -138,7 +157,7 @@ async function* rowsOf(
   options: InputOptions,
   names: readonly string[]
 ): AsyncGenerator<Row> {
-  const { quoting, note = () => {} } = options
+  const { quoting, columns, note = () => {} } = options
   const chunks = buffersOf(source)
   try {
     const head = await headOf(chunks)
@@ -150,13 +169,17 @@ async function* rowsOf(
     })()
     const format = formatOf(sample, options)
     if (format.startsWith('json')) {
+      if (columns !== undefined)
+        throw new InputError(1, 'the input looks like JSON, which has no columns; if it is CSV or TSV, use --format')
       yield* jsonRows(decode(all, { encoding, fallBack: undefined }))
       return
     }
     const fallBack = (line: number): void => {
       note(`line ${line} is not UTF-8, so the file is read as Windows-1252; use --encoding if that is wrong`)
     }
-    const delimiter = options.delimiter ?? (format === 'tsv' ? '\t' : undefined)
+    // Without a header, commas in the text of a TSV file can fit the columns as well as its tabs do.
+    const isTsv = columns !== undefined && /\.tsv$/i.test(options.name ?? '') && sample.includes('\t')
+    const delimiter = options.delimiter ?? (format === 'tsv' || isTsv ? '\t' : undefined)
     // The column names in the sample must be decoded like those in the file.
     const legible =
       encoding === undefined && sample.includes('\ufffd') && names.some(name => !sample.includes(name))
@@ -168,6 +191,7 @@ async function* rowsOf(
       sample: legible,
       delimiter,
       quoting,
+      columns,
       names,
       isOptional,
       note
@@ -177,11 +201,12 @@ async function* rowsOf(
   }
 }
 
-function formatOf(sample: string, { format, delimiter, name = '' }: InputOptions): string {
+function formatOf(sample: string, { format, delimiter, columns, name = '' }: InputOptions): string {
   if (format !== undefined) return format
-  if (delimiter !== undefined) return 'csv'
+  const hasCsvName = /\.(csv|tsv|txt)$/i.test(name)
+  if (delimiter !== undefined || (columns !== undefined && hasCsvName)) return 'csv'
   if (/^\s*(\{\s*["}]|\[\s*(\{|\]\s*$))/.test(sample) || /\.(jsonl?|ndjson)$/i.test(name)) return 'json'
-  return /^\s*[[{]/.test(sample) && !/\.(csv|tsv|txt)$/i.test(name) ? 'json' : 'csv'
+  return /^\s*[[{]/.test(sample) && !hasCsvName && columns === undefined ? 'json' : 'csv'
 }
 
 /** Splits the source into chunks of at most `HEAD_BYTES`, to bound the work and memory per chunk. */

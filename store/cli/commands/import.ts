@@ -44,6 +44,11 @@ export const importCommand: CliCommand = {
       value: 'character',
       help: 'the CSV field separator, or "tab" (default: detected)'
     },
+    columns: {
+      type: 'string',
+      value: 'names',
+      help: 'the column names of a CSV or TSV file that has no header, separated by commas'
+    },
     quoting: {
       type: 'string',
       value: 'on|off',
@@ -60,6 +65,7 @@ export const importCommand: CliCommand = {
   examples: [
     'coterie import data.jsonl',
     "coterie import cities.csv --key '${country}/${name}' --prefix city:",
+    'coterie import pairs.tsv --columns key,value',
     'zcat data.jsonl.gz | coterie import -'
   ],
   async run(given, terminal) {
@@ -79,11 +85,11 @@ export const importCommand: CliCommand = {
         }),
         {
           name: file,
-          // cmd.exe does not strip single quotes, so they would end up in every key.
-          key: given.text('key')?.replace(/^'([^']*)'$/, '$1'),
+          key: unquoted(given.text('key')),
           prefix: given.text('prefix'),
           format: given.text('format')?.toLowerCase(),
           delimiter: delimiter === 'tab' || delimiter === '\\t' ? '\t' : delimiter,
+          columns: unquoted(given.text('columns'))?.split(','),
           quoting,
           encoding: given.text('encoding'),
           note: text => {
@@ -140,6 +146,9 @@ export const importCommand: CliCommand = {
     return EXIT.ok
   }
 }
+
+/** cmd.exe does not strip single quotes, so they would end up in every record. */
+const unquoted = (text: string | undefined): string | undefined => text?.replace(/^'([^']*)'$/, '$1')
 
 /** @throws {UsageError} */
 function parseQuoting(text: string | undefined): boolean | undefined {

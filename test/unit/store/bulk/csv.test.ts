@@ -231,3 +231,69 @@ describe('short rows', () => {
 test('the header of an appended file is reported if its columns are in another order', async () => {
   expect((await read('a,b\n1,2\nb,a\n4,3\n')).notes).toEqual([expect.stringMatching(/another order.* line 3$/)])
 })
+
+describe('files without a header', () => {
+  const columns = ['id', 'name', 'stock']
+
+  test('every row of a random file is a record', async () => {
+    const cell = fc
+      .string({ unit: fc.constantFrom(...'ab1#é ,;\t|"\n'), minLength: 1 })
+      .filter(text => text.trim() !== '')
+    const files = fc.record({
+      rows: fc.array(fc.tuple(cell, cell, cell), { minLength: 1 }),
+      delimiter: fc.constantFrom(',', ';', '\t', '|'),
+      ending: fc.constantFrom('\n', '\r\n'),
+      start: fc.constantFrom('', '\ufeff', '\n')
+    })
+    const property = fc.asyncProperty(files, async ({ rows, delimiter, ending, start }) => {
+      const lines = rows.map(row => row.map(text => (/[\s,;|"]/.test(text) ? quote(text) : text)).join(delimiter))
+      expect((await read(start + lines.join(ending), { columns, delimiter, quoting: true })).rows).toEqual(rows)
+    })
+    await fc.assert(property, { seed: 5, numRuns: 300 })
+  })
+
+  test.each([
+    ['one row', '1,Hinge,40', rowsOf('1|Hinge|40')],
+    ['a short first row', '1\nb;Washer;few\nc;Pipe;few\n', rowsOf('1||', 'b|Washer|few', 'c|Pipe|few')],
+    ['a repeated first row', 'a|b|c\na|b|c\n', rowsOf('a|b|c', 'a|b|c')],
+    ['decimal commas', '1;Hinge;4,5\n2;Washer;9,5\n', rowsOf('1|Hinge|4,5', '2|Washer|9,5')],
+    ['a stray quotation mark in the first row', '"1\tHinge\t40\n2\tPipe\t7\n', rowsOf('"1|Hinge|40', '2|Pipe|7')],
+    ['spaces in the first row only', '1, a, b\n2,c ,d\n', rowsOf('1| a| b', '2|c |d')],
+    ['a first cell with a bracket', '[1],Hinge,40\n', rowsOf('[1]|Hinge|40')],
+    ['a first cell with #', '# 1,Hinge,40\n', rowsOf('# 1|Hinge|40')],
+    ['comments', '# Parts, all\n#\n1,Hinge,40\n', rowsOf('1|Hinge|40')],
+    ['a sep= line', 'sep=:\n1:Hinge:40\n', rowsOf('1|Hinge|40')],
+    ['a header after all', 'id,name,stock\n1,Hinge,40\n', rowsOf('1|Hinge|40')],
+    ['no rows', '', []]
+  ])('reads a file with %s', async (_, file, rows) => {
+    expect((await read(file, { columns })).rows).toEqual(rows)
+  })
+
+  test('reads whole lines into a single column', async () => {
+    expect((await read('name\nLovelace, Ada\n', { columns: ['name'] })).rows).toEqual([['name'], ['Lovelace, Ada']])
+  })
+
+  test('takes the names key and value for the export format', async () => {
+    const records = readRecords(Readable.from([Buffer.from('a\t1,5\n')]), { columns: ['key', 'value'], name: 'a.tsv' })
+    expect((await records.next()).value).toMatchObject({ key: Buffer.from('a'), value: Buffer.from('1,5'), line: 1 })
+  })
+
+  test.each([
+    ['1;a;b;c\n2;d;e;f\n', /line 1.*4 fields, but --columns names 3/],
+    ['1,a,b;c;d\n', /the delimiter could be/],
+    ['{"id":1}\n', /looks like JSON/]
+  ])('refuses %j', async (file, message) => {
+    await expect(read(file, { columns })).rejects.toThrow(message)
+  })
+
+  test.each([
+    { columns: [] },
+    { columns: 'a,b' },
+    { columns: ['a', ' '] },
+    { columns: [1] },
+    { columns: ['a', 'a '] },
+    { columns, format: 'jsonl' }
+  ])('refuses the options %j', async options => {
+    await expect(read('', options as InputOptions)).rejects.toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
+  })
+})

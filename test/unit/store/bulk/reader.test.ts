@@ -293,7 +293,7 @@ describe('mistakes that would go unnoticed', () => {
 
   test('with numbered keys, notes show a missing header and a wrapped array', async () => {
     expect((await read('ada,London\nbob,Paris\n', { key: '${#}' })).notes).toEqual([
-      'line 1 is used as the header: "ada" and "London"'
+      'line 1 is used as the header: "ada" and "London"; if the file has no header, name its columns with --columns (the option columns)'
     ])
     expect((await read('{"data":[{"id":1},{"id":2}]}', { key: '${#}' })).notes).toEqual([
       expect.stringMatching(/one record\. If the records are in "data"/)
