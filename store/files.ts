@@ -15,6 +15,13 @@ const NO_DIRECTORY_SYNC: readonly unknown[] = Object.freeze(['EINVAL', 'ENOTSUP'
 
 const REWRITE_CHUNK_BYTES = 1024 * 1024
 
+/** Marks a storage function that always keeps its files in its directory, which a node can therefore lock in advance. */
+export const USES_DIRECTORY: unique symbol = Symbol.for('coterie.usesDirectory')
+
+/** Adds that mark. */
+export const usingDirectory = <Database>(storage: (directory: string) => Database): typeof storage =>
+  Object.assign(storage, { [USES_DIRECTORY]: true })
+
 /** The `code` of a thrown value, such as 'ENOENT'. */
 export const codeOf = (error: unknown): string | undefined => (error as NodeJS.ErrnoException | undefined)?.code
 

@@ -44,9 +44,11 @@ import { levelStorage } from './storage/leveldb/level-storage.ts'
 import { readBootId, syncLevelLogs, syncPluginLogs } from './storage/directory/power-loss.ts'
 import { SegmentFiles } from './storage/segments/segment-files.ts'
 import { selfTestStorage } from './storage/directory/self-test.ts'
+import { lockIfUsed } from './storage/directory/storage-lock.ts'
 import { lockStore } from './storage/directory/store-lock.ts'
 
 export type { CoterieNode, KillableNode } from './system-node.ts'
+export { DirectoryLock } from './storage/directory/directory-lock.ts'
 export { setAside } from './storage/directory/set-aside.ts'
 export { levelStorage }
 
@@ -181,11 +183,12 @@ function systemStorageHooks(usesLevel: boolean, hasTransportPlugin: boolean): St
   return {
     bootId: readBootId(),
     saveDisplacedKeys,
+    lockDirectory: lockIfUsed,
     // The lock is a socket. Other processes cannot open an in-memory database, so a node that uses neither the network
     // nor the disk does without it.
     lockStore: async (database, path) =>
       hasTransportPlugin && database.supports.permanence === false ? undefined : await lockStore(database, path),
-    segmentFiles: { open: path => new SegmentFiles(resolve(path)), isPreferred: usesLevel },
+    segmentFiles: { open: (path, locate) => new SegmentFiles(resolve(path), locate), isPreferred: usesLevel },
     ...(usesLevel
       ? { guardDirectory: guardLevelDirectory, diskGauge: openDiskGauge, syncEarlier: syncLevelLogs }
       : {

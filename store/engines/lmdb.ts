@@ -8,7 +8,7 @@ import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel, Abstract
 import { nextTurn } from '../../membership/environment/index.ts'
 import type { Database, StorageFactory } from '../../membership/index.ts'
 import type { open, RangeOptions, RootDatabase } from 'lmdb'
-import { createFile } from '../files.ts'
+import { createFile, usingDirectory } from '../files.ts'
 import { loadPeer } from './peer.ts'
 
 type Library = { readonly open: typeof open }
@@ -177,5 +177,6 @@ class LmdbLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
  * A `storage` plugin that keeps a node's data in `data.lmdb` in its directory. It needs the package `lmdb`.
  * @throws {StoreError} STORE_ENGINE_MISSING when the node starts, if `lmdb` is not installed
  */
-export const lmdbStorage: StorageFactory = directory =>
-  new LmdbLevel(loadPeer('LMDB', 'lmdb') as Library, directory) as unknown as Database
+export const lmdbStorage: StorageFactory = usingDirectory(
+  directory => new LmdbLevel(loadPeer('LMDB', 'lmdb') as Library, directory) as unknown as Database
+)

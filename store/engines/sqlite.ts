@@ -10,7 +10,7 @@ import { realpathSync } from 'node:fs'
 import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel, AbstractSnapshot } from 'abstract-level'
 import type { Database, StorageFactory } from '../../membership/index.ts'
 import type Sqlite from 'libsql'
-import { createFile, rewriteFile } from '../files.ts'
+import { createFile, rewriteFile, usingDirectory } from '../files.ts'
 import { loadPeer } from './peer.ts'
 
 type Connection = InstanceType<typeof Sqlite>
@@ -87,7 +87,8 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   readonly #file: string
   readonly #readers: Connection[] = []
   #writer!: Connection
-  #logFile!: string
+  /** Stays valid if the working directory or a symbolic link changes. */
+  #realFile!: string
   /** False while SQLite's log may have transactions whose sync has failed, in this process or an earlier one. */
   #isLogTrusted = false
 
@@ -101,8 +102,7 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
     // SQLite gives its other files the mode of this one.
     createFile(this.#file)
     this.#writer = new this.#Sqlite(this.#file)
-    // SQLite follows symbolic links.
-    this.#logFile = `${realpathSync(this.#file)}-wal`
+    this.#realFile = realpathSync(this.#file)
     this.#isLogTrusted = false
     // On macOS, only F_FULLFSYNC flushes the drive's cache.
     this.#writer.exec('PRAGMA fullfsync = ON')
@@ -123,7 +123,7 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
 
   /** Returns a connection in a read transaction. */
   takeReader(): Connection {
-    const reader = this.#readers.pop() ?? new this.#Sqlite(this.#file)
+    const reader = this.#readers.pop() ?? new this.#Sqlite(this.#realFile)
     // A transaction takes its snapshot at the first read.
     reader.exec('BEGIN; SELECT key FROM entries LIMIT 1')
     return reader
@@ -176,7 +176,7 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
     try {
       // SQLite would append to a log that has a gap on the disk, and drop all that follows the gap after a reboot. The
       // transaction keeps other processes from changing the log meanwhile.
-      if (!this.#isLogTrusted) rewriteFile(this.#logFile)
+      if (!this.#isLogTrusted) rewriteFile(`${this.#realFile}-wal`)
       change()
       writer.exec('COMMIT')
       this.#isLogTrusted = true
@@ -213,5 +213,7 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
  * A `storage` plugin that keeps a node's data in `data.sqlite` in its directory. It needs the package `libsql`.
  * @throws {StoreError} STORE_ENGINE_MISSING when the node starts, if `libsql` is not installed
  */
-export const sqliteStorage: StorageFactory = directory =>
-  new SqliteLevel(loadPeer('SQLite', 'libsql') as typeof Sqlite, `${directory}/data.sqlite`) as unknown as Database
+export const sqliteStorage: StorageFactory = usingDirectory(
+  directory =>
+    new SqliteLevel(loadPeer('SQLite', 'libsql') as typeof Sqlite, `${directory}/data.sqlite`) as unknown as Database
+)

@@ -2,8 +2,9 @@
  * A node's open data directory: the database, the storage engine on top of it, and the records that the node needs at
  * startup.
  *
- * Owns the database, the engine and the directory lock, from `open` to `close`.
+ * Owns the database, the engine, the locks and the directory's watch, from `open` to `close`.
  */
+import { hostname } from 'node:os'
 import { readRecord } from '../../membership/environment/index.ts'
 import { wire } from '../../membership/base/index.ts'
 import type { Database, Environment } from '../../membership/index.ts'
@@ -15,20 +16,25 @@ import { rolledBackError, StoredMarks, WriteMarks } from '../peers/write-marks.t
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import type { LevelRange } from '../protocol/levels.ts'
 import type { StorageEngine } from '../storage/engine.ts'
+import type { DirectoryLock } from '../storage/directory/directory-lock.ts'
+import { DirectoryWatch } from '../storage/directory/directory-watch.ts'
 import { IdentityRecord } from '../storage/directory/identity.ts'
 import {
   BINARY,
   decodeMarks,
   decodeNumbers,
   epochOfRebalanceStats,
+  type Home,
   marksKey,
   ranges
 } from '../storage/database/layout.ts'
 import { type MembershipRecords, membershipRecords } from '../storage/database/membership-records.ts'
+import type { Previews } from '../storage/leveldb/level-preview.ts'
 import type { VerifiesTables } from '../storage/leveldb/level-tables.ts'
 import { translateReadErrors, openDatabase, type OpenedStore, openStore } from '../storage/directory/open.ts'
 import { checkDatabase, claimDatabase, releaseDatabase } from '../storage/directory/self-test.ts'
-import type { Unlock } from '../storage/directory/store-lock.ts'
+import type { Unlock } from '../storage/directory/socket-lock.ts'
+import { expectsPrivacy, refuseCopy } from './dev-copy.ts'
 import type { ResolvedNodeOptions } from './options.ts'
 import type { StorageHooks } from './plugins.ts'
 import type { StartNotices } from './start-notices.ts'
@@ -40,13 +46,15 @@ export interface DataDirectoryComponents {
   readonly notices: StartNotices
   /** Throws if the node was closed or its start was aborted. Called between the slow steps of opening. */
   readonly throwIfCancelled: () => void
-  /** Called when the identity record cannot be written. */
+  /** Called when the identity record cannot be written, or the directory is deleted. */
   readonly failed: (error: Error) => void
 }
 
 /** The resources that have to be released. If opening fails halfway, only some of them exist. */
 interface Resources {
-  readonly database: Database
+  lock?: DirectoryLock | undefined
+  watch?: DirectoryWatch | undefined
+  database?: Database
   unlock?: Unlock | undefined
   engine?: StorageEngine
   identity?: IdentityRecord
@@ -64,6 +72,9 @@ export interface DataDirectory {
   readonly marks: WriteMarks
   /** Undefined if the data is not on a disk that can be measured. */
   readonly gauge: DiskGauge | undefined
+  /** Undefined if the storage has no directory, like `watch`. */
+  readonly home: Home | undefined
+  readonly watch: DirectoryWatch | undefined
   /** The size of the largest key that the storage accepts. */
   readonly keyBytesMax: number
   /** Since this time on the monotonic clock, no other process has had the directory open. */
@@ -79,10 +90,11 @@ export interface DataDirectory {
  */
 export async function openDataDirectory(
   { environment, hooks, levels, notices, throwIfCancelled, failed }: DataDirectoryComponents,
-  { directory, clusterName, durability, replication, restored }: ResolvedNodeOptions
+  options: ResolvedNodeOptions
 ): Promise<DataDirectory> {
+  const { directory, clusterName, durability, replication, restored } = options
   const { clock, random, log } = environment
-  const { bootId, segmentFiles, syncEarlier, checkStorage, guardDirectory, lockStore, diskGauge } = hooks
+  const { bootId, segmentFiles, syncEarlier, checkStorage, guardDirectory, lockDirectory, lockStore, diskGauge } = hooks
   const openedAtMs = clock.wallNow()
   const onFiles = <Result>(step: Result | Promise<Result>): Promise<Result> =>
     notices.during(`the file system of ${directory}`, step)
@@ -93,16 +105,28 @@ export async function openDataDirectory(
   ): Promise<Result> => notices.during(`the storage engine to ${action} ${directory}`, step, progress)
   const read = <Result>(step: () => Promise<Result>): Promise<Result> =>
     onEngine('read', translateReadErrors(directory, step))
-  // The guard has to inspect the directory first: an abstract-level database starts to open as soon as it is created.
-  const guard = guardDirectory === undefined ? undefined : await onFiles(guardDirectory(directory))
-  const database = environment.storage(directory)
-  checkDatabase(database, directory)
-  claimDatabase(database, directory)
-  const resources: Resources = { database }
+  const resources: Resources = {}
+  const lock = async (): Promise<void> => {
+    resources.lock ??= await onFiles(lockDirectory?.(environment.storage, directory, log))
+  }
+  const locate = (): string => resources.lock?.locate() ?? directory
   try {
+    // The lock and the guard come first: an abstract-level database starts to open as soon as it is created.
+    if (lockDirectory !== undefined) await lock()
+    const guard = guardDirectory === undefined ? undefined : await onFiles(guardDirectory(directory))
+    const database = environment.storage(directory)
+    checkDatabase(database, directory)
+    claimDatabase(database, directory)
+    resources.database = database
+    const checkCopy = expectsPrivacy(options)
+      ? (records: Database) => refuseCopy(records, options, homeOf(resources, options), levels)
+      : undefined
+    ;(database as Partial<Previews>).previewWith?.(checkCopy)
     const verified = (): unknown => (database as Partial<VerifiesTables>).bytesVerifiedAtOpen
     await onEngine('open', openDatabase(database, directory), verified)
+    if (lockDirectory !== undefined) await lock()
     throwIfCancelled()
+    if (checkCopy !== undefined) await read(() => checkCopy(database))
     resources.unlock = await onEngine('read', lockStore?.(database, directory))
     const traits = await onEngine(
       'finish its self-test in',
@@ -119,8 +143,8 @@ export async function openDataDirectory(
           random,
           log,
           database,
-          segmentFiles,
-          syncEarlier: syncEarlier && (() => syncEarlier(directory)),
+          segmentFiles: segmentFiles && { ...segmentFiles, open: path => segmentFiles.open(path, locate) },
+          syncEarlier: syncEarlier && (() => syncEarlier(locate())),
           progressed: () => steps++
         },
         { directory, clusterName, levels, durability, bootId, logDiskBytes: replication.logDiskBytes }
@@ -137,7 +161,10 @@ export async function openDataDirectory(
     // The lock is named after the store ID, which a new directory did not have until now.
     resources.unlock ??= await onEngine('read', lockStore?.(database, directory))
     if (guard !== undefined) await onFiles(guard.mark())
+    if (lockDirectory !== undefined) await lock()
+    const watch = (resources.watch = resources.lock && new DirectoryWatch({ clock, log, lock: resources.lock, failed }))
     await read(async () => await hooks.saveDisplacedKeys?.(directory, database, store, log))
+    if (watch !== undefined) await read(async () => watch.start())
     return {
       database,
       engine: store.engine,
@@ -151,6 +178,8 @@ export async function openDataDirectory(
       marks: await read(() => readMarks(database, store)),
       gauge: await onFiles(diskGauge?.(directory, openedAtMs)),
       keyBytesMax: traits === undefined ? WIRE_LIMITS.keyBytesMax : traits.keyBytesMax,
+      home: homeOf(resources, options),
+      watch,
       lockedAt,
       close: isClean => release(environment, resources, isClean)
     }
@@ -159,6 +188,9 @@ export async function openDataDirectory(
     throw error
   }
 }
+
+const homeOf = ({ lock }: Resources, { dev }: ResolvedNodeOptions): Home | undefined =>
+  lock && { host: hostname(), path: lock.path, inode: lock.inode, dev }
 
 /**
  * If `error` was caused by damaged data, records that in the identity record, so that the next start refuses the
@@ -194,12 +226,15 @@ async function readRebalanceStats(database: Database): Promise<RebalanceStats> {
 }
 
 async function release(environment: Environment, resources: Resources, isClean: boolean): Promise<void> {
-  const { database, identity, unlock } = resources
-  await closeEngine(environment, resources, isClean && database.status === 'open')
+  const { database, identity, unlock, lock, watch } = resources
+  const isLost = watch?.isLost() === true
+  watch?.stop()
+  await closeEngine(environment, resources, isClean && !isLost && database?.status === 'open')
   await identity?.settled()
-  if (database.status === 'open') await database.close()
+  if (database?.status === 'open') await database.close()
   await unlock?.()
-  releaseDatabase(database)
+  if (lock !== undefined) await lock.release()
+  if (database !== undefined) releaseDatabase(database)
 }
 
 /** On a clean shutdown, makes all acknowledged writes durable and then records that the shutdown was clean. */

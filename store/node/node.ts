@@ -206,8 +206,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    * @param signal aborts the start, which then rejects with the signal's reason. It has no effect on a started node.
    * @throws {StoreError} STORE_DIRECTORY_LOCKED, STORE_DIRECTORY_INVALID or STORE_DIRECTORY_DAMAGED;
    * STORE_ROLLED_BACK if an earlier start found that the directory was restored from a file-system snapshot;
-   * STORE_INVALID_OPTIONS if the storage plugin is unsuitable; STORE_CLOSED if the node was closed, or on a second call
-   * (which does not affect the node)
+   * STORE_INVALID_OPTIONS if the storage plugin is unsuitable, or `dev` is set on a copy of a member's directory;
+   * STORE_CLOSED if the node was closed, or on a second call (which does not affect the node)
    * @throws {TransportError} TRANSPORT_ADDRESS_IN_USE or TRANSPORT_ADDRESS_INVALID
    * @throws {MembershipError} MEMBERSHIP_JOIN_REFUSED, MEMBERSHIP_JOIN_TIMEOUT or MEMBERSHIP_ALREADY_FOUNDED;
    * MEMBERSHIP_CLOSED if the node was closed while it was joining
@@ -218,6 +218,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     this.#wasStarted = true
     const throwIfCancelled = (): void => {
       if (abortSignal?.aborted === true) throw abortSignal.reason as Error
+      if (this.#failure !== undefined) throw this.#failure
       if (this.#closing !== undefined) throw new StoreError('STORE_CLOSED', 'the node was closed before it had started')
     }
     try {
@@ -502,9 +503,10 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   }
 
   /** A node that cannot trust its disk or its own state stops serving. The cluster detects that and replaces it. */
-  #fail(error: Error): void {
+  #fail(cause: Error): void {
     if (this.#failure !== undefined || (this.#state === 'closed' && !this.#isHandingOver)) return
     const { log } = this.#environment
+    const error = this.#directory?.watch?.explain(cause) ?? cause
     this.#failure = error
     this.#state = 'failed'
     this.#stopped.abort(new StoreError('STORE_FAILED', `the node has failed: ${error.message}`, { cause: error }))

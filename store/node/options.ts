@@ -19,6 +19,7 @@ import type { Identity } from '../storage/database/layout.ts'
 
 /** Enough for six nodes. A cluster starts and grows several times faster than with the usual count. */
 const DEV_PARTITIONS = 64
+export const DEFAULT_PARTITIONS = 1024
 
 /**
  * The first argument of `startNode` and `createNode`. Every node needs a `directory`. To bootstrap a cluster, set
@@ -63,7 +64,7 @@ export interface NodeOptions extends AccessOptions {
   /**
    * Runs a single node for development. It implies `found` unless `seeds` or `expect` is set, and the cluster counts as
    * healthy with one replica while this node is its only member. When other nodes join, each partition gets its
-   * `replicas`.
+   * `replicas`. Without `seeds`, the node refuses a copy of a directory whose cluster has other members.
    * @default false
    */
   readonly dev?: boolean | undefined
@@ -428,7 +429,7 @@ export function membershipOptions(
   // Rule R1: the cluster compares these settings, and refuses a node that would place partitions differently. The
   // number of replicas can change later, so a node that joins does not state it.
   const defaults = {
-    partitions: options.dev && startsAlone(options) ? DEV_PARTITIONS : 1024,
+    partitions: options.dev && startsAlone(options) ? DEV_PARTITIONS : DEFAULT_PARTITIONS,
     replicas: replicas ?? 3,
     expect: expect ?? 1
   }

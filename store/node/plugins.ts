@@ -28,7 +28,8 @@ import type { LevelRange } from '../protocol/levels.ts'
 import type { EngineGuard } from '../storage/directory/engine-guard.ts'
 import type { OpenedStore, SegmentFilesAccess } from '../storage/directory/open.ts'
 import type { StorageTraits } from '../storage/directory/self-test.ts'
-import type { Unlock } from '../storage/directory/store-lock.ts'
+import type { Unlock } from '../storage/directory/socket-lock.ts'
+import type { DirectoryLock } from '../storage/directory/directory-lock.ts'
 import type { StartableDetector } from './detector.ts'
 
 /** The plugins that customize a node's membership. */
@@ -147,6 +148,12 @@ export interface StorageHooks {
    */
   readonly saveDisplacedKeys?: (directory: string, database: Database, store: OpenedStore, log: Log) => Promise<void>
   /**
+   * Locks a directory before anything opens it. If it returns undefined, it is called again once the store exists.
+   * @default the directory is neither locked nor watched
+   * @internal
+   */
+  readonly lockDirectory?: (storage: StorageFactory, directory: string, log: Log) => Promise<DirectoryLock | undefined>
+  /**
    * Locks an open database against other processes. It is called before anything is written. If the database has no
    * store ID yet, it should return undefined, and is called again once the ID exists.
    * @default the storage is assumed to lock itself
@@ -193,6 +200,7 @@ const COMPONENT_NAMES: readonly (keyof NodeComponents)[] = Object.freeze([
   'checkStorage',
   'guardDirectory',
   'saveDisplacedKeys',
+  'lockDirectory',
   'lockStore',
   'diskGauge',
   'segmentFiles',
@@ -281,6 +289,7 @@ export function checkComponents(components: NodeComponents): NodeComponents {
     guardDirectory,
     lockStore,
     diskGauge,
+    lockDirectory: components.lockDirectory,
     saveDisplacedKeys: components.saveDisplacedKeys
   }
   for (const [name, hook] of Object.entries(hooks)) if (hook !== undefined) callable(hook, name, 'gets the directory')

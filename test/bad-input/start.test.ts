@@ -486,9 +486,7 @@ describe('directories', () => {
     const writing = (async () => {
       for (;;) await db.put('a', 'a'.repeat(1_000_000))
     })()
-    expect((await failed).message).toMatch(
-      /no such file or directory, .*\.wal.: files of the data directory were deleted or moved/
-    )
+    expect((await failed).message).toMatch(`${directory} was deleted or emptied while the node ran`)
     await db.close()
     await expect(writing).rejects.toThrow()
   })

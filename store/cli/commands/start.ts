@@ -141,11 +141,18 @@ async function start(given: Arguments, terminal: Terminal): Promise<number> {
     } catch (error) {
       // The files of a storage module are unknown, so they cannot be moved.
       if (storageModuleOf(engine) !== undefined) throw error
-      if (error instanceof ReplaceableDamage) rejoin.write((seeds = error.seeds.slice(0, SEEDS_MAX)))
-      else if (!mayRepair || codeOf(error) !== 'STORE_DIRECTORY_DAMAGED') throw error
-      terminal.error(
-        `${formatError(error)}; moved to ${(await loadNode()).setAside(options.directory, engineFilesOf(engine))}, starting with an empty directory`
-      )
+      const isReplaceable = error instanceof ReplaceableDamage
+      if (!isReplaceable && (!mayRepair || codeOf(error) !== 'STORE_DIRECTORY_DAMAGED')) throw error
+      const { DirectoryLock, setAside } = await loadNode()
+      // Another process may have taken the directory since the node released it.
+      const lock = await DirectoryLock.take(options.directory, log)
+      try {
+        if (isReplaceable) rejoin.write((seeds = error.seeds.slice(0, SEEDS_MAX)))
+        const aside = setAside(options.directory, engineFilesOf(engine))
+        terminal.error(`${formatError(error)}; moved to ${aside}, starting with an empty directory`)
+      } finally {
+        await lock.release()
+      }
     }
   }
 }

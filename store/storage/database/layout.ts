@@ -93,6 +93,16 @@ export interface Identity {
   readonly damage?: string
   /** The highest cluster level whose records the directory may contain (rule U5). Absent for the first level. */
   readonly level?: number
+  /** A hint (rule U2), which releases up to 0.4.0 drop. Absent if the storage has no directory. */
+  readonly home?: Home
+}
+
+/** Where and how a directory was last used by a member. It tells a copy from the original (rule S23). */
+export interface Home {
+  readonly host: string
+  readonly path: string
+  readonly inode: string
+  readonly dev: boolean
 }
 
 export const identityKey: Uint8Array = Buffer.from([TAG.identity])
@@ -456,9 +466,14 @@ export function decodeIdentity(record: Uint8Array): Identity {
       ...(value.rolledBack === true ? { rolledBack: true } : {}),
       ...(value.viewChangedAt === undefined ? {} : { viewChangedAt: natural(value.viewChangedAt, 'viewChangedAt') }),
       ...damage,
+      ...(value.home === undefined ? {} : { home: homeOf(value.home as Record<keyof Home, unknown>) }),
       ...(value.level === undefined ? {} : { level: natural(value.level, 'level') })
     }
   })
+}
+
+function homeOf({ host, path, inode, dev }: Record<keyof Home, unknown>): Home {
+  return { host: String(host), path: String(path), inode: String(inode), dev: dev === true }
 }
 
 /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */

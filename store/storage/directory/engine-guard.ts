@@ -46,6 +46,10 @@ const ENGINES: readonly Engine[] = Object.freeze([
   { name: 'LevelDB or RocksDB', sign: 'CURRENT', files: LEVEL_FILES }
 ])
 
+/** Lists the files which show that a directory has a store. */
+export const storeFilesIn = (directory: string): string[] =>
+  [ENGINE_MARKER, ...ENGINES.map(({ sign }) => sign)].filter(name => existsSync(join(directory, name)))
+
 export interface EngineGuard {
   /**
    * Call it after the database has been opened and self-tested, and before the identity is created.

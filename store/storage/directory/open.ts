@@ -24,6 +24,7 @@ import { damaged, isCorruption } from '../checksum.ts'
 import { DatabaseSegments } from '../segments/database-segments.ts'
 import { diskErrorIn, diskMessage, isBusy } from '../disk-errors.ts'
 import { type EngineOptions, StorageEngine } from '../engine.ts'
+import { lockedError } from './directory-lock.ts'
 import { UNKNOWN_BOOT, writeIdentity } from './identity.ts'
 import {
   batchKey,
@@ -46,7 +47,8 @@ import type { StoredPartition } from './partition-loader.ts'
 
 /** Access to segments that are stored as files rather than in the database. */
 export interface SegmentFilesAccess {
-  readonly open: (directory: string) => SegmentStore
+  /** @param locate returns the directory's current path, which differs once it has been moved */
+  readonly open: (directory: string, locate?: () => string) => SegmentStore
   /** False for a storage plugin, which uses files only if an earlier run with the default storage created them. */
   readonly isPreferred: boolean
 }
@@ -221,12 +223,7 @@ export async function openDatabase(database: Database, directory: string): Promi
     if (cause?.code === 'LEVEL_LOCKED' || isBusy(error)) {
       // LevelDB and RocksDB use this wording if the database is open in the same process.
       const isThisProcess = /held by (?:current )?process/.test((cause ?? (error as Error)).message)
-      throw new StoreError(
-        'STORE_DIRECTORY_LOCKED',
-        `another ${isThisProcess ? 'node in this process' : 'process'} has ${directory} open: stop it first, ` +
-          'or give this node a directory of its own',
-        { cause: error }
-      )
+      throw lockedError(directory, isThisProcess, error)
     }
     if (isCorruption(error))
       throw damaged(`${directory} cannot be opened: ${((cause ?? error) as Error).message}`, error)

@@ -19,13 +19,15 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Level } from 'level'
 import { createRealClock, type Database, type StorageFactory } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../errors.ts'
-import { createDirectory } from '../../files.ts'
+import { createDirectory, usingDirectory } from '../../files.ts'
 import { LOG_BYTES } from '../database/batch-chain.ts'
 import { damaged } from '../checksum.ts'
+import { lockedError } from '../directory/directory-lock.ts'
 import { diskMessage, retryTransient } from '../disk-errors.ts'
 import { whileHidden } from './foreign-files.ts'
 import { checkLevelDirectory } from './level-directory.ts'
 import { LevelModes } from './level-modes.ts'
+import { liveFiles, type Preview, type Previews, throughLinks } from './level-preview.ts'
 import { type Pace, type TableDamage, type VerifiesTables, verifyLevelTables } from './level-tables.ts'
 
 /**
@@ -164,16 +166,33 @@ async function isLocked(directory: string): Promise<boolean> {
   return false
 }
 
+async function withLevel(directory: string, use: Preview): Promise<void> {
+  const database = new (loadLevel())(directory, { createIfMissing: false, writeBufferSize: LOG_BYTES })
+  await database.open()
+  try {
+    await use(database as unknown as Database)
+  } finally {
+    await database.close()
+  }
+}
+
 type LevelConstructor = new (...parameters: ConstructorParameters<HookedLevel>) => object
 
 const defineStoreLevel = (): LevelConstructor =>
-  class StoreLevel extends loadLevel() implements VerifiesTables {
+  class StoreLevel extends loadLevel() implements VerifiesTables, Previews {
     correctedAtOpen: readonly string[] = []
     bytesVerifiedAtOpen = 0
     readonly #clock = createRealClock()
     #modes: LevelModes | undefined
+    #preview: Preview | undefined
+
+    previewWith(check: Preview | undefined): void {
+      this.#preview = check
+    }
 
     override async _open(options: object): Promise<void> {
+      // Earlier releases, other programs and other machines take only LevelDB's lock.
+      if (await throughLinks(this.location, async () => ['LOCK'], isLocked)) throw lockedError(this.location, false)
       const foreign = await checkLevelDirectory(this.location, () => isLocked(this.location))
       createDirectory(this.location)
       checkFreeDescriptors(this.location)
@@ -181,6 +200,13 @@ const defineStoreLevel = (): LevelConstructor =>
         this.bytesVerifiedAtOpen += bytes
         await nextTurn()
       })
+      const preview = this.#preview
+      if (preview !== undefined)
+        await throughLinks(
+          this.location,
+          () => liveFiles(this.location, foreign),
+          links => withLevel(links, preview)
+        )
       this.#modes = await LevelModes.before(this.location)
       await whileHidden(this.location, foreign, () => super._open(options))
       await this.#modes.start()
@@ -239,7 +265,7 @@ function realPathOf(directory: string): string {
  * The default storage plugin, which keeps a node's data in LevelDB.
  * @throws {StoreError} STORE_DIRECTORY_INVALID if the directory cannot be created
  */
-export const levelStorage: StorageFactory = directory => {
+export const levelStorage: StorageFactory = /* @__PURE__ */ usingDirectory(directory => {
   StoreLevel ??= defineStoreLevel()
   try {
     createDirectory(dirname(resolve(directory)))
@@ -256,4 +282,4 @@ export const levelStorage: StorageFactory = directory => {
       { cause }
     )
   }
-}
+})

@@ -110,15 +110,20 @@ class FileAppender implements SegmentAppender {
 
 export class SegmentFiles implements SegmentStore {
   readonly valueBytesMin = VALUE_BYTES_MIN
-  readonly #directory: string
+  readonly #locate: () => string
   /** The mode of new files, once one is needed. */
   #mode: number | undefined
   /** In order of opening. */
   readonly #readers = new Map<number, Reader>()
   readonly #readersMax = Math.min(READERS.max, Math.max(READERS.min, READERS.share * socketsMax()))
 
-  constructor(directory: string) {
-    this.#directory = directory
+  /** @param locate returns the directory's current path */
+  constructor(directory: string, locate: () => string = () => directory) {
+    this.#locate = locate
+  }
+
+  get #directory(): string {
+    return this.#locate()
   }
 
   #path(segment: number): string {

@@ -17,6 +17,8 @@ import { levelStorage } from '../../start.ts'
 import { damaged } from '../../storage/checksum.ts'
 import type { StorageEngine } from '../../storage/engine.ts'
 import { BINARY, replicaRange, decodeExpiring, decodeIdentity, identityKey } from '../../storage/database/layout.ts'
+import type { DirectoryLock } from '../../storage/directory/directory-lock.ts'
+import { lockIfUsed } from '../../storage/directory/storage-lock.ts'
 import { checkLevel, openDatabase, openEngine } from '../../storage/directory/open.ts'
 import { SegmentFiles } from '../../storage/segments/segment-files.ts'
 import { replicaRecordsIn, type StoredPartition } from '../../storage/directory/partition-loader.ts'
@@ -34,6 +36,7 @@ export class StoppedDirectory {
   readonly partitions: ReadonlyMap<number, StoredPartition>
   readonly #database: Database
   readonly #engine: StorageEngine
+  #lock: DirectoryLock | undefined
 
   private constructor(
     database: Database,
@@ -52,6 +55,18 @@ export class StoppedDirectory {
    * STORE_DIRECTORY_DAMAGED
    */
   static async open(directory: string, storage: StorageFactory = levelStorage): Promise<StoppedDirectory> {
+    const lock = await lockIfUsed(storage, directory, silentLog)
+    try {
+      const stopped = await StoppedDirectory.#open(directory, storage)
+      stopped.#lock = lock
+      return stopped
+    } catch (error) {
+      await lock?.release()
+      throw error
+    }
+  }
+
+  static async #open(directory: string, storage: StorageFactory): Promise<StoppedDirectory> {
     const database = storage(directory)
     await openDatabase(database, directory)
     let engine: StorageEngine | undefined
@@ -123,6 +138,7 @@ export class StoppedDirectory {
   async close(): Promise<void> {
     await this.#engine.close(false)
     await this.#database.close()
+    await this.#lock?.release()
   }
 }
 

@@ -3,6 +3,38 @@ import type { Mutant } from './mutant.ts'
 
 export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
+    name: 'directory: the lock is taken after the engine has opened',
+    rule: 'S22',
+    file: 'store/node/data-directory.ts',
+    find: 'if (lockDirectory !== undefined) await lock()\nconst guard',
+    replace: 'const guard',
+    test: 'test/process/directory-lock.test.ts'
+  },
+  {
+    name: "directory: another container's lock is ignored",
+    rule: 'S22',
+    file: 'store/storage/directory/directory-lock.ts',
+    find: 'if (result === false) throw lockedError(directory, false)',
+    replace: '',
+    test: 'test/process/directory-lock.test.ts'
+  },
+  {
+    name: 'directory: a copy on the same machine counts as the original',
+    rule: 'S23',
+    file: 'store/node/dev-copy.ts',
+    find: 'home.path === here.path && home.inode === here.inode &&',
+    replace: '',
+    test: 'test/process/dev-copy.test.ts'
+  },
+  {
+    name: 'directory: a development node that was moved counts as a copy',
+    rule: 'S23',
+    file: 'store/node/dev-copy.ts',
+    find: 'here.path || home.inode',
+    replace: 'here.path && home.inode',
+    test: 'test/process/dev-copy.test.ts'
+  },
+  {
     name: 'storage: the writer continues after a failed write',
     rule: 'S8',
     file: 'store/storage/wal/writer.ts',

@@ -77,7 +77,8 @@ const positions = { compactedIndex: 41, time: 42, applied: 43 }
 
 /** Layout 2's log is only ever read, from the fixtures of that layout. */
 const DATABASE: Readonly<Record<Exclude<keyof typeof layout.TAG, 'oldLog'>, Sample>> = {
-  identity: record<Required<layout.Identity>>(
+  // The hint `home` is newer than the fixtures of level 3.
+  identity: record<Required<Omit<layout.Identity, 'home'>>>(
     layout.identityKey,
     {
       version: 5,

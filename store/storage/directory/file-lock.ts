@@ -1,0 +1,49 @@
+/**
+ * Takes a flock(2) lock on Linux. Unlike a socket's name, it is visible in every container that mounts the file. Unlike
+ * a POSIX lock, it is not lost when the process closes another descriptor of that file.
+ *
+ * Node.js has no binding for the call, so the program `flock` of util-linux or BusyBox makes it on a descriptor that it
+ * inherits. The lock belongs to the open file, and lasts until this process closes the descriptor or exits.
+ *
+ * Owns: the child process, for a few milliseconds.
+ */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { fstatSync, readdirSync, readFileSync } from 'node:fs'
+import { text } from 'node:stream/consumers'
+
+const SYSTEM_PATH = '/usr/bin:/bin'
+
+/** Returns false if another program has the lock, and an error if this system cannot take it. */
+export async function tryFlock(descriptor: number): Promise<boolean | Error> {
+  try {
+    const child = spawn('flock', ['-n', '0'], { stdio: [descriptor, 'ignore', 'pipe'], env: { PATH: SYSTEM_PATH } })
+    await once(child, 'spawn')
+    const [message] = await Promise.all([text(child.stderr!), once(child, 'close')])
+    if (child.exitCode === 0) return true
+    // BusyBox exits with 1 after any error, but is silent only about a conflict.
+    if (child.exitCode === 1 && message === '') return isInherited(descriptor)
+    return new Error(message.trim() || `flock ended with ${child.signalCode ?? child.exitCode}`)
+  } catch (error) {
+    return error as Error
+  }
+}
+
+/** True if this process was started with the lock, as by `flock data node server.js`. */
+function isInherited(descriptor: number): boolean {
+  const file = fstatSync(descriptor, { bigint: true })
+  const hasLock = (name: string): boolean => {
+    const { dev, ino } = fstatSync(Number(name), { bigint: true })
+    return dev === file.dev && ino === file.ino && readFileSync(`/proc/self/fdinfo/${name}`, 'latin1').includes('FLOCK')
+  }
+  return isProven(() => readdirSync('/proc/self/fdinfo').some(name => isProven(() => hasLock(name))))
+}
+
+/** A descriptor may have been closed since it was listed, and `/proc` may not be mounted. */
+function isProven(test: () => boolean): boolean {
+  try {
+    return test()
+  } catch {
+    return false
+  }
+}

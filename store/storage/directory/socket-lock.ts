@@ -1,0 +1,75 @@
+/**
+ * A lock that consists of a name that only one server can listen on: an abstract socket on Linux, a named pipe on
+ * Windows, and a socket file elsewhere. The operating system releases it however the process exits. Nothing is ever sent
+ * over it. Containers with separate network namespaces cannot see each other's names.
+ *
+ * Owns: the server, until it is unlocked.
+ */
+import { unlinkSync } from 'node:fs'
+import { connect, createServer, type Server } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+
+/** Releases the lock. Resolves when another process can take it. */
+export type Unlock = () => Promise<void>
+
+function lockPath(name: string): string {
+  if (process.platform === 'linux') return `\0${name}`
+  // Socket paths are limited to about 100 characters.
+  return process.platform === 'win32' ? `\\\\?\\pipe\\${name}` : join(tmpdir(), `${name.slice(0, 40)}.lock`)
+}
+
+const isTaken = (error: unknown): boolean => (error as { code?: unknown }).code === 'EADDRINUSE'
+
+function listen(path: string): Promise<Server> {
+  return new Promise((resolve, reject) => {
+    const server = createServer(socket => {
+      socket.destroy()
+    })
+    server.once('error', reject)
+    // Without `exclusive`, node:cluster workers would share the socket.
+    server.listen({ path, exclusive: true }, () => {
+      server.unref()
+      resolve(server)
+    })
+  })
+}
+
+/** True if a process is listening. A killed process leaves its socket file behind. */
+function isAlive(path: string): Promise<boolean> {
+  return new Promise(resolve => {
+    const socket = connect(path)
+    const end = (alive: boolean) => () => {
+      socket.destroy()
+      resolve(alive)
+    }
+    socket.once('connect', end(true))
+    socket.once('error', end(false))
+  })
+}
+
+async function take(path: string): Promise<Server> {
+  try {
+    return await listen(path)
+  } catch (error) {
+    if (!isTaken(error) || !path.endsWith('.lock') || (await isAlive(path))) throw error
+    unlinkSync(path)
+    return await listen(path)
+  }
+}
+
+/** Returns undefined if the name is taken. */
+export async function tryLockName(name: string): Promise<Unlock | undefined> {
+  try {
+    const server = await take(lockPath(name))
+    return () =>
+      new Promise(resolve => {
+        server.close(() => {
+          resolve()
+        })
+      })
+  } catch (error) {
+    if (isTaken(error)) return undefined
+    throw error
+  }
+}
