@@ -110,7 +110,7 @@ function candidateOf(
   return { delimiter, line: header.line, padded, preamble, score }
 }
 
-/** Nothing marks the first record, so only the comments above it are skipped. */
+/** Nothing marks the first record, so only comments and a Markdown code fence above it are skipped. */
 function headerlessCandidate(
   rows: readonly SampleRow[],
   delimiter: string,
@@ -118,12 +118,14 @@ function headerlessCandidate(
   firstLine: number
 ): ScoredLayout {
   const isFull = ({ cells, width }: SampleRow): boolean => cells.length >= columns.length && width <= columns.length
-  const first = rows.findIndex(row => isFull(row) || !/^#+\s/.test(row.raw))
+  const first = rows.findIndex(row => isFull(row) || !/^(#+\s|```)/.test(row.raw))
   const comments = first < 0 ? rows : rows.slice(0, first)
   const data = rows.slice(comments.length)
   const split = data.filter(({ cells }) => cells.length > 1)
   const filled = split.filter(({ width }) => width > 1)
-  const padded = filled.length > 0 && filled.every(row => isPadded(row, delimiter))
+  // A quoted cell may contain delimiters, and some writers put no space before it.
+  const plain = filled.filter(({ raw }) => !raw.includes('"'))
+  const padded = filled.length > 0 && (plain.length > 0 ? plain : filled).every(row => isPadded(row, delimiter))
   const splits = columns.length > 1 && split.length > 0
   // If the number of names is wrong, the true delimiter must still beat one that fits a few rows by chance.
   const splitsMost = splits && 2 * split.length > data.length

@@ -82,6 +82,8 @@ export async function* csvRows(texts: AsyncIterable<string>, options: CsvOptions
       if (widthOf(row.cells) > table.header.length) found('unnamed', row)
       if (row.doubt !== undefined) found(row.doubt, row)
       if (table.hasOnlyNames(row)) found('otherHeader', row)
+      if (last === undefined && columns !== undefined && columns.length > 1 && widthOf(row.cells) === 1)
+        note(`line ${row.line} has only one value and may be a title, but was read as a record like any other`)
       last = row
       yield record
     }

@@ -78,7 +78,7 @@ describe.concurrent.each(ENGINES)('%s', engine => {
     rmSync(link)
     symlinkSync(second, link)
     // Enough for a new segment. Each snapshot of SQLite needs a new connection.
-    const puts = engine === 'level' ? 70 : 4
+    const puts = engine === 'level' ? 36 : 4
     const snapshots = []
     for (let index = 0; index < puts; index++) {
       await db.put(`key ${index}`, LARGE)

@@ -262,11 +262,19 @@ describe('files without a header', () => {
     ['a first cell with a bracket', '[1],Hinge,40\n', rowsOf('[1]|Hinge|40')],
     ['a first cell with #', '# 1,Hinge,40\n', rowsOf('# 1|Hinge|40')],
     ['comments', '# Parts, all\n#\n1,Hinge,40\n', rowsOf('1|Hinge|40')],
+    ['a code fence', '```csv\n1,Hinge,40\n```\n', rowsOf('1|Hinge|40')],
+    ['spaces after delimiters', '1, a, b\n2, c,"d, e"\n', rowsOf('1|a|b', '2|c|d, e')],
     ['a sep= line', 'sep=:\n1:Hinge:40\n', rowsOf('1|Hinge|40')],
     ['a header after all', 'id,name,stock\n1,Hinge,40\n', rowsOf('1|Hinge|40')],
     ['no rows', '', []]
   ])('reads a file with %s', async (_, file, rows) => {
     expect((await read(file, { columns })).rows).toEqual(rows)
+  })
+
+  test('notes a first row that may be a title', async () => {
+    expect((await read('Parts,,\n1,Hinge,40\n', { columns })).notes).toEqual([
+      expect.stringContaining('may be a title')
+    ])
   })
 
   test('reads whole lines into a single column', async () => {
