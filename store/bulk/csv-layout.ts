@@ -129,6 +129,8 @@ function headerlessCandidate(
   const splits = columns.length > 1 && split.length > 0
   // If the number of names is wrong, the true delimiter must still beat one that fits a few rows by chance.
   const splitsMost = splits && 2 * split.length > data.length
+  // Commas are common in the text of a TSV file, but unquoted tabs are rare in CSV.
+  const isTsv = splits && delimiter === '\t' && data.every(({ raw }) => /^[^"]*\t/.test(raw.trimEnd()))
   const last = comments.at(-1)
   return {
     delimiter,
@@ -137,7 +139,7 @@ function headerlessCandidate(
     preamble: comments.map(row => row.raw.trim()),
     columns,
     score: [
-      Number(splitsMost),
+      Number(splitsMost) + Number(isTsv),
       data.filter(isFull).length,
       splits ? split.length : -split.length,
       splits ? columns.length : 1

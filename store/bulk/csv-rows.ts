@@ -82,8 +82,8 @@ export async function* csvRows(texts: AsyncIterable<string>, options: CsvOptions
       if (widthOf(row.cells) > table.header.length) found('unnamed', row)
       if (row.doubt !== undefined) found(row.doubt, row)
       if (table.hasOnlyNames(row)) found('otherHeader', row)
-      if (last === undefined && columns !== undefined && columns.length > 1 && widthOf(row.cells) === 1)
-        note(`line ${row.line} has only one value and may be a title, but was read as a record like any other`)
+      if (last === undefined && columns !== undefined && mayBeTitle(row, columns))
+        note(`line ${row.line} may be a title or a comment, but was read as a record like any other`)
       last = row
       yield record
     }
@@ -94,13 +94,17 @@ export async function* csvRows(texts: AsyncIterable<string>, options: CsvOptions
   if (table !== undefined) checkEnd(table, last, layout, options)
 }
 
-function noteHeader({ line }: ScannedRow, table: Table, { names, note }: CsvOptions): void {
+const mayBeTitle = ({ cells, text }: ScannedRow, columns: readonly string[]): boolean =>
+  text.startsWith('# ') || (columns.length > 1 && widthOf(cells) === 1)
+
+function noteHeader({ line }: ScannedRow, table: Table, { names, isOptional, note }: CsvOptions): void {
   const { header } = table
   const isConfirmed = names.length > 0 && names.every(name => table.hasColumn(name))
   if (!isConfirmed && header.some(isNumber))
     note(`line ${line} is used as the header, although it looks like data: ${quotedList(header)}; ${HEADERLESS_HINT}`)
   // Without this note, a file with no header would silently lose its first record.
-  else if (names.length === 0) note(`line ${line} is used as the header: ${quotedList(header)}; ${HEADERLESS_HINT}`)
+  else if (names.length === 0 || (!isOptional && !names.some(name => table.hasColumn(name))))
+    note(`line ${line} is used as the header: ${quotedList(header)}; ${HEADERLESS_HINT}`)
   const renaming = renamingNote(header, table.columns, names)
   if (renaming !== undefined) note(renaming)
 }

@@ -177,9 +177,7 @@ async function* rowsOf(
     const fallBack = (line: number): void => {
       note(`line ${line} is not UTF-8, so the file is read as Windows-1252; use --encoding if that is wrong`)
     }
-    // Without a header, commas in the text of a TSV file can fit the columns as well as its tabs do.
-    const isTsv = columns !== undefined && /\.tsv$/i.test(options.name ?? '') && sample.includes('\t')
-    const delimiter = options.delimiter ?? (format === 'tsv' || isTsv ? '\t' : undefined)
+    const delimiter = options.delimiter ?? (format === 'tsv' ? '\t' : undefined)
     // The column names in the sample must be decoded like those in the file.
     const legible =
       encoding === undefined && sample.includes('\ufffd') && names.some(name => !sample.includes(name))

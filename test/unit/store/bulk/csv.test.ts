@@ -271,6 +271,15 @@ describe('files without a header', () => {
     expect((await read(file, { columns })).rows).toEqual(rows)
   })
 
+  test('mentions the option if the first row has none of the expected names', async () => {
+    const notes: string[] = []
+    const records = readRecords(Readable.from([Buffer.from('ada,Oslo\nbob,Rome\n')]), {
+      note: text => notes.push(text)
+    })
+    await expect(records.next()).rejects.toMatchObject({ code: 'STORE_INVALID_INPUT' })
+    expect(notes).toEqual([expect.stringContaining('--columns')])
+  })
+
   test('notes a first row that may be a title', async () => {
     expect((await read('Parts,,\n1,Hinge,40\n', { columns })).notes).toEqual([
       expect.stringContaining('may be a title')
@@ -288,6 +297,7 @@ describe('files without a header', () => {
 
   test.each([
     ['1;a;b;c\n2;d;e;f\n', /line 1.*4 fields, but --columns names 3/],
+    ['1\ta,b,c\td\te\n', /4 fields/],
     ['1,a,b;c;d\n', /the delimiter could be/],
     ['{"id":1}\n', /looks like JSON/]
   ])('refuses %j', async (file, message) => {
