@@ -6,10 +6,11 @@
  * An iterator needs a snapshot while writes continue, so each iterator or explicit snapshot has its own connection with
  * a read transaction.
  */
-import { realpathSync } from 'node:fs'
+import { realpathSync, statSync } from 'node:fs'
 import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel, AbstractSnapshot } from 'abstract-level'
 import type { Database, StorageFactory } from '../../membership/index.ts'
 import type Sqlite from 'libsql'
+import { StoreError } from '../errors.ts'
 import { createFile, rewriteFile, usingDirectory } from '../files.ts'
 import { loadPeer } from './peer.ts'
 
@@ -42,9 +43,11 @@ class SqliteSnapshot extends Snapshot {
   readonly #database: SqliteLevel
 
   constructor(database: SqliteLevel, options: object) {
+    // This may throw, so it precedes `super`, after which the database would try to close this snapshot.
+    const reader = database.takeReader()
     super(options)
     this.#database = database
-    this.reader = database.takeReader()
+    this.reader = reader
   }
 
   async _close(): Promise<void> {
@@ -57,9 +60,10 @@ class SqliteIterator extends AbstractIterator<SqliteLevel, Buffer, Buffer> {
   #rest: Range
 
   constructor(database: SqliteLevel, range: Range) {
+    const reader = (range as ReadOptions).snapshot?.reader ?? database.takeReader()
     super(database, range)
     this.#rest = range
-    this.#reader = (range as ReadOptions).snapshot?.reader ?? database.takeReader()
+    this.#reader = reader
   }
 
   async _nextv(size: number): Promise<Entry[]> {
@@ -89,6 +93,7 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   #writer!: Connection
   /** Stays valid if the working directory or a symbolic link changes. */
   #realFile!: string
+  #inode!: bigint
   /** False while SQLite's log may have transactions whose sync has failed, in this process or an earlier one. */
   #isLogTrusted = false
 
@@ -103,6 +108,7 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
     createFile(this.#file)
     this.#writer = new this.#Sqlite(this.#file)
     this.#realFile = realpathSync(this.#file)
+    this.#inode = statSync(this.#realFile, { bigint: true }).ino
     this.#isLogTrusted = false
     // On macOS, only F_FULLFSYNC flushes the drive's cache.
     this.#writer.exec('PRAGMA fullfsync = ON')
@@ -123,10 +129,17 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
 
   /** Returns a connection in a read transaction. */
   takeReader(): Connection {
-    const reader = this.#readers.pop() ?? new this.#Sqlite(this.#realFile)
+    const reader = this.#readers.pop() ?? this.#connect()
     // A transaction takes its snapshot at the first read.
     reader.exec('BEGIN; SELECT key FROM entries LIMIT 1')
     return reader
+  }
+
+  /** SQLite would create a missing file, or read the file that has taken its place. */
+  #connect(): Connection {
+    if (statSync(this.#realFile, { bigint: true }).ino !== this.#inode)
+      throw new StoreError('STORE_FAILED', `${this.#realFile} was replaced by another file`)
+    return new this.#Sqlite(this.#realFile)
   }
 
   returnReader(reader: Connection): void {

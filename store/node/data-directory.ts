@@ -34,7 +34,7 @@ import type { VerifiesTables } from '../storage/leveldb/level-tables.ts'
 import { translateReadErrors, openDatabase, type OpenedStore, openStore } from '../storage/directory/open.ts'
 import { checkDatabase, claimDatabase, releaseDatabase } from '../storage/directory/self-test.ts'
 import type { Unlock } from '../storage/directory/socket-lock.ts'
-import { expectsPrivacy, refuseCopy } from './dev-copy.ts'
+import { needsCopyCheck, refuseCopy } from './dev-copy.ts'
 import type { ResolvedNodeOptions } from './options.ts'
 import type { StorageHooks } from './plugins.ts'
 import type { StartNotices } from './start-notices.ts'
@@ -118,7 +118,7 @@ export async function openDataDirectory(
     checkDatabase(database, directory)
     claimDatabase(database, directory)
     resources.database = database
-    const checkCopy = expectsPrivacy(options)
+    const checkCopy = needsCopyCheck(options)
       ? (records: Database) => refuseCopy(records, options, homeOf(resources, options), levels)
       : undefined
     ;(database as Partial<Previews>).previewWith?.(checkCopy)

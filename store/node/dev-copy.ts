@@ -5,9 +5,16 @@
  * place of the original. The first node of a development cluster that has grown restarts in just that way, however. The
  * two differ in whether the directory is still where it was when it last was a member.
  *
- * Only reads the database.
+ * Changes nothing.
  */
-import { type Database, isLoopback, parseAddress, readRecord } from '../../membership/environment/index.ts'
+import { statSync } from 'node:fs'
+import {
+  areStaticSeeds,
+  type Database,
+  isLoopback,
+  parseAddress,
+  readRecord
+} from '../../membership/environment/index.ts'
 import { MemberStorage } from '../../membership/internal.ts'
 import type { Configuration } from '../../membership/model/index.ts'
 import { StoreError } from '../errors.ts'
@@ -16,14 +23,14 @@ import { decodeIdentity, type Home, type Identity, identityKey } from '../storag
 import { membershipRecords } from '../storage/database/membership-records.ts'
 import { checkLevel, membershipStorageError } from '../storage/directory/open.ts'
 import type { LevelRange } from '../protocol/levels.ts'
-import { DEFAULT_PARTITIONS, type ResolvedNodeOptions } from './options.ts'
+import { DEFAULT_PARTITIONS, DEV_PARTITIONS, type ResolvedNodeOptions } from './options.ts'
 
-/** True for a development node that was told of no other node. A `restored` node joins nothing by itself. */
-export const expectsPrivacy = ({ dev, restored, seeds, listen, advertise }: ResolvedNodeOptions): boolean =>
-  dev && !restored && Array.isArray(seeds) && seeds.every(seed => seed === listen || seed === advertise)
+/** True for a development node whose seeds, if any, are known in advance. A `restored` node joins nothing by itself. */
+export const needsCopyCheck = ({ dev, restored, seeds }: ResolvedNodeOptions): boolean =>
+  dev && !restored && areStaticSeeds(seeds)
 
 /**
- * Call it for a node that `expectsPrivacy`.
+ * Call it for a node that `needsCopyCheck`.
  * @param here undefined if the storage has no directory
  * @throws {StoreError} STORE_INVALID_OPTIONS for a copy; STORE_DIRECTORY_INVALID, STORE_DIRECTORY_DAMAGED
  */
@@ -38,20 +45,26 @@ export async function refuseCopy(
   if (record === undefined) return
   const identity = decodeIdentity(record)
   if (identity.home !== undefined && here !== undefined && isOriginal(identity.home, here)) return
+  const seeds = (options.seeds as readonly string[]).filter(
+    seed => seed !== options.listen && seed !== options.advertise
+  )
+  // Seeds may name the members in other ways, so they are doubted only if the directory has not had `dev` before.
+  if (seeds.some(seed => identity.home?.dev !== false || identity.addresses.includes(seed))) return
   checkLevel(directory, identity, levels)
   const configuration = await readConfiguration(database, identity, directory)
   // The identity gets its addresses only after the configuration is stored.
   const peer =
     configuration?.members.find(({ storeId }) => storeId !== identity.storeId)?.address ?? identity.addresses[0]
   if (peer === undefined) return
+  const createdAt = here === undefined ? 0 : statSync(here.path).birthtimeMs
   const hasNoHome = identity.home === undefined || here === undefined
-  if (hasNoHome && configuration !== undefined && mayHaveGrown(configuration, identity, options)) return
+  if (hasNoHome && configuration !== undefined && mayHaveGrown(configuration, identity, options, createdAt)) return
   throw new StoreError(
     'STORE_INVALID_OPTIONS',
     `${directory} appears to be a copy of a cluster member's directory: with the option dev, this node would still join ` +
       `that cluster at ${peer}, replace the member and change the real data. For a private copy of the data, run ` +
       'coterie backup on the cluster, and coterie restore on a dev node with an empty directory. If this is the member ' +
-      'itself, give it the address of another member as a seed'
+      'itself, give it that address as a seed'
   )
 }
 
@@ -64,18 +77,24 @@ function isOriginal(home: Home, here: Home): boolean {
   return home.path === here.path && home.inode === here.inode && home.host === here.host
 }
 
-/** For a directory that has no recorded home: true if a development node with these options could have founded it. */
+/**
+ * For a directory that has no recorded home: true if a development node with these options could have founded it.
+ * @param createdAt the directory's birth time, or 0
+ */
 export function mayHaveGrown(
   { settings, members }: Configuration,
-  { storeId }: Identity,
-  options: ResolvedNodeOptions
+  { storeId, viewChangedAt = 0 }: Identity,
+  options: ResolvedNodeOptions,
+  createdAt: number
 ): boolean {
   const former = members.find(member => member.storeId === storeId)?.address
   const isLocal = isLoopback(parseListenAddress(options.advertise ?? options.listen).host)
   if (isLocal && former !== undefined && !isLoopback(parseAddress(former).host)) return false
   if (settings.expect !== 1 && settings.expect !== options.expect) return false
-  const hasDevDefaults = options.partitions === undefined && options.expect === undefined
-  return !(hasDevDefaults && settings.partitions === DEFAULT_PARTITIONS)
+  if (options.partitions !== undefined || options.expect !== undefined || settings.partitions === DEV_PARTITIONS)
+    return true
+  // Only the first start needs the option `partitions`, but a directory that is newer than its contents is a copy.
+  return settings.partitions !== DEFAULT_PARTITIONS && createdAt <= viewChangedAt
 }
 
 async function readConfiguration(

@@ -18,7 +18,7 @@ import { RESERVED_TAGS } from '../protocol/force-order.ts'
 import type { Identity } from '../storage/database/layout.ts'
 
 /** Enough for six nodes. A cluster starts and grows several times faster than with the usual count. */
-const DEV_PARTITIONS = 64
+export const DEV_PARTITIONS = 64
 export const DEFAULT_PARTITIONS = 1024
 
 /**

@@ -59,7 +59,7 @@ test.each(ENGINES)('a copy on %s is refused unchanged, and the original rejoins'
   const { directory } = await cluster({ found: true }, STORAGES[engine])
   const copy = await nodes.copyOf(directory)
   const listen = await freeAddress()
-  for (const options of [{}, { found: true }, { expect: 1 }, { listen, seeds: [listen] }])
+  for (const options of [{}, { found: true }, { expect: 1 }, { listen, seeds: [listen] }, { seeds: [listen] }])
     await expectRefusal(copy, options, STORAGES[engine])
   await expectRejoin(directory, {}, STORAGES[engine])
 })
@@ -81,6 +81,7 @@ test('a development cluster that has grown restarts, also after a move or an upg
   await editIdentity(moved, identity => ({ ...identity, home: { ...identity.home!, host: 'another', inode: '1:1' } }))
   await expectRejoin(moved)
   await forgetHome(moved)
+  await expectRefusal(await nodes.copyOf(moved))
   await expectRejoin(moved)
 })
 
@@ -102,7 +103,7 @@ test.each([
   (settings, address, given, result) => {
     const configuration = { settings: { expect: 1, partitions: 64, ...settings }, members: [{ storeId: 's', address }] }
     const options = resolveNodeOptions({ directory: 'data', dev: true, ...given })
-    expect(mayHaveGrown(configuration as never, { storeId: 's' } as never, options)).toBe(result)
+    expect(mayHaveGrown(configuration as never, { storeId: 's' } as never, options, 0)).toBe(result)
   }
 )
 

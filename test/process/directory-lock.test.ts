@@ -164,13 +164,23 @@ test("a process that has only LevelDB's lock is not disturbed", async () => {
   expect(hashFiles(directory)).toEqual(before)
 })
 
-test.runIf(process.platform === 'linux')('a node starts under flock on its own directory', async () => {
-  const directory = nodes.directory()
-  mkdirSync(directory)
-  const child = spawn('flock', ['--no-fork', directory, process.execPath, CLI, ...startArgs(directory)])
-  const result = resultOf(child)
-  child.stdout.once('data', () => child.kill('SIGKILL'))
-  expect((await result).stdout).toContain('joined at')
+describe.runIf(process.platform === 'linux')('on Linux', () => {
+  test('nor is a database that this process has opened under another path', async () => {
+    const directory = nodes.directory()
+    const database = new Level(relative('.', directory))
+    await database.open()
+    await expectHarmless(directory, 'level', () => codeOf(nodes.start({ ...DEV, directory })))
+    await database.close()
+  })
+
+  test.each(['--no-fork', '--close'])('a node starts under flock %s on its own directory', async flag => {
+    const directory = nodes.directory()
+    mkdirSync(directory)
+    const child = spawn('flock', [flag, directory, process.execPath, CLI, ...startArgs(directory)], { detached: true })
+    const result = resultOf(child)
+    child.stdout.once('data', () => process.kill(-child.pid!, 'SIGKILL'))
+    expect((await result).stdout).toContain('joined at')
+  })
 })
 
 test('a lock is refused exactly while that directory is locked, through renames and deletions', async () => {

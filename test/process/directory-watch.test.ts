@@ -112,3 +112,27 @@ test('a moved directory keeps every acknowledged write when LevelDB cannot creat
   expect(new Set(await again.db.getMany(acknowledged))).toEqual(new Set(['v']))
   await again.close()
 })
+
+test('LevelDB writes nothing once another directory has its path', async () => {
+  const directory = join(nodes.directory(), 'data')
+  const database = STORAGES.level(directory)
+  const key = Buffer.from('key')
+  await database.put(key, key)
+  moveParent(directory)
+  await database.put(key, key)
+  mkdirSync(directory, { recursive: true })
+  expect((await failure(database.batch().put(key, key).write())).code).toBe('STORE_FAILED')
+  await database.close()
+  expect(hashFiles(directory)).toEqual({})
+})
+
+test('SQLite creates no new file for a reader, and still closes', async () => {
+  const directory = nodes.directory()
+  const database = STORAGES.sqlite(directory)
+  await database.open()
+  empty(directory)
+  expect(() => database.iterator()).toThrow('ENOENT')
+  expect(() => database.snapshot()).toThrow('ENOENT')
+  await database.close()
+  expect(hashFiles(directory)).toEqual({})
+})

@@ -9,19 +9,12 @@
  *
  * Owns: the sockets, and a descriptor of the directory, which also keeps a new directory from reusing its inode.
  */
-import { createHash } from 'node:crypto'
 import { closeSync, fstatSync, openSync, readlinkSync, realpathSync } from 'node:fs'
 import type { Log } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../errors.ts'
 import { diskMessage } from '../disk-errors.ts'
 import { tryFlock } from './file-lock.ts'
-import { tryLockName, type Unlock } from './socket-lock.ts'
-
-/** Releases of Node.js differ in whether they pad a shorter abstract name, and would not see each other's locks. */
-const NAME_LENGTH = 107
-
-const socketName = (subject: string): string =>
-  `coterie-directory-${createHash('sha512').update(subject).digest('hex')}`.slice(0, NAME_LENGTH)
+import { lockName, tryLockName, type Unlock } from './socket-lock.ts'
 
 export function lockedError(directory: string, isThisProcess: boolean, cause?: unknown): StoreError {
   return new StoreError(
@@ -69,7 +62,7 @@ export class DirectoryLock {
   async #acquire(directory: string, log: Log): Promise<void> {
     // The first name only tells the user where to look for the other node.
     for (const isThisProcess of [true, false]) {
-      const unlock = await tryLockName(socketName(isThisProcess ? `${this.inode} ${process.pid}` : this.inode))
+      const unlock = await tryLockName(lockName(isThisProcess ? `${this.inode} ${process.pid}` : this.inode))
       if (unlock === undefined) throw lockedError(directory, isThisProcess)
       this.#unlocks.unshift(unlock)
     }

@@ -80,9 +80,9 @@ export class DirectoryWatch {
     const problem = this.#problem()
     if (problem === undefined || !['STORE_FAILED', 'STORE_DIRECTORY_DAMAGED'].includes(codeOf(failure) ?? ''))
       return failure
-    const { message } = this.#errorOf(problem)
+    const error = this.#errorOf(problem)
     // The failure must not become the cause: a file that was not found would be recorded as damage.
-    return message === failure.message ? failure : new StoreError('STORE_FAILED', `${message} (${failure.message})`)
+    return error.message === failure.message ? failure : Object.assign(error, { symptom: failure.message })
   }
 
   #errorOf(problem: keyof typeof PROBLEMS): StoreError {

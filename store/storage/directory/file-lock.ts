@@ -9,8 +9,9 @@
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { fstatSync, readdirSync, readFileSync } from 'node:fs'
+import { fstatSync } from 'node:fs'
 import { text } from 'node:stream/consumers'
+import { runsUnderFlock } from './open-files.ts'
 
 const SYSTEM_PATH = '/usr/bin:/bin'
 
@@ -22,28 +23,9 @@ export async function tryFlock(descriptor: number): Promise<boolean | Error> {
     const [message] = await Promise.all([text(child.stderr!), once(child, 'close')])
     if (child.exitCode === 0) return true
     // BusyBox exits with 1 after any error, but is silent only about a conflict.
-    if (child.exitCode === 1 && message === '') return isInherited(descriptor)
+    if (child.exitCode === 1 && message === '') return runsUnderFlock(fstatSync(descriptor, { bigint: true }))
     return new Error(message.trim() || `flock ended with ${child.signalCode ?? child.exitCode}`)
   } catch (error) {
     return error as Error
-  }
-}
-
-/** True if this process was started with the lock, as by `flock data node server.js`. */
-function isInherited(descriptor: number): boolean {
-  const file = fstatSync(descriptor, { bigint: true })
-  const hasLock = (name: string): boolean => {
-    const { dev, ino } = fstatSync(Number(name), { bigint: true })
-    return dev === file.dev && ino === file.ino && readFileSync(`/proc/self/fdinfo/${name}`, 'latin1').includes('FLOCK')
-  }
-  return isProven(() => readdirSync('/proc/self/fdinfo').some(name => isProven(() => hasLock(name))))
-}
-
-/** A descriptor may have been closed since it was listed, and `/proc` may not be mounted. */
-function isProven(test: () => boolean): boolean {
-  try {
-    return test()
-  } catch {
-    return false
   }
 }

@@ -5,6 +5,7 @@
  *
  * Owns: the server, until it is unlocked.
  */
+import { createHash } from 'node:crypto'
 import { unlinkSync } from 'node:fs'
 import { connect, createServer, type Server } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -12,6 +13,12 @@ import { join } from 'node:path'
 
 /** Releases the lock. Resolves when another process can take it. */
 export type Unlock = () => Promise<void>
+
+/** Releases of Node.js differ in whether they pad a shorter abstract name, and would not see each other's locks. */
+const NAME_LENGTH = 107
+
+export const lockName = (subject: string): string =>
+  `coterie-lock-${createHash('sha512').update(subject).digest('hex')}`.slice(0, NAME_LENGTH)
 
 function lockPath(name: string): string {
   if (process.platform === 'linux') return `\0${name}`

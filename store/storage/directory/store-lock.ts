@@ -9,7 +9,7 @@
 import { type Database, readRecord } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../errors.ts'
 import { decodeIdentity, identityKey } from '../database/layout.ts'
-import { tryLockName, type Unlock } from './socket-lock.ts'
+import { lockName, tryLockName, type Unlock } from './socket-lock.ts'
 
 /**
  * Reads the store ID from an open database. Returns undefined if it is missing or unreadable, which `openStore` deals
@@ -32,8 +32,15 @@ async function readStoreId(database: Database): Promise<string | undefined> {
 export async function lockStore(database: Database, directory: string): Promise<Unlock | undefined> {
   const storeId = await readStoreId(database)
   if (storeId === undefined) return undefined
-  const unlock = await tryLockName(`coterie-store-${storeId}`)
-  if (unlock !== undefined) return unlock
+  const unlock = await tryLockName(lockName(storeId))
+  let unlockOld: Unlock | undefined
+  try {
+    // Releases up to 0.4.0 know only this name.
+    if (unlock !== undefined) unlockOld = await tryLockName(`coterie-store-${storeId}`)
+  } finally {
+    if (unlockOld === undefined) await unlock?.()
+  }
+  if (unlockOld !== undefined) return () => unlockOld().then(unlock)
   throw new StoreError(
     'STORE_DIRECTORY_LOCKED',
     `another node on this machine is running as store ${storeId}, whose data is in ${directory}: stop it first, ` +

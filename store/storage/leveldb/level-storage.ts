@@ -12,7 +12,7 @@
  *
  * Owns: the file descriptors that it briefly reserves before LevelDB opens.
  */
-import { closeSync, existsSync, openSync, realpathSync } from 'node:fs'
+import { closeSync, existsSync, openSync, realpathSync, statSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { createRequire } from 'node:module'
 import { setImmediate as nextTurn } from 'node:timers/promises'
@@ -23,6 +23,7 @@ import { createDirectory, usingDirectory } from '../../files.ts'
 import { LOG_BYTES } from '../database/batch-chain.ts'
 import { damaged } from '../checksum.ts'
 import { lockedError } from '../directory/directory-lock.ts'
+import { isOpenForUpdate } from '../directory/open-files.ts'
 import { diskMessage, retryTransient } from '../disk-errors.ts'
 import { whileHidden } from './foreign-files.ts'
 import { checkLevelDirectory } from './level-directory.ts'
@@ -176,6 +177,9 @@ async function withLevel(directory: string, use: Preview): Promise<void> {
   }
 }
 
+const inodeOf = (path: string): bigint | undefined =>
+  existsSync(path) ? statSync(path, { bigint: true, throwIfNoEntry: false })?.ino : undefined
+
 type LevelConstructor = new (...parameters: ConstructorParameters<HookedLevel>) => object
 
 const defineStoreLevel = (): LevelConstructor =>
@@ -185,6 +189,7 @@ const defineStoreLevel = (): LevelConstructor =>
     readonly #clock = createRealClock()
     #modes: LevelModes | undefined
     #preview: Preview | undefined
+    #inode: bigint | undefined
 
     previewWith(check: Preview | undefined): void {
       this.#preview = check
@@ -192,6 +197,7 @@ const defineStoreLevel = (): LevelConstructor =>
 
     override async _open(options: object): Promise<void> {
       // Earlier releases, other programs and other machines take only LevelDB's lock.
+      if (isOpenForUpdate(join(this.location, 'LOCK'))) throw lockedError(this.location, true)
       if (await throughLinks(this.location, async () => ['LOCK'], isLocked)) throw lockedError(this.location, false)
       const foreign = await checkLevelDirectory(this.location, () => isLocked(this.location))
       createDirectory(this.location)
@@ -209,6 +215,7 @@ const defineStoreLevel = (): LevelConstructor =>
         )
       this.#modes = await LevelModes.before(this.location)
       await whileHidden(this.location, foreign, () => super._open(options))
+      this.#inode = inodeOf(this.location)
       await this.#modes.start()
     }
 
@@ -221,22 +228,31 @@ const defineStoreLevel = (): LevelConstructor =>
       return verifyLevelTables(this.location, pace)
     }
 
+    /** Any write may start a new log and table, which LevelDB would create in whatever directory has its path now. */
+    #write(write: () => Promise<void>): Promise<void> {
+      return retryTransient(this.#clock, async () => {
+        if ((inodeOf(this.location) ?? this.#inode) !== this.#inode)
+          throw new StoreError('STORE_FAILED', `${this.location} was replaced by another directory`)
+        await write()
+      })
+    }
+
     override _put(key: unknown, value: unknown, options: object): Promise<void> {
-      return retryTransient(this.#clock, () => super._put(key, value, options))
+      return this.#write(() => super._put(key, value, options))
     }
 
     override _del(key: unknown, options: object): Promise<void> {
-      return retryTransient(this.#clock, () => super._del(key, options))
+      return this.#write(() => super._del(key, options))
     }
 
     override _batch(operations: unknown[], options: object): Promise<void> {
-      return retryTransient(this.#clock, () => super._batch(operations, options))
+      return this.#write(() => super._batch(operations, options))
     }
 
     override _chainedBatch(): { _write: Write<object> } {
       const batch = super._chainedBatch()
       const write = batch._write.bind(batch)
-      batch._write = options => retryTransient(this.#clock, () => write(options))
+      batch._write = options => this.#write(() => write(options))
       return batch
     }
 
