@@ -20,7 +20,7 @@ import {
 /** After this many lost deliveries, the notice of a start may be what each crash loses, as it is with an embedded node. */
 export const UNCONFIRMED_LOSSES_MAX = 2
 
-/** A deadline that may be the handler's own fault is free only this often. */
+/** An error that may be the handler's own fault is free only this often. */
 const LATE_MAX = 8
 const REFUSED_DELAY_MS = Object.freeze({ first: 1000, max: 16_000 })
 /** Lets the jobs that shared a process with a long handler run alone before it is back. */

@@ -7,10 +7,8 @@
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { Address } from '../../../membership/environment/index.ts'
 import type { StoreError } from '../../errors.ts'
-import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import { RESTORE_UNFINISHED } from '../../protocol/restore-state.ts'
 import type { Call, ErrorResponse } from './call.ts'
-import { blamed } from './deadline-blame.ts'
 import { findRejection } from '../routing/lockout.ts'
 import type { NodeHealth, FailureKind } from '../routing/node-health.ts'
 import type { Router } from '../routing/router.ts'
@@ -85,14 +83,8 @@ export function deadlineError(call: Call, context: DeadlineContext): StoreError 
   const { lastError } = call
   const late = 'the operation did not complete before its deadline'
   const last = lastError === undefined ? '' : `; the last response was: ${describeError(lastError)}`
-  // Without a sign of trouble, the deadline may just have been too short, or the user's command too slow.
-  const isUserCode = call.payload.kind === 'run' && !call.payload.command.startsWith(BUILT_IN)
-  const isSlow = lastError !== undefined || (!isUserCode && context.now - call.submittedAt >= context.silenceMs)
   const fail = (why: string, waitingFor: readonly StoreId[] = []): StoreError =>
-    blamed(
-      isSlow || waitingFor.length > 0 ? 'cluster' : 'unknown',
-      call.error('STORE_DEADLINE_EXCEEDED', `${late}: ${why}${last}`, { waitingFor })
-    )
+    call.error('STORE_DEADLINE_EXCEEDED', `${late}: ${why}${last}`, { waitingFor })
   const { router, health } = context
   const rejection = findRejection(router, health)
   // STORE_CLOSED would tell the caller that the client is closed, but it works again if the node is started again.

@@ -197,6 +197,11 @@ export class Runner {
     return this.#clock
   }
 
+  /** See `Session.delays`. */
+  get delays(): number {
+    return this.#session.delays
+  }
+
   /** True if the client's permissions may be limited. */
   get hasToken(): boolean {
     return tokenOf(this.#transport) !== undefined

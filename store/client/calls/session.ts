@@ -14,6 +14,7 @@ import type { ClientRequest, ClusterView, NodeResponse } from '../../protocol/cl
 import { describeCluster, NO_CLUSTER } from '../../protocol/cluster-number.ts'
 import { StoreError } from '../../errors.ts'
 import { Attempts } from './attempts.ts'
+import { type Blame, BLAME_BY_CODE, blamed, blameForDelay, SLOW_MS } from './blame.ts'
 import type { Call, SuccessResponse } from './call.ts'
 import { CallLimiter } from './call-limiter.ts'
 import { findRejection, Lockout } from '../routing/lockout.ts'
@@ -68,6 +69,8 @@ const CALLS_PER_WAKE_MS = 1000
 const WAKE_INTERVAL_MS_MAX = 200
 
 export class Session {
+  /** Grows whenever the cluster is found to hold up a call, which may still succeed. */
+  delays = 0
   readonly #options: FilledSessionOptions
   readonly #health = new NodeHealth()
   readonly #router = new Router(this.#health)
@@ -142,7 +145,7 @@ export class Session {
         this.#views.suggest(now, from)
       },
       fail: (now, call, error) => {
-        this.#fail(call, error)
+        this.#fail(call, blamed(error, BLAME_BY_CODE[error.code], this.#router.cluster))
         this.#startWaiting(now)
       }
     })
@@ -441,6 +444,7 @@ export class Session {
 
   /** Handles a call's deadline, the timeout of its attempt, or the end of its backoff. */
   #onCallDue(now: number, call: Call): void {
+    if (now - call.submittedAt >= SLOW_MS && this.#blameForDelay(now, call) !== undefined) this.delays++
     if (now >= call.deadline) {
       if (this.#isAtBusyNode(call)) this.#limiter.congested(call)
       this.#fail(call, this.deadlineError(now, call))
@@ -465,7 +469,7 @@ export class Session {
   /** Returns the error that a call fails with if its deadline passes now. */
   deadlineError(now: number, call: Call): StoreError {
     const silenceMs = SILENT_ATTEMPTS * this.#options.attemptTimeoutMs
-    return deadlineError(call, {
+    const error = deadlineError(call, {
       now,
       router: this.#router,
       health: this.#health,
@@ -473,6 +477,12 @@ export class Session {
       inFlight: this.#limiter.inFlight,
       isRestoring: this.isRestoring(now)
     })
+    return blamed(error, this.#blameForDelay(now, call), this.#router.cluster)
+  }
+
+  #blameForDelay(now: number, call: Call): Blame | undefined {
+    const { attemptTimeoutMs } = this.#options
+    return blameForDelay(call, { now, health: this.#health, inFlight: this.#limiter.inFlight, attemptTimeoutMs })
   }
 
   // Settling calls

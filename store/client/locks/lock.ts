@@ -8,7 +8,6 @@ import { delay } from '../../../membership/environment/index.ts'
 import { whenAborted } from '../../../membership/base/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
-import { blamed } from '../calls/deadline-blame.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import { decodeLock, isHeld, LOCK_TTL_MS_MAX, type LockRefusal, type TakeInput } from '../../protocol/lock-records.ts'
 import { isTransient, RETRY_MS, startLease } from '../outages.ts'
@@ -243,7 +242,7 @@ class LockCall {
     const message = isHeldHere()
       ? `this client already ${fact}. Locks are not reentrant: pass the lock on instead of acquiring it again`
       : `${this.#refusal.value === '' ? 'another client' : this.#refusal.value} ${fact}`
-    throw blamed('caller', new StoreError('STORE_DEADLINE_EXCEEDED', message))
+    throw new StoreError('STORE_DEADLINE_EXCEEDED', message)
   }
 
   #giveUp(): void {

@@ -8,7 +8,7 @@ import { inspect } from 'node:util'
 import { StoreError, type StoreErrorCode } from '../../errors.ts'
 import { describeThrown } from '../../protocol/command-outcome.ts'
 import type { JobError } from '../../protocol/queue-records.ts'
-import { type Blame, blameOf } from '../calls/deadline-blame.ts'
+import type { BlameOf } from '../calls/blame.ts'
 import { checkDelayMs } from './job-options.ts'
 
 /**
@@ -31,17 +31,21 @@ export class RetryLaterError extends Error {
   readonly delayMs: number
 
   /**
-   * @param delayMs from 0 to five years
+   * @param delayMs up to five years. A negative delay counts as 0, because a time that was computed may just have passed.
    * @throws {StoreError} STORE_INVALID_OPTIONS
    */
   constructor(delayMs: number) {
     super('the handler asked for a later retry')
-    this.delayMs = checkDelayMs(delayMs, 'the delayMs of a RetryLaterError')
+    this.delayMs = checkDelayMs(
+      typeof delayMs === 'number' ? Math.max(0, delayMs) : delayMs,
+      'the delayMs of a RetryLaterError'
+    )
   }
 }
 
-/** The same call can succeed once the cluster has recovered. */
+/** The codes that an outage can cause. */
 const OUTAGE_CODES: readonly StoreErrorCode[] = Object.freeze([
+  'STORE_DEADLINE_EXCEEDED',
   'STORE_OVERLOADED',
   'STORE_DISK_FULL',
   'STORE_RESTORING',
@@ -60,25 +64,29 @@ const ABORT_NAMES: readonly unknown[] = Object.freeze(['AbortError', 'CanceledEr
 /** Limits on the errors that a job keeps besides the one that was thrown. */
 const CAUSES = Object.freeze({ countMax: 8, messageLengthMax: 500, bytesMax: 4096 })
 
+/** From the best excuse to none. An `unproven` error has the code of an outage, but no blame is recorded for it. */
+const FAULTS = Object.freeze(['lease', 'cluster', 'either', 'unproven', 'caller'] as const)
+export type Fault = (typeof FAULTS)[number]
+
 /**
- * Tells whose fault an error is. The handler may have wrapped an error of the store.
+ * Tells whose fault an error is. The handler, or the client itself, may have wrapped an error of the store.
  * @param interruption the error by which the handler learned that it had lost its lease
  */
-export function faultOf(thrown: unknown, interruption?: StoreError, depth = 0): Blame | 'lease' {
-  const { name, cause, errors } = partsOf(thrown)
-  if (interruption !== undefined && (thrown === interruption || ABORT_NAMES.includes(name))) return 'lease'
-  if (thrown instanceof StoreError && thrown.code !== 'STORE_ABORTED') {
-    if (thrown.code === 'STORE_DEADLINE_EXCEEDED') return blameOf(thrown)
-    return OUTAGE_CODES.includes(thrown.code)
-      ? 'cluster'
-      : thrown.code === 'JOB_LOST' && interruption
-        ? 'lease'
-        : 'caller'
+export function faultOf(thrown: unknown, blameOf: BlameOf, interruption?: StoreError, depth = 0): Fault {
+  const { name, code, cause, errors } = partsOf(thrown)
+  if (interruption !== undefined && (thrown === interruption || code === 'JOB_LOST' || ABORT_NAMES.includes(name)))
+    return 'lease'
+  const inner = (): Fault => {
+    if (depth >= CAUSES.countMax) return 'caller'
+    if (cause != null) return faultOf(cause, blameOf, interruption, depth + 1)
+    // The members of an aggregate get less depth, which bounds the work for errors that contain each other.
+    const faults = errors.map(error => faultOf(error, blameOf, interruption, depth + CAUSES.countMax / 2))
+    return faults.includes('caller') ? 'caller' : (FAULTS.find(fault => faults.includes(fault)) ?? 'caller')
   }
-  if (depth >= CAUSES.countMax) return 'caller'
-  if (cause != null) return faultOf(cause, interruption, depth + 1)
-  const faults = errors.map(error => faultOf(error, interruption, CAUSES.countMax))
-  return faults.length === 0 || faults.includes('caller') ? 'caller' : faults[0]!
+  if (code === undefined || code === 'STORE_ABORTED') return inner()
+  if (!OUTAGE_CODES.includes(code)) return 'caller'
+  const fault = blameOf(thrown as StoreError) ?? inner()
+  return fault === 'caller' ? 'unproven' : fault
 }
 
 /** Describes an error and its causes, nearest first, within the limits. Never throws. */
@@ -125,12 +133,15 @@ function describeOne(thrown: unknown): JobError {
 
 function partsOf(thrown: unknown): {
   readonly name?: unknown
+  /** Only for a `StoreError`. */
+  readonly code?: StoreErrorCode | undefined
   readonly cause: unknown
   readonly errors: readonly unknown[]
 } {
   try {
     const { name, cause, errors } = Object(thrown) as Readonly<Record<string, unknown>>
-    return { name, cause, errors: Array.isArray(errors) ? Array.from(errors.slice(0, CAUSES.countMax)) : [] }
+    const code = thrown instanceof StoreError ? thrown.code : undefined
+    return { name, code, cause, errors: Array.isArray(errors) ? Array.from(errors.slice(0, CAUSES.countMax)) : [] }
   } catch (cause) {
     return { cause, errors: [] }
   }

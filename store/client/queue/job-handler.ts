@@ -2,7 +2,8 @@
 import { StoreError } from '../../errors.ts'
 import type { Outcome } from '../../protocol/queue-records.ts'
 import { decodeUserValue } from '../../protocol/user-values.ts'
-import { describeFailure, faultOf, GiveUpError, messageChain, RetryLaterError } from './job-errors.ts'
+import type { FaultFinder, Judge } from './fault-finder.ts'
+import { describeFailure, GiveUpError, messageChain, RetryLaterError } from './job-errors.ts'
 import type { RunningJob, Transact } from './running-job.ts'
 import type { Job, WorkOptions } from './types.ts'
 
@@ -10,6 +11,7 @@ interface HandlerComponents {
   readonly handler: (job: Job) => unknown
   readonly onError: WorkOptions['onError']
   readonly transact: Transact
+  readonly faults: FaultFinder
   readonly warn: (message: string) => void
   /** True if the cluster has level 3. */
   readonly hasStages: () => boolean
@@ -29,7 +31,8 @@ export class JobHandler {
 
   /** Never rejects. */
   async run(job: RunningJob): Promise<Outcome> {
-    const { handler, transact } = this.#components
+    const { handler, transact, faults } = this.#components
+    const judge = faults.begin()
     let value: unknown
     if (job.isExtra) this.#warnOfExtraRun(job, 'it is not known to have caused the loss of its worker')
     try {
@@ -37,7 +40,7 @@ export class JobHandler {
       await job.run(handler, value, transact)
       return [job.token, null]
     } catch (error) {
-      const manner = this.#mannerOf(job, error)
+      const manner = await this.#mannerOf(job, error, judge)
       if (job.kind !== 'early' && typeof manner === 'string' && manner !== 'final')
         this.#warnOfExtraRun(job, 'an outage or a lost lease normally costs no attempt')
       if (typeof manner !== 'number') void this.#report(error, job, value)
@@ -46,7 +49,7 @@ export class JobHandler {
     }
   }
 
-  #mannerOf(job: RunningJob, error: unknown): Outcome[2] {
+  async #mannerOf(job: RunningJob, error: unknown, judge: Judge): Promise<Outcome[2]> {
     const hasStages = this.#components.hasStages()
     try {
       if (error instanceof GiveUpError || error instanceof RetryLaterError) {
@@ -54,14 +57,14 @@ export class JobHandler {
         this.warnOnce('level', `a ${error.name} is an ordinary failure below cluster level 3: run coterie upgrade`)
         return undefined
       }
-      const fault = faultOf(error, job.interruption)
-      if (fault === 'cluster') return 'refused'
-      if (fault === 'caller' || !hasStages) return undefined
-      return fault === 'lease' ? 'interrupted' : 'late'
     } catch {
       // `instanceof` throws for a revoked proxy, which is an error of the handler like any other.
       return undefined
     }
+    const fault = await judge(error, job.interruption)
+    if (fault === 'cluster') return 'refused'
+    if (fault === 'caller' || !hasStages) return undefined
+    return fault === 'lease' ? 'interrupted' : 'late'
   }
 
   /** Programs may take `attempts` for a limit on the runs of a job. */

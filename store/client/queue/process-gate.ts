@@ -15,8 +15,10 @@ import type { Clock } from '../../../membership/environment/index.ts'
 import { STAGES } from '../../protocol/queue-records.ts'
 import type { RunningJob } from './running-job.ts'
 
-/** A suspect does not wait for a handler that has run for this many times its `aloneMs`. */
-const WAIT_FACTOR = 6
+/** After one crash, a suspect does not wait for a handler of another worker that has run for this long. */
+const PATIENCE_MS = 1000
+/** After this many crashes, it waits this many times its `aloneMs` for another suspect, to tell the two apart. */
+const CRASH_LOOP = Object.freeze({ losses: 4, waitFactor: 6 })
 /** The leases are looked at only once in this time, however many handlers start or end. */
 const CHECK_MS = 2
 
@@ -37,6 +39,12 @@ interface Turn {
   readonly job: RunningJob
   readonly member: GateMember
   since: number
+}
+
+/** A waiting suspect holds up other jobs, so it starts as an ordinary job beside a handler that has run for this long. */
+function patienceMs({ job, member }: Turn, running: Turn): number {
+  if (job.losses >= CRASH_LOOP.losses && running.job.kind === 'alone') return CRASH_LOOP.waitFactor * job.aloneMs
+  return job.losses > 1 || running.member === member ? job.aloneMs : Math.min(job.aloneMs, PATIENCE_MS)
 }
 
 const gates = new WeakMap<object, ProcessGate>()
@@ -79,17 +87,8 @@ export class ProcessGate {
     const [suspect, soloUntil] = [this.#suspect, this.#solo?.until ?? -Infinity]
     if (suspect?.member === member) return Infinity
     if (suspect === undefined || now < suspect.since) return soloUntil
-    // While the suspect waits for long handlers, only their workers need to stop.
-    const { aloneMs } = suspect.job
-    for (const turn of this.#running.values()) {
-      if (now < turn.since + aloneMs) break
-      if (turn.member === member) return Infinity
-    }
-    return Math.max(soloUntil, this.#oldestStart + aloneMs)
-  }
-
-  get #oldestStart(): number {
-    return this.#running.values().next().value?.since ?? Infinity
+    const [oldest] = this.#running.values()
+    return Math.max(soloUntil, (oldest?.since ?? Infinity) + suspect.job.aloneMs)
   }
 
   hasTakenOn(job: RunningJob): boolean {
@@ -111,16 +110,17 @@ export class ProcessGate {
     if (job.kind !== 'alone') return this.#endSolo(now)
     const suspect = (this.#suspect ??= { job, member, since: Math.max(now, this.#restUntil) })
     if (suspect.job !== job) return Infinity
+    let giveUpAt = Infinity
+    for (const turn of this.#running.values())
+      giveUpAt = Math.min(giveUpAt, Math.min(turn.since, suspect.since) + patienceMs(suspect, turn))
+    if (now >= giveUpAt) return this.#endSolo(now)
     if (now < suspect.since) {
       const othersWork =
         this.#running.size > 0 || this.#others(member).some(it => it.hasDueJobs(now) || !it.isQuiet(job))
-      if (othersWork) return suspect.since
+      if (othersWork) return Math.min(suspect.since, giveUpAt)
       suspect.since = now
     }
-    if (this.#running.size > 0) {
-      const giveUpAt = Math.min(this.#oldestStart, suspect.since) + WAIT_FACTOR * job.aloneMs
-      return now < giveUpAt ? giveUpAt : this.#endSolo(now)
-    }
+    if (this.#running.size > 0) return giveUpAt
     const busy = [...this.#members].filter(each => !each.isQuiet(job))
     for (const other of busy) if (other !== member) other.wake()
     if (this.#solo !== undefined || busy.length > 0) return Infinity

@@ -47,6 +47,8 @@ export class RunningJob implements Fence {
   readonly aloneMs: number
   /** True if the job would be a dead letter if each lost delivery had cost an attempt. */
   readonly isExtra: boolean
+  /** The number of earlier deliveries whose worker was lost. */
+  readonly losses: number
   stage: Stage = STAGES.claimed
   /** What the latest successful round has told the shard about the job. */
   confirmed: Stage | 'ended' | undefined
@@ -58,7 +60,6 @@ export class RunningJob implements Fence {
   value: Uint8Array | undefined
   claimedAt = 0
   readonly #claim: Claim
-  readonly #awaitsConfirmation: boolean
   /** The error of a `job.transaction` that found the job gone. */
   #loss: StoreError | undefined
   /** Created on first use, because most handlers never look at their signal. */
@@ -78,14 +79,14 @@ export class RunningJob implements Fence {
     this.aloneMs = doubledMs(-spare)
     this.isExtra = spare < 0
     this.#claim = claim
-    this.#awaitsConfirmation = lost >= UNCONFIRMED_LOSSES_MAX
+    this.losses = lost
   }
 
   /** True if the start of a handler waits until the shard has confirmed this job's longer lease or new stage. */
   get needsRound(): boolean {
     if (this.confirmed === undefined && this.leaseMs > this.#claim.leaseMs) return true
     if (this.confirmed === this.stage) return false
-    return this.stage === STAGES.shared || (this.stage === STAGES.liable && this.#awaitsConfirmation)
+    return this.stage === STAGES.shared || (this.stage === STAGES.liable && this.losses >= UNCONFIRMED_LOSSES_MAX)
   }
 
   /** True once a crash can no longer bury the job. */

@@ -178,7 +178,7 @@ export class Slots implements GateMember {
     const now = clock.now()
     this.#running--
     this.#lookahead.record(now - startedAt)
-    if (outcome[2] === 'refused' || outcome[2] === 'late') this.#pause(now)
+    if (outcome[2] === 'refused') this.#pause(now)
     else this.#pauses = 0
     link.finish(job, outcome, now)
     this.gate.ended(job, now)

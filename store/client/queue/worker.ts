@@ -31,6 +31,7 @@ import type { CommandEntry } from '../commands.ts'
 import { isTransient, RETRY_MS, startLease } from '../outages.ts'
 import type { CoordinationComponents } from '../locks/coordination.ts'
 import type { Runner } from '../calls/runner.ts'
+import { FaultFinder } from './fault-finder.ts'
 import { ShardReader } from './inspect.ts'
 import { JobHandler } from './job-handler.ts'
 import { LOOKAHEAD_MS } from './lookahead.ts'
@@ -97,7 +98,7 @@ export class Worker {
       this.#stop()
     }
     this.#handler = new JobHandler(
-      { handler, onError, transact, warn, fail, hasStages: () => this.#hasStages() },
+      { handler, onError, transact, faults: new FaultFinder(runner), warn, fail, hasStages: () => this.#hasStages() },
       queue
     )
     this.#id = random.id().slice(0, 16)

@@ -31,10 +31,6 @@ export class CallTracker {
     this.#warn = warn
   }
 
-  get isWaiting(): boolean {
-    return this.#pendingReads + this.#pendingWrites.size > 0
-  }
-
   /** Starts a call. Its promise never causes an unhandled rejection. */
   track<T>(kind: 'read' | 'write', start: () => Promise<T>): Promise<T> {
     const call = new Promise<T>((resolve, reject) => {

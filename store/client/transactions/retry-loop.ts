@@ -16,7 +16,6 @@ import { count, whenAborted } from '../../../membership/base/index.ts'
 import type { Clock } from '../../../membership/environment/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
-import { blamed } from '../calls/deadline-blame.ts'
 import type { Operation, TransactionStep } from '../../protocol/client-messages.ts'
 import { AGE_RANKS, ageOf, splitTransaction } from '../../protocol/transaction-parts.ts'
 import type { EphemeralKeys } from '../writes/ephemeral-keys.ts'
@@ -140,8 +139,7 @@ export class RetryLoop<T> {
     return { deadlineMs: Math.max(1, Math.floor(this.#deadline - this.#components.clock.now())), signal: this.#signal }
   }
 
-  /** @param isWaiting true if the function is waiting for the cluster */
-  #reasonToStop(isWaiting = false): StoreError | undefined {
+  #reasonToStop(): StoreError | undefined {
     const { clock, closing } = this.#components
     if (closing.aborted) return new StoreError('STORE_CLOSED', 'the client was closed before the transaction committed')
     if (this.#signal?.aborted === true)
@@ -149,8 +147,7 @@ export class RetryLoop<T> {
         cause: this.#signal.reason
       })
     if (clock.now() < this.#deadline) return undefined
-    const message = "the transaction's function did not finish before the deadline"
-    return blamed(isWaiting ? 'unknown' : 'caller', new StoreError('STORE_DEADLINE_EXCEEDED', message))
+    return new StoreError('STORE_DEADLINE_EXCEEDED', "the transaction's function did not finish before the deadline")
   }
 
   /** Reports a deadline that was used up by reruns as TRANSACTION_CONFLICT. */
@@ -174,7 +171,7 @@ export class RetryLoop<T> {
       }
       const interrupt = (): void => {
         end()
-        reject(this.#reasonToStop(calls.isWaiting)!)
+        reject(this.#reasonToStop()!)
       }
       const cancels = [
         clock.setTimer(Math.min(2 ** 31 - 1, this.#deadline - clock.now() + INTERRUPT_AFTER_MS), interrupt),

@@ -139,6 +139,6 @@ export class HeldWrites {
     const cause = timeout?.error ?? (call === undefined ? undefined : this.#host.deadlineError(call))
     if (cause === undefined || (timeout === undefined && cause.code === 'STORE_DEADLINE_EXCEEDED'))
       return new StoreError('STORE_DEADLINE_EXCEEDED', STILL_WAITING)
-    return new StoreError(cause.code, cause.message, { waitingFor: cause.waitingFor })
+    return new StoreError(cause.code, cause.message, { cause, waitingFor: cause.waitingFor })
   }
 }

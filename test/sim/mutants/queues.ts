@@ -12,6 +12,8 @@ const SLOTS = 'store/client/queue/slots.ts'
 const GATE = 'store/client/queue/process-gate.ts'
 const RUNNING = 'store/client/queue/running-job.ts'
 const HANDLER = 'store/client/queue/job-handler.ts'
+const FINDER = 'store/client/queue/fault-finder.ts'
+const BLAME = 'store/client/calls/blame.ts'
 const SHARD = 'store/commands/queue/shard.ts'
 const COMMAND = 'store/commands/queue/queue.ts'
 const WORKER = 'store/client/queue/worker.ts'
@@ -28,6 +30,7 @@ const SIMULATED = 'test/sim/store/queues.test.ts'
 const RACES = 'test/sim/store/queue-races.test.ts'
 const QUEUES = 'test/unit/store/client/queue/queue.test.ts'
 const ATTEMPTS = 'test/unit/store/client/queue/attempts.test.ts'
+const FAULTS = 'test/unit/store/client/queue/faults.test.ts'
 const REMOVAL = 'test/unit/store/client/queue/removal.test.ts'
 const ADMISSION = 'test/unit/store/client/queue/process-gate.test.ts'
 const PROCESSES = 'test/process/job-worker.test.ts'
@@ -126,7 +129,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs('Q8', 'a loss counts as a failure', VERDICTS, "count(failing, 'lost')", "count(failing, 'failures')", ATTEMPTS),
   jobs('Q8', 'a lost job loses its place', VERDICTS, "SHARED_DELAY_MS : 'place'", 'SHARED_DELAY_MS : 0', ATTEMPTS),
   jobs('Q8', 'the notice of a start stays in the process', WORKER, 'this.#components.runner.flush()', '', ATTEMPTS),
-  jobs('Q8', 'a notice is never awaited', RUNNING, 'lost >= UNCONFIRMED_LOSSES_MAX', 'false', ATTEMPTS),
+  jobs('Q8', 'a notice is never awaited', RUNNING, 'this.losses >= UNCONFIRMED_LOSSES_MAX', 'false', ATTEMPTS),
   jobs('Q9', 'no suspect runs alone', VERDICTS, "? 'last' : 'alone'", "? 'last' : 'last'", QUEUES),
   jobs('Q9', 'a suspect starts beside running jobs', GATE, 'if (this.#running.size > 0)', 'if (false)', RACES),
   jobs('Q9', 'each worker has its own gate', GATE, '!gates.has(key)', 'true', ATTEMPTS),
@@ -143,6 +146,8 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs('Q10', 'a buried delivery does not continue', ENDINGS, 'lapse?.[0] === `${worker}/${token}`', 'false', ATTEMPTS),
   jobs('Q10', 'a lease never grows', RUNNING, 'overruns - OVERRUNS_TOLERATED', '0', ATTEMPTS),
   jobs('Q11', 'an outage costs an attempt', HANDLER, "return 'refused'", 'return undefined', SIMULATED),
+  jobs('Q11', 'a failed probe excuses no job', FINDER, 'errors.length === 0', 'true', FAULTS),
+  jobs('Q11', 'an outage that is over excuses no job', FINDER, '|| runner.delays > delaysBefore', '', FAULTS),
   jobs('Q11', 'a worker does not back off', SLOTS, "outcome[2] === 'refused'", 'false', ATTEMPTS),
   jobs('Q11', 'a handler that swallows JOB_LOST completes its job', RUNNING, ': this.#loss', ': undefined', ATTEMPTS),
   jobs('Q12', 'a sealed shard takes jobs', SHARD, "this.#found === 'seal'", 'false', REMOVAL),
@@ -155,6 +160,19 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     REMOVAL
   ),
   jobs('Q12', 'a removal deletes a newer name', 'store/client/queue/removal.ts', 'key, ifVersion }', 'key }', REMOVAL),
+  jobs('Q13', 'the code of an error excuses a job', FINDER, "'either' : 'caller'", "'either' : 'cluster'", SIMULATED),
+  jobs(
+    'Q13',
+    'a suspect waits a lease for another queue',
+    GATE,
+    'Math.min(job.aloneMs, PATIENCE_MS)',
+    'job.aloneMs',
+    SIMULATED
+  ),
+  jobs('Q13', 'another cluster excuses a job', BLAME, 'record?.cluster === cluster', 'record !== undefined', FAULTS),
+  jobs('Q13', 'an old error excuses a job', BLAME, '&& record.serial > after', '', FAULTS),
+  jobs('Q13', 'a doubt excuses a job without limit', VERDICTS, '&& refusals < LATE_MAX', '', FAULTS),
+  jobs('Q13', 'a doubt pauses the worker', SLOTS, "outcome[2] === 'refused'", 'outcome[2] !== undefined', FAULTS),
 
   jobs('ahead', 'a last attempt is claimed ahead', DELIVERIES, 'index >= limit && isDelicate', 'false', LOOKAHEAD),
   jobs('ahead', 'jobs wait behind a slow handler', SLOTS, 'now >= this.#stalledAt', 'now < 0', LOOKAHEAD),

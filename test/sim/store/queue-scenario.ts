@@ -5,13 +5,15 @@
  * Some jobs kill their process.
  *
  * The three workloads judge every commit against the true state. Once the faults have healed, the workers that have
- * lived through them must finish all jobs, and no record of a job, a session or a transaction may be left.
+ * lived through them must finish all jobs, and no record of a job, a session or a transaction may be left. Last,
+ * healthy-oracle.ts checks that a healthy cluster excuses no job.
  */
 import type { Durability } from '../../../store/replication/protocol/effects.ts'
 import { Actor } from './actor.ts'
 import { StoreCluster } from './cluster.ts'
 import { StoreFaults } from './faults.ts'
 import { FenceWorkload } from './fence-workload.ts'
+import { checkHealthyQueues } from './healthy-oracle.ts'
 import { JobWorkload } from './job-workload.ts'
 import { PresenceWorkload } from './presence-workload.ts'
 import { type State, TrueState } from './true-state.ts'
@@ -131,6 +133,9 @@ class QueueScenario {
     await cluster.rest()
     if (victims.unexpected !== undefined) throw victims.unexpected
     await this.#checkAtRest()
+    // The workloads do not know the jobs that follow.
+    this.#truth.onCommit = () => {}
+    await simulation.settle(checkHealthyQueues(cluster, this.#fail))
     return {
       traceDigest: simulation.traceDigest,
       virtualMs: simulation.nowMs,

@@ -1,7 +1,7 @@
 /** Rules Q8 to Q11: what costs a job an attempt. */
 import { describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/index.ts'
-import { type Client, GiveUpError, type Job, RetryLaterError, StoreError } from '../../../../../store/index.ts'
+import { type Client, GiveUpError, type Job, RetryLaterError } from '../../../../../store/index.ts'
 import { seedsToRun } from '../../../../effort.ts'
 import { inWorld, list, never, range, type Scene } from './world.ts'
 
@@ -85,6 +85,7 @@ describe('crashes', () => {
       })
       expect([await db.queue('a').counts(), await db.queue('b').counts()]).toMatchObject([{ dead: 0 }, { dead: 1 }])
       expect(crashes).toBeLessThanOrEqual(crashesMax)
+      if (poisonMs > leaseMs) expect(scene.warnings.join()).toContain('has waited longer than leaseMs')
     })
   )
 
@@ -126,7 +127,7 @@ describe('crashes', () => {
       while (started < 40) await Promise.all([db.queue('quick').add(world.now), world.sleep(200)])
       await world.sleep(2000)
       expect(waitMsMax).toBeLessThan(2 * leaseMs)
-      expect(warnings).toEqual([expect.stringContaining('has waited longer than leaseMs')])
+      expect(warnings).toEqual([])
     }))
 
   test('a job that postpones itself does not collect the crashes of its lifetime', () =>
@@ -259,23 +260,24 @@ describe('workers that come back', () => {
 })
 
 describe('errors', () => {
-  const full = new StoreError('STORE_DISK_FULL', 'full')
-
-  test.each([full, new Error('wrapped', { cause: full }), new AggregateError([full])])(
-    'an outage costs no attempt, and the worker backs off: $name',
-    error =>
-      inWorld(async ({ world, db, work, warnings }) => {
-        const queue = db.queue('jobs')
-        await Promise.all(range(100).map(number => queue.add(number, { attempts: 1 })))
-        let [isFull, runs] = [true, 0]
-        work(() => (runs++, isFull && Promise.reject(error)), { concurrency: 2, onError })
-        await world.sleep(60_000)
-        expect(runs).toBeLessThan(100)
-        expect(warnings).toEqual([EXTRA_RUN])
-        isFull = false
-        await world.sleep(20_000)
-        expect(await queue.counts()).toMatchObject({ waiting: 0, delayed: 0, dead: 0 })
-      })
+  test.each<[string, (cause: unknown) => unknown]>([
+    ['as it is', cause => cause],
+    ['as a cause', cause => new Error('wrapped', { cause })],
+    ['in an aggregate', cause => new AggregateError([cause])]
+  ])('the error of an outage costs no attempt, and the worker backs off: %s', (_, wrap) =>
+    inWorld(async ({ world, db, work, warnings }) => {
+      const [queue, second] = [db.queue('jobs'), await world.connect({ deadlineMs: 300, attemptTimeoutMs: 100 })]
+      await Promise.all(range(100).map(number => queue.add(number, { attempts: 1 })))
+      let runs = 0
+      world.partition(['a'], ['client-2'])
+      work(() => (runs++, second.get('k').catch(error => Promise.reject(wrap(error)))), { concurrency: 2, onError })
+      await world.sleep(60_000)
+      expect(runs).toBeLessThan(100)
+      expect(warnings).toEqual([EXTRA_RUN])
+      world.heal()
+      await world.sleep(60_000)
+      expect(await queue.counts()).toMatchObject({ waiting: 0, delayed: 0, dead: 0 })
+    })
   )
 
   test("the store's errors about the handler's own calls cost an attempt", () =>
@@ -292,24 +294,18 @@ describe('errors', () => {
       expect(await db.queue('jobs').counts()).toMatchObject({ dead: 3 })
     }))
 
-  test("a deadline that may be the handler's fault is free eight times, and one of a stalled node always", () =>
-    inWorld(
-      async ({ world, db, work, until }) => {
-        let runs = 0
-        let call = (): Promise<unknown> => db.run('hang', null, { tag: `${runs}`, deadlineMs: 50 })
-        work(() => (runs++, call()), { onError })
-        await db.queue('jobs').add('v', { id: 'own', attempts: 1 })
-        await world.sleep(120_000)
-        expect([runs, (await db.queue('jobs').get('own'))?.state]).toEqual([9, 'dead'])
-        call = async () => {
-          world.pause('a')
-          await db.put('key', 'v', { deadlineMs: 3000 }).finally(() => world.resume('a'))
-        }
-        await db.queue('jobs').add('v', { attempts: 1 })
-        await until(() => runs > 20)
-      },
-      { commands: { hang: never } }
-    ))
+  test('the deadline at a stalled node is free without limit', () =>
+    inWorld(async ({ world, db, work, until }) => {
+      let runs = 0
+      const handler = async (): Promise<void> => {
+        runs++
+        world.pause('a')
+        await db.put('key', 'v', { deadlineMs: 3000 }).finally(() => world.resume('a'))
+      }
+      work(handler, { onError })
+      await db.queue('jobs').add('v', { attempts: 1 })
+      await until(() => runs > 11)
+    }))
 
   test("renewals do not wait behind the application's calls", () =>
     inWorld(

@@ -30,7 +30,7 @@ test('any graph of causes is cut to its limits', () => {
     expect(kept.split('"name"').length - 1).toBeLessThanOrEqual(8)
     // The names of the links between the errors come on top of the limit.
     expect(Buffer.byteLength(kept)).toBeLessThanOrEqual(4096 + 8 * ',"errors":[]'.length)
-    expect(faultOf(errors[0])).toBe('caller')
+    expect(faultOf(errors[0], () => undefined)).toBe('caller')
   }
 })
 
@@ -43,7 +43,11 @@ test('a value whose properties cannot be read is still described', () => {
   })
 })
 
-test.each([-1, NaN, Infinity, '5', undefined])('a retry after %s is refused', delayMs => {
+test.each([-0.5, -3, -1e15])('a retry after %s is due at once', delayMs => {
+  expect(new RetryLaterError(delayMs).delayMs).toBe(0)
+})
+
+test.each(['-1', NaN, Infinity, '5', undefined])('a retry after %s is refused', delayMs => {
   expect(() => new RetryLaterError(delayMs as number)).toThrow(
     expect.objectContaining({ code: 'STORE_INVALID_OPTIONS' })
   )

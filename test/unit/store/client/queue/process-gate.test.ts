@@ -11,14 +11,32 @@ const member = (): GateMember => ({
   renewingUntil: now => now
 })
 
-const job = (kind: DeliveryKind): RunningJob =>
-  new RunningJob(['1-0', kind, 1, kind, null], { prefix: '', version: 1, leaseMs: 1000, hasLease: () => true })
+const job = (kind: DeliveryKind, spare = 0): RunningJob =>
+  new RunningJob(['1-0', kind, 1, kind, null, [1 - spare, 0, spare]], {
+    prefix: '',
+    version: 1,
+    leaseMs: 10_000,
+    hasLease: () => true
+  })
 
-test('a suspect waits six leases for the handler of another worker, but not once that worker has ended', () => {
+test.each([
+  { isOwn: false, spare: 0, waitMs: 1000 },
+  { isOwn: true, spare: 0, waitMs: 10_000 },
+  { isOwn: false, spare: -1, waitMs: 20_000 }
+])('a suspect starts beside a long handler, and is then not liable: %o', ({ isOwn, spare, waitMs }) => {
+  const [gate, own, other, suspect] = [new ProcessGate(), member(), member(), job('alone', spare)]
+  for (const each of [own, other]) gate.join(each)
+  gate.started(isOwn ? own : other, job('early'), 0)
+  expect([10, waitMs].map(now => gate.admit(own, suspect, now))).toEqual([waitMs, waitMs])
+  gate.started(own, suspect, waitMs)
+  expect([suspect.stage, gate.closedUntil(own, waitMs)]).toEqual([STAGES.claimed, -Infinity])
+})
+
+test('a suspect does not wait for the handler of a worker that has ended', () => {
   const [gate, own, other, suspect] = [new ProcessGate(), member(), member(), job('alone')]
   for (const each of [own, other]) gate.join(each)
   gate.started(other, job('early'), 0)
-  expect(gate.admit(own, suspect, 10)).toBe(6000)
+  expect(gate.admit(own, suspect, 10)).toBe(1000)
   gate.leave(other)
   expect([gate.admit(own, suspect, 20), suspect.stage]).toEqual([20, STAGES.liable])
 })

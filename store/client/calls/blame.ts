@@ -1,0 +1,79 @@
+/**
+ * Records which errors a cluster has caused. A job pays for all others (rule Q11). The code of an error does not tell,
+ * because a handler can get the same code from a short deadline, from another cluster or from a constructor.
+ *
+ * Owns a weak table for all clients of the process, so that the errors look the same to users.
+ */
+import type { StoreError, StoreErrorCode } from '../../errors.ts'
+import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
+import type { NodeHealth } from '../routing/node-health.ts'
+import type { Call } from './call.ts'
+
+/** `either` stands for trouble that the caller can also cause on a healthy cluster. */
+export type Blame = 'cluster' | 'either'
+
+/** A healthy cluster rarely takes this long for a plain request. */
+export const SLOW_MS = 250
+/** It never takes this long. */
+const STALLED_MS = 3000
+/** With a shorter `attemptTimeoutMs`, a client takes healthy nodes for silent. */
+const ATTEMPT_TIMEOUT_MS_MIN = 100
+/** A client with this many calls in flight may be the cause of an overload. */
+const FLOOD_CALLS = 1000
+
+/** The blame for a call that ends with this code. A caller can leak snapshots, or keep using one that is lost. */
+export const BLAME_BY_CODE: Readonly<Partial<Record<StoreErrorCode, Blame>>> = Object.freeze({
+  STORE_DISK_FULL: 'cluster',
+  STORE_RESTORING: 'cluster',
+  STORE_FAILED: 'cluster',
+  PARTITION_UNAVAILABLE: 'cluster',
+  OPERATION_EXPIRED: 'cluster',
+  SNAPSHOT_FAILED: 'either',
+  SNAPSHOT_LOST: 'either'
+})
+
+interface DelayContext {
+  readonly now: number
+  readonly health: NodeHealth
+  readonly inFlight: number
+  readonly attemptTimeoutMs: number
+}
+
+/** The blame for a call that has not completed by now. Undefined if it has met no trouble. */
+export function blameForDelay(call: Call, context: DelayContext): Blame | undefined {
+  const { now, health, inFlight, attemptTimeoutMs } = context
+  const { payload, attempt } = call
+  // The caller has chosen the address.
+  if (payload.kind === 'admin') return undefined
+  const code = call.lastError?.code
+  if (code !== undefined && code in BLAME_BY_CODE) return BLAME_BY_CODE[code]
+  const isUserCode = payload.kind === 'run' && !payload.command.startsWith(BUILT_IN)
+  const isPlain = !isUserCode && call.isSmall && call.state !== 'waiting' && inFlight < FLOOD_CALLS
+  if (code === 'STORE_OVERLOADED' || code === 'NOT_READY') return isPlain ? 'cluster' : 'either'
+  if (call.abandoned !== undefined) return attemptTimeoutMs < ATTEMPT_TIMEOUT_MS_MIN ? 'either' : 'cluster'
+  if (call.backoffs > 0) return 'cluster'
+  const waitedMs = call.submittedAt === -Infinity ? 0 : Math.min(now, call.deadline) - call.submittedAt
+  if (isUserCode || waitedMs < (isPlain ? SLOW_MS : STALLED_MS)) return undefined
+  // The response may be waiting in the socket of a process that was blocked.
+  if (!isPlain || now - call.deadline >= SLOW_MS) return 'either'
+  return waitedMs >= STALLED_MS || (attempt !== undefined && health.isUnreachable(attempt.to)) ? 'cluster' : 'either'
+}
+
+const records = new WeakMap<StoreError, { readonly blame: Blame; readonly cluster: number; readonly serial: number }>()
+let serial = 0
+
+export function blamed(error: StoreError, blame: Blame | undefined, cluster: number): StoreError {
+  if (blame !== undefined) records.set(error, { blame, cluster, serial: ++serial })
+  return error
+}
+
+export type BlameOf = (error: StoreError) => Blame | undefined
+
+/** Looks up the errors that a cluster causes from now on. An application may cache an older one, and keep throwing it. */
+export function blamesFromNow(cluster: number): BlameOf {
+  const after = serial
+  return error => {
+    const record = records.get(error)
+    return record?.cluster === cluster && record.serial > after ? record.blame : undefined
+  }
+}

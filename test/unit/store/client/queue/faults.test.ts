@@ -1,0 +1,154 @@
+/** Rules Q11 and Q13: the same calls cost an attempt on a healthy cluster, and none in an outage. */
+import { describe, expect, test } from 'vitest'
+import { Client, type Job, StoreError } from '../../../../../store/index.ts'
+import { inWorld, never, range, type Scene } from './world.ts'
+
+type Handler = (job: Job) => unknown
+const commands = { hang: never, quick: () => null }
+
+async function connectTo({ world }: Scene, seed: string): Promise<Client> {
+  const { transport, clock, random, log } = world.environment(`host-${Math.floor(world.random() * 1e9)}`)
+  const client = new Client({ transport, clock, random, log }, { seeds: [seed], deadlineMs: 300 })
+  await client.open()
+  return client
+}
+
+const readForever = (job: Job, deadlineMs: number): Promise<never> =>
+  job.transaction(
+    async tx => {
+      for (let key = 0; ; key++) await tx.get(`${key}`)
+    },
+    { deadlineMs }
+  )
+
+/** Returns the number of runs after which a job with two attempts is buried. */
+async function runsUntilDead({ world, db, work }: Scene, handler: Handler): Promise<number> {
+  let runs = 0
+  await db.queue('jobs').add('v', { id: 'x', attempts: 2, backoffMs: 0 })
+  work(job => (runs++, handler(job)))
+  while ((await db.queue('jobs').get('x'))!.state !== 'dead' && runs <= 10) await world.sleep(1000)
+  return runs
+}
+
+describe('on a healthy cluster', () => {
+  const failures: Record<string, (scene: Scene) => Handler | Promise<Handler>> = {
+    'a wrong seed': scene => () => connectTo(scene, 'nowhere:7000'),
+    'a wrong node': scene => () => scene.db.nodeStatus('nowhere:7000'),
+    'another cluster of the same name that is gone': async scene => {
+      await scene.world.startNode('other', { found: true, seeds: [], partitions: 1, replicas: 1 })
+      const other = await connectTo(scene, 'other:7000')
+      scene.world.crash('other')
+      return () => other.put('k', 'v')
+    },
+    'a cached error of an earlier outage': async ({ world, db }) => {
+      world.pause('a')
+      const read = db.get('k')
+      await expect(read).rejects.toThrow()
+      world.resume('a')
+      return () => read
+    },
+    'an error that it has constructed': () => () => Promise.reject(new StoreError('STORE_DISK_FULL', 'full')),
+    'a closed client': async ({ connect }) => {
+      const client = await connect()
+      await client.close()
+      return () => client.refresh()
+    },
+    'an aborted signal': scene => () => scene.db.get('k', { signal: AbortSignal.abort() }),
+    'a slow transaction': () => job => readForever(job, 100),
+    'a slow command': scene => job => scene.db.run('hang', null, { tag: `${job.attempt}`, deadlineMs: 900 }),
+    'a short deadline of a new client': scene => async () => (await scene.connect()).put('k', 'v', { deadlineMs: 1 }),
+    'a short deadline of add': scene => () => scene.db.queue('other').add(1, { deadlineMs: 1 }),
+    'a short deadline of a snapshot': scene => () => scene.db.snapshot({ deadlineMs: 1 }).ready(),
+    'more calls than its client queues': async ({ world }) => {
+      const client = await world.connect({ operationsInFlightMax: 1, operationsWaitingMax: 0 })
+      return () => Promise.all(range(3).map(key => client.get(`${key}`)))
+    }
+  }
+
+  test.each(Object.keys(failures))('a job pays for %s', name =>
+    inWorld(async scene => expect(await runsUntilDead(scene, await failures[name]!(scene))).toBe(2), { commands })
+  )
+
+  test('an error that either side can cause is free eight times, and does not pause the worker', () =>
+    inWorld(async ({ world, db, work, until }) => {
+      const snapshot = db.snapshot()
+      await snapshot.ready()
+      world.crash('a')
+      await world.startNode('a', { replicas: 1 })
+      await Promise.all(range(7).map(number => db.queue('jobs').add(number, { attempts: 1 })))
+      let runs = 0
+      work(() => (runs++, db.get('k', { snapshot })))
+      await until(() => runs > 0)
+      await world.sleep(900)
+      expect(runs).toBe(7)
+      await world.sleep(85_000)
+      expect([runs, (await db.queue('jobs').counts()).dead]).toEqual([63, 7])
+    }))
+})
+
+describe('an outage costs no attempt', () => {
+  const callsOf = (scene: Scene, db: Client, deadlineMs: number): Handler[] => [
+    () => db.get('k', { deadlineMs }),
+    () => db.put('k', 'v', { deadlineMs }),
+    () => db.put('k', 'behind the other', { deadlineMs }),
+    () => db.put('large', 'v'.repeat(70_000), { deadlineMs }),
+    () => db.put('own', 'v', { ephemeral: true, deadlineMs }),
+    () =>
+      db.batch(
+        range(4).map(key => ({ type: 'del', key: `${key}` })),
+        { atomic: false, deadlineMs }
+      ),
+    () => db.run('quick', null, { tag: 't', deadlineMs }),
+    () => db.queue('other').add(1, { deadlineMs }),
+    () => db.count({ deadlineMs }),
+    () => db.refresh({ deadlineMs }),
+    () => db.watch('', { deadlineMs }).ready(),
+    () => db.lock('lock', { waitMs: deadlineMs }),
+    () => db.snapshot({ deadlineMs }).ready(),
+    () => db.waitFor('available', { deadlineMs }),
+    () => connectTo(scene, 'a:7000'),
+    job => readForever(job, deadlineMs)
+  ]
+  const cases = (['pause', 'crash'] as const).flatMap(fault =>
+    [20, 4000].flatMap(deadlineMs => [false, true].map(isSecondClient => ({ fault, deadlineMs, isSecondClient })))
+  )
+
+  test.each(cases)('in any call: %o', ({ fault, deadlineMs, isSecondClient }) =>
+    inWorld(
+      async scene => {
+        const { world, db, connect, work, until } = scene
+        const calls = callsOf(scene, isSecondClient ? await connect() : db, deadlineMs)
+        await Promise.all(calls.map((_, index) => db.queue('jobs').add(index, { attempts: 1 })))
+        let [runs, errors, isDown] = [0, 0, false]
+        work<number>(job => ++runs <= calls.length && until(() => isDown).then(() => calls[job.value]!(job)), {
+          concurrency: calls.length,
+          leaseMs: 60_000,
+          onError: () => void errors++
+        })
+        await until(() => runs === calls.length)
+        world[fault]('a')
+        isDown = true
+        await until(() => errors === calls.length)
+        if (fault === 'pause') world.resume('a')
+        else await world.startNode('a', { replicas: 1 }, { commands })
+        await world.sleep(20_000)
+        expect([runs, (await db.queue('jobs').counts()).dead]).toEqual([2 * calls.length, 0])
+      },
+      { commands }
+    )
+  )
+
+  test('if it has used up most of a deadline, and is over', () =>
+    inWorld(async scene => {
+      const { world } = scene
+      let isFirst = true
+      const runs = await runsUntilDead(scene, job => {
+        if (!isFirst) throw new Error('failed')
+        isFirst = false
+        world.pause('a')
+        void world.sleep(1900).then(() => world.resume('a'))
+        return readForever(job, 2000)
+      })
+      expect(runs).toBe(3)
+    }))
+})
