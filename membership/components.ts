@@ -4,6 +4,7 @@ import { phiAccrual } from './detection/phi-accrual.ts'
 import type { BroadcasterFactory } from './dissemination/broadcaster.ts'
 import { gossip } from './dissemination/gossip.ts'
 import type { Filled, Optional } from './base/validation.ts'
+import { bindContext } from './environment/async-context.ts'
 import type { Database, Environment, Transport } from './environment/environment.ts'
 import { checkEnvironment, optionChecks } from './base/option-validation.ts'
 import { withSystemDefaults } from './environment/system.ts'
@@ -96,7 +97,7 @@ export function resolveComponents<State>(components: MembershipComponents<State>
     environment,
     ...(storage == null ? {} : { storage }),
     ...(fold == null ? {} : { fold }),
-    ...(nextIncarnation == null ? {} : { nextIncarnation }),
+    ...(nextIncarnation == null ? {} : { nextIncarnation: bindContext(nextIncarnation) }),
     detector: detector == null ? phiAccrual() : checkedDetectors(detector),
     broadcaster: broadcaster == null ? gossip : checkedBroadcasters(broadcaster)
   }

@@ -12,6 +12,7 @@ import { EventEmitter } from 'node:events'
 import type { Optional } from './base/validation.ts'
 import { MembershipError } from './base/errors.ts'
 import { optionChecks } from './base/option-validation.ts'
+import { recordListenerContexts } from './environment/async-context.ts'
 import { openDespiteFakeTimers } from './environment/system.ts'
 import { emitGuarded } from './environment/user-callbacks.ts'
 import { whenAborted } from './base/when-aborted.ts'
@@ -517,6 +518,10 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
   }
 
   /** Emits an event. Listener errors are logged, so that the other listeners and the remaining effects still run. */
+  static {
+    recordListenerContexts(this.prototype)
+  }
+
   #emit<Name extends keyof MembershipEvents<State>>(name: Name, ...values: MembershipEvents<State>[Name]): void {
     emitGuarded(this as EventEmitter, name, values, this.#environment.log)
   }

@@ -1,5 +1,13 @@
 /** The interfaces to time, randomness, network, disk and log, and their production implementations. */
 export { formatAddress, type HostPort, isAddress, isLoopback, parseAddress } from './address.ts'
+export {
+  bindContext,
+  BoundAbortController,
+  boundListeners,
+  captureContext,
+  type InContext,
+  recordListenerContexts
+} from './async-context.ts'
 export { delay } from './delay.ts'
 export {
   type Address,

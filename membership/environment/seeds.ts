@@ -17,6 +17,7 @@ import { lookup as lookupByCallback } from 'node:dns'
 import { readFile } from 'node:fs/promises'
 import { formatAddress, isAddress, parseAddress, type SeedGroup } from './address.ts'
 import { describeValue } from '../base/validation.ts'
+import { bindContext } from './async-context.ts'
 import type { Address, Clock, HostLookup } from './environment.ts'
 import { splitLines, decodeText } from '../base/text-file.ts'
 import { messageOf } from '../base/callbacks.ts'
@@ -107,8 +108,8 @@ export class SeedList {
   #groups: readonly SeedGroup[]
 
   constructor(seeds: Seeds, components: SeedListComponents) {
-    this.#seeds = seeds
-    this.#components = components
+    this.#seeds = bindContext(seeds)
+    this.#components = { clock: components.clock, lookup: bindContext(components.lookup) }
     this.#groups = areStaticSeeds(seeds) ? [...new Set(seeds)].map(seed => [seed]) : [[]]
   }
 

@@ -5,17 +5,19 @@
  */
 import type { EventEmitter } from 'node:events'
 import { callGuarded } from '../base/callbacks.ts'
+import { boundListeners, captureContext } from './async-context.ts'
 import type { Environment, Log } from './environment.ts'
 import { silentLog } from './system.ts'
 
 const guarded = new WeakSet<Log>([silentLog])
 
 /**
- * Returns a log that never throws. If `log` fails, the line is lost; the first failure is reported as a process
- * warning.
+ * Returns a log that never throws, and runs in the current async context. If `log` fails, the line is lost; the first
+ * failure is reported as a process warning.
  */
 export function guardedLog(log: Log): Log {
   if (guarded.has(log)) return log
+  const inContext = captureContext()
   let hasWarned = false
   const failed = (cause: unknown): void => {
     if (hasWarned) return
@@ -26,7 +28,7 @@ export function guardedLog(log: Log): Log {
   const at =
     (level: keyof Log): Log['debug'] =>
     (fields, message) => {
-      callGuarded(() => log[level](fields, message), failed)
+      inContext(() => callGuarded(() => log[level](fields, message), failed))
     }
   const safe = { debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error') }
   guarded.add(safe)
@@ -49,9 +51,9 @@ export function emitGuarded(
   values: readonly unknown[],
   log: Log
 ): void {
-  for (const listener of emitter.rawListeners(event)) {
+  for (const listener of boundListeners(emitter, event)) {
     callGuarded(
-      () => Reflect.apply(listener, emitter, values),
+      () => listener(...values),
       error => {
         log.error({ error, event, next: 'fix the listener that threw the error' }, 'a listener failed')
       }

@@ -6,6 +6,7 @@
  *
  * Owns the transports of one hub and the connections between them.
  */
+import { bindContext } from '../environment/async-context.ts'
 import type { Address, Channel, LinkEvent, Remote, Transport } from '../environment/environment.ts'
 import { onNextTurn } from '../environment/system.ts'
 import { callGuarded, warningOf } from '../base/callbacks.ts'
@@ -61,7 +62,8 @@ class HubTransport implements MemoryTransport {
   readonly #receiverFailed = warningOf('a message receiver')
   readonly #listenerFailed = warningOf('a link event listener')
   readonly #receivers = new Map<Channel, (message: unknown, from: Remote) => void>()
-  readonly #listeners = new Set<(event: LinkEvent) => void>()
+  /** By the function that was passed to `onLink`. */
+  readonly #listeners = new Map<unknown, (event: LinkEvent) => void>()
   /** Connections to listening peers, open or being opened. */
   readonly #byAddress = new Map<Address, Endpoint>()
   readonly #endpoints = new Set<Endpoint>()
@@ -95,7 +97,7 @@ class HubTransport implements MemoryTransport {
 
   onLink(listener: (event: LinkEvent) => void): () => void {
     checkLinkListener(listener)
-    this.#listeners.add(listener)
+    this.#listeners.set(listener, bindContext(listener))
     return () => {
       this.#listeners.delete(listener)
     }
@@ -225,7 +227,7 @@ class HubTransport implements MemoryTransport {
       endpoint.peerAddress === undefined
         ? { kind, address: `client#${endpoint.id}`, connectionId: endpoint.id }
         : { kind, address: endpoint.peerAddress }
-    for (const listener of [...this.#listeners]) callGuarded(() => listener(event), this.#listenerFailed)
+    for (const listener of [...this.#listeners.values()]) callGuarded(() => listener(event), this.#listenerFailed)
   }
 
   kill(): void {

@@ -1,6 +1,7 @@
 /** `connect`: creates a client with the real clock and a WebSocket transport, and opens it. */
 import { checkEnvironment } from '../../membership/base/index.ts'
 import {
+  bindContext,
   createRealClock,
   createSystemRandom,
   guardedLog,
@@ -94,10 +95,12 @@ export function clientArguments<K, V>(
   const certificates = tls === undefined ? {} : { tls: reloadingTls(tls, log, optionChecks) }
   const clock = createRealClock()
   const random = createSystemRandom()
-  const transport = own ?? ((): Transport => createDialingTransport({ clock, log, token, ...certificates }))
+  const transport = bindContext(
+    own ?? ((): Transport => createDialingTransport({ clock, log, token, ...certificates }))
+  )
   return [
     { transport, clock, random, log, signal },
-    { ...rest, seeds }
+    { ...rest, seeds: bindContext(seeds) }
   ]
 }
 

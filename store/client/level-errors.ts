@@ -6,6 +6,7 @@
  */
 import type { EventEmitter } from 'node:events'
 import { isPromise, warningOf } from '../../membership/base/index.ts'
+import { boundListeners } from '../../membership/environment/index.ts'
 
 /** Errors of event listeners. These belong to the application, and are thrown after a write has succeeded. */
 const listenerErrors = new WeakSet<Error>()
@@ -29,8 +30,10 @@ const listenerWarnings = new WeakMap<EventEmitter, Map<string | symbol, (error: 
  * event is over, so that becomes a process warning.
  */
 export function callListeners(emitter: EventEmitter, event: string | symbol, args: readonly unknown[]): true {
+  // These two events are part of the call that writes, and have its async context.
+  const isWrite = event === 'write' || event === 'clear'
   try {
-    for (const listener of emitter.rawListeners(event)) {
+    for (const listener of isWrite ? emitter.rawListeners(event) : boundListeners(emitter, event)) {
       const result: unknown = Reflect.apply(listener, emitter, args)
       if (isPromise(result)) result.then(undefined, (error: unknown) => warnOfListener(emitter, event, error))
     }

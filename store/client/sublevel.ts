@@ -28,6 +28,7 @@ import { StoreError } from '../errors.ts'
 import { batchWithChecks, hasChecks } from './writes/batch-checks.ts'
 import { batchOptions, ChainedBatch } from './writes/chained-batch.ts'
 import { ignoredOptionsOf } from './writes/ignored-options.ts'
+import { keepContexts } from './level-contexts.ts'
 import { completeErrors, LEVEL_METHODS, callListeners, withCompleteErrors } from './level-errors.ts'
 import type { ClientBatchOperation, CountOptions, IncrementOptions, TouchOptions } from './options.ts'
 import { clearOptions, encodeCountOptions, storedKey, withEncodedPrefix } from './ranges/range.ts'
@@ -141,6 +142,7 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
   }
 
   static {
+    keepContexts(this.prototype)
     completeErrors(this.prototype, LEVEL_METHODS)
   }
 

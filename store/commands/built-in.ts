@@ -2,11 +2,13 @@
  * The commands that every node has: `increment`, `touch`, `lock`, `claim` and `queue`. Clients call them through
  * dedicated methods.
  */
+import { captureContext } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
 import { BUILT_IN, type IncrementInput, type TouchInput } from '../protocol/built-in-inputs.ts'
 import { QUEUE_COMMAND } from '../protocol/queue-records.ts'
 import { claim } from './claim.ts'
 import type { BuiltInStore, Commands, CommandStore } from './command.ts'
+import type { RegisteredCommand } from './execution.ts'
 import { lock } from './lock.ts'
 import { queue } from './queue/queue.ts'
 
@@ -41,5 +43,12 @@ const COMMANDS: Commands = Object.freeze({
   [QUEUE_COMMAND]: (store, input) => queue(store as BuiltInStore, input)
 })
 
-/** Adds the built-in commands to the user's commands. */
-export const withBuiltIn = (commands: Commands): Commands => ({ ...commands, ...COMMANDS })
+/** Adds the built-in commands to the user's commands, which will run in the current async context. */
+export function withBuiltIn(commands: Commands): Commands {
+  const inContext = captureContext()
+  const registered = Object.entries(commands).map(([name, command]): [string, RegisteredCommand] => [
+    name,
+    Object.assign(command.bind(undefined), { inContext })
+  ])
+  return { ...Object.fromEntries(registered), ...COMMANDS }
+}

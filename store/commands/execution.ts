@@ -10,7 +10,7 @@
  *
  * Owns the timers of the invocation.
  */
-import type { CancelTimer, Clock } from '../../membership/environment/index.ts'
+import { type CancelTimer, type Clock, type InContext } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
 import { encodeFailure, encodeResult } from '../protocol/command-outcome.ts'
 import { decodeBuiltInInput, decodeUserValue } from '../protocol/user-values.ts'
@@ -18,6 +18,9 @@ import type { WarnOnce } from '../warnings.ts'
 import type { BuiltInStore, Command, CommandStore } from './command.ts'
 import { attribute, contained, uncontained, withWatchdog } from './containment.ts'
 import type { CommandRun } from './run.ts'
+
+/** A user's command has the async context in which its node was created. */
+export type RegisteredCommand = Command & { readonly inContext?: InContext }
 
 interface ExecutionComponents {
   readonly run: CommandRun
@@ -74,6 +77,8 @@ export class Execution {
   #isEnded = false
   #pendingReads = 0
   #rejectedReads = 0
+  /** Unset under the watchdog, which would corrupt Node.js's stack of contexts if it interrupted a nested one. */
+  #inContext: InContext | undefined
 
   constructor(components: ExecutionComponents, options: ExecutionOptions) {
     this.#components = components
@@ -88,7 +93,7 @@ export class Execution {
     })
   }
 
-  start(command: Command, input: Uint8Array, tag: Uint8Array): void {
+  start(command: RegisteredCommand, input: Uint8Array, tag: Uint8Array): void {
     const { run, clock, commitNow, warn } = this.#components
     const { timeoutMs, isUserCode, hasWatchdog } = this.#options
     const store: CommandStore = {
@@ -118,7 +123,11 @@ export class Execution {
     }
     const decode = isUserCode ? decodeUserValue : decodeBuiltInInput
     const call = async (): Promise<Uint8Array> => encodeResult(await command(store, decode(input) as never), warn)
-    const called = this.#asUser(() => (hasWatchdog ? withWatchdog(timeoutMs, call) : { result: call() }))
+    const called = this.#asUser(
+      () => (hasWatchdog ? withWatchdog(timeoutMs, call) : { result: call() }),
+      command.inContext
+    )
+    this.#inContext = command.inContext
     if (called === undefined) {
       this.#timeOut()
       return
@@ -243,8 +252,10 @@ export class Execution {
     return true
   }
 
-  #asUser<Result>(call: () => Result): Result {
-    return this.#options.isUserCode ? contained(this.#onStrayError, call) : call()
+  #asUser<Result>(call: () => Result, inContext = this.#inContext): Result {
+    if (!this.#options.isUserCode) return call()
+    const run = (): Result => contained(this.#onStrayError, call)
+    return inContext === undefined ? run() : inContext(run)
   }
 }
 

@@ -9,7 +9,7 @@
  */
 import { EventEmitter } from 'node:events'
 import { type Optional, wire } from '../../membership/base/index.ts'
-import { emitGuarded, withGuardedLog } from '../../membership/environment/index.ts'
+import { emitGuarded, recordListenerContexts, withGuardedLog } from '../../membership/environment/index.ts'
 import { type Environment, type Membership, MembershipError, type ViewChange } from '../../membership/index.ts'
 import type { Metadata, StoreId } from '../../membership/model/index.ts'
 import { accessStatus } from '../access/status.ts'
@@ -551,6 +551,10 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     } catch (error) {
       this.#environment.log.error({ error }, `the ${name} of this node could not be closed; shutting down anyway`)
     }
+  }
+
+  static {
+    recordListenerContexts(this.prototype)
   }
 
   #emit<Name extends keyof NodeEvents>(name: Name, ...values: NodeEvents[Name]): void {

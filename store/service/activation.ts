@@ -8,7 +8,7 @@
  * Owns the signal, the running and queued calls, and their timers.
  */
 import { backoff } from '../../membership/base/index.ts'
-import { type CancelTimer, type Clock, delay } from '../../membership/environment/index.ts'
+import { BoundAbortController, type CancelTimer, type Clock, delay } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { StoreError } from '../errors.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
@@ -80,7 +80,7 @@ const ABANDONED = Symbol('abandoned')
 export class Activation<Held> {
   readonly #components: ActivationComponents<Held>
   readonly #options: ActivationOptions
-  readonly #controller = new AbortController()
+  readonly #controller: AbortController
   /** Cuts the backoff between `acquire` attempts short when the activation ends. */
   readonly #retries = new AbortController()
   readonly #context: OwnershipContext
@@ -104,6 +104,7 @@ export class Activation<Held> {
   constructor(components: ActivationComponents<Held>, options: ActivationOptions) {
     this.#components = components
     this.#options = options
+    this.#controller = new BoundAbortController(components.user.inContext)
     const signal = guardedSignal(
       this.#controller.signal,
       () => {

@@ -3,6 +3,7 @@
  *
  * Pure.
  */
+import { bindContext, captureContext, type InContext } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { isPartitionCount } from '../../ring/index.ts'
 import { optionChecks, refuseUnknownNames } from '../validation.ts'
@@ -144,6 +145,8 @@ export type ResolvedServiceOptions<Held> = ServiceOptions<Held> & {
   readonly leaseMs: number
   readonly deadlineMs: number
   readonly serial: boolean
+  /** The async context of `createService`. The functions are already bound to it. */
+  readonly inContext: InContext
 }
 
 /**
@@ -171,9 +174,10 @@ export function resolveServiceOptions<Held>(options: Partial<ServiceOptions<Held
   return {
     name,
     client: client ?? undefined,
-    acquire: acquire.bind(options),
-    ...(release === undefined ? {} : { release: release.bind(options) }),
-    ...(call === undefined ? {} : { call: call.bind(options) }),
+    acquire: bindContext(acquire.bind(options)),
+    ...(release === undefined ? {} : { release: bindContext(release.bind(options)) }),
+    ...(call === undefined ? {} : { call: bindContext(call.bind(options)) }),
+    inContext: captureContext(),
     partitions,
     serial: boolean(options.serial ?? false, 'serial'),
     leaseMs: integer(options.leaseMs ?? SERVICE_DEFAULTS.leaseMs, 'leaseMs', 500, SERVICE_LIMITS.leaseMsMax),

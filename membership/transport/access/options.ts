@@ -1,5 +1,6 @@
 /** The options that secure a transport, and their validation. */
 import type { Checks } from '../../base/validation.ts'
+import { bindContext } from '../../environment/async-context.ts'
 import { isLoopback } from '../../environment/address.ts'
 import type { Log } from '../../environment/environment.ts'
 import type { AnonymousAccess } from '../../environment/principal.ts'
@@ -67,7 +68,7 @@ export function resolveAccessOptions(
   if (token !== undefined) checkToken(token, checks)
   if (token !== undefined && secret !== undefined) checks.fail('pass either a secret or a token, not both')
   const keyring = secret === undefined || secret instanceof Keyring ? secret : new Keyring(secret, log, checks)
-  return { keyring, nodeCertificateName, anonymous, token }
+  return { keyring, nodeCertificateName, anonymous, token: bindContext(token) }
 }
 
 /** True if a listener on this host would grant everything to other machines, without even a certificate. */

@@ -11,6 +11,7 @@ import { readFileSync } from 'node:fs'
 import type { Checks } from '../../base/validation.ts'
 import { optionChecks } from '../../base/option-validation.ts'
 import { decodeText, splitLines } from '../../base/text-file.ts'
+import { bindContext } from '../../environment/async-context.ts'
 import type { Log } from '../../environment/environment.ts'
 import { createSystemRandom } from '../../environment/system.ts'
 import { abandonIfPromise, messageOf } from '../../base/callbacks.ts'
@@ -119,10 +120,10 @@ export class Keyring {
   constructor(source: SecretSource, log: Log, checks: Checks = optionChecks) {
     if (typeof source !== 'string' && typeof source !== 'function')
       checks.fail("secret must be the text of a secret, 'file:path', or a function that returns the text")
-    this.#source = source
+    this.#source = bindContext(source)
     this.#log = log
     try {
-      this.#text = readSource(source)
+      this.#text = readSource(this.#source)
       this.#secrets = parseSecrets(this.#text)
     } catch (error) {
       throw checks.fail(`the secret cannot be used: ${messageOf(error)}. Create one with: coterie secret`)

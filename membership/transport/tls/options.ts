@@ -12,6 +12,7 @@ import {
   type Server,
   type TlsOptions
 } from 'node:tls'
+import { bindContext } from '../../environment/async-context.ts'
 import type { Log } from '../../environment/environment.ts'
 import { abandonIfPromise, messageOf } from '../../base/callbacks.ts'
 import { type Checks, describeValue } from '../../base/validation.ts'
@@ -115,12 +116,13 @@ export function reloadingTls(source: TlsSource, log: Log, checks = optionChecks)
     return () => source
   }
   if (checked.has(source)) return source
+  const read = bindContext(source)
   let latest: TransportTls | undefined
   let rejected: TransportTls | undefined
   let loggedReason = ''
   const current = (): TransportTls => {
     try {
-      const next = source()
+      const next = read()
       if (next === latest || next === rejected) return latest!
       rejected = next
       checkTls(next, checks)

@@ -8,6 +8,7 @@
 import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { ADVICE } from '../../base/advice.ts'
+import { bindContext } from '../../environment/async-context.ts'
 import type { Address, CancelTimer, Channel, LinkEvent, Remote, Transport } from '../../environment/environment.ts'
 import { LogThrottle } from '../../environment/log-throttle.ts'
 import { onNextTurn } from '../../environment/system.ts'
@@ -76,7 +77,8 @@ export class WebSocketEndpoint implements WebSocketTransport {
   readonly #peers: Peers
   readonly #lines: LogThrottle
   readonly #receivers = new Map<Channel, (message: unknown, from: Remote) => unknown>()
-  readonly #listeners = new Set<(event: LinkEvent) => void>()
+  /** By the function that was passed to `onLink`. */
+  readonly #listeners = new Map<unknown, (event: LinkEvent) => void>()
   #state: 'new' | 'starting' | 'started' | 'closed' = 'new'
   #address: Address | undefined
   #listener: Listener | undefined
@@ -190,14 +192,14 @@ export class WebSocketEndpoint implements WebSocketTransport {
 
   onLink(listener: (event: LinkEvent) => void): () => void {
     checkLinkListener(listener)
-    this.#listeners.add(listener)
+    this.#listeners.set(listener, bindContext(listener))
     return () => {
       this.#listeners.delete(listener)
     }
   }
 
   #emit(event: LinkEvent): void {
-    for (const listener of [...this.#listeners]) {
+    for (const listener of [...this.#listeners.values()]) {
       callGuarded(
         () => listener(event),
         error => {

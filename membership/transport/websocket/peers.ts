@@ -17,6 +17,7 @@ import {
   type Clock,
   type LinkEvent
 } from '../../environment/environment.ts'
+import { bindContext } from '../../environment/async-context.ts'
 import { onNextTurn } from '../../environment/system.ts'
 import { isAddress } from '../../environment/address.ts'
 import { LogThrottle } from '../../environment/log-throttle.ts'
@@ -83,6 +84,8 @@ export class Peers implements ConnectionOwner {
   readonly outbound: OutboundBudget
   readonly sent = new TrafficCounter()
   readonly received = new TrafficCounter()
+  /** A socket outlives the request that needed it, and must not pass that request's async context to receivers. */
+  readonly #openSocket = bindContext(dial)
   readonly #settings: WebSocketSettings
   readonly #host: PeersHost
   readonly #lines: LogThrottle
@@ -244,7 +247,7 @@ export class Peers implements ConnectionOwner {
       tls
     }
     connection.dial(to, (target, { connected, failed }) =>
-      dial(target, options, {
+      this.#openSocket(target, options, {
         connected: socket => {
           this.#dialledSockets++
           socket.once('close', () => {

@@ -9,7 +9,7 @@
  *
  * Owns two timers, and listeners on the signals that release the lock.
  */
-import { delay } from '../../../membership/environment/index.ts'
+import { BoundAbortController, delay } from '../../../membership/environment/index.ts'
 import { whenAborted } from '../../../membership/base/index.ts'
 import { StoreError } from '../../errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
@@ -55,7 +55,7 @@ export class HeldLock implements Lock {
   readonly [FENCE]: LockFence
   readonly #components: CoordinationComponents
   readonly #grant: Grant
-  readonly #ending = new AbortController()
+  readonly #ending = new BoundAbortController()
   readonly #unlisten: readonly (() => void)[]
   #leftMs: () => number
   #timers: readonly (() => void)[] = []

@@ -3,7 +3,7 @@
  *
  * Owns a timer, and listeners on the signals that stop it.
  */
-import { delay } from '../../../membership/environment/index.ts'
+import { bindContext, BoundAbortController, delay } from '../../../membership/environment/index.ts'
 import { whenAborted } from '../../../membership/base/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
@@ -35,8 +35,9 @@ export async function runOnce(
   const given = callSignal(options)
   const isCancelled = (): boolean => given?.aborted === true
   if (isCancelled()) return
-  const ending = new AbortController()
+  const ending = new BoundAbortController()
   const { signal } = ending
+  const runJob = bindContext(job)
   const id = random.id()
   let hasWarned = false
 
@@ -81,7 +82,7 @@ export async function runOnce(
     for (let claimed = await claim(); claimed !== undefined && !signal.aborted; claimed = await claim()) {
       if (claimed.isOurs && claimed.period > lastPeriod) {
         lastPeriod = claimed.period
-        await job({ period: claimed.period, signal })
+        await runJob({ period: claimed.period, signal })
       }
       const nextMs = (claimed.period + 1) * periodMs
       while (!signal.aborted && clock.wallNow() < nextMs)

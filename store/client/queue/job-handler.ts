@@ -1,4 +1,5 @@
 /** Calls the user's `handler` and `onError` for one worker, and turns each run into the outcome that its shard gets. */
+import { captureContext } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../errors.ts'
 import type { Outcome } from '../../protocol/queue-records.ts'
 import { decodeUserValue } from '../../protocol/user-values.ts'
@@ -22,6 +23,8 @@ interface HandlerComponents {
 export class JobHandler {
   readonly #components: HandlerComponents
   readonly #queue: string
+  /** The async context of the call of `work`. */
+  readonly #inContext = captureContext()
   readonly #warned = new Set<string>()
 
   constructor(components: HandlerComponents, queue: string) {
@@ -37,7 +40,7 @@ export class JobHandler {
     if (job.isExtra) this.#warnOfExtraRun(job, 'it is not known to have caused the loss of its worker')
     try {
       value = decodeUserValue(job.value!)
-      await job.run(handler, value, transact)
+      await job.run(handler, value, transact, this.#inContext)
       return [job.token, null]
     } catch (error) {
       const manner = await this.#mannerOf(job, error, judge)
@@ -96,7 +99,7 @@ export class JobHandler {
   async #report(error: unknown, { id, attempt }: RunningJob, value: unknown, topic = 'error'): Promise<void> {
     const { onError, fail } = this.#components
     try {
-      if (onError !== undefined) await (onError(error, { id, value, attempt }) as unknown)
+      if (onError !== undefined) await this.#inContext((): unknown => onError(error, { id, value, attempt }))
       else
         this.warnOnce(
           topic,
@@ -109,7 +112,7 @@ export class JobHandler {
   }
 
   warnOnce(topic: string, message: string): void {
-    if (!this.#warned.has(topic)) this.#components.warn(message)
+    if (!this.#warned.has(topic)) this.#inContext(() => this.#components.warn(message))
     this.#warned.add(topic)
   }
 }

@@ -5,6 +5,7 @@
  * Owns the job's signal.
  */
 import { backoff, warningOf } from '../../../membership/base/index.ts'
+import { BoundAbortController, type InContext } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../errors.ts'
 import { UNCONFIRMED_LOSSES_MAX } from '../../protocol/job-attempts.ts'
 import { LOCK_TTL_MS_MAX } from '../../protocol/lock-records.ts'
@@ -110,9 +111,9 @@ export class RunningJob implements Fence {
     this.#ending?.abort(this.#reason)
   }
 
-  #signal(): AbortSignal {
+  #signal(inContext: InContext): AbortSignal {
     if (this.#ending !== undefined) return this.#ending.signal
-    this.#ending = new AbortController()
+    this.#ending = new BoundAbortController(inContext)
     if (this.#reason !== undefined) this.#ending.abort(this.#reason)
     return guardedSignal(
       this.#ending.signal,
@@ -122,8 +123,8 @@ export class RunningJob implements Fence {
   }
 
   /** Calls the handler, and also waits for a transaction that it has not awaited. @throws the error of the attempt */
-  async run(handler: (job: Job) => unknown, value: unknown, transact: Transact): Promise<void> {
-    const signal = (): AbortSignal => this.#signal()
+  async run(handler: (job: Job) => unknown, value: unknown, transact: Transact, inContext: InContext): Promise<void> {
+    const signal = (): AbortSignal => this.#signal(inContext)
     const job: Job = {
       id: this.id,
       value,
@@ -138,7 +139,7 @@ export class RunningJob implements Fence {
       }
     }
     try {
-      await handler(job)
+      await inContext(() => handler(job))
       if (this.#transactions.size > 0) await Promise.all(this.#transactions)
       // A handler that has noticed the loss of its job may have returned without doing the work.
       if (this.interruption !== undefined) throw this.interruption

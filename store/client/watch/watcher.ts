@@ -4,6 +4,7 @@
  * Owns: the source, and the listeners on the signals that end the watch.
  */
 import { whenAborted } from '../../../membership/base/index.ts'
+import { BoundAbortController } from '../../../membership/environment/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
@@ -58,7 +59,7 @@ const withCursor = (event: object, mark: CursorMark | undefined): object =>
 export class Watcher<K, V, Event = ChangeEvent<K, V>> implements AsyncIterableIterator<Event> {
   readonly #components: WatcherComponents<K, V>
   readonly #source: WatchSource
-  readonly #ending = new AbortController()
+  readonly #ending = new BoundAbortController()
   #starting: Promise<void> | undefined
   #hasStarted = false
   /** The error that `abort` was called with. */

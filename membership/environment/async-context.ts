@@ -1,0 +1,77 @@
+/**
+ * Runs the application's callbacks in the `AsyncLocalStorage` context of the call that registered them. Sockets and
+ * timers are shared, so a callback would otherwise inherit the context of whichever request had created one.
+ *
+ * An `AsyncResource` enables no async hooks, so a process without contexts does not pay for tracking them.
+ *
+ * Owns a weak table with the contexts of event listeners.
+ */
+import { AsyncResource } from 'node:async_hooks'
+import { EventEmitter } from 'node:events'
+
+/** Calls a function in a captured context. */
+export type InContext = <Result>(call: () => Result) => Result
+
+export function captureContext(): InContext {
+  const captured = new AsyncResource('Coterie')
+  // Before Node.js 24, `enterWith` modifies the current resource. Each call has its own, or the next would see that.
+  return call => captured.runInAsyncScope(() => new AsyncResource('Coterie').runInAsyncScope(call))
+}
+
+/** Binds a function to the current context. Other values stay as they are, because many options take either. */
+export function bindContext<Value>(value: Value): Value {
+  if (typeof value !== 'function') return value
+  const inContext = captureContext()
+  return ((...args: unknown[]): unknown => inContext(() => value(...args))) as Value
+}
+
+/** Calls the listeners of its signal in a fixed context, whoever aborts it. */
+export class BoundAbortController extends AbortController {
+  readonly #inContext: InContext
+
+  constructor(inContext = captureContext()) {
+    super()
+    this.#inContext = inContext
+  }
+
+  override abort(reason?: unknown): void {
+    this.#inContext(() => super.abort(reason))
+  }
+}
+
+type EventName = string | symbol
+type Listener = Parameters<EventEmitter['on']>[1]
+type Emitter = Pick<EventEmitter, 'rawListeners'>
+
+/** By emitter, event and listener. A function that was added several times has a context for each, in order. */
+const listenerContexts = new WeakMap<Emitter, Map<EventName, WeakMap<object, InContext[]>>>()
+
+/** Makes a class of emitters record the context in which each listener is added. `once` calls these methods too. */
+export function recordListenerContexts(prototype: object): void {
+  for (const method of ['on', 'addListener', 'prependListener'] as const) {
+    function value(this: EventEmitter, event: EventName, listener: Listener): EventEmitter {
+      // An emitter removes the last occurrence of a listener first.
+      const kept = this.rawListeners(event).filter(other => other === listener).length
+      EventEmitter.prototype[method].call(this, event, listener)
+      const byEvent = listenerContexts.get(this) ?? new Map<EventName, WeakMap<object, InContext[]>>()
+      const byListener = byEvent.get(event) ?? new WeakMap<object, InContext[]>()
+      const contexts = byListener.get(listener)?.slice(0, kept) ?? []
+      contexts.splice(method === 'prependListener' ? 0 : kept, 0, captureContext())
+      listenerContexts.set(this, byEvent.set(event, byListener.set(listener, contexts)))
+      return this
+    }
+    Object.defineProperty(prototype, method, { value, writable: true, configurable: true })
+  }
+}
+
+/** The listeners of an event, each bound to the emitter and to its recorded context. */
+export function boundListeners(emitter: Emitter, event: EventName): ((...values: unknown[]) => unknown)[] {
+  const byListener = listenerContexts.get(emitter)?.get(event)
+  const occurrences = new Map<object, number>()
+  return emitter.rawListeners(event).map(listener => {
+    const occurrence = occurrences.get(listener) ?? 0
+    occurrences.set(listener, occurrence + 1)
+    const inContext = byListener?.get(listener)?.[occurrence] ?? captureContext()
+    return (...values) => inContext(() => Reflect.apply(listener, emitter, values))
+  })
+}
