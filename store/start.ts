@@ -128,8 +128,8 @@ export function createNode(options: NodeOptions, plugins: NodePlugins = {}): Cot
         })
   if (webSockets !== undefined && typeof http === 'string')
     webSockets.access.isExposed ||= isExposedAt(parseListenAddress(http).host, access, tls)
-  const createOwnTransport = (): Transport =>
-    createWebSocketTransport({ clock, log, tls, ...transportOptionsOf(access) })
+  const createOwnTransport = (ownClock = clock): Transport =>
+    createWebSocketTransport({ clock: ownClock, log, tls, ...transportOptionsOf(access) })
   const createHttpServer = (node: StoreNode): HttpServer | undefined => {
     if (http === false || webSockets === undefined) return undefined
     const limits = { connectionsMax, allowedOrigins, bytesInFlightMax, answerBytesMax }

@@ -12,6 +12,7 @@ import type { Client } from './client/client.ts'
 import type { AnyCommands } from './client/commands.ts'
 import type { ConnectOptions } from './client/connect.ts'
 import { INTERNALS } from './client/internals.ts'
+import { CLOCK, DetachableClock } from './client/detachable-clock.ts'
 import type { WaitOptions } from './client/wait.ts'
 import { StoreError } from './errors.ts'
 import { StoreNode } from './node/node.ts'
@@ -63,7 +64,7 @@ export interface SystemNodeSetup {
   /** True if the transport is a user's plugin. The node then cannot know how clients connect to it. */
   readonly hasTransportPlugin: boolean
   /** With access control: creates a client's transport that has the credentials of the node. */
-  readonly createOwnTransport: (() => Transport) | undefined
+  readonly createOwnTransport: ((clock: Clock) => Transport) | undefined
 }
 
 export class SystemNode extends StoreNode implements CoterieNode {
@@ -135,6 +136,8 @@ export class SystemNode extends StoreNode implements CoterieNode {
     options: Omit<ConnectOptions<K, V>, 'tls'> = {}
   ): Promise<Client<K, V, C>> {
     const { tls, hasTransportPlugin, createOwnTransport } = this.#setup
+    const clock = new DetachableClock()
+    const own = { log: this.#log, ...options, [CLOCK]: clock }
     if (hasTransportPlugin && options.transport === undefined) {
       throw new StoreError(
         'STORE_NOT_SUPPORTED',
@@ -146,15 +149,11 @@ export class SystemNode extends StoreNode implements CoterieNode {
     // Loaded on demand: most nodes never need a client, and use less memory without it.
     const { connect } = await import('./client/connect.ts')
     if (createOwnTransport !== undefined && options.token === undefined && options.transport === undefined)
-      return this.#adopt(
-        await connect<K, V, C>([this.address], { log: this.#log, ...options, transport: createOwnTransport })
-      )
-    return this.#adopt(
-      await connect<K, V, C>([this.address], { log: this.#log, ...options, ...(tls === undefined ? {} : { tls }) })
-    )
+      return this.#adopt(await connect<K, V, C>([this.address], { ...own, transport: () => createOwnTransport(clock) }))
+    return this.#adopt(await connect<K, V, C>([this.address], { ...own, ...(tls === undefined ? {} : { tls }) }))
   }
 
-  /** Tells a client when this node is closed, so that it can explain why its watches and locks wait. */
+  /** Tells a client when this node is closed, so that its watches and locks do not keep the process alive forever. */
   #adopt<K, V, C>(client: Client<K, V, C>): Client<K, V, C> {
     const { address } = this
     const notify = (): void => client[INTERNALS]().runner.nodeClosed(address)

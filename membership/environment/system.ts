@@ -66,8 +66,8 @@ export function createSystemClock(options: SystemClockOptions = {}): Clock {
  * Like the system clock, but keeps running while a test has installed fake timers. Nodes and clients of the store use
  * it.
  */
-export function createRealClock(): Clock {
-  return clockOn(realTimers, false)
+export function createRealClock({ unref = false }: SystemClockOptions = {}): Clock {
+  return clockOn(realTimers, unref)
 }
 
 function clockOn(timers: Timers, unref: boolean): Clock {

@@ -22,6 +22,7 @@ import { StoreError } from '../errors.ts'
 import { Client, type ClientOptions } from './client.ts'
 import type { AnyCommands } from './commands.ts'
 import { validateTransport } from './components.ts'
+import { CLOCK, type DetachableClock } from './detachable-clock.ts'
 import { type EncodingOptions, type GivenEncoding, refuseUnknownOptions, type TypeOfEncoding } from './options.ts'
 
 export interface ConnectOptions<K = string, V = string> extends ClientOptions<K, V> {
@@ -51,6 +52,8 @@ export interface ConnectOptions<K = string, V = string> extends ClientOptions<K,
   readonly transport?: Transport | (() => Transport) | undefined
   /** Aborts connecting. It has no effect once the client is connected. */
   readonly signal?: AbortSignal | null | undefined
+  /** @internal */
+  readonly [CLOCK]?: DetachableClock
 }
 
 /**
@@ -84,7 +87,7 @@ export function clientArguments<K, V>(
   seeds: Seeds,
   options: ConnectOptions<K, V>
 ): ConstructorParameters<typeof Client<K, V>> {
-  const { tls, token, transport: own, signal: _, log: given, ...rest } = options
+  const { tls, token, transport: own, signal: _, log: given, [CLOCK]: clock = createRealClock(), ...rest } = options
   if (own !== undefined) validateTransport(own)
   if (own !== undefined && tls !== undefined) optionChecks.fail('tls has no effect with a transport of your own')
   if (own !== undefined && token !== undefined) optionChecks.fail('token has no effect with a transport of your own')
@@ -93,7 +96,6 @@ export function clientArguments<K, V>(
   checkEnvironment({ log: given ?? silentLog }, '', optionChecks)
   const log = guardedLog(given ?? silentLog)
   const certificates = tls === undefined ? {} : { tls: reloadingTls(tls, log, optionChecks) }
-  const clock = createRealClock()
   const random = createSystemRandom()
   const transport = bindContext(
     own ?? ((): Transport => createDialingTransport({ clock, log, token, ...certificates }))

@@ -38,6 +38,8 @@ import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from '../
 import { callSignal } from '../../validation.ts'
 import { createWarnOnce, type WarnOnce } from '../../warnings.ts'
 import type { LockoutListener } from '../routing/lockout.ts'
+import { DetachableClock } from '../detachable-clock.ts'
+import { Orphan } from './orphan.ts'
 import { Outbox } from './outbox.ts'
 import type { Router } from '../routing/router.ts'
 import { SeedFinder } from '../routing/seed-finder.ts'
@@ -104,6 +106,8 @@ export class Runner {
   readonly #refreshWaiters = new Set<RefreshWaiter>()
   readonly #lockoutListeners = new Set<LockoutListener>()
   readonly #timers: TimerSet
+  /** Set once the node that created this client has been closed. */
+  #orphan: Orphan | undefined
   #invalidCount = 0
   #closed = false
 
@@ -237,6 +241,17 @@ export class Runner {
 
   /** Called when the node that created this client has been closed. */
   nodeClosed(address: Address): void {
+    if (this.#clock instanceof DetachableClock)
+      this.#orphan ??= new Orphan(this.#clock, {
+        isOrphaned: () => this.#session.rejection?.code === 'STORE_CLOSED',
+        calls: () => this.#session.calls,
+        isRefreshing: () => this.#refreshWaiters.size > 0,
+        lockOut: () => {
+          const hasListeners = this.#lockoutListeners.size > 0
+          this.#apply({ kind: 'abandoned' })
+          return hasListeners
+        }
+      })
     this.#apply({ kind: 'nodeClosed', address })
   }
 
@@ -397,6 +412,7 @@ export class Runner {
   close(): void {
     this.#apply({ kind: 'close' })
     this.#closed = true
+    this.#orphan?.end()
     this.#unlisten()
     this.#seeds.close()
     this.#timers.cancelAll()
@@ -405,6 +421,7 @@ export class Runner {
   }
 
   #receive(message: unknown, remote: Remote): void {
+    this.#orphan?.end()
     if (isWatchResponse(message)) return this.watches.receive(message, remote)
     const responses: NodeResponse[] = []
     for (const response of unpackResponses(message)) {
@@ -432,6 +449,7 @@ export class Runner {
           effect.call.resolve(effect.response)
           break
         case 'failed':
+          this.#orphan?.failed(effect.call)
           effect.call.reject(effect.error)
           break
         case 'refreshed':
@@ -443,9 +461,10 @@ export class Runner {
         case 'lockedOut':
           break
         case 'orphaned':
+          this.#orphan?.begin()
           this.#warnOnce(
             'orphaned',
-            `${effect.message}. Watches, locks, jobs and workers wait until the node is started again: close the client to end them`
+            `${effect.message}. Watches, locks, jobs and workers wait until the node is started again, or the process has nothing else to do: close the client to end them`
           )
           break
         case 'invalidView':

@@ -42,6 +42,8 @@ export type SessionInput =
   | { readonly kind: 'seeds'; readonly seeds: readonly Address[] }
   /** The node in this process that created the client has been closed. */
   | { readonly kind: 'nodeClosed'; readonly address: Address }
+  /** The client is orphaned, and the program can no longer start its node again (orphan.ts). */
+  | { readonly kind: 'abandoned' }
   /** `wakeAt` has passed. */
   | { readonly kind: 'wake' }
   | { readonly kind: 'close' }
@@ -155,6 +157,11 @@ export class Session {
     return this.#router
   }
 
+  /** The calls that are not settled. */
+  get calls(): readonly Call[] {
+    return this.#limiter.all()
+  }
+
   /** True if the transport must be told to connect before a message is sent to this address. */
   needsConnecting(address: Address): boolean {
     return this.#health.needsConnecting(address)
@@ -230,6 +237,9 @@ export class Session {
         break
       case 'nodeClosed':
         this.#onNodeClosed(now, input.address)
+        break
+      case 'abandoned':
+        this.#onAbandoned()
         break
       case 'wake':
         this.#onWake(now)
@@ -390,6 +400,13 @@ export class Session {
     const message = `the node at ${address}, which created this client, was closed, and no other node responds`
     this.#health.failed(now, address, 'closed', undefined, { code: 'STORE_CLOSED', message })
     this.#lockout.review(now)
+  }
+
+  /** A renewal that only timed out would be repeated without end. */
+  #onAbandoned(): void {
+    const rejection = this.rejection!
+    for (const call of this.calls) if (call.isRenewal) this.#fail(call, call.error(rejection.code, rejection.message))
+    this.#onLockout(rejection)
   }
 
   /** Fails the lookups of watches. Every other call has a deadline. */

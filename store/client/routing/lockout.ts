@@ -7,7 +7,7 @@
  * `deadlineMs`, while the client keeps asking for a view.
  *
  * That the program has closed the client's own node is an outage too, because the program may start it again. If that
- * lasts as long, the host is told, so that it can explain why operations wait.
+ * lasts as long, the host is told (../calls/orphan.ts).
  *
  * Pure: time is an argument.
  */

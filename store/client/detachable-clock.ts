@@ -1,0 +1,64 @@
+/**
+ * The real clock of a client from `node.connect()`. While it is detached, its timers do not keep the process alive.
+ *
+ * Owns its timers, and one `beforeExit` listener for all detached clocks.
+ */
+import { type CancelTimer, type Clock, createRealClock } from '../../membership/environment/index.ts'
+
+/** The option of `connect` by which a node provides the clock. */
+export const CLOCK = Symbol('clock')
+
+/** The detached clocks, with their callbacks. A listener for each would cause a warning from the eleventh on. */
+const detached = new Map<DetachableClock, () => void>()
+
+function beforeExit(): void {
+  for (const onIdle of [...detached.values()]) onIdle()
+}
+
+export class DetachableClock implements Clock {
+  /** Its timers always keep the process alive. */
+  readonly attached = createRealClock()
+  readonly now = this.attached.now
+  readonly wallNow = this.attached.wallNow
+  readonly afterTurn = this.attached.afterTurn!
+  #current = this.attached
+  /** For each pending timer, a function that moves it to the current clock. */
+  readonly #timers = new Set<() => void>()
+
+  setTimer(delayMs: number, callback: () => void, slackMs?: number): CancelTimer {
+    const dueAt = this.now() + delayMs
+    const fire = (): void => {
+      this.#timers.delete(move)
+      callback()
+    }
+    const move = (): void => {
+      cancel()
+      cancel = this.#current.setTimer(dueAt - this.now(), fire, slackMs)
+    }
+    let cancel = this.#current.setTimer(delayMs, fire, slackMs)
+    this.#timers.add(move)
+    return () => {
+      this.#timers.delete(move)
+      cancel()
+    }
+  }
+
+  /** @param onIdle called whenever the process is about to exit because it has nothing left to do */
+  detach(onIdle: () => void): void {
+    if (detached.has(this)) return
+    if (detached.size === 0) process.on('beforeExit', beforeExit)
+    detached.set(this, onIdle)
+    this.#use(createRealClock({ unref: true }))
+  }
+
+  attach(): void {
+    if (!detached.delete(this)) return
+    if (detached.size === 0) process.off('beforeExit', beforeExit)
+    this.#use(this.attached)
+  }
+
+  #use(clock: Clock): void {
+    this.#current = clock
+    for (const move of this.#timers) move()
+  }
+}

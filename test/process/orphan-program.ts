@@ -1,0 +1,43 @@
+/** Closes a node under the long-lived operations of its client, and prints how each of them has ended. */
+import { executionAsyncResource } from 'node:async_hooks'
+import { once } from 'node:events'
+import { setTimeout as delay } from 'node:timers/promises'
+import { silentLog } from '../../membership/environment/index.ts'
+import { createSecret, startNode, type StoreError } from '../../store/index.ts'
+
+const [directory, mode] = process.argv.slice(2) as [string, 'closes' | 'forgets' | 'sleeps' | 'reads']
+const [deadlineMs, hourMs] = [5000, 3_600_000]
+const options = { directory, dev: true, partitions: 2, ...(mode === 'closes' && { secret: createSecret() }) }
+let node = await startNode(options, { log: silentLog })
+const db = await node.connect({ deadlineMs })
+await db.put('present', '', { ephemeral: true, deadlineMs: hourMs })
+await db.snapshot({ deadlineMs: hourMs }).ready()
+const lock = await db.lock('lock', { ttlMs: hourMs })
+const watcher = await db.watch('done', { deadlineMs: hourMs }).ready()
+const stop = new AbortController()
+const { signal } = stop
+const ended = Promise.allSettled([
+  watcher.next(),
+  db.lock('lock'),
+  once(lock.signal, 'abort').then(() => signal.aborted || Promise.reject((lock.signal.reason as Error).cause)),
+  db.oncePer('often', 100, () => {}, { signal }),
+  db.oncePer('rarely', hourMs, () => {}, { signal }),
+  db.queue('jobs').work(() => {}, { signal })
+])
+const listen = node.address
+await node.close()
+
+if (mode === 'sleeps' || mode === 'reads') {
+  await Promise.allSettled([
+    mode === 'sleeps' ? delay(1.5 * deadlineMs) : db.get('key', { deadlineMs: 1.5 * deadlineMs })
+  ])
+  node = await startNode({ ...options, listen }, { log: silentLog })
+  await db.put('done', '', { deadlineMs: hourMs })
+  stop.abort()
+  await lock.release()
+}
+const outcomes = (await ended).map(end => (end.status === 'fulfilled' ? 'done' : (end.reason as StoreError).code))
+// A promise is the current resource only if async hooks are enabled.
+console.log(JSON.stringify({ outcomes: [...new Set(outcomes)], hasHooks: executionAsyncResource() instanceof Promise }))
+if (mode !== 'forgets') await db.close()
+await node.close()
