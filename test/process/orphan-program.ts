@@ -14,6 +14,7 @@ await db.put('present', '', { ephemeral: true, deadlineMs: hourMs })
 await db.snapshot({ deadlineMs: hourMs }).ready()
 const lock = await db.lock('lock', { ttlMs: hourMs })
 const watcher = await db.watch('done', { deadlineMs: hourMs }).ready()
+const loading = await db.watch('', { initial: true, deadlineMs: hourMs }).ready()
 const stop = new AbortController()
 const { signal } = stop
 const ended = Promise.allSettled([
@@ -26,6 +27,8 @@ const ended = Promise.allSettled([
 ])
 const listen = node.address
 await node.close()
+// This watch reads its first keys only now.
+const loaded = Promise.allSettled([loading.next().then(() => loading.next())])
 
 if (mode === 'sleeps' || mode === 'reads') {
   await Promise.allSettled([
@@ -36,7 +39,11 @@ if (mode === 'sleeps' || mode === 'reads') {
   stop.abort()
   await lock.release()
 }
-const outcomes = (await ended).map(end => (end.status === 'fulfilled' ? 'done' : (end.reason as StoreError).code))
+const outcomes = [...(await ended), ...(await loaded)].map(end =>
+  end.status === 'fulfilled' ? 'done' : (end.reason as StoreError).code
+)
+// An operation with a deadline still keeps the process alive, also between its requests.
+if (mode === 'closes') await Promise.allSettled([db.waitFor('healthy', { deadlineMs: 1.5 * deadlineMs })])
 // A promise is the current resource only if async hooks are enabled.
 console.log(JSON.stringify({ outcomes: [...new Set(outcomes)], hasHooks: executionAsyncResource() instanceof Promise }))
 if (mode !== 'forgets') await db.close()

@@ -65,8 +65,9 @@ export class Orphan {
     this.#clock.attach()
   }
 
-  failed(call: Call): void {
-    this.#failedAt[isBackground(call) ? 'background' : 'foreground'] = this.#clock.now()
+  /** @param call undefined for a refresh of the view */
+  failed(call?: Call): void {
+    this.#failedAt[call !== undefined && isBackground(call) ? 'background' : 'foreground'] = this.#clock.now()
   }
 
   #onIdle(): void {

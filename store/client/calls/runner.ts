@@ -382,6 +382,7 @@ export class Runner {
           // This may accept a first view although some seeds have not responded, which resolves the waiter.
           if (this.#refreshWaiters.size === 1) this.#apply({ kind: 'refresh', isAwaited: false })
           if (!this.#refreshWaiters.delete(waiter)) return
+          this.#orphan?.failed()
           const rejection = this.rejection()
           if (rejection?.code === 'STORE_UNAUTHENTICATED') return reject(rejection)
           const rejections = this.#session.rejections.map(({ code, message }) => `${code}: ${message}`)

@@ -16,7 +16,7 @@ import { type ClaimLimits, NO_CLAIM, type ShardLink } from './shard-link.ts'
 const STALL_MS = 3 * LOOKAHEAD_MS
 /** After handlers have blocked for this long, the next waits a turn, in which the responses to renewals are read. */
 const TURN_MS_MAX = 50
-/** While the store fails the calls of its handlers, a worker pauses between them. */
+/** While the cluster fails the calls of its handlers, a worker pauses between them. */
 const PAUSE_MS = Object.freeze({ first: 50, max: 2000 })
 
 interface SlotsComponents {

@@ -256,6 +256,8 @@ export class SyncSource implements WatchSource {
       } catch (error) {
         if (!isTransient(error)) throw error
         await delay(this.#clock, RETRY_MS, signal)
+        // Waits for the end of the outage. Endless scans would keep the process of an orphaned client alive.
+        await this.#changes.currentPositions(Infinity)
       }
     }
   }
