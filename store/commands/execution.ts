@@ -10,7 +10,7 @@
  *
  * Owns the timers of the invocation.
  */
-import { type CancelTimer, type Clock, type InContext } from '../../membership/environment/index.ts'
+import type { CancelTimer, Clock, InContext } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
 import { encodeFailure, encodeResult } from '../protocol/command-outcome.ts'
 import { decodeBuiltInInput, decodeUserValue } from '../protocol/user-values.ts'

@@ -62,6 +62,8 @@ test('retries a range read through an outage, and starts over if the changes are
   const { fixture, stream, drain } = await startSource([outage, { a: '1' }, { b: '9' }])
   stream.send({ error: { code: 'WATCH_TOO_OLD', message: 'gone' } })
   await fixture.clock.advance(100)
+  // The node confirms the end of the outage, the position of the chunk, and the new feed.
+  await ScriptedStream.accepted(fixture, 9)
   await ScriptedStream.accepted(fixture, 9)
   await ScriptedStream.accepted(fixture, 9)
   expect(await drain()).toEqual(['reset'])
