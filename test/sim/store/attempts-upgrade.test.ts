@@ -1,6 +1,8 @@
 /** The rules of attempts need level 3. A worker follows those of level 2 until the cluster is upgraded. */
 import { expect, test } from 'vitest'
+import { blamed } from '../../../store/client/calls/blame.ts'
 import { GiveUpError, type Job, StoreError } from '../../../store/index.ts'
+import { clusterNumber } from '../../../store/protocol/cluster-number.ts'
 import { LEVELS } from '../../../store/protocol/levels.ts'
 import { TrueState } from './true-state.ts'
 import { UpgradingCluster } from './upgrading.ts'
@@ -20,7 +22,8 @@ test('level 2 stores no new record, and a running worker takes up level 3', asyn
   const runs: Record<string, number[]> = {}
   const handler = ({ id, attempt }: Job): void => {
     const count = (runs[id] ??= []).push(attempt)
-    if (id === 'refused' && count < 3) throw new StoreError('STORE_DISK_FULL', 'full')
+    if (id === 'refused' && count < 3)
+      throw blamed(new StoreError('STORE_DISK_FULL', 'full'), 'cluster', clusterNumber(db.view!.clusterId))
     if (id.startsWith('hopeless')) throw new GiveUpError('no')
   }
   void queue.work(handler, { onError: () => {} })
