@@ -517,11 +517,11 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
     this.#emit('isolated', true)
   }
 
-  /** Emits an event. Listener errors are logged, so that the other listeners and the remaining effects still run. */
   static {
     recordListenerContexts(this.prototype)
   }
 
+  /** Emits an event. Listener errors are logged, so that the other listeners and the remaining effects still run. */
   #emit<Name extends keyof MembershipEvents<State>>(name: Name, ...values: MembershipEvents<State>[Name]): void {
     emitGuarded(this as EventEmitter, name, values, this.#environment.log)
   }

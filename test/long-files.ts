@@ -14,7 +14,7 @@ export const LONG_FILES = [
   'test/{sim/store/snapshots,unit/store/client/snapshot/snapshot}',
   'test/sim/store/{leave-check,operators,queues,restore,write-order}',
   'test/unit/store/backup/{backup,restore,under-faults}',
-  'test/unit/store/client/queue/attempts',
+  'test/unit/store/client/queue/{attempts,faults}',
   'test/unit/store/cli/planned-changes',
   'test/unit/store/access/{cluster,rotation}',
   'test/unit/membership/dissemination/broadcaster-conformance',
