@@ -43,9 +43,10 @@ export class RetryLaterError extends Error {
   }
 }
 
-/** The codes that an outage can cause. */
+/** The codes that an outage can cause. It aborts a call through the signal of a timeout or of a lock. */
 const OUTAGE_CODES: readonly StoreErrorCode[] = Object.freeze([
   'STORE_DEADLINE_EXCEEDED',
+  'STORE_ABORTED',
   'STORE_OVERLOADED',
   'STORE_DISK_FULL',
   'STORE_RESTORING',
@@ -83,7 +84,7 @@ export function faultOf(thrown: unknown, blameOf: BlameOf, interruption?: StoreE
     const faults = errors.map(error => faultOf(error, blameOf, interruption, depth + CAUSES.countMax / 2))
     return faults.includes('caller') ? 'caller' : (FAULTS.find(fault => faults.includes(fault)) ?? 'caller')
   }
-  if (code === undefined || code === 'STORE_ABORTED') return inner()
+  if (code === undefined) return inner()
   if (!OUTAGE_CODES.includes(code)) return 'caller'
   const fault = blameOf(thrown as StoreError) ?? inner()
   return fault === 'caller' ? 'unproven' : fault

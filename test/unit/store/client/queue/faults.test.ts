@@ -101,6 +101,11 @@ describe('an outage costs no attempt', () => {
     () => db.run('quick', null, { tag: 't', deadlineMs }),
     () => db.queue('other').add(1, { deadlineMs }),
     () => db.count({ deadlineMs }),
+    () => {
+      const timeout = new AbortController()
+      void scene.world.sleep(deadlineMs).then(() => timeout.abort())
+      return db.get('k', { signal: timeout.signal })
+    },
     () => db.refresh({ deadlineMs }),
     () => db.watch('', { deadlineMs }).ready(),
     () => db.lock('lock', { waitMs: deadlineMs }),
