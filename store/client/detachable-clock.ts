@@ -8,11 +8,20 @@ import { type CancelTimer, type Clock, createRealClock } from '../../membership/
 /** The option of `connect` by which a node provides the clock. */
 export const CLOCK = Symbol('clock')
 
+interface IdleListener {
+  /** True if the program may be waiting for an operation of this client that has a deadline. */
+  readonly isAwaited: () => boolean
+  /** Called whenever the process is about to exit because it has nothing left to do. */
+  readonly onIdle: (isAnyAwaited: boolean) => void
+}
+
 /** The detached clocks, with their callbacks. A listener for each would cause a warning from the eleventh on. */
-const detached = new Map<DetachableClock, () => void>()
+const detached = new Map<DetachableClock, IdleListener>()
 
 function beforeExit(): void {
-  for (const onIdle of [...detached.values()]) onIdle()
+  const listeners = [...detached.values()]
+  const isAnyAwaited = listeners.some(({ isAwaited }) => isAwaited())
+  for (const { onIdle } of listeners) onIdle(isAnyAwaited)
 }
 
 export class DetachableClock implements Clock {
@@ -43,11 +52,10 @@ export class DetachableClock implements Clock {
     }
   }
 
-  /** @param onIdle called whenever the process is about to exit because it has nothing left to do */
-  detach(onIdle: () => void): void {
+  detach(listener: IdleListener): void {
     if (detached.has(this)) return
     if (detached.size === 0) process.on('beforeExit', beforeExit)
-    detached.set(this, onIdle)
+    detached.set(this, listener)
     this.#use(createRealClock({ unref: true }))
   }
 

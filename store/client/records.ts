@@ -86,7 +86,7 @@ export async function awaitShared<T>(
   const signal = callSignal(options)
   const cleanups: (() => void)[] = []
   try {
-    return await new Promise<T>((resolve, reject) => {
+    const waiting = new Promise<T>((resolve, reject) => {
       work.then(resolve, reject)
       if (options?.deadlineMs !== undefined) {
         const message = 'the operation did not complete before its deadline'
@@ -105,6 +105,7 @@ export async function awaitShared<T>(
       if (signal.aborted) onAbort()
       else cleanups.push(whenAborted(signal, onAbort))
     })
+    return await runner.foreground(waiting)
   } finally {
     for (const cleanup of cleanups) cleanup()
   }

@@ -5,11 +5,12 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { silentLog } from '../../membership/environment/index.ts'
 import { createSecret, startNode, type StoreError } from '../../store/index.ts'
 
-const [directory, mode] = process.argv.slice(2) as [string, 'closes' | 'forgets' | 'sleeps' | 'reads']
+const [directory, mode] = process.argv.slice(2) as [string, 'closes' | 'forgets' | 'sleeps' | 'reads' | 'queues']
 const [deadlineMs, hourMs] = [5000, 3_600_000]
 const options = { directory, dev: true, partitions: 2, ...(mode === 'closes' && { secret: createSecret() }) }
 let node = await startNode(options, { log: silentLog })
 const db = await node.connect({ deadlineMs })
+const other = mode === 'queues' ? await node.connect({ deadlineMs }) : db
 await db.put('present', '', { ephemeral: true, deadlineMs: hourMs })
 await db.snapshot({ deadlineMs: hourMs }).ready()
 const lock = await db.lock('lock', { ttlMs: hourMs })
@@ -30,10 +31,16 @@ await node.close()
 // This watch reads its first keys only now.
 const loaded = Promise.allSettled([loading.next().then(() => loading.next())])
 
-if (mode === 'sleeps' || mode === 'reads') {
-  await Promise.allSettled([
-    mode === 'sleeps' ? delay(1.5 * deadlineMs) : db.get('key', { deadlineMs: 1.5 * deadlineMs })
-  ])
+const pauses = {
+  sleeps: () => delay(1.5 * deadlineMs),
+  reads: () => db.get('key', { deadlineMs: 1.5 * deadlineMs }),
+  queues: async () => {
+    await Promise.allSettled([other.queue('new').add(1, { deadlineMs: 1.5 * deadlineMs })])
+    await other.queue('new').counts({ deadlineMs: deadlineMs / 2 })
+  }
+}
+if (mode !== 'closes' && mode !== 'forgets') {
+  await Promise.allSettled([pauses[mode]()])
   node = await startNode({ ...options, listen }, { log: silentLog })
   await db.put('done', '', { deadlineMs: hourMs })
   stop.abort()
@@ -46,5 +53,5 @@ const outcomes = [...(await ended), ...(await loaded)].map(end =>
 if (mode === 'closes') await Promise.allSettled([db.waitFor('healthy', { deadlineMs: 1.5 * deadlineMs })])
 // A promise is the current resource only if async hooks are enabled.
 console.log(JSON.stringify({ outcomes: [...new Set(outcomes)], hasHooks: executionAsyncResource() instanceof Promise }))
-if (mode !== 'forgets') await db.close()
+if (mode !== 'forgets') await Promise.all([db.close(), other.close()])
 await node.close()

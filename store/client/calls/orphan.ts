@@ -19,7 +19,8 @@ const QUIET_MS = 1000
 interface OrphanHost {
   readonly isOrphaned: () => boolean
   readonly calls: () => readonly Call[]
-  readonly isRefreshing: () => boolean
+  /** True during a refresh of the view, or an operation that was passed to `Runner.foreground`. */
+  readonly hasForeground: () => boolean
   /** Ends the operations that have no deadline. Returns true if there were any, apart from calls. */
   readonly lockOut: () => boolean
 }
@@ -55,7 +56,7 @@ export class Orphan {
 
   /** Called when no node has responded for the client's deadline. */
   begin(): void {
-    this.#clock.detach(() => this.#onIdle())
+    this.#clock.detach({ isAwaited: () => this.#isAwaited(), onIdle: isAwaited => this.#onIdle(isAwaited) })
   }
 
   /** Called when a node responds, or the client is closed. */
@@ -65,17 +66,21 @@ export class Orphan {
     this.#clock.attach()
   }
 
-  /** @param call undefined for a refresh of the view */
+  /** @param call undefined for the operations of `hasForeground` */
   failed(call?: Call): void {
     this.#failedAt[call !== undefined && isBackground(call) ? 'background' : 'foreground'] = this.#clock.now()
   }
 
-  #onIdle(): void {
+  /** The program continues when an operation reaches its deadline, and may then start the node. */
+  #isAwaited(): boolean {
+    const hasJustFailed = this.#failedAt.foreground > this.#clock.now() - QUIET_MS
+    return hasJustFailed || this.#host.hasForeground() || !this.#host.calls().every(isBackground)
+  }
+
+  #onIdle(isAwaited: boolean): void {
     const host = this.#host
     if (!host.isOrphaned()) return this.end()
     const [calls, quietFrom] = [host.calls(), this.#clock.now() - QUIET_MS]
-    // The program continues when an operation reaches its deadline, and may then start the node.
-    const isAwaited = host.isRefreshing() || !calls.every(isBackground) || this.#failedAt.foreground > quietFrom
     const hasEndedAny = !isAwaited && host.lockOut()
     if (isAwaited || hasEndedAny || calls.length > 0 || this.#failedAt.background > quietFrom)
       this.#cancelTimer = this.#clock.attached.setTimer(QUIET_MS, () => {})

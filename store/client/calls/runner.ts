@@ -108,6 +108,7 @@ export class Runner {
   readonly #timers: TimerSet
   /** Set once the node that created this client has been closed. */
   #orphan: Orphan | undefined
+  #foregroundCount = 0
   #invalidCount = 0
   #closed = false
 
@@ -245,7 +246,7 @@ export class Runner {
       this.#orphan ??= new Orphan(this.#clock, {
         isOrphaned: () => this.#session.rejection?.code === 'STORE_CLOSED',
         calls: () => this.#session.calls,
-        isRefreshing: () => this.#refreshWaiters.size > 0,
+        hasForeground: () => this.#refreshWaiters.size + this.#foregroundCount > 0,
         lockOut: () => {
           const hasListeners = this.#lockoutListeners.size > 0
           this.#apply({ kind: 'abandoned' })
@@ -253,6 +254,19 @@ export class Runner {
         }
       })
     this.#apply({ kind: 'nodeClosed', address })
+  }
+
+  /** Marks an operation that has a deadline, although its calls look like background work (orphan.ts). */
+  foreground<T>(operation: Promise<T>): Promise<T> {
+    this.#foregroundCount++
+    operation.then(
+      () => this.#foregroundCount--,
+      () => {
+        this.#foregroundCount--
+        this.#orphan?.failed()
+      }
+    )
+    return operation
   }
 
   /** Records a committed log index that the client has seen, for session reads. */

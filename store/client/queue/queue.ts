@@ -11,6 +11,7 @@ import {
 } from '../../protocol/queue-records.ts'
 import { REMOVAL_LEVEL } from '../../protocol/levels.ts'
 import { PURGE_STATES } from '../../protocol/queue-removal.ts'
+import type { Runner } from '../calls/runner.ts'
 import { CALL_NAMES, type CallOptions } from '../options.ts'
 import { requireLevel } from '../records.ts'
 import { ShardReader } from './inspect.ts'
@@ -78,7 +79,8 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
    * @throws {StoreError} as `Client.get`
    */
   async counts(options?: CallOptions): Promise<QueueCounts> {
-    const shards = await Promise.all((await this.#readers(options)).map(reader => reader.counts()))
+    const { runner, readers } = await this.#readers(options)
+    const shards = await runner.foreground(Promise.all(readers.map(reader => reader.counts())))
     return shards.reduce((sum, shard) => ({
       waiting: sum.waiting + shard.waiting,
       delayed: sum.delayed + shard.delayed,
@@ -94,7 +96,8 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
    */
   async get(id: string, options?: CallOptions): Promise<JobInfo<T> | undefined> {
     const shard = shardOfJob(checkJobId(id))
-    const job = await (await this.#readers(options))[shard]!.job(id)
+    const { runner, readers } = await this.#readers(options)
+    const job = await runner.foreground(readers[shard]!.job(id))
     return job as JobInfo<T> | undefined
   }
 
@@ -106,7 +109,8 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
    */
   async *jobs(state: JobState, options?: CallOptions): AsyncGenerator<JobInfo<T>, void> {
     if (!LISTS.includes(state)) optionChecks.fail(`the state to list must be one of ${LISTS.join(', ')}`)
-    for (const reader of await this.#readers(options)) yield* reader.list(state) as AsyncGenerator<JobInfo<T>, void>
+    const { readers } = await this.#readers(options)
+    for (const reader of readers) yield* reader.list(state) as AsyncGenerator<JobInfo<T>, void>
   }
 
   /**
@@ -147,7 +151,7 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
     if (!PURGE_STATES.includes(state))
       optionChecks.fail(`the state to purge must be one of ${PURGE_STATES.join(', ')}; remove() deletes all jobs`)
     const { runner } = await this.#checked(options, 'purging a queue', REMOVAL_LEVEL)
-    return await new Remover(runner, this.name, options).purge(state)
+    return await runner.foreground(new Remover(runner, this.name, options).purge(state))
   }
 
   /**
@@ -161,7 +165,7 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
     if ((typeof options !== 'object' || Array.isArray(options)) && options !== undefined)
       optionChecks.fail('remove() deletes the whole queue: to delete one job, call cancel(id) or delete(id)')
     const { runner, producer } = await this.#checked(options, 'removing a queue', REMOVAL_LEVEL)
-    const removal = await new Remover(runner, this.name, options).remove()
+    const removal = await runner.foreground(new Remover(runner, this.name, options).remove())
     producer.forget(this.name)
     return removal
   }
@@ -176,9 +180,10 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
     return value.done[0]!
   }
 
-  async #readers(options: CallOptions | undefined): Promise<ShardReader[]> {
+  async #readers(options: CallOptions | undefined): Promise<{ runner: Runner; readers: ShardReader[] }> {
     const { runner } = await this.#checked(options)
-    return Array.from({ length: SHARDS }, (_, shard) => new ShardReader(runner, shardPrefix(this.name, shard), options))
+    const prefixes = Array.from({ length: SHARDS }, (_, shard) => shardPrefix(this.name, shard))
+    return { runner, readers: prefixes.map(prefix => new ShardReader(runner, prefix, options)) }
   }
 
   async #checked(options: CallOptions | undefined, feature = 'a queue', level?: number): Promise<QueueComponents> {
