@@ -105,9 +105,8 @@ export type {
   WatchOptions
 } from './client/watch/events.ts'
 export type { Watcher } from './client/watch/watcher.ts'
-export { abortRestore, backup, checkBackup, restore } from './backup/api.ts'
-export type { BackupOptions, BackupResult } from './backup/backup.ts'
-export type { BackupSummary, CheckBackupOptions } from './backup/check.ts'
+export { backup, type BackupOptions, type BackupResult } from './backup/backup.ts'
+export { type BackupSummary, checkBackup, type CheckBackupOptions } from './backup/check.ts'
 export {
   type BackupDamage,
   BackupDamagedError,
@@ -115,7 +114,7 @@ export {
   type MissingBackupPartition
 } from './backup/damage.ts'
 export type { BackupProgress } from './backup/progress.ts'
-export type { RestoreOptions, RestoreResult } from './backup/restore.ts'
+export { abortRestore, restore, type RestoreOptions, type RestoreResult } from './backup/restore.ts'
 export { type ImportProgress, Importer } from './bulk/importer.ts'
 export { type InputOptions, readRecords } from './bulk/reader.ts'
 export type { InputRecord } from './bulk/records.ts'

@@ -10,7 +10,7 @@ import type { WaitGoal } from './admin/wait.ts'
 import { callSignal } from './validation.ts'
 import type { Client } from './client/client.ts'
 import type { AnyCommands } from './client/commands.ts'
-import type { ConnectOptions } from './client/connect.ts'
+import { connect, type ConnectOptions } from './client/connect.ts'
 import { INTERNALS } from './client/internals.ts'
 import { CLOCK, DetachableClock } from './client/detachable-clock.ts'
 import type { WaitOptions } from './client/wait.ts'
@@ -19,6 +19,7 @@ import { StoreNode } from './node/node.ts'
 import type { NodeOptions } from './node/options.ts'
 import type { NodeComponents } from './node/plugins.ts'
 import { StartNotices } from './node/start-notices.ts'
+import { waitOnNode } from './node-wait.ts'
 
 /** A node that runs in this process, as returned by `startNode` and `createNode`. */
 export interface CoterieNode extends StoreNode {
@@ -146,8 +147,6 @@ export class SystemNode extends StoreNode implements CoterieNode {
     }
     if (!this.#wasStarted) throw new StoreError('STORE_CLOSED', 'the node has not been started')
     if (this.status().state === 'closed') throw new StoreError('STORE_CLOSED', 'the node is closed')
-    // Loaded on demand: most nodes never need a client, and use less memory without it.
-    const { connect } = await import('./client/connect.ts')
     if (createOwnTransport !== undefined && options.token === undefined && options.transport === undefined)
       return this.#adopt(await connect<K, V, C>([this.address], { ...own, transport: () => createOwnTransport(clock) }))
     return this.#adopt(await connect<K, V, C>([this.address], { ...own, ...(tls === undefined ? {} : { tls }) }))
@@ -167,7 +166,6 @@ export class SystemNode extends StoreNode implements CoterieNode {
     // If this fails, `start` reports the error, and the node counts as not started.
     await Promise.allSettled([this.#listening])
     if (!this.#wasStarted) throw new StoreError('STORE_CLOSED', 'the node has not been started')
-    const { waitOnNode } = await import('./node-wait.ts')
     return await waitOnNode(this, this.#clock, goal, options)
   }
 

@@ -75,7 +75,15 @@ const WORKERS = Object.freeze({ perNode: 2, min: 4, max: 12 })
 const SNAPSHOTS_MAX = 20
 const WARNINGS_MAX = 10
 
-/** Implements `backup` of api.ts. */
+/**
+ * Backs up a running cluster. The backup shows all keys at one moment, with whole transactions, versions and TTLs. It
+ * continues through node failures. If it is interrupted, call it again with the same directory to resume.
+ * @param db a client of the cluster
+ * @param directory a directory that is new, is empty or has an unfinished backup
+ * @throws {StoreError} BACKUP_EXISTS if the directory has anything else; BACKUP_IO_FAILED, for example if the disk is
+ * full; BACKUP_NOT_FOUND, BACKUP_DAMAGED, BACKUP_TOO_NEW or STORE_WRONG_CLUSTER for `from`; STORE_RESTORING;
+ * STORE_NO_SEED; STORE_ABORTED; STORE_INVALID_OPTIONS; and the errors of `Client.get`
+ */
 export async function backup(db: AnyClient, directory: string, options: BackupOptions = {}): Promise<BackupResult> {
   checkPath(directory, 'the directory')
   const work = checkOptions(options, OPTION_NAMES)

@@ -37,7 +37,13 @@ export interface CheckBackupOptions {
   readonly onProgress?: ((progress: BackupProgress) => void) | undefined
 }
 
-/** Implements `checkBackup` of api.ts. */
+/**
+ * Reads every file of a backup and verifies its checksums. It needs no cluster. It also fails if only one of the two
+ * files of the manifest is damaged, although such a backup can be restored.
+ * @param directory the directory of the backup
+ * @throws {BackupDamagedError} BACKUP_DAMAGED, which lists every damaged file and the partitions that need them
+ * @throws {StoreError} BACKUP_NOT_FOUND; BACKUP_TOO_NEW; BACKUP_IO_FAILED; STORE_ABORTED; STORE_INVALID_OPTIONS
+ */
 export async function checkBackup(directory: string, options: CheckBackupOptions = {}): Promise<BackupSummary> {
   checkPath(directory, 'the directory')
   const work = checkOptions(options, ['signal', 'onProgress'])

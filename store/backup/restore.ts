@@ -105,7 +105,19 @@ const OPTION_NAMES = [
 /** The interval at which progress is recorded in the cluster. Each record costs a view change. */
 const CHECKPOINT_MS = 15_000
 
-/** Implements `restore` of api.ts. */
+/**
+ * Restores a backup into an empty cluster of any size, partition count and storage engine. The whole backup is verified
+ * before anything is written. The cluster serves no applications until the restore has finished, even if this process
+ * dies; call `restore` again to resume, or {@link abortRestore}. Versions and fencing tokens continue above those of
+ * the old cluster.
+ *
+ * With `prefix`, it instead writes a part of the backup into a running cluster, with ordinary writes.
+ * @param db a client of the cluster
+ * @param directory the directory of the backup
+ * @throws {StoreError} STORE_NOT_EMPTY if the cluster has keys or jobs; STORE_CHANGE_REFUSED if another restore is
+ * unfinished, if this restore was aborted, or if a service is running; STORE_INVALID_KEY if the cluster's storage engine
+ * cannot store a key; STORE_NO_SEED; the errors of {@link checkBackup} and of `Client.put`
+ */
 export async function restore(db: AnyClient, directory: string, options: RestoreOptions = {}): Promise<RestoreResult> {
   checkPath(directory, 'the directory')
   const work = checkOptions(options, OPTION_NAMES)
@@ -118,7 +130,14 @@ export async function restore(db: AnyClient, directory: string, options: Restore
   })
 }
 
-/** Implements `abortRestore` of api.ts. */
+/**
+ * Abandons an unfinished restore. The cluster discards the partial data, and serves applications again. A process that
+ * is still restoring fails.
+ * @param db a client of the cluster
+ * @returns false if no restore is unfinished, in which case nothing is changed
+ * @throws {StoreError} STORE_CHANGE_REFUSED if the restore has just finished; STORE_NO_SEED; STORE_DEADLINE_EXCEEDED;
+ * STORE_ABORTED; STORE_INVALID_OPTIONS
+ */
 export async function abortRestore(
   db: AnyClient,
   options: Pick<RestoreOptions, 'deadlineMs' | 'signal'> = {}

@@ -1,20 +1,18 @@
 /**
  * Streams the records of an input file: detects its encoding and format, and assigns each record its key.
  *
- * The caller opens and closes the source. The CSV parser is loaded when a file needs it.
+ * The caller opens and closes the source.
  */
 import { StoreError } from '../errors.ts'
-import { LazyModule } from '../lazy-module.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
 import { asBuffer, count, unawaited } from '../../membership/base/index.ts'
+import { csvRows } from './csv-rows.ts'
 import { decode, encodingNamed, encodingOf, withUnixLines } from './decoding.ts'
 import { InputError, quoted } from './input-error.ts'
 import { jsonRows } from './json-rows.ts'
 import { KeyTemplate, wrapperHint } from './key-template.ts'
 import { checkSize, type InputRecord, isNative, keyedRecord, nativeRecord, withNativeNames } from './records.ts'
 import type { Row } from './row.ts'
-
-export const csvModule = new LazyModule(() => import('./csv-rows.ts'))
 
 /** Number of leading bytes used to detect the encoding, format, delimiter and header. */
 const HEAD_BYTES = 64 * 1024
@@ -184,7 +182,6 @@ async function* rowsOf(
         ? withUnixLines(new TextDecoder('windows-1252').decode(head, { stream: true }))
         : sample
     const isOptional = options.key === undefined && options.defaultKey !== undefined
-    const { csvRows } = await csvModule.get()
     yield* csvRows(decode(all, { encoding, fallBack }), {
       sample: legible,
       delimiter,

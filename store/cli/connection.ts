@@ -8,9 +8,10 @@ import { createSystemClock, createSystemRandom, silentLog } from '../../membersh
 import { createWebSocketTransport, type TlsSource, type TokenSource } from '../../membership/transport/index.ts'
 import { checkAddress } from '../protocol/address.ts'
 import type { Client } from '../client/client.ts'
-import type { AdminCallBody, ChangeBody } from '../client/calls/call.ts'
+import { type AdminCallBody, type ChangeBody, isChange } from '../client/calls/call.ts'
+import { connect } from '../client/connect.ts'
 import { callDeadlineMs, fillSessionOptions } from '../client/options.ts'
-import type { Runner } from '../client/calls/runner.ts'
+import { Runner } from '../client/calls/runner.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { StoreError } from '../errors.ts'
 import type { NodeReport } from '../admin/cluster-health.ts'
@@ -20,7 +21,7 @@ import type { Survey } from '../admin/survey.ts'
 import type { NodeExplanation, NodeStatus } from '../admin/status.ts'
 import { describeOutOfReach, OUT_OF_REACH_ADVICE, reachesMore } from '../admin/reach.ts'
 import { type Arguments, DEFAULT_ADDRESS, type Terminal, withAdvice } from './command.ts'
-import type { ReportOfNode } from './node-report.ts'
+import { fetchReportOfNode, type ReportOfNode } from './node-report.ts'
 import { parseMonitorToken, parseToken } from './options/access.ts'
 import { parseTls } from './options/tls.ts'
 import { unlessRefused, WaitNotice } from './refusal.ts'
@@ -68,8 +69,6 @@ async function useClient<K, T>(
   work: (client: Client<K, Buffer>) => Promise<T>
 ): Promise<T> {
   const { nodes, deadlineMs, tls } = target
-  // Loaded lazily so that `coterie start` uses less memory.
-  const { connect } = await import('../client/connect.ts')
   const client = await reach(
     target,
     connect<K, Buffer>(nodes, { deadlineMs, keyEncoding, valueEncoding: 'buffer', tls, token: target.token })
@@ -125,7 +124,6 @@ async function queryNodes<T>(
   target: ClusterTarget,
   body: AdminCallBody
 ): Promise<NodeResult<T>[]> {
-  const { isChange } = await import('../client/calls/call.ts')
   return await withRunner(nodes, target, async runner => {
     // Without a quorum there may be no view. Such an order names its configuration instead.
     if (isChange(body) && (body.kind !== 'force' || body.force.recovery === undefined))
@@ -170,7 +168,6 @@ export async function withRunner<T>(
   const clock = createSystemClock()
   const transport = createWebSocketTransport({ clock, log: silentLog, tls, token })
   await transport.start()
-  const { Runner } = await import('../client/calls/runner.ts')
   const runner = new Runner(
     { transport, clock, random: createSystemRandom(), log: silentLog },
     fillSessionOptions({ seeds: nodes, deadlineMs })
@@ -219,7 +216,7 @@ async function askNamedNodes(
   const candidate = responses.find(({ status }) => reachesMore(status, status.members - others.length) !== false)
   if (others.length === 0 || candidate === undefined) return { statuses }
   const { node, status } = candidate
-  const report = await (await import('./node-report.ts')).fetchReportOfNode(node, target)
+  const report = await fetchReportOfNode(node, target)
   if (report === undefined) {
     // A node that has just been removed is silent too, and must not count against the members that were reached.
     const view = await viewAt(node, brief)

@@ -2,10 +2,14 @@
 import { createRequire } from 'node:module'
 import { StoreError } from '../errors.ts'
 
+/** A node that restarts must not depend on the module cache, or on files that a deploy has removed. */
+const loaded = new Map<string, unknown>()
+
 /** @throws {StoreError} STORE_ENGINE_MISSING if the package is not installed or cannot be loaded */
 export function loadPeer(engine: string, name: string, require = createRequire(import.meta.url)): unknown {
   try {
-    return require(name)
+    if (!loaded.has(name)) loaded.set(name, require(name))
+    return loaded.get(name)
   } catch (cause) {
     const [reason] = String((cause as Error).message).split('\n')
     const problem =

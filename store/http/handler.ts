@@ -19,8 +19,6 @@
  * By the time a request arrives here, the transport has rejected disallowed origins and set the CORS headers
  * (request-guard.ts). ../access/authorize.ts lists the permission of each route.
  *
- * The code of the dashboard and of the metrics is loaded by the first request for them.
- *
  * Owns: a cluster client, created on first use.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
@@ -41,13 +39,14 @@ import { ViewChangeLog } from './view-change-log.ts'
 import { type CallRoute, CALLS } from './calls.ts'
 import { ChangeRoutes } from './changes.ts'
 import { ENTRIES_MAX, readValues, scanPage, valueKeysOf } from './entry-lists.ts'
+import { forecast } from './forecast.ts'
 import { liveness, type ProbeResult, ReadinessProbe } from './health.ts'
 import { type HotKeyList, hotKeySource } from './hot-keys.ts'
 import { entryKeyOf, keyQueryOf } from './key-browser.ts'
 import { type ByteClient, KEY_METHODS, KeyRoutes } from './keys.ts'
 import { fetchReports } from './members.ts'
-import type { NodeMetrics, Sources } from './metrics.ts'
-import type { Overview } from './overview.ts'
+import { NodeMetrics, type Sources } from './metrics.ts'
+import { type Overview, overviewSource } from './overview.ts'
 import { findPageFile } from './page-files.ts'
 import { QueueReporter } from './queue-report.ts'
 import { Transfer } from './transfer.ts'
@@ -104,12 +103,12 @@ export class HttpHandler {
   /** Status reports that are being collected, oldest first. */
   readonly #reports = new Set<Promise<Buffer>>()
   readonly #changes = new ViewChangeLog()
+  readonly #overview: () => Promise<Overview>
   readonly #hotKeys: () => Promise<HotKeyList>
   readonly #queues: QueueReporter
   readonly #readiness = new ReadinessProbe(async () => (await this.#report()).partitionStates)
   #client: Promise<ByteClient> | undefined
-  #overviewSource: (() => Promise<Overview>) | undefined
-  #metrics: Promise<NodeMetrics> | undefined
+  #metrics: NodeMetrics | undefined
   readonly #closing = new AbortController()
 
   constructor(parts: HttpHandlerComponents, { bytesInFlightMax, answerBytesMax }: HttpLimits) {
@@ -128,6 +127,13 @@ export class HttpHandler {
     this.#streams = new ChangeRoutes({ ...shared, connect: () => this.#connected() }, answerBytesMax * SHARES.changes)
     this.#reportBudget = new ByteBudget(parts.clock, answerBytesMax * SHARES.reports)
     this.#queues = new QueueReporter({ connect: () => this.#connected(), clock: parts.clock, log: parts.log })
+    this.#overview = overviewSource({
+      connect: () => this.#connected(),
+      clock: parts.clock,
+      changes: () => this.#changes.entries,
+      queues: this.#queues,
+      ownStatus: () => parts.node.status()
+    })
     this.#hotKeys = hotKeySource(() => this.#connected(), parts.clock)
     parts.node.on('view-change', this.#onViewChange)
   }
@@ -162,7 +168,7 @@ export class HttpHandler {
     const { method = '', url = '/' } = request
     if (url === '*' && method === 'OPTIONS') return await respondOptions(transfer, [...KEY_METHODS, 'POST'])
     const [path, query] = splitUrl(url)
-    const { route, methods, handle } = await this.#resource(path)
+    const { route, methods, handle } = this.#resource(path)
     if (method === 'OPTIONS') return await respondOptions(transfer, methods)
     if (!methods.includes(method))
       throw new HttpError(405, 'METHOD_NOT_ALLOWED', `Use one of ${methods.join(', ')}.`, { allow: allowed(methods) })
@@ -176,7 +182,7 @@ export class HttpHandler {
   }
 
   /** @throws {HttpError} 404; 426 */
-  async #resource(path: string): Promise<Resource> {
+  #resource(path: string): Resource {
     if (path.startsWith('/kv/'))
       return {
         route: '/kv/',
@@ -207,7 +213,7 @@ export class HttpHandler {
         upgrade: 'websocket'
       })
     }
-    const send = await findPageFile(path)
+    const send = findPageFile(path)
     if (send === undefined) throw new HttpError(404, 'NOT_FOUND', `Not found. Available paths: ${PATHS}.`)
     return {
       route: undefined,
@@ -287,7 +293,6 @@ export class HttpHandler {
     [
       '/forecast',
       async (transfer, query) => {
-        const { forecast } = await import('./forecast.ts')
         const { view } = await this.#connected()
         const { nodes } = await this.#overview()
         const spaces = nodes.flatMap(({ storeId, copies, status }) =>
@@ -300,7 +305,7 @@ export class HttpHandler {
     [
       '/metrics',
       async transfer => {
-        const metrics = await (this.#metrics ??= import('./metrics.ts').then(({ NodeMetrics }) => new NodeMetrics()))
+        const metrics = (this.#metrics ??= new NodeMetrics())
         const status = this.#components.node.status()
         const { ok: ready } = await this.#readiness.check(status)
         const text = await metrics.text({
@@ -325,19 +330,6 @@ export class HttpHandler {
     } finally {
       reservation.release()
     }
-  }
-
-  async #overview(): Promise<Overview> {
-    const { clock, node } = this.#components
-    const { overviewSource } = await import('./overview.ts')
-    this.#overviewSource ??= overviewSource({
-      connect: () => this.#connected(),
-      clock,
-      changes: () => this.#changes.entries,
-      queues: this.#queues,
-      ownStatus: () => node.status()
-    })
-    return await this.#overviewSource()
   }
 
   async #status(): Promise<Buffer> {
@@ -376,7 +368,7 @@ export class HttpHandler {
     this.#components.node.off('view-change', this.#onViewChange)
     const client = await this.#client?.catch(() => undefined)
     await client?.close()
-    ;(await this.#metrics)?.close()
+    this.#metrics?.close()
   }
 }
 

@@ -5,7 +5,7 @@
  *
  * Owns: a registry, and the event loop delay monitor of the default process metrics.
  */
-import { collectDefaultMetrics, type Metric, Registry } from 'prom-client'
+import { collectDefaultMetrics, type Metric, Registry } from '#prom-client'
 import { type WebSocketTransport, formatMetrics } from '../../membership/index.ts'
 import { BUCKET_BOUNDS_MS, type DurationTotals } from '../histogram.ts'
 import { OPERATION_KINDS } from '../admin/operation-meter.ts'

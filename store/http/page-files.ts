@@ -1,16 +1,11 @@
 /**
- * Serves the dashboard's static files from `dist/store/http/page`.
+ * Serves the dashboard's static files. The build turns them into a module, so a node never reads them from disk.
  *
- * Owns: an in-memory copy of the files, loaded on first use.
+ * Owns: the bytes of each file that has been requested.
  */
-import { readdir, readFile } from 'node:fs/promises'
 import type { ServerResponse } from 'node:http'
-import { extname, join } from 'node:path'
-import { fileURLToPath } from 'node:url'
-
-/** Resolves to the same folder whether this module runs from source or from the build. */
-const pageFolder = (): string =>
-  fileURLToPath(new URL(import.meta.url.endsWith('.ts') ? '../../dist/store/http/page/' : './page/', import.meta.url))
+import { extname } from 'node:path'
+import { PAGE_TEXTS } from '#page-texts'
 
 const TYPES: Readonly<Record<string, string>> = Object.freeze({
   '.html': 'text/html; charset=utf-8',
@@ -23,36 +18,16 @@ const POLICY =
   "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; connect-src 'self'; img-src data:; " +
   "frame-ancestors 'none'; base-uri 'none'; form-action 'self'"
 
-let files: Promise<ReadonlyMap<string, Buffer>> | undefined
-
-/** Recurses manually, because `readdir` lacks `recursive` before Node.js 20.1 and `parentPath` before 20.12. */
-async function load(folder = '/'): Promise<(readonly [string, Buffer])[]> {
-  const entries = await readdir(join(pageFolder(), folder), { withFileTypes: true })
-  const loaded = await Promise.all(
-    entries.map(async entry => {
-      const name = folder + entry.name
-      if (entry.isDirectory()) return await load(`${name}/`)
-      return TYPES[extname(name)] === undefined ? [] : [[name, await readFile(join(pageFolder(), name))] as const]
-    })
-  )
-  return loaded.flat()
-}
+const files = new Map<string, Buffer>()
 
 /** Returns a function that sends the file at `path`, or undefined if there is no such file. */
-export async function findPageFile(path: string): Promise<((response: ServerResponse) => void) | undefined> {
+export function findPageFile(path: string): ((response: ServerResponse) => void) | undefined {
   const name = path === '/' ? '/index.html' : path
-  files ??= load().then(loaded => new Map(loaded))
-  const file = (
-    await files.catch((error: unknown) => {
-      files = undefined
-      throw error
-    })
-  ).get(name)
-  return file === undefined
-    ? undefined
-    : response => {
-        send(response, name, file)
-      }
+  if (!Object.hasOwn(PAGE_TEXTS, name)) return undefined
+  if (!files.has(name)) files.set(name, Buffer.from(PAGE_TEXTS[name]!))
+  return response => {
+    send(response, name, files.get(name)!)
+  }
 }
 
 /** All responses share the buffer of a file, so they need no memory budget. */

@@ -13,6 +13,7 @@ import { Semaphore } from '../../membership/base/index.ts'
 import type { Clock, Log } from '../../membership/environment/index.ts'
 import { INTERNALS } from '../client/internals.ts'
 import type { QueueCounts } from '../client/queue/job-info.ts'
+import { occupiedQueues } from '../client/queue/occupancy.ts'
 import { RECORDS_LEVEL } from '../protocol/levels.ts'
 import type { ByteClient } from './keys.ts'
 
@@ -144,7 +145,5 @@ async function probeHeads(
   names: readonly string[],
   onFailure: (error: unknown) => void
 ): Promise<Set<string>> {
-  // Like the client, this is loaded only by nodes that use it.
-  const occupancy = await import('../client/queue/occupancy.ts')
-  return await occupancy.occupiedQueues(client[INTERNALS]().runner, names, SCAN_OPTIONS, onFailure)
+  return await occupiedQueues(client[INTERNALS]().runner, names, SCAN_OPTIONS, onFailure)
 }

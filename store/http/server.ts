@@ -7,6 +7,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Clock, Log, Transport } from '../../membership/environment/index.ts'
 import { Listener, type TransportTls } from '../../membership/transport/index.ts'
+import { connect } from '../client/connect.ts'
 import type { StoreNode } from '../node/node.ts'
 import { type HttpLimits, HttpHandler, type HttpHandlerComponents } from './handler.ts'
 
@@ -48,17 +49,14 @@ export class HttpServer {
         transport,
         clock,
         log,
-        connect: async signal => {
-          // Loaded lazily to save memory, since most nodes never serve keys over HTTP.
-          const { connect } = await import('../client/connect.ts')
-          return await connect<Buffer, Buffer>([node.address], {
+        connect: signal =>
+          connect<Buffer, Buffer>([node.address], {
             keyEncoding: 'buffer',
             valueEncoding: 'buffer',
             log,
             signal,
             transport: createOwnTransport
           })
-        }
       },
       options
     )

@@ -10,10 +10,6 @@
 import { type Environment, guardedLog, isAddress, type Log } from '../../membership/environment/index.ts'
 import { describeValue } from '../../membership/base/index.ts'
 import { callSignal, optionChecks } from '../validation.ts'
-import { restoreModule } from '../backup/api.ts'
-import * as restore from '../backup/restore.ts'
-import * as csv from '../bulk/csv-rows.ts'
-import { csvModule } from '../bulk/reader.ts'
 import { foreignOptions, refuseUnknownOptions } from '../client/options.ts'
 import { Client } from '../client/client.ts'
 import type { AnyCommands } from '../client/commands.ts'
@@ -118,8 +114,6 @@ export class TestWorld {
 
   /** @internal */
   constructor(seed: number, { network = {}, disk = {} }: TestWorldOptions) {
-    csvModule.provide(csv)
-    restoreModule.provide(restore)
     this.#simulation = new Simulation({
       seed,
       network: checkFaults(network, 'network'),

@@ -7,10 +7,11 @@
  *
  * The compiler's output also works without this step. `test/separate-modules.ts` relies on that.
  */
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { dirname, isAbsolute, join, relative } from 'node:path'
+import { readdirSync, rmSync } from 'node:fs'
+import { isAbsolute, join, posix, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { build } from 'rolldown'
+import { ASCII_ONLY, writeIfChanged } from './output.js'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 const dist = join(root, 'dist')
@@ -26,12 +27,11 @@ const USES = {
   node: 'store/start',
   store: 'store/index',
   cli: 'store/cli/run',
-  launcher: 'store/cli/program',
-  worker: 'membership/detection/stand-in/worker'
+  launcher: 'store/cli/program'
 }
 
 /** These modules act as soon as they are loaded, so they must not share a file with others. */
-const PROGRAMS = [USES.launcher, USES.worker, 'store/cli/signals']
+const PROGRAMS = [USES.launcher, 'store/cli/signals']
 
 /** The path of a source file from the root, without its extension. */
 const nameOf = file => relative(root, file).replaceAll('\\', '/').slice(0, -'.ts'.length)
@@ -70,21 +70,30 @@ async function assignChunks() {
 
 const chunkOf = await assignChunks()
 
-/** Gives a module in a chunk the URL of its own path, beside which it finds the dashboard and the worker script. */
-const originalUrls = {
-  name: 'original-urls',
+const FILE_URL = /new URL\(.*import\.meta\.url\)/g
+
+/**
+ * Adjusts the paths in `new URL('path', import.meta.url)` for a module that moves into `dist/chunks/`. The expression
+ * keeps its form, by which webpack and file tracers find the file.
+ */
+const relativeUrls = {
+  name: 'relative-urls',
   transform: {
     filter: { code: 'import.meta.url' },
     handler(code, id) {
-      const url = `import.meta.url.replace(/chunks\\/[^/]+$/, '${nameOf(id)}.js')`
-      return { code: code.replaceAll('import.meta.url', () => url), map: null }
+      const adjust = url => url.replace(/(?<=')\.\.?\/[^']*/g, path => posix.join('..', nameOf(id), '..', path))
+      return { code: code.replace(FILE_URL, adjust), map: null }
     }
+  },
+  renderChunk(code, { fileName }) {
+    if (!fileName.startsWith('chunks/') && code.match(FILE_URL) !== null)
+      this.error(`${fileName} has a URL that is relative to dist/chunks/, but is not in that folder`)
   }
 }
 
 const { output } = await build({
   ...options,
-  plugins: [originalUrls],
+  plugins: [relativeUrls],
   preserveEntrySignatures: 'allow-extension',
   output: {
     dir: dist,
@@ -92,19 +101,13 @@ const { output } = await build({
     codeSplitting: { includeDependenciesRecursively: false, groups: [{ name: chunkOf, debugName: 'uses' }] },
     minifyInternalExports: false,
     comments: { legal: false, jsdoc: false },
-    // One character outside Latin-1 would double the memory that the text of a chunk takes.
-    minify: { compress: false, mangle: false, codegen: { removeWhitespace: false, asciiOnly: true } },
+    minify: ASCII_ONLY,
     sourcemap: true,
     sourcemapExcludeSources: true
   }
 })
 
-// A build may run beside tests that are loading these files, so unchanged ones are not rewritten.
-for (const { fileName, code, source } of output) {
-  const [file, text] = [join(dist, fileName), code ?? source]
-  mkdirSync(dirname(file), { recursive: true })
-  if (!existsSync(file) || readFileSync(file, 'utf8') !== text) writeFileSync(file, text)
-}
+for (const { fileName, code, source } of output) writeIfChanged(join(dist, fileName), code ?? source)
 const current = new Set(output.map(({ fileName }) => fileName))
 for (const name of readdirSync(join(dist, 'chunks')))
   if (!current.has(`chunks/${name}`)) rmSync(join(dist, 'chunks', name))

@@ -6,33 +6,24 @@
  * copy.
  */
 import { readFileSync } from 'node:fs'
-import { isAbsolute, join, relative } from 'node:path'
+import { isAbsolute, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { build } from 'rolldown'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
+/** Like `dist/chunks/`, this is directly below `dist/`, so the chunks' relative URLs stay valid. */
 const dir = join(root, 'dist/commonjs')
 const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 const entries = Object.values(exports).filter(target => target.require !== undefined)
 
-/** Gives each module the URL of its original, beside which it finds the dashboard and the worker script. */
-const originalUrls = {
-  name: 'original-urls',
-  transform: {
-    filter: { code: 'import.meta.url' },
-    handler(code, id) {
-      const path = `require('node:path').join(__dirname, ${JSON.stringify(relative(dir, id))})`
-      return code.replaceAll('import.meta.url', `require('node:url').pathToFileURL(${path}).href`)
-    }
-  }
-}
+/** These exist only as ES modules, so the copy includes them. */
+const INCLUDED = ['#page-texts', '#prom-client']
 
 await build({
   input: Object.fromEntries(entries.map(target => [/([^/]+)\.cjs$/.exec(target.require)[1], target.default])),
   cwd: root,
   platform: 'node',
-  external: id => !id.startsWith('.') && !isAbsolute(id),
-  plugins: [originalUrls],
+  external: id => !id.startsWith('.') && !isAbsolute(id) && !INCLUDED.includes(id),
   output: {
     dir,
     cleanDir: true,

@@ -5,8 +5,9 @@ import { expect, test } from 'vitest'
 import { RejoinFile } from '../../store/cli/rejoin-file.ts'
 import type { CheckReport } from '../../store/client/scrub.ts'
 import { checkDisks } from '../../store/testing/verify/disk-check.ts'
-import { launchCli } from './cli.ts'
+import { cliIn, launchCli } from './cli.ts'
 import { connected, formCluster } from './cluster.ts'
+import { DEPLOYS, installCopy } from './redeploy.ts'
 
 const PARTITIONS = 4
 const KEYS = Array.from({ length: 200 }, (_, index) => `key ${index}`)
@@ -39,7 +40,11 @@ test('repairs flipped bits in segments and tables, and changes the number of rep
   // A restart turns LevelDB's log into a table.
   cluster.node(0).signal('SIGTERM')
   await cluster.node(0).exit()
-  await cluster.restart(0).event('joined')
+  // The repairs must not need the package's files, which a deploy may have removed.
+  const release = join(cluster.root, 'release')
+  installCopy(release)
+  await cluster.restartWith(0, cliIn(release)).event('joined')
+  DEPLOYS.removed(release)
   const { storeId } = (await cluster.settled(client))[0]!
   await cluster.idle(client)
 

@@ -1,6 +1,6 @@
 /** What the built entry points load. test/package/chunks.js merges their modules. */
 import { execFileSync } from 'node:child_process'
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { expect, test } from 'vitest'
 
@@ -20,21 +20,33 @@ function loadedBy(entry: string) {
   return { files, contents }
 }
 
-const OPTIONAL =
-  /^(?:csv-parse|prom-client|memory-level|store\/(?:testing\/|http\/(?:overview|metrics)|backup\/(?:backup|restore)))/
+const OPTIONAL = /^(?:level|prom-client|memory-level|store\/testing\/)/
 
 test.each([
   { entry: 'store/index', has: 'store/node/node.ts', lacks: /^store\/cli\// },
-  { entry: 'store/start', has: 'store/node/node.ts', lacks: /^store\/client\/client/ },
+  { entry: 'store/start', has: 'store/node/node.ts', lacks: /^store\/(?:backup|bulk)\// },
   { entry: 'store/client/index', has: 'store/client/client.ts', lacks: /^store\/(?:node|storage|http)\// },
   { entry: 'membership/index', has: 'membership/model/configuration.ts', lacks: /^store\// },
-  { entry: 'store/cli/run', has: 'store/cli/help.ts', lacks: /^store\/(?:node\/node|client\/client|cli\/signals)\./ },
+  { entry: 'store/cli/run', has: 'store/cli/help.ts', lacks: /^store\/(?:node\/node|cli\/signals)\./ },
   { entry: 'store/cli/program', has: 'store/cli/signals.ts', lacks: /^#ws|^store\/cli\/commands\// }
 ])('$entry loads few files, and nothing that it does not need', ({ entry, has, lacks }) => {
   const { files, contents } = loadedBy(entry)
   expect(contents).toContain(has)
   expect(contents.filter(name => OPTIONAL.test(name) || lacks.test(name))).toEqual([])
   expect(files.size).toBeLessThanOrEqual(30)
+})
+
+test.each([
+  ['store/http/page', ['lit-html', 'uplot']],
+  ['prebundled', ['abstract-level', 'ws', 'prom-client', '@opentelemetry/api']],
+  ['commonjs', ['lit-html', 'uplot', 'prom-client', '@opentelemetry/api']]
+])('dist/%s has the licenses of %j', (folder, packages) => {
+  const read = (...path: string[]): string => readFileSync(join(...path), 'utf8')
+  // The dashboard's files are string literals, with escaped line breaks and quotation marks.
+  const wordsOf = (text: string): string => text.replace(/\\[nr]|\W/g, '')
+  const files = readdirSync(join('dist', folder)).filter(name => /\.c?js$/.test(name))
+  const built = wordsOf(files.map(name => read('dist', folder, name)).join())
+  expect(packages.filter(name => !built.includes(wordsOf(read('node_modules', name, 'LICENSE'))))).toEqual([])
 })
 
 test('a class is the same through every path', () => {
@@ -44,7 +56,7 @@ test('a class is the same through every path', () => {
   expect(String(execFileSync(process.execPath, ['--input-type=module', '--eval', program]))).toBe('StoreError\n')
 })
 
-test('code that is loaded on demand works on the virtual time of a test world', () => {
+test('CSV files and restores work on the virtual time of a test world', () => {
   const program = `import { abortRestore, readRecords } from 'coterie'
     import { createTestWorld } from 'coterie/testing'
     const world = createTestWorld(1)

@@ -132,7 +132,6 @@ const FOR_ALL: Readonly<Record<string, readonly string[]>> = {
     'membership/',
     'ring',
     'store/errors.ts',
-    'store/lazy-module.ts',
     'store/validation.ts',
     'store/file-modes.ts',
     'store/files.ts',
@@ -329,6 +328,47 @@ describe('imports', () => {
     expect(imports.filter(({ to }) => to.includes('/') && to.endsWith('.ts') && !existsSync(join(ROOT, to)))).toEqual(
       []
     )
+  })
+})
+
+describe('a running node or client needs no file of the package', () => {
+  /**
+   * The only files that may load code or locate the package at run time, with what they use. Each does so before its
+   * work begins, and keeps the result. Everything else uses static imports, because a deploy may remove the files.
+   */
+  const LOADERS = {
+    // The first node of a process loads its native engine and the stand-in's script.
+    'membership/detection/stand-in/stand-in.ts': ['import.meta'],
+    'store/engines/peer.ts': ['node:module', 'import.meta'],
+    'store/storage/leveldb/level-storage.ts': ['node:module', 'import.meta'],
+    // The CLI loads what a command needs when that command begins.
+    'store/cli/main.ts': ['import()'],
+    'store/cli/program.ts': ['import()'],
+    'store/cli/commands/config.ts': ['import()'],
+    'store/cli/commands/start.ts': ['import()'],
+    'store/cli/commands/verify.ts': ['import()'],
+    'store/cli/storage.ts': ['import()', 'import()', 'import()'],
+    'store/cli/user-module.ts': ['import()'],
+    // `coterie verify` tests installed files, and starts processes from them for as long as it runs.
+    'store/testing/verify/installed-release.ts': ['import()'],
+    'store/testing/verify/node-process.ts': ['import.meta', 'import.meta']
+  }
+
+  function loadsIn(path: string): string[] {
+    const loads: string[] = []
+    const visit = (node: ts.Node): void => {
+      if (ts.isCallExpression(node) && node.expression.kind === ts.SyntaxKind.ImportKeyword) loads.push('import()')
+      if (ts.isMetaProperty(node) && node.name.text === 'meta') loads.push('import.meta')
+      if (ts.isStringLiteral(node) && node.text === 'node:module') loads.push(node.text)
+      ts.forEachChild(node, visit)
+    }
+    visit(parsed.get(path)!)
+    return loads
+  }
+
+  test('only the listed files load anything at run time', () => {
+    const found = LAYERS.flatMap(layer => sources.filter(within(layer))).map(path => [path, loadsIn(path)] as const)
+    expect(Object.fromEntries(found.filter(([, loads]) => loads.length > 0))).toEqual(LOADERS)
   })
 })
 

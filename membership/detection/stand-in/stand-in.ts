@@ -9,6 +9,7 @@
  *
  * Owns: the worker thread, its socket, and the heartbeat timer.
  */
+import { readFileSync } from 'node:fs'
 import { Worker } from 'node:worker_threads'
 import type { Filled } from '../../base/validation.ts'
 import type { CancelTimer, Clock, Log, Random } from '../../environment/environment.ts'
@@ -98,6 +99,11 @@ const TICKETS = 2 ** 32
 /** Wildcard addresses, which other processes cannot send to. */
 const ANY_HOST: readonly string[] = ['0.0.0.0', '::']
 
+let script: string | undefined
+
+/** Reads the worker's script once, because a deploy may have removed or replaced it by the time a node restarts. */
+const readScript = (url: URL): string => (script ??= readFileSync(url, 'utf8'))
+
 interface PendingQuery {
   readonly token: string
   blockedMs: number | undefined
@@ -155,7 +161,10 @@ export class StandIn implements StandInChannel {
     const workerData: StandInWorkerData = { host, port, token: this.#token, beats: this.#beats, keys: this.#takeKeys() }
     // Do not inherit `execArgv`. Flags such as preloaded modules are meant for the main thread and may fail in a
     // worker.
-    const worker = (this.#worker = new Worker(new URL('./worker.js', import.meta.url), { workerData, execArgv: [] }))
+    const options = { workerData, execArgv: [], eval: true }
+    // webpack and file tracers find the script only by this form of URL.
+    const worker = new Worker(readScript(new URL('../../../prebundled/stand-in.cjs', import.meta.url)), options)
+    this.#worker = worker
     await new Promise<void>((resolve, reject) => {
       worker.once('error', (error: NodeJS.ErrnoException) => {
         reject(listenError(error, { host, port }))

@@ -1,7 +1,7 @@
 /**
  * The stand-in's worker thread, which answers questions on a UDP socket and sends the main thread's questions.
  *
- * `stand-in.ts` runs this file as a worker. Nothing imports it.
+ * The build bundles this file into a self-contained script, which `stand-in.ts` runs as a worker. Nothing imports it.
  *
  * Owns: the socket and one timer.
  */

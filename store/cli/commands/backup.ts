@@ -2,11 +2,12 @@
 import { count, duration, JointSignal, size } from '../../../membership/base/index.ts'
 import { createSystemClock, delay } from '../../../membership/environment/index.ts'
 import { describeOutOfReach, OUT_OF_REACH_ADVICE } from '../../admin/reach.ts'
-import type { BackupSummary } from '../../backup/check.ts'
-import { abortRestore, backup, checkBackup, restore } from '../../backup/api.ts'
+import { backup } from '../../backup/backup.ts'
+import { type BackupSummary, checkBackup } from '../../backup/check.ts'
 import { type BackupDamage, BackupDamagedError, describeFile, STILL_RESTORABLE } from '../../backup/damage.ts'
+import { readManifest } from '../../backup/manifest.ts'
 import type { BackupProgress, ProgressListener } from '../../backup/progress.ts'
-import type { RestoreResult } from '../../backup/restore.ts'
+import { abortRestore, restore, type RestoreResult } from '../../backup/restore.ts'
 import { StoreError } from '../../errors.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { SNAPSHOT_NEEDS_LEADERS } from '../../protocol/snapshot-messages.ts'
@@ -203,7 +204,7 @@ export const restoreCommand: CliCommand = {
     }
     const target = parseTarget(given, terminal)
     // A wrong path is reported first, and even if the cluster is down.
-    await (await import('../../backup/manifest.ts')).readManifest(directory)
+    await readManifest(directory)
     const next =
       prefix === undefined
         ? 'run the same command again to resume the restore, or empty the cluster with coterie restore --abort'

@@ -110,8 +110,11 @@ class Reporter {
 /** The most members that a replacement store tries as seeds. */
 const SEEDS_MAX = 128
 
-/** Loaded lazily so that the other commands start faster. */
-const loadNode = async () => await import('../../start.ts')
+const importNode = () => import('../../start.ts')
+let nodeModule: ReturnType<typeof importNode> | undefined
+
+/** Loaded lazily so that the other commands start faster, and kept because a repair starts a second node. */
+const loadNode = () => (nodeModule ??= importNode())
 
 async function start(given: Arguments, terminal: Terminal): Promise<number> {
   const { log } = withOrigin(given, args => createLog(args, terminal))

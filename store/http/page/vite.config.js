@@ -1,4 +1,4 @@
-/** Builds the dashboard into `dist/store/http/page`, where nodes serve it from. */
+/** How the dashboard is bundled. test/package/page.js turns the result into the module that nodes serve it from. */
 import { fileURLToPath } from 'node:url'
 import { defineConfig } from 'vite'
 
@@ -18,8 +18,7 @@ export default defineConfig({
     }
   ],
   build: {
-    outDir: '../../../dist/store/http/page',
-    emptyOutDir: true,
+    write: false,
     assetsInlineLimit: 0,
     modulePreload: false,
     cssCodeSplit: false,

@@ -79,8 +79,14 @@ type HookedLevel = new (
   ...parameters: ConstructorParameters<typeof Level<Uint8Array, Uint8Array>>
 ) => Level<Uint8Array, Uint8Array> & LevelHooks
 
+let level: { Level: HookedLevel } | undefined
+
 /** Loads LevelDB on first use, so that a program that only connects needs no native code. */
-const loadLevel = (): HookedLevel => (createRequire(import.meta.url)('level') as { Level: HookedLevel }).Level
+function loadLevel(): HookedLevel {
+  // File tracers follow this function only if it is stored in a variable.
+  const load = createRequire(import.meta.url)
+  return (level ??= load('level') as { Level: HookedLevel }).Level
+}
 
 const EMPTY = Buffer.alloc(0)
 /** Sorts after every key in the database. */
