@@ -1,9 +1,10 @@
-// Bundles a client with each bundler's plain settings for Node.js, and runs the bundle where no node_modules exist.
+// Bundles or traces programs with each tool's plain settings for Node.js, and runs them away from node_modules.
+import { nodeFileTrace } from '@vercel/nft'
 import { startNode } from 'coterie'
 import * as esbuild from 'esbuild'
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, dirname, join, resolve } from 'node:path'
 import { after, test } from 'node:test'
@@ -23,10 +24,11 @@ const BUNDLERS = {
     await rolldown.build({ input, platform: 'node', onLog, output: { file, format } })
     return warnings
   },
-  async webpack(input, file, format) {
+  async webpack(input, file, format, externals = {}) {
     const module = format === 'esm'
     const stats = await promisify(webpack)({
       entry: input,
+      externals,
       target: 'node20',
       mode: 'production',
       // Minifying takes ten times as long as bundling.
@@ -38,14 +40,27 @@ const BUNDLERS = {
   }
 }
 
-const BODY = `
+const clientBody = (more = '') => `
 connect([process.argv[2]], { valueEncoding: 'json' }).then(async db => {
   const users = db.sublevel('users', { valueEncoding: 'json' })
   await db.transaction(tx => tx.put('ada', { name: 'Ada' }, { sublevel: users }))
   const error = await users.put('ada', {}, { ifAbsent: true }).catch(error => error)
   const [user] = await users.values().all()
   console.log(user.name, error instanceof StoreError)
+  ${more}
   await db.close()
+})`
+
+const BACKUP_AND_CSV = `
+  await backup(db, 'backup')
+  for await (const { key } of readRecords([Buffer.from('key,value\\na,1\\n')])) await db.get(String(key))`
+
+const NODE_BODY = `
+startNode({ directory: 'data', found: true, partitions: 4, replicas: 1, standIn: true }).then(async node => {
+  const get = path => fetch('http://' + node.address + '/' + path).then(response => response.text())
+  const script = await get(/assets[^"]*\\.js/.exec(await get('')))
+  console.log(script.includes('uplot'), (await get('metrics')).includes('process_cpu_seconds_total'))
+  await node.close()
 })`
 
 const outside = mkdtempSync(join(tmpdir(), 'coterie-bundles-'))
@@ -55,20 +70,30 @@ after(async () => {
   rmSync(outside, { recursive: true })
 })
 
-/** Bundles and runs a program. Returns the warnings and the bundle. */
-async function bundleAndRun(bundler, format, entry) {
-  const name = `${bundler}-${entry.replace('/', '-')}.${format === 'esm' ? 'mjs' : 'cjs'}`
-  const [input, file] = [resolve('programs', name), join(outside, `${name}.out`, name)]
-  const names = '{ connect, StoreError }'
-  mkdirSync(dirname(input), { recursive: true })
-  writeFileSync(
-    input,
-    (format === 'esm' ? `import ${names} from '${entry}'` : `const ${names} = require('${entry}')`) + BODY
-  )
+/** Saves a program. Returns its path, and a path for its bundle in a directory of its own. */
+function save(tool, format, entry, names, body) {
+  const name = `${tool}-${entry.replace('/', '-')}.${format === 'esm' ? 'mjs' : 'cjs'}`
+  const imports = format === 'esm' ? `import { ${names} } from '${entry}'` : `const { ${names} } = require('${entry}')`
+  mkdirSync('programs', { recursive: true })
+  writeFileSync(join('programs', name), imports + body)
+  return [resolve('programs', name), join(mkdtempSync(join(outside, 'out-')), name)]
+}
+
+async function expectOutput(file, stdout, flags = []) {
+  const output = await promisify(execFile)(process.execPath, [...flags, file, node.address], { cwd: dirname(file) })
+  assert.deepEqual({ ...output }, { stdout, stderr: '' })
+}
+
+/** Bundles a client into one file, and runs it. Returns the warnings and the bundle. */
+async function bundleAndRun(bundler, format, entry, sourceFormat = format) {
+  const [input, output] =
+    entry === 'coterie'
+      ? save(bundler, sourceFormat, entry, 'backup, connect, readRecords, StoreError', clientBody(BACKUP_AND_CSV))
+      : save(bundler, sourceFormat, entry, 'connect, StoreError', clientBody())
+  const file = output.replace(/[cm]js$/, format === 'esm' ? 'mjs' : 'cjs')
   const warnings = await BUNDLERS[bundler](input, file, format)
-  const output = await promisify(execFile)(process.execPath, [file, node.address])
-  assert.deepEqual({ ...output }, { stdout: 'Ada true\n', stderr: '' })
-  assert.deepEqual(readdirSync(dirname(file)), [name])
+  assert.deepEqual(readdirSync(dirname(file)), [basename(file)])
+  await expectOutput(file, 'Ada true\n')
   return { warnings, code: readFileSync(file, 'utf8') }
 }
 
@@ -90,3 +115,39 @@ for (const bundler of Object.keys(BUNDLERS)) {
 test('a program that connects through require(coterie) runs from a bundle without LevelDB', async () => {
   await bundleAndRun('esbuild', 'cjs', 'coterie')
 })
+
+for (const [bundler, format] of [
+  ['esbuild', 'esm'],
+  ['rolldown', 'cjs']
+]) {
+  test(`${bundler} bundles a client that imports backup and readRecords into one file, without the node`, async () => {
+    const { warnings, code } = await bundleAndRun(bundler, format, 'coterie', 'esm')
+    assert.deepEqual(warnings, [])
+    assert.equal(/msgpackr-extract|uplot|process_cpu_seconds_total/.exec(code)?.[0], undefined)
+  })
+}
+
+test('webpack keeps the stand-in and the dashboard', async () => {
+  const [input, output] = save('webpack', 'esm', 'coterie', 'startNode', NODE_BODY)
+  const file = output.replace(/mjs$/, 'cjs')
+  assert.deepEqual(
+    await BUNDLERS.webpack(input, file, 'cjs', { level: `commonjs ${resolve('node_modules/level')}` }),
+    []
+  )
+  // webpack replaces an `import.meta.url` that it does not understand with a path on the machine of the build.
+  assert.equal(/file:\/\/\S*node_modules\/coterie\S*/.exec(readFileSync(file, 'utf8'))?.[0], undefined)
+  await expectOutput(file, 'true true\n')
+})
+
+for (const format of ['esm', 'cjs']) {
+  test(`@vercel/nft traces a node with its stand-in and dashboard in the format ${format}`, async () => {
+    // As the manual says, a CommonJS program has to name LevelDB itself.
+    const body = format === 'cjs' ? `\nrequire('level')${NODE_BODY}` : NODE_BODY
+    const [input, file] = save('nft', format, 'coterie', 'startNode', body)
+    for (const path of (await nodeFileTrace([input])).fileList) cpSync(path, join(dirname(file), path))
+    // The flag selects the CommonJS copy, which is all that nft traces for require() on Node.js 20.
+    await expectOutput(join(dirname(file), 'programs', basename(input)), 'true true\n', [
+      '--no-experimental-require-module'
+    ])
+  })
+}

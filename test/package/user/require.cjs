@@ -18,7 +18,7 @@ for (const subpath of Object.keys(require('coterie/package.json').exports))
 assert.deepEqual(loaded(/classic-level/), [], 'LevelDB was loaded before a node started')
 
 async function main() {
-  // The dashboard and the stand-in's worker are files that the package has to find.
+  // The stand-in's script is a file that the package has to find.
   const node = await startNode({ directory: 'required', found: true, partitions: 8, standIn: true })
   assert.notDeepEqual(loaded(/classic-level/), [])
   const page = await new Promise((resolve, reject) => get(`http://${node.address}/`, resolve).on('error', reject))

@@ -15,7 +15,7 @@ assert.deepEqual(await db.iterator().all(), [['count', 2]])
 await assert.rejects(db.put('count', 3, { ifAbsent: true }), { name: 'StoreError' })
 await db.close()
 
-const node = await startNode({ directory, seeds: [seed] })
+const node = await startNode({ directory, seeds: [seed], standIn: true })
 assert.equal(await (await fetch(`http://${node.address}/kv/count`)).text(), '2')
 await node.close()
 
