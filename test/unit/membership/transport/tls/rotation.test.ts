@@ -14,6 +14,9 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { silentLog } from '../../../../../membership/index.ts'
 import { reloadingTls, type TransportTls } from '../../../../../membership/transport/tls/options.ts'
 import { connect, type CoterieNode, startNode, tlsFromFiles } from '../../../../../store/index.ts'
+import { findProgram } from '../../../../programs.ts'
+
+const HAS_OPENSSL = findProgram('openssl') !== undefined
 
 const directory = mkdtempSync(join(tmpdir(), 'coterie-rotation-'))
 const at = (name: string): string => join(directory, name)
@@ -84,6 +87,7 @@ function install(name: string): void {
 }
 
 beforeAll(() => {
+  if (!HAS_OPENSSL) return
   authority('old')
   authority('new')
   certificate('first', 'old')
@@ -109,7 +113,8 @@ function presentedName(address: string): Promise<string> {
 
 const readPair = (name: string) => ({ cert: readFileSync(at(`${name}.pem`)), key: readFileSync(at(`${name}.key`)) })
 
-test('a cluster rotates its certificates and its authority without a restart, and ignores a mismatched pair', async () => {
+test('a cluster rotates its certificates and its authority without a restart, and ignores a mismatched pair', async context => {
+  context.skip(!HAS_OPENSSL)
   install('first')
   copyFileSync(at('old.pem'), at('ca.crt'))
   const log: string[] = []
@@ -178,7 +183,8 @@ test('a cluster rotates its certificates and its authority without a restart, an
   expect(log.filter(text => text.includes('BEGIN'))).toEqual([])
 })
 
-test('throws the first error of a TLS function, but keeps the previous options after a later error', () => {
+test('throws the first error of a TLS function, but keeps the previous options after a later error', context => {
+  context.skip(!HAS_OPENSSL)
   const errors: unknown[] = []
   const log = {
     ...silentLog,
@@ -205,7 +211,8 @@ test('throws the first error of a TLS function, but keeps the previous options a
   expect(errors).toEqual([{ reason: 'no vault' }])
 })
 
-test('rejects a missing key or a key of the wrong type, at the start and in a rotation', () => {
+test('rejects a missing key or a key of the wrong type, at the start and in a rotation', context => {
+  context.skip(!HAS_OPENSSL)
   const good = readPair('first')
   const other = generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' })
   expect(() => reloadingTls({ ...good, key: other }, silentLog)).toThrow(
@@ -232,7 +239,8 @@ test('rejects a missing key or a key of the wrong type, at the start and in a ro
   }
 })
 
-test('accepts encrypted keys, lists of keys, and one file with both key and certificate', () => {
+test('accepts encrypted keys, lists of keys, and one file with both key and certificate', context => {
+  context.skip(!HAS_OPENSSL)
   const { cert, key } = readPair('first')
   const pem = createPrivateKey(key).export({
     type: 'pkcs8',
