@@ -11,11 +11,12 @@ import { execSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { installIfNeeded, isNested, NESTED_ENV } from './dependencies.js'
 
 const root = resolve(fileURLToPath(new URL('../..', import.meta.url)))
 const dist = join(root, 'dist')
 const { env } = process
-const run = command => execSync(command, { cwd: root, stdio: ['ignore', 'inherit', 'inherit'] })
+const run = command => execSync(command, { cwd: root, env: NESTED_ENV, stdio: ['ignore', 'inherit', 'inherit'] })
 const hasCompiler = () => existsSync(`${root}/node_modules/typescript-native`)
 
 const omitsCompiler = (env.npm_config_omit ?? '').split(/[\s,]+/).includes('dev') || env.NODE_ENV === 'production'
@@ -59,7 +60,8 @@ function buildPublished() {
   run('npm run bundle --silent')
 }
 
-if (!hasCompiler() && isPacking) run('npm ci --ignore-scripts --include=dev --no-audit --no-fund --loglevel=error')
+if (isNested) process.exit()
+if (!hasCompiler() && isPacking) installIfNeeded()
 if (existsSync(BUILT_MARKER)) {
   rmSync(BUILT_MARKER)
 } else if (hasCompiler() && (isPacking || isInGitClone)) {
