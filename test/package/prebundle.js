@@ -44,6 +44,8 @@ const toEsm = entry => ({
   },
   load(id) {
     if (id === '\0entry') return entry
+    // Importing this module would call all its getters, and so open the standard streams.
+    if (id === '\0builtin:process') return 'module.exports = globalThis.process'
     if (!id.startsWith('\0builtin:')) return null
     return `import builtin from 'node:${id.slice('\0builtin:'.length)}'\nexport { builtin as 'module.exports' }`
   }

@@ -49,6 +49,12 @@ test.each([
   expect(packages.filter(name => !built.includes(wordsOf(read('node_modules', name, 'LICENSE'))))).toEqual([])
 })
 
+test('importing does not open standard input', () => {
+  const program = `Object.defineProperty(process, 'stdin', { get: () => console.log('opened') })
+    await import('coterie')`
+  expect(String(execFileSync(process.execPath, ['--input-type=module', '--eval', program]))).toBe('')
+})
+
 test('a class is the same through every path', () => {
   const program = `const paths = ['coterie', 'coterie/client', './dist/store/index.js', './dist/store/errors.js']
     const modules = await Promise.all(paths.map(path => import(path)))
