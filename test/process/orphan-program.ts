@@ -33,7 +33,16 @@ const loaded = Promise.allSettled([loading.next().then(() => loading.next())])
 
 const pauses = {
   sleeps: () => delay(1.5 * deadlineMs),
-  reads: () => db.get('key', { deadlineMs: 1.5 * deadlineMs }),
+  reads: async () => {
+    await Promise.allSettled([db.get('key', { deadlineMs: 1.5 * deadlineMs })])
+    await Promise.allSettled([
+      db
+        .queue('new')
+        .jobs('dead', { deadlineMs: deadlineMs / 2 })
+        .next()
+    ])
+    await db.watch('key', { deadlineMs: deadlineMs / 2 }).ready()
+  },
   queues: async () => {
     await Promise.allSettled([other.queue('new').add(1, { deadlineMs: 1.5 * deadlineMs })])
     await other.queue('new').counts({ deadlineMs: deadlineMs / 2 })

@@ -109,8 +109,12 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
    */
   async *jobs(state: JobState, options?: CallOptions): AsyncGenerator<JobInfo<T>, void> {
     if (!LISTS.includes(state)) optionChecks.fail(`the state to list must be one of ${LISTS.join(', ')}`)
-    const { readers } = await this.#readers(options)
-    for (const reader of readers) yield* reader.list(state) as AsyncGenerator<JobInfo<T>, void>
+    const { runner, readers } = await this.#readers(options)
+    for (const reader of readers) {
+      const jobs = reader.list(state) as AsyncGenerator<JobInfo<T>, void>
+      const next = (): Promise<IteratorResult<JobInfo<T>>> => runner.foreground(jobs.next())
+      for (let job = await next(); job.done !== true; job = await next()) yield job.value
+    }
   }
 
   /**

@@ -23,6 +23,8 @@ const OPTION_NAMES = Object.freeze([
 
 interface WatcherComponents<K, V> {
   readonly createSource: (wake: () => void) => WatchSource
+  /** See `Runner.foreground`. */
+  readonly foreground: (starting: Promise<void>) => Promise<void>
   readonly decodeKey: (key: Buffer) => K
   readonly decodeValue: (value: Buffer) => V
 }
@@ -104,7 +106,7 @@ export class Watcher<K, V, Event = ChangeEvent<K, V>> implements AsyncIterableIt
 
   async #start(): Promise<void> {
     try {
-      await this.#source.start()
+      await this.#components.foreground(this.#source.start())
       this.#hasStarted = true
     } catch (error) {
       this.#finish()
@@ -217,7 +219,7 @@ interface WatchRequestComponents<K, V> extends Omit<WatcherComponents<K, V>, 'cr
  * @throws {StoreError} STORE_CLOSED; STORE_INVALID_OPTIONS; STORE_INVALID_KEY
  */
 export function createWatcher<K, V>(
-  { prefix, createSource, closings, ...decoders }: WatchRequestComponents<K, V>,
+  { prefix, createSource, closings, ...components }: WatchRequestComponents<K, V>,
   options: Partial<SyncWatchOptions>
 ): Watcher<K, V, SyncEvent<K, V>> {
   refuseUnknownNames(options, OPTION_NAMES)
@@ -232,7 +234,7 @@ export function createWatcher<K, V>(
     deadlineMs: options.deadlineMs === undefined ? undefined : callDeadlineMs(options, 0)
   }
   const watcher = new Watcher<K, V, SyncEvent<K, V>>({
-    ...decoders,
+    ...components,
     createSource: wake => createSource({ ...sourceOptions, wake })
   })
   const endWith = (cause: AbortSignal, createError: () => StoreError): void => {
