@@ -1,6 +1,6 @@
 /** Checks and installs the dependencies of a clone. It runs before they exist, so it imports none of them. */
 import { spawnSync } from 'node:child_process'
-import { existsSync, readFileSync, rmSync } from 'node:fs'
+import { existsSync, lstatSync, readFileSync, unlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
@@ -41,7 +41,8 @@ export function installIfNeeded() {
   if (reason === undefined) return
   console.error(`Installing the dependencies with npm ci, because ${reason}. This can take a few minutes.`)
   // If node_modules is a link to that of another checkout, npm would empty that one.
-  rmSync(join(root, 'node_modules'), { recursive: true, force: true })
+  const modules = join(root, 'node_modules')
+  if (lstatSync(modules, { throwIfNoEntry: false })?.isSymbolicLink()) unlinkSync(modules)
   const { status, error } = spawnSync(INSTALL, { cwd: root, env: NESTED_ENV, shell: true, stdio: ['ignore', 2, 2] })
   if (error !== undefined) throw error
   if (status !== 0) {
