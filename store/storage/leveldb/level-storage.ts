@@ -173,6 +173,18 @@ async function isLocked(directory: string): Promise<boolean> {
   return false
 }
 
+/**
+ * Looks for LevelDB's own lock without changing a file. Earlier releases, other programs and other machines are visible
+ * only by that lock.
+ * @throws {StoreError} STORE_DIRECTORY_LOCKED
+ */
+async function refuseIfLocked(directory: string): Promise<void> {
+  const path = join(directory, 'LOCK')
+  if (!existsSync(path)) return
+  if (isOpenForUpdate(path)) throw lockedError(directory, true)
+  if (await throughLinks(directory, async () => ['LOCK'], isLocked)) throw lockedError(directory, false)
+}
+
 async function withLevel(directory: string, use: Preview): Promise<void> {
   const database = new (loadLevel())(directory, { createIfMissing: false, writeBufferSize: LOG_BYTES })
   await database.open()
@@ -202,9 +214,7 @@ const defineStoreLevel = (): LevelConstructor =>
     }
 
     override async _open(options: object): Promise<void> {
-      // Earlier releases, other programs and other machines take only LevelDB's lock.
-      if (isOpenForUpdate(join(this.location, 'LOCK'))) throw lockedError(this.location, true)
-      if (await throughLinks(this.location, async () => ['LOCK'], isLocked)) throw lockedError(this.location, false)
+      await refuseIfLocked(this.location)
       const foreign = await checkLevelDirectory(this.location, () => isLocked(this.location))
       createDirectory(this.location)
       checkFreeDescriptors(this.location)
