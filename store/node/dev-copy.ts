@@ -54,7 +54,7 @@ export async function refuseCopy(
   const configuration = await readConfiguration(database, identity, directory)
   // The identity gets its addresses only after the configuration is stored.
   const peer =
-    configuration?.members.find(({ storeId }) => storeId !== identity.storeId)?.address ?? identity.addresses[0]
+    identity.addresses[0] ?? configuration?.members.find(({ storeId }) => storeId !== identity.storeId)?.address
   if (peer === undefined) return
   const createdAt = here === undefined ? 0 : statSync(here.path).birthtimeMs
   const hasNoHome = identity.home === undefined || here === undefined
