@@ -10,6 +10,7 @@ import { unlinkSync } from 'node:fs'
 import { connect, createServer, type Server } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { codeOf } from '../../files.ts'
 
 /** Releases the lock. Resolves when another process can take it. */
 export type Unlock = () => Promise<void>
@@ -26,7 +27,7 @@ function lockPath(name: string): string {
   return process.platform === 'win32' ? `\\\\?\\pipe\\${name}` : join(tmpdir(), `${name.slice(0, 40)}.lock`)
 }
 
-const isTaken = (error: unknown): boolean => (error as { code?: unknown }).code === 'EADDRINUSE'
+const isTaken = (error: unknown): boolean => codeOf(error) === 'EADDRINUSE'
 
 function listen(path: string): Promise<Server> {
   return new Promise((resolve, reject) => {
@@ -77,6 +78,8 @@ export async function tryLockName(name: string): Promise<Unlock | undefined> {
       })
   } catch (error) {
     if (isTaken(error)) return undefined
+    // Bun refuses a name that fills the whole socket address.
+    if (codeOf(error) === 'EINVAL' && name.length === NAME_LENGTH) return await tryLockName(name.slice(0, -1))
     throw error
   }
 }
