@@ -92,7 +92,9 @@ export function readRecords(
     throw new StoreError('STORE_INVALID_OPTIONS', 'a delimiter applies only to CSV')
   if (options.quoting !== undefined && typeof options.quoting !== 'boolean')
     throw new StoreError('STORE_INVALID_OPTIONS', 'quoting must be true or false')
-  const columns = options.columns === undefined ? undefined : checkColumns(options.columns)
+  // Other CSV parsers take `columns: true` to mean that the file has a header.
+  const hasHeader = options.columns == null || typeof options.columns === 'boolean'
+  const columns = hasHeader ? undefined : checkColumns(options.columns)
   if (columns !== undefined && format?.startsWith('json') === true)
     throw new StoreError('STORE_INVALID_OPTIONS', 'column names apply only to CSV and TSV')
   const encoding = options.encoding === undefined ? undefined : encodingNamed(options.encoding)

@@ -286,6 +286,10 @@ describe('files without a header', () => {
     ])
   })
 
+  test.each([true, false, null])('columns: %s leaves the names to the header', async columns => {
+    expect((await read('id,name\n1,Hinge\n', { columns: columns as never })).rows).toEqual([['1', 'Hinge']])
+  })
+
   test('reads whole lines into a single column', async () => {
     expect((await read('name\nLovelace, Ada\n', { columns: ['name'] })).rows).toEqual([['name'], ['Lovelace, Ada']])
   })
