@@ -72,7 +72,7 @@ export interface DataDirectory {
   readonly marks: WriteMarks
   /** Undefined if the data is not on a disk that can be measured. */
   readonly gauge: DiskGauge | undefined
-  /** Undefined if the storage has no directory, like `watch`. */
+  /** `home` and `watch` are undefined if the storage has no directory. */
   readonly home: Home | undefined
   readonly watch: DirectoryWatch | undefined
   /** The size of the largest key that the storage accepts. */
@@ -106,13 +106,15 @@ export async function openDataDirectory(
   const read = <Result>(step: () => Promise<Result>): Promise<Result> =>
     onEngine('read', translateReadErrors(directory, step))
   const resources: Resources = {}
+  // A plugin's new directory can be locked only once it has files, so this is repeated after each step that adds some.
   const lock = async (): Promise<void> => {
-    resources.lock ??= await onFiles(lockDirectory?.(environment.storage, directory, log))
+    if (lockDirectory !== undefined)
+      resources.lock ??= await onFiles(lockDirectory(environment.storage, directory, log))
   }
   const locate = (): string => resources.lock?.locate() ?? directory
   try {
     // The lock and the guard come first: an abstract-level database starts to open as soon as it is created.
-    if (lockDirectory !== undefined) await lock()
+    await lock()
     const guard = guardDirectory === undefined ? undefined : await onFiles(guardDirectory(directory))
     const database = environment.storage(directory)
     checkDatabase(database, directory)
@@ -124,7 +126,7 @@ export async function openDataDirectory(
     ;(database as Partial<Previews>).previewWith?.(checkCopy)
     const verified = (): unknown => (database as Partial<VerifiesTables>).bytesVerifiedAtOpen
     await onEngine('open', openDatabase(database, directory), verified)
-    if (lockDirectory !== undefined) await lock()
+    await lock()
     throwIfCancelled()
     if (checkCopy !== undefined) await read(() => checkCopy(database))
     resources.unlock = await onEngine('read', lockStore?.(database, directory))
@@ -161,7 +163,7 @@ export async function openDataDirectory(
     // The lock is named after the store ID, which a new directory did not have until now.
     resources.unlock ??= await onEngine('read', lockStore?.(database, directory))
     if (guard !== undefined) await onFiles(guard.mark())
-    if (lockDirectory !== undefined) await lock()
+    await lock()
     const watch = (resources.watch = resources.lock && new DirectoryWatch({ clock, log, lock: resources.lock, failed }))
     await read(async () => await hooks.saveDisplacedKeys?.(directory, database, store, log))
     if (watch !== undefined) await read(async () => watch.start())

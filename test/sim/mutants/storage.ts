@@ -6,7 +6,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: 'directory: the lock is taken after the engine has opened',
     rule: 'S22',
     file: 'store/node/data-directory.ts',
-    find: 'if (lockDirectory !== undefined) await lock()\nconst guard',
+    find: 'await lock()\nconst guard',
     replace: 'const guard',
     test: 'test/process/directory-lock.test.ts'
   },
