@@ -18,7 +18,7 @@ const REWRITE_CHUNK_BYTES = 1024 * 1024
 /** Marks a storage function that always keeps its files in its directory, which a node can therefore lock in advance. */
 export const USES_DIRECTORY: unique symbol = Symbol.for('coterie.usesDirectory')
 
-/** Adds that mark. */
+/** Marks a storage function with `USES_DIRECTORY`. */
 export const usingDirectory = <Database>(storage: (directory: string) => Database): typeof storage =>
   Object.assign(storage, { [USES_DIRECTORY]: true })
 

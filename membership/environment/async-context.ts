@@ -25,7 +25,7 @@ export function bindContext<Value>(value: Value): Value {
   return ((...args: unknown[]): unknown => inContext(() => value(...args))) as Value
 }
 
-/** Calls the listeners of its signal in a fixed context, whoever aborts it. */
+/** Calls the listeners of its signal in a fixed context, regardless of the caller of `abort`. */
 export class BoundAbortController extends AbortController {
   readonly #inContext: InContext
 

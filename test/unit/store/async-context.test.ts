@@ -1,4 +1,4 @@
-/** Each callback runs in the async context that registered it, whoever has opened the sockets or caused the event. */
+/** Each callback runs in the async context that registered it, not in that of the socket or the event's source. */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { afterEach, expect, onTestFinished, test } from 'vitest'
 import { emitGuarded, SeededRandom, silentLog } from '../../../membership/environment/index.ts'
