@@ -20,8 +20,9 @@ import type { NodeOptions } from '../node/options.ts'
 import { checkPlugins, type NodeComponents, type StartPlugins } from '../node/plugins.ts'
 import { type CoterieNode, resolveFold, TRANSPORT_OPTIONS } from '../start.ts'
 import { type Disk, DISK_DEFAULTS, type DiskOptions } from './world/disk.ts'
-import { type LinkFaults, NO_FAULTS } from './world/faults.ts'
+import { type LinkFaults, type LinkShape, NO_FAULTS } from './world/faults.ts'
 import type { SimulatedHost } from './world/host.ts'
+import type { SharedLink } from './world/link.ts'
 import { Simulation } from './world/simulation.ts'
 
 /** Options for `createTestWorld`. */
@@ -378,12 +379,27 @@ export class TestWorld {
     else table.setEverywhere(known)
   }
 
+  /**
+   * Connects two groups of machines by one link, like two sites. All messages between the groups share its bandwidth,
+   * and queue when it is full. It replaces earlier links between these machines. Groups may include client names.
+   * @throws {StoreError} STORE_INVALID_OPTIONS
+   */
+  link(one: readonly string[], other: readonly string[], shape: LinkShape): SharedLink {
+    for (const group of [one, other]) optionChecks.list(group, 'a group', Infinity, checkName)
+    const { latencyMs, jitterMs, bandwidthBytesPerMs } = NO_FAULTS
+    return this.#simulation.network.link(
+      one.map(name => this.#networkName(name)),
+      other.map(name => this.#networkName(name)),
+      checkSettings(shape, { latencyMs, jitterMs, bandwidthBytesPerMs }, 'shape')
+    )
+  }
+
   #networkName(name: string): string {
     checkName(name)
     return /^client-\d+$/.test(name) ? name : addressOf(name)
   }
 
-  /** Removes all network faults and partitions. Network-wide latency and bandwidth settings remain. */
+  /** Removes all network faults and partitions. Links, and the latency and bandwidth of the whole network, remain. */
   heal(): void {
     this.#simulation.network.faults.heal()
   }

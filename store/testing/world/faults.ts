@@ -5,6 +5,7 @@
  * Pure.
  */
 import type { Address } from '../../../membership/environment/index.ts'
+import { type LinkQueue, type SharedLink, SiteLink } from './link.ts'
 
 export interface LinkFaults {
   /**
@@ -44,7 +45,8 @@ export interface LinkFaults {
    */
   readonly resetProbability: number
   /**
-   * The link's bandwidth. Excess bytes queue at the sender.
+   * The bandwidth in each direction: of each connection, or of all connections across a `TestWorld.link` together.
+   * Excess bytes queue at the sender.
    * @default Infinity
    */
   readonly bandwidthBytesPerMs: number
@@ -60,6 +62,9 @@ export interface LinkFaults {
    */
   readonly cut: boolean
 }
+
+/** The delay and the bandwidth of a link. */
+export type LinkShape = Partial<Pick<LinkFaults, 'latencyMs' | 'jitterMs' | 'bandwidthBytesPerMs'>>
 
 export const NO_FAULTS: LinkFaults = Object.freeze({
   latencyMs: 0.5,
@@ -95,6 +100,8 @@ export class FaultTable {
   readonly #egress = new Map<Address, Partial<LinkFaults>>()
   readonly #ingress = new Map<Address, Partial<LinkFaults>>()
   readonly #links = new Map<Address, Map<Address, Partial<LinkFaults>>>()
+  /** The links between sites, newest first. */
+  readonly #shared: { readonly link: SiteLink; readonly shape: LinkShape }[] = []
   /** Increases with every change, which invalidates cached results of `between`. */
   version = 0
 
@@ -105,9 +112,27 @@ export class FaultTable {
   /** Returns the faults that apply to messages from one host to another. */
   between(from: Address, to: Address): LinkFaults {
     let faults = this.#everywhere
-    const rules = [this.#egress.get(from), this.#ingress.get(to), this.#links.get(from)?.get(to)]
+    const shared = this.#shared.find(({ link }) => link.queueFor(from, to) !== undefined)?.shape
+    const rules = [shared, this.#egress.get(from), this.#ingress.get(to), this.#links.get(from)?.get(to)]
     for (const rule of rules) if (rule !== undefined) faults = combine(faults, rule)
     return faults
+  }
+
+  /** The queue of the shared link from one host to another, if there is one. */
+  queueBetween(from: Address, to: Address): LinkQueue | undefined {
+    for (const { link } of this.#shared) {
+      const queue = link.queueFor(from, to)
+      if (queue !== undefined) return queue
+    }
+    return undefined
+  }
+
+  /** Routes all messages between two groups of hosts over one link, instead of any earlier link. */
+  share(one: readonly Address[], other: readonly Address[], shape: LinkShape): SharedLink {
+    const link = new SiteLink(one, other)
+    this.#shared.unshift({ link, shape })
+    this.version++
+    return link
   }
 
   /** Changes the faults of the whole network. */
@@ -156,7 +181,7 @@ export class FaultTable {
     this.setLink(other, one, { cut })
   }
 
-  /** Clears all host and link rules, and all network-wide faults except latency, jitter and bandwidth. */
+  /** Clears everything but shared links, and the latency, jitter and bandwidth of the whole network. */
   heal(): void {
     this.#egress.clear()
     this.#ingress.clear()

@@ -3,7 +3,8 @@
  *
  * Unless faults dictate otherwise, messages arrive in order per host pair, channel and stream, as the `Transport`
  * contract requires. Messages in different streams may overtake each other, however small they are. A large message is
- * sent in chunks that interleave with other messages, so it delays only its own stream.
+ * sent in chunks that interleave with other messages, so it delays only its own stream. Where bandwidth is limited or
+ * shared, messages queue as they do in the production transport (send-buffer.ts).
  *
  * Connections behave like TCP. A process that dies closes its connections. A machine that loses power leaves its peers'
  * connections half-open, until it is back and a peer sends something.
@@ -17,9 +18,11 @@
  */
 import { type Address, type Channel, CHANNELS, type SeededRandom } from '../../../membership/environment/index.ts'
 import type { EventOwner, SimulatedEvent } from './event-queue.ts'
-import type { FaultTable, LinkFaults } from './faults.ts'
+import type { FaultTable, LinkFaults, LinkShape } from './faults.ts'
+import { LinkQueue, type SharedLink } from './link.ts'
 import { UNSEGMENTED_BYTES_MAX } from '../../../membership/transport/index.ts'
 import { copyAgain, MessageCopier } from './message-copy.ts'
+import { QUEUE_BYTES_MAX, SendBuffer } from './send-buffer.ts'
 import type { SimulatedTransport } from './transport.ts'
 
 /** The part of the simulation that the network, hosts and disks use. */
@@ -75,10 +78,12 @@ export interface LinkEnd {
    * pruned.
    */
   arrivalsMs: Map<number, number>
-  /** When the link finishes transmitting the small messages sent so far. */
-  freeAtMs: number
-  /** When the link finishes transmitting the large messages as well. */
+  /** When the large messages will have been transmitted, while bandwidth is unlimited. */
   largeFreeAtMs: number
+  /** Set once the connection has used a link with limited or shared bandwidth. */
+  buffer: SendBuffer<SimulatedPacket> | undefined
+  /** The queue of the shared link to the peer. It is cached like `faults`. */
+  shared: LinkQueue | undefined
   faults: LinkFaults
   faultsVersion: number
   /** Set while TCP is retransmitting. New packets wait in `queue`. */
@@ -103,7 +108,7 @@ const RENEWAL_REPEAT_MS = 400
 /** Past arrival times are pruned once more lanes than this are tracked. */
 const ARRIVALS_KEPT = 256
 
-/** The rate at which large messages are sent, unless the link's bandwidth is lower. */
+/** The rate at which large messages are sent where bandwidth is unlimited. */
 const CHUNK_BYTES_PER_MS = 16 * 1024
 
 const CHANNEL_COUNT = Object.keys(CHANNELS).length
@@ -111,10 +116,10 @@ const CHANNEL_COUNT = Object.keys(CHANNELS).length
 /** A lane is one stream of one channel, and is the unit of ordering. */
 const laneOf = (channel: Channel, stream: number): number => stream * CHANNEL_COUNT + channel
 
-/** Messages are dropped once this many bytes are queued on a connection. */
-const QUEUE_BYTES_MAX = 64 * 2 ** 20
-
 const passes = ({ blocked, cut }: LinkFaults): boolean => !blocked && !cut
+
+/** True while a side that was closed in order still has data to transmit. */
+const isLingering = ({ transport, buffer }: LinkEnd): boolean => transport.lingers && (buffer?.bytes ?? 0) > 0
 
 export class SimulatedNetwork {
   readonly faults: FaultTable
@@ -142,6 +147,11 @@ export class SimulatedNetwork {
     this.faults = faults
     this.#connectTimeoutMs = connectTimeoutMs
     this.#renews = renews
+  }
+
+  /** Connects two groups of hosts by a link that all their traffic shares. */
+  link(one: readonly Address[], other: readonly Address[], shape: LinkShape): SharedLink {
+    return this.faults.share(one, other, shape)
   }
 
   /** Returns false if another process is listening on the address. */
@@ -178,8 +188,9 @@ export class SimulatedNetwork {
       openMs: 0,
       lastArrivalMs: 0,
       arrivalsMs: new Map(),
-      freeAtMs: 0,
       largeFreeAtMs: 0,
+      buffer: undefined,
+      shared: this.faults.queueBetween(transport.name, peerName),
       faults: this.faults.between(transport.name, peerName),
       faultsVersion: this.faults.version,
       stall: undefined
@@ -189,6 +200,7 @@ export class SimulatedNetwork {
   #faultsOf(from: LinkEnd): LinkFaults {
     if (from.faultsVersion !== this.faults.version) {
       from.faults = this.faults.between(from.transport.name, from.peerName)
+      from.shared = this.faults.queueBetween(from.transport.name, from.peerName)
       from.faultsVersion = this.faults.version
     }
     return from.faults
@@ -325,14 +337,47 @@ export class SimulatedNetwork {
       this.#hold(from, packet)
       return
     }
-    const transmittedMs = this.#transmitTime(from, packet.bytes, faults.bandwidthBytesPerMs)
+    if (from.shared !== undefined || faults.bandwidthBytesPerMs < Infinity) from.buffer ??= this.#newBuffer(from)
+    if (from.buffer === undefined) this.#propagate(from, packet, this.#transmitTime(from, packet.bytes))
+    else if (!from.buffer.push(packet)) this.statistics.lost++
+  }
+
+  #newBuffer(from: LinkEnd): SendBuffer<SimulatedPacket> {
+    const scheduler = this.#scheduler
+    const { owner } = from.transport
+    const own = new LinkQueue()
+    const carry = (bytes: number, done: () => void): void => {
+      if (from.state === 'closed' && !isLingering(from)) return
+      const { cut, bandwidthBytesPerMs: bytesPerMs } = this.#faultsOf(from)
+      const { nowMs } = scheduler
+      if (cut || bytesPerMs === 0) scheduler.schedule(RETRANSMIT_MS, undefined, () => carry(bytes, done))
+      else scheduler.schedule((from.shared ?? own).add(nowMs, bytes, bytesPerMs) - nowMs, undefined, done)
+    }
+    return new SendBuffer({
+      carry,
+      whenRunning: then => {
+        if (owner.paused) scheduler.schedule(0, owner, then)
+        else then()
+      },
+      onTransmitted: packet => this.#propagate(from, packet, scheduler.nowMs),
+      onDrained: () => {
+        if (from.state === 'closed' && from.transport.lingers) this.#notifyClosed(from)
+      }
+    })
+  }
+
+  /** Delivers a message whose last byte leaves the sender at `transmittedMs`, unless it is lost. */
+  #propagate(from: LinkEnd, packet: SimulatedPacket, transmittedMs: number): void {
+    const faults = this.#faultsOf(from)
+    const random = this.#random
     if (faults.blocked || random.chance(faults.lossProbability)) {
       this.statistics.lost++
       this.#scheduler.trace(from.transport.name, `lost ${packet.channel} to ${from.peerName}`)
       return
     }
     const lane = laneOf(packet.channel, packet.stream)
-    let arrivalMs = Math.max(transmittedMs + this.#delay(faults), from.openMs, from.arrivalsMs.get(lane) ?? 0)
+    const previousMs = from.buffer === undefined ? (from.arrivalsMs.get(lane) ?? 0) : from.lastArrivalMs
+    let arrivalMs = Math.max(transmittedMs + this.#delay(faults), from.openMs, previousMs)
     if (random.chance(faults.reorderProbability)) arrivalMs += random.next() * faults.reorderMs
     else this.#recordArrival(from, lane, arrivalMs)
     this.#arrive(from, packet, arrivalMs)
@@ -346,13 +391,11 @@ export class SimulatedNetwork {
     }
   }
 
-  /** Returns when the link finishes transmitting a message. Small messages do not wait for large messages. */
-  #transmitTime(from: LinkEnd, bytes: number, bytesPerMs: number): number {
-    const nowMs = this.#scheduler.nowMs
-    const free = Math.max(nowMs, from.freeAtMs)
-    if (bytes <= UNSEGMENTED_BYTES_MAX)
-      return bytesPerMs === Infinity ? free : (from.freeAtMs = free + bytes / bytesPerMs)
-    return (from.largeFreeAtMs = Math.max(free, from.largeFreeAtMs) + bytes / Math.min(bytesPerMs, CHUNK_BYTES_PER_MS))
+  /** Returns when an unlimited link finishes transmitting a message. Small messages do not wait for large messages. */
+  #transmitTime(from: LinkEnd, bytes: number): number {
+    const { nowMs } = this.#scheduler
+    if (bytes <= UNSEGMENTED_BYTES_MAX) return nowMs
+    return (from.largeFreeAtMs = Math.max(nowMs, from.largeFreeAtMs) + bytes / CHUNK_BYTES_PER_MS)
   }
 
   #recordArrival(from: LinkEnd, lane: number, atMs: number): void {
@@ -368,7 +411,7 @@ export class SimulatedNetwork {
     const lane = laneOf(channel, stream)
     return (
       end.queue.some(packet => laneOf(packet.channel, packet.stream) === lane) ||
-      (end.arrivalsMs.get(lane) ?? 0) > this.#scheduler.nowMs
+      (end.buffer?.isBusy(channel, stream) ?? (end.arrivalsMs.get(lane) ?? 0) > this.#scheduler.nowMs)
     )
   }
 
@@ -482,7 +525,7 @@ export class SimulatedNetwork {
   #notifyClosed(end: LinkEnd): void {
     const peer = end.peer
     const faults = this.#faultsOf(end)
-    if (peer === undefined || faults.blocked) return
+    if (peer === undefined || faults.blocked || isLingering(end)) return
     const atMs = Math.max(this.#scheduler.nowMs + this.#delay(faults), end.openMs, end.lastArrivalMs)
     this.#scheduler.schedule(atMs - this.#scheduler.nowMs, peer.transport.owner, () => this.#closeFromPeer(peer))
   }
@@ -511,6 +554,7 @@ export class SimulatedNetwork {
     const sender = end.peer
     if (
       sender === undefined ||
+      isLingering(end) ||
       this.#poweredOff.has(end.transport.name) ||
       !passes(this.faults.between(end.transport.name, sender.transport.name))
     )
@@ -522,15 +566,7 @@ export class SimulatedNetwork {
   }
 
   queuedBytes(end: LinkEnd): number {
-    const { bandwidthBytesPerMs } = this.#faultsOf(end)
-    const queued = (untilMs: number, bytesPerMs: number): number => {
-      const behindMs = untilMs - this.#scheduler.nowMs
-      return behindMs > 0 ? Math.ceil(behindMs * bytesPerMs) : 0
-    }
-    return (
-      end.queuedBytes +
-      queued(end.freeAtMs, bandwidthBytesPerMs) +
-      queued(end.largeFreeAtMs, Math.min(bandwidthBytesPerMs, CHUNK_BYTES_PER_MS))
-    )
+    const largeBytes = Math.ceil(Math.max(0, end.largeFreeAtMs - this.#scheduler.nowMs) * CHUNK_BYTES_PER_MS)
+    return end.queuedBytes + largeBytes + (end.buffer?.bytes ?? 0)
   }
 }
