@@ -216,6 +216,8 @@ export interface NodeStatus {
   readonly burst?: BurstStatus
   /** The sum of `burst.movedOn` over all bursts since the node started. */
   readonly movedOnTotal?: number
+  /** Bytes of payload that this node has sent again since it started, because another node had not received them. */
+  readonly bytesResent?: number
   /**
    * A summary of this node's replicas, from which the cluster's health is computed. It is present only in responses to
    * clients, and is not meant for programs.

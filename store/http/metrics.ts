@@ -413,6 +413,12 @@ const FAMILIES: readonly Family[] = [
     read: total('bytes')
   },
   {
+    name: 'coterie_resent_bytes_total',
+    type: 'counter',
+    help: 'Bytes of payload that this node sent to another node more than once.',
+    read: ({ bytesResent }) => ifKnown(bytesResent)
+  },
+  {
     name: 'coterie_stores_missing',
     type: 'gauge',
     help: 'Nodes that left without draining and have neither returned nor been replaced.',

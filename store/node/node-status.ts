@@ -81,6 +81,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     rebalances: rebalanceStatus(stats, running?.placement.planSizes ?? new Map()),
     rebalanceTotals: stats.totals,
     ...(burst === undefined ? {} : { burst }),
+    bytesResent: host?.bytesResent ?? 0,
     movedOnTotal: running?.placement.bursts.movedOnTotal ?? 0
   }
 }

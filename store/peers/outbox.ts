@@ -1,15 +1,15 @@
 /**
  * Collects the messages that this node's replicas send during one turn, and sends one packet per peer, or a few if they
- * are large. Data transfers use the bulk channel with one message per packet, so that they delay nothing else. A
- * whole small replica is an ordinary message, so it stays in order with the requests of its transfer.
+ * are large. Data transfers use the bulk channel with one message per packet, so that they delay nothing else.
  *
  * A large message is sent alone, on its partition's stream. Anything may overtake it except messages of the same
  * partition to the same peer: an append that arrives out of order is useless, and both appends would have to be resent.
+ * Only the messages that show who leads never wait, or a slow link would delay reads and depose the leader.
  */
 import { type Address, type Channel, CHANNELS } from '../../membership/environment/index.ts'
 import type { BodyBytes } from '../log/body-bytes.ts'
 import { entryBytes } from '../log/entries.ts'
-import { type GroupMessage, SMALL_REPLICA_BYTES } from '../replication/protocol/messages.ts'
+import { type GroupMessage, isBulkData } from '../replication/protocol/messages.ts'
 import { type Packet, PacketBuilder } from './packets.ts'
 
 /**
@@ -52,21 +52,20 @@ export class PeerOutbox {
     this.#host = host
   }
 
-  add(to: Address, partition: number, message: GroupMessage): void {
-    let bytes = MESSAGE_BYTES
-    if (message.kind === 'chunk') bytes += message.items.length + message.retries.length
-    const isTransfer = message.kind === 'chunk' || message.kind === 'delta' || message.kind === 'catchUp'
-    const isWhole = message.kind === 'chunk' && message.after === null && message.done
-    if (isTransfer && !(isWhole && bytes <= SMALL_REPLICA_BYTES)) {
+  add(to: Address, partition: number, message: GroupMessage, isBulk = isBulkData(message)): void {
+    if (isBulk) {
       this.#sendAlone(to, CHANNELS.bulk, partition, message)
       return
     }
+    let bytes = MESSAGE_BYTES
+    if (message.kind === 'chunk') bytes += message.items.length + message.retries.length
     if (message.kind === 'append') for (const entry of message.entries) bytes += entryBytes(entry)
     if (bytes >= PACKET_BYTES) {
       this.#sendLarge(to, partition, message)
       return
     }
-    if (this.hasLargeInFlight(to, partition)) this.#sendAlone(to, CHANNELS.store, partition, message)
+    if (this.hasLargeInFlight(to, partition) && message.kind !== 'confirm' && message.kind !== 'leading')
+      this.#sendAlone(to, CHANNELS.store, partition, message)
     else this.#builderFor(to, bytes).add(partition, message)
   }
 

@@ -37,7 +37,13 @@ export class FollowerProgress {
    * The commit index when the leader started tracking this process. The follower has caught up once `match` reaches it.
    */
   readonly target: number
-  /** Number of retransmissions since the follower last acknowledged new entries. */
+  /** True while the next entries wait for room in the node's window to this follower. */
+  isHeld = false
+  /** The highest index that this process has been sent. */
+  sentUpTo = 0
+  /** Increases whenever the entries in flight turn out to be lost. */
+  losses = 0
+  /** Number of timeouts since the follower last acknowledged new entries. */
   misses = 0
   /** The lease that the follower named in its latest `appended`. */
   lease: number | undefined
@@ -48,6 +54,13 @@ export class FollowerProgress {
     this.next = next
     this.retryTimer = retryTimer
     this.lagging = lagging
+  }
+
+  /** Gives up the entries in flight, and continues at `next`. */
+  rewind(next: number): void {
+    this.probing = true
+    this.next = next
+    this.losses++
   }
 
   /** True if an ack tells the leader nothing but that the follower has more entries. */
@@ -66,6 +79,8 @@ export class FollowerProgress {
       this.progressAt = now
     }
     if (isSynced) this.synced = Math.max(this.synced, seq)
+    // The ack of a probe follows the ack of any entries that were sent before it.
+    if (this.probing && seq === this.next - 1) this.losses++
     if (seq >= this.next - 1) this.probing = false
     this.next = Math.max(this.next, this.match + 1)
   }

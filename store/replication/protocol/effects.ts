@@ -104,7 +104,8 @@ export type Effect =
       readonly writes: readonly StoreWrite[]
       readonly synced: boolean
     }
-  | { readonly kind: 'send'; readonly to: StoreId; readonly message: GroupMessage }
+  /** With `isBulk`, the message stays behind the partition's transfer data, like a message that `isBulkData`. */
+  | { readonly kind: 'send'; readonly to: StoreId; readonly message: GroupMessage; readonly isBulk?: boolean }
   | { readonly kind: 'respond'; readonly ticket: Ticket; readonly response: ReplicaResponse }
   /** Reports that a write which waited for the disk or for a lock is in the log. Later writes need not await its commit. */
   | { readonly kind: 'logged'; readonly ticket: Ticket }

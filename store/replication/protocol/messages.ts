@@ -267,3 +267,12 @@ export const { encode: encodeGroupMessage, decode: decodeGroupMessage } = wire.c
   GroupMessage,
   problem => new StoreError('STORE_INVALID_MESSAGE', `not a valid message between replicas: ${problem}`)
 )
+
+/**
+ * True for the data of a transfer, which other messages may overtake. A whole small replica is an ordinary message, so
+ * that it stays in order with the requests of its transfer.
+ */
+export function isBulkData(message: GroupMessage): boolean {
+  if (message.kind !== 'chunk') return message.kind === 'delta' || message.kind === 'catchUp'
+  return message.after !== null || !message.done || message.items.length + message.retries.length > SMALL_REPLICA_BYTES
+}

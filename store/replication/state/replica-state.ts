@@ -27,7 +27,7 @@ import type { Slowdown } from './retry-timer.ts'
 import type { DiskQuotas } from './disk-quotas.ts'
 
 export interface ReplicaOptions extends LogOptions {
-  /** Milliseconds without a response before a message is resent. The delay grows if responses have been slow. */
+  /** Milliseconds without a response before a node asks again. The delay grows if responses have been slow. */
   readonly retryMs: number
   /** If a replica that was asked to lead does not respond for this many milliseconds, another replica takes over. */
   readonly takeoverMs: number
@@ -173,6 +173,26 @@ export interface Intake {
   received(isComplete: boolean): void
 }
 
+/** An append of committed entries to a follower that is behind. */
+export interface Backlog {
+  readonly bytes: number
+  /** `void` if no ack is expected any more. */
+  state(): 'pending' | 'acknowledged' | 'void'
+}
+
+/** What all replicas of a node know about the traffic to other stores. */
+export interface Peers {
+  /**
+   * Counts an append against the store's window (../../partitions/catch-up-windows.ts). If that is full, returns false,
+   * and the replica gets a tick when its turn comes.
+   */
+  admit(now: number, to: StoreId, backlog: Backlog): boolean
+  /** When the store last acknowledged a message of any transfer, or -Infinity. */
+  transferAckAt(store: StoreId): number
+  /** Counts payload that the same process has been sent before. */
+  resent(bytes: number): void
+}
+
 /** What an earlier process of this store left on disk. */
 export interface StoredReplica {
   readonly state: DurableState
@@ -198,6 +218,8 @@ export interface ReplicaContext {
   readonly transfers: Transfers
   /** @default no transfer is deferred */
   readonly intake?: Intake | undefined
+  /** @default this is the node's only replica */
+  readonly peers?: Peers | undefined
   readonly leases: ReplicaLeases
   readonly slowdown: Slowdown
   /** The stores that are about to close, and so should not lead. */
@@ -211,6 +233,7 @@ export interface ReplicaContext {
 
 const NO_STORES: ReadonlySet<StoreId> = new Set()
 const ANY_ORDER: Intake = Object.freeze({ defers: () => false, waitMs: () => 0, received() {} })
+const UNSHARED: Peers = Object.freeze({ admit: () => true, transferAckAt: () => -Infinity, resent() {} })
 const NONE_SLOW: SlowStores = Object.freeze({ stores: NO_STORES })
 
 export class ReplicaState implements ReplicaContext {
@@ -218,6 +241,7 @@ export class ReplicaState implements ReplicaContext {
   readonly options: ReplicaOptions
   readonly transfers: Transfers
   readonly intake: Intake
+  readonly peers: Peers
   readonly leases: ReplicaLeases
   readonly slowdown: Slowdown
   readonly closing: ClosingStores
@@ -250,6 +274,7 @@ export class ReplicaState implements ReplicaContext {
     this.options = options
     this.transfers = transfers
     this.intake = context.intake ?? ANY_ORDER
+    this.peers = context.peers ?? UNSHARED
     this.leases = leases
     this.slowdown = slowdown
     this.closing = closing

@@ -26,8 +26,12 @@ export class CatchUpStream {
   /** The receiver's commit index, or -1 if it has no data. */
   #position = -1
   #lastSent = 0
-  /** The last index and the size of each unacknowledged message, in order. Invariant: length <= IN_FLIGHT_MAX. */
-  #inFlight: { readonly end: number; readonly bytes: number }[] = []
+  /** The highest index that was ever sent. */
+  #sentUpTo = 0
+  /** The next ack must reach this index, or entries were lost. */
+  #expected = -1
+  /** The last index of each unacknowledged message, in order. Invariant: length <= IN_FLIGHT_MAX. */
+  #inFlight: number[] = []
   #paused = true
   #readingLog = false
   #syncing = false
@@ -42,23 +46,26 @@ export class CatchUpStream {
     this.#onStart = onStart
   }
 
-  get paused(): boolean {
-    return this.#paused
+  get hasInFlight(): boolean {
+    return this.#inFlight.length > 0
   }
 
-  get inFlightBytes(): number {
-    return this.#inFlight.reduce((sum, { bytes }) => sum + bytes, 0)
-  }
-
-  /** Sends nothing until the next ack, then continues from the position in that ack. */
+  /** Sends nothing until the next ack. */
   pause(): void {
     this.#paused = true
   }
 
+  /** Notes that the next ack responds to a message behind all entries sent so far. */
+  expectAll(): void {
+    this.#expected = this.#lastSent
+  }
+
   onAck(position: number): void {
+    const isLost = position < this.#expected
+    if (isLost) this.#lastSent = position
+    this.#inFlight = isLost ? [] : this.#inFlight.filter(end => end > position)
     this.#position = position
-    if (this.#paused) this.#lastSent = position
-    this.#inFlight = this.#paused ? [] : this.#inFlight.filter(({ end }) => end > position)
+    this.#expected = -1
     this.#paused = false
   }
 
@@ -93,7 +100,7 @@ export class CatchUpStream {
     if (from >= to) return
     if (from >= log.archivedIndex) {
       this.#sendEntries(now, from, log.slice(from + 1, entriesMax, bytesMax, to))
-      return
+      return this.#sendUpTo(now, to)
     }
     this.#readingLog = true
     this.#out.readLog(
@@ -122,7 +129,9 @@ export class CatchUpStream {
     const bytes = totalBytes(entries)
     if (this.#inFlight.length === 0) this.#onStart(now)
     this.#lastSent = from + entries.length
-    this.#inFlight.push({ end: this.#lastSent, bytes })
+    this.#inFlight.push(this.#lastSent)
+    if (from < this.#sentUpTo) this.#state.peers.resent(totalBytes(entries.slice(0, this.#sentUpTo - from)))
+    this.#sentUpTo = Math.max(this.#sentUpTo, this.#lastSent)
     this.#state.transfers.spend(now, bytes)
     this.#out.send(this.#target, { kind: 'catchUp', generation: group.generation, ballot, from, entries })
   }

@@ -7,7 +7,8 @@
  *
  * The sender never assumes that a message has arrived. When the receiver is silent, the sender asks for its durable
  * progress and continues from there. So a transfer survives lost messages and leader changes without copying data twice
- * (rule S11).
+ * (rule S11). The request travels behind the data, so its response never reports data as missing that is only slow
+ * (rule S24).
  *
  * A small replica is *pushed*: its only chunk follows the first request without waiting for the response (rule S20).
  *
@@ -20,7 +21,7 @@ import { sameKey } from '../../protocol/key-range.ts'
 import type { TransferChunk, EffectQueue } from '../protocol/effects.ts'
 import { type Item, type StoredValues, summarizeItems } from '../../log/item-block.ts'
 import { type Ballot, totalBytes } from '../../log/entries.ts'
-import { type GroupMessage, SMALL_REPLICA_BYTES } from '../protocol/messages.ts'
+import { type GroupMessage, isBulkData, SMALL_REPLICA_BYTES } from '../protocol/messages.ts'
 import type { ReplicaState, ScheduledTransfer } from '../state/replica-state.ts'
 import { RetryTimer } from '../state/retry-timer.ts'
 import type { Term } from '../state/term.ts'
@@ -32,12 +33,6 @@ import { SentItems } from '../../log/sent-items.ts'
 const DELAY_FACTOR_MAX = 32
 /** The first response takes this many times longer, because a joiner has yet to get its view and to connect. */
 const FIRST_DELAY_FACTOR = 3
-/**
- * The lowest expected transfer rate, in bytes per millisecond. Hundreds of transfers may share a link, and small
- * messages overtake large ones. A progress request sent too early would find a chunk missing that is still in flight,
- * and the chunk would be resent.
- */
-const TRANSFER_BYTES_PER_MS_MIN = 100
 /** Maximum size of a delta, in chunks. A delta is one message, and one batch at the receiver. */
 const DELTA_CHUNKS_MAX = 16
 
@@ -93,6 +88,9 @@ interface Coverage {
   readonly ballot: Ballot | undefined
 }
 
+/** A request of this round asks only for a sign of life. The receiver responds with the latest round that it has seen. */
+const NO_ROUND = 0
+
 const NOTHING = (): void => {}
 
 export class TransferSender implements ScheduledTransfer {
@@ -126,8 +124,10 @@ export class TransferSender implements ScheduledTransfer {
   #position = -1
   /** The last key of the full transfer that the receiver has. */
   #cursor: Uint8Array | null = null
-  /** The size of the unacknowledged chunk or delta, or 0. */
-  #chunkBytes = 0
+  /** True while a chunk or delta is unacknowledged that ordinary messages may overtake. */
+  #hasBulkInFlight = false
+  /** Where the latest delta started. */
+  #deltaFrom = -1
   /** The round of the latest request, chunk or delta. Acks of earlier rounds are stale and are ignored. */
   #round = Infinity
   /** The round of the latest request. */
@@ -136,7 +136,7 @@ export class TransferSender implements ScheduledTransfer {
   #progressAt = -Infinity
   /** When the message of `#round` was sent, or undefined once it is acknowledged. */
   #unansweredSince: number | undefined
-  /** When the first progress request since the receiver's last ack was sent, if any. */
+  /** When the first progress request since the receiver's last ack of any round was sent, if any. */
   #silentSince: number | undefined
   readonly #retryTimer: RetryTimer
   #chunkRead: ChunkRead | undefined
@@ -164,6 +164,10 @@ export class TransferSender implements ScheduledTransfer {
   #wakeAt: number | undefined
   /** Key and value bytes of the current full transfer that have been sent. */
   #sentBytes = 0
+  /** The last key of any chunk that was sent. */
+  #sentUpTo: Uint8Array | undefined
+  /** True from a progress request until an ack of its round. */
+  #isAsking = false
 
   /**
    * @param nextRound numbers the leader's messages across all its transfers
@@ -208,7 +212,7 @@ export class TransferSender implements ScheduledTransfer {
    * up.
    */
   get isParked(): boolean {
-    if (this.#silentSince !== undefined || this.#damage !== undefined) return false
+    if (this.#isAsking || this.#damage !== undefined) return false
     return this.#complete ? this.#position >= this.#term.data.commit : !this.#hasPermit || this.#awaitsRate
   }
 
@@ -218,13 +222,10 @@ export class TransferSender implements ScheduledTransfer {
   }
 
   #isSilent(now: number): boolean {
-    return this.#silentSince !== undefined && now - this.#silentSince >= SILENT_MS * this.#state.slowdown.factor
-  }
-
-  /** Milliseconds that the data in flight may take on a slow link. */
-  get #transferMs(): number {
-    const bytes = this.#catchUp.inFlightBytes + this.#chunkBytes
-    return Math.min(bytes / TRANSFER_BYTES_PER_MS_MIN, DELAY_FACTOR_MAX * this.#state.options.retryMs)
+    if (this.#silentSince === undefined) return false
+    const { peers, slowdown } = this.#state
+    // With a transport that lets nothing overtake, the request waits behind the chunks of other transfers.
+    return now - Math.max(this.#silentSince, peers.transferAckAt(this.target)) >= SILENT_MS * slowdown.factor
   }
 
   /** The index up to which the receiver durably has a complete replica, or -1. */
@@ -281,11 +282,10 @@ export class TransferSender implements ScheduledTransfer {
     if (this.#hasPermit && this.#readyEpoch === this.#term.view.epoch) return this.#startAtOnce(now)
     // A chunk that is waiting for the rate limit is not lost, so do not time out.
     if (this.#awaitsRate && this.#hasResponded) this.#progressAt = now
-    // Only an ack of the latest round counts, so allow time for it before starting another round.
     const isConnecting = !this.#hasResponded && !this.isRepair
     const delayMs = this.#retryTimer.delayMs * (isConnecting ? FIRST_DELAY_FACTOR : 1)
     const waits = !this.#complete || this.#position < this.#term.data.commit
-    const isLate = now - this.#progressAt >= Math.max(delayMs, this.#transferMs) && now - this.#askedAt >= delayMs
+    const isLate = now - Math.max(this.#progressAt, this.#askedAt) >= delayMs
     if (!waits || !isLate || this.#isReading) return this.#continue(now)
     const isFirst = this.#requestRound === 0
     this.#requestProgress(now)
@@ -361,15 +361,29 @@ export class TransferSender implements ScheduledTransfer {
   /** Asks the receiver for its progress. */
   #requestProgress(now: number): void {
     if (this.#unansweredSince !== undefined) this.#retryTimer.missed()
+    // An unanswered round is kept, or a slow ack would be stale when it arrives. But the round of a push must end.
+    const keepsRound = this.#hasResponded || this.#round === this.#requestRound
+    if (this.#unansweredSince === undefined || !keepsRound) this.#beginRound(now)
     this.#askedAt = now
-    this.#unansweredSince = now
-    // A repeated request keeps its round. Otherwise a slow receiver's ack would be stale by the time it arrives.
-    if (this.#silentSince === undefined || this.#round !== this.#requestRound) this.#round = this.#nextRound()
     this.#requestRound = this.#round
+    this.#isAsking = true
     this.#silentSince ??= now
-    this.#catchUp.pause()
+    const message = this.#request()
+    if (!this.#hasBulkInFlight && !this.#catchUp.hasInFlight) return this.#out.send(this.target, message)
+    this.#out.push({ kind: 'send', to: this.target, message, isBulk: true })
+    // That request may take long. Another one overtakes the data, to tell a slow link from a silent receiver.
+    this.#out.send(this.target, { ...message, round: NO_ROUND })
+  }
+
+  #beginRound(now: number): void {
+    this.#round = this.#nextRound()
+    this.#unansweredSince = now
+    this.#catchUp.expectAll()
+  }
+
+  #request(): GroupMessage & { kind: 'transferStart' } {
     const { view, group } = this.#term
-    this.#out.send(this.target, {
+    return {
       kind: 'transferStart',
       generation: group.generation,
       ballot: this.#term.ballot,
@@ -378,7 +392,7 @@ export class TransferSender implements ScheduledTransfer {
       transfer: this.#slotEpoch,
       placementEpoch: view.epoch,
       digest: view.digest
-    })
+    }
   }
 
   /** Handles the receiver's progress report. */
@@ -390,6 +404,7 @@ export class TransferSender implements ScheduledTransfer {
       this.#hasResponded = true
       this.#isFromScratch ||= position < 0
     }
+    this.#silentSince = undefined
     if (round < this.#round) return
     // Only a request makes the receiver check the placement and withdraw its request for a release (rule S6).
     if (round === this.#pushed?.chunk && !this.#hasResponded) return this.#requestProgress(now)
@@ -400,13 +415,14 @@ export class TransferSender implements ScheduledTransfer {
     if (this.#unansweredSince !== undefined) {
       this.#retryTimer.answered(now - this.#unansweredSince)
       this.#postponeChunk(now, Math.min(waitMs ?? 0, DEFERRAL_MS))
+      this.#progressAt = now
     }
-    this.#unansweredSince = this.#silentSince = undefined
-    this.#chunkBytes = 0
+    this.#unansweredSince = undefined
+    this.#isAsking = this.#hasBulkInFlight = false
     const { data } = this.#term
     // An ack with nothing new is not progress. That way a lost catch-up message is detected even while later messages
     // are acknowledged.
-    if (this.#catchUp.paused || position > this.#position || !sameKey(cursor, this.#cursor)) this.#progressAt = now
+    if (position > this.#position || !sameKey(cursor, this.#cursor)) this.#progressAt = now
     this.#position = position
     this.#cursor = cursor
     this.#catchUp.onAck(position)
@@ -523,10 +539,11 @@ export class TransferSender implements ScheduledTransfer {
     this.#sent = undefined
     this.#hasSentData = true
     this.#progressAt = now
-    this.#unansweredSince = now
-    this.#round = this.#nextRound()
+    this.#beginRound(now)
     this.#catchUp.pause()
-    this.#chunkBytes = bytesOf(message.items) + totalBytes(message.entries)
+    this.#hasBulkInFlight = true
+    if (message.from === this.#deltaFrom) this.#state.peers.resent(bytesOf(message.items) + totalBytes(message.entries))
+    this.#deltaFrom = message.from
     this.#state.transfers.spend(now, bytesOf(message.items))
     const { generation } = this.#term.group
     this.#out.send(this.target, {
@@ -611,6 +628,7 @@ export class TransferSender implements ScheduledTransfer {
     this.#damage = { state, rereadAt: this.#state.now + REREAD_MS }
     this.#chunkRead = undefined
     this.#round = Infinity
+    this.#unansweredSince = undefined
     this.#suspend()
     this.#releasePermit()
     if (state === 'comparing') this.#out.push({ kind: 'compareReplicas' })
@@ -630,7 +648,7 @@ export class TransferSender implements ScheduledTransfer {
     this.#chunkRead = undefined
     const { data, ballot } = this.#term
     const first = read.after === null
-    const { bytes, records } = summarizeItems(items)
+    const { bytes, records, lastKey } = summarizeItems(items)
     // The replica is too large to be pushed after all.
     if (read.isPush && !this.#hasPermit && !(done && items.length + retries.block.length <= SMALL_REPLICA_BYTES)) {
       this.#releasePermit()
@@ -647,18 +665,17 @@ export class TransferSender implements ScheduledTransfer {
       return
     }
     this.#progressAt = now
-    this.#unansweredSince = now
-    this.#round = this.#nextRound()
+    this.#beginRound(now)
     this.#nextChunk = undefined
     if (first) this.#catchUp.pause()
     if (this.#hasResponded) this.#isFromScratch ||= first && this.#position < 0
     else this.#pushed = { request: this.#requestRound, chunk: this.#round }
     this.#hasSentData = true
     if (this.#sent?.add(read.after, items, done) !== true) this.#sent = undefined
-    this.#chunkBytes = items.length + retries.block.length
+    if (lastKey !== undefined) this.#countChunk(lastKey, bytes)
     this.#state.transfers.worked(now, { bytes, records, replicas: first ? 1 : 0 })
     this.#sentBytes = (first ? 0 : this.#sentBytes) + bytes
-    this.#out.send(this.target, {
+    const message: GroupMessage = {
       kind: 'chunk',
       generation: this.#term.group.generation,
       ballot,
@@ -672,7 +689,16 @@ export class TransferSender implements ScheduledTransfer {
       compactedIndex: first ? read.start - retries.count : 0,
       time: first ? data.log.timeAt(read.start) : 0,
       retries: retries.block
-    })
+    }
+    this.#hasBulkInFlight = isBulkData(message)
+    this.#out.send(this.target, message)
+  }
+
+  #countChunk(lastKey: Uint8Array, bytes: number): void {
+    // The key is copied, so that it does not keep its chunk in memory.
+    if (this.#sentUpTo === undefined || Buffer.compare(lastKey, this.#sentUpTo) > 0)
+      this.#sentUpTo = Uint8Array.from(lastKey)
+    else this.#state.peers.resent(bytes)
   }
 
   /** Releases the permit, or withdraws the request for one. */

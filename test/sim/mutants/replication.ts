@@ -810,14 +810,6 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/replication/transfer/next-group.test.ts'
   },
   {
-    name: 'a chunk in flight counts as lost when a progress request overtakes it',
-    rule: 'S11',
-    file: 'store/replication/transfer/sender.ts',
-    find: 'Math.max(delayMs, this.#transferMs)',
-    replace: 'delayMs',
-    test: 'test/sim/store/slow-link.test.ts'
-  },
-  {
     name: 'catch-up messages have no window',
     rule: 'S6',
     file: 'store/replication/transfer/catch-up-stream.ts',

@@ -131,7 +131,7 @@ describe('the followers of a leader', () => {
     expect([followers.matchIndex(id('B')), followers.matchIndex(id('C'))]).toEqual([2, -1])
   })
 
-  test('get unacknowledged entries again after a timeout', () => {
+  test('are probed after a timeout, and get entries again once they report them missing', () => {
     const host = new FakeHost('A', 'AB')
     const { state, disk, out } = host
     const term = new FakeTerm(state)
@@ -146,6 +146,8 @@ describe('the followers of a leader', () => {
     followers.tick(OPTIONS.retryMs - 1)
     expect(host.sent()).toHaveLength(0)
     followers.tick(OPTIONS.retryMs)
+    expect(host.sent()).toMatchObject([{ to: 'B', message: { kind: 'append', prev: { seq: 2 }, entries: [] } }])
+    followers.mismatch(OPTIONS.retryMs, id('B'), { ...appended(1), kind: 'mismatch', prev: 2 })
     expect(host.sent()).toMatchObject([
       { to: 'B', message: { kind: 'append', prev: { seq: 1 }, entries: [{ seq: 2 }] } }
     ])

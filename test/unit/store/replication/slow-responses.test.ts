@@ -2,7 +2,7 @@
  * Transfers and handovers finish even if responses take longer than the initial retry delay. With fixed delays, no
  * transfer ever finished in a process that ran a hundred nodes.
  *
- * Mutations caught: large values get no extra time, or only the first entry in flight does.
+ * Mutations caught: a timeout resends entries, or a lost entry is not resent.
  */
 import { describe, expect } from 'vitest'
 import { RetryTimer } from '../../../../store/replication/state/retry-timer.ts'
@@ -104,8 +104,8 @@ describe('a large value', () => {
     }
     net.settle(of('append'))
     expect(lose()).toBe(before + 1)
-    expect(silence(OPTIONS.retryMs + 200)).toBe(0)
-    expect(silence(200)).toBeGreaterThan(0)
+    expect(silence(60_000)).toBe(0)
+    // The next probe gets through, and shows the loss.
     net.pass(2000)
     expect(net.data('B')).toEqual(net.data('A'))
   })
