@@ -1,6 +1,6 @@
 /**
- * A token bucket whose rate moves between two bounds. Spending may overdraw it, and nothing is available until the debt
- * is paid.
+ * A token bucket whose rate moves between two bounds. A charge may overdraw it, and nothing is available until the debt
+ * is paid. Traffic that cannot wait runs up a separate *overdraft*, which takes at most half of the rate from charges.
  *
  * Pure.
  */
@@ -11,7 +11,7 @@ export interface TokenBucketOptions {
   readonly rateMax: number
   /** The bucket holds what the rate adds in this time. */
   readonly burstMs: number
-  /** The debt from `spend` never takes longer than this to pay. */
+  /** Debt that the whole rate would not pay in this time is forgiven. */
   readonly debtMs: number
 }
 
@@ -20,7 +20,7 @@ export class TokenBucket {
   #rate: number
   /** Negative while a `charge` is unpaid. */
   #tokens = 0
-  /** The debt from `spend`, which is paid first. Invariant: tokens <= 0 while it is positive. */
+  /** The debt from `spend`. It is at most the burst. */
   #overdraft = 0
   #filledAt = -Infinity
 
@@ -56,32 +56,33 @@ export class TokenBucket {
 
   /** Milliseconds until tokens are available, if none are spent meanwhile. */
   availableInMs(now: number): number {
-    return this.available(now) > 0 ? 0 : Math.floor(((this.#overdraft - this.#tokens) * 1000) / this.#rate) + 1
+    if (this.available(now) > 0) return 0
+    const debt = -this.#tokens
+    return Math.floor(((debt + Math.min(debt, this.#overdraft)) * 1000) / this.#rate) + 1
   }
 
-  /** Takes tokens for something that did not wait for them. Debt beyond `debtMs` is forgiven. */
+  /** Counts something that did not wait for tokens. However much that is, half of the rate is left for charges. */
   spend(now: number, tokens: number): void {
-    const covered = Math.min(tokens, this.available(now))
-    this.#tokens -= covered
-    this.#overdraft = Math.min(this.#overdraft + tokens - covered, this.#overdraftMax)
+    this.#refill(now)
+    this.#overdraft += tokens
   }
 
-  /** Takes tokens that are paid in full, however long that takes. */
+  /** Takes tokens, even if that overdraws the bucket. */
   charge(now: number, tokens: number): void {
     this.#refill(now)
     this.#tokens -= tokens
   }
 
-  get #overdraftMax(): number {
-    return (this.options.debtMs * this.#rate) / 1000
-  }
-
   #refill(now: number): void {
     const perMs = this.#rate / 1000
-    const overdraft = Math.min(this.#overdraft, this.#overdraftMax)
+    const burst = this.options.burstMs * perMs
     const added = (now - this.#filledAt) * perMs
+    const tokens = Math.max(this.#tokens, -this.options.debtMs * perMs) + added
+    const overdraft = Math.min(this.#overdraft, burst)
+    // What a full bucket cannot hold pays for the overdraft too.
+    const repaid = Math.min(overdraft, Math.max(added / 2, tokens - burst))
     this.#filledAt = now
-    this.#overdraft = Math.max(0, overdraft - added)
-    this.#tokens = Math.min(this.options.burstMs * perMs, this.#tokens + Math.max(0, added - overdraft))
+    this.#overdraft = overdraft - repaid
+    this.#tokens = Math.min(burst, tokens - repaid)
   }
 }

@@ -65,7 +65,7 @@ export const workOf = ({ bytes, records, replicas }: Workload): number =>
   bytes * WORK_MS.byte + records * WORK_MS.record + replicas * WORK_MS.replica
 
 const byteLimit = (rateMax: number): TokenBucket =>
-  new TokenBucket({ rateMin: BYTE_SHARES.min * rateMax, rateMax, burstMs: 1000, debtMs: 1000 })
+  new TokenBucket({ rateMin: BYTE_SHARES.min * rateMax, rateMax, burstMs: 1000, debtMs: Infinity })
 
 type Strain = 'none' | 'slow' | 'overloaded'
 
@@ -135,7 +135,7 @@ export class TransferRate {
     if (bytesPerSecondMax !== this.#bytes.options.rateMax) this.#bytes = byteLimit(bytesPerSecondMax)
   }
 
-  /** Counts a delta or catch-up entries. However many were sent, they delay the next chunk by at most a second. */
+  /** Counts a delta or catch-up entries. However many were sent, chunks keep half of the rate (rule S25). */
   sent(now: number, bytes: number): void {
     this.#count(now, bytes)
     this.#bytes.spend(now, bytes)
@@ -165,7 +165,7 @@ export class TransferRate {
 
   #spendWork(now: number, workMs: number): void {
     this.adjust(now)
-    this.#work.spend(now, workMs)
+    this.#work.charge(now, workMs)
     this.#window.workMs += workMs
   }
 

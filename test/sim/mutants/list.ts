@@ -6,6 +6,7 @@ import { CLIENT_MUTANTS } from './client.ts'
 import { JOIN_MUTANTS } from './join.ts'
 import { MEMBERSHIP_MUTANTS } from './membership.ts'
 import type { Mutant } from './mutant.ts'
+import { MOVE_MUTANTS } from './moves.ts'
 import { NODE_MUTANTS } from './node.ts'
 import { ORDER_MUTANTS } from './order.ts'
 import { OVERLOAD_MUTANTS } from './overload.ts'
@@ -31,6 +32,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...CLIENT_MUTANTS,
   ...JOIN_MUTANTS,
   ...MEMBERSHIP_MUTANTS,
+  ...MOVE_MUTANTS,
   ...NODE_MUTANTS,
   ...ORDER_MUTANTS,
   ...OVERLOAD_MUTANTS,

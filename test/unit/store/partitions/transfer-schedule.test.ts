@@ -84,7 +84,7 @@ function send(rate: TransferSchedule, from: number, ms: number, latencyMs?: numb
   for (let now = from; now < from + ms; now += 10) {
     if (copying)
       while (rate.isUnthrottled(now, false)) {
-        rate.rate.sent(now, 10_000)
+        rate.rate.sentChunk(now, 10_000)
         sent += 10_000
       }
     if (latencyMs !== undefined) rate.rate.answered(now, latencyMs)
@@ -98,9 +98,23 @@ describe('the rate', () => {
     send(rate, 0, 1000)
     expect(send(rate, 1000, 10_000) / 10).toBeGreaterThan(0.95 * MAX)
     expect(send(rate, 11_000, 10_000) / 10).toBeLessThanOrEqual(1.02 * MAX)
-    rate.rate.sent(21_000, 5 * MAX)
-    expect([21_999, 22_001].map(now => rate.isUnthrottled(now, false))).toEqual([false, true])
   })
+
+  test.each([0.2, 0.5, 1, 30])(
+    'leaves chunks the rest, and at least half, beside entries at %f times the limit',
+    share => {
+      const node = schedule()
+      send(node, 0, 1000)
+      let sent = 0
+      for (let now = 1000; now < 11_000; now += 10) {
+        node.rate.sent(now, (share * MAX) / 100)
+        sent += send(node, now, 10)
+      }
+      expect(sent / 10 / MAX).toBeCloseTo(Math.max(0.5, 1 - share), 2)
+      send(node, 11_000, 2000)
+      expect(send(node, 13_000, 1000) / MAX).toBeCloseTo(1, 1)
+    }
+  )
 
   test('drops while write latency is well above the normal value, and rises again afterwards', () => {
     const rate = schedule()
@@ -310,7 +324,7 @@ describe('among equally urgent transfers', () => {
   test('so does the rate limit, which admits only the chunks that it has room for', () => {
     const places = schedule()
     const take = (now: number): number[] => places.takeThrottled(now).map(([, { partition }]) => partition)
-    places.rate.sent(0, MAX)
+    places.rate.sentChunk(0, MAX)
     const withdrawn = {}
     places.throttle(withdrawn, claim(9, 1))
     for (const waiting of [claim(0, 3, 40), claim(1, 3, 7), claim(2, 2, 90), claim(3, 3, 8)])

@@ -1,0 +1,46 @@
+/** One large partition moves at a predictable pace, whatever clients write to it (rule S25). */
+import { expect, test } from 'vitest'
+import { createTestWorld, type TestWorld } from '../../../store/testing/index.ts'
+
+const RATE = 50_000
+const KEYS = 500
+const VALUE = 'x'.repeat(1000)
+const COPY_MS = (1000 * KEYS * VALUE.length) / RATE
+const replication = { transferBytesPerSecondMax: RATE, chunkBytes: 8192, rereplicateAfterMs: 0 }
+
+/** Starts three nodes that have all their data under one tag. */
+async function filled(world: TestWorld) {
+  const nodes = await Promise.all(
+    ['a', 'b', 'c'].map(name =>
+      world.startNode(name, { replication, ...(name === 'a' && { expect: 3, partitions: 8 }) })
+    )
+  )
+  const db = await world.connect()
+  await db.batch(Array.from({ length: KEYS }, (_, key) => ({ type: 'put', key: `{shop}/${key}`, value: VALUE })))
+  await world.sleep(5000)
+  return { nodes, db }
+}
+
+test.each([
+  { kind: 'repair', writes: 'one key', keyOf: () => 'hot' },
+  { kind: 'planned move', writes: 'many keys', keyOf: (turn: number) => `hot/${turn % 5}` }
+])('a $kind finishes beside writes to $writes at four times the rate limit', async ({ kind, keyOf }) => {
+  const world = createTestWorld(1)
+  await world.run(async () => {
+    const { nodes, db } = await filled(world)
+    let isMoving = true
+    const write = async (): Promise<void> => {
+      for (let turn = 0; isMoving; turn++)
+        await Promise.all([db.put(`{shop}/${keyOf(turn)}`, 'w'.repeat(RATE / 5)), world.sleep(50)])
+    }
+    const writing = write()
+    if (kind === 'repair') world.crash('c')
+    const joiner = await world.startNode('d', { replication })
+    if (kind !== 'repair') void nodes[2]!.drain()
+    const startedAt = world.now
+    await joiner.waitFor('balanced', { deadlineMs: 3 * COPY_MS })
+    expect(world.now - startedAt).toBeGreaterThan(COPY_MS)
+    isMoving = false
+    await writing
+  })
+})
