@@ -21,6 +21,7 @@ import { MECHANISM_NAMES, mechanismsBench } from './mechanisms/mechanisms.ts'
 import { membershipBench } from './membership/bench.ts'
 import { outageBench } from './namespaces/outage.ts'
 import { namespaceBench } from './namespaces/scenarios.ts'
+import { NETWORK_PARTS, networkBench } from './network/network.ts'
 import { OPERATIONS, peersBench } from './peers/peers.ts'
 import { QUEUE_PARTS, queueBench } from './peers/queue.ts'
 import { TRANSACTION_PARTS, transactionsBench } from './peers/transactions.ts'
@@ -368,6 +369,13 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     summary:
       'how soon processes form a cluster, and agree on crashes (--n PROCESSES, --only vote to bootstrap by vote, --runs N)',
     run: values => medianOfRuns(values, () => formationBench(integerOption(values, 'n', 100), values.only === 'vote'))
+  },
+  network: {
+    summary: `bytes, time and round trips between simulated sites (--only ${NETWORK_PARTS.join(',')}, --runs N)`,
+    run: values => {
+      let seed = 0
+      return medianOfRuns(values, () => networkBench(++seed, choicesOption(values, NETWORK_PARTS)))
+    }
   },
   namespaces: {
     summary: 'membership under real network faults; needs root (--n PROCESSES, --only TEXT, --detector NAME, --runs N)',

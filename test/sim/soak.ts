@@ -1,5 +1,5 @@
 /**
- * Runs many seeds of the store's three scenarios, on all cores, and prints what happened:
+ * Runs many seeds of the store's four scenarios, on all cores, and prints what happened:
  * `npm run soak -- --seeds 1000`.
  *
  *     --seeds N       how many seeds (100)
@@ -8,7 +8,7 @@
  *     --duration MS   virtual time under faults, per seed (20000)
  *     --workers W     processes (one per core)
  *     --durability D  sync, or os: acknowledges before it syncs, and loses power (sync)
- *     --scenario S    store, transactions, both of those, queues, or all (all)
+ *     --scenario S    store, transactions, both of those, queues, links, or all (all)
  *     --json          the result as one JSON line
  */
 import { fork } from 'node:child_process'
@@ -18,6 +18,7 @@ import { parseArgs } from 'node:util'
 import { createSystemClock } from '../../membership/environment/system.ts'
 import type { Durability } from '../../store/replication/protocol/effects.ts'
 import { positiveInteger, runProgram, UsageError } from '../program.ts'
+import { type LinkScenarioResult, runLinkScenario } from './store/link-scenario.ts'
 import { type QueueScenarioResult, runQueueScenario } from './store/queue-scenario.ts'
 import { runStoreScenario, type ScenarioResult } from './store/scenario.ts'
 import { runTransactionScenario, type TransactionScenarioResult } from './store/transaction-scenario.ts'
@@ -40,6 +41,8 @@ const SUMMED = [
   'redelivered',
   'fencedWrites',
   'reaped',
+  'payloadBytes',
+  'repeatedBytes',
   'viewChanges',
   'virtualMs',
   'events'
@@ -48,7 +51,12 @@ const SUMMED = [
 /** A simulation allocates quickly and keeps little, so a large young generation saves most garbage collections. */
 const WORKER_FLAGS = ['--max-semi-space-size=64', ...process.execArgv]
 
-const SCENARIOS = { store: runStoreScenario, transactions: runTransactionScenario, queues: runQueueScenario }
+const SCENARIOS = {
+  store: runStoreScenario,
+  transactions: runTransactionScenario,
+  queues: runQueueScenario,
+  links: (seed: number, _durationMs: number, durability?: Durability) => runLinkScenario(seed, durability)
+}
 type Scenario = keyof typeof SCENARIOS
 
 /** The mutants give no `scenario` and no `durability`, which means 'store' and 'sync'. */
@@ -59,7 +67,7 @@ interface Order {
   readonly durability?: Durability | undefined
 }
 
-type Result = Partial<ScenarioResult & TransactionScenarioResult & QueueScenarioResult>
+type Result = Partial<ScenarioResult & TransactionScenarioResult & QueueScenarioResult & LinkScenarioResult>
 type Report = { seed: number; result: Result } | { seed: number; error: string }
 
 async function runOne({ scenario = 'store', seed, durationMs, durability }: Order): Promise<Report> {
@@ -129,10 +137,10 @@ async function main(): Promise<number> {
   if (durability !== 'sync' && durability !== 'os')
     throw new UsageError(`--durability must be sync or os, not '${durability}'`)
   const scenarios = (Object.keys(SCENARIOS) as Scenario[]).filter(name =>
-    [name, 'all', ...(name === 'queues' ? [] : ['both'])].includes(values.scenario)
+    [name, 'all', ...(name === 'queues' || name === 'links' ? [] : ['both'])].includes(values.scenario)
   )
   if (scenarios.length === 0)
-    throw new UsageError(`--scenario must be store, transactions, queues or all, not '${values.scenario}'`)
+    throw new UsageError(`--scenario must be store, transactions, queues, links or all, not '${values.scenario}'`)
   const one = values.seed === undefined ? undefined : positiveInteger('seed', values.seed)
   const first = positiveInteger('first', values.first)
   const seeds =

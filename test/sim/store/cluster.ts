@@ -97,6 +97,8 @@ export class StoreCluster {
   readonly levels = new Map<number, LevelRange>()
   /** Called with every replica message before it is sent. */
   onMessage: (index: number, message: GroupMessage) => void = () => {}
+  /** The same, with the message's destination. */
+  onSent: (to: string, partition: number, message: GroupMessage) => void = () => {}
   /** Number of runs that nodes have sent in blocks. */
   runsSent = 0
   /** The nodes that the test expects to fail. Any other failure ends the simulation. */
@@ -170,7 +172,7 @@ export class StoreCluster {
     })
     const seeds = [...this.nodes.keys()].map(other => this.addressOf(other))
     const { zones = 1000, replication, durability, clusterName, gauge } = this.options
-    const heard: Listener = (partition, message, isRun) => {
+    const heard: Listener = (partition, message, isRun, to) => {
       if (isRun && message.kind === 'append') this.runsSent++
       try {
         this.oracle.sent(partition, node.storeId, message, isRun)
@@ -179,6 +181,7 @@ export class StoreCluster {
         this.#failures.push(error as Error)
       }
       this.onMessage(index, message)
+      this.onSent(to, partition, message)
     }
     const diskGauge = (): Promise<DiskGauge | undefined> => Promise.resolve(gauge?.(index))
     const components = {

@@ -12,6 +12,7 @@ import type { Durability } from '../../../store/replication/protocol/effects.ts'
 import { Actor } from './actor.ts'
 import { StoreCluster } from './cluster.ts'
 import { StoreFaults } from './faults.ts'
+import { maybeDrawSites } from './sites.ts'
 import { FenceWorkload } from './fence-workload.ts'
 import { checkHealthyQueues } from './healthy-oracle.ts'
 import { JobWorkload } from './job-workload.ts'
@@ -76,6 +77,7 @@ class QueueScenario {
         leaseMs: [0, 1000, 3000][Math.floor(seed / 4) % 3]!
       }
     }))
+    maybeDrawSites(cluster)
     this.#faults = new StoreFaults(cluster)
     this.#truth = new TrueState(cluster)
     this.#jobs = new JobWorkload(cluster, this.#fail, () => this.#startActor())

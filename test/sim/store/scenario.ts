@@ -24,6 +24,7 @@ import { SimulatedWatch } from './simulated-watch.ts'
 import { StoreCluster } from './cluster.ts'
 import { clusterOptionsOf, SIZE_LARGE } from './scenario-options.ts'
 import { StoreFaults } from './faults.ts'
+import { maybeDrawSites } from './sites.ts'
 import { LevelPlan } from './level-plan.ts'
 import { hasOverlaps } from './overlaps.ts'
 import { CoordinationWorkload } from '../../../store/testing/verify/coordination-workload.ts'
@@ -100,6 +101,7 @@ class Scenario {
     this.seed = seed
     const options = clusterOptionsOf(seed, durability)
     this.cluster = new StoreCluster({ ...options, replication: { ...options.replication, ...extras.replication } })
+    maybeDrawSites(this.cluster)
     this.#faults = new StoreFaults(this.cluster)
   }
 

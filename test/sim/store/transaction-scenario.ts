@@ -13,6 +13,7 @@ import type { Durability } from '../../../store/replication/protocol/effects.ts'
 import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
 import { StoreCluster } from './cluster.ts'
 import { StoreFaults } from './faults.ts'
+import { maybeDrawSites } from './sites.ts'
 import { LevelPlan } from './level-plan.ts'
 import { SimulatedWatch } from './simulated-watch.ts'
 import { PREFIX, TransactionWorkload } from './transaction-workload.ts'
@@ -79,6 +80,7 @@ class TransactionScenario {
         leaseMs: [0, 1000, 3000][Math.floor(seed / 4) % 3]!
       }
     }))
+    maybeDrawSites(cluster)
     this.#faults = new StoreFaults(cluster)
     this.#truth = new TrueState(cluster)
     this.#workload = new TransactionWorkload(cluster, this.#truth, cluster.simulation.random.fork('workload'))

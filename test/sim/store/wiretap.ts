@@ -8,7 +8,7 @@ import { type Packet, unpack } from '../../../store/peers/packets.ts'
 import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
 
 /** @param isRun true for the `append` that a run stands for, and for the `appended` that its block's ack stands for */
-export type Listener = (partition: number, message: GroupMessage, isRun: boolean) => void
+export type Listener = (partition: number, message: GroupMessage, isRun: boolean, to: Address) => void
 
 export class Wiretap {
   /** The runs of every block, by its receiver and number. A duplicate may be acknowledged at any later time. */
@@ -21,7 +21,7 @@ export class Wiretap {
       if (channel === CHANNELS.store && message instanceof Uint8Array) this.#hearBlock(address, to, message, heard)
       const { m: packet } = message as { m?: Packet }
       for (const item of packet === undefined ? [] : unpack(packet, new BodyBytes()))
-        heard(item.partition, item.message, false)
+        heard(item.partition, item.message, false, to)
       transport.send(to, channel, message, stream)
     }
     const tapped = new Proxy(transport, {
@@ -40,14 +40,14 @@ export class Wiretap {
       const runs = this.#blocks.get(`${from} ${message.number}`)
       if (runs === undefined) throw new Error(`${from} has acknowledged block ${message.number}, which it was not sent`)
       for (const [position, run] of runs.entries())
-        if (!message.declined.includes(position)) heard(run.partition, appendedOf(run, message), true)
+        if (!message.declined.includes(position)) heard(run.partition, appendedOf(run, message), true, to)
       return
     }
     const runs = []
     for (const { cursor } = message.block; cursor.nextRun(); ) {
       const { partition, generation, ballot, settled, commit, first, last } = cursor
       runs.push({ partition, generation, ballot, settled, commit, first, last })
-      heard(partition, appendOfRun(message), true)
+      heard(partition, appendOfRun(message), true, to)
     }
     this.#blocks.set(`${to} ${message.number}`, runs)
   }
