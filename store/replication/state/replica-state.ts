@@ -173,7 +173,7 @@ export interface Intake {
   received(isComplete: boolean): void
 }
 
-/** An append of committed entries to a follower that is behind. */
+/** A message with committed entries for a store that is behind. */
 export interface Backlog {
   readonly bytes: number
   /** `void` if no ack is expected any more. */
@@ -183,7 +183,7 @@ export interface Backlog {
 /** What all replicas of a node know about the traffic to other stores. */
 export interface Peers {
   /**
-   * Counts an append against the store's window (../../partitions/catch-up-windows.ts). If that is full, returns false,
+   * Counts a message against the store's window (../../partitions/catch-up-windows.ts). If that is full, returns false,
    * and the replica gets a tick when its turn comes.
    */
   admit(now: number, to: StoreId, backlog: Backlog): boolean

@@ -31,6 +31,8 @@ export interface MemberProgress {
   hasSynced(member: StoreId, seq: number): boolean
   /** True if a member is too far behind for appends, and needs a delta or a full transfer. */
   isLagging(member: StoreId): boolean
+  /** True while a member gets the entries that it has missed, and has not stalled. */
+  isCatchingUp(member: StoreId): boolean
   readonly someLagging: boolean
   /** Called when a transfer has brought a lagging member up to `position`. */
   caughtUp(now: number, member: StoreId, position: number): void

@@ -32,6 +32,12 @@ export class CatchUpStream {
   #expected = -1
   /** The last index of each unacknowledged message, in order. Invariant: length <= IN_FLIGHT_MAX. */
   #inFlight: number[] = []
+  /** The entries up to this index were committed before the transfer began. They wait for the node's window. */
+  readonly #backlogEnd: number
+  /** Increases whenever entries that the window has admitted will not be acknowledged. */
+  #losses = 0
+  /** The receiver would ignore the entries after this index. */
+  #limit = Infinity
   #paused = true
   #readingLog = false
   #syncing = false
@@ -44,6 +50,7 @@ export class CatchUpStream {
     this.#out = out
     this.#target = target
     this.#onStart = onStart
+    this.#backlogEnd = term.data.commit
   }
 
   get hasInFlight(): boolean {
@@ -60,9 +67,15 @@ export class CatchUpStream {
     this.#expected = this.#lastSent
   }
 
-  onAck(position: number): void {
+  onAck(position: number, isComplete: boolean): void {
+    const { members, base } = this.#term.group
+    // Once a member has the base, it takes only appends.
+    this.#limit = isComplete && members.includes(this.#target) ? base : Infinity
     const isLost = position < this.#expected
-    if (isLost) this.#lastSent = position
+    if (isLost) {
+      this.#lastSent = position
+      this.#losses++
+    }
     this.#inFlight = isLost ? [] : this.#inFlight.filter(end => end > position)
     this.#position = position
     this.#expected = -1
@@ -73,7 +86,7 @@ export class CatchUpStream {
   send(now: number): void {
     const { data, members } = this.#term
     const stable = Math.min(data.commit, members.stableIndex)
-    this.#sendUpTo(now, stable)
+    this.#sendUpTo(now, Math.min(stable, this.#limit))
     // Sync last: every write to the disk may compact the log that the entries are taken from.
     if (this.#end >= stable && this.#end < data.commit && this.#canSend) this.#sync()
   }
@@ -97,7 +110,7 @@ export class CatchUpStream {
     if (!this.#canSend || this.#readingLog) return
     if (this.#inFlight.length >= IN_FLIGHT_MAX) return
     const from = this.#end
-    if (from >= to) return
+    if (from >= to || (from < this.#backlogEnd && !this.#admit(now, from, to))) return
     if (from >= log.archivedIndex) {
       this.#sendEntries(now, from, log.slice(from + 1, entriesMax, bytesMax, to))
       return this.#sendUpTo(now, to)
@@ -110,9 +123,26 @@ export class CatchUpStream {
         this.#readingLog = false
         const { now } = this.#state
         if (this.#canSend && this.#end === from && entries[0]?.seq === from + 1) this.#sendEntries(now, from, entries)
+        else this.#losses++
         this.send(now)
       }
     )
+  }
+
+  #admit(now: number, from: number, to: number): boolean {
+    const { options, peers } = this.#state
+    const losses = this.#losses
+    return peers.admit(now, this.#target, {
+      bytes: this.#term.data.log.sliceBytes(
+        from + 1,
+        Math.min(options.batchEntriesMax, to - from),
+        options.batchBytesMax
+      ),
+      state: () => {
+        if (this.#position > from) return 'acknowledged'
+        return this.#stopped || this.#paused || this.#losses !== losses ? 'void' : 'pending'
+      }
+    })
   }
 
   #sync(): void {

@@ -425,7 +425,7 @@ export class TransferSender implements ScheduledTransfer {
     if (position > this.#position || !sameKey(cursor, this.#cursor)) this.#progressAt = now
     this.#position = position
     this.#cursor = cursor
-    this.#catchUp.onAck(position)
+    this.#catchUp.onAck(position, whole)
     // To continue from `position`, the log needs the later values, and that entry's ballot for the first append.
     const canContinue = position >= data.log.valuesCompactedIndex && this.#state.ballotAt(position) !== undefined
     this.#complete = whole && canContinue

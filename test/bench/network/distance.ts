@@ -41,6 +41,7 @@ type Operation = (
 ) => Promise<unknown>
 
 const OPERATIONS: Readonly<Record<string, Operation>> = {
+  'first put to a partition': (db, key, timed) => timed(db.put(key, '0')),
   put: (db, key, timed) => timed(db.put(key, '1')),
   increment: (db, key, timed) => timed(db.increment(key)),
   'get, rare': (db, key, timed) => timed(db.get(key)),

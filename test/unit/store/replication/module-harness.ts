@@ -133,6 +133,7 @@ export class FakeTerm implements Term {
     matchIndex: () => 0,
     hasSynced: () => true,
     isLagging: () => false,
+    isCatchingUp: () => false,
     someLagging: false,
     caughtUp: () => {}
   }
