@@ -36,6 +36,7 @@ export class CatchUpStream {
   readonly #backlogEnd: number
   /** Increases whenever entries that the window has admitted will not be acknowledged. */
   #losses = 0
+  #isHeld = false
   /** The receiver would ignore the entries after this index. */
   #limit = Infinity
   #paused = true
@@ -55,6 +56,11 @@ export class CatchUpStream {
 
   get hasInFlight(): boolean {
     return this.#inFlight.length > 0
+  }
+
+  /** True while the stream waits only for room in the node's window. */
+  get isWaiting(): boolean {
+    return this.#isHeld && this.#canSend && !this.hasInFlight
   }
 
   /** Sends nothing until the next ack. */
@@ -110,7 +116,8 @@ export class CatchUpStream {
     if (!this.#canSend || this.#readingLog) return
     if (this.#inFlight.length >= IN_FLIGHT_MAX) return
     const from = this.#end
-    if (from >= to || (from < this.#backlogEnd && !this.#admit(now, from, to))) return
+    this.#isHeld = from < Math.min(to, this.#backlogEnd) && !this.#admit(now, from, to)
+    if (from >= to || this.#isHeld) return
     if (from >= log.archivedIndex) {
       this.#sendEntries(now, from, log.slice(from + 1, entriesMax, bytesMax, to))
       return this.#sendUpTo(now, to)

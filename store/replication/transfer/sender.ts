@@ -284,7 +284,7 @@ export class TransferSender implements ScheduledTransfer {
     if (this.#awaitsRate && this.#hasResponded) this.#progressAt = now
     const isConnecting = !this.#hasResponded && !this.isRepair
     const delayMs = this.#retryTimer.delayMs * (isConnecting ? FIRST_DELAY_FACTOR : 1)
-    const waits = !this.#complete || this.#position < this.#term.data.commit
+    const waits = !this.#complete || (this.#position < this.#term.data.commit && !this.#catchUp.isWaiting)
     const isLate = now - Math.max(this.#progressAt, this.#askedAt) >= delayMs
     if (!waits || !isLate || this.#isReading) return this.#continue(now)
     const isFirst = this.#requestRound === 0

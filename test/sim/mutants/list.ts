@@ -4,6 +4,7 @@ import { BACKUP_MUTANTS } from './backup.ts'
 import { BLOCK_MUTANTS } from './blocks.ts'
 import { CLIENT_MUTANTS } from './client.ts'
 import { JOIN_MUTANTS } from './join.ts'
+import { LINK_MUTANTS } from './links.ts'
 import { MEMBERSHIP_MUTANTS } from './membership.ts'
 import type { Mutant } from './mutant.ts'
 import { MOVE_MUTANTS } from './moves.ts'
@@ -31,6 +32,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...BLOCK_MUTANTS,
   ...CLIENT_MUTANTS,
   ...JOIN_MUTANTS,
+  ...LINK_MUTANTS,
   ...MEMBERSHIP_MUTANTS,
   ...MOVE_MUTANTS,
   ...NODE_MUTANTS,

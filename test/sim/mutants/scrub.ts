@@ -69,7 +69,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     name: 'verification: the members change without a comparison',
     rule: 'D6',
     file: HANDOVER,
-    find: 'return isReordering ||',
+    find: 'return this.#isReordering(next) ||',
     replace: 'return next.length > 0 || isReordering ||',
     test: SCRUB
   },

@@ -1,0 +1,36 @@
+/** Mutants of replication over slow links (rule S24). */
+import { type Mutant, mutantsOf } from './mutant.ts'
+
+const mutant = mutantsOf('links')
+const inFile = (file: string): Pick<Mutant, 'rule' | 'file' | 'test'> => ({
+  rule: 'S24',
+  file: `store/replication/${file}.ts`,
+  test: 'test/sim/store/links.test.ts'
+})
+const FOLLOWERS = inFile('leader/followers')
+const SENDER = inFile('transfer/sender')
+
+export const LINK_MUTANTS: readonly Mutant[] = [
+  mutant(
+    'a timeout resends appends',
+    FOLLOWERS,
+    'this.#probe(now, member, follower) } else if',
+    'if (follower.match >= 0) follower.rewind(follower.match + 1); this.#send(now, member, follower) } else if'
+  ),
+  mutant('a member without the base is sent entries', FOLLOWERS, 'this.#term.data.commit > follower.next', 'false'),
+  mutant(
+    'all partitions send their backlog at once',
+    FOLLOWERS,
+    'if (next > data.commit) return false',
+    'if (next > 0) return false'
+  ),
+  mutant('a progress request overtakes its chunk', SENDER, 'isBulk: true', 'isBulk: false'),
+  mutant('a slow receiver is silent', SENDER, 'this.#out.send(this.target, { ...message, round: NO_ROUND })', ''),
+  mutant(
+    'a member is streamed entries beyond the base',
+    inFile('transfer/catch-up-stream'),
+    '? base : Infinity',
+    '? Infinity : Infinity'
+  ),
+  mutant('a new order voids a catch-up', inFile('transfer/handover'), 'this.#term.members.isCatchingUp(store)', 'false')
+]
