@@ -26,7 +26,7 @@ export class FollowerProgress {
   sentAt = -Infinity
   /** The highest `settledEpoch` that the follower has acknowledged. */
   settled = 0
-  /** When the follower last acknowledged new entries, or was sent an append with nothing else in flight. */
+  /** When the follower last acknowledged new entries, timed out, or was sent an append with nothing else in flight. */
   progressAt = -Infinity
   readonly retryTimer: RetryTimer
   /** True while the follower's next entries are being read from disk. Nothing is sent meanwhile. */
@@ -39,7 +39,10 @@ export class FollowerProgress {
   readonly target: number
   /** True while the next entries wait for room in the node's window to this follower. */
   isHeld = false
-  /** The highest index that this process has been sent. */
+  /** True from a timeout until the next `appended`. */
+  isOverdue = false
+  /** This process has been sent the entries in this range, inclusive. */
+  sentFrom = Infinity
   sentUpTo = 0
   /** Increases whenever the entries in flight turn out to be lost. */
   losses = 0

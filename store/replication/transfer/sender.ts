@@ -278,7 +278,10 @@ export class TransferSender implements ScheduledTransfer {
     if (now >= (this.#deferredUntil ?? Infinity)) this.#askAgain(now)
     if (this.#isSilent(now)) {
       if (!this.#complete) this.#releasePermit()
-    } else if (this.#hasResponded && !this.#complete && !this.#acquirePermit()) return
+    } else if (this.#hasResponded && !this.#complete && !this.#acquirePermit()) {
+      // No loss is detected meanwhile, so the entries in flight must not occupy the node's window.
+      return this.#catchUp.pause()
+    }
     if (this.#hasPermit && this.#readyEpoch === this.#term.view.epoch) return this.#startAtOnce(now)
     // A chunk that is waiting for the rate limit is not lost, so do not time out.
     if (this.#awaitsRate && this.#hasResponded) this.#progressAt = now

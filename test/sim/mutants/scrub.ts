@@ -70,7 +70,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     rule: 'D6',
     file: HANDOVER,
     find: 'return this.#isReordering(next) ||',
-    replace: 'return next.length > 0 || isReordering ||',
+    replace: 'return next.length > 0 ||',
     test: SCRUB
   },
   {
