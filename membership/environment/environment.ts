@@ -178,6 +178,12 @@ export interface Transport {
   onLink(listener: (event: LinkEvent) => void): () => void
   /** Number of bytes queued for an address and not yet handed to the operating system, for backpressure. */
   queuedBytes(to: Address): number
+  /**
+   * Milliseconds since a part of a large message or of a backlog last arrived from a peer, or was confirmed by it.
+   * Infinity if that has not happened on the current connection. Keep-alives must not count. While data moves, requests
+   * wait for their responses. Without this method, a request whose response is held up by a slow link may be resent.
+   */
+  sinceProgressMs?(peer: Address): number
   /** Opens a connection to an address if there is none. A link event reports the result. */
   connect(to: Address): void
   /** @internal Says that these peers are about to connect, so messages between stores may briefly wait for that. */

@@ -43,6 +43,7 @@ export {
   silentLog
 } from './system.ts'
 export { TimerSet } from './timer-set.ts'
+export { LinkProgress } from './link-progress.ts'
 export { LogThrottle } from './log-throttle.ts'
 export { emitGuarded, guardedLog, withGuardedLog } from './user-callbacks.ts'
 export type { AnonymousAccess, Principal } from './principal.ts'

@@ -47,6 +47,11 @@ export class ResendBuffer {
     return this.#unackedBytes
   }
 
+  /** The number of sent frames. */
+  get sent(): number {
+    return this.#sent
+  }
+
   /** The number of received frames. */
   get received(): number {
     return this.#received
@@ -79,12 +84,20 @@ export class ResendBuffer {
     return payload
   }
 
+  /** The number of frames that a pong acknowledges; undefined if it cannot be the response to a ping. */
+  countIn(payload: Buffer): number | undefined {
+    if (payload.length !== COUNT_BYTES) return undefined
+    const count = payload.readUInt32BE()
+    return (this.#sent - count) >>> 0 <= DISTANCE_MAX ? count : undefined
+  }
+
   /**
    * Handles the payload of a pong.
    * @returns true if it acknowledges more frames
    */
   onPong(payload: Buffer): boolean {
-    return payload.length === COUNT_BYTES && this.#acknowledge(payload.readUInt32BE()) === true
+    const count = this.countIn(payload)
+    return count !== undefined && this.#acknowledge(count) === true
   }
 
   /**

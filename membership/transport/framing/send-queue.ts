@@ -37,6 +37,8 @@ export interface FrameContents {
   readonly bytes: number
   /** The bytes of the segments, and of the small messages that waited behind large messages. */
   readonly segmentBytes: number
+  /** The bytes that count against the send window (send-window.ts): `segmentBytes`, and bulk messages. */
+  readonly pacedBytes: number
   /** The number of messages that this frame completes. */
   readonly completed: number
 }
@@ -46,6 +48,7 @@ interface FrameDraft {
   readonly parts: FramePart[]
   bytes: number
   segmentBytes: number
+  pacedBytes: number
   completed: number
   /** True once the frame contains the last segment of a message. Nothing may follow that segment. */
   isClosed: boolean
@@ -103,15 +106,18 @@ export class SendQueue {
    * Removes and returns the contents of the next frame; undefined if nothing may be sent now.
    * @param socketBytes the number of bytes that the socket still has to write
    * @param segmentBytesMax no more segments are added once the frame has this many bytes of them
+   * @param roomBytes the room in the send window. Bulk messages and segments may each use it, so that neither starves
+   * the other. Membership messages ignore it.
    */
-  take(socketBytes: number, segmentBytesMax = Infinity): FrameContents | undefined {
-    const draft: FrameDraft = { parts: [], bytes: 0, segmentBytes: 0, completed: 0, isClosed: false }
-    const isFull = this.#takeSmall(draft, socketBytes)
+  take(socketBytes: number, segmentBytesMax = Infinity, roomBytes = Infinity): FrameContents | undefined {
+    const draft: FrameDraft = { parts: [], bytes: 0, segmentBytes: 0, pacedBytes: 0, completed: 0, isClosed: false }
+    const isFull = this.#takeSmall(draft, socketBytes, roomBytes)
     this.#bytes -= draft.bytes
     if (segmentBytesMax > 0) {
       for (const channel of CHANNEL_ORDER) {
-        if (this.#segmenters[channel]!.hasMessages && !draft.isClosed)
-          this.#takeSegments(draft, channel, socketBytes, segmentBytesMax, isFull)
+        if (!this.#segmenters[channel]!.hasMessages || draft.isClosed) continue
+        const bytesMax = channel === CHANNELS.membership ? segmentBytesMax : Math.min(segmentBytesMax, roomBytes)
+        this.#takeSegments(draft, channel, socketBytes, bytesMax, isFull)
       }
     }
     return draft.bytes === 0 ? undefined : draft
@@ -121,7 +127,7 @@ export class SendQueue {
    * Adds small messages.
    * @returns true if more are waiting than fit into the frame
    */
-  #takeSmall(draft: FrameDraft, socketBytes: number): boolean {
+  #takeSmall(draft: FrameDraft, socketBytes: number, roomBytes: number): boolean {
     for (const { channel, queue } of this.#order) {
       const segmenter = this.#segmenters[channel]!
       for (let message = queue.peek(); message !== undefined; message = queue.peek()) {
@@ -130,11 +136,13 @@ export class SendQueue {
           queue.shift()
           continue
         }
+        if (channel === CHANNELS.bulk && draft.pacedBytes >= roomBytes) break
         const size = message.bytes.length + 1
         if (draft.bytes > 0 && draft.bytes + size > FRAME_BYTES_TARGET) return true
         queue.shift()
         draft.parts.push(message)
         draft.bytes += size
+        if (channel === CHANNELS.bulk) draft.pacedBytes += size
         draft.completed++
       }
     }
@@ -168,6 +176,7 @@ export class SendQueue {
       const size = length + (segment === undefined ? 1 : SEGMENT_HEADER_BYTES)
       draft.bytes += size
       draft.segmentBytes += size
+      draft.pacedBytes += size
       this.#bytes -= length
       if (segment !== undefined && segment.offset + length < segment.total) continue
       draft.isClosed = segment !== undefined

@@ -4,6 +4,7 @@
  *
  * Owns the WebSocket.
  */
+import type { Duplex } from 'node:stream'
 import type { WebSocket } from 'ws'
 import type { FrameMeter } from './frame-meter.ts'
 
@@ -11,6 +12,8 @@ const BINARY = Object.freeze({ binary: true, compress: false })
 
 export interface SocketEvents {
   onMessage(data: Buffer, isBinary: boolean): void
+  /** Data has arrived that does not complete a frame. */
+  onPartialFrame(): void
   onPing(): void
   onPong(payload: Buffer): void
   /**
@@ -46,6 +49,16 @@ export class ConnectionSocket {
     else this.#socket.once('open', callback)
   }
 
+  /** Reports partial frames from now on. The WebSocket must be open, so that `ws` sees each chunk first. */
+  watchChunks(stream: Duplex): void {
+    let hasFrame = false
+    for (const event of ['message', 'ping', 'pong']) this.#socket.on(event, () => (hasFrame = true))
+    stream.on('data', () => {
+      if (!hasFrame) this.#events?.onPartialFrame()
+      hasFrame = false
+    })
+  }
+
   /** Sends all further events to another receiver. */
   redirect(events: SocketEvents): void {
     this.#events = events
@@ -62,6 +75,11 @@ export class ConnectionSocket {
 
   ping(payload: Buffer): void {
     if (this.#socket.readyState !== this.#socket.CLOSED) this.#socket.ping(payload)
+  }
+
+  /** Sends an empty pong that no ping has asked for (RFC 6455, §5.5.3). */
+  sendReceipt(): void {
+    if (this.#socket.readyState === this.#socket.OPEN) this.#socket.pong()
   }
 
   pause(): void {

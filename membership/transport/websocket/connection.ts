@@ -40,6 +40,7 @@ import {
 import { readToken, type SplitToken } from '../access/tokens.ts'
 import { checkLength, encodeMessage } from '../framing/message-codec.ts'
 import type { SendQueue } from '../framing/send-queue.ts'
+import { LARGE_FRAME_BYTES } from '../framing/send-window.ts'
 import type { InboundBudget, OutboundBudget } from './client-memory.ts'
 import { ConnectionSocket, type SocketEvents } from './connection-socket.ts'
 import { Delivery } from './delivery.ts'
@@ -294,6 +295,7 @@ export class Connection {
       this.#cancelHelloTimeout = setIoTimeout(clock, helloTimeoutMs, () => {
         if (this.hello === undefined) this.fail(`no hello within ${helloTimeoutMs} ms`)
       })
+      if (stream !== undefined) this.#socket?.watchChunks(stream)
       const side = { authenticator, address, socket: stream }
       if (this.dialled === undefined) this.#handshake = new AcceptorHandshake(side)
       else void this.#authenticate(side)
@@ -456,6 +458,7 @@ export class Connection {
   #socketEvents(): SocketEvents {
     return {
       onMessage: (data, isBinary) => this.#receive(data, isBinary),
+      onPartialFrame: () => this.#onIncomingData(),
       onPing: () => {
         this.#onActivity()
         this.#frames.onAcknowledged()
@@ -492,6 +495,17 @@ export class Connection {
     this.#frames.onActivity()
   }
 
+  #onIncomingData(): void {
+    if (this.#state !== 'open') return
+    this.#onActivity()
+    this.#frames.onIncomingData(this.#socket!)
+  }
+
+  /** See `FrameExchange.progressAt`. */
+  get progressAt(): number {
+    return this.#frames.progressAt
+  }
+
   #receive(data: Buffer, isBinary: boolean): void {
     if (this.#state === 'closed') return
     this.#onActivity()
@@ -505,6 +519,7 @@ export class Connection {
     } catch (error) {
       return error instanceof OtherVersionError ? this.#failVersion(error) : this.fail((error as Error).message)
     }
+    if (data.length >= LARGE_FRAME_BYTES) this.#onIncomingData()
     this.#delivery.add(values, startedAt)
   }
 

@@ -213,6 +213,10 @@ export class WebSocketEndpoint implements WebSocketTransport {
     return this.#peers.queuedBytes(to)
   }
 
+  sinceProgressMs(peer: Address): number {
+    return this.#peers.sinceProgressMs(peer)
+  }
+
   isBusy(to: Address, channel: Channel, stream: number): boolean {
     return this.#peers.isBusy(to, channel, stream)
   }

@@ -2,14 +2,18 @@
  * The traffic of an open connection: packs queued messages into frames, unpacks received frames, acknowledges them, and
  * detects when the peer stops acknowledging.
  *
+ * On a slow link, a frame may take seconds, and acks wait behind the frames of the other direction. So the receiver of
+ * a long frame sends *receipts*, and both a receipt and a part of a frame show that the connection has not stalled.
+ *
  * This state outlives each WebSocket, so the socket is an argument. connection.ts handles the handshake and the close.
  *
  * Owns the send queue, the unacknowledged frames and the incomplete received messages.
  */
-import { type Address, CHANNELS } from '../../environment/environment.ts'
+import { type Address, CHANNELS, type Clock } from '../../environment/environment.ts'
 import { FrameDecoder, FrameEncoder } from '../framing/frame-codec.ts'
 import { ACK_BYTES, ResendBuffer } from '../framing/resend-buffer.ts'
 import { SendQueue } from '../framing/send-queue.ts'
+import { RECEIPT_INTERVAL_MS, SendWindow } from '../framing/send-window.ts'
 import { AwaitedAcks } from './awaited-acks.ts'
 import type { ConnectionSocket } from './connection-socket.ts'
 import type { MoveFrame } from './hello.ts'
@@ -36,6 +40,7 @@ function hasClientMessage(values: readonly unknown[]): boolean {
 export interface FrameContext {
   /** The address that this side listens on. */
   readonly address: Address | undefined
+  readonly clock: Pick<Clock, 'now'>
   readonly stallClock: StallClock
   readonly queueBytesMax: number
   /** Maximum size of a message, whether it is segmented or not. */
@@ -57,6 +62,8 @@ export interface FrameEvents {
 
 export class FrameExchange {
   readonly queue: SendQueue
+  /** When a large or partial frame last arrived, or the peer reported the same. */
+  progressAt = -Infinity
   readonly #context: FrameContext
   readonly #events: FrameEvents
   readonly #encoder = new FrameEncoder()
@@ -64,6 +71,8 @@ export class FrameExchange {
   readonly #resend = new ResendBuffer()
   readonly #awaited = new AwaitedAcks()
   readonly #stall: StallDetector
+  #window = new SendWindow()
+  #receiptAt = -Infinity
   #isStalled = false
   /** Set while all frames that await an ack are lone: when the first was sent, by the stall clock. */
   #loneSince: number | undefined
@@ -85,17 +94,19 @@ export class FrameExchange {
   // Sending
 
   /**
-   * Writes as many queued messages as the socket should take now. The rest follows when the socket drains. Only part of
-   * a large message is written per turn, because a local socket would otherwise accept all of it at once and delay
-   * everything else.
+   * Writes as many queued messages as the socket should take now. The rest follows when the socket drains, or the send
+   * window opens. Only part of a large message is written per turn, because a local socket would otherwise accept all
+   * of it at once and delay everything else.
    */
   flush(socket: ConnectionSocket): void {
-    const { stallClock, sent, queueBytesMax, frameBytesMax } = this.#context
+    const { clock, stallClock, sent, queueBytesMax, frameBytesMax } = this.#context
     let segmentBytes = SEGMENT_BYTES_PER_TURN
     for (;;) {
-      const contents = this.queue.take(socket.bufferedBytes, segmentBytes)
+      const contents = this.queue.take(socket.bufferedBytes, segmentBytes, this.#window.roomBytes)
       if (contents === undefined) break
       segmentBytes -= contents.segmentBytes
+      const { pacedBytes } = contents
+      if (pacedBytes > 0 && this.#window.start(clock.now(), pacedBytes, this.#resend.sent)) this.ping(socket)
       const ackBytes = this.#resend.owesAck ? ACK_BYTES : 0
       const frame = this.#encoder.encode(contents.parts, contents.bytes, ackBytes)
       if (ackBytes > 0) this.#resend.writeAck(frame)
@@ -109,6 +120,7 @@ export class FrameExchange {
       sent.count(contents.completed, frame.length)
       socket.send(frame, this.#flushRest)
       this.#bytesSincePing += frame.length
+      if (pacedBytes > 0 && this.#window.sent(clock.now(), pacedBytes, this.#resend.sent)) this.ping(socket)
     }
     if (this.#bytesSincePing > BYTES_PER_PING) {
       this.ping(socket)
@@ -177,6 +189,23 @@ export class FrameExchange {
   onPong(payload: Buffer): void {
     this.#resend.onPong(payload)
     this.#onAck()
+    const now = this.#context.clock.now()
+    const count = this.#resend.countIn(payload)
+    const isReceipt = payload.length === 0
+    if (!isReceipt && (count === undefined || !this.#window.acked(now, count))) return
+    this.progressAt = now
+    this.#flushRest()
+  }
+
+  /** Records that a large frame, or a part of any frame, has arrived. */
+  onIncomingData(socket: ConnectionSocket): void {
+    const { clock, stallClock } = this.#context
+    this.progressAt = clock.now()
+    this.#stall.progress(stallClock.now)
+    this.#recover()
+    if (this.progressAt - this.#receiptAt < RECEIPT_INTERVAL_MS) return
+    this.#receiptAt = this.progressAt
+    socket.sendReceipt()
   }
 
   /**
@@ -203,6 +232,10 @@ export class FrameExchange {
 
   #onAck(): void {
     this.#stall.acked(this.#context.stallClock.now)
+    this.#recover()
+  }
+
+  #recover(): void {
     if (!this.#isStalled) return
     this.#isStalled = false
     this.#events.onRecovered()
@@ -266,6 +299,8 @@ export class FrameExchange {
   move(received: number, resentFrom: number): Uint8Array[] {
     const frames = this.#resend.move(received, resentFrom)
     this.#awaited.moved()
+    // The pongs of the old WebSocket never arrive.
+    this.#window = new SendWindow()
     this.#loneSince = undefined
     this.#events.onChecksNeeded()
     this.#isStalled = false
@@ -276,6 +311,7 @@ export class FrameExchange {
 
   resend(socket: ConnectionSocket, frames: readonly Uint8Array[]): void {
     for (const frame of frames) socket.send(frame, this.#flushRest)
+    this.#flushRest()
   }
 
   /** Frees all buffers, once the connection has closed. */

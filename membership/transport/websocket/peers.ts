@@ -183,6 +183,12 @@ export class Peers implements ConnectionOwner {
     return (link?.open[0] ?? link?.dial)?.queuedBytes ?? link?.waiting?.bytes ?? 0
   }
 
+  /** See `Transport.sinceProgressMs`. */
+  sinceProgressMs(peer: Address): number {
+    const open = this.#links.get(peer)?.open ?? []
+    return this.clock.now() - Math.max(...open.map(({ progressAt }) => progressAt))
+  }
+
   /**
    * Sends a message, and connects first if necessary.
    * @returns false if the message was dropped because the queue is full

@@ -50,8 +50,8 @@ export class StallDetector {
   }
 
   /**
-   * Restarts the wait, because a frame is sent while no ack is awaited, or the operating system has written
-   * buffered data.
+   * Restarts the wait, because a frame is sent while no ack is awaited, the operating system has written buffered data,
+   * or data is arriving that the ack may be queued behind.
    */
   progress(now: number): void {
     this.#sinceTicks = now

@@ -18,6 +18,7 @@ class Side {
   readonly frames = new FrameExchange(
     {
       address: 'host:1',
+      clock: { now: () => 0 },
       stallClock: this.clock as StallClock,
       queueBytesMax: 1e6,
       frameBytesMax: 1e6,
