@@ -354,6 +354,8 @@ export class SimulatedNetwork {
       else scheduler.schedule((from.shared ?? own).add(nowMs, bytes, bytesPerMs) - nowMs, undefined, done)
     }
     return new SendBuffer({
+      now: () => scheduler.nowMs,
+      atPeer: then => this.#signal(from, then),
       carry,
       whenRunning: then => {
         if (owner.paused) scheduler.schedule(0, owner, then)
@@ -364,6 +366,24 @@ export class SimulatedNetwork {
         if (from.state === 'closed' && from.transport.lingers) this.#notifyClosed(from)
       }
     })
+  }
+
+  /** Delivers what transports exchange besides messages. TCP never loses that, so it waits while the link is blocked. */
+  #signal(from: LinkEnd, then: (peer: SendBuffer<SimulatedPacket>) => void): void {
+    const scheduler = this.#scheduler
+    const end = from.peer!
+    const { blocked, latencyMs } = this.#faultsOf(from)
+    if (blocked) {
+      if (from.state === 'open') scheduler.schedule(RETRANSMIT_MS, undefined, () => this.#signal(from, then))
+      return
+    }
+    const arrive = (): void => {
+      const { owner } = end.transport
+      if (end.state === 'closed' && !isLingering(end)) this.#sendReset(end)
+      else if (owner.alive && owner.paused) scheduler.schedule(0, owner, arrive)
+      else then((end.buffer ??= this.#newBuffer(end)))
+    }
+    scheduler.schedule(Math.max(latencyMs, from.lastArrivalMs - scheduler.nowMs), undefined, arrive)
   }
 
   /** Delivers a message whose last byte leaves the sender at `transmittedMs`, unless it is lost. */

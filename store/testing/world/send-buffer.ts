@@ -3,19 +3,21 @@
  *
  * Messages wait in the production transport's send queue, where urgent ones go first. From there they move to the
  * socket in frames, and nothing overtakes a frame. The socket has one burst at a time in the link's queue, so busy
- * connections get equal shares of the link, as with TCP.
+ * connections get equal shares of the link, as with TCP. The production send window paces the frames, with the same
+ * pings, pongs and receipts.
  *
  * Owns the queued messages.
  */
 import { Fifo } from '../../../membership/base/index.ts'
 import type { Channel } from '../../../membership/environment/index.ts'
-import { SendQueue } from '../../../membership/transport/index.ts'
+import { LARGE_FRAME_BYTES, RECEIPT_INTERVAL_MS, SendQueue, SendWindow } from '../../../membership/transport/index.ts'
 
 /** Messages are dropped once this many bytes are queued on a connection. */
 export const QUEUE_BYTES_MAX = 64 * 2 ** 20
 /** The part of a socket's data that the operating system holds. The send queue does not see it. */
 const KERNEL_BYTES = 128 * 1024
 const BURST_BYTES = 16 * 1024
+const CONTROL_FRAME_BYTES = 8
 
 interface Sized {
   readonly channel: Channel
@@ -23,7 +25,10 @@ interface Sized {
   readonly bytes: number
 }
 
-export interface SendBufferHost<Packet> {
+export interface SendBufferHost<Packet extends Sized> {
+  now(): number
+  /** Calls `then` with the other side, once that has read what has been transmitted so far. */
+  atPeer(then: (peer: SendBuffer<Packet>) => void): void
   /** Puts a burst into the link's queue, and calls `done` once it has been transmitted. */
   carry(bytes: number, done: () => void): void
   /** Calls `then` now, or when the paused process resumes. */
@@ -33,11 +38,14 @@ export interface SendBufferHost<Packet> {
   onDrained(): void
 }
 
-interface Frame<Packet> {
+interface Frame<Packet extends Sized> {
   /** The frame ends at this offset of the connection's data. */
   readonly end: number
   /** The messages that it completes. */
   readonly packets: readonly Packet[]
+  readonly isLarge: boolean
+  /** The effect of a ping, a pong or a receipt. */
+  readonly control?: (peer: SendBuffer<Packet>) => void
 }
 
 export class SendBuffer<Packet extends Sized> {
@@ -50,6 +58,10 @@ export class SendBuffer<Packet extends Sized> {
   #written = 0
   #transmitted = 0
   #isCarrying = false
+  readonly #window = new SendWindow()
+  #frameCount = 0
+  #progressAt = -Infinity
+  #receiptAt = -Infinity
 
   constructor(host: SendBufferHost<Packet>) {
     this.#host = host
@@ -57,6 +69,10 @@ export class SendBuffer<Packet extends Sized> {
 
   get bytes(): number {
     return this.#queue.bytes + this.#written - this.#transmitted
+  }
+
+  get sinceProgressMs(): number {
+    return this.#host.now() - this.#progressAt
   }
 
   isBusy(channel: Channel, stream: number): boolean {
@@ -75,7 +91,8 @@ export class SendBuffer<Packet extends Sized> {
   /** Moves frames from the send queue to the socket. */
   #write(): void {
     for (;;) {
-      const contents = this.#queue.take(Math.max(0, this.#written - this.#transmitted - KERNEL_BYTES))
+      const socketBytes = Math.max(0, this.#written - this.#transmitted - KERNEL_BYTES)
+      const contents = this.#queue.take(socketBytes, Infinity, this.#window.roomBytes)
       if (contents === undefined) break
       const packets: Packet[] = []
       for (const { bytes, segment } of contents.parts) {
@@ -83,10 +100,37 @@ export class SendBuffer<Packet extends Sized> {
         packets.push(this.#packets.get(bytes.buffer)!)
         this.#packets.delete(bytes.buffer)
       }
+      const { pacedBytes } = contents
+      if (this.#window.start(this.#host.now(), pacedBytes, this.#frameCount)) this.#ping()
       this.#written += contents.bytes
-      this.#frames.push({ end: this.#written, packets })
+      this.#frames.push({ end: this.#written, packets, isLarge: contents.bytes >= LARGE_FRAME_BYTES })
+      if (this.#window.sent(this.#host.now(), pacedBytes, ++this.#frameCount)) this.#ping()
     }
     this.#carry()
+  }
+
+  #writeControl(control: (peer: SendBuffer<Packet>) => void): void {
+    this.#written += CONTROL_FRAME_BYTES
+    this.#frames.push({ end: this.#written, packets: [], isLarge: false, control })
+    this.#carry()
+  }
+
+  #ping(): void {
+    const count = this.#frameCount
+    this.#writeControl(peer => peer.#writeControl(() => this.#onPong(count)))
+  }
+
+  #onPong(count: number): void {
+    if (!this.#window.acked(this.#host.now(), count)) return
+    this.#progressAt = this.#host.now()
+    this.#write()
+  }
+
+  #onIncomingData(): void {
+    this.#progressAt = this.#host.now()
+    if (this.#progressAt - this.#receiptAt < RECEIPT_INTERVAL_MS) return
+    this.#receiptAt = this.#progressAt
+    this.#writeControl(peer => (peer.#progressAt = peer.#host.now()))
   }
 
   #carry(): void {
@@ -96,8 +140,12 @@ export class SendBuffer<Packet extends Sized> {
     this.#host.carry(bytes, () => {
       this.#isCarrying = false
       this.#transmitted += bytes
-      while ((this.#frames.peek()?.end ?? Infinity) <= this.#transmitted)
-        for (const packet of this.#frames.shift()!.packets) this.#host.onTransmitted(packet)
+      if (bytes === BURST_BYTES || this.#frames.peek()!.isLarge) this.#host.atPeer(peer => peer.#onIncomingData())
+      while ((this.#frames.peek()?.end ?? Infinity) <= this.#transmitted) {
+        const { packets, control } = this.#frames.shift()!
+        for (const packet of packets) this.#host.onTransmitted(packet)
+        if (control !== undefined) this.#host.atPeer(control)
+      }
       if (this.bytes === 0) return this.#host.onDrained()
       this.#host.whenRunning(() => this.#write())
       this.#carry()

@@ -116,6 +116,10 @@ export class SimulatedTransport implements Transport {
     return end === undefined ? 0 : this.#network.queuedBytes(end)
   }
 
+  sinceProgressMs(peer: Address): number {
+    return this.#byAddress.get(peer)?.buffer?.sinceProgressMs ?? Infinity
+  }
+
   async close(): Promise<void> {
     if (this.#state !== 'closed') this.#lingers = true
     this.die(false)
