@@ -27,6 +27,11 @@ export class LinkProgress {
     this.#transport = transport
   }
 
+  /** False if data may be moving unnoticed, so that a caller should also probe the peer in another stream. */
+  get isReported(): boolean {
+    return this.#transport.sinceProgressMs !== undefined
+  }
+
   /** Returns a time at or after which data has moved to or from the peer, or -Infinity. */
   movedAt(now: number, peer: Address): number {
     const transport = this.#transport

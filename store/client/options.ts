@@ -242,8 +242,8 @@ export interface SessionOptions {
   readonly deadlineMs?: number | undefined
   /**
    * How long a request waits at a node that shows no progress before it moves to the next node, in milliseconds, plus 1
-   * ms per 4 KiB of a write. A request that is only queued at a working leader is not resent, so a busy cluster needs
-   * no higher value. A lower value detects a hung node sooner. From 1 to 2^31-1.
+   * ms per 4 KiB of a write. A request that is only queued at a working leader or on a slow link is not resent, so
+   * neither needs a higher value. A lower value detects a hung node sooner. From 1 to 2^31-1.
    * @default 1000
    */
   readonly attemptTimeoutMs?: number | undefined

@@ -9,7 +9,8 @@
  * A write keeps its operation ID, so it takes effect once however often it is sent and by whichever route (rule S9). If
  * the response is lost or late, the error is indefinite, unless the request certainly never left this node.
  *
- * Like a client, the relay checks on a request that takes long, and keeps waiting while the leader is working on it.
+ * Like a client, the relay checks on a request that takes long, and keeps waiting while the leader is working on it,
+ * or while the check may be queued behind data that is moving.
  *
  * Owns the forwarded requests and their timers.
  */
@@ -20,6 +21,7 @@ import {
   CHANNELS,
   type Clock,
   type LinkEvent,
+  LinkProgress,
   RENEWAL_STREAM,
   type Transport
 } from '../../membership/environment/index.ts'
@@ -37,7 +39,8 @@ export type DataRequest = Extract<ClientRequest, { readonly partition: number }>
 const LEADERS_MAX = 2
 
 export interface RelayComponents {
-  readonly transport: Pick<Transport, 'send' | 'connect' | 'onLink'>
+  readonly transport: Pick<Transport, 'send' | 'connect' | 'onLink' | 'sinceProgressMs'> &
+    Partial<Pick<Transport, 'queuedBytes'>>
   readonly clock: Clock
   /** Receives the response to a forwarded request. It may be a redirect to another leader. */
   readonly respond: (ticket: Ticket, response: ReplicaResponse) => void
@@ -61,6 +64,8 @@ interface Forwarded {
   readonly waitMs: number
   /** Set for a client's request. */
   readonly ticket: Ticket | undefined
+  /** True if the leader has reported the request as stalled. */
+  isStalled?: boolean
   cancel: CancelTimer
 }
 
@@ -73,12 +78,16 @@ export class Relay {
   #bytes = 0
   /** The relay's request number for each ticket. */
   readonly #numbers = new Map<Ticket, number>()
+  readonly #links: LinkProgress
+  /** When each member last sent an empty report, which shows only that it is running. */
+  readonly #reportedAt = new Map<Address, number>()
   #requests = 0
   #unlisten: (() => void) | undefined
 
   constructor(components: RelayComponents, limits: RelayLimits) {
     this.#components = components
     this.#limits = limits
+    this.#links = new LinkProgress(components.transport)
   }
 
   /**
@@ -129,17 +138,32 @@ export class Relay {
 
   #startTimeout(number: number, forwarded: Forwarded): void {
     const { clock } = this.#components
-    const { waitMs, mayTakeEffect, ticket } = forwarded
+    const { to, waitMs, mayTakeEffect, ticket } = forwarded
     const timeOut = (): void => {
       if (ticket !== undefined) this.#sendAbout(number, { kind: 'cancel' })
       this.#giveUp(number, 'the leader does not respond to this node either', !mayTakeEffect)
     }
+    const isAlive = (): boolean => {
+      const now = clock.now()
+      return now - Math.max(this.#links.movedAt(now, to), this.#reportedAt.get(to) ?? -Infinity) < waitMs
+    }
     const check = (): void => {
-      forwarded.cancel = clock.setTimer(waitMs / 2, timeOut)
+      forwarded.cancel = clock.setTimer(waitMs / 2, () => (!forwarded.isStalled && isAlive() ? check() : timeOut()))
+      if (!this.#links.isReported && forwarded.stream === number) this.#probe(forwarded)
       this.#sendAbout(number, { kind: 'check', waitMs: Math.ceil(waitMs / 3) })
     }
+    forwarded.isStalled = false
     forwarded.cancel()
     forwarded.cancel = ticket === undefined ? clock.setTimer(waitMs, timeOut) : clock.setTimer(waitMs / 2, check)
+  }
+
+  /** Looks for progress that the transport does not report: an empty check may overtake a large request. */
+  #probe({ to, cluster }: Forwarded): void {
+    const { clock, transport } = this.#components
+    this.#links.movedAt(clock.now(), to)
+    const request = ++this.#requests
+    const check = encodeLongRequest({ kind: 'check', request, cluster, requests: [], waitMs: 1 })
+    transport.send(to, CHANNELS.client, check, request)
   }
 
   /** Sends a check or a cancellation for a forwarded request, in that request's stream. */
@@ -189,13 +213,19 @@ export class Relay {
 
   #onProgress(message: unknown, from: Address): void {
     if (this.#forwarded.size === 0) return
-    let working: readonly number[]
+    let report: NodeResponse & { readonly kind: 'progress' }
     try {
-      ;({ working } = decodeResponse(message) as NodeResponse & { readonly kind: 'progress' })
+      report = decodeResponse(message) as typeof report
     } catch (error) {
       // An invalid response extends no timeout.
       if (error instanceof StoreError) return
       throw error
+    }
+    const { working, stalled } = report
+    if (working.length + stalled.length === 0) this.#reportedAt.set(from, this.#components.clock.now())
+    for (const number of stalled) {
+      const forwarded = this.#forwarded.get(number)
+      if (forwarded?.to === from) forwarded.isStalled = true
     }
     for (const number of working) {
       const forwarded = this.#forwarded.get(number)
@@ -215,6 +245,7 @@ export class Relay {
 
   #onLink({ kind, address }: LinkEvent): void {
     if (kind === 'opened') return
+    this.#reportedAt.delete(address)
     for (const [number, { to, mayTakeEffect }] of [...this.#forwarded]) {
       if (to !== address) continue
       // If the connection never opened, the request never left this node. Otherwise it may have arrived.

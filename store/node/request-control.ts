@@ -1,12 +1,20 @@
 /**
  * Handles the messages that refer to a client's pending requests: `check` and `cancel` (../docs/internals/overload.md).
  *
- * A request is reported as working only if this node has shown, after the check arrived, that it still leads the
- * request's partition. No other node could then serve the request, so resending it would only add load.
+ * A request is reported as working if this node has shown, after the check arrived, that it still leads the
+ * request's partition. No other node could then serve the request, so resending it would only add load. On a thin link,
+ * that proof waits behind the data for the followers, so it is enough that this data is moving.
  *
  * Owns the checks in progress and their timers.
  */
-import { type Clock, type LinkEvent, type Remote, TimerSet } from '../../membership/environment/index.ts'
+import {
+  type Address,
+  type Clock,
+  type LinkEvent,
+  type LinkProgress,
+  type Remote,
+  TimerSet
+} from '../../membership/environment/index.ts'
 import { setIoTimeout } from '../../membership/transport/index.ts'
 import type { LeaderVerifier } from '../partitions/leader-verifier.ts'
 import type { ClientRequest } from '../protocol/client-messages.ts'
@@ -19,19 +27,30 @@ export interface TrackedRequest {
   readonly partition: number
 }
 
+/** The followers of a partition, and how many of them its leader needs. */
+export interface Quorum {
+  readonly peers: readonly Address[]
+  readonly needed: number
+}
+
 export interface RequestControlComponents {
   readonly clock: Clock
+  readonly links: LinkProgress
   readonly responder: Pick<Responder, 'sendProgress'>
   readonly verifier: Pick<LeaderVerifier, 'verify'>
   /** The pending requests. Tickets increase in order of arrival. */
   readonly pending: ReadonlyMap<Ticket, TrackedRequest>
   readonly lastTicket: () => Ticket
   readonly isRelayed: (ticket: Ticket) => boolean
+  /** Undefined unless this node serves the partition. */
+  readonly quorumOf: (partition: number) => Quorum | undefined
   readonly cancel: (ticket: Ticket) => void
 }
 
 /** A response above this size may be overtaken on its connection. */
 const LARGE_BYTES = 64 * 1024
+/** Maximum number of requests per check that are reported in their own streams. */
+const SEPARATE_REPORTS_MAX = 16
 
 const nameOf = ({ connectionId }: Remote, request: number): string => `${connectionId}/${request}`
 
@@ -51,7 +70,7 @@ export class RequestControl {
   }
 
   check({ request, requests, waitMs }: ClientRequest & { readonly kind: 'check' }, remote: Remote): void {
-    const { responder, verifier, pending, isRelayed } = this.#components
+    const { clock, links, verifier, pending, isRelayed, quorumOf } = this.#components
     this.#extendIndex()
     const confirmed = new Set<number>()
     const unverified = new Set<number>()
@@ -59,24 +78,51 @@ export class RequestControl {
       const ticket = this.#tickets.get(nameOf(remote, number))
       if (ticket !== undefined && !isRelayed(ticket)) unverified.add(pending.get(ticket)!.partition)
     }
-    const isWorking = (number: number): boolean => {
-      const ticket = this.#tickets.get(nameOf(remote, number))
-      // The request is lost or complete. This response may overtake a large response that is still queued.
-      if (ticket === undefined) return remote.queuedBytes() > LARGE_BYTES
-      // The relay checks the leader itself, and fails the request if that has stalled.
-      return isRelayed(ticket) || confirmed.has(pending.get(ticket)!.partition)
-    }
-    const respond = this.#timers.setDeadline(waitMs, () => {
-      const [working, stalled]: [number[], number[]] = [[], []]
-      for (const number of requests) (isWorking(number) ? working : stalled).push(number)
-      responder.sendProgress(remote, request, working, stalled)
-    })
+    const now = clock.now()
+    // Such a transport shows progress only between two queries.
+    if (!links.isReported)
+      for (const partition of unverified) for (const peer of quorumOf(partition)?.peers ?? []) links.movedAt(now, peer)
+    const respond = this.#timers.setDeadline(waitMs, () =>
+      this.#report(
+        remote,
+        request,
+        requests,
+        partition => confirmed.has(partition) || this.#isReplicating(partition, now - waitMs)
+      )
+    )
     if (unverified.size === 0) return respond()
     verifier.verify([...unverified], (leading, failed) => {
       for (const partition of leading) confirmed.add(partition)
       for (const partition of [...leading, ...failed]) unverified.delete(partition)
       if (unverified.size === 0) respond()
     })
+  }
+
+  /** True if this node serves the partition, and data has moved between it and a quorum since that time. */
+  #isReplicating(partition: number, since: number): boolean {
+    const { clock, links, quorumOf } = this.#components
+    const quorum = quorumOf(partition)
+    if (quorum === undefined) return false
+    return quorum.peers.filter(peer => links.movedAt(clock.now(), peer) >= since).length >= quorum.needed
+  }
+
+  #report(remote: Remote, check: number, requests: readonly number[], leads: (partition: number) => boolean): void {
+    const { responder, pending, isRelayed } = this.#components
+    // A missing request is lost or complete.
+    const [working, stalled, missing]: [number[], number[], number[]] = [[], [], []]
+    for (const number of requests) {
+      const ticket = this.#tickets.get(nameOf(remote, number))
+      if (ticket === undefined) missing.push(number)
+      // The relay checks the leader itself, and fails the request if that has stalled.
+      else if (isRelayed(ticket) || leads(pending.get(ticket)!.partition)) working.push(number)
+      else stalled.push(number)
+    }
+    if (missing.length > 0 && remote.queuedBytes() > LARGE_BYTES)
+      return responder.sendProgress(remote, check, { working: [...working, ...missing], stalled, sending: missing })
+    // The end of a response may still be queued. A report in the same stream cannot overtake it.
+    for (const number of missing.splice(-SEPARATE_REPORTS_MAX))
+      responder.sendProgress(remote, check, { working: [], stalled: [number] }, number)
+    responder.sendProgress(remote, check, { working, stalled: [...stalled, ...missing] })
   }
 
   cancel({ requests }: ClientRequest & { readonly kind: 'cancel' }, remote: Remote): void {

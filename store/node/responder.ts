@@ -10,6 +10,8 @@ import { NO_CLUSTER } from '../protocol/cluster-number.ts'
 import type { ReplicaErrorResponse, ReplicaResponse } from '../replication/protocol/effects.ts'
 import { ResponseBudget, responseBytes } from './response-budget.ts'
 
+type ProgressReport = Omit<Extract<NodeResponse, { kind: 'progress' }>, 'kind' | 'request' | 'cluster'>
+
 export class Responder {
   /** The number of this node's cluster; NO_CLUSTER until it is known. */
   cluster = NO_CLUSTER
@@ -69,8 +71,8 @@ export class Responder {
     }
   }
 
-  sendProgress(remote: Remote, request: number, working: readonly number[], stalled: readonly number[]): void {
-    remote.reply(encodeResponse({ kind: 'progress', request, cluster: this.cluster, working, stalled }), request)
+  sendProgress(remote: Remote, request: number, report: ProgressReport, stream = request): void {
+    remote.reply(encodeResponse({ kind: 'progress', request, cluster: this.cluster, ...report }), stream)
   }
 
   #reply(remote: Remote, request: number, response: ReplicaResponse, isShort: boolean, stream = request): void {

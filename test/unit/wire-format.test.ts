@@ -27,7 +27,7 @@ import { SCHEMAS } from './formats/schemas.ts'
 const RELEASED_LEVEL = 3
 
 /** The hints that were added since that release (rule U2). The fixtures of the next level will record them. */
-const NEW_HINTS: string[] = []
+const NEW_HINTS: string[] = ['response kind progress sending?: list 0..4096 of integer 0..']
 
 const ADVICE = `A message or disk record has changed.
 If you only renamed a field or kind, keep its wire name with wire.named('oldName', ...).

@@ -15,7 +15,13 @@ import { AttemptTable } from './call-collections.ts'
 import { NOT_COVERED, type Page } from '../../protocol/scan-messages.ts'
 import { backoff, jitter } from '../../../membership/base/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
-import { type Address, type LinkEvent, type Random, RENEWAL_STREAM } from '../../../membership/environment/index.ts'
+import {
+  type Address,
+  type LinkEvent,
+  type LinkProgress,
+  type Random,
+  RENEWAL_STREAM
+} from '../../../membership/environment/index.ts'
 import { ORDERED_STREAM } from '../../protocol/bundles.ts'
 import { type ClientRequest, REQUEST_LEVELS } from '../../protocol/client-messages.ts'
 import { StoreError } from '../../errors.ts'
@@ -45,6 +51,7 @@ interface AttemptsComponents {
   readonly random: Random
   readonly router: Router
   readonly health: NodeHealth
+  readonly links: LinkProgress
   /** Part of every operation id of this client (rule S9). */
   readonly clientId: string
   /** Returns the next request number. */

@@ -5,13 +5,14 @@
  * Halfway through its timeout, an attempt is listed in a `check` message. If the node reports that it is working on the
  * request, the timeout starts over. If it reports the request as stalled, or sends nothing at all, the attempt times
  * out when it would have without the check. A node that keeps responding to other requests has not reached the check
- * yet, so the attempt waits.
+ * yet, so the attempt waits. It also waits while data moves on the connection, because the check or its response may
+ * be queued behind that data.
  *
  * Pure: time is an argument.
  */
-import type { Address } from '../../../membership/environment/index.ts'
-import { ORDERED_STREAM } from '../../protocol/bundles.ts'
-import { type ClientRequest, SLOW_BYTES_PER_MS, WIRE_LIMITS } from '../../protocol/client-messages.ts'
+import type { Address, LinkProgress } from '../../../membership/environment/index.ts'
+import { isSmall, ORDERED_STREAM } from '../../protocol/bundles.ts'
+import { type ClientRequest, WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import type { Attempt, Call, ProgressResponse } from './call.ts'
 import type { NodeHealth } from '../routing/node-health.ts'
 import type { Router } from '../routing/router.ts'
@@ -22,6 +23,8 @@ const CHECK_STEP = 1 / 8
 const VERIFY_SHARE = 3 / 8
 /** A timer that is this late shows that this process was blocked, so responses may be waiting in its sockets. */
 const BLOCKED_MS = 250
+/** A node is silent while it decodes and logs a request. `attemptTimeoutMs` allows it 1 ms per this many bytes. */
+const BYTES_PER_SILENT_MS = 4096
 
 /** The requests of a snapshot get this many timeouts. They may be queued at low priority, and have no other node. */
 const SNAPSHOT_TIMEOUTS = 3
@@ -34,6 +37,7 @@ const HEARTBEAT_TIMEOUT_MS = 2500
 interface ProgressChecksComponents {
   readonly router: Router
   readonly health: NodeHealth
+  readonly links: LinkProgress
   readonly nextRequest: () => number
   readonly attemptOf: (request: number) => Attempt | undefined
   readonly send: (to: Address, message: ClientRequest, stream: number) => void
@@ -51,19 +55,18 @@ export class ProgressChecks {
     this.#timeoutMs = attemptTimeoutMs
   }
 
-  /** The timeout of a call's attempts, which includes the time to transfer a large request. */
+  /** The timeout of a call's attempts, which includes the time to process a large request. */
   timeoutMsOf(call: Call): number {
     if (call.payload.kind === 'snapshot') return SNAPSHOT_TIMEOUTS * this.#timeoutMs
     if (call.isRenewal && call.payload.kind === 'transaction') return Math.max(HEARTBEAT_TIMEOUT_MS, this.#timeoutMs)
-    return this.#timeoutMs + Math.floor(call.bytes / SLOW_BYTES_PER_MS)
+    return this.#timeoutMs + Math.floor(call.bytes / BYTES_PER_SILENT_MS)
   }
 
   /** Starts or restarts the timeout of an attempt. */
   start(now: number, attempt: Attempt): void {
     attempt.timeoutAt = now + this.timeoutMsOf(attempt.call)
-    // Nodes track only the requests for partitions.
-    attempt.progress = attempt.call.address !== undefined ? 'stalled' : 'unchecked'
-    if (attempt.progress === 'stalled') return this.#wake(attempt, attempt.timeoutAt)
+    attempt.progress = 'unchecked'
+    if (!isCheckable(attempt)) return this.#wake(attempt, attempt.timeoutAt)
     const stepMs = this.#timeoutMs * CHECK_STEP
     this.#wake(attempt, Math.floor((attempt.timeoutAt - this.#timeoutMs / 2) / stepMs) * stepMs)
   }
@@ -71,11 +74,18 @@ export class ProgressChecks {
   /** Handles an attempt whose wake time has passed. Returns true if it has timed out. */
   hasTimedOut(now: number, attempt: Attempt): boolean {
     if (attempt.progress === 'stalled') return true
+    const { health, links } = this.#components
+    const idleAt = links.movedAt(now, attempt.to) + this.timeoutMsOf(attempt.call)
+    if (!isCheckable(attempt)) {
+      if (now >= idleAt) return true
+      this.#wake(attempt, idleAt)
+      return false
+    }
     const halfAt = now + this.#timeoutMs / 2
     if (attempt.progress === 'unchecked' || now - attempt.call.wakeAt > BLOCKED_MS) {
       attempt.timeoutAt = Math.max(attempt.timeoutAt, halfAt)
     } else {
-      const silentAt = this.#components.health.respondedAtOf(attempt.to) + this.#timeoutMs
+      const silentAt = Math.max(health.respondedAtOf(attempt.to) + this.#timeoutMs, idleAt)
       if (now >= silentAt) return true
       attempt.timeoutAt = Math.min(silentAt, halfAt)
     }
@@ -86,12 +96,16 @@ export class ProgressChecks {
   }
 
   /** Handles the response to a check. */
-  receive(now: number, { working, stalled }: ProgressResponse): void {
+  receive(now: number, { working, stalled, sending }: ProgressResponse, from: Address | undefined): void {
+    const { health, links } = this.#components
+    if (from !== undefined && stalled.length === 0) health.respondedLate(now, from)
+    const served = new Set(sending)
     for (const attempt of this.#awaitingCheck(stalled)) attempt.progress = 'stalled'
     for (const attempt of this.#awaitingCheck(working)) {
-      this.#components.health.responded(now, attempt.to)
-      // Another replica may serve a follower read sooner.
-      if (attempt.call.isFollowerRead) attempt.progress = 'stalled'
+      health.responded(now, attempt.to)
+      // Another replica may serve a follower read sooner, unless the response is on its way. Older nodes do not say so.
+      const isServed = served.has(attempt.request) || now - links.movedAt(now, attempt.to) < this.#timeoutMs / 2
+      if (attempt.call.isFollowerRead && !isServed) attempt.progress = 'stalled'
       else this.start(now, attempt)
     }
   }
@@ -117,15 +131,34 @@ export class ProgressChecks {
     const waitMs = Math.min(WIRE_LIMITS.relayWaitMsMax, Math.ceil(this.#timeoutMs * VERIFY_SHARE))
     for (const { to, requests, stream } of messagesFor(this.#toCancel))
       send(to, { kind: 'cancel', request: nextRequest(), cluster, requests }, stream)
+    for (const to of this.#nodesToProbe()) {
+      const request = nextRequest()
+      send(to, { kind: 'check', request, cluster, requests: [], waitMs }, request)
+    }
     for (const { to, requests, stream } of messagesFor(this.#toCheck))
       send(to, { kind: 'check', request: nextRequest(), cluster, requests, waitMs }, stream)
     this.#toCheck = []
     this.#toCancel = []
   }
 
+  /** A check waits behind a large request. If the transport reports no progress, an empty check may overtake it. */
+  #nodesToProbe(): Iterable<Address> {
+    if (this.#components.links.isReported) return []
+    return new Set(this.#toCheck.filter(({ call, isInLoad }) => isInLoad || mayBeOvertaken(call)).map(({ to }) => to))
+  }
+
   #wake({ call }: Attempt, at: number): void {
     this.#components.wakeCall(call, Math.min(at, call.deadline))
   }
+}
+
+/** An admin request may be for a node that has not joined, which refuses checks. */
+const isCheckable = ({ call }: Attempt): boolean => call.payload.kind !== 'admin'
+
+/** True for a request that has its own stream, and may be large once it is encoded. */
+function mayBeOvertaken(call: Call): boolean {
+  const { payload, bytes } = call
+  return 'steps' in payload && !call.isRenewal ? !isSmall(bytes, payload.steps.length) : !call.isSmall
 }
 
 interface RequestList {
@@ -140,7 +173,7 @@ function messagesFor(attempts: readonly Attempt[]): RequestList[] {
   const shared = new Map<Address, RequestList>()
   for (const { to, request, call } of attempts) {
     // Other messages may overtake a large request, so its check is sent separately, in the request's stream.
-    const isLarge = !call.isSmall
+    const isLarge = mayBeOvertaken(call)
     const list = isLarge ? undefined : shared.get(to)
     if (list !== undefined && list.requests.length < WIRE_LIMITS.listedRequestsMax) list.requests.push(request)
     else {

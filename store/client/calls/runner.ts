@@ -11,6 +11,7 @@ import {
   type Clock,
   type HostLookup,
   inMicrotask,
+  LinkProgress,
   type Log,
   LogThrottle,
   type Random,
@@ -124,6 +125,7 @@ export class Runner {
     this.#session = new Session(
       {
         random: components.random,
+        links: new LinkProgress(components.transport),
         seenIndexes: components.seenIndexes ?? new Map<number, number>(),
         isTokenRenewable: hasRenewableToken(components.transport)
       },

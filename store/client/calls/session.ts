@@ -8,7 +8,13 @@
  * Pure: time is an argument, and randomness is injected. Requests to one node must be sent in the order of their
  * effects.
  */
-import { type Address, areStaticSeeds, type LinkEvent, type Random } from '../../../membership/environment/index.ts'
+import {
+  type Address,
+  areStaticSeeds,
+  type LinkEvent,
+  type LinkProgress,
+  type Random
+} from '../../../membership/environment/index.ts'
 import type { OutgoingRequest } from '../../protocol/bundles.ts'
 import type { ClientRequest, ClusterView, NodeResponse } from '../../protocol/client-messages.ts'
 import { describeCluster, NO_CLUSTER } from '../../protocol/cluster-number.ts'
@@ -98,12 +104,13 @@ export class Session {
   constructor(
     components: {
       readonly random: Random
+      readonly links: LinkProgress
       readonly seenIndexes: Map<number, number>
       readonly isTokenRenewable?: boolean
     },
     options: FilledSessionOptions
   ) {
-    const { random, seenIndexes } = components
+    const { random, links, seenIndexes } = components
     this.#options = options
     this.#isTokenRenewable = components.isTokenRenewable ?? false
     this.#lockout = new Lockout(this.#router, this.#health, options.deadlineMs, {
@@ -113,7 +120,7 @@ export class Session {
     })
     if (areStaticSeeds(options.seeds)) this.#router.seeds = options.seeds
     this.#limiter = new CallLimiter(options)
-    const shared = { random, router: this.#router, health: this.#health, nextRequest: () => ++this.#requests }
+    const shared = { random, links, router: this.#router, health: this.#health, nextRequest: () => ++this.#requests }
     const send = (to: Address, message: ClientRequest, stream = message.request, load?: symbol): void => {
       this.#effects.push({ kind: 'send', to, message, stream, load })
     }
@@ -294,7 +301,7 @@ export class Session {
 
   #onResponse(now: number, response: NodeResponse, sender: Address | undefined): void {
     const isForeign = this.#router.isForeign(response.cluster)
-    if (response.kind === 'progress' && !isForeign) return this.#attempts.checks.receive(now, response)
+    if (response.kind === 'progress' && !isForeign) return this.#attempts.checks.receive(now, response, sender)
     const from = this.#targetOf(response.request)
     if (from !== undefined && isForeign) {
       const message = `no node of this client's cluster was found: ${this.#wrongClusterMessage(from, response)}`

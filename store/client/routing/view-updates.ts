@@ -16,7 +16,7 @@
  * Pure: time is an argument, and randomness is injected.
  */
 import { backoff } from '../../../membership/base/index.ts'
-import type { Address, Random } from '../../../membership/environment/index.ts'
+import type { Address, LinkProgress, Random } from '../../../membership/environment/index.ts'
 import {
   CLIENT_PROTOCOL_VERSION,
   type ClientRequest,
@@ -63,6 +63,7 @@ interface ViewUpdatesComponents {
   readonly random: Random
   readonly router: Router
   readonly health: NodeHealth
+  readonly links: LinkProgress
   /** Returns the next request number. */
   readonly nextRequest: () => number
 }
@@ -206,7 +207,9 @@ export class ViewUpdates {
         this.#hedged.set(request, this.#refresh)
         this.#tryNextNode(now)
       } else {
-        this.#components.health.failed(now, to, 'silent')
+        const { health, links } = this.#components
+        // Calls would be relayed around a node whose response is only queued behind data.
+        if (now - links.movedAt(now, to) >= this.#options.attemptTimeoutMs) health.failed(now, to, 'silent')
         this.#refreshFailed(now, to)
       }
     }

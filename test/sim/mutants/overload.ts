@@ -37,7 +37,7 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
     ...SIMULATED,
     name: 'overload: a leader without a quorum reports that it is working',
     file: 'store/node/request-control.ts',
-    find: 'confirmed.has(pending.get(ticket)!.partition)',
+    find: 'confirmed.has(partition)',
     replace: 'true'
   },
   {
