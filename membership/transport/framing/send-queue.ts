@@ -2,15 +2,18 @@
  * The send queue of a connection. It has one queue per channel, and fills size-limited frames from them in channel
  * order. The renewals of leases have a queue of their own, ahead of the rest of the client channel.
  *
- * Large messages are sent in segments (segmenter.ts), after the small messages of all channels.
+ * Large messages are sent in segments (segmenter.ts), after the small messages of all channels. Segments, bulk messages
+ * and medium messages also wait for the send window (send-window.ts).
  *
  * Pure.
  */
 import { CHANNELS, type Channel, RENEWAL_STREAM } from '../../environment/environment.ts'
 import { Fifo } from '../../base/fifo.ts'
+import { DeferredMessages } from './deferred-messages.ts'
 import type { FramePart, QueuedMessage } from './frame-codec.ts'
 import { Segmenter } from './segmenter.ts'
 import { SEGMENT_HEADER_BYTES, UNSEGMENTED_BYTES_MAX } from './segments.ts'
+import { LARGE_FRAME_BYTES } from './send-window.ts'
 
 /** A frame is not filled beyond this size, so that urgent messages do not wait behind a large frame. */
 export const FRAME_BYTES_TARGET = 256 * 1024
@@ -31,13 +34,21 @@ const SEGMENTS_MARK = 256 * 1024
 
 const CHANNEL_ORDER: readonly Channel[] = Object.values(CHANNELS).sort((a, b) => a - b)
 
+/** True for a message that is sent whole, but paced. Stream 0 is exempt, because it also carries most small messages. */
+const isMedium = ({ channel, stream, bytes: { length } }: QueuedMessage): boolean =>
+  length > LARGE_FRAME_BYTES &&
+  length <= UNSEGMENTED_BYTES_MAX &&
+  stream !== 0 &&
+  stream !== RENEWAL_STREAM &&
+  (channel === CHANNELS.client || channel === CHANNELS.store)
+
 export interface FrameContents {
   readonly parts: readonly FramePart[]
   /** The size of the frame, including the channel bytes and segment headers. */
   readonly bytes: number
   /** The bytes of the segments, and of the small messages that waited behind large messages. */
   readonly segmentBytes: number
-  /** The bytes that count against the send window (send-window.ts): `segmentBytes`, and bulk messages. */
+  /** The bytes that count against the send window: `segmentBytes`, and bulk and medium messages. */
   readonly pacedBytes: number
   /** The number of messages that this frame completes. */
   readonly completed: number
@@ -57,9 +68,13 @@ interface FrameDraft {
 export class SendQueue {
   readonly #queues: readonly Fifo<QueuedMessage>[] = CHANNEL_ORDER.map(() => new Fifo())
   readonly #renewals = new Fifo<QueuedMessage>()
+  readonly #deferred = CHANNEL_ORDER.map(() => new DeferredMessages())
   /** All queues with their channels, in the order in which they are served. */
   readonly #order = CHANNEL_ORDER.flatMap(channel => [
     ...(channel === CHANNELS.client ? [{ channel, queue: this.#renewals }] : []),
+    ...(channel === CHANNELS.client || channel === CHANNELS.store
+      ? [{ channel, queue: this.#deferred[channel]! }]
+      : []),
     { channel, queue: this.#queues[channel]! }
   ])
   readonly #segmenters: Segmenter[]
@@ -91,23 +106,25 @@ export class SendQueue {
   push(channel: Channel, bytes: Uint8Array, stream: number): boolean {
     if (this.#bytes + bytes.length + 1 > this.#bytesMax || bytes.length > this.#messageBytesMax) return false
     const queue = stream === RENEWAL_STREAM && channel === CHANNELS.client ? this.#renewals : this.#queues[channel]!
-    queue.push({ channel, bytes, stream })
+    const message = { channel, bytes, stream }
+    queue.push(message)
+    if (isMedium(message)) this.#deferred[channel]!.announce(stream)
     this.#bytes += bytes.length + 1
     if (bytes.length > UNSEGMENTED_BYTES_MAX) this.#segmenters[channel]!.announce(stream)
     return true
   }
 
-  /** True while a large message of a stream is in flight, which other streams may overtake. */
+  /** True while a large or medium message of a stream is in flight, which other streams may overtake. */
   isBusy(channel: Channel, stream: number): boolean {
-    return this.#segmenters[channel]!.has(stream)
+    return this.#segmenters[channel]!.has(stream) || this.#deferred[channel]!.isBusy(stream)
   }
 
   /**
    * Removes and returns the contents of the next frame; undefined if nothing may be sent now.
    * @param socketBytes the number of bytes that the socket still has to write
    * @param segmentBytesMax no more segments are added once the frame has this many bytes of them
-   * @param roomBytes the room in the send window. Bulk messages and segments may each use it, so that neither starves
-   * the other. Membership messages ignore it.
+   * @param roomBytes the room in the send window. The whole messages of each channel, and the segments, may each use it,
+   * so that none of them starves. Membership messages ignore it.
    */
   take(socketBytes: number, segmentBytesMax = Infinity, roomBytes = Infinity): FrameContents | undefined {
     const draft: FrameDraft = { parts: [], bytes: 0, segmentBytes: 0, pacedBytes: 0, completed: 0, isClosed: false }
@@ -130,20 +147,29 @@ export class SendQueue {
   #takeSmall(draft: FrameDraft, socketBytes: number, roomBytes: number): boolean {
     for (const { channel, queue } of this.#order) {
       const segmenter = this.#segmenters[channel]!
+      const deferred = this.#deferred[channel]!
+      const pacedBytesMax = draft.pacedBytes + roomBytes
       for (let message = queue.peek(); message !== undefined; message = queue.peek()) {
         if (socketBytes + draft.bytes > SOCKET_BYTES_MARKS[channel]) break
-        if (segmenter.hasMessages && segmenter.offer(message)) {
-          queue.shift()
+        const medium = isMedium(message)
+        const hasRoom = draft.pacedBytes < pacedBytesMax
+        const mustWait = deferred.has(message.stream) || (medium && (!hasRoom || deferred.peek() !== undefined))
+        if (mustWait && queue !== deferred) {
+          deferred.push(queue.shift()!)
           continue
         }
-        if (channel === CHANNELS.bulk && draft.pacedBytes >= roomBytes) break
-        const size = message.bytes.length + 1
-        if (draft.bytes > 0 && draft.bytes + size > FRAME_BYTES_TARGET) return true
+        if (!(segmenter.hasMessages && segmenter.offer(message))) {
+          const isPaced = medium || channel === CHANNELS.bulk
+          if (isPaced && !hasRoom) break
+          const size = message.bytes.length + 1
+          if (draft.bytes > 0 && draft.bytes + size > FRAME_BYTES_TARGET) return true
+          draft.parts.push(message)
+          draft.bytes += size
+          if (isPaced) draft.pacedBytes += size
+          draft.completed++
+        }
         queue.shift()
-        draft.parts.push(message)
-        draft.bytes += size
-        if (channel === CHANNELS.bulk) draft.pacedBytes += size
-        draft.completed++
+        if (medium) deferred.taken(message.stream)
       }
     }
     return false
@@ -204,6 +230,7 @@ export class SendQueue {
       this.#segmenters[channel] = new Segmenter(this.#messageBytesMax)
       for (let message = queue.shift(); message !== undefined; message = queue.shift()) take(message)
     }
+    for (const deferred of this.#deferred) deferred.forgetAnnounced()
     this.#bytes = 0
   }
 }

@@ -1,5 +1,5 @@
 /**
- * Limits the segments and bulk messages that a connection has in flight. Data in a socket or a router cannot be
+ * Limits the large and bulk messages that a connection has in flight. Data in a socket or a router cannot be
  * overtaken, and TCP accepts seconds of it on a thin link. Data that stays in the send queue can.
  *
  * A ping follows each large frame. Its round trip and the bytes that were in flight give the delivery rate. The window
@@ -31,6 +31,8 @@ const BATCH_MS = 10
 const GROWTH_MAX = 4
 /** The fraction of time for which a link may idle between segments, before another segment is queued to fill it. */
 const IDLE_SHARE = 1 / 8
+/** A frame is acknowledged as a whole. With few frames in flight, the link would idle between them. */
+const FRAMES_PER_WINDOW = 8
 /** After a pause of this length the link may have changed, so the window is at most RESTART_BYTES. */
 const PAUSE_MS = 1000
 const RESTART_BYTES = 4 * SEGMENT_BYTES
@@ -63,9 +65,9 @@ export class SendWindow {
   #batchAt = -Infinity
   #batchBytes = 0
 
-  /** While this is positive, another segment or message may be sent, even a larger one. */
+  /** The room for the next frame. Its last segment or message may exceed it. */
   get roomBytes(): number {
-    return this.#limitBytes - this.#inFlightBytes
+    return Math.min(this.#limitBytes - this.#inFlightBytes, this.#limitBytes / FRAMES_PER_WINDOW)
   }
 
   /**

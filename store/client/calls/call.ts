@@ -166,6 +166,8 @@ export class Call {
   visited: Address[] | undefined
   /** The nodes to try first, from the last redirect. */
   hints: readonly Address[] | undefined
+  /** The additional silence that its attempts tolerate, after one of them has timed out too early. */
+  patienceMs = 0
   /** The number of backoffs so far. */
   backoffs = 0
   /** The number of consecutive backoffs that one node has caused. */

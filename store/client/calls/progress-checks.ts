@@ -11,7 +11,7 @@
  * Pure: time is an argument.
  */
 import type { Address, LinkProgress } from '../../../membership/environment/index.ts'
-import { isSmall, ORDERED_STREAM } from '../../protocol/bundles.ts'
+import { ORDERED_STREAM } from '../../protocol/bundles.ts'
 import { type ClientRequest, WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import type { Attempt, Call, ProgressResponse } from './call.ts'
 import type { NodeHealth } from '../routing/node-health.ts'
@@ -25,6 +25,9 @@ const VERIFY_SHARE = 3 / 8
 const BLOCKED_MS = 250
 /** A node is silent while it decodes and logs a request. `attemptTimeoutMs` allows it 1 ms per this many bytes. */
 const BYTES_PER_SILENT_MS = 4096
+/** A transport may let other streams overtake a request above this size, which includes ITEM_BYTES per key or step. */
+const OVERTAKEN_BYTES = 8 * 1024
+const ITEM_BYTES = 64
 
 /** The requests of a snapshot get this many timeouts. They may be queued at low priority, and have no other node. */
 const SNAPSHOT_TIMEOUTS = 3
@@ -85,7 +88,7 @@ export class ProgressChecks {
     if (attempt.progress === 'unchecked' || now - attempt.call.wakeAt > BLOCKED_MS) {
       attempt.timeoutAt = Math.max(attempt.timeoutAt, halfAt)
     } else {
-      const silentAt = Math.max(health.respondedAtOf(attempt.to) + this.#timeoutMs, idleAt)
+      const silentAt = Math.max(health.respondedAtOf(attempt.to) + this.#timeoutMs, idleAt) + attempt.call.patienceMs
       if (now >= silentAt) return true
       attempt.timeoutAt = Math.min(silentAt, halfAt)
     }
@@ -99,6 +102,7 @@ export class ProgressChecks {
   receive(now: number, { working, stalled, sending }: ProgressResponse, from: Address | undefined): void {
     const { health, links } = this.#components
     if (from !== undefined && stalled.length === 0) health.respondedLate(now, from)
+    for (const request of working) this.#learnPatience(now, request)
     const served = new Set(sending)
     for (const attempt of this.#awaitingCheck(stalled)) attempt.progress = 'stalled'
     for (const attempt of this.#awaitingCheck(working)) {
@@ -108,6 +112,15 @@ export class ProgressChecks {
       if (attempt.call.isFollowerRead && !isServed) attempt.progress = 'stalled'
       else this.start(now, attempt)
     }
+  }
+
+  /** If a node that was taken for silent was only slow, the call waits much longer from now on. */
+  #learnPatience(now: number, request: number): void {
+    const attempt = this.#components.attemptOf(request)
+    if (attempt?.abandoned !== true || attempt.progress !== 'checking') return
+    attempt.progress = 'stalled'
+    const { call, timeoutAt } = attempt
+    call.patienceMs = 2 * (this.#timeoutMs + call.patienceMs + now - timeoutAt)
   }
 
   #awaitingCheck(requests: readonly number[]): Attempt[] {
@@ -158,7 +171,9 @@ const isCheckable = ({ call }: Attempt): boolean => call.payload.kind !== 'admin
 /** True for a request that has its own stream, and may be large once it is encoded. */
 function mayBeOvertaken(call: Call): boolean {
   const { payload, bytes } = call
-  return 'steps' in payload && !call.isRenewal ? !isSmall(bytes, payload.steps.length) : !call.isSmall
+  if (payload.kind === 'write' || payload.kind === 'run' || call.isRenewal) return !call.isSmall
+  const items = 'steps' in payload ? payload.steps.length : 'keys' in payload ? payload.keys.length : 1
+  return bytes + ITEM_BYTES * items > OVERTAKEN_BYTES
 }
 
 interface RequestList {
