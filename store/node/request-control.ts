@@ -70,7 +70,7 @@ export class RequestControl {
   }
 
   check({ request, requests, waitMs }: ClientRequest & { readonly kind: 'check' }, remote: Remote): void {
-    const { clock, links, verifier, pending, isRelayed, quorumOf } = this.#components
+    const { clock, verifier, pending, isRelayed } = this.#components
     this.#extendIndex()
     const confirmed = new Set<number>()
     const unverified = new Set<number>()
@@ -78,18 +78,10 @@ export class RequestControl {
       const ticket = this.#tickets.get(nameOf(remote, number))
       if (ticket !== undefined && !isRelayed(ticket)) unverified.add(pending.get(ticket)!.partition)
     }
-    const now = clock.now()
-    // Such a transport shows progress only between two queries.
-    if (!links.isReported)
-      for (const partition of unverified) for (const peer of quorumOf(partition)?.peers ?? []) links.movedAt(now, peer)
-    const respond = this.#timers.setDeadline(waitMs, () =>
-      this.#report(
-        remote,
-        request,
-        requests,
-        partition => confirmed.has(partition) || this.#isReplicating(partition, now - waitMs)
-      )
-    )
+    const since = clock.now() - waitMs
+    const leads = (partition: number): boolean => confirmed.has(partition) || this.#isReplicating(partition, since)
+    for (const partition of unverified) if (leads(partition)) unverified.delete(partition)
+    const respond = this.#timers.setDeadline(waitMs, () => this.#report(remote, request, requests, leads))
     if (unverified.size === 0) return respond()
     verifier.verify([...unverified], (leading, failed) => {
       for (const partition of leading) confirmed.add(partition)
