@@ -121,10 +121,10 @@ export class SendWindow {
       this.#batchAt = now
       this.#batchBytes = 0
     }
-    if (bytes > 0) this.#resize(roundTripMs, inFlightBytes)
+    if (bytes > 0) this.#resize(roundTripMs, inFlightBytes, bytes)
   }
 
-  #resize(roundTripMs: number, inFlightBytes: number): void {
+  #resize(roundTripMs: number, inFlightBytes: number, ackedBytes: number): void {
     const baseMs = this.#baseMs
     const bytesPerMs = inFlightBytes / roundTripMs
     // A segment counts as in flight until all of it has arrived.
@@ -134,7 +134,9 @@ export class SendWindow {
     // While there is hardly a queue, the window doubles per round trip, as TCP's does.
     const rampBytes = roundTripMs < baseMs + QUEUE_MS / 2 ? 2 * inFlightBytes : 0
     const bytes = Math.min(Math.max(linkBytes, busyBytes, rampBytes), GROWTH_MAX * inFlightBytes)
-    // A low rate without a delay only shows that there was little to send.
-    this.#limitBytes = Math.max(bytes, roundTripMs > baseMs + QUEUE_MS ? SEGMENT_BYTES : this.#limitBytes)
+    // A low rate without a delay only shows that there was little to send. A delay may come from one lost packet, so
+    // the window at most halves per round trip.
+    const keptShare = roundTripMs > baseMs + QUEUE_MS ? 1 - ackedBytes / inFlightBytes / 2 : 1
+    this.#limitBytes = Math.max(bytes, keptShare * this.#limitBytes, SEGMENT_BYTES)
   }
 }

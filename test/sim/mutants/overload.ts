@@ -74,5 +74,45 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
     file: 'membership/base/deadline-queue.ts',
     find: 'lateAt: (now + deadline) / 2',
     replace: 'lateAt: Infinity'
+  },
+  {
+    name: 'slow link: a client takes a receiving node for silent',
+    rule: 'overload',
+    file: 'store/client/calls/progress-checks.ts',
+    find: 'links.movedAt(now, attempt.to) + this.timeoutMsOf(attempt.call)',
+    replace: '-Infinity',
+    test: 'test/sim/store/large-values.test.ts'
+  },
+  {
+    name: 'slow link: a follower read moves on while its response is arriving',
+    rule: 'overload',
+    file: 'store/client/calls/progress-checks.ts',
+    find: ' && !isServed',
+    replace: '',
+    test: 'test/sim/store/large-values.test.ts'
+  },
+  {
+    name: 'slow link: a leader reports a write that it is replicating as stalled',
+    rule: 'overload',
+    file: 'store/node/request-control.ts',
+    find: '>= quorum.needed',
+    replace: '>= Infinity',
+    test: 'test/sim/store/large-values.test.ts'
+  },
+  {
+    name: 'slow link: a leader counts followers that have stopped receiving',
+    rule: 'overload',
+    file: 'store/node/request-control.ts',
+    find: 'peer) >= since',
+    replace: 'peer) >= -Infinity',
+    test: 'test/sim/store/large-values.test.ts'
+  },
+  {
+    name: 'slow link: a relay gives up while data is moving',
+    rule: 'overload',
+    file: 'store/node/client-relay.ts',
+    find: '!forwarded.isStalled && isAlive()',
+    replace: 'false',
+    test: 'test/sim/store/large-values.test.ts'
   }
 ]

@@ -49,5 +49,45 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
     find: 'if (timer.dueMs <= now && slackTimers.has(timer))',
     replace: 'if (slackTimers.has(timer))',
     test: 'test/unit/membership/environment/environment.test.ts'
+  },
+  {
+    name: 'slow link: the send window never shrinks',
+    rule: 'wire',
+    file: 'membership/transport/framing/send-window.ts',
+    find: 'keptShare * this.#limitBytes',
+    replace: 'this.#limitBytes',
+    test: 'test/unit/membership/transport/framing/send-window.test.ts'
+  },
+  {
+    name: 'slow link: a busy event loop closes the send window',
+    rule: 'wire',
+    file: 'membership/transport/framing/send-window.ts',
+    find: 'linkBytes, busyBytes, rampBytes',
+    replace: 'linkBytes, rampBytes',
+    test: 'test/unit/membership/transport/framing/send-window.test.ts'
+  },
+  {
+    name: 'slow link: a message overtakes a deferred message of its stream',
+    rule: 'wire',
+    file: 'membership/transport/framing/send-queue.ts',
+    find: 'deferred.has(message.stream) || ',
+    replace: '',
+    test: 'test/unit/membership/transport/framing/send-window.test.ts'
+  },
+  {
+    name: 'slow link: the receiver of a long frame sends no receipts',
+    rule: 'wire',
+    file: 'membership/transport/websocket/frame-exchange.ts',
+    find: 'socket.sendReceipt()',
+    replace: '',
+    test: 'test/unit/membership/transport/websocket/awaited-acks.test.ts'
+  },
+  {
+    name: 'slow link: the send window stays full after a migration',
+    rule: 'wire',
+    file: 'membership/transport/websocket/frame-exchange.ts',
+    find: 'this.#window = new SendWindow()',
+    replace: '',
+    test: 'test/unit/membership/transport/websocket/awaited-acks.test.ts'
   }
 ]

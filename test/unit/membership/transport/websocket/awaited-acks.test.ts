@@ -18,7 +18,7 @@ class Side {
   readonly frames = new FrameExchange(
     {
       address: 'host:1',
-      clock: { now: () => 0 },
+      clock: { now: () => 250 * this.clock.now },
       stallClock: this.clock as StallClock,
       queueBytesMax: 1e6,
       frameBytesMax: 1e6,
@@ -31,6 +31,9 @@ class Side {
     bufferedBytes: 0,
     send: (frame: Buffer) => {
       this.inFlight.push({ isFrame: true, deliver: () => this.peer.frames.receive(frame, Infinity, true) })
+    },
+    sendReceipt: () => {
+      this.inFlight.push({ isFrame: false, deliver: () => this.peer.frames.onPong(Buffer.alloc(0)) })
     },
     ping: (payload: Buffer) => {
       this.pings++
@@ -126,4 +129,28 @@ test('a client message that follows a lone frame of the peer is watched by its s
   a.deliver()
   b.send(1, CHANNELS.client)
   expect(b.stalls()).toBe(true)
+})
+
+test('a frame that arrives slowly stalls neither side, until it stops', () => {
+  const [a, b] = pair()
+  a.send(100_000)
+  b.send()
+  b.deliver()
+  for (let tick = 1; tick < 5 * STALL_TICKS; tick++) {
+    a.clock.now = b.clock.now = tick
+    b.frames.onIncomingData(b.socket)
+    while (b.inFlight.length > 0) b.deliver()
+    for (const side of [a, b]) expect(side.frames.checkStall(side.socket, tick, false)).toBe(false)
+  }
+  expect([a.stalls(), b.stalls()]).toEqual([true, true])
+})
+
+test('a full send window opens when the connection moves, although its pongs are lost', () => {
+  const [a] = pair()
+  a.send(500_000)
+  const { bytes } = a.frames.queue
+  expect(bytes).toBeGreaterThan(400_000)
+  a.frames.move(1, 0)
+  a.frames.flush(a.socket)
+  expect(a.frames.queue.bytes).toBeLessThan(bytes)
 })
