@@ -169,7 +169,8 @@ describe('a transport', () => {
     const remotes: Remote[] = []
     server.receive(CHANNELS.client, (bytes, remote) => {
       remotes.push(remote)
-      remote.reply(Buffer.alloc(bytes as number))
+      // The send window would hold back one large reply.
+      for (let left = bytes as number; left > 0; left -= MIB / 16) remote.reply(Buffer.alloc(MIB / 16))
     })
     const [first, second] = [await rawClient(server), await rawClient(server)]
     let received = 0

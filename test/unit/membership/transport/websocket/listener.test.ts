@@ -167,6 +167,21 @@ describe('an unresponsive peer', () => {
   })
 })
 
+test('a part of a frame counts as progress and draws a receipt, unlike a small message', async () => {
+  const server = await node()
+  const address = '127.0.0.1:1'
+  const peer = new WebSocket(`ws://${server.address}/transport`)
+  onTestFinished(() => peer.terminate())
+  await new Promise(resolve => peer.once('open', resolve))
+  peer.send(encodeHello({ address, run: 'slow', connection: undefined, received: undefined }))
+  peer.send(Buffer.from([CHANNELS.store, 1]))
+  await until(() => server.received.length === 1)
+  expect(server.transport.sinceProgressMs!(address)).toBe(Infinity)
+  peer.send(Buffer.from([CHANNELS.store]), { fin: false })
+  expect(await new Promise(resolve => peer.once('pong', resolve))).toHaveLength(0)
+  expect(server.transport.sinceProgressMs!(address)).toBeLessThan(Infinity)
+})
+
 describe('closing a transport', () => {
   const LARGE = 8 * 1024 * 1024
 
@@ -235,7 +250,7 @@ describe('closing a transport', () => {
     paused.send(encodeHello({ address: undefined, run: 'deaf', connection: undefined, received: undefined }))
     paused.send(Buffer.from([CHANNELS.store, 1]))
     paused.pause()
-    await until(() => server.transport.traffic.sent.bytes > LARGE / 8)
+    await until(() => server.transport.traffic.sent.bytes > 64 * 1024)
     await server.transport.close()
     expect(server.transport.traffic.sent.bytes).toBeLessThan(2 * LARGE)
   })
