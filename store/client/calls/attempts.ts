@@ -26,6 +26,7 @@ import { ORDERED_STREAM } from '../../protocol/bundles.ts'
 import { type ClientRequest, REQUEST_LEVELS } from '../../protocol/client-messages.ts'
 import { StoreError } from '../../errors.ts'
 import { type Attempt, type Call, type ErrorResponse, isChange, type SuccessResponse } from './call.ts'
+import type { Distances } from '../routing/distances.ts'
 import type { NodeHealth } from '../routing/node-health.ts'
 import type { FilledSessionOptions } from '../options.ts'
 import { ProgressChecks } from './progress-checks.ts'
@@ -52,6 +53,7 @@ interface AttemptsComponents {
   readonly router: Router
   readonly health: NodeHealth
   readonly links: LinkProgress
+  readonly distances: Distances
   /** Part of every operation id of this client (rule S9). */
   readonly clientId: string
   /** Returns the next request number. */
@@ -125,7 +127,9 @@ export class Attempts {
         ? (this.#components.seenIndexes.get(call.partition) ?? 0)
         : 0
     // A random replica spreads the load. Suspect replicas get no reads until they respond to a probe.
-    const replicas = this.#router.replicas(call.partition)
+    const healthy = this.#router.replicas(call.partition)
+    // After a backoff, the near replicas may be the ones that are overloaded.
+    const replicas = call.backoffs > 0 ? healthy : this.#components.distances.nearest(now, healthy)
     if (this.#components.health.hasSuspects) this.#probe(now, call.partition, this.#router.suspects(call.partition))
     this.#send(
       now,

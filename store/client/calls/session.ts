@@ -23,6 +23,7 @@ import { Attempts } from './attempts.ts'
 import { type Blame, BLAME_BY_CODE, blamed, blameForDelay, SLOW_MS } from './blame.ts'
 import type { Call, SuccessResponse } from './call.ts'
 import { CallLimiter } from './call-limiter.ts'
+import { Distances } from '../routing/distances.ts'
 import { findRejection, Lockout } from '../routing/lockout.ts'
 import { NodeHealth, type Rejection } from '../routing/node-health.ts'
 import { deadlineError, describeFailures } from './deadline-error.ts'
@@ -82,6 +83,7 @@ export class Session {
   readonly #options: FilledSessionOptions
   readonly #health = new NodeHealth()
   readonly #router = new Router(this.#health)
+  readonly #distances: Distances
   readonly #views: ViewUpdates
   readonly #limiter: CallLimiter
   readonly #attempts: Attempts
@@ -140,7 +142,13 @@ export class Session {
         this.#effects.push({ kind: 'gaveUp', error })
       }
     })
-    this.#attempts = new Attempts({ ...shared, clientId: random.id(), seenIndexes }, options, {
+    const distances = (this.#distances = new Distances(to => {
+      // A check of no requests needs no permission, and does not count as an operation.
+      const request = shared.nextRequest()
+      send(to, { kind: 'check', request, cluster: this.#router.cluster, requests: [], waitMs: 1 })
+      return request
+    }))
+    this.#attempts = new Attempts({ ...shared, distances, clientId: random.id(), seenIndexes }, options, {
       send,
       wakeCall: (call, at) => {
         this.#wakeCall(call, at)
@@ -300,6 +308,7 @@ export class Session {
   // Responses and other events
 
   #onResponse(now: number, response: NodeResponse, sender: Address | undefined): void {
+    if (response.kind === 'progress' && this.#distances.receive(now, response.request)) return
     const isForeign = this.#router.isForeign(response.cluster)
     if (response.kind === 'progress' && !isForeign) return this.#attempts.checks.receive(now, response, sender)
     const from = this.#targetOf(response.request)
@@ -315,6 +324,7 @@ export class Session {
     const attempt = this.#attempts.get(response.request)
     if (attempt === undefined) return
     const { call } = attempt
+    if (call.isFollowerRead) this.#distances.readTook(attempt.to, now - attempt.sentAt)
     if (isForeign)
       return this.#attempts.rejectedByOtherCluster(now, attempt, {
         ...response,
@@ -363,6 +373,7 @@ export class Session {
   #onLink(now: number, event: LinkEvent): void {
     const { address } = event
     if (event.kind === 'opened') return this.#health.connected(address)
+    this.#distances.forget(address)
     const rejection = rejectionOf(event)
     this.#health.failed(now, address, event.kind, event.reason, rejection)
     if (event.otherVersion !== undefined) this.#failAdminCalls(now, address, event.otherVersion)

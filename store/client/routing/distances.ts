@@ -1,0 +1,138 @@
+/**
+ * Measures the round trip to each node, and finds the near replicas for `stale` and `session` reads.
+ *
+ * Only probes are measured, because the time of a read also depends on its size and on the disk. So no read has to
+ * travel far to find out whether a node is still far. Reads start the probes, and an idle client sends none. A node is
+ * probed while it is new, while it is passed over, and after a read whose time does not fit its distance.
+ *
+ * A node is far if even its fastest recent probe took much longer than the median probe of another replica. Jitter
+ * widens the gap between those two figures, so it makes nodes look alike.
+ *
+ * Pure: time is an argument.
+ */
+import { backoff } from '../../../membership/base/index.ts'
+import type { Address } from '../../../membership/environment/index.ts'
+
+/** The number of round trips that are kept for each node. */
+const SAMPLES = 5
+/** A time is much longer than another if it exceeds it by this factor and this margin. */
+const FAR_FACTOR = 1.5
+const FAR_MARGIN_MS = 2
+/** The pause between two probes of a node doubles for as long as their results agree. */
+const PAUSE_FIRST_MS = 10
+const PAUSE_MAX_MS = 2000
+/** A probe without a response is replaced after this long. */
+const PROBE_TIMEOUT_MS = 5000
+/** Maximum number of tracked nodes. The oldest entry is evicted first. */
+const NODES_MAX = 10_000
+
+interface Distance {
+  readonly address: Address
+  readonly knownSince: number
+  /** The latest round trips, oldest first. Invariant: length <= SAMPLES. */
+  readonly samples: number[]
+  /** Both are Infinity while there is no sample. */
+  fastestMs: number
+  medianMs: number
+  /** The number of consecutive probes that agreed with the median. */
+  agreements: number
+  /** True if a read since the last probe did not agree with the median. */
+  isInDoubt: boolean
+  /** The request number of the probe in flight. */
+  request: number | undefined
+  probedAt: number
+  nextProbeAt: number
+}
+
+export class Distances {
+  readonly #sendProbe: (to: Address) => number
+  readonly #nodes = new Map<Address, Distance>()
+  /** The nodes with a probe in flight, by its request number. */
+  readonly #probed = new Map<number, Distance>()
+
+  /** @param sendProbe sends a request to which a node responds at once, and returns its number */
+  constructor(sendProbe: (to: Address) => number) {
+    this.#sendProbe = sendProbe
+  }
+
+  /** Returns the replicas that are about as near as the nearest, and sends the probes that are due. */
+  nearest(now: number, replicas: readonly Address[]): readonly Address[] {
+    if (replicas.length < 2) return replicas
+    let nearestMs = Infinity
+    for (const address of replicas) nearestMs = Math.min(nearestMs, this.#distanceOf(now, address).medianMs)
+    return replicas.filter(address => {
+      const node = this.#distanceOf(now, address)
+      // The first round trip takes at least as long as it has taken so far.
+      const isFar = isMuchLonger(node.samples.length === 0 ? now - node.knownSince : node.fastestMs, nearestMs)
+      if (isFar || node.isInDoubt || node.agreements < SAMPLES) this.#probe(now, node)
+      return !isFar
+    })
+  }
+
+  /** Records how long a node took to respond to a read. */
+  readTook(address: Address, ms: number): void {
+    const node = this.#nodes.get(address)
+    if (node !== undefined && !agree(ms, node.medianMs)) node.isInDoubt = true
+  }
+
+  /** Handles a response. Returns false if it does not belong to a probe. */
+  receive(now: number, request: number): boolean {
+    const node = this.#probed.get(request)
+    if (node === undefined) return false
+    this.#forgetProbe(node)
+    const ms = now - node.probedAt
+    node.agreements = agree(ms, node.medianMs) ? node.agreements + 1 : 0
+    node.isInDoubt = false
+    node.nextProbeAt = now + backoff(node.agreements, PAUSE_FIRST_MS, PAUSE_MAX_MS)
+    if (node.samples.push(ms) > SAMPLES) node.samples.shift()
+    const sorted = [...node.samples].sort((a, b) => a - b)
+    node.fastestMs = sorted[0]!
+    node.medianMs = sorted[(sorted.length - 1) >> 1]!
+    return true
+  }
+
+  /** Forgets a node whose connection has failed. Its probe is lost, and the address may come back in another place. */
+  forget(address: Address): void {
+    const node = this.#nodes.get(address)
+    if (node !== undefined) this.#forgetProbe(node)
+    this.#nodes.delete(address)
+  }
+
+  #probe(now: number, node: Distance): void {
+    if (now < node.nextProbeAt) return
+    this.#forgetProbe(node)
+    node.request = this.#sendProbe(node.address)
+    node.probedAt = now
+    node.nextProbeAt = now + PROBE_TIMEOUT_MS
+    this.#probed.set(node.request, node)
+  }
+
+  #forgetProbe(node: Distance): void {
+    if (node.request !== undefined) this.#probed.delete(node.request)
+    node.request = undefined
+  }
+
+  #distanceOf(now: number, address: Address): Distance {
+    const known = this.#nodes.get(address)
+    if (known !== undefined) return known
+    if (this.#nodes.size >= NODES_MAX) this.forget(this.#nodes.keys().next().value!)
+    const node: Distance = {
+      address,
+      knownSince: now,
+      samples: [],
+      fastestMs: Infinity,
+      medianMs: Infinity,
+      agreements: 0,
+      isInDoubt: false,
+      request: undefined,
+      probedAt: now,
+      nextProbeAt: now
+    }
+    this.#nodes.set(address, node)
+    return node
+  }
+}
+
+const isMuchLonger = (ms: number, thanMs: number): boolean => ms > thanMs * FAR_FACTOR + FAR_MARGIN_MS
+
+const agree = (a: number, b: number): boolean => !isMuchLonger(a, b) && !isMuchLonger(b, a)
