@@ -154,7 +154,7 @@ export class Relay {
     }
     forwarded.isStalled = false
     forwarded.cancel()
-    forwarded.cancel = ticket === undefined ? clock.setTimer(waitMs, timeOut) : clock.setTimer(waitMs / 2, check)
+    forwarded.cancel = clock.setTimer(waitMs / 2, check)
   }
 
   /** Looks for progress that the transport does not report: an empty check may overtake a large request. */

@@ -79,7 +79,7 @@ export class RequestControl {
       if (ticket !== undefined && !isRelayed(ticket)) unverified.add(pending.get(ticket)!.partition)
     }
     const since = clock.now() - waitMs
-    const leads = (partition: number): boolean => confirmed.has(partition) || this.#isReplicating(partition, since)
+    const leads = (partition: number): boolean => confirmed.has(partition) || this.isReplicating(partition, since)
     for (const partition of unverified) if (leads(partition)) unverified.delete(partition)
     const respond = this.#timers.setDeadline(waitMs, () => this.#report(remote, request, requests, leads))
     if (unverified.size === 0) return respond()
@@ -91,7 +91,7 @@ export class RequestControl {
   }
 
   /** True if this node serves the partition, and data has moved between it and a quorum since that time. */
-  #isReplicating(partition: number, since: number): boolean {
+  isReplicating(partition: number, since: number): boolean {
     const { clock, links, quorumOf } = this.#components
     const quorum = quorumOf(partition)
     if (quorum === undefined) return false
