@@ -1,10 +1,15 @@
 /**
  * Exchanges two-phase calls and their responses with other nodes, in one block per peer and turn (call-block.ts).
  *
- * A call ends exactly once: with its response, or with NOT_LEADER when it times out, its connection fails, or its peer
- * leaves the cluster. Nothing is resent here, and a response that matches no open call is ignored. Responses are
- * addressed to a node and not to a connection, so they can reach the caller's next process. Each process therefore
- * numbers its calls from a random start.
+ * A call ends exactly once: with its response, with NOT_READY if it or its response was lost, or with NOT_LEADER when
+ * its peer is silent, loses the connection or leaves the cluster. Nothing is resent here, and a response that matches
+ * no open call is ignored. Responses are addressed to a node and not to a connection, so they can reach the caller's
+ * next process. Each process therefore numbers its calls from a random start.
+ *
+ * A slow call is followed by probes in its stream. A probe is a `resolve` without an attempt, and has the number after
+ * that of its call. The peer's exchange responds whether it is serving the call. All responses share a stream, so "no"
+ * proves a loss. An older release passes the probe to the replica, where it changes nothing, and responds "aborted" or
+ * with an error. The call then gets one more timeout.
  *
  * Owns the open calls to other nodes, and one timer for all of them.
  */
@@ -14,7 +19,9 @@ import {
   CHANNELS,
   type Environment,
   inMicrotask,
-  type LinkEvent
+  type LinkEvent,
+  LinkProgress,
+  RENEWAL_STREAM
 } from '../../membership/environment/index.ts'
 import { stepsBytes } from '../protocol/client-messages.ts'
 import { NO_CLUSTER } from '../protocol/cluster-number.ts'
@@ -22,9 +29,18 @@ import type { ReplicaResponse } from '../replication/protocol/effects.ts'
 import { CALL_BLOCK_BYTES, type CallBlock, CallBlockWriter, type PartitionCall } from './call-block.ts'
 import type { Responder } from './responder.ts'
 
+/** The interval at which a call is reviewed, and the delay before its first probe. */
+const REVIEW_MS = 500
+/** Calls that are due this soon are reviewed early, so that their probes share a block. */
+const REVIEW_SLACK_MS = 100
+
+const PROBE = Object.freeze({ kind: 'resolve', attempt: '', participant: 0, seq: 0 } as const)
+const SERVING = Object.freeze({ kind: 'resolved', seq: 0, aborted: false } as const)
+const NOT_SERVING = Object.freeze({ kind: 'done', seq: 0 } as const)
+
 export interface CallExchangeComponents {
   readonly environment: Pick<Environment, 'clock' | 'random'> & {
-    readonly transport: Pick<Environment['transport'], 'send' | 'connect' | 'onLink'>
+    readonly transport: Pick<Environment['transport'], 'send' | 'connect' | 'onLink' | 'sinceProgressMs'>
   }
   readonly responder: Pick<Responder, 'cluster' | 'error'>
   /** Handles a valid call from a member, and calls `respond` at most once. */
@@ -33,7 +49,17 @@ export interface CallExchangeComponents {
 
 interface OpenCall {
   readonly to: Address
-  readonly dueAt: number
+  readonly partition: number
+  readonly stream: number
+  readonly timeoutMs: number
+  readonly sentAt: number
+  probedAt: number
+  /** When the call last gave a reason to keep waiting. */
+  aliveAt: number
+  /** False once the peer has shown that it does not understand probes. */
+  canProbe: boolean
+  /** When the next review is due. */
+  dueAt: number
   /** `hasResponded` is false if this node gave up, and created the error itself. */
   readonly then: (response: ReplicaResponse, hasResponded: boolean) => void
 }
@@ -44,6 +70,11 @@ export class CallExchange {
   readonly #open = new Map<number, OpenCall>()
   /** The blocks of this turn. Invariant: a flush is scheduled while there is one. */
   readonly #blocks = new Map<Address, CallBlockWriter>()
+  /** By caller, the numbers of the calls that this node is serving. */
+  readonly #serving = new Map<Address, Set<number>>()
+  /** When each member last responded to anything. */
+  readonly #respondedAt = new Map<Address, number>()
+  readonly #links: LinkProgress
   #members: ReadonlySet<Address> = new Set()
   #lastNumber: number | undefined
   /** Invariant: no open call is due before `#timerAt`. */
@@ -54,41 +85,66 @@ export class CallExchange {
 
   constructor(components: CallExchangeComponents) {
     this.#components = components
+    this.#links = new LinkProgress(components.environment.transport)
   }
 
   changeView(members: ReadonlySet<Address>): void {
     this.#members = members
+    for (const byMember of [this.#serving, this.#respondedAt])
+      for (const address of byMember.keys()) if (!members.has(address)) byMember.delete(address)
     this.#giveUp(({ to }) => !members.has(to), 'the leader has left the cluster')
   }
 
-  /** Calls `then` once, but not before this method has returned. */
+  /**
+   * Calls `then` once, but not before this method has returned.
+   * @param timeoutMs how long the peer may be silent
+   */
   call(to: Address, call: PartitionCall, timeoutMs: number, then: OpenCall['then']): void {
     if (this.#isStopped) return
     const { clock, random, transport } = this.#components.environment
     this.#unlisten ??= transport.onLink(event => this.#onLink(event))
-    const number = (this.#lastNumber = (this.#lastNumber ?? Math.floor(random.next() * 2 ** 52)) + 1)
-    const dueAt = clock.now() + timeoutMs
-    this.#open.set(number, { to, dueAt, then })
+    const number = (this.#lastNumber = (this.#lastNumber ?? Math.floor(random.next() * 2 ** 52)) + 2)
+    const { partition, message } = call
+    // A large part gets a stream of its own, so that it delays no other call.
+    const stream = message.kind === 'prepare' && stepsBytes(message.steps) >= CALL_BLOCK_BYTES ? number : 0
+    const now = clock.now()
+    const dueAt = now + Math.min(timeoutMs, REVIEW_MS)
+    this.#open.set(number, {
+      to,
+      partition,
+      stream,
+      timeoutMs,
+      sentAt: now,
+      probedAt: now,
+      aliveAt: now,
+      canProbe: true,
+      dueAt,
+      then
+    })
     if (dueAt < this.#timerAt) this.#setTimer(dueAt)
     // Connect explicitly. While the transport backs off after a failed connection attempt, it drops messages.
     transport.connect(to)
-    const { message } = call
-    if (message.kind === 'prepare' && stepsBytes(message.steps) >= CALL_BLOCK_BYTES) {
-      // A large part gets a stream of its own, so that it delays no other call.
-      const block = new CallBlockWriter()
-      block.addCall(number, call)
-      this.#send(to, block, number)
-    } else this.#blockFor(to).addCall(number, call)
+    this.#sendCall(to, number, call, stream)
+  }
+
+  #sendCall(to: Address, number: number, call: PartitionCall, stream: number): void {
+    if (stream === 0) return this.#blockFor(to).addCall(number, call)
+    const block = new CallBlockWriter()
+    block.addCall(number, call)
+    this.#send(to, block, stream)
   }
 
   receive({ cluster, items }: CallBlock, from: Address): void {
-    const { responder, serve } = this.#components
+    const { environment, responder } = this.#components
     // A node of another cluster may have taken over a member's address. One without a cluster can only refuse calls.
     const isForeign = cluster !== responder.cluster && cluster !== NO_CLUSTER
+    if (!isForeign && this.#members.has(from) && items.some(({ kind }) => kind === 'response'))
+      this.#respondedAt.set(from, environment.clock.now())
     for (const item of items) {
       const { number } = item
       if (item.kind === 'response') {
         const open = this.#open.get(number)
+        if (open === undefined && !isForeign) this.#onProbeResponse(number - 1, from, item.response)
         if (open?.to !== from) continue
         this.#open.delete(number)
         if (isForeign) open.then(responder.error('NOT_LEADER', `the node at ${from} is in another cluster`), false)
@@ -99,8 +155,33 @@ export class CallExchange {
       if (cluster !== responder.cluster || !this.#members.has(from))
         respond(responder.error('NOT_READY', 'this node does not know the caller as a member of its cluster'))
       else if (item.kind === 'invalid') respond(responder.error('STORE_INVALID_MESSAGE', item.problem))
-      else serve(item.call, respond)
+      else this.#serve(number, from, item.call, respond)
     }
+  }
+
+  #serve(number: number, from: Address, call: PartitionCall, respond: (response: ReplicaResponse) => void): void {
+    let serving = this.#serving.get(from)
+    if (serving === undefined) this.#serving.set(from, (serving = new Set()))
+    const { kind, attempt } = call.message
+    if (kind === PROBE.kind && attempt === PROBE.attempt)
+      return respond(serving.has(number - 1) ? SERVING : NOT_SERVING)
+    serving.add(number)
+    this.#components.serve(call, response => {
+      serving.delete(number)
+      respond(response)
+    })
+  }
+
+  #onProbeResponse(number: number, from: Address, response: ReplicaResponse): void {
+    const { environment, responder } = this.#components
+    const open = this.#open.get(number)
+    if (open?.to !== from || !open.canProbe) return
+    if (response.kind === NOT_SERVING.kind) {
+      this.#open.delete(number)
+      return open.then(responder.error('NOT_READY', 'the call or its response was lost', false), true)
+    }
+    open.aliveAt = environment.clock.now()
+    open.canProbe = response.kind === SERVING.kind && !response.aborted
   }
 
   /** Drops the open calls, and makes no further ones. Responses are still sent. */
@@ -138,16 +219,35 @@ export class CallExchange {
     this.#cancelTimer?.()
     this.#timerAt = at
     this.#cancelTimer =
-      at === Infinity ? undefined : clock.setTimer(Math.max(0, at - clock.now()), () => this.#expire())
+      at === Infinity ? undefined : clock.setTimer(Math.max(0, at - clock.now()), () => this.#review())
   }
 
-  #expire(): void {
+  #review(): void {
     // A timer may fire a fraction of a millisecond early.
     const now = Math.max(this.#timerAt, this.#components.environment.clock.now())
+    const behindData = new Map<Address, number>()
+    for (const [number, call] of this.#open) {
+      if (call.dueAt > now + REVIEW_SLACK_MS) continue
+      if (call.canProbe) this.#probeIfDue(now, number, call)
+      if (call.canProbe && call.stream !== 0) behindData.set(call.to, call.partition)
+      call.dueAt = Math.min(now + REVIEW_MS, call.aliveAt + call.timeoutMs)
+    }
+    // If the transport reports no progress, a probe that belongs to no call and overtakes the data is the sign of life.
+    if (!this.#links.isReported)
+      for (const [to, partition] of behindData) this.#sendCall(to, 0, { partition, message: PROBE }, RENEWAL_STREAM)
     this.#giveUp(({ dueAt }) => dueAt <= now, 'the leader does not respond')
     let next = Infinity
     for (const { dueAt } of this.#open.values()) next = Math.min(next, dueAt)
     this.#setTimer(next)
+  }
+
+  #probeIfDue(now: number, number: number, call: OpenCall): void {
+    const { to, partition, sentAt, probedAt } = call
+    call.aliveAt = Math.max(call.aliveAt, this.#respondedAt.get(to) ?? -Infinity, this.#links.movedAt(now, to))
+    // While the peer shows signs of life, the pauses double, so that the probes of many calls cannot fill a thin link.
+    if (now - call.aliveAt < REVIEW_MS && now - probedAt < probedAt - sentAt) return
+    call.probedAt = now
+    this.#sendCall(to, number + 1, { partition, message: PROBE }, call.stream)
   }
 
   #onLink({ kind, address }: LinkEvent): void {

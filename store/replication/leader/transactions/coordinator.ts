@@ -3,7 +3,8 @@
  *
  * Each try is an *attempt*. It waits until the home's own keys are unlocked, has the participants prepare, and then
  * tests the home's conditions again and logs the decision. That entry is the commit point. An attempt that meets an
- * older transaction or times out is aborted, and the next attempt keeps the transaction's age (rule X10).
+ * older transaction or times out is aborted, and the next attempt keeps the transaction's age (rule X10). The
+ * attempt of a large transaction outlives its timeout for as long as its prepares are making progress.
  *
  * Open attempts exist only in this object, and end with the term. Only an open attempt can be committed, so an abort
  * needs no log entry (rule X4). A failed condition is logged with the client's operation id, like that of a plain
@@ -15,8 +16,8 @@ import { backoff } from '../../../../membership/base/index.ts'
 import type { FailedCondition, StoreErrorCode } from '../../../errors.ts'
 import { operationName } from '../../../log/entries.ts'
 import { operationFingerprint } from '../../../log/fingerprint.ts'
-import { isWrite, SLOW_BYTES_PER_MS, stepsBytes, type TwoPhaseMessage } from '../../../protocol/client-messages.ts'
-import { AGE_RANKS, ageOf, type TransactionPart } from '../../../protocol/transaction-parts.ts'
+import { isWrite, type TwoPhaseMessage } from '../../../protocol/client-messages.ts'
+import { AGE_RANKS, ageOf, isLargeTransaction, type TransactionPart } from '../../../protocol/transaction-parts.ts'
 import type { ReplicaResponse } from '../../protocol/effects.ts'
 import type { TransactionRequest } from '../../state/host.ts'
 import { cancelled, definiteError } from '../../state/rejections.ts'
@@ -26,12 +27,16 @@ import type { Decisions } from './decisions.ts'
 import type { GateVerdict } from './gate.ts'
 import { Access } from './locks.ts'
 
-/** The timeout of a small transaction's first attempt. It doubles after each attempt that times out. */
+/** The timeout of a transaction's first attempt. It doubles after each attempt that times out. */
 const ATTEMPT_MS = 1000
 /** Added to the timeout for each participant. */
 const PARTICIPANT_MS = 4
 /** After this long the home stops trying, in case the client has given up. A client that has not sends it again. */
 const TRANSACTION_MS_MAX = 5000
+/** No attempt is overdue for longer, even if nobody cancels its transaction. */
+const OVERDUE_MS_MAX = 600_000
+/** How often an overdue attempt resends a prepare that a working node has not accepted, usually because it was lost. */
+const LATE_RESENDS_MAX = 3
 const BACKOFF_FIRST_MS = 2
 const BACKOFF_MAX_MS = 50
 
@@ -69,6 +74,8 @@ interface CommitAttempt {
   readonly asked: Set<number>
   /** For each participant that has prepared, the log index of its record. */
   readonly votes: Map<number, number>
+  /** True if a prepare has failed while the attempt was overdue. */
+  hasStalled: boolean
   leaveGate?: () => void
 }
 
@@ -104,8 +111,7 @@ export class Coordinator implements LeaderModule {
     const name = operationName(id)
     const open = this.#open.get(name)
     if (open !== undefined) return void open.requests.push(request)
-    const bytes = remote.reduce((sum, { steps }) => sum + stepsBytes(steps), 0)
-    const timeoutMs = ATTEMPT_MS + PARTICIPANT_MS * remote.length + bytes / SLOW_BYTES_PER_MS
+    const timeoutMs = ATTEMPT_MS + PARTICIPANT_MS * remote.length
     const transaction: OpenTransaction = {
       name,
       requests: [request],
@@ -124,7 +130,7 @@ export class Coordinator implements LeaderModule {
   #startAttempt(transaction: OpenTransaction): void {
     const { state, term } = this.#context
     const id = `${(this.#termName ??= nameOf(term))}/${++this.#attempts}`
-    const attempt: CommitAttempt = { id, asked: new Set(), votes: new Map() }
+    const attempt: CommitAttempt = { id, asked: new Set(), votes: new Map(), hasStalled: false }
     transaction.attempt = attempt
     transaction.dueAt = state.now + transaction.timeoutMs
     const { remote } = transaction.requests[0]
@@ -158,10 +164,11 @@ export class Coordinator implements LeaderModule {
   }
 
   #prepare(transaction: OpenTransaction, attempt: CommitAttempt, part: TransactionPart): void {
-    const { term, calls } = this.#context
+    const { state, term, calls } = this.#context
     const { partition, steps } = part
     const { remote, rank } = transaction.requests[0]
     const isWanted = (): boolean => transaction.attempt === attempt
+    let lateResends = 0
     const handle = (response: ReplicaResponse): boolean => {
       if (!isWanted()) {
         // The abort may have overtaken this prepare.
@@ -171,8 +178,11 @@ export class Coordinator implements LeaderModule {
         if (attempt.votes.size === remote.length)
           this.#enterGate(transaction, attempt, () => this.#commit(transaction, attempt))
       } else if (response.kind !== 'error') return false
-      else if (!REFUSALS.has(response.code)) return false
-      else {
+      else if (!REFUSALS.has(response.code)) {
+        if (state.now >= transaction.dueAt)
+          attempt.hasStalled ||= response.code !== 'NOT_READY' || ++lateResends > LATE_RESENDS_MAX
+        return attempt.hasStalled
+      } else {
         // If an earlier response was lost, the partition may have prepared before it became unavailable.
         if (response.code !== 'PARTITION_UNAVAILABLE') attempt.asked.delete(partition)
         if (response.failed !== undefined) this.#fail(transaction, part, response.failed)
@@ -276,11 +286,19 @@ export class Coordinator implements LeaderModule {
     for (const transaction of this.#open.values()) {
       if (now < transaction.dueAt) continue
       if (transaction.attempt === undefined) this.#startAttempt(transaction)
-      else {
+      else if (!this.#mayBeOverdue(transaction, transaction.attempt)) {
         transaction.timeoutMs *= 2
         this.#retryLater(transaction)
       }
     }
+  }
+
+  /** A call ends when it stops making progress (../../../node/call-exchange.ts), so an open call is only slow. */
+  #mayBeOverdue({ requests, dueAt }: OpenTransaction, { asked, hasStalled }: CommitAttempt): boolean {
+    const { state } = this.#context
+    const { local, remote, isRenewal } = requests[0]
+    if (hasStalled || asked.size === 0 || isRenewal === true || state.now >= dueAt + OVERDUE_MS_MAX) return false
+    return requests.some(request => !state.isCancelled(request)) && isLargeTransaction(local, remote)
   }
 
   takeRetryable(): TransactionRequest[] {

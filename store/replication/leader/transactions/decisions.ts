@@ -15,6 +15,7 @@ import {
   WIRE_LIMITS
 } from '../../../protocol/client-messages.ts'
 import type { DecidedPart } from '../../../protocol/snapshot-messages.ts'
+import { isLargeTransaction } from '../../../protocol/transaction-parts.ts'
 import type { CommitRecord } from '../../../protocol/transaction-records.ts'
 import type { ReplicaErrorResponse, ReplicaResponse } from '../../protocol/effects.ts'
 import type { TransactionRequest } from '../../state/host.ts'
@@ -24,7 +25,10 @@ import type { TransactionContext } from './context.ts'
 
 /** A finished record is erased after this long, unless a later decision has overwritten it. That saves a log entry. */
 const ERASE_AFTER_MS = 3000
-/** A request waits this long for the finishes. Its client then gets an indefinite error, and sends it again. */
+/**
+ * A request waits this long for the finishes. Its client then gets an indefinite error, and sends it again. A large
+ * request waits until it is cancelled instead, unless a participant is out of service.
+ */
 const FINISH_WAIT_MS_MAX = 10_000
 
 interface UnfinishedDecision {
@@ -38,6 +42,8 @@ interface UnfinishedDecision {
   readonly finished: Map<number, number>
   /** True if one of the indexes in `finished` is only an upper bound. */
   isInexact: boolean
+  /** When a finish last failed for another reason than a lost message. */
+  failedAt: number
   /** The requests that wait for the response, and since when. */
   readonly requests: Map<TransactionRequest, number>
 }
@@ -92,6 +98,7 @@ export class Decisions implements LeaderModule {
       isStarted: false,
       finished: new Map(),
       isInexact: false,
+      failedAt: -Infinity,
       requests: new Map()
     }
     this.#unfinished.set(record.operation, decision)
@@ -116,11 +123,12 @@ export class Decisions implements LeaderModule {
   #start(decision: UnfinishedDecision): void {
     if (decision.isStarted) return
     decision.isStarted = true
-    const { commits, calls } = this.#context
+    const { state, commits, calls } = this.#context
     const { attempt, operation, votes } = decision.record
     commits.after(decision.seq, () => {
       for (const [partition, seq] of votes) {
         const handle = (response: ReplicaResponse): boolean => {
+          if (response.kind === 'error' && response.code !== 'NOT_READY') decision.failedAt = state.now
           if (response.kind !== 'done') return false
           decision.finished.set(partition, response.seq)
           decision.isInexact ||= response.inexact === true
@@ -166,13 +174,19 @@ export class Decisions implements LeaderModule {
     for (const decision of this.#unfinished.values()) {
       this.#start(decision)
       for (const [request, since] of decision.requests)
-        if (now - since >= FINISH_WAIT_MS_MAX) this.#timeOut(decision, request)
+        if (this.#hasWaitedEnough(decision, request, since + FINISH_WAIT_MS_MAX)) this.#timeOut(decision, request)
     }
     if (now < this.#wakeAt || term.phase !== 'serving') return
     // If one record is due, the others go with it, so that a burst of transactions costs one entry.
     if (now >= (this.#spareSlots[0]?.eraseAt ?? Infinity))
       records.append({ erase: this.#spareSlots.splice(0).map(({ slot }) => slot) })
     this.#wakeForErasure()
+  }
+
+  #hasWaitedEnough({ failedAt }: UnfinishedDecision, request: TransactionRequest, dueAt: number): boolean {
+    const { state } = this.#context
+    if (state.now < dueAt) return false
+    return failedAt >= dueAt || state.isCancelled(request) || !isLargeTransaction(request.local, request.remote)
   }
 
   #timeOut({ record, finished, requests }: UnfinishedDecision, request: TransactionRequest): void {

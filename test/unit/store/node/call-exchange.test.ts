@@ -170,6 +170,42 @@ test('an invalid call gets an error, and the rest of its block is served', async
   expect(a.ended).toEqual(['STORE_INVALID_MESSAGE', 1])
 })
 
+test('a call stays open for as long as its peer serves it, and its probes reach no replica', async () => {
+  const [a, b] = [new Peer(1), new Peer(2)]
+  a.call('b:1', { kind: 'abort', attempt: 'a' })
+  for (let round = 0; round < 10; round++) {
+    await a.clock.advance(500)
+    a.exchange.receive(await b.answer(a, 'a:1'), 'b:1')
+  }
+  expect([a.ended, b.served.length]).toEqual([[], 1])
+  await a.clock.advance(1000)
+  expect(a.ended).toEqual(['NOT_LEADER!'])
+})
+
+test.each(['call', 'response'])('the first probe reveals a lost %s', async lost => {
+  const [a, b] = [new Peer(1), new Peer(2)]
+  a.call('b:1', finish(1))
+  await (lost === 'call' ? a.sent() : b.answer(a, 'a:1'))
+  await a.clock.advance(500)
+  a.exchange.receive(await b.answer(a, 'a:1'), 'b:1')
+  expect(a.ended).toEqual(['NOT_READY'])
+})
+
+test('a peer of an older release gets one more timeout after it has responded to a probe', async () => {
+  const a = new Peer(1)
+  a.call('b:1', finish(1))
+  await a.sent()
+  await a.clock.advance(500)
+  const { number } = (await a.sent())[0]!.block.items[0]!
+  const response = { kind: 'resolved', seq: 3, aborted: true } as const
+  for (let round = 0; round < 2; round++) {
+    expect(a.ended).toEqual([])
+    a.exchange.receive({ cluster: 7, items: [{ kind: 'response', number, response }] }, 'b:1')
+    await a.clock.advance(500)
+  }
+  expect([a.ended, await a.sent()]).toEqual([['NOT_LEADER!'], []])
+})
+
 test('no timer survives the node', () => {
   const a = new Peer(1)
   a.call('b:1', finish(1))

@@ -18,10 +18,11 @@ function node(level: number, replica?: object, response?: ReplicaResponse) {
     void sent.push({ to, respond })
   let tickets = 0
   const calls: PartitionCalls = new PartitionCalls({
-    environment: { clock: { now: () => 0 }, transport: { send: () => {} } },
+    environment: { clock: { now: () => 0, setTimer: () => () => {} }, transport: { send: () => {} } },
     host: {
       self: 'self',
       level,
+      reads: {},
       replica: () => replica,
       apply: (_partition: number, { ticket }: { ticket: never }) => calls.respond(ticket, response!)
     },

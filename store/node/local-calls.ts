@@ -1,0 +1,93 @@
+/**
+ * The requests that replicas of this node are serving for the node itself, or for a two-phase call.
+ *
+ * A two-phase call may take as long as its part needs to reach the followers. It fails only if the replica fails to
+ * show that it leads: by a verification, or by data that moves to a quorum, behind which the verification may wait.
+ *
+ * Owns the requests, and one timer for all of them.
+ */
+import type { CancelTimer, Clock } from '../../membership/environment/index.ts'
+import type { LeaderVerifier } from '../partitions/leader-verifier.ts'
+import type { ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
+
+const REVIEW_MS = 500
+
+type Callback = (response: ReplicaResponse) => void
+
+export interface LocalCallsComponents {
+  readonly clock: Clock
+  readonly verifier: Pick<LeaderVerifier, 'verify'>
+  /** True if this node serves the partition, and data has moved between it and a quorum since that time. */
+  readonly isReplicating: (partition: number, since: number) => boolean
+  /** Must end the call. */
+  readonly onStalled: (ticket: Ticket) => void
+}
+
+interface LocalCall {
+  readonly then: Callback
+  /** Undefined for a request that never times out. */
+  readonly partition: number | undefined
+  /** Counts reviews since the last sign of leadership, not time, so that a blocked process does not give up early. */
+  reviews: number
+}
+
+export class LocalCalls {
+  readonly #components: LocalCallsComponents
+  readonly #timeoutMs: number
+  readonly #calls = new Map<Ticket, LocalCall>()
+  #cancelTimer: CancelTimer | undefined
+  #isStopped = false
+
+  constructor(components: LocalCallsComponents, timeoutMs: number) {
+    this.#components = components
+    this.#timeoutMs = timeoutMs
+  }
+
+  get tickets(): Ticket[] {
+    return [...this.#calls.keys()]
+  }
+
+  /** @param partition given for a two-phase call */
+  add(ticket: Ticket, then: Callback, partition?: number): void {
+    this.#calls.set(ticket, { then, partition, reviews: 0 })
+    if (partition !== undefined) this.#scheduleReview()
+  }
+
+  /** Removes a call, and returns its callback. */
+  take(ticket: Ticket): Callback | undefined {
+    const call = this.#calls.get(ticket)
+    this.#calls.delete(ticket)
+    return call?.then
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.#cancelTimer?.()
+  }
+
+  #scheduleReview(): void {
+    if (!this.#isStopped) this.#cancelTimer ??= this.#components.clock.setTimer(REVIEW_MS, () => this.#review())
+  }
+
+  #review(): void {
+    const { clock, verifier, isReplicating, onStalled } = this.#components
+    this.#cancelTimer = undefined
+    const since = clock.now() - 2 * REVIEW_MS
+    const unverified = new Map<number, LocalCall[]>()
+    for (const [ticket, call] of this.#calls) {
+      const { partition } = call
+      if (partition === undefined) continue
+      this.#scheduleReview()
+      if (isReplicating(partition, since)) call.reviews = 0
+      else if (++call.reviews * REVIEW_MS >= this.#timeoutMs) onStalled(ticket)
+      else if (call.reviews > 1) {
+        if (!unverified.has(partition)) unverified.set(partition, [])
+        unverified.get(partition)!.push(call)
+      }
+    }
+    if (unverified.size === 0) return
+    verifier.verify([...unverified.keys()], confirmed => {
+      for (const partition of confirmed) for (const call of unverified.get(partition)!) call.reviews = 0
+    })
+  }
+}
