@@ -30,7 +30,8 @@ export type OwnershipEffect =
   | { readonly kind: 'release'; readonly partition: number; readonly to: StoreId | undefined }
   /** Ask the voters to confirm that the configuration is still the latest, then apply `confirmed` or `unconfirmed`. */
   | { readonly kind: 'confirm' }
-  | { readonly kind: 'send'; readonly to: Address; readonly message: OwnershipMessage }
+  /** The message must not overtake the state of the partition `behind`. */
+  | { readonly kind: 'send'; readonly to: Address; readonly message: OwnershipMessage; readonly behind?: number }
   /** Take the saved state out of the store, then apply `loaded`. */
   | { readonly kind: 'load'; readonly partition: number; readonly firstEpoch: number }
   /** The term starts without a state: invalidate any state that is saved in the store. */
@@ -55,10 +56,10 @@ export class OwnershipOutbox {
     this.effects.push(effect)
   }
 
-  send({ id, address }: Pick<Instance, 'id' | 'address'>, body: OwnershipMessageBody): void {
+  send({ id, address }: Pick<Instance, 'id' | 'address'>, body: OwnershipMessageBody, behind?: number): void {
     const message: OwnershipMessage = { ...body, sender: this.self, to: id }
     if (id === this.self) this.loopback.push(message)
-    else this.effects.push({ kind: 'send', to: address, message })
+    else this.effects.push({ kind: 'send', to: address, message, ...(behind !== undefined && { behind }) })
   }
 
   /** Requests a tick no later than `atMs`. */

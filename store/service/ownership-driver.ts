@@ -326,7 +326,7 @@ export class OwnershipDriver {
         void this.#confirm()
         return
       case 'send':
-        this.#send(effect.to, effect.message)
+        this.#send(effect.to, effect.message, effect.behind)
         return
       case 'load':
         void this.#load(effect)
@@ -345,21 +345,18 @@ export class OwnershipDriver {
     }
   }
 
-  #send(to: Address, message: OwnershipMessage): void {
+  #send(to: Address, message: OwnershipMessage, behind?: number): void {
     const { port } = this.#components
     const service = this.#options.name
-    if (message.kind !== 'handover' || message.state === null) {
-      port.send(to, { service, kind: 'ownership', message }, RENEWAL_STREAM)
-      return
-    }
-    // Each partition has its own stream, so that a large state delays nothing else. Skip a resend while the previous
-    // send is still in progress.
-    const stream = message.partition + 1
-    if (port.isBusy(to, stream)) return
+    const partition = message.kind === 'handover' && message.state !== null ? message.partition : behind
+    // Each partition has its own stream, so that a large state delays nothing else.
+    const stream = partition === undefined ? RENEWAL_STREAM : partition + 1
+    // Probes would pile up behind a state that is still being sent.
+    if (partition !== undefined && port.isBusy(to, stream)) return
     try {
       port.send(to, { service, kind: 'ownership', message }, stream)
     } catch (error) {
-      if (!(error instanceof RangeError)) throw error
+      if (!(error instanceof RangeError) || message.kind !== 'handover') throw error
       this.#reportLoss(message.partition, 'too-large', error)
       this.#send(to, { ...message, state: null })
     }

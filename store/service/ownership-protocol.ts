@@ -56,8 +56,8 @@ export type OwnershipInput =
   /** The `save` effect has finished, successfully or not. */
   | { readonly kind: 'saved'; readonly partition: number; readonly firstEpoch: number }
 
-/** The delay before a handover is resent grows by 1 ms per this many bytes of state, and then backs off. */
-const RESEND_BYTES_PER_MS = 4096
+/** A state of up to this size costs little more than a probe, so it is resent without one. */
+const UNPROBED_BYTES_MAX = 256
 const RESEND_MAX_MS = 2000
 /** The limit on unacknowledged state per successor. It keeps the transport's queue from overflowing. */
 const WINDOW_BYTES = 8 * 1024 * 1024
@@ -426,21 +426,31 @@ export class OwnershipProtocol {
         this.#abandonHandover(term)
         continue
       }
-      const { partition, lastEpoch, from = null, state = null } = term
-      const bytes = state?.length ?? 0
+      const bytes = term.state?.length ?? 0
       const windowBytes = (bytesInFlight.get(next.id) ?? 0) + Math.max(bytes, HANDOVER_BYTES_MIN)
       if (term.handoversSent === 0 && windowBytes > WINDOW_BYTES) continue
       bytesInFlight.set(next.id, windowBytes)
-      const resendAtMs = (): number =>
-        term.lastSentMs +
-        backoff(Math.floor(term.handoversSent / 2), RETRY_MS + bytes / RESEND_BYTES_PER_MS, RESEND_MAX_MS)
-      if (now >= resendAtMs()) {
-        term.lastSentMs = now
-        term.handoversSent++
-        this.#outbox.send(next, { kind: 'handover', partition, epoch: lastEpoch! + 1, from, state })
-      }
-      this.#outbox.wakeAt(resendAtMs())
+      this.#sendHandoverIfDue(now, term, next)
     }
+  }
+
+  /**
+   * Sends a state, and then probes behind it with a `handoverRequest`. The successor responds in order, so a status
+   * that arrives without an acknowledgement shows a loss.
+   */
+  #sendHandoverIfDue(now: number, term: OwnershipTerm, next: Instance): void {
+    const { partition, from = null, state = null } = term
+    const epoch = term.lastEpoch! + 1
+    const dueAtMs = (): number => term.lastSentMs + backoff(Math.floor(term.handoversSent / 2), RETRY_MS, RESEND_MAX_MS)
+    if (term.delivery === 'missing' || now >= dueAtMs()) {
+      const isProbe = term.delivery !== 'missing' && (state?.length ?? 0) > UNPROBED_BYTES_MAX
+      term.delivery = isProbe ? 'probed' : 'sent'
+      term.lastSentMs = now
+      term.handoversSent++
+      if (isProbe) this.#outbox.send(next, { kind: 'handoverRequest', partition, epoch }, partition)
+      else this.#outbox.send(next, { kind: 'handover', partition, epoch, from, state })
+    }
+    this.#outbox.wakeAt(dueAtMs())
   }
 
   /**
@@ -518,6 +528,8 @@ export class OwnershipProtocol {
         return
       }
       case 'handoverStatus': {
+        const sent = this.#find(message.partition, ({ lastEpoch }) => lastEpoch === epoch - 1)
+        if (sent?.delivery === 'probed') sent.delivery = 'missing'
         const term = this.#termStartingAt(message)
         const predecessor = term?.predecessors.find(({ instance }) => instance.id === sender)
         if (term === undefined || predecessor === undefined) return

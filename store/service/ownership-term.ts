@@ -74,7 +74,10 @@ export class OwnershipTerm {
   lastHeardMs = 0
   /** When the successor was last sent an extension request or the handover. */
   lastSentMs = -Infinity
+  /** Counts the probes behind the handover too. */
   handoversSent = 0
+  /** `missing` until the state is sent, and again once a probe has shown that it was lost. */
+  delivery: 'missing' | 'sent' | 'probed' = 'missing'
 
   /**
    * @param previousOwner the owner in the previous configuration, if there was one and this process knows it
