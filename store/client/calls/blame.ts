@@ -12,7 +12,7 @@ import type { Call } from './call.ts'
 /** `either` stands for trouble that the caller can also cause on a healthy cluster. */
 export type Blame = 'cluster' | 'either'
 
-/** A healthy cluster rarely takes this long for a plain request. */
+/** A healthy cluster rarely takes this long for a plain request, besides its travel time. */
 export const SLOW_MS = 250
 /** It never takes this long. */
 const STALLED_MS = 3000
@@ -20,6 +20,15 @@ const STALLED_MS = 3000
 const ATTEMPT_TIMEOUT_MS_MIN = 100
 /** A client with this many calls in flight may be the cause of an overload. */
 const FLOOD_CALLS = 1000
+
+/** The round trips of a request on a healthy cluster, including a redirect and the request for a base. */
+const ROUND_TRIPS = Object.freeze({ plain: 4, transaction: 8 })
+/** A longer round trip is due to trouble, not to distance. */
+const ROUND_TRIP_MS_MAX = 500
+
+/** The time that distance alone may add to a call. */
+export const travelMs = (kind: Call['payload']['kind'], roundTripMs: number): number =>
+  ROUND_TRIPS[kind === 'transaction' ? kind : 'plain'] * Math.min(ROUND_TRIP_MS_MAX, Math.floor(roundTripMs))
 
 /** The blame for a call that ends with this code. A caller can leak snapshots, or keep using one that is lost. */
 export const BLAME_BY_CODE: Readonly<Partial<Record<StoreErrorCode, Blame>>> = Object.freeze({
@@ -37,11 +46,13 @@ interface DelayContext {
   readonly health: NodeHealth
   readonly inFlight: number
   readonly attemptTimeoutMs: number
+  /** The round trip to the farthest node. */
+  readonly roundTripMs: number
 }
 
 /** The blame for a call that has not completed by now. Undefined if it has met no trouble. */
 export function blameForDelay(call: Call, context: DelayContext): Blame | undefined {
-  const { now, health, inFlight, attemptTimeoutMs } = context
+  const { now, health, inFlight, attemptTimeoutMs, roundTripMs } = context
   const { payload, attempt } = call
   // The caller has chosen the address.
   if (payload.kind === 'admin') return undefined
@@ -52,7 +63,8 @@ export function blameForDelay(call: Call, context: DelayContext): Blame | undefi
   if (code === 'STORE_OVERLOADED' || code === 'NOT_READY') return isPlain ? 'cluster' : 'either'
   if (call.abandoned !== undefined) return attemptTimeoutMs < ATTEMPT_TIMEOUT_MS_MIN ? 'either' : 'cluster'
   if (call.backoffs > 0) return 'cluster'
-  const waitedMs = call.submittedAt === -Infinity ? 0 : Math.min(now, call.deadline) - call.submittedAt
+  const elapsedMs = call.submittedAt === -Infinity ? 0 : Math.min(now, call.deadline) - call.submittedAt
+  const waitedMs = elapsedMs - travelMs(payload.kind, roundTripMs)
   if (isUserCode || waitedMs < (isPlain ? SLOW_MS : STALLED_MS)) return undefined
   // The response may be waiting in the socket of a process that was blocked.
   if (!isPlain || now - call.deadline >= SLOW_MS) return 'either'

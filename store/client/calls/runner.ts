@@ -173,6 +173,7 @@ export class Runner {
       clock: this.#clock,
       log: this.#log,
       router: this.router,
+      progress: new LinkProgress(this.#transport),
       options: this.#options,
       send: (to, message, stream) => {
         if (this.#closed) return
@@ -202,6 +203,11 @@ export class Runner {
 
   get clock(): Clock {
     return this.#clock
+  }
+
+  /** See `Session.roundTripMs`. */
+  get roundTripMs(): number {
+    return this.#session.roundTripMs
   }
 
   /** See `Session.delays`. */

@@ -18,6 +18,7 @@ import {
 import type { OutgoingRequest } from '../../protocol/bundles.ts'
 import type { ClientRequest, ClusterView, NodeResponse } from '../../protocol/client-messages.ts'
 import { describeCluster, NO_CLUSTER } from '../../protocol/cluster-number.ts'
+import { QUEUE_COMMAND } from '../../protocol/queue-records.ts'
 import { StoreError } from '../../errors.ts'
 import { Attempts } from './attempts.ts'
 import { type Blame, BLAME_BY_CODE, blamed, blameForDelay, SLOW_MS } from './blame.ts'
@@ -172,6 +173,11 @@ export class Session {
     return this.#router
   }
 
+  /** See `Distances.farthestMs`. */
+  get roundTripMs(): number {
+    return this.#distances.farthestMs
+  }
+
   /** The calls that are not settled. */
   get calls(): readonly Call[] {
     return this.#limiter.all()
@@ -279,6 +285,9 @@ export class Session {
     if (call.submittedAt === -Infinity) call.submittedAt = now
     this.#attempts.submitted(call)
     if (this.#closed) return this.#fail(call, call.error('STORE_CLOSED', 'the client is closed'))
+    // A worker has to tell distance from an outage (blame.ts).
+    if (call.isRenewal && call.payload.kind === 'run' && call.payload.command === QUEUE_COMMAND)
+      this.#distances.measure(now, this.#router.replicas(call.partition))
     switch (this.#limiter.offer(now, call)) {
       case 'running':
         return this.#attempts.start(now, call)
@@ -517,7 +526,13 @@ export class Session {
 
   #blameForDelay(now: number, call: Call): Blame | undefined {
     const { attemptTimeoutMs } = this.#options
-    return blameForDelay(call, { now, health: this.#health, inFlight: this.#limiter.inFlight, attemptTimeoutMs })
+    return blameForDelay(call, {
+      now,
+      health: this.#health,
+      inFlight: this.#limiter.inFlight,
+      attemptTimeoutMs,
+      roundTripMs: this.roundTripMs
+    })
   }
 
   // Settling calls

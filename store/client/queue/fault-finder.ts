@@ -7,13 +7,10 @@
  * Owns the probe in flight, which the jobs of a worker share.
  */
 import { StoreError } from '../../errors.ts'
-import { type Blame, blamesFromNow, SLOW_MS } from '../calls/blame.ts'
+import { type Blame, blamesFromNow, SLOW_MS, travelMs } from '../calls/blame.ts'
 import { RENEWAL } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import { type Fault, faultOf } from './job-errors.ts'
-
-/** As a renewal, the probe does not wait behind the calls of the handlers. */
-const PROBE_OPTIONS = Object.freeze({ deadlineMs: 2 * SLOW_MS, [RENEWAL]: true })
 
 export type Judge = (thrown: unknown, interruption: StoreError | undefined) => Promise<Exclude<Fault, 'unproven'>>
 
@@ -41,10 +38,12 @@ export class FaultFinder {
 
   /** Returns undefined if the cluster is healthy. */
   async #probe(): Promise<Blame | undefined> {
-    const { router } = this.#runner
+    const { router, roundTripMs } = this.#runner
+    // As a renewal, the probe does not wait behind the calls of the handlers.
+    const options = { deadlineMs: 2 * SLOW_MS + travelMs('lookup', roundTripMs), [RENEWAL]: true }
     const blameOf = blamesFromNow(router.cluster)
     const groups = router.groupByLeader(Array.from({ length: router.partitions }, (_, partition) => partition))
-    const reads = groups.map(([partition]) => this.#runner.perform({ kind: 'lookup' }, partition!, 0, PROBE_OPTIONS))
+    const reads = groups.map(([partition]) => this.#runner.perform({ kind: 'lookup' }, partition!, 0, options))
     const errors = (await Promise.allSettled(reads)).flatMap(read => (read.status === 'rejected' ? [read.reason] : []))
     if (errors.length === 0) return undefined
     return errors.some(error => error instanceof StoreError && blameOf(error) === 'cluster') ? 'cluster' : 'either'

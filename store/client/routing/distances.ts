@@ -69,6 +69,19 @@ export class Distances {
     })
   }
 
+  /** Keeps measuring these nodes, for `farthestMs`. */
+  measure(now: number, addresses: readonly Address[]): void {
+    for (const address of addresses) this.#probe(now, this.#distanceOf(now, address))
+  }
+
+  /** The round trip to the farthest node that has been measured, or 0. */
+  get farthestMs(): number {
+    let farthestMs = 0
+    for (const { fastestMs } of this.#nodes.values())
+      if (fastestMs < Infinity) farthestMs = Math.max(farthestMs, fastestMs)
+    return farthestMs
+  }
+
   /** Records how long a node took to respond to a read. */
   readTook(address: Address, ms: number): void {
     const node = this.#nodes.get(address)

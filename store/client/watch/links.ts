@@ -6,7 +6,7 @@
  *
  * Owns: the table of open streams, and the lookups in flight.
  */
-import type { Address, Clock, Log, Remote } from '../../../membership/environment/index.ts'
+import type { Address, Clock, LinkProgress, Log, Remote } from '../../../membership/environment/index.ts'
 import type { StoreError } from '../../errors.ts'
 import { type WatchRequest, watchRequests, type WatchResponse, watchResponses } from '../../protocol/watch-messages.ts'
 import { Call } from '../calls/call.ts'
@@ -30,6 +30,7 @@ interface WatchLinksComponents {
   readonly clock: Clock
   readonly log: Log
   readonly router: Router
+  readonly progress: LinkProgress
   readonly options: FilledSessionOptions
   readonly send: (to: Address, message: unknown, stream: number) => void
   readonly submit: (call: Call) => void
@@ -46,12 +47,17 @@ type LookupListener = (result: readonly Route[] | StoreError) => void
 /** Maximum number of invalid messages that are logged. */
 const INVALID_LOGGED_MAX = 20
 
+/** No stream has this ID, so a node responds to an update of it at once, with a reset. */
+const PROBE_STREAM = 0
+
 const ignore = (): void => {}
 
 export class WatchLinks {
   readonly components: WatchLinksComponents
   readonly #streams = new Map<number, LinkedStream>()
   readonly #lookups = new Map<number, { readonly call: Call; readonly listeners: Set<LookupListener> }>()
+  /** When each member last responded to a probe. */
+  readonly #respondedAt = new Map<Address, number>()
   #lastStreamId = 0
   #invalidMessages = 0
   #members: readonly Address[] = []
@@ -74,6 +80,19 @@ export class WatchLinks {
     this.components.send(relay ?? node, watchRequests.encode(request), request.stream)
   }
 
+  /** When the connection of a route last showed that it is only slow, or -Infinity. */
+  aliveAt({ node, relay }: Route): number {
+    const { clock, progress } = this.components
+    const respondedAt = relay === undefined ? this.#respondedAt.get(node) : undefined
+    return Math.max(progress.movedAt(clock.now(), relay ?? node), respondedAt ?? -Infinity)
+  }
+
+  /** If the transport reports no progress, asks the node for a sign of life that may overtake a large batch. */
+  probe(route: Route): void {
+    if (this.components.progress.isReported || route.relay !== undefined) return
+    this.send(route, { kind: 'watchUpdate', stream: PROBE_STREAM, number: 0, credit: 0, partitions: [], positions: [] })
+  }
+
   /** Handles a message for which `isWatchResponse` is true. */
   receive(message: unknown, remote: Remote): void {
     let response: WatchResponse
@@ -86,11 +105,14 @@ export class WatchLinks {
         this.components.log.warn({ error, count: this.#invalidMessages }, 'a node sent an invalid watch message')
       return
     }
+    if (response.stream === PROBE_STREAM && remote.address !== undefined)
+      this.#respondedAt.set(remote.address, this.components.clock.now())
     this.#streams.get(response.stream)?.receive(response)
   }
 
   /** The connection to an address was closed, or could not be opened. */
   disconnected(address: Address): void {
+    this.#respondedAt.delete(address)
     for (const stream of [...this.#streams.values()])
       if ((stream.route.relay ?? stream.route.node) === address) stream.abandon('the connection was lost')
   }

@@ -114,10 +114,28 @@ export class ClientStream implements LinkedStream {
   }
 
   #expectResponse(): void {
-    this.#cancelTimeout ??= this.#links.components.clock.setTimer(this.#options.timeoutMs, () => {
-      this.close()
-      this.#owner.broken(this, 'the node did not respond', true)
+    if (this.#cancelTimeout === undefined) this.#awaitResponse()
+  }
+
+  #awaitResponse(): void {
+    const { clock } = this.#links.components
+    const halfMs = this.#options.timeoutMs / 2
+    this.#cancelTimeout = clock.setTimer(halfMs, () => {
+      this.#cancelTimeout = clock.setTimer(halfMs, () => this.#onTimeout())
+      this.#links.probe(this.route)
     })
+  }
+
+  /** The response may be queued behind changes, which a new stream would have to carry again. */
+  #onTimeout(): void {
+    const { timeoutMs } = this.#options
+    if (this.#links.components.clock.now() - this.#links.aliveAt(this.route) < timeoutMs) {
+      this.#awaitResponse()
+      // Another heartbeat keeps the stream open at the node, and its number reveals a lost message.
+      return this.#update({ heartbeat: true })
+    }
+    this.close()
+    this.#owner.broken(this, 'the node did not respond', true)
   }
 
   receive(response: WatchResponse): void {

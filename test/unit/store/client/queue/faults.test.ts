@@ -69,6 +69,23 @@ describe('on a healthy cluster', () => {
     inWorld(async scene => expect(await runsUntilDead(scene, await failures[name]!(scene))).toBe(2), { commands })
   )
 
+  test.each([
+    { far: ['a', 'b', 'c'], deadlineMs: 1 },
+    { far: ['a', 'b', 'c'], deadlineMs: 400 },
+    { far: ['b', 'c'], deadlineMs: 280 }
+  ])('a job pays for a deadline of $deadlineMs ms if $far are 300 ms away', ({ far, deadlineMs }) =>
+    inWorld(
+      async scene => {
+        for (const node of far) {
+          const others = ['a', 'b', 'c', 'client-1'].filter(other => other !== node)
+          scene.world.link([node], others, { latencyMs: 150 })
+        }
+        expect(await runsUntilDead(scene, () => scene.db.put('k', 'v', { deadlineMs }))).toBe(2)
+      },
+      { nodes: ['a', 'b', 'c'] }
+    )
+  )
+
   test('an error that either side can cause is free eight times, and does not pause the worker', () =>
     inWorld(async ({ world, db, work, until }) => {
       const snapshot = db.snapshot()
