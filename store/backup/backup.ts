@@ -27,6 +27,7 @@ import {
   inParallel,
   internalsOf,
   RateLimit,
+  RequestWindow,
   type BackupWorkOptions
 } from './work.ts'
 import { isRestoring, RESTORE_UNFINISHED } from '../protocol/restore-state.ts'
@@ -118,6 +119,7 @@ class Backup {
   readonly #earlier: EarlierBackup | undefined
   readonly #options: BackupWorkOptions
   readonly #rate: RateLimit
+  readonly #window: RequestWindow
   readonly #warnings: string[]
   #transferredBytes = 0
   #writtenBytes = 0
@@ -133,6 +135,7 @@ class Backup {
     this.#earlier = earlier
     this.#options = options
     this.#warnings = earlier?.damagedFiles.map(describeFile) ?? []
+    this.#window = new RequestWindow(client, options.deadlineMs)
     this.#rate = new RateLimit(client.clock, options.bytesPerSecond)
   }
 
@@ -208,6 +211,7 @@ class Backup {
         directory: this.#directory,
         signal,
         rate: this.#rate,
+        window: this.#window,
         received: (bytes, totals) => {
           this.#transferredBytes += bytes
           tally.advanced(partition, totals)

@@ -30,7 +30,10 @@ import { DataFileWriter, locate, type LocatedFile } from './data-file.ts'
 import type { BackupDirectory } from './directory.ts'
 import { FILES_MAX, type PartitionEntry } from './manifest.ts'
 import { mergeFiles } from './merge.ts'
-import type { RateLimit } from './work.ts'
+import type { RateLimit, RequestWindow } from './work.ts'
+
+/** The usual size of a full page. */
+const PAGE_BYTES = 1024 * 1024
 
 /** A partition in an earlier backup, or in an earlier attempt at this backup. */
 export interface EarlierPartition {
@@ -43,6 +46,7 @@ export interface PartitionBackupComponents {
   readonly directory: BackupDirectory
   readonly signal: AbortSignal
   readonly rate: RateLimit
+  readonly window: Pick<RequestWindow, 'run'>
   /** Called after each page, with its size on the network and the totals so far. */
   readonly received: (bytes: number, totals: Totals) => void
   readonly wrote: (bytes: number) => void
@@ -116,11 +120,15 @@ export class PartitionBackup {
 
   /** Adds a file that turns `files` into the snapshot's contents. Returns undefined if a digest does not match. */
   async #fetch(files: readonly LocatedFile[], filter: BackupFilter): Promise<Contents | undefined> {
-    const { snapshot, directory, signal, rate, received } = this.#components
+    const { snapshot, directory, signal, rate, window, received } = this.#components
     const writer = new DataFileWriter(directory.path, this.#partition, directory.fileMode)
     const earlier = new RecordCursor(files)
     const readPage = (from: Uint8Array): Promise<SnapshotPage> =>
-      rate.read(() => snapshot.readPage(this.#partition, from, filter), sizeOf, signal)
+      rate.read(
+        () => window.run(PAGE_BYTES, () => snapshot.readPage(this.#partition, from, filter), sizeOf),
+        sizeOf,
+        signal
+      )
     const totals = { keys: 0, bytes: 0, version: filter.since }
     try {
       for (let from: Uint8Array | null = EVERYTHING.from; from !== null; ) {

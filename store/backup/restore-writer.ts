@@ -17,7 +17,7 @@ import { filesOf } from './check.ts'
 import type { Manifest } from './manifest.ts'
 import { mergeFiles } from './merge.ts'
 import { ProgressMeter } from './progress.ts'
-import { inParallel, RateLimit, repeatIfExpired, type BackupWorkOptions } from './work.ts'
+import { inParallel, RateLimit, repeatIfExpired, RequestWindow, type BackupWorkOptions } from './work.ts'
 
 /** Which keys to write, and how. */
 export type RestoreScope =
@@ -48,12 +48,14 @@ export class RestoreWriter {
   readonly #scope: RestoreScope
   readonly #options: BackupWorkOptions
   readonly #rate: RateLimit
+  readonly #window: RequestWindow
 
   constructor(client: ClientInternals, source: RestoreSource, scope: RestoreScope, options: BackupWorkOptions) {
     this.#client = client
     this.#source = source
     this.#scope = scope
     this.#options = options
+    this.#window = new RequestWindow(client, options.deadlineMs)
     this.#rate = new RateLimit(client.clock, options.bytesPerSecond)
   }
 
@@ -94,8 +96,9 @@ export class RestoreWriter {
       for await (const records of batches) {
         signal.throwIfAborted()
         const operations = records.flatMap(record => this.#operationOf(record, time) ?? [])
-        await this.#rate.spend(bytesOf(operations), signal)
-        await this.#writeBatch(operations, signal)
+        const bytes = bytesOf(operations)
+        await this.#rate.spend(bytes, signal)
+        await this.#window.run(bytes, () => this.#writeBatch(operations, signal))
         wrote(records.reduce((sum, { key, value }) => sum + key.length + value!.length, 0))
       }
     })

@@ -242,6 +242,8 @@ class Restore {
       const message = `the unfinished restore has versions from ${base}, not above ${versionsAbove}: abort it first`
       throw new StoreError('STORE_CHANGE_REFUSED', message)
     }
+    // The logs have restarted. A write with a base from before would be refused, and its data sent again.
+    await control.flush(epoch)
     const writer = this.#writer({ kind: 'cluster', epoch, done }, damage)
     let recordedAt = clock.now()
     await writer.run(async done => {

@@ -5,6 +5,7 @@ import { callSignal, optionChecks, refuseUnknownNames } from '../validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { type ClientInternals, INTERNALS } from '../client/internals.ts'
 import { callDeadlineMs } from '../client/options.ts'
+import { Pace } from '../client/pace.ts'
 import { StoreError } from '../errors.ts'
 import type { ProgressListener } from './progress.ts'
 
@@ -12,6 +13,8 @@ import type { ProgressListener } from './progress.ts'
 export const DEADLINE_MS = 60_000
 /** After an idle period, a rate limit allows a burst of this many milliseconds. */
 const BURST_MS = 100
+/** Takes 34 s at 1 Mbit/s, which is within the default deadline. */
+const WINDOW_BYTES_MIN = 4 * 1024 * 1024
 const REPEATS_MAX = 5
 
 interface GivenOptions {
@@ -103,6 +106,36 @@ export async function repeatIfExpired<T>(write: () => Promise<T>): Promise<T> {
       return await write()
     } catch (error) {
       if (!(error instanceof StoreError && error.code === 'OPERATION_EXPIRED') || repeats === REPEATS_MAX) throw error
+    }
+  }
+}
+
+/** Limits the requests that all workers have in flight to what the link carries well within their deadline. */
+export class RequestWindow {
+  readonly #pace: Pace
+  /** Wakes the workers that wait for room. */
+  readonly #waiting: (() => void)[] = []
+  #bytesInFlight = 0
+  #bytesDone = 0
+
+  constructor({ runner }: ClientInternals, deadlineMs: number) {
+    this.#pace = new Pace(() => runner.countdown({ deadlineMs }))
+  }
+
+  /** @param bytesOf returns the actual size, if `bytes` is an estimate */
+  async run<T>(bytes: number, request: () => Promise<T>, bytesOf: (result: T) => number = () => bytes): Promise<T> {
+    while (this.#bytesInFlight >= Math.max(WINDOW_BYTES_MIN, this.#pace.bytes))
+      await new Promise<void>(resolve => this.#waiting.push(resolve))
+    const [ended, doneBefore] = [this.#pace.start(), this.#bytesDone]
+    this.#bytesInFlight += bytes
+    try {
+      const result = await request()
+      this.#bytesDone += bytesOf(result)
+      ended(this.#bytesDone - doneBefore)
+      return result
+    } finally {
+      this.#bytesInFlight -= bytes
+      for (const wake of this.#waiting.splice(0)) wake()
     }
   }
 }

@@ -7,6 +7,8 @@
  * Owns: the batches in flight, until `run` settles.
  */
 import { h64Raw } from '../../membership/base/index.ts'
+import { type ClientInternals, INTERNALS } from '../client/internals.ts'
+import { Pace } from '../client/pace.ts'
 import type { InputRecord } from './records.ts'
 import { SeenKeys } from './seen-keys.ts'
 
@@ -54,6 +56,23 @@ export interface BatchTarget {
   ): Promise<void>
 }
 
+/** What a client or sublevel has besides. */
+interface KnownTarget extends BatchTarget {
+  /** The client of a sublevel. */
+  readonly db?: KnownTarget
+  readonly status?: string
+  readonly [INTERNALS]?: () => ClientInternals
+}
+
+/** Undefined unless the target belongs to an open client, which has the clock and the default deadline. */
+function paceOf(target: KnownTarget, deadlineMs: number | undefined): Pace | undefined {
+  const client = target.db ?? target
+  const runner = client.status === 'open' ? client[INTERNALS]?.().runner : undefined
+  // An invalid deadline must fail the import here, and not a batch that nobody awaits yet.
+  runner?.countdown({ deadlineMs })
+  return runner && new Pace(() => runner.countdown({ deadlineMs }))
+}
+
 class ImportBatch {
   readonly records: InputRecord[] = []
   readonly hashes = new Set<bigint>()
@@ -71,6 +90,7 @@ export class Importer {
   readonly #deadlineMs: number | undefined
   readonly #seen = new SeenKeys()
   readonly #examples: Duplicate[] = []
+  #pace: Pace | undefined
   #read = 0
   readonly #counts = { records: 0, bytes: 0, line: 0, duplicates: 0, shortRows: 0, uncertain: 0 }
   /** Oldest first. `settled` resolves when this batch and all earlier ones have succeeded or failed. */
@@ -98,12 +118,13 @@ export class Importer {
    * @throws the error of the first failed batch, or otherwise the error thrown by `records`
    */
   async run(records: AsyncIterable<InputRecord>): Promise<void> {
+    this.#pace = paceOf(this.#client, this.#deadlineMs)
     let batch = new ImportBatch()
     let unreadable: { readonly error: unknown } | undefined
     try {
       for await (const record of records) {
         const bytes = record.key.length + record.value.length
-        if (batch.records.length === BATCH_RECORDS_MAX || batch.bytes + bytes > BATCH_BYTES_MAX) {
+        if (batch.records.length === BATCH_RECORDS_MAX || batch.bytes + bytes > this.#batchBytesMax) {
           await this.#send(batch)
           batch = new ImportBatch()
         }
@@ -117,6 +138,10 @@ export class Importer {
     await this.#inFlight.at(-1)?.settled
     const failure = this.#failure ?? unreadable
     if (failure !== undefined) throw failure.error
+  }
+
+  get #batchBytesMax(): number {
+    return Math.min(BATCH_BYTES_MAX, (this.#pace?.bytes ?? Infinity) / BATCHES_IN_FLIGHT_MAX)
   }
 
   #add(batch: ImportBatch, record: InputRecord, bytes: number): void {
@@ -144,6 +169,7 @@ export class Importer {
   async #write({ records, bytes, duplicates }: ImportBatch, earlier: Promise<void> | undefined): Promise<void> {
     const counts = this.#counts
     const operations = records.map(({ key, value, ttlMs }) => ({ type: 'put' as const, key, value, ttlMs }))
+    const [ended, bytesBefore] = [this.#pace?.start(), counts.bytes]
     counts.uncertain += records.length
     const failure = await this.#client
       .batch(operations, {
@@ -164,6 +190,7 @@ export class Importer {
     counts.uncertain -= records.length
     counts.records += records.length
     counts.bytes += bytes
+    ended?.(counts.bytes - bytesBefore)
     counts.duplicates += duplicates
     counts.shortRows += records.filter(record => record.isShort === true).length
     counts.line = records.at(-1)!.line

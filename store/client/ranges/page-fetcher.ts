@@ -12,6 +12,7 @@ import { isEmpty, type KeyRange, type RangeBounds, rangeOf } from '../../protoco
 import { NOT_COVERED, type Page, type ScanSpec } from '../../protocol/scan-messages.ts'
 import type { Call, SuccessResponse } from '../calls/call.ts'
 import { callDeadlineMs, type CallOptions } from '../options.ts'
+import { Pace } from '../pace.ts'
 import type { Runner } from '../calls/runner.ts'
 import { callSignal } from '../../validation.ts'
 
@@ -37,6 +38,8 @@ export interface FetchedPage {
 /** The part of `PageFetcher` that scans use. */
 export interface Pages {
   readonly range: KeyRange
+  /** Limits the bytes of one `fetch`. */
+  readonly pace?: Pace
   /** The partitions that may have keys of the range, grouped by their probable leaders. */
   groups(): readonly PartitionGroup[]
   /** The estimated share of the range's keys that the leader of a group has, as a leader or as a follower. */
@@ -47,6 +50,7 @@ export interface Pages {
 
 export class PageFetcher implements Pages {
   readonly range: KeyRange
+  readonly pace: Pace
   readonly #components: ScanComponents
   readonly #deadlineMs: number
   readonly #ending: JointSignal
@@ -58,6 +62,7 @@ export class PageFetcher implements Pages {
     const signal = callSignal(options)
     this.#components = components
     this.#deadlineMs = callDeadlineMs(options, deadlineMs)
+    this.pace = new Pace(() => components.runner.countdown({ deadlineMs: this.#deadlineMs }))
     this.#ending = new JointSignal(signal === undefined ? [closing] : [closing, signal])
   }
 

@@ -33,8 +33,8 @@ const LARGE_BYTES_MAX = SCAN_BYTES_MAX / 4
 const PAGE_BYTES = Object.freeze({ min: 256, max: 1024 * 1024 })
 
 /** The size of a page if the pages of this many sources are buffered at once. */
-export const pageBytes = (sources: number): number =>
-  Math.max(PAGE_BYTES.min, Math.min(PAGE_BYTES.max, Math.floor(ROUND_BYTES / Math.max(1, sources))))
+export const pageBytes = (sources: number, roundBytes = ROUND_BYTES): number =>
+  Math.max(PAGE_BYTES.min, Math.min(PAGE_BYTES.max, Math.floor(roundBytes / Math.max(1, sources))))
 
 /** `ttlMs` is present if TTLs were requested and the key expires. It is the remaining TTL when the page was read. */
 export type ScanItem = [key: Buffer, value: Buffer | undefined, ttlMs?: number]
@@ -139,10 +139,14 @@ export class MergedScan {
     this.#buffer = this.#buffer.slice(this.#taken)
     this.#taken = this.#ready = 0
     this.#regroup()
-    const bytesMax = pageBytes(this.#sources.length)
+    const { pace } = this.#pages
+    const roundBytes = Math.min(ROUND_BYTES, pace?.bytes ?? Infinity)
+    const bytesMax = pageBytes(this.#sources.length, roundBytes)
     const keys = this.#planRound(size, bytesMax)
-    const sources = this.#sourcesToFetch(bytesMax)
+    const sources = this.#sourcesToFetch(bytesMax, Math.min(LARGE_BYTES_MAX, roundBytes))
+    const ended = pace?.start()
     const outcomes = await this.#pages.fetch(sources.map(source => this.#requestFor(source, keys, bytesMax)))
+    ended?.(outcomes.reduce((sum, one) => sum + (one instanceof StoreError ? 0 : one.page.bytes.length), 0))
     const finished = new Set<Source>()
     let [items, bytes] = [0, 0]
     outcomes.forEach((outcome, index) => {
@@ -183,7 +187,7 @@ export class MergedScan {
     return keys
   }
 
-  #sourcesToFetch(bytesMax: number): Source[] {
+  #sourcesToFetch(bytesMax: number, largeBytesMax: number): Source[] {
     const lastNeeded = this.#buffer[Math.max(1, this.#left) - 1]?.item[0]
     let largeBytes = 0
     for (const { item } of this.#buffer) if (bytesOf(item) > bytesMax) largeBytes += bytesOf(item)
@@ -191,7 +195,7 @@ export class MergedScan {
       if (nextBytes > bytesMax) largeBytes += nextBytes
       if (index === 0) return true
       if (lastNeeded !== undefined && !isWithin(lastNeeded, unread)) return false
-      if (nextBytes > bytesMax && (largeBytes > LARGE_BYTES_MAX || index >= this.#left)) return false
+      if (nextBytes > bytesMax && (largeBytes > largeBytesMax || index >= this.#left)) return false
       return 2 * buffered <= pageItems
     })
   }

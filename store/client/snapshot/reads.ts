@@ -13,6 +13,7 @@ import { commonPrefix, compareKeys, isEmpty, type KeyRange, rangeOf, tagOfRange 
 import { callConsistency, callDeadlineMs, type CallOptions, CLIENT_LIMITS } from '../options.ts'
 import type { FetchedPage, FetchOptions, FetchRequest, Pages, PartitionGroup } from '../ranges/page-fetcher.ts'
 import { type ByteReadOptions, checkKey, KEYS_ONLY } from '../requests.ts'
+import { Pace } from '../pace.ts'
 import type { Runner } from '../calls/runner.ts'
 import { TTLS, VERSIONS } from '../versions.ts'
 import type { PinSet } from './pin-set.ts'
@@ -91,6 +92,7 @@ export async function readFromSnapshot(
 /** The pages of a range in a snapshot. Unlike other scans, they are not aborted when the client starts to close. */
 export class SnapshotPages implements Pages {
   readonly range: KeyRange
+  readonly pace: Pace
   readonly #source: SnapshotSource
   readonly #options: CallOptions
   readonly #partitions: PartitionGroup
@@ -102,6 +104,7 @@ export class SnapshotPages implements Pages {
     const range = (this.range = rangeOf(options))
     this.#source = source
     this.#options = { deadlineMs: options.deadlineMs, signal: callSignal(options) }
+    this.pace = new Pace(() => runner.countdown(this.#options))
     this.#partitions = isEmpty(range) ? [] : runner.router.partitionsOfPrefix(commonPrefix(range))
     if (tag !== undefined && !isEmpty(range) && compareKeys(tagOfRange(range) ?? new Uint8Array(0), tag) !== 0)
       optionChecks.fail(`the snapshot has only the keys with the tag {${quote(tag)}}: give the range a prefix with it`)

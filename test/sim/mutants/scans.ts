@@ -135,7 +135,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ...MERGE,
     name: 'scan: the client requests all large values at once',
     rule: 'overload',
-    find: 'largeBytes > LARGE_BYTES_MAX',
+    find: 'largeBytes > largeBytesMax',
     replace: 'false'
   },
   {

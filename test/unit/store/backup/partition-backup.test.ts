@@ -59,6 +59,7 @@ class Partition {
         directory,
         signal: new AbortController().signal,
         rate: new RateLimit(createSystemClock(), Infinity),
+        window: { run: (_, request) => request() },
         received: count => void (bytes.received += count),
         wrote: count => void (bytes.written += count)
       },
