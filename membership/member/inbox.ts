@@ -16,6 +16,7 @@ import type { Broadcaster, BroadcastMessage } from '../dissemination/broadcaster
 import { MembershipError } from '../base/errors.ts'
 import type { JoinHandler } from '../joining/join-handler.ts'
 import type { Departure } from '../leaving/departure.ts'
+import type { Member } from '../model/configuration.ts'
 import type { Position, Sender } from '../model/position.ts'
 import type { View } from '../model/view.ts'
 import type { Mailbox, Peer } from '../protocol/effects.ts'
@@ -36,6 +37,9 @@ import type { Confirmation } from '../view-change/confirmation.ts'
 import type { Fence } from '../view-change/fence.ts'
 import type { ConfigurationHistory } from '../view-change/history.ts'
 import type { ViewChanger } from '../view-change/view-changer.ts'
+
+/** For this long after a view change, a configuration above this size may still be on its way to a joiner. */
+const LARGE_SNAPSHOT = Object.freeze({ bytes: 4096, travelMs: 30_000 })
 
 /** The objects that messages are routed to. */
 export interface Recipients<State> {
@@ -196,14 +200,28 @@ export class Inbox<State> {
     })
   }
 
+  /**
+   * Handles a member that has responded as a non-member, so that it lacks the configuration (rule M8). All its observers
+   * notice that, so they only offer a large one. A process that waits for a forced recovery takes no offers.
+   */
+  #repeatAdmission({ id, address }: Member): void {
+    const { history, out } = this.#to
+    const { position, configuration } = this.#view
+    const snapshot = history.snapshot()
+    const mayBeUnderway =
+      snapshot.configuration.length + snapshot.state.length > LARGE_SNAPSHOT.bytes &&
+      this.#now - this.#enteredAtMs < LARGE_SNAPSHOT.travelMs &&
+      configuration.recovery === undefined
+    out.send(address, mayBeUnderway ? { kind: 'admitted', position, member: id, offer: true } : snapshot)
+  }
+
   #probeAnswered(peer: Peer, reply: ProbeReply): void {
-    const { alerting, fence, history, monitor, out, joinHandler } = this.#to
+    const { alerting, fence, monitor, joinHandler } = this.#to
     if (reply.to === this.#view.self.id && reply.member.id !== reply.to) return fence.replied(peer, reply)
     const member = this.#view.member(reply.to)
     if (member !== undefined) {
       monitor.replied(this.#now, reply)
-      // The member responded as a non-member, so the configuration that admitted it was lost. Send it again (rule M8).
-      if (reply.member.id === reply.to && reply.position.epoch === 0) out.send(member.address, history.snapshot())
+      if (reply.member.id === reply.to && reply.position.epoch === 0) this.#repeatAdmission(member)
     } else {
       joinHandler.replied(this.#now, reply)
       alerting.answered(this.#now, reply)
