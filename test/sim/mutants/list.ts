@@ -3,6 +3,7 @@ import { ACCESS_MUTANTS } from './access.ts'
 import { BACKUP_MUTANTS } from './backup.ts'
 import { BLOCK_MUTANTS } from './blocks.ts'
 import { CLIENT_MUTANTS } from './client.ts'
+import { DISTANCE_MUTANTS } from './distance.ts'
 import { JOIN_MUTANTS } from './join.ts'
 import { LINK_MUTANTS } from './links.ts'
 import { MEMBERSHIP_MUTANTS } from './membership.ts'
@@ -31,6 +32,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...BACKUP_MUTANTS,
   ...BLOCK_MUTANTS,
   ...CLIENT_MUTANTS,
+  ...DISTANCE_MUTANTS,
   ...JOIN_MUTANTS,
   ...LINK_MUTANTS,
   ...MEMBERSHIP_MUTANTS,

@@ -1,0 +1,227 @@
+/** Long operations on thin links: each finishes and sends its data once, and still notices loss and dead peers. */
+import { Readable } from 'node:stream'
+import { describe, expect, test } from 'vitest'
+import { partitionOf } from '../../../ring/index.ts'
+import { Importer } from '../../../store/bulk/importer.ts'
+import { createService } from '../../../store/index.ts'
+import { createTestWorld } from '../../../store/testing/index.ts'
+
+const NODES = ['a', 'b', 'c']
+const CLIENT = 'client-1'
+const PARTITIONS = 8
+const PATIENT = { deadlineMs: 200_000 }
+
+const range = (count: number): number[] => Array.from({ length: count }, (_, index) => index)
+const put = (key: string, bytes: number) => ({ type: 'put' as const, key, value: 'x'.repeat(bytes) })
+const puts = (count: number, bytes: number, prefix = 'k') => range(count).map(key => put(prefix + key, bytes))
+
+async function setUp() {
+  const world = createTestWorld(1)
+  return await world.run(async () => {
+    const nodes = await world.startCluster(NODES, { partitions: PARTITIONS })
+    const db = await world.connect()
+    await db.waitFor('healthy')
+    /** Returns a key whose partition the node leads. */
+    const keyAt = (name: string): string =>
+      range(100)
+        .map(key => `k${key}`)
+        .find(key => nodes[NODES.indexOf(name)]!.replicas.get(partitionOf(key, PARTITIONS))!.isLeading)!
+    /** Loses the first message of over 10 KB on the client channel, and counts such messages. */
+    const loseFirstPayload = (name: string): { count: number } => {
+      const { transport } = world.environment(name)
+      const [send, sent] = [transport.send.bind(transport), { count: 0 }]
+      transport.send = (to, channel, message, stream) => {
+        const { items, message: inner } = message as { items?: Uint8Array; message?: { state?: Uint8Array } }
+        if (((items ?? inner?.state)?.length ?? 0) < 10_000 || sent.count++ > 0) send(to, channel, message, stream)
+      }
+      return sent
+    }
+    return { world, nodes, db, keyAt, loseFirstPayload }
+  })
+}
+
+type Scene = Awaited<ReturnType<typeof setUp>>
+/** Prepares an operation on a fast network, and returns it. */
+type Operation = (scene: Scene) => Promise<() => Promise<unknown>>
+
+const scan =
+  (hasSnapshot: boolean): Operation =>
+  async ({ db }) => {
+    await db.batch(puts(300, 10_000), { atomic: false })
+    return async () => expect(await db.values(hasSnapshot ? { snapshot: db.snapshot() } : {}).all()).toHaveLength(300)
+  }
+
+const watch =
+  (count: number, bytes: number): Operation =>
+  async ({ world, db }) => {
+    const [writer, changes] = [await world.connect(), await db.watch('k').ready()]
+    return async () => {
+      await writer.batch(puts(count, bytes), { atomic: false })
+      let seen = 0
+      for await (const _ of changes) if (++seen === count) break
+    }
+  }
+
+const handover =
+  (partitions: number, bytes: number): Operation =>
+  async ({ world, nodes }) => {
+    let arrived = 0
+    const open = (index: number) =>
+      createService<Uint8Array, null, null>(nodes[index]!, {
+        name: 'service',
+        partitions,
+        acquire: (_, { state }) => {
+          if (state !== undefined) arrived++
+          return new Uint8Array(bytes)
+        },
+        release: (_, { held }) => held,
+        call: () => null
+      })
+    const first = await open(0)
+    await world.sleep(3000)
+    return async () => {
+      await open(1)
+      await first.close()
+      while (arrived < partitions) await world.sleep(10)
+    }
+  }
+
+/** The link separates the client from the nodes, or else the nodes from each other. */
+const OPERATIONS: [name: string, behind: 'client' | 'nodes', mbit: number, Operation][] = [
+  [
+    'a batch of large values',
+    'nodes',
+    2,
+    async ({ db, keyAt }) =>
+      () =>
+        db.batch(
+          NODES.map(name => put(keyAt(name), 1.5e6)),
+          PATIENT
+        )
+  ],
+  [
+    'a batch of small values',
+    'nodes',
+    1,
+    async ({ db }) =>
+      () =>
+        db.batch(puts(200, 1500), PATIENT)
+  ],
+  [
+    'many batches',
+    'nodes',
+    2,
+    async ({ db }) =>
+      () =>
+        Promise.all(range(30).map(batch => db.batch(puts(3, 15_000, `${batch}/`), PATIENT)))
+  ],
+  [
+    'an import',
+    'client',
+    2,
+    async ({ db }) =>
+      () =>
+        new Importer(db).run(
+          Readable.from(range(400).map(line => ({ key: Buffer.from(`k${line}`), value: Buffer.alloc(10_000), line })))
+        )
+  ],
+  ['a scan', 'client', 1, scan(false)],
+  ['a scan of a snapshot', 'client', 2, scan(true)],
+  ['a watch of a large value', 'client', 1, watch(1, 5e6)],
+  ['a watch with a backlog', 'client', 1, watch(300, 10_000)],
+  ['a handover of large states', 'nodes', 5, handover(2, 2e6)],
+  ['a handover of small states', 'nodes', 2, handover(32, 50_000)]
+]
+
+/** Returns the bytes that an operation adds to the traffic of an idle cluster. */
+async function carried(
+  behind: 'client' | 'nodes',
+  mbit: number,
+  operation: Operation,
+  isReported = true
+): Promise<number> {
+  const scene = await setUp()
+  const { world } = scene
+  if (!isReported)
+    for (const name of [...NODES, CLIENT])
+      Object.assign(world.environment(name).transport, { sinceProgressMs: undefined })
+  return await world.run(async () => {
+    const start = await operation(scene)
+    const shape = { latencyMs: 20, bandwidthBytesPerMs: mbit * 125 }
+    const links =
+      behind === 'client'
+        ? [world.link([CLIENT], NODES, shape)]
+        : [world.link(['a', CLIENT], ['b', 'c'], shape), world.link(['b'], ['c'], shape)]
+    const bytes = (): number => links.reduce((sum, link) => sum + link.bytes, 0)
+    const began = world.now
+    await world.sleep(2000)
+    const idleBytesPerMs = bytes() / 2000
+    await start()
+    await world.sleep(5000)
+    return bytes() - idleBytesPerMs * (world.now - began)
+  })
+}
+
+describe('data travels once', { timeout: 60_000 }, () => {
+  test.each(OPERATIONS)('%s, with the %s behind %i Mbit/s', async (_, behind, mbit, operation) => {
+    expect((await carried(behind, mbit, operation)) / (await carried(behind, 10_000, operation))).toBeLessThan(1.15)
+  })
+
+  test.each(OPERATIONS.filter(([name]) => name.includes('large')))(
+    '%s, if the transport reports no progress',
+    async (_, behind, __, operation) => {
+      expect((await carried(behind, 5, operation, false)) / (await carried(behind, 10_000, operation))).toBeLessThan(
+        1.15
+      )
+    }
+  )
+})
+
+describe('faults are noticed', () => {
+  test.each([20_000, 200_000])('a lost part of %i bytes is resent within a second, and counted', async bytes => {
+    const { world, nodes, db, keyAt, loseFirstPayload } = await setUp()
+    const sent = loseFirstPayload('a')
+    await world.run(() => db.batch([put(keyAt('a'), 2 * bytes), put(keyAt('b'), bytes)], { deadlineMs: 1000 }))
+    expect([sent.count, nodes[0]!.status().bytesResent]).toEqual([2, bytes + keyAt('b').length])
+  })
+
+  test('a large part is relayed around a link that has gone silent', async () => {
+    const { world, db, keyAt } = await setUp()
+    world.disturb({ blocked: true }, 'a', 'b')
+    await world.run(() => db.batch([put(keyAt('a'), 200_000), put(keyAt('b'), 100_000)], { deadlineMs: 3500 }))
+  })
+
+  test('a large batch frees its locks while a participant is down, and commits after the failover', async () => {
+    const { world, db, keyAt } = await setUp()
+    const [a, b, c] = NODES.map(keyAt) as [string, string, string]
+    world.crash('c', { power: true })
+    await world.run(async () => {
+      const batch = db.batch([put(a, 200_000), put(b, 100_000), put(c, 100_000)])
+      await world.sleep(200)
+      expect(await db.get(b, { deadlineMs: 3000 })).toBeUndefined()
+      await batch
+    })
+  })
+
+  test('a lost state is handed over again within a second', async () => {
+    const scene = await setUp()
+    const start = await scene.world.run(() => handover(1, 50_000)(scene))
+    const sent = scene.loseFirstPayload('a')
+    await scene.world.run(start, 1000)
+    expect(sent.count).toBe(2)
+  })
+
+  test('a watch moves on if its node dies in the middle of a large value', async () => {
+    const { world, db, keyAt } = await setUp()
+    const key = keyAt('c')
+    await world.run(async () => {
+      const [writer, changes] = [await world.connect(), await db.watch('k').ready()]
+      world.link([CLIENT], NODES, { bandwidthBytesPerMs: 250 })
+      const next = changes[Symbol.asyncIterator]().next()
+      await writer.put(key, 'x'.repeat(1e6))
+      await world.sleep(2000)
+      world.crash('c', { power: true })
+      expect((await next).value).toMatchObject({ key })
+    }, 15_000)
+  })
+})
