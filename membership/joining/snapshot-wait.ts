@@ -2,20 +2,20 @@
  * Holds back the requests of an admitted joiner while its configuration may be arriving over a slow link. Each request
  * would draw another copy, which would slow the first one down.
  *
- * The pauses between requests double. They are longer while the transport reports that data is moving, but still end,
- * because that data may be something else.
+ * While the transport reports that data is moving, the pauses between requests are long and double. They still end,
+ * because that data may be something else. Otherwise the configuration may be lost, so nothing is held.
  *
  * Pure: time is an argument.
  */
 
-/** Data counts as moving for this long after its last progress, and observers as waiting after their last notice. */
+/** Data counts as moving for this long after its last progress. */
 const IDLE_MS = 2000
-/** The longest pause while no data moves, and the shortest while it does. */
+/** The shortest pause while data moves. */
 const PAUSE_MS = 4000
 
 export class SnapshotWait {
   readonly #sinceProgressMs: () => number
-  /** The first and the latest notice of admission, and the latest request since the first. */
+  /** The first and the latest notice of admission, and the latest request that passed while data moved. */
   #times: { readonly admittedAt: number; noticeAt: number; askedAt: number } | undefined
 
   /** @param sinceProgressMs returns how long ago a part of a large message moved on any connection */
@@ -32,10 +32,9 @@ export class SnapshotWait {
   holdsRequest(now: number): boolean {
     if (this.#times === undefined) return false
     const { admittedAt, noticeAt, askedAt } = this.#times
-    const isMoving = this.#sinceProgressMs() < IDLE_MS
-    // The joiner may have been removed again, and must be free to ask every address.
-    if (now - noticeAt >= (isMoving ? PAUSE_MS : IDLE_MS)) return false
-    if (now - askedAt < (isMoving ? Math.max : Math.min)(PAUSE_MS, askedAt - admittedAt)) return true
+    // Without recent notices, the joiner may have been removed again, and must be free to ask every address.
+    if (now - noticeAt >= PAUSE_MS || this.#sinceProgressMs() >= IDLE_MS) return false
+    if (now - askedAt < Math.max(PAUSE_MS, askedAt - admittedAt)) return true
     this.#times.askedAt = now
     return false
   }

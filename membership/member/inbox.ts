@@ -39,7 +39,7 @@ import type { ConfigurationHistory } from '../view-change/history.ts'
 import type { ViewChanger } from '../view-change/view-changer.ts'
 
 /** For this long after a view change, a configuration above this size may still be on its way to a joiner. */
-const LARGE_SNAPSHOT = Object.freeze({ bytes: 4096, travelMs: 30_000 })
+const LARGE_SNAPSHOT = Object.freeze({ bytes: 16 * 1024, travelMs: 30_000 })
 
 /** The objects that messages are routed to. */
 export interface Recipients<State> {
