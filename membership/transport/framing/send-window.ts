@@ -33,6 +33,8 @@ const GROWTH_MAX = 4
 const IDLE_SHARE = 1 / 8
 /** A frame is acknowledged as a whole. With few frames in flight, the link would idle between them. */
 const FRAMES_PER_WINDOW = 8
+/** On a link that delivers this many bytes within QUEUE_MS, they share a ping, to save CPU. */
+const FAST_PING_BYTES = 1024 * 1024
 /** After a pause of this length the link may have changed, so the window is at most RESTART_BYTES. */
 const PAUSE_MS = 1000
 const RESTART_BYTES = 4 * SEGMENT_BYTES
@@ -56,18 +58,25 @@ export class SendWindow {
   #limitBytes = SEGMENT_BYTES
   /** Invariant: the bytes of all pings, plus `#unpingedBytes`. */
   #inFlightBytes = 0
-  /** Invariant: less than LARGE_FRAME_BYTES. */
+  /** Invariant: less than FAST_PING_BYTES. They take no room, because no pong would free it. */
   #unpingedBytes = 0
   /** The shortest round trip, and when it was measured. */
   #baseMs = Infinity
   #baseAt = -Infinity
+  /** The latest delivery rate. */
+  #bytesPerMs = 0
   /** When the latest batch started, and the bytes that it has acknowledged after its first pong. */
   #batchAt = -Infinity
   #batchBytes = 0
 
   /** The room for the next frame. Its last segment or message may exceed it. */
   get roomBytes(): number {
-    return Math.min(this.#limitBytes - this.#inFlightBytes, this.#limitBytes / FRAMES_PER_WINDOW)
+    return Math.min(this.#limitBytes - this.#inFlightBytes + this.#unpingedBytes, this.#limitBytes / FRAMES_PER_WINDOW)
+  }
+
+  get #bytesPerPing(): number {
+    const isFast = this.#limitBytes >= FAST_PING_BYTES && this.#bytesPerMs * QUEUE_MS >= FAST_PING_BYTES
+    return isFast ? FAST_PING_BYTES : LARGE_FRAME_BYTES
   }
 
   /**
@@ -76,8 +85,12 @@ export class SendWindow {
    * @returns true if a ping must precede the frame, to measure the round trip without it
    */
   start(now: number, bytes: number, count: number): boolean {
-    if (this.#unpingedBytes + bytes < LARGE_FRAME_BYTES || this.#pings.peek() !== undefined) return false
-    if (now - this.#batchAt > PAUSE_MS) this.#limitBytes = Math.min(this.#limitBytes, RESTART_BYTES)
+    if (this.#pings.peek() !== undefined) return false
+    if (now - this.#batchAt > PAUSE_MS && this.#limitBytes > RESTART_BYTES) {
+      this.#limitBytes = RESTART_BYTES
+      this.#inFlightBytes = this.#unpingedBytes = 0
+    }
+    if (this.#bytesPerPing === FAST_PING_BYTES || this.#unpingedBytes + bytes < LARGE_FRAME_BYTES) return false
     this.#pings.push({ count, sentAt: now, bytes: 0, inFlightBytes: 0 })
     return true
   }
@@ -90,7 +103,7 @@ export class SendWindow {
   sent(now: number, bytes: number, count: number): boolean {
     this.#inFlightBytes += bytes
     this.#unpingedBytes += bytes
-    if (this.#unpingedBytes < LARGE_FRAME_BYTES) return false
+    if (this.#unpingedBytes < this.#bytesPerPing) return false
     this.#pings.push({ count, sentAt: now, bytes: this.#unpingedBytes, inFlightBytes: this.#inFlightBytes })
     this.#unpingedBytes = 0
     return true
@@ -126,7 +139,7 @@ export class SendWindow {
 
   #resize(roundTripMs: number, inFlightBytes: number, ackedBytes: number): void {
     const baseMs = this.#baseMs
-    const bytesPerMs = inFlightBytes / roundTripMs
+    const bytesPerMs = (this.#bytesPerMs = inFlightBytes / roundTripMs)
     // A segment counts as in flight until all of it has arrived.
     const spareBytes = Math.min(SEGMENT_BYTES, (bytesPerMs * baseMs) / IDLE_SHARE)
     const linkBytes = bytesPerMs * (baseMs + QUEUE_MS) + spareBytes

@@ -62,6 +62,10 @@ test.each<Path>([
   expect(queueMs).toBeLessThan(100 + (2 * (path.connections ?? 1) * SEGMENT_BYTES) / path.mbit / 125)
 })
 
+test.each([200, 1000])('fills a long link of %i Mbit/s, where segments share pings', mbit => {
+  expect(saturate({ mbit, roundTripMs: 150 }).share).toBeGreaterThan(0.85)
+})
+
 test('adapts to a route that has become longer', () => {
   expect(saturate({ mbit: 10, roundTripMs: 150 }, { mbit: 20, roundTripMs: 1 }).share).toBeGreaterThan(0.85)
 })
