@@ -131,6 +131,27 @@ tests:
         exp_samples:
           - { value: 1, labels: '{alertname="CoterieRebalanceStalled", severity="warning"}' }
 
+  - name: one partition is copied and compared for long, and then stalls although bytes arrive
+    interval: 1m
+    input_series:
+      - series: coterie_handovers_left{job="coterie", instance="a:7000"}
+        values: 1x60
+      - series: coterie_handovers_waiting{job="coterie", instance="a:7000", for="comparing"}
+        values: 0x19 1x19 0x20
+      - series: coterie_handovers_stalled{job="coterie", instance="a:7000"}
+        values: 0x39 1x20
+      - series: coterie_copies_done_total{job="coterie", instance="b:7000"}
+        values: 2x60
+      - series: coterie_copied_bytes_total{job="coterie", instance="b:7000"}
+        values: 0+1000x19 20000x19 21000+1000x20
+    promql_expr_test:
+      - { eval_time: 19m, expr: *firing }
+      - { eval_time: 39m, expr: *firing }
+      - eval_time: 50m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieRebalanceStalled", severity="warning"}' }
+
   - name: a tenth of the requests fail
     interval: 1m
     input_series:

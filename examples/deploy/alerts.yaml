@@ -61,13 +61,16 @@ groups:
           summary: 'A running node of {{ $labels.job }} was removed three times in 30 minutes.'
           description: Run coterie explain, and check the network and the CPU of the removed node.
       - alert: CoterieRebalanceStalled
+        # The second part covers a forgotten pause, and nodes that lack the first metric.
         expr: >-
-          sum by (job) (coterie_handovers_left) > 0
+          sum by (job) (coterie_handovers_stalled) > 0
+          or (sum by (job) (coterie_handovers_left) > 0
           unless sum by (job) (rate(coterie_copies_done_total[5m]) + rate(coterie_copied_bytes_total[5m])) > 0
+          unless sum by (job) (coterie_handovers_waiting{for="comparing"}) > 0)
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $value }} partitions of {{ $labels.job }} should move, but no data is moving.'
+          summary: '{{ $value }} partitions of {{ $labels.job }} should move, but make no progress.'
           description: Run coterie status, which reports what the handovers wait for.
 
   - name: coterie-requests

@@ -23,6 +23,10 @@ export interface Movement {
 export const hasStalled = ({ transfers: { standsStill } }: Pick<NodeStatus, 'transfers'>): boolean =>
   standsStill !== undefined && standsStill.state !== 'majority'
 
+/** True if a node is at work and cannot tell for how long. It may well be the last to finish. */
+const lacksEstimate = ({ transfers: { leftMs, pending } }: Pick<NodeStatus, 'transfers'>): boolean =>
+  leftMs === undefined && pending.copying + pending.rate + pending.comparing > 0
+
 /** The old and the new leader may both report a partition, since nodes respond at different times. It counts once. */
 export function movementOf(statuses: readonly Pick<NodeStatus, 'transfers'>[]): Movement {
   const partitionsOf = (leaders: typeof statuses): number[] =>
@@ -30,10 +34,11 @@ export function movementOf(statuses: readonly Pick<NodeStatus, 'transfers'>[]): 
   const progressing = statuses.filter(({ transfers }) => transfers.standsStill === undefined)
   const moving = partitionsOf(progressing)
   const isMoving = new Set(moving)
+  const isUnknown = moving.length === 0 || progressing.some(lacksEstimate)
   return {
     moving,
     stalled: partitionsOf(statuses.filter(hasStalled)).filter(partition => !isMoving.has(partition)),
     transfers: progressing.reduce((sum, { transfers: { running, waiting } }) => sum + running + waiting, 0),
-    leftMs: moving.length === 0 ? 0 : Math.max(...progressing.map(({ transfers }) => transfers.leftMs ?? 0))
+    leftMs: isUnknown ? 0 : Math.max(...progressing.map(({ transfers }) => transfers.leftMs ?? 0))
   }
 }

@@ -6,7 +6,9 @@
  * handovers grows or a pause ends. Handovers that wait for an absent store to return (grace-period.ts) are not
  * counted, because they may turn out to be unnecessary. The estimate divides the bytes left to send by the rate. A node
  * knows only the average size of its replicas, and uses that for each. While no bytes flow, the estimate counts
- * handovers instead.
+ * handovers instead. There is none while a replica of unknown size moves, or once the handovers are overdue.
+ *
+ * Repeated chunks and the writes that are streamed to a receiver are not progress (copy-progress.ts).
  *
  * Owns the timer of `ProgressReporter`, from its first `start` to its `stop`.
  */
@@ -84,7 +86,7 @@ const IDLE_MS = 5000
 const IDLE_SLACK_MS = 1000
 /** The number of measurements from which the rate is computed. */
 const MEASUREMENTS_MAX = 10
-/** A rebalance is stalled if for this long no handover has finished, and nothing was sent or being compared. */
+/** A rebalance is stalled if for this long no handover has finished, and no transfer or comparison has advanced. */
 const STALL_MS = 5000
 
 export interface ProgressStatus {
@@ -95,7 +97,8 @@ export interface ProgressStatus {
   readonly handoversLeft: number
   readonly handoversPerSecond: number
   /**
-   * The estimated time to completion at the current rate; absent if nothing is left, or if the rate is 0 or unknown.
+   * The estimated time to completion at the current rate; absent if nothing is left, if the rate is 0 or unknown, or
+   * while a partition moves that may be far larger than the others.
    */
   readonly leftMs?: number
   /**
@@ -118,23 +121,28 @@ export class RebalanceMeter {
   #sentBytes = 0
   /** The last time that there was progress, or nothing to do. */
   #movedAt = -Infinity
+  /** The last time that the number of handovers changed. */
+  #countedAt = -Infinity
 
   /**
-   * @param sentBytes the total bytes that this node has sent in replica transfers
-   * @param bytesLeft an estimate of the bytes that it still has to send
+   * @param sentBytes the total bytes by which this node's full transfers have advanced
+   * @param bytesLeft an estimate of the bytes that it still has to send, or Infinity if there is none
+   * @param advancedAt the last time that a transfer made progress of any kind
    */
   measure(
     now: number,
     { pending, stores }: Pick<PendingHandovers, 'pending' | 'stores'>,
     sentBytes: number,
-    bytesLeft = 0
+    bytesLeft = 0,
+    advancedAt = -Infinity
   ): ProgressStatus {
     const left = Object.values(pending).reduce((sum, count) => sum + count, 0) - pending.grace
     const last = this.#measurements.at(-1)
-    if (left === 0 || last === undefined || left !== last.left || sentBytes !== this.#sentBytes) this.#movedAt = now
+    if (left === 0 || last === undefined || left !== last.left || sentBytes > this.#sentBytes) this.#movedAt = now
+    if (left !== last?.left) this.#countedAt = now
     // A receiver that defers a transfer is busy with those of other leaders.
     if (pending.comparing > 0 || pending.deferred + pending.paused === left) this.#movedAt = now
-    this.#sentBytes = sentBytes
+    this.#sentBytes = Math.max(this.#sentBytes, sentBytes)
     const active = left - pending.paused
     if (active === 0 || (last !== undefined && (left > last.left || active > last.active))) this.#measurements = []
     if (this.#measurements.length === 0 || now - this.#measurements.at(-1)!.at >= MEASURE_MS)
@@ -143,12 +151,16 @@ export class RebalanceMeter {
     const first = this.#measurements[0]!
     const perMs = now > first.at ? (first.left - left) / (now - first.at) : 0
     const bytesPerMs = now > first.at ? (sentBytes - first.sentBytes) / (now - first.at) : 0
-    const leftMs = bytesLeft > 0 && bytesPerMs > 0 ? bytesLeft / bytesPerMs : active / perMs
+    const isCopying = bytesLeft > 0 && bytesPerMs > 0
+    const leftMs = isCopying ? bytesLeft / bytesPerMs : active / perMs
+    this.#movedAt = Math.max(this.#movedAt, advancedAt)
     const forMs = now - this.#movedAt
+    const isOverdue = forMs >= STALL_MS || (!isCopying && now - this.#countedAt > leftMs)
+    const isKnown = bytesLeft < Infinity && leftMs < Infinity && !isOverdue
     return {
       handoversLeft: left,
       handoversPerSecond: Math.round(perMs * 1_000_000) / 1000,
-      ...(active > 0 && leftMs < Infinity ? { leftMs: Math.round(leftMs) } : {}),
+      ...(active > 0 && isKnown ? { leftMs: Math.round(leftMs) } : {}),
       ...(left > 0 && forMs >= STALL_MS
         ? { standsStill: { state: mostCommonState(pending), stores, forMs: Math.round(forMs) } }
         : {})
@@ -237,14 +249,18 @@ export class ProgressReporter {
 
   status(): TransfersStatus {
     const now = this.#clock.now()
+    const { rate, progress } = this.#host.schedule
     const sent = this.#host.schedule.status(now)
     const pending = pendingHandovers(now, this.#host.replicas.values())
     // A large chunk counts bit by bit as the rate limit pays for it. Otherwise the wait after it would look like a stall.
-    const unpaid = this.#host.schedule.rate.bytes.unpaid(now)
+    const unpaid = rate.bytes.unpaid(now)
     const bytesLeft = pending.handovers.length === 0 ? 0 : this.#bytesLeft() + unpaid
     // A transfer that its receiver defers is waiting for its turn too.
     const waiting = sent.waiting + pending.pending.deferred
-    return { ...sent, waiting, ...pending, ...this.#progress.measure(now, pending, sent.bytesSent - unpaid, bytesLeft) }
+    // The same goes for one that waits while other work on this node is paid for.
+    const advancedAt = pending.pending.rate > 0 && rate.work.availableInMs(now) > 0 ? now : progress.at
+    const measured = this.#progress.measure(now, pending, progress.bytes - unpaid, bytesLeft, advancedAt)
+    return { ...sent, waiting, ...pending, ...measured }
   }
 
   #bytesLeft(): number {

@@ -356,6 +356,12 @@ const FAMILIES: readonly Family[] = [
     read: ({ transfers }) => one(transfers.handoversLeft)
   },
   {
+    name: 'coterie_handovers_stalled',
+    type: 'gauge',
+    help: 'Partitions that this node has to hand over, if none of them has made progress for 5 seconds.',
+    read: ({ transfers }) => one(transfers.standsStill === undefined ? 0 : transfers.handoversLeft)
+  },
+  {
     name: 'coterie_handovers_waiting',
     type: 'gauge',
     help: 'Pending handovers, by what they are waiting for.',

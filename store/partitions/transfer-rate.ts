@@ -1,60 +1,45 @@
 /**
- * Limits how fast a node moves data, and lowers the limits while client latency is high.
+ * Limits how fast a node moves data. Restoring redundancy comes first, then clients, and then planned moves.
  *
- * There are two limits. The *byte limit* protects the network and the disks, and applies to everything that the node
- * sends. The *work limit* protects the event loop, whose cost is mostly per record and per replica. It applies to the
- * full transfers that the node sends or receives, to comparing replicas, and to deleting old ones. Repairs count
- * towards it, but do not wait for it. Deltas and catch-up entries wait for neither limit, because a receiver that falls
- * behind on them would never catch up.
+ * The *byte limit* is the operator's, and applies to all chunks that the node sends. The *work limit* protects clients.
+ * It applies to the full transfers that the node sends or receives, to comparing replicas, and to deleting old ones.
+ * Repairs count towards it, but do not wait for it. Deltas and catch-up entries wait for neither limit, because a
+ * receiver that falls behind on them would never catch up.
  *
- * Both limits follow the mean latency of client writes. Unlike a high percentile, the mean can be estimated from the
- * few writes that a saturated node completes in a second. The normal latency is learned while no data moves. When
- * latency exceeds `LATENCY_FACTOR` times the normal value, a limit drops to half of the *achieved* rate: the CPU or the
- * disk often caps a transfer far below its limit, and halving an unused limit would change nothing. Otherwise the
- * limits grow.
- *
- * On a machine that its clients nearly fill, any transfer exceeds that latency. So up to its *progress rate*, a limit
- * gives way only to *overload*, which is a higher latency. A minimum at that rate would starve the clients of a slow
- * machine.
- *
- * Where clients only read, the limits follow the latency of reads instead. A read spends most of its time waiting for
- * the event loop before the node sees it, so the mean delay of the node's ticks is added.
+ * The work limit has two budgets, which shrink while the node has clients and they queue. The budget for *CPU time*
+ * gives way to any queue in the event loop. The budget for *data* has a far lower minimum, so it gives way only to what
+ * a move adds to the normal delay of the event loop or the disk. All delays are measured within the node, so the
+ * distance to a peer has no effect.
  *
  * Pure.
  */
 import type { Workload } from '../replication/state/replica-state.ts'
 import { TokenBucket } from './token-bucket.ts'
 
-const LATENCY_FACTOR = 1.5
-const OVERLOAD_FACTOR = 2.2
-/** The lower bounds for the normal latency, so that jitter on a fast node does not slow a transfer. */
-const LATENCY_FLOOR_MS = Object.freeze({ write: 7, read: 2 })
 const WINDOW_MS = 1000
-/** A window with fewer requests gives no latency estimate, unless they took as long in total as this many slow ones. */
-const SAMPLES_MIN = 4
-/** The lowest byte limit and its progress rate, as shares of the maximum. */
-const BYTE_SHARES = Object.freeze({ min: 1 / 28, progress: 1 / 19 })
-/** The factor by which the limits grow per window: while there are clients, and while there are none. */
-const GROWTH = Object.freeze({ observed: 1.25, unobserved: 2 })
-/**
- * The normal latency falls immediately but rises by at most this factor per window, so that a bulk load or a view
- * change does not become the norm.
- */
-const NORMAL_GROWTH = 1.1
+/** The mean wait in a queue that clients are expected to tolerate. */
+const QUEUE_MS_MAX = 5
+/** Delays vary widely even on an idle node, so a move is blamed only for what exceeds this many normal delays. */
+const DELAY_SPREAD = 3
+/** A normal delay weighs as much as this many new samples. */
+const NORMAL_SAMPLES = 8
+/** The factor by which a budget grows per window: while there are clients, and while there are none. */
+const GROWTH = Object.freeze({ shared: 1.25, alone: 2 })
 
 /** The CPU time that a move takes on one node, in milliseconds. Only the proportions need to hold on other machines. */
 const WORK_MS = Object.freeze({ byte: 0.008 / 1024, record: 0.01, replica: 4 })
 /** Comparing data takes this share of the time that moving it takes. */
 const COMPARISON_SHARE = 0.4
 /**
- * The work limit, in milliseconds per second. The maximum is out of reach. Bursts are short because they delay every
+ * A budget, in milliseconds of work per second. The maximum is out of reach. Bursts are short because they delay every
  * request. A receiver's debt is what all its senders have sent ahead, so it may be long.
  */
-const WORK_LIMIT = Object.freeze({ rateMin: 100, rateMax: 100_000, burstMs: 5, debtMs: 10_000 })
-const WORK_PROGRESS_RATE = 160
+const BUDGET = Object.freeze({ rateMax: 100_000, burstMs: 5, debtMs: 10_000 })
+/** What a move gets however busy the node is (rule S25). Its data gets the lower of the last two. */
+const BUDGET_MIN = Object.freeze({ cpuMs: 100, bytes: 2 ** 20, shareOfByteLimit: 1 / 16 })
 
 export interface TransferRateStatus {
-  /** Bytes sent in the last full second, and the current limit per second. */
+  /** Bytes sent in the last full second, and the current limit per second. Repairs ignore a lowered limit. */
   readonly bytesPerSecond: number
   readonly bytesPerSecondMax: number
   /** Bytes sent since the process started. */
@@ -64,75 +49,99 @@ export interface TransferRateStatus {
 export const workOf = ({ bytes, records, replicas }: Workload): number =>
   bytes * WORK_MS.byte + records * WORK_MS.record + replicas * WORK_MS.replica
 
-const byteLimit = (rateMax: number): TokenBucket =>
-  new TokenBucket({ rateMin: BYTE_SHARES.min * rateMax, rateMax, burstMs: 1000, debtMs: Infinity })
+const byteLimit = (rate: number): TokenBucket =>
+  new TokenBucket({ rateMin: rate, rateMax: rate, burstMs: 1000, debtMs: Infinity })
 
-type Strain = 'none' | 'slow' | 'overloaded'
+/** The part of one resource that moves may use. */
+class Budget extends TokenBucket {
+  #used = 0
+  #usedBefore = 0
 
-/** The latency of one kind of request: in the current window, and while no data moves. */
-class Latency {
-  readonly #floorMs: number
-  /** Infinite until it has been measured. */
-  #normalMs = Infinity
+  /** True if moves use as little of the resource as they ever will. */
+  get isQuiet(): boolean {
+    return this.#used + this.#usedBefore === 0 || this.isAtMinimum
+  }
+
+  override charge(now: number, workMs: number): void {
+    super.charge(now, workMs)
+    this.#used += workMs
+  }
+
+  /** Halves the *achieved* rate, because a saturated resource caps a move far below its budget. */
+  endWindow(hasClients: boolean, queueMs: number): void {
+    const achieved = Math.max(this.#used, this.#usedBefore)
+    if (hasClients && achieved > 0 && queueMs > QUEUE_MS_MAX) this.setRate(Math.min(this.rate, achieved) / 2)
+    else this.setRate(this.rate * (hasClients ? GROWTH.shared : GROWTH.alone))
+    this.#usedBefore = this.#used
+    this.#used = 0
+  }
+}
+
+const dataBudget = (byteRate: number): Budget =>
+  new Budget({ ...BUDGET, rateMin: WORK_MS.byte * Math.min(BUDGET_MIN.bytes, BUDGET_MIN.shareOfByteLimit * byteRate) })
+
+/** The delay of the event loop or the disk. */
+class Delay {
+  #normalMs: number | undefined
   #count = 0
   #totalMs = 0
 
-  constructor(floorMs: number) {
-    this.#floorMs = floorMs
-  }
-
-  get isUnknown(): boolean {
-    return this.#normalMs === Infinity
+  get meanMs(): number {
+    return this.#totalMs / Math.max(1, this.#count)
   }
 
   add(ms: number): void {
+    this.#normalMs ??= ms
     this.#count++
     this.#totalMs += ms
   }
 
-  /** Ends the window, and returns its mean latency if that can be estimated. */
-  takeMean(): number | undefined {
-    const [count, totalMs] = [this.#count, this.#totalMs]
+  /**
+   * Returns the delay that moves have added in this window.
+   * @param isQuiet whether moves could not be slower. A delay that lasts even then is not their fault.
+   */
+  endWindow(isQuiet: boolean): number {
+    const [meanMs, count, normalMs] = [this.meanMs, this.#count, this.#normalMs]
+    if (normalMs === undefined) return 0
     this.#count = this.#totalMs = 0
-    return count >= SAMPLES_MIN || totalMs > SAMPLES_MIN * LATENCY_FACTOR * this.#normalMs ? totalMs / count : undefined
-  }
-
-  learn(meanMs: number): void {
-    this.#normalMs = Math.max(this.#floorMs, Math.min(meanMs, NORMAL_GROWTH * this.#normalMs))
-  }
-
-  /** While the normal latency is unknown, anything well above the floor may be overload. */
-  strainAt(meanMs: number): Strain {
-    if (this.isUnknown) return meanMs > LATENCY_FACTOR * this.#floorMs ? 'overloaded' : 'none'
-    if (meanMs > OVERLOAD_FACTOR * this.#normalMs) return 'overloaded'
-    return meanMs > LATENCY_FACTOR * this.#normalMs ? 'slow' : 'none'
+    // The cap keeps one backlog from becoming the norm.
+    const sampleMs = Math.min(meanMs, isQuiet ? DELAY_SPREAD * normalMs + QUEUE_MS_MAX : normalMs)
+    this.#normalMs = (NORMAL_SAMPLES * normalMs + count * sampleMs) / (NORMAL_SAMPLES + count)
+    return meanMs - DELAY_SPREAD * normalMs
   }
 }
 
 export class TransferRate {
   #bytes: TokenBucket
-  readonly #work = new TokenBucket(WORK_LIMIT)
-  readonly #writes = new Latency(LATENCY_FLOOR_MS.write)
-  readonly #reads = new Latency(LATENCY_FLOOR_MS.read)
-  #window = { start: -Infinity, bytes: 0, workMs: 0, ticks: 0, lateMs: 0 }
-  #last = { bytes: 0, workMs: 0 }
+  #data: Budget
+  readonly #cpu = new Budget({ ...BUDGET, rateMin: BUDGET_MIN.cpuMs })
+  readonly #ticks = new Delay()
+  readonly #commits = new Delay()
+  #window = { start: -Infinity, bytes: 0, hasClients: false }
+  #bytesPerSecond = 0
   #sent = 0
 
   constructor(bytesPerSecondMax: number) {
     this.#bytes = byteLimit(bytesPerSecondMax)
+    this.#data = dataBudget(bytesPerSecondMax)
   }
 
-  get bytes(): Pick<TokenBucket, 'available' | 'availableInMs' | 'unpaid'> {
+  get bytes(): Pick<TokenBucket, 'available' | 'availableInMs' | 'unpaid' | 'rate'> {
     return this.#bytes
   }
 
   get work(): Pick<TokenBucket, 'available' | 'availableInMs'> {
-    return this.#work
+    return {
+      available: now => Math.min(this.#cpu.available(now), this.#data.available(now)),
+      availableInMs: now => Math.max(this.#cpu.availableInMs(now), this.#data.availableInMs(now))
+    }
   }
 
-  /** Changes the maximum of the byte limit, which starts again from there. */
+  /** Changes the byte limit. */
   setMaximum(bytesPerSecondMax: number): void {
-    if (bytesPerSecondMax !== this.#bytes.options.rateMax) this.#bytes = byteLimit(bytesPerSecondMax)
+    if (bytesPerSecondMax === this.#bytes.rate) return
+    this.#bytes = byteLimit(bytesPerSecondMax)
+    this.#data = dataBudget(bytesPerSecondMax)
   }
 
   /** Counts a delta or catch-up entries. However many were sent, chunks keep half of the rate (rule S25). */
@@ -148,78 +157,57 @@ export class TransferRate {
   }
 
   #count(now: number, bytes: number): void {
-    this.adjust(now)
+    this.#adjust(now)
     this.#window.bytes += bytes
     this.#sent += bytes
   }
 
   /** Counts data that was read for a full transfer, written from one, or deleted. */
   worked(now: number, workload: Workload): void {
-    this.#spendWork(now, workOf(workload))
+    this.#cpu.charge(now, workOf(workload))
+    this.usedDisk(now, workload.bytes)
   }
 
-  /** Counts data that was read for a comparison. */
+  /** Counts the CPU time of any comparison. */
   compared(now: number, bytes: number, records: number): void {
-    this.#spendWork(now, COMPARISON_SHARE * workOf({ bytes, records, replicas: 0 }))
+    this.#cpu.charge(now, COMPARISON_SHARE * workOf({ bytes, records, replicas: 0 }))
   }
 
-  #spendWork(now: number, workMs: number): void {
-    this.adjust(now)
-    this.#work.charge(now, workMs)
-    this.#window.workMs += workMs
+  /** Counts bytes that a move has read or written. Background scrubbing would use up the smallest budget by itself. */
+  usedDisk(now: number, bytes: number): void {
+    this.#data.charge(now, bytes * WORK_MS.byte)
   }
 
-  /** Records the latency of a client's write. */
-  answered(now: number, tookMs: number): void {
-    this.adjust(now)
-    this.#writes.add(tookMs)
+  /** Records that a client has waited for this node, as a leader or as a follower. */
+  served(): void {
+    this.#window.hasClients = true
   }
 
-  /** Records the latency of a client's read, from when this node saw it. */
-  answeredRead(now: number, tookMs: number): void {
-    this.adjust(now)
-    this.#reads.add(tookMs)
+  /** Records how long a commit to the write-ahead log took. */
+  committed(tookMs: number): void {
+    this.#commits.add(tookMs)
   }
 
   /** Records how late a tick of the node was. */
   ticked(now: number, lateMs: number): void {
-    this.adjust(now)
-    this.#window.ticks++
-    this.#window.lateMs += lateMs
+    this.#ticks.add(lateMs)
+    this.#adjust(now)
   }
 
   status(now: number): TransferRateStatus {
-    this.adjust(now)
-    return { bytesPerSecond: this.#last.bytes, bytesPerSecondMax: Math.round(this.#bytes.rate), bytesSent: this.#sent }
+    this.#adjust(now)
+    const limit = Math.min(this.#bytes.rate, Math.min(this.#cpu.rate, this.#data.rate) / WORK_MS.byte)
+    return { bytesPerSecond: this.#bytesPerSecond, bytesPerSecondMax: Math.round(limit), bytesSent: this.#sent }
   }
 
-  /** Ends the current window if it is over, and adjusts the limits. */
-  adjust(now: number): void {
-    const { start, bytes, workMs, ticks, lateMs } = this.#window
+  /** Ends the current window if it is over, and adjusts the budgets. */
+  #adjust(now: number): void {
+    const { start, bytes, hasClients } = this.#window
     if (now - start < WINDOW_MS) return
-    const isSending = bytes + this.#last.bytes > 0
-    const isWorking = workMs + this.#last.workMs > 0
-    this.#last = now - start < 2 * WINDOW_MS ? { bytes, workMs } : { bytes: 0, workMs: 0 }
-    this.#window = { start: now, bytes: 0, workMs: 0, ticks: 0, lateMs: 0 }
-    const [writeMs, readMs] = [this.#writes.takeMean(), this.#reads.takeMean()]
-    const meanMs = writeMs ?? (readMs === undefined ? undefined : readMs + lateMs / Math.max(1, ticks))
-    if (meanMs === undefined) {
-      for (const limit of [this.#bytes, this.#work]) limit.setRate(limit.rate * GROWTH.unobserved)
-      return
-    }
-    const latency = writeMs === undefined ? this.#reads : this.#writes
-    // A joiner has never served clients at rest. It lowers the work limit to find out what latency it can reach.
-    if (!(isSending || isWorking) || (latency.isUnknown && this.#work.isAtMinimum)) latency.learn(meanMs)
-    const strain = latency.strainAt(meanMs)
-    const progressRate = BYTE_SHARES.progress * this.#bytes.options.rateMax
-    follow(this.#bytes, progressRate, bytes, isSending && !latency.isUnknown ? strain : 'none')
-    follow(this.#work, WORK_PROGRESS_RATE, workMs, isWorking ? strain : 'none')
+    this.#bytesPerSecond = now - start < 2 * WINDOW_MS ? bytes : 0
+    this.#window = { start: now, bytes: 0, hasClients: false }
+    const { isQuiet } = this.#data
+    this.#cpu.endWindow(hasClients, this.#ticks.meanMs)
+    this.#data.endWindow(hasClients, Math.max(this.#ticks.endWindow(isQuiet), this.#commits.endWindow(isQuiet)))
   }
-}
-
-function follow(limit: TokenBucket, progressRate: number, achieved: number, strain: Strain): void {
-  const raised = limit.rate * GROWTH.observed
-  const lowered = Math.min(limit.rate, achieved) / 2
-  const tolerated = Math.min(raised, progressRate)
-  limit.setRate({ none: raised, slow: Math.max(lowered, tolerated), overloaded: lowered }[strain])
 }

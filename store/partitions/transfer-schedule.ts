@@ -79,6 +79,8 @@ export class TransferSchedule {
   readonly #ranks = new Map<StoreId, ReadonlyMap<number, number>>()
   /** Limits how fast the running transfers send. */
   readonly rate: TransferRate
+  /** The bytes of all chunks that took a transfer further, and the time of the latest progress of any kind. */
+  readonly progress = { bytes: 0, at: -Infinity }
 
   constructor(options: TransferScheduleOptions) {
     this.#options = options
@@ -235,8 +237,6 @@ export class TransferSchedule {
   /** Removes and returns the most urgent throttled transfers: as many as the rate limits allow a chunk each. */
   takeThrottled(now: number): [holder: object, claim: TransferClaim][] {
     const { chunkBytes } = this.#options
-    // Nothing else may happen while a large chunk is paid for, and a lowered limit must still recover.
-    this.rate.adjust(now)
     const chunkWork = workOf({ bytes: chunkBytes, records: CHUNK_RECORDS, replicas: 1 })
     let others = this.#loans > 0 ? 0 : Math.ceil(this.rate.work.available(now) / chunkWork)
     let room = this.#room(now)

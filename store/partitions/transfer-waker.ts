@@ -61,6 +61,10 @@ export class TransferWaker {
       spend: (now, bytes) => {
         schedule.rate.sent(now, bytes)
       },
+      advanced: (at, bytes) => {
+        schedule.progress.bytes += bytes
+        schedule.progress.at = Math.max(schedule.progress.at, at)
+      },
       worked: (now, workload) => {
         schedule.rate.worked(now, workload)
       }

@@ -16,8 +16,8 @@ import type { FingerprintSpec, ItemRange } from '../storage/reads/fingerprints.t
 import type { Inspector } from '../storage/reads/inspector.ts'
 import type { ReplicaPage } from './tally.ts'
 
-/** A request is repeated after this long without a response, times the slowdown of this process. */
-const RESEND_MS = 1000
+/** A probe follows a request after this long without a response, times the slowdown of this process. */
+const PROBE_MS = 1000
 /** The delay before asking a follower again that was not ready. It learns the commit index within a second. */
 const NOT_READY_MS = 200
 /** A leader keeps the partition's changes in memory while it waits for a page, so it does not wait longer than this. */
@@ -54,6 +54,13 @@ export function changedKeyHashes(data: ReplicaData, { after, upTo }: ItemRange):
   return hashes
 }
 
+/**
+ * A read that no follower is ready for. It is ignored while the request with its number is being served, and declined
+ * behind the page otherwise. So a page that is still on its way is not sent again.
+ */
+const probeFor = (message: ScrubRequest): ScrubRequest =>
+  message.kind === 'read' ? { ...message, commit: Number.MAX_SAFE_INTEGER } : message
+
 export class ReplicaPages {
   readonly #components: ReplicaPagesComponents
   readonly #pending = new Map<number, { readonly from: StoreId; readonly resolve: (response: ScrubResponse) => void }>()
@@ -68,14 +75,19 @@ export class ReplicaPages {
     this.#lastRequest = firstRequest
   }
 
-  /** Resolves when the work limit allows another page. A partition that needs a repair does not wait. */
-  async awaitWorkLimit(partition: number): Promise<void> {
-    const { host, clock, signal } = this.#components
-    const waitMs = Math.min(host.schedule.rate.work.availableInMs(clock.now()), WORK_WAIT_MS_MAX)
-    const { state, leader, group, view } = host.replica(partition) ?? {}
-    if (waitMs === 0 || state === undefined || group === undefined || view === undefined) return
+  /** True if a partition lacks a replica, or has a damaged one. */
+  needsRepair(partition: number): boolean {
+    const { state, leader, group, view } = this.#components.host.replica(partition) ?? {}
+    if (state === undefined || group === undefined || view === undefined) return false
     const isShort = group.members.filter(member => view.live.has(member)).length < state.replicasNeeded(group, view)
-    if (!isShort && !state.isDamaged && leader?.handover.damaged.isEmpty !== false) await delay(clock, waitMs, signal)
+    return isShort || state.isDamaged || leader?.handover.damaged.isEmpty === false
+  }
+
+  /** Resolves when the work limit allows another page. A partition that needs a repair does not wait. */
+  async awaitWorkLimit(partition: number, waitMsMax = WORK_WAIT_MS_MAX): Promise<void> {
+    const { host, clock, signal } = this.#components
+    const waitMs = Math.min(host.schedule.rate.work.availableInMs(clock.now()), waitMsMax)
+    if (waitMs > 0 && !this.needsRepair(partition)) await delay(clock, waitMs, signal)
   }
 
   /** Reads a page of one of this node's replicas, and counts it against the work limit. */
@@ -117,7 +129,8 @@ export class ReplicaPages {
   /** Sends a request until it succeeds, is declined for good or times out, or the store leaves the cluster. */
   async request(to: StoreId, message: ScrubRequest): Promise<ScrubResponse> {
     const { clock, host, signal } = this.#components
-    const request = ++this.#lastRequest
+    let request = ++this.#lastRequest
+    let isProbing = false
     const noResponse: ScrubResponse = { kind: 'declined', request, reason: 'does not respond', isFinal: false }
     let latest: ScrubResponse = noResponse
     const isLive = (): boolean => host.replica(message.partition)!.view!.live.has(to)
@@ -135,9 +148,16 @@ export class ReplicaPages {
       !isSettled() && clock.now() < endsAt && !signal.aborted && isLive();
     ) {
       wait = new AbortController()
-      host.sendScrub(to, { ...message, request })
-      await delay(clock, RESEND_MS * host.slowdown.factor, wait.signal)
-      if (wait.signal.aborted && !isSettled()) await delay(clock, NOT_READY_MS, signal)
+      host.sendScrub(to, { ...(isProbing ? probeFor(message) : message), request })
+      await delay(clock, PROBE_MS * host.slowdown.factor, wait.signal)
+      if (wait.signal.aborted && !isSettled()) {
+        if (!isProbing) await delay(clock, NOT_READY_MS, signal)
+        // The responses to earlier probes say nothing about the next attempt.
+        this.#pending.delete(request)
+        request = ++this.#lastRequest
+        this.#pending.set(request, { from: to, resolve })
+      }
+      isProbing = !wait.signal.aborted
     }
     signal.removeEventListener('abort', onStop)
     this.#pending.delete(request)

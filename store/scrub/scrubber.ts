@@ -28,7 +28,7 @@ import { nextPartition, nextScrubAt } from './schedule.ts'
 
 /** The read rate of each background task. Followers read as much as their leader. */
 const BACKGROUND_BYTES_PER_MS = 8 * 1024
-/** How many partitions are compared at a time: by each job, for reported damage, and for handovers. */
+/** How many partitions are compared at a time: by each job, for reported damage, for repairs, and for other moves. */
 const COMPARISONS_AT_ONCE = 4
 /** A job is abandoned after this long without a poll. */
 const JOB_TIMEOUT_MS = 30_000
@@ -88,6 +88,9 @@ export class Scrubber implements ScrubListener {
   readonly #reported = new Set<number>()
   readonly #reportPermits = new Semaphore(COMPARISONS_AT_ONCE)
   readonly #handoverPermits = new Semaphore(COMPARISONS_AT_ONCE)
+  readonly #repairPermits = new Semaphore(COMPARISONS_AT_ONCE)
+  /** The number of full comparisons that are running for handovers. They share the rate of transfers. */
+  #verifying = 0
   #configuration: Configuration | undefined
   /** Describes damage to the database's files. Once it is set, nothing is read through the database any more. */
   #unreadable: string | undefined
@@ -178,7 +181,7 @@ export class Scrubber implements ScrubListener {
   onHandover(partition: number, check: HandoverCheck): void {
     const { ballot, stores, next, copies } = check
     const { host } = this.#components
-    this.#enqueue(this.#handoverPermits, async () => {
+    this.#enqueue(this.#pages.needsRepair(partition) ? this.#repairPermits : this.#handoverPermits, async () => {
       const { leader } = host.replica(partition)!
       if (leader?.ballot !== ballot) return
       const result =
@@ -234,20 +237,22 @@ export class Scrubber implements ScrubListener {
     const { host, environment } = this.#components
     if (this.#unreadable !== undefined)
       return { compared: [], damaged: [], unreadable: [host.self], isDisputed: false, isRepairing: false }
-    let unpaidBytes = 0
+    const [{ clock }, { rate }] = [environment, host.schedule]
+    let paidAt: number | undefined
     // Each page waits for the one before it, so a small partition is not delayed.
-    const pace: Pace = bytes => {
-      const { bytesPerSecondMax } = host.schedule.rate.status(environment.clock.now())
-      const ms = (1000 * COMPARISONS_AT_ONCE * unpaidBytes) / Math.max(1, bytesPerSecondMax)
-      unpaidBytes = bytes
-      return this.#sleep(ms)
+    const pace: Pace = async bytes => {
+      if (paidAt !== undefined) await this.#pages.awaitWorkLimit(partition, Infinity)
+      await this.#sleep(Math.max(0, (paidAt ?? -Infinity) - clock.now()))
+      rate.usedDisk(clock.now(), bytes)
+      paidAt = clock.now() + (1000 * this.#verifying * bytes) / rate.bytes.rate
     }
     const responsive = stores.filter(store => !this.#pages.isSilent(store))
     const fewest = next === undefined ? responsive : withoutSpareMembers(responsive, leader, next)
     const isShort = fewest.length < responsive.length
     const comparison = this.#comparison(partition, leader, pace, fewest)
     if (isShort) comparison.stopAtDoubt()
-    await this.#complete(partition, comparison)
+    this.#verifying++
+    await this.#complete(partition, comparison).finally(() => this.#verifying--)
     return comparison.findings ?? (isShort ? await this.#verify(partition, leader, stores) : undefined)
   }
 

@@ -161,6 +161,8 @@ export interface Transfers {
   spend(now: number, bytes: number): void
   /** Counts a chunk that was sent or received against the work limit. */
   worked(now: number, workload: Workload): void
+  /** Records that a transfer has come closer to its end, by `bytes` of its replica, or rightly waits until `at`. */
+  advanced(at: number, bytes: number): void
 }
 
 /** The order in which a node receives its new replicas. See ../../partitions/receive-order.ts. */

@@ -242,21 +242,23 @@ export class TransferReceiver {
       cursor: partial?.cursor ?? null
     }
     const data = partial?.data ?? live
+    // Chunks that share a commit get different times this way, so that their successors do not arrive in one burst.
+    const nextChunkAt = this.#state.now + this.#state.intake.waitMs()
     this.#disk.persist([], () => {
       // With a slow disk, the reported data may have been scheduled for deletion in the meantime.
       if (data !== undefined && data !== this.#state.data && data !== this.#partial?.data) return
-      this.#out.send(to, this.#withPace(to, message, data !== undefined))
+      this.#out.send(to, this.#withPace(to, message, data !== undefined, nextChunkAt))
     })
   }
 
   /** Adds a request to wait, if this store wants other replicas first or is at its work limit. */
-  #withPace(sender: StoreId, ack: TransferAck, hasData: boolean): TransferAck {
-    const { intake } = this.#state
+  #withPace(sender: StoreId, ack: TransferAck, hasData: boolean, nextChunkAt: number): TransferAck {
+    const { intake, now } = this.#state
     if (!hasData && intake.defers()) {
       this.#deferredSender = sender
       return { ...ack, deferred: true }
     }
-    const waitMs = ack.complete || ack.scanned ? 0 : intake.waitMs()
+    const waitMs = ack.complete || ack.scanned ? 0 : Math.round(nextChunkAt - now)
     return waitMs > 0 ? { ...ack, waitMs } : ack
   }
 

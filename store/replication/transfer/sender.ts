@@ -26,6 +26,7 @@ import type { ReplicaState, ScheduledTransfer } from '../state/replica-state.ts'
 import { RetryTimer } from '../state/retry-timer.ts'
 import type { Term } from '../state/term.ts'
 import { CatchUpStream } from './catch-up-stream.ts'
+import { CopyProgress } from './copy-progress.ts'
 import { graceOf } from './grace-period.ts'
 import { SentItems } from '../../log/sent-items.ts'
 
@@ -162,12 +163,11 @@ export class TransferSender implements ScheduledTransfer {
   #isDisputed = false
   /** The end of the grace period for which a tick has been requested. */
   #wakeAt: number | undefined
-  /** Key and value bytes of the current full transfer that have been sent. */
-  #sentBytes = 0
   /** The last key of any chunk that was sent. */
   #sentUpTo: Uint8Array | undefined
   /** True from a progress request until an ack of its round. */
   #isAsking = false
+  readonly #copied: CopyProgress
 
   /**
    * @param nextRound numbers the leader's messages across all its transfers
@@ -189,6 +189,7 @@ export class TransferSender implements ScheduledTransfer {
     this.incarnation = term.view.live.get(target)!
     this.#slotEpoch = transfer
     const { applied, commit, log } = term.data
+    this.#copied = new CopyProgress(state.transfers, commit)
     this.#applyFirst = log.bytesBetween(applied, commit) > SMALL_REPLICA_BYTES ? commit : 0
     this.#retryTimer = new RetryTimer(state.options.retryMs, DELAY_FACTOR_MAX, state.slowdown)
     this.#catchUp = new CatchUpStream(state, term, out, target, now => {
@@ -233,9 +234,9 @@ export class TransferSender implements ScheduledTransfer {
     return this.#complete ? this.#position : -1
   }
 
-  /** Estimates the bytes that are left to send, given the size of a replica. A paused transfer has none. */
+  /** See `CopyProgress.bytesLeft`. A paused transfer has none. */
   bytesLeft(replicaBytes: number): number {
-    return this.#complete || this.#isPaused ? 0 : Math.max(0, replicaBytes - this.#sentBytes)
+    return this.#isPaused ? 0 : this.#copied.bytesLeft(replicaBytes, this.#complete)
   }
 
   /** True if all the receiver's data came in a full transfer from this sender, and is not disputed. */
@@ -448,7 +449,9 @@ export class TransferSender implements ScheduledTransfer {
 
   #postponeChunk(now: number, waitMs: number): void {
     this.#nextChunkAt = now + waitMs
-    if (waitMs > 0) this.#out.wake(waitMs + 1)
+    if (waitMs === 0) return
+    this.#out.wake(waitMs + 1)
+    if (!this.isRepair) this.#state.transfers.advanced(this.#nextChunkAt, 0)
   }
 
   /**
@@ -574,6 +577,7 @@ export class TransferSender implements ScheduledTransfer {
     const { data } = this.#term
     const { transfers, options } = this.#state
     const nextChunk = this.#nextChunk
+    this.#copied.acknowledged(now, this.#position)
     // A full transfer may continue only once this store has applied all catch-up entries that the receiver has.
     const resumable =
       nextChunk !== undefined && data.applied >= (nextChunk.after === null ? this.#applyFirst : this.#position)
@@ -677,7 +681,7 @@ export class TransferSender implements ScheduledTransfer {
     if (this.#sent?.add(read.after, items, done) !== true) this.#sent = undefined
     if (lastKey !== undefined) this.#countChunk(lastKey, bytes)
     this.#state.transfers.worked(now, { bytes, records, replicas: first ? 1 : 0 })
-    this.#sentBytes = (first ? 0 : this.#sentBytes) + bytes
+    this.#copied.sent(now, { after: read.after, lastKey, bytes, done, coversUpTo: covers.seq })
     const message: GroupMessage = {
       kind: 'chunk',
       generation: this.#term.group.generation,

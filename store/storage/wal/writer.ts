@@ -25,6 +25,8 @@ export interface StoreWriterComponents {
   readonly afterTurn?: ((begin: () => void) => void) | undefined
   /** Called before each commit, to add records that must share a frame with the writes already persisted. */
   readonly collect: () => void
+  /** Called with the duration of each commit. */
+  readonly committed?: (tookMs: number) => void
   /** Called once, with the error that stopped the writer. */
   readonly failed: (error: unknown) => void
 }
@@ -107,7 +109,9 @@ export class StoreWriter {
       const written = journal.commit(sync)
       if (written !== undefined) {
         await written
-        this.#times[sync ? 'synced' : 'unsynced'].add(now() - begunAtMs)
+        const tookMs = now() - begunAtMs
+        this.#times[sync ? 'synced' : 'unsynced'].add(tookMs)
+        this.#components.committed?.(tookMs)
       }
     } catch (error) {
       if (this.#stopped) return

@@ -596,8 +596,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'transfers do not slow down for clients',
     rule: 'S11',
     file: 'store/partitions/transfer-rate.ts',
-    find: 'Math.min(limit.rate, achieved) / 2',
-    replace: 'limit.rate',
+    find: 'Math.min(this.rate, achieved) / 2',
+    replace: 'this.rate',
     test: 'test/unit/store/partitions/transfer-schedule.test.ts'
   },
   {

@@ -38,9 +38,32 @@ test.each([
     const joiner = await world.startNode('d', { replication })
     if (kind !== 'repair') void nodes[2]!.drain()
     const startedAt = world.now
-    await joiner.waitFor('balanced', { deadlineMs: 3 * COPY_MS })
+    const estimatedAt: number[] = []
+    await joiner.waitFor('balanced', {
+      deadlineMs: 3 * COPY_MS,
+      onProgress: ({ leftMs, nodes }) => {
+        if (leftMs !== undefined) estimatedAt.push(world.now)
+        expect(nodes.flatMap(({ transfers }) => transfers.standsStill ?? [])).toEqual([])
+      }
+    })
+    expect(estimatedAt).toEqual([])
     expect(world.now - startedAt).toBeGreaterThan(COPY_MS)
     isMoving = false
     await writing
+  })
+})
+
+test('a comparison runs at the full rate', async () => {
+  const world = createTestWorld(1)
+  await world.run(async () => {
+    const [node] = await world.startCluster(['a', 'b', 'c'], { partitions: 1 })
+    const db = await world.connect()
+    for (let key = 0; key < 5; key++) await db.put(`${key}`, 'x'.repeat(2 ** 20))
+    await node!.configure({ kind: 'transferRate', bytesPerSecond: 2 ** 20 })
+    await world.sleep(5000)
+    const startedAt = world.now
+    await node!.configure({ kind: 'replicas', replicas: 2 })
+    await node!.waitFor('balanced', { deadlineMs: 7000 })
+    expect(world.now - startedAt).toBeGreaterThan(3000)
   })
 })

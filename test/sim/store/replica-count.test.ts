@@ -189,7 +189,7 @@ test('a check and the reads of clients reach the limiter', async () => {
   const cluster = await formed(3)
   // The replicas apply their entries.
   await cluster.simulation.runFor(3500)
-  const [compared, read] = (['compared', 'answeredRead'] as const).map(name => vi.spyOn(TransferRate.prototype, name))
+  const [compared, read] = (['compared', 'served'] as const).map(name => vi.spyOn(TransferRate.prototype, name))
   const client = cluster.client()
   await cluster.simulation.settle(client.get(KEYS[0]!))
   expect(read).toHaveBeenCalledTimes(1)

@@ -70,6 +70,14 @@ describe('progress', () => {
     expect(progress.measure(2000, waiting({ copying: 4 }), 2500, 8000).leftMs).toBe(8000)
   })
 
+  test('gives no estimate for a replica of unknown size, nor once the last handovers are overdue', () => {
+    const progress = new RebalanceMeter()
+    progress.measure(0, waiting({ copying: 11 }), 0)
+    expect(progress.measure(1000, waiting({ copying: 1 }), 0, Infinity).leftMs).toBeUndefined()
+    expect(progress.measure(1000, waiting({ comparing: 1 }), 0).leftMs).toBe(100)
+    expect(progress.measure(2000, waiting({ comparing: 1 }), 0).leftMs).toBeUndefined()
+  })
+
   test.each(['deferred', 'paused'])('does not report a stall while all handovers are %s', state => {
     const progress = new RebalanceMeter()
     progress.measure(0, waiting({ [state]: 4 }), 0)
@@ -95,6 +103,7 @@ test('the reporter measures every second during handovers, and rarely when idle 
   const toldMs: number[] = []
   const handover = { waitsFor: () => (left > 0 ? { state: 'copying', stores: [D] } : undefined), bytesLeft: () => 0 }
   const schedule = {
+    progress: { bytes: 0, at: -Infinity },
     rate: { bytes: { unpaid: () => 0 } },
     status: () => {
       measuredMs.push(clock.now())

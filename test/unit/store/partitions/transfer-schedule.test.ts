@@ -1,11 +1,10 @@
 /**
- * The order and rate of transfers: permits by urgency, a token bucket, and a lower rate while client latency is high.
+ * The order and rate of transfers: permits by urgency, a token bucket, and a lower rate while clients wait in a queue.
  *
- * Mutations caught: the least urgent transfer goes first; every request gets a permit; the rate never drops; a window
- * with transfers sets the normal latency; chunks count as half their size.
+ * Mutations caught: the least urgent transfer goes first; every request gets a permit; the rate never drops; records
+ * cost no work; entries count as a quarter of their size.
  */
 import { describe, expect, test } from 'vitest'
-import { SeededRandom } from '../../../../membership/environment/index.ts'
 import type { StoreId } from '../../../../membership/model/index.ts'
 import { foldPlacement, keepOrder } from '../../../../ring/index.ts'
 import type { Controls } from '../../../../store/protocol/cluster-change.ts'
@@ -78,17 +77,11 @@ describe('permits', () => {
   })
 })
 
-/** Sends chunks as fast as allowed for a given time, while clients write. Returns the bytes sent. */
-function send(rate: TransferSchedule, from: number, ms: number, latencyMs?: number, copying = true): number {
+/** Sends chunks as fast as allowed for a given time. Returns the bytes sent. */
+function send(node: TransferSchedule, from: number, ms: number): number {
   let sent = 0
-  for (let now = from; now < from + ms; now += 10) {
-    if (copying)
-      while (rate.isUnthrottled(now, false)) {
-        rate.rate.sentChunk(now, 10_000)
-        sent += 10_000
-      }
-    if (latencyMs !== undefined) rate.rate.answered(now, latencyMs)
-  }
+  for (let now = from; now < from + ms; now += 10)
+    for (; node.isUnthrottled(now, false); sent += 10_000) node.rate.sentChunk(now, 10_000)
   return sent
 }
 
@@ -115,197 +108,98 @@ describe('the rate', () => {
       expect(send(node, 13_000, 1000) / MAX).toBeCloseTo(1, 1)
     }
   )
-
-  test('drops while write latency is well above the normal value, and rises again afterwards', () => {
-    const rate = schedule()
-    send(rate, 0, 5000, 20, false)
-    send(rate, 5000, 8000, 60)
-    expect(rate.status(13_000).bytesPerSecondMax).toBe(Math.round(MAX / 28))
-    // It never stops.
-    expect(send(rate, 13_000, 5000, 60)).toBeGreaterThan(((5 * MAX) / 28) * 0.8)
-    send(rate, 18_000, 20_000, 30)
-    expect(rate.status(38_000).bytesPerSecondMax).toBe(MAX)
-  })
-
-  test.each([1, 2, 3, 4, 5])('follows any sequence of latencies by the documented rule, seed %i', seed => {
-    const random = new SeededRandom(seed)
-    const node = schedule()
-    send(node, 0, 5000, 20, false)
-    let expected = MAX
-    for (let now = 5000; now < 400_000; now += 1000) {
-      const latencyMs = [15, 30, 31, 37, 44, 45, 200][Math.floor(7 * random.next())]!
-      const achieved = 1 + Math.floor(expected * random.next())
-      node.rate.sent(now, achieved)
-      for (let write = 0; write < 4; write++) node.rate.answered(now, latencyMs)
-      const floor = latencyMs > 44 ? MAX / 28 : Math.min(MAX / 19, 1.25 * expected)
-      expected = latencyMs > 30 ? Math.max(floor, Math.min(expected, achieved) / 2) : Math.min(MAX, 1.25 * expected)
-      expect(node.status(now + 1000).bytesPerSecondMax).toBe(Math.round(expected))
-    }
-  })
-
-  test('falls below what a saturated node achieves, although that is far below the limit and few writes complete', () => {
-    const rate = schedule()
-    send(rate, 0, 5000, 20, false)
-    for (let now = 5000; now < 6000; now += 200) {
-      rate.rate.sent(now, MAX / 25)
-      rate.rate.answered(now, 200)
-    }
-    expect(rate.status(6000).bytesPerSecondMax).toBe(MAX / 10)
-  })
-
-  test.each([
-    { latencyMs: 900, limit: Math.round(MAX / 28) },
-    { latencyMs: 60, limit: MAX }
-  ])('with one write of $latencyMs ms in a second, becomes $limit', ({ latencyMs, limit }) => {
-    const rate = schedule()
-    send(rate, 0, 5000, 20, false)
-    rate.rate.sent(5000, MAX / 25)
-    rate.rate.answered(5900, latencyMs)
-    expect(rate.status(6000).bytesPerSecondMax).toBe(limit)
-  })
-
-  test('falls although a bulk load and a view change had made writes slow before', () => {
-    const rate = schedule()
-    send(rate, 0, 5000, 500, false)
-    send(rate, 5000, 2000, 10, false)
-    send(rate, 7000, 2000, 200, false)
-    send(rate, 9000, 8000, 50)
-    expect(rate.status(17_000).bytesPerSecondMax).toBe(Math.round(MAX / 28))
-  })
-
-  test('recovers once clients stop writing', () => {
-    const rate = schedule()
-    send(rate, 0, 5000, 20, false)
-    send(rate, 5000, 8000, 60)
-    send(rate, 13_000, 6000)
-    expect(rate.status(19_000).bytesPerSecondMax).toBe(MAX)
-  })
-
-  test('does not fall if writes are as slow without transfers, or still fast', () => {
-    const slow = schedule()
-    send(slow, 0, 5000, 300, false)
-    send(slow, 5000, 5000, 400)
-    expect(slow.status(10_000).bytesPerSecondMax).toBe(MAX)
-    const fast = schedule()
-    send(fast, 0, 5000, 1, false)
-    send(fast, 5000, 5000, 9)
-    expect(fast.status(10_000).bytesPerSecondMax).toBe(MAX)
-    const unknown = schedule()
-    send(unknown, 0, 5000, 300)
-    expect(unknown.status(5000).bytesPerSecondMax).toBe(MAX)
-  })
-
-  test('does not measure the normal latency during transfers', () => {
-    const rate = schedule()
-    send(rate, 0, 5000, 20, false)
-    for (let start = 5000; start < 60_000; start += 2000) {
-      // With occasional chunks, half of the windows have none, but clients are still affected by earlier chunks.
-      send(rate, start, 1000, 100)
-      send(rate, start + 1000, 1000, 100, false)
-    }
-    expect(rate.status(60_000).bytesPerSecondMax).toBe(Math.round(MAX / 28))
-  })
 })
 
 describe('the work limit', () => {
-  const unlimited = (): TransferSchedule =>
-    new TransferSchedule({ transfersMax: 16, transferBytesPerSecondMax: 1e9, chunkBytes: 262_144 })
+  const UNLIMITED = 1e9
 
-  /** Moves up to 100 replicas of 500 records per second, while clients write. Returns the records per second. */
-  function move(node: TransferSchedule, from: number, ms: number, latencyMs: number, recordBytes = 100): number {
-    let records = 0
-    for (let now = from; now < from + ms; now += 10) {
-      if (node.isUnthrottled(now, false)) {
-        node.rate.worked(now, { bytes: 500 * recordBytes, records: 500, replicas: 1 })
-        records += 500
+  /** A node that has been at rest for a while. */
+  function rested(normalCommitMs = 1) {
+    const node = new TransferSchedule({ transfersMax: 16, transferBytesPerSecondMax: UNLIMITED, chunkBytes: 262_144 })
+    let now = 0
+    /** Moves up to 100 replicas of 500 records per second. Returns the replicas per second. */
+    const run = (
+      seconds: number,
+      { lateMs = 1, commitMs = normalCommitMs, hasClients = true, bytes = 100_000 } = {}
+    ) => {
+      let replicas = 0
+      for (const end = now + 1000 * seconds; now < end; now += 10) {
+        if (now % 100 === 0) node.rate.ticked(now, lateMs)
+        if (hasClients) node.rate.served()
+        node.rate.committed(commitMs)
+        if (bytes === 0 || !node.isUnthrottled(now, false)) continue
+        node.rate.worked(now, { bytes, records: 500, replicas: 1 })
+        replicas++
       }
-      node.rate.answered(now, latencyMs)
+      return replicas / seconds
     }
-    return (1000 * records) / ms
+    run(5, { bytes: 0 })
+    return { node, run }
   }
 
-  /** A node whose clients have suffered from a move until the limit was at its minimum. */
-  function slowed(recordBytes?: number): TransferSchedule {
-    const node = unlimited()
-    send(node, 0, 5000, 5, false)
-    move(node, 5000, 10_000, 50, recordBytes)
-    return node
+  /** A node whose event loop has been saturated until the time 15,000. */
+  function slowed(): ReturnType<typeof rested> {
+    const scene = rested()
+    scene.run(10, { lateMs: 50 })
+    return scene
   }
 
-  test('does not apply while clients are served as usual', () => {
-    const node = unlimited()
-    send(node, 0, 5000, 20, false)
-    expect(move(node, 5000, 10_000, 30)).toBe(50_000)
+  test('does not apply without a queue, without clients, or to a disk that is always slow', () => {
+    expect(rested().run(10, { lateMs: 4, commitMs: 7 })).toBe(100)
+    expect(rested().run(10, { lateMs: 50, commitMs: 500, hasClients: false })).toBe(100)
+    expect(rested(200).run(10, { commitMs: 400 })).toBe(100)
   })
 
-  test.each([
-    { latencyMs: 50, recordsPerSecond: [5200, 3750] },
-    { latencyMs: 14, recordsPerSecond: [8200, 5950] }
-  ])(
-    'slows down small records, far below the byte limit, but never stops them, at a latency of $latencyMs ms',
-    ({ latencyMs, recordsPerSecond }) => {
-      const [small, large] = [100, 1000].map(bytes => move(slowed(bytes), 15_000, 20_000, latencyMs, bytes))
-      expect(small).toBeCloseTo(recordsPerSecond[0]!, -2.5)
-      expect(large).toBeCloseTo(recordsPerSecond[1]!, -2.5)
-    }
-  )
+  test.each([{ lateMs: 12 }, { commitMs: 30 }])('halves the achieved rate each second at %o', queue => {
+    const { node, run } = rested()
+    for (const replicas of [100, 50, 25]) expect(run(1, queue)).toBeCloseTo(replicas, -1)
+    expect(node.status(8000).bytesPerSecondMax).toBeLessThan(UNLIMITED / 10)
+  })
+
+  test('is not lowered by a queue while nothing moves', () => {
+    const { run } = rested()
+    run(10, { lateMs: 50, bytes: 0 })
+    expect(run(1)).toBe(100)
+  })
+
+  test('leaves a move a tenth of a core, however busy the event loop is', () => {
+    expect(slowed().run(20, { lateMs: 50 })).toBeCloseTo(10, 0)
+  })
+
+  test('gets used to a disk that has become slow by itself, and to its recovery', () => {
+    const { run } = rested()
+    run(25, { commitMs: 100 })
+    expect(run(1, { commitMs: 100 })).toBe(100)
+    run(2)
+    expect(run(4, { commitMs: 100 })).toBeLessThan(50)
+  })
 
   test('counts a comparison as a part of a move', () => {
-    const [moving, comparing] = [slowed(), slowed()]
-    moving.rate.worked(17_000, { bytes: 4e6, records: 4000, replicas: 0 })
-    comparing.rate.compared(17_000, 1e7, 10_000)
+    const [moving, comparing] = [slowed().node, slowed().node]
+    moving.rate.worked(17_000, { bytes: 0, records: 4000, replicas: 0 })
+    comparing.rate.compared(17_000, 0, 10_000)
     const waitsMs = [moving, comparing].map(({ rate }) => rate.work.availableInMs(17_000))
     expect(waitsMs[0]).toBeGreaterThan(250)
     expect(waitsMs[1]).toBe(waitsMs[0])
   })
 
   test.each([
-    { readMs: 0.1, lateMs: 1, isSlowed: false },
-    { readMs: 0.1, lateMs: 12, isSlowed: true },
-    { readMs: 12, lateMs: 1, isSlowed: true },
-    { readMs: undefined, lateMs: 12, isSlowed: false }
-  ])(
-    'with reads of $readMs ms and ticks that are $lateMs ms late, applies: $isSlowed',
-    ({ readMs, lateMs, isSlowed }) => {
-      const node = unlimited()
-      let replicas = 0
-      for (let now = 0; now < 20_000; now += 10) {
-        const isMoving = now >= 5000
-        if (isMoving && node.isUnthrottled(now, false)) {
-          node.rate.worked(now, { bytes: 50_000, records: 500, replicas: 1 })
-          if (now >= 19_000) replicas++
-        }
-        if (readMs !== undefined) node.rate.answeredRead(now, isMoving ? readMs : 0.1)
-        if (now % 100 === 0) node.rate.ticked(now, isMoving ? lateMs : 1)
-      }
-      expect(replicas).toBeGreaterThan(isSlowed ? 10 : 99)
-      expect(replicas).toBeLessThan(isSlowed ? 20 : 101)
-    }
-  )
-
-  test('ends once clients are fast again', () => {
-    const node = slowed()
-    move(node, 15_000, 15_000, 6)
-    expect(move(node, 30_000, 1000, 6)).toBe(50_000)
+    { gone: 'the queue', seconds: 15, load: {} },
+    { gone: 'the last client', seconds: 5, load: { lateMs: 50, hasClients: false } }
+  ])('ends once $gone is gone', ({ seconds, load }) => {
+    const { run } = slowed()
+    run(seconds, load)
+    expect(run(1, load)).toBe(100)
   })
 
   test('does not hold back a repair', () => {
-    const node = slowed()
+    const { node } = slowed()
     node.rate.worked(15_000, { bytes: 0, records: 10_000, replicas: 0 })
     expect([node.isUnthrottled(15_000, false), node.isUnthrottled(15_000, true)]).toEqual([false, true])
+    expect(node.rate.bytes.rate).toBe(UNLIMITED)
     for (const waiting of [claim(0, 3), claim(1, 2), claim(2, 2)]) node.throttle({}, waiting)
     expect(node.takeThrottled(15_000).map(([, { partition }]) => partition)).toEqual([1, 2])
     expect(node.takeThrottled(17_000).map(([, { partition }]) => partition)).toEqual([0])
-  })
-
-  test('protects a joiner, which takes the latency at the lowest limit for normal', () => {
-    const joiner = unlimited()
-    move(joiner, 0, 4000, 40)
-    expect(move(joiner, 4000, 1000, 40)).toBeLessThan(12_000)
-    move(joiner, 5000, 20_000, 40)
-    expect(move(joiner, 25_000, 1000, 40)).toBe(50_000)
-    move(joiner, 26_000, 6000, 100)
-    expect(move(joiner, 32_000, 1000, 100)).toBeLessThan(10_000)
   })
 })
 

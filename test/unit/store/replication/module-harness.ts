@@ -66,6 +66,7 @@ export class FakeHost implements ReplicaHost {
       ready: () => true,
       admit: () => true,
       spend: () => {},
+      advanced: () => {},
       worked: () => {}
     }
     this.state = new ReplicaState({

@@ -264,6 +264,7 @@ export class ReplicaNet {
       ready: () => true,
       admit: () => true,
       spend: () => {},
+      advanced: () => {},
       worked: () => {}
     }
     const nonce = 1000 * (this.now + 1)
