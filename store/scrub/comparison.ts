@@ -17,16 +17,18 @@ import { type Damage, FINGERPRINT_BYTES, type ScrubResult } from '../protocol/sc
 import type { Leader } from '../replication/leader/leader.ts'
 import type { ComparisonFindings } from '../replication/protocol/effects.ts'
 import type { ItemRange } from '../storage/reads/fingerprints.ts'
-import type { Pace } from '../storage/leveldb/level-tables.ts'
 import { changedKeyHashes, type ReplicaPages } from './replica-pages.ts'
 import { type Fault, type ReplicaPage, ReplicaTally } from './tally.ts'
+
+/** Resolves when the next page may be read. `recentBytes` of the last one were written during the comparison. */
+export type PagePace = (bytes: number, recentBytes: number) => Promise<void>
 
 export interface ComparisonComponents {
   readonly host: Pick<PartitionHost, 'self' | 'apply'>
   readonly pages: ReplicaPages
   /** Undefined for a store that is not in the configuration. */
   readonly addressOf: (store: StoreId) => string | undefined
-  readonly pace: Pace
+  readonly pace: PagePace
 }
 
 function describeFault(fault: Fault): string {
@@ -40,6 +42,7 @@ export class Comparison {
   readonly #components: ComparisonComponents
   readonly #partition: number
   readonly #leader: Leader
+  readonly #startIndex: number
   readonly #tally: ReplicaTally
   /** The data ID of each member that has returned a page. */
   readonly #dataIds = new Map<StoreId, number>()
@@ -61,6 +64,7 @@ export class Comparison {
     this.#components = components
     this.#partition = partition
     this.#leader = leader
+    this.#startIndex = leader.data.commit
     const { members } = leader.group
     this.#tally = new ReplicaTally(members.length)
     this.#receivers = stores.filter(store => !members.includes(store))
@@ -109,7 +113,7 @@ export class Comparison {
     let own: Awaited<ReturnType<ReplicaPages['read']>>
     let upTo: Uint8Array | null
     try {
-      own = await pages.read(this.#partition, { ...range, pages: 1 })
+      own = await pages.read(this.#partition, { ...range, pages: 1, recentAfter: this.#startIndex })
       upTo = own.stoppedAt ?? range.upTo
       const covered = { after: range.after, upTo }
       const followers = [...this.#members, ...this.#receivers].filter(
@@ -123,7 +127,7 @@ export class Comparison {
     } finally {
       releaseChanges()
     }
-    await pace(own.bytes)
+    await pace(own.bytes, own.recentBytes)
     const [shorter] = [...found.values()].flatMap(({ stoppedAt }) => stoppedAt ?? []).sort(Buffer.compare)
     if (shorter !== undefined) return await this.#comparePage({ after: range.after, upTo: shorter })
     this.#dataIds.set(host.self, own.dataId)

@@ -10,8 +10,8 @@ import { withoutKeys } from '../log/item-hashes.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import type { Leader } from '../replication/leader/leader.ts'
 import type { SentItems, SentPage } from '../log/sent-items.ts'
-import type { ReplicaPages, ScrubResponse } from './replica-pages.ts'
-import { changedIn } from './tally.ts'
+import type { ReplicaPages } from './replica-pages.ts'
+import { changedIn, type ReplicaPage } from './tally.ts'
 
 export interface CopyCheck {
   readonly partition: number
@@ -31,25 +31,36 @@ export async function checkCopies(
   // The latest copy leaves out the fewest keys, so it is the one that the witnesses check.
   const [latest, ...earlier] = copies.toSorted((a, b) => b.start - a.start) as [SentItems, ...SentItems[]]
   if (!earlier.every(copy => copy.agreesWith(latest))) return 'differ'
-  const judge = (response: ScrubResponse, { fingerprints }: SentPage): CopyVerdict => {
-    const { changed } = latest
-    if (leader.ended || changed === undefined || response.kind !== 'page') return 'unknown'
-    // A follower that is ahead of this leader follows a later leader, whose changes were not tracked here.
-    if (response.isMarked || response.damage !== undefined || response.commit > leader.data.commit) return 'unknown'
-    const leftOut = [changed, changedIn([response])]
-    const isSame = withoutKeys(response.fingerprints, ...leftOut).equals(withoutKeys(fingerprints, ...leftOut))
-    return isSame && response.stoppedAt === null ? 'agree' : 'differ'
+  const { generation } = leader.group
+  const judge = async (
+    witness: StoreId,
+    from: Uint8Array | null,
+    { upTo, fingerprints }: SentPage
+  ): Promise<CopyVerdict> => {
+    const read = { kind: 'read', partition, generation, upTo, commit: latest.start, skipsValues: true } as const
+    const parts: ReplicaPage[] = []
+    // With the keys that were inserted during the transfer, the range may take several pages.
+    for (let after = from; ; ) {
+      const response = await pages.request(witness, { ...read, after })
+      const { changed } = latest
+      if (leader.ended || changed === undefined || response.kind !== 'page') return 'unknown'
+      // A follower that is ahead of this leader follows a later leader, whose changes were not tracked here.
+      if (response.isMarked || response.damage !== undefined || response.commit > leader.data.commit) return 'unknown'
+      parts.push(response)
+      const leftOut = [changed, changedIn(parts)]
+      const found = withoutKeys(Buffer.concat(parts.map(part => part.fingerprints)), ...leftOut)
+      after = response.stoppedAt
+      if (after !== null && found.length <= fingerprints.length) continue
+      const isSame = found.equals(withoutKeys(fingerprints, ...leftOut))
+      return isSame ? 'agree' : 'differ'
+    }
   }
   if (witnesses.length > 0) host.apply(partition, { kind: 'announceCommit' })
-  const { generation } = leader.group
   let after: Uint8Array | null = null
   for (const page of latest.pages) {
-    const { upTo } = page
-    const read = { kind: 'read', partition, generation, after, upTo, commit: latest.start, skipsValues: true } as const
-    const responses = await Promise.all(witnesses.map(witness => pages.request(witness, read)))
-    const verdicts = responses.map(response => judge(response, page))
+    const verdicts = await Promise.all(witnesses.map(witness => judge(witness, after, page)))
     if (verdicts.some(verdict => verdict !== 'agree')) return verdicts.includes('differ') ? 'differ' : 'unknown'
-    after = upTo
+    after = page.upTo
   }
   return 'agree'
 }

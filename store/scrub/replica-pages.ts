@@ -12,7 +12,7 @@ import type { ReplicaData } from '../log/replica-data.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import { successor } from '../protocol/key-range.ts'
 import { FINGERPRINT_BYTES, type ScrubMessage } from '../protocol/scrub-messages.ts'
-import type { FingerprintSpec, ItemRange } from '../storage/reads/fingerprints.ts'
+import type { FingerprintSpec, ItemFingerprints, ItemRange } from '../storage/reads/fingerprints.ts'
 import type { Inspector } from '../storage/reads/inspector.ts'
 import type { ReplicaPage } from './tally.ts'
 
@@ -91,7 +91,10 @@ export class ReplicaPages {
   }
 
   /** Reads a page of one of this node's replicas, and counts it against the work limit. */
-  async read(partition: number, spec: FingerprintSpec): Promise<ReplicaPage & { readonly bytes: number }> {
+  async read(
+    partition: number,
+    spec: FingerprintSpec
+  ): Promise<ReplicaPage & Pick<ItemFingerprints, 'bytes' | 'recentBytes'>> {
     const { host, clock, inspector, countRead } = this.#components
     const { state } = host.replica(partition)!
     const data = state.data!
@@ -204,7 +207,7 @@ export class ReplicaPages {
     if (!data.readable) await host.sync(signal)
     if (state.data !== data || signal.aborted) return notReady
     // Twice the leader's limit, so that the same range fits unless the replicas differ greatly.
-    const { bytes: _, ...page } = await this.read(partition, { ...message, pages: 2 })
+    const { bytes: _, recentBytes: _recent, ...page } = await this.read(partition, { ...message, pages: 2 })
     return state.data === data ? { kind: 'page', request, ...page } : notReady
   }
 }

@@ -18,7 +18,7 @@ import { checksumOf, damaged, isCorruption } from '../storage/checksum.ts'
 import { diskErrorIn, diskMessage } from '../storage/disk-errors.ts'
 import type { StorageEngine } from '../storage/engine.ts'
 import type { Pace } from '../storage/leveldb/level-tables.ts'
-import { Comparison } from './comparison.ts'
+import { Comparison, type PagePace } from './comparison.ts'
 import { checkCopies } from './copy-check.ts'
 import { DamageLog } from './damage-log.ts'
 import { checkFiles, type FileDamage } from './file-check.ts'
@@ -240,7 +240,9 @@ export class Scrubber implements ScrubListener {
     const [{ clock }, { rate }] = [environment, host.schedule]
     let paidAt: number | undefined
     // Each page waits for the one before it, so a small partition is not delayed.
-    const pace: Pace = async bytes => {
+    const pace: PagePace = async (pageBytes, recentBytes) => {
+      // Recent writes are free, or inserts could stay ahead of the comparison for ever (rule S25).
+      const bytes = pageBytes - recentBytes
       if (paidAt !== undefined) await this.#pages.awaitWorkLimit(partition, Infinity)
       await this.#sleep(Math.max(0, (paidAt ?? -Infinity) - clock.now()))
       rate.usedDisk(clock.now(), bytes)
@@ -350,7 +352,7 @@ export class Scrubber implements ScrubListener {
     return await this.#complete(partition, this.#comparison(partition, leader, pace))
   }
 
-  #comparison(partition: number, leader: Leader, pace: Pace, stores?: readonly StoreId[]): Comparison {
+  #comparison(partition: number, leader: Leader, pace: PagePace, stores?: readonly StoreId[]): Comparison {
     const { host } = this.#components
     const addressOf = (store: StoreId): string | undefined =>
       this.#configuration?.members.find(({ storeId }) => storeId === store)?.address

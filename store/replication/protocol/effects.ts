@@ -33,6 +33,8 @@ export interface EntriesSpec {
  * is left.
  */
 export interface ChunkSpec {
+  /** Items with a higher version are left out. */
+  readonly seqMax?: number
   readonly after: Uint8Array | null
   readonly bytesMax: number
   /** Also reads the dedup records of these entries, inclusive. Entries that were compacted meanwhile are left out. */

@@ -168,6 +168,11 @@ export class TransferSender implements ScheduledTransfer {
   /** True from a progress request until an ack of its round. */
   #isAsking = false
   readonly #copied: CopyProgress
+  /**
+   * No full transfer that the receiver has, even from an earlier sender, starts after this index. So later versions
+   * reach it as entries, and chunks leave them out. Otherwise inserts could stay ahead of the chunks for ever (rule S25).
+   */
+  #startMax: number
 
   /**
    * @param nextRound numbers the leader's messages across all its transfers
@@ -190,6 +195,7 @@ export class TransferSender implements ScheduledTransfer {
     this.#slotEpoch = transfer
     const { applied, commit, log } = term.data
     this.#copied = new CopyProgress(state.transfers, commit)
+    this.#startMax = log.last
     this.#applyFirst = log.bytesBetween(applied, commit) > SMALL_REPLICA_BYTES ? commit : 0
     this.#retryTimer = new RetryTimer(state.options.retryMs, DELAY_FACTOR_MAX, state.slowdown)
     this.#catchUp = new CatchUpStream(state, term, out, target, now => {
@@ -588,6 +594,7 @@ export class TransferSender implements ScheduledTransfer {
       const token = this.#out.token()
       this.#chunkRead = { token, after: nextChunk.after, start: data.applied, isPush: !this.#hasPermit }
       if (nextChunk.after === null) this.#sent = this.#hasSentData ? undefined : new SentItems(data)
+      if (nextChunk.after === null) this.#startMax = Math.max(this.#startMax, data.applied)
       // The first chunk carries the dedup records.
       const retries =
         nextChunk.after === null
@@ -599,6 +606,7 @@ export class TransferSender implements ScheduledTransfer {
         dataId: data.id,
         after: nextChunk.after,
         bytesMax: options.chunkBytes,
+        seqMax: this.#startMax,
         retries
       })
     }

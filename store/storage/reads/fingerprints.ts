@@ -35,6 +35,8 @@ export interface ItemRange {
 export interface FingerprintSpec extends ItemRange {
   /** The size limit, as a multiple of `PAGE`. */
   readonly pages: number
+  /** Items with a higher version count as `recentBytes`. */
+  readonly recentAfter?: number
   /** True to leave the values in segments unread, and so unverified. Their records have their checksums. */
   readonly skipsValues?: boolean | undefined
 }
@@ -47,6 +49,8 @@ export interface ItemFingerprints {
   /** Describes the first wrong checksum, if any. */
   readonly damage: string | undefined
   readonly bytes: number
+  /** The part of `bytes` that was written after the index `recentAfter`. */
+  readonly recentBytes: number
 }
 
 /** The data records of one page. */
@@ -57,6 +61,7 @@ class PageRecords {
   readonly valueReads: SegmentRead[] = []
   damage: string | undefined
   bytes = 0
+  recentBytes = 0
   #count = 0
   #last: Uint8Array | undefined
 
@@ -66,7 +71,7 @@ class PageRecords {
 
   /** Returns the last key of the page if not all of these records fit, and otherwise null. */
   add(records: readonly DatabaseRecord[]): Uint8Array | null {
-    const { pages, skipsValues = false } = this.#spec
+    const { pages, skipsValues = false, recentAfter = Infinity } = this.#spec
     for (const entry of records) {
       if (this.#count >= pages * PAGE.records || this.bytes >= pages * PAGE.bytes) return userKeyOf(this.#last!)
       this.#last = entry[0]
@@ -79,6 +84,7 @@ class PageRecords {
       }
       this.intact.push(entry)
       const pointer = skipsValues ? undefined : pointerIn(entry[1])
+      if (seqIn(entry[1]) > recentAfter) this.recentBytes += entry[0].length + entry[1].length + (pointer?.length ?? 0)
       if (pointer === undefined) continue
       this.bytes += pointer.length
       this.valueReads.push(readOf(pointer))
@@ -115,7 +121,8 @@ export async function readFingerprints(
   const options = { ...BINARY, fillCache: false }
   const expiryRecords =
     expiryKeys.length === 0 ? [] : await database.getMany<Uint8Array, Uint8Array>(expiryKeys, options)
-  return { fingerprints: fingerprintsOf(page.intact, expiryRecords), stoppedAt, damage: page.damage, bytes: page.bytes }
+  const { damage, bytes, recentBytes } = page
+  return { fingerprints: fingerprintsOf(page.intact, expiryRecords), stoppedAt, damage, bytes, recentBytes }
 }
 
 /** @param expiryRecords what the expiry index has for each record that expires */

@@ -105,10 +105,11 @@ export class StoreReader {
    * Reads a chunk of a full transfer.
    * @throws {StoreError} STORE_DIRECTORY_DAMAGED
    */
-  async chunk(partition: number, dataId: number, { after, bytesMax, retries }: ChunkSpec): Promise<TransferChunk> {
+  async chunk(partition: number, dataId: number, spec: ChunkSpec): Promise<TransferChunk> {
+    const { retries } = spec
     await this.#index.flushReplica(partition, dataId)
     return await this.#chunkReads.use(async () => {
-      const { items, done } = await this.#segments.protect(() => this.#items(partition, dataId, after, bytesMax))
+      const { items, done } = await this.#segments.protect(() => this.#items(partition, dataId, spec))
       this.#chunks++
       if (retries === undefined) return { items, done, retries: NO_DEDUP_RECORDS }
       return { items, done, retries: await this.logs.retryRecords(partition, dataId, retries.from, retries.to) }
@@ -116,7 +117,7 @@ export class StoreReader {
   }
 
   /** Reads and verifies the records of a chunk, and returns them with their encoded size. */
-  async #records(range: KeyBounds, bytesMax: number): Promise<ChunkRecords> {
+  async #records(range: KeyBounds, bytesMax: number, seqMax: number): Promise<ChunkRecords> {
     const iterator = this.#database.iterator<Uint8Array, Uint8Array>({
       ...range,
       ...BINARY,
@@ -124,13 +125,15 @@ export class StoreReader {
     } as object)
     const found: ChunkRecords = { records: [], bytes: 0 }
     try {
-      while (found.bytes < bytesMax) {
+      for (let seen = 0; found.bytes < bytesMax; ) {
+        const skipped = seen - found.records.length
         const page = await iterator.nextv(
-          Math.min(CHUNK_RECORDS_MAX, 1 + Math.ceil((bytesMax - found.bytes) / this.#itemBytes))
+          Math.min(CHUNK_RECORDS_MAX, 1 + skipped + Math.ceil((bytesMax - found.bytes) / this.#itemBytes))
         )
         if (page.length === 0) break
-        addRecords(found, page, bytesMax)
-        this.#itemBytes = found.bytes / found.records.length
+        addRecords(found, page, bytesMax, seqMax)
+        seen += page.length
+        if (found.bytes > 0) this.#itemBytes = found.bytes / found.records.length
       }
     } finally {
       await iterator.close()
@@ -141,13 +144,13 @@ export class StoreReader {
   async #items(
     partition: number,
     dataId: number,
-    after: Uint8Array | null,
-    bytesMax: number
+    { after, bytesMax, seqMax = Infinity }: ChunkSpec
   ): Promise<Omit<TransferChunk, 'retries'>> {
     const { gte, lt } = replicaRange('data', partition, dataId)
     const { records, bytes } = await this.#records(
       after === null ? { gte, lt } : { gt: dataKey(partition, dataId, after), lt },
-      bytesMax
+      bytesMax,
+      seqMax
     )
     const items = Buffer.allocUnsafe(bytes)
     await this.#segments.readAll(packRecords(items, records))
@@ -193,11 +196,12 @@ export class StoreReader {
 }
 
 /** Verifies and adds the records of a page, until the chunk is full. @throws {StoreError} STORE_DIRECTORY_DAMAGED */
-function addRecords(chunk: ChunkRecords, page: readonly DatabaseRecord[], bytesMax: number): void {
+function addRecords(chunk: ChunkRecords, page: readonly DatabaseRecord[], bytesMax: number, seqMax: number): void {
   for (let index = 0; index < page.length && chunk.bytes < bytesMax; index++) {
     const entry = page[index]!
     const damage = damageOfValue(entry[0], entry[1])
     if (damage !== undefined) throw damage
+    if (seqIn(entry[1]) > seqMax) continue
     chunk.records.push(entry)
     chunk.bytes += ITEM_HEADER_BYTES + userKeyLength(entry[0]) + valueLengthIn(entry[1])
   }

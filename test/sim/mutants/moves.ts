@@ -3,6 +3,13 @@ import { type Mutant, mutantsOf } from './mutant.ts'
 
 const mutant = mutantsOf('moves')
 const PROGRESS = { rule: 'S25', test: 'test/sim/store/move-progress.test.ts' }
+const PACE = { rule: 'S18', file: 'store/partitions/host.ts', test: 'test/sim/store/move-pace.test.ts' }
+const SENDER = 'store/replication/transfer/sender.ts'
+const COPY = {
+  rule: 'health',
+  file: 'store/replication/transfer/copy-progress.ts',
+  test: 'test/unit/store/replication/transfer/copy-progress.test.ts'
+}
 
 export const MOVE_MUTANTS: readonly Mutant[] = [
   mutant(
@@ -10,5 +17,37 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
     { ...PROGRESS, file: 'store/partitions/token-bucket.ts' },
     'added / 2',
     'added'
+  ),
+  mutant('chunks chase inserts', { ...PROGRESS, file: SENDER }, 'seqMax: this.#startMax,', ''),
+  mutant(
+    'chunks leave out what was written while the transfer waited',
+    { rule: 'S6', file: SENDER },
+    'Math.max(this.#startMax, data.applied)',
+    'this.#startMax + 0'
+  ),
+  mutant(
+    'a comparison chases inserts',
+    { ...PROGRESS, file: 'store/scrub/scrubber.ts' },
+    'pageBytes - recentBytes',
+    'pageBytes - 0 * recentBytes'
+  ),
+  mutant('a queue for the disk is ignored', PACE, 'rate.committed(tookMs)', 'rate.committed(0 * tookMs)'),
+  mutant(
+    'a slow disk counts as load',
+    { ...PACE, file: 'store/partitions/transfer-rate.ts' },
+    'return meanMs - DELAY_SPREAD * normalMs',
+    'return meanMs'
+  ),
+  mutant(
+    'streamed writes count as progress',
+    COPY,
+    'Math.min(position, this.#neededIndex)',
+    'Math.max(position, this.#neededIndex)'
+  ),
+  mutant(
+    'a late page is requested again',
+    { rule: 'S24', file: 'store/scrub/replica-pages.ts', test: PROGRESS.test },
+    'isProbing = !wait.signal.aborted',
+    'isProbing = false'
   )
 ]

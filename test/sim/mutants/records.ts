@@ -11,7 +11,7 @@ const BATCH = { rule: 'S8', test: 'test/unit/store/storage/database/checkpoints.
 const mutant = mutantsOf('records')
 
 export const RECORD_MUTANTS: readonly Mutant[] = [
-  mutant('a witness confirms any copy', CHECK, 'isSame && response.stoppedAt === null', 'true'),
+  mutant('a witness confirms any copy', CHECK, 'return isSame', 'return true'),
   mutant('a witness reads its values', CHECK, 'skipsValues: true', 'skipsValues: false'),
   mutant('only one of two copies is checked', CHECK, '!earlier.every(copy => copy.agreesWith(latest))', 'false'),
   mutant('keys that changed during the transfer are compared', CHECK, '[changed, changedIn', '[changedIn'),

@@ -129,7 +129,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a receiver reports what is not durable',
     rule: 'S5',
     file: 'store/replication/transfer/receiver.ts',
-    find: 'this.#out.send(to, this.#withPace(to, message, data !== undefined))\n})',
+    find: 'this.#out.send(to, this.#withPace(to, message, data !== undefined, nextChunkAt))\n})',
     replace: '})\nthis.#out.send(to, message)\n'
   },
   {

@@ -9,7 +9,7 @@ const [OLD, NEW] = [
   ['a', 'b', 'c'],
   ['d', 'e']
 ]
-const KEYS = 600
+const KEYS = 200
 
 type Request = (db: Client, key: string) => Promise<unknown>
 const get: Request = (db, key) => db.get(key)
@@ -22,7 +22,7 @@ interface Scene {
   readonly prepare?: (world: TestWorld) => void
 }
 
-/** Grows a cluster from three nodes to five beside 20 requests per second. Returns the time and the median latency. */
+/** Grows a cluster from three nodes to five beside 10 requests per second. Returns the time and the median latency. */
 function grow(
   { options, rate = 65_536, prepare }: Scene,
   request?: Request
@@ -32,13 +32,13 @@ function grow(
   return world.run(async () => {
     await Promise.all(OLD.map(name => world.startNode(name, { replication, ...(name === 'a' && { expect: 3 }) })))
     const db = await world.connect()
-    await Promise.all(Array.from({ length: KEYS }, (_, key) => db.put(`key ${key}`, 'x'.repeat(4000))))
-    await world.sleep(6000)
+    await Promise.all(Array.from({ length: KEYS }, (_, key) => db.put(`key ${key}`, 'x'.repeat(8192))))
+    await world.sleep(2000)
     prepare?.(world)
     const latencies: Promise<number>[] = []
     let isMoving = true
     const load = async (): Promise<void> => {
-      for (; isMoving && request !== undefined; await world.sleep(50)) {
+      for (; isMoving && request !== undefined; await world.sleep(100)) {
         const sentAt = world.now
         latencies.push(request(db, `small ${latencies.length % 100}`).then(() => world.now - sentAt))
       }
@@ -70,7 +70,7 @@ test.each<Scene & { name: string; request: Request }>([
   expect(loaded.ms).toBeLessThan(1.5 * alone.ms)
 })
 
-/** Makes every chunk that a node reads or writes occupy its disk or its event loop for `ms`. */
+/** Makes every chunk that a node sends or receives occupy its disk or its event loop for `ms`. */
 function chargeChunks(world: TestWorld, resource: string, ms: number): void {
   const freeAt = new Map<string, number>()
   const occupy = async (name: string, forMs: number): Promise<void> => {

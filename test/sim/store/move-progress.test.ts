@@ -23,7 +23,7 @@ async function filled(world: TestWorld) {
 
 test.each([
   { kind: 'repair', writes: 'one key', keyOf: () => 'hot' },
-  { kind: 'planned move', writes: 'many keys', keyOf: (turn: number) => `hot/${turn % 5}` }
+  { kind: 'planned move', writes: 'ever higher keys', keyOf: (turn: number) => `new/${1e6 + turn}` }
 ])('a $kind finishes beside writes to $writes at four times the rate limit', async ({ kind, keyOf }) => {
   const world = createTestWorld(1)
   await world.run(async () => {
@@ -31,7 +31,7 @@ test.each([
     let isMoving = true
     const write = async (): Promise<void> => {
       for (let turn = 0; isMoving; turn++)
-        await Promise.all([db.put(`{shop}/${keyOf(turn)}`, 'w'.repeat(RATE / 5)), world.sleep(50)])
+        await Promise.all([db.put(`{shop}/${keyOf(turn)}`, 'w'.repeat(RATE / 2)), world.sleep(125)])
     }
     const writing = write()
     if (kind === 'repair') world.crash('c')
@@ -53,7 +53,7 @@ test.each([
   })
 })
 
-test('a comparison runs at the full rate', async () => {
+test('a comparison runs at the full rate, and overtakes inserts that are faster', async () => {
   const world = createTestWorld(1)
   await world.run(async () => {
     const [node] = await world.startCluster(['a', 'b', 'c'], { partitions: 1 })
@@ -61,9 +61,39 @@ test('a comparison runs at the full rate', async () => {
     for (let key = 0; key < 5; key++) await db.put(`${key}`, 'x'.repeat(2 ** 20))
     await node!.configure({ kind: 'transferRate', bytesPerSecond: 2 ** 20 })
     await world.sleep(5000)
-    const startedAt = world.now
+    let isMoving = true
+    const write = async (): Promise<void> => {
+      for (let key = 1e6; isMoving; key++)
+        await Promise.all([db.put(`new ${key}`, 'w'.repeat(2 ** 19)), world.sleep(400)])
+    }
+    const [startedAt, writing] = [world.now, write()]
     await node!.configure({ kind: 'replicas', replicas: 2 })
-    await node!.waitFor('balanced', { deadlineMs: 7000 })
+    await node!.waitFor('balanced', { deadlineMs: 8000 })
     expect(world.now - startedAt).toBeGreaterThan(3000)
+    isMoving = false
+    await writing
+  })
+})
+
+test('the pages of a comparison cross a slow link once', async () => {
+  const world = createTestWorld(1)
+  await world.run(async () => {
+    const nodes = await world.startCluster(['a', 'b', 'c'], { partitions: 1 })
+    const db = await world.connect()
+    await db.put('key', VALUE)
+    await world.sleep(5000)
+    let pages = 0
+    for (const name of ['a', 'b', 'c']) {
+      const { transport, clock } = world.environment(name)
+      const send = transport.send.bind(transport)
+      transport.send = (to, channel, message, ...rest) => {
+        const { scrub } = message as { scrub?: { kind: string } }
+        if (scrub === undefined) return send(to, channel, message, ...rest)
+        if (scrub.kind === 'page') pages++
+        clock.setTimer(1700, () => send(to, channel, message, ...rest))
+      }
+    }
+    await db.check()
+    expect(pages).toBe(nodes.length - 1)
   })
 })
