@@ -38,13 +38,18 @@ export class CopyProgress {
     this.#neededIndex = commit
   }
 
+  /** True if an earlier chunk has reached this key. */
+  hasSent(key: Uint8Array | undefined): boolean {
+    return key !== undefined && this.#furthestKey !== undefined && Buffer.compare(key, this.#furthestKey) <= 0
+  }
+
   sent(now: number, { after, lastKey, bytes, done, coversUpTo }: SentChunk): void {
     this.#isDone = done
     if (after === null) this.#bytes = 0
     if (lastKey === undefined) return
     if (!done) this.#bytes += bytes
     this.#tagBytes = after !== null && sameKey(routingKey(after), routingKey(lastKey)) ? this.#tagBytes + bytes : 0
-    if (this.#furthestKey !== undefined && Buffer.compare(lastKey, this.#furthestKey) <= 0) return
+    if (this.hasSent(lastKey)) return
     this.#furthestKey = lastKey
     this.#neededIndex = coversUpTo
     this.#transfers.advanced(now, bytes)

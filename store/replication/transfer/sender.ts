@@ -125,6 +125,8 @@ export class TransferSender implements ScheduledTransfer {
   #position = -1
   /** The last key of the full transfer that the receiver has. */
   #cursor: Uint8Array | null = null
+  /** The position in the first ack of that key in this round. The receiver itself protects changes after it. */
+  #cursorPosition = -1
   /** True while a chunk or delta is unacknowledged that ordinary messages may overtake. */
   #hasBulkInFlight = false
   /** Where the latest delta started. */
@@ -163,8 +165,6 @@ export class TransferSender implements ScheduledTransfer {
   #isDisputed = false
   /** The end of the grace period for which a tick has been requested. */
   #wakeAt: number | undefined
-  /** The last key of any chunk that was sent. */
-  #sentUpTo: Uint8Array | undefined
   /** True from a progress request until an ack of its round. */
   #isAsking = false
   readonly #copied: CopyProgress
@@ -421,6 +421,7 @@ export class TransferSender implements ScheduledTransfer {
     this.#hasResponded = true
     this.#deferredUntil = deferred === true ? now + DEFERRAL_MS : undefined
     if (deferred === true) this.#out.wake(DEFERRAL_MS + 1)
+    if (this.#unansweredSince !== undefined || !sameKey(cursor, this.#cursor)) this.#cursorPosition = position
     // Acks of catch-up entries repeat the round. They must not postpone the chunk again and again.
     if (this.#unansweredSince !== undefined) {
       this.#retryTimer.answered(now - this.#unansweredSince)
@@ -584,9 +585,10 @@ export class TransferSender implements ScheduledTransfer {
     const { transfers, options } = this.#state
     const nextChunk = this.#nextChunk
     this.#copied.acknowledged(now, this.#position)
-    // A full transfer may continue only once this store has applied all catch-up entries that the receiver has.
+    // A chunk must reflect the entries that the receiver had at the previous one. Its latest position may stay ahead of
+    // this disk for as long as clients write (rule S25).
     const resumable =
-      nextChunk !== undefined && data.applied >= (nextChunk.after === null ? this.#applyFirst : this.#position)
+      nextChunk !== undefined && data.applied >= (nextChunk.after === null ? this.#applyFirst : this.#cursorPosition)
     const isPostponed = now < this.#nextChunkAt && !this.isRepair
     this.#awaitsRate = resumable && this.#chunkRead === undefined && (isPostponed || !transfers.ready(this, now))
     if (resumable && this.#chunkRead === undefined && !this.#awaitsRate) {
@@ -687,8 +689,8 @@ export class TransferSender implements ScheduledTransfer {
     else this.#pushed = { request: this.#requestRound, chunk: this.#round }
     this.#hasSentData = true
     if (this.#sent?.add(read.after, items, done) !== true) this.#sent = undefined
-    if (lastKey !== undefined) this.#countChunk(lastKey, bytes)
     this.#state.transfers.worked(now, { bytes, records, replicas: first ? 1 : 0 })
+    if (this.#copied.hasSent(lastKey)) this.#state.peers.resent(bytes)
     this.#copied.sent(now, { after: read.after, lastKey, bytes, done, coversUpTo: covers.seq })
     const message: GroupMessage = {
       kind: 'chunk',
@@ -707,13 +709,6 @@ export class TransferSender implements ScheduledTransfer {
     }
     this.#hasBulkInFlight = isBulkData(message)
     this.#out.send(this.target, message)
-  }
-
-  #countChunk(lastKey: Uint8Array, bytes: number): void {
-    // The key is copied, so that it does not keep its chunk in memory.
-    if (this.#sentUpTo === undefined || Buffer.compare(lastKey, this.#sentUpTo) > 0)
-      this.#sentUpTo = Uint8Array.from(lastKey)
-    else this.#state.peers.resent(bytes)
   }
 
   /** Releases the permit, or withdraws the request for one. */

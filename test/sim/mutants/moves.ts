@@ -18,6 +18,12 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
     'added / 2',
     'added'
   ),
+  mutant(
+    'a chunk waits for the latest entry',
+    { ...PROGRESS, file: SENDER },
+    ': this.#cursorPosition',
+    ': Math.max(this.#cursorPosition, this.#position)'
+  ),
   mutant('chunks chase inserts', { ...PROGRESS, file: SENDER }, 'seqMax: this.#startMax,', ''),
   mutant(
     'chunks leave out what was written while the transfer waited',

@@ -52,11 +52,6 @@ function grow(
     isMoving = false
     await loading
     const sorted = (await Promise.all(latencies)).slice(before).sort((a, b) => a - b)
-    console.log(
-      'FIG',
-      Math.round(ms),
-      [0.5, 0.75, 0.9, 0.99].map(q => Math.round(sorted[Math.floor(sorted.length * q)]!)).join()
-    )
     return { ms, latencyMs: sorted[sorted.length >> 1] ?? 0 }
   })
 }

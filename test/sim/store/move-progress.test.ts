@@ -1,5 +1,8 @@
 /** One large partition moves at a predictable pace, whatever clients write to it (rule S25). */
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { partitionOf } from '../../../ring/index.ts'
+import type { StoreNode } from '../../../store/node/node.ts'
+import { ReplicaPages } from '../../../store/scrub/replica-pages.ts'
 import { createTestWorld, type TestWorld } from '../../../store/testing/index.ts'
 
 const RATE = 50_000
@@ -75,25 +78,54 @@ test('a comparison runs at the full rate, and overtakes inserts that are faster'
   })
 })
 
-test('the pages of a comparison cross a slow link once', async () => {
+test('a move advances although the receiver is always ahead of the disk of a busy leader', async () => {
   const world = createTestWorld(1)
   await world.run(async () => {
-    const nodes = await world.startCluster(['a', 'b', 'c'], { partitions: 1 })
+    const { nodes, db } = await filled(world)
+    const leader = nodes.findIndex(
+      node => (node as unknown as StoreNode).replicas.get(partitionOf('{shop}', 8))!.isLeading
+    )
+    world.disk('abc'[leader]!).slowness = 60
+    let isMoving = true
+    const write = async (): Promise<void> => {
+      const puts = []
+      for (; isMoving; await world.sleep(20)) puts.push(db.put('{shop}/hot', 'w'))
+      await Promise.all(puts)
+    }
+    const writing = write()
+    const joiner = await world.startNode('d', { replication })
+    await joiner.configure({ kind: 'replicas', replicas: 4 })
+    await joiner.waitFor('balanced', { deadlineMs: 3 * COPY_MS })
+    isMoving = false
+    await writing
+  })
+})
+
+test.each([
+  { fate: 'late', delayMs: 1700, lost: 0, checkMs: 4500 },
+  { fate: 'lost', delayMs: 0, lost: 2, checkMs: 2000 }
+])('if the pages of a comparison are $fate, $lost are sent again', async ({ delayMs, lost, checkMs }) => {
+  const world = createTestWorld(1)
+  await world.run(async () => {
+    await world.startCluster(['a', 'b', 'c'], { partitions: 1 })
     const db = await world.connect()
     await db.put('key', VALUE)
     await world.sleep(5000)
     let pages = 0
-    for (const name of ['a', 'b', 'c']) {
-      const { transport, clock } = world.environment(name)
-      const send = transport.send.bind(transport)
-      transport.send = (to, channel, message, ...rest) => {
-        const { scrub } = message as { scrub?: { kind: string } }
-        if (scrub === undefined) return send(to, channel, message, ...rest)
-        if (scrub.kind === 'page') pages++
-        clock.setTimer(1700, () => send(to, channel, message, ...rest))
-      }
-    }
+    const { receive } = ReplicaPages.prototype
+    const spy = vi.spyOn(ReplicaPages.prototype, 'receive').mockImplementation(function (
+      this: ReplicaPages,
+      from,
+      message
+    ) {
+      if (message.kind === 'page' && ++pages <= lost) return
+      void world.sleep(delayMs).then(() => receive.call(this, from, message))
+    })
+    onTestFinished(() => spy.mockRestore())
+    const startedAt = world.now
     await db.check()
-    expect(pages).toBe(nodes.length - 1)
+    expect(world.now - startedAt).toBeLessThan(checkMs)
+    await world.sleep(5000)
+    expect(pages).toBe(2 + lost)
   })
 })

@@ -564,6 +564,24 @@ describe('a handover never lowers the number of intact replicas', () => {
     expect(bytesRead(), 'a check reads them').toBeGreaterThan(200_000)
   })
 
+  test('a witness confirms a copy although several pages of keys were inserted during its transfer', async () => {
+    const scene = await Scene.create({ size: 4, replication: { chunkBytes: 4096, transferBytesPerSecondMax: 6000 } })
+    const { simulation } = scene.cluster
+    const insert = (name: string, length: number, value: string): Promise<unknown> =>
+      simulation.settle(
+        scene.client.batch(Array.from({ length }, (_, index) => ({ type: 'put', key: `{cold}${name}${index}`, value })))
+      )
+    await insert('old', 10, 'v'.repeat(4096))
+    const reads = vi.spyOn(Inspector.prototype, 'fingerprints')
+    await simulation.settle(nodeAt(scene, 2).update({ weight: 0 }))
+    await simulation.runFor(2000)
+    await insert('recent', 2100, 'v')
+    await scene.cluster.rest()
+    const specs = reads.mock.calls.filter(([partition]) => partition === PARTITION).map(([, , spec]) => spec)
+    expect(specs.map(({ skipsValues }) => skipsValues)).toEqual([true, true])
+    await scene.expectIntact()
+  })
+
   test.each(seedsToRun(3))('seed %i: under writes, only one witness is read', async seed => {
     const replication = { chunkBytes: 4096, transferBytesPerSecondMax: 6000 }
     const scene = await Scene.create({ seed, size: 5, replication })

@@ -538,7 +538,9 @@ export class ReplicaNet {
         continue
       }
       const after = effect.after === null ? '' : keyText(effect.after)
-      const keys = [...data.keys()].filter(key => key > after).sort()
+      const keys = [...data.keys()]
+        .filter(key => key > after && data.get(key)!.seq <= (effect.seqMax ?? Infinity))
+        .sort()
       const items = keys
         .slice(0, this.scanItems)
         .map(key => ({ key: Uint8Array.from(Buffer.from(key, 'latin1')), ...data.get(key)! }))
