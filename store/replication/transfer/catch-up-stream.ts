@@ -18,6 +18,8 @@ import type { Term } from '../state/term.ts'
 const IN_FLIGHT_MAX = 4
 
 export class CatchUpStream {
+  /** The bytes of the next entries that have already been counted against the rate limit. */
+  prepaidBytes = 0
   readonly #state: ReplicaState
   readonly #term: Term
   readonly #out: EffectQueue
@@ -169,7 +171,8 @@ export class CatchUpStream {
     this.#inFlight.push(this.#lastSent)
     if (from < this.#sentUpTo) this.#state.peers.resent(totalBytes(entries.slice(0, this.#sentUpTo - from)))
     this.#sentUpTo = Math.max(this.#sentUpTo, this.#lastSent)
-    this.#state.transfers.spend(now, bytes)
+    this.#state.transfers.spend(now, Math.max(0, bytes - this.prepaidBytes))
+    this.prepaidBytes = Math.max(0, this.prepaidBytes - bytes)
     this.#out.send(this.#target, { kind: 'catchUp', generation: group.generation, ballot, from, entries })
   }
 }

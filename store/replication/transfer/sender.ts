@@ -81,6 +81,8 @@ interface ChunkRead {
   readonly start: number
   /** True if the read started without a permit. */
   readonly isPush: boolean
+  /** A first chunk pays for the few unapplied entries too. Many small replicas would otherwise bypass the rate limit. */
+  readonly entryBytes: number
 }
 
 /** The last entry that a chunk may reflect. */
@@ -594,7 +596,9 @@ export class TransferSender implements ScheduledTransfer {
     if (resumable && this.#chunkRead === undefined && !this.#awaitsRate) {
       this.#nextChunk = undefined
       const token = this.#out.token()
-      this.#chunkRead = { token, after: nextChunk.after, start: data.applied, isPush: !this.#hasPermit }
+      const unapplied = nextChunk.after === null ? data.log.bytesBetween(data.applied, data.commit) : 0
+      const entryBytes = Math.min(unapplied, SMALL_REPLICA_BYTES)
+      this.#chunkRead = { token, after: nextChunk.after, start: data.applied, isPush: !this.#hasPermit, entryBytes }
       if (nextChunk.after === null) this.#sent = this.#hasSentData ? undefined : new SentItems(data)
       if (nextChunk.after === null) this.#startMax = Math.max(this.#startMax, data.applied)
       // The first chunk carries the dedup records.
@@ -676,7 +680,7 @@ export class TransferSender implements ScheduledTransfer {
     // If the log has dropped values after `start`, catch-up cannot continue from there.
     const isOutdated = first && read.start < data.log.valuesCompactedIndex
     // The chunk is read again instead of being kept, because its turn may be minutes away.
-    if (!this.#state.transfers.admit(this, now, isOutdated ? 0 : bytes) || isOutdated) {
+    if (!this.#state.transfers.admit(this, now, isOutdated ? 0 : bytes + read.entryBytes) || isOutdated) {
       this.#nextChunk = this.#complete ? undefined : { after: read.after }
       this.#continue(now)
       return
@@ -685,12 +689,14 @@ export class TransferSender implements ScheduledTransfer {
     this.#beginRound(now)
     this.#nextChunk = undefined
     if (first) this.#catchUp.pause()
+    this.#catchUp.prepaidBytes += read.entryBytes
     if (this.#hasResponded) this.#isFromScratch ||= first && this.#position < 0
     else this.#pushed = { request: this.#requestRound, chunk: this.#round }
     this.#hasSentData = true
     if (this.#sent?.add(read.after, items, done) !== true) this.#sent = undefined
     this.#state.transfers.worked(now, { bytes, records, replicas: first ? 1 : 0 })
     if (this.#copied.hasSent(lastKey)) this.#state.peers.resent(bytes)
+    else if (read.entryBytes > 0) this.#state.transfers.advanced(now, read.entryBytes)
     this.#copied.sent(now, { after: read.after, lastKey, bytes, done, coversUpTo: covers.seq })
     const message: GroupMessage = {
       kind: 'chunk',
