@@ -69,8 +69,8 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     name: 'verification: the members change without a comparison',
     rule: 'D6',
     file: HANDOVER,
-    find: 'return this.#isReordering(next) ||',
-    replace: 'return next.length > 0 ||',
+    find: 'this.#isReordering(next) ||',
+    replace: 'next.length > 0 ||',
     test: SCRUB
   },
   {
