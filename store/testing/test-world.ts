@@ -386,6 +386,7 @@ export class TestWorld {
    */
   link(one: readonly string[], other: readonly string[], shape: LinkShape): SharedLink {
     for (const group of [one, other]) optionChecks.list(group, 'a group', Infinity, checkName)
+    for (const name of one) if (other.includes(name)) optionChecks.fail(`${name} cannot be on both sides of a link`)
     const { latencyMs, jitterMs, bandwidthBytesPerMs } = NO_FAULTS
     return this.#simulation.network.link(
       one.map(name => this.#networkName(name)),

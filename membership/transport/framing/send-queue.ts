@@ -34,6 +34,11 @@ const SEGMENTS_MARK = 256 * 1024
 
 const CHANNEL_ORDER: readonly Channel[] = Object.values(CHANNELS).sort((a, b) => a - b)
 
+/** The orders in which channels get segments, frame by frame. Each comes first at times, so that none starves. */
+const SEGMENT_ORDERS = [CHANNELS.client, CHANNELS.client, CHANNELS.store, CHANNELS.bulk].map(first => [
+  ...new Set([CHANNELS.membership, first, ...CHANNEL_ORDER])
+])
+
 /** True for a message that is sent whole, but paced. Stream 0 is exempt, because it also carries most small messages. */
 const isMedium = ({ channel, stream, bytes: { length } }: QueuedMessage): boolean =>
   length > LARGE_FRAME_BYTES &&
@@ -82,6 +87,7 @@ export class SendQueue {
   readonly #messageBytesMax: number
   /** Invariant: the unsent bytes of all queued messages, plus one channel byte each; at most bytesMax. */
   #bytes = 0
+  #turn = 0
 
   /** @param messageBytesMax maximum total size of a channel's large messages in flight, and so of a single message */
   constructor(bytesMax: number, messageBytesMax: number) {
@@ -131,12 +137,13 @@ export class SendQueue {
     const isFull = this.#takeSmall(draft, socketBytes, roomBytes)
     this.#bytes -= draft.bytes
     if (segmentBytesMax > 0) {
-      for (const channel of CHANNEL_ORDER) {
+      for (const channel of SEGMENT_ORDERS[this.#turn]!) {
         if (!this.#segmenters[channel]!.hasMessages || draft.isClosed) continue
         const bytesMax = channel === CHANNELS.membership ? segmentBytesMax : Math.min(segmentBytesMax, roomBytes)
         this.#takeSegments(draft, channel, socketBytes, bytesMax, isFull)
       }
     }
+    if (draft.segmentBytes > 0) this.#turn = (this.#turn + 1) % SEGMENT_ORDERS.length
     return draft.bytes === 0 ? undefined : draft
   }
 

@@ -9,6 +9,8 @@
  * A busy event loop on either side also lengthens round trips, but a smaller window would not shorten them. It shows in
  * pongs that arrive in a batch, whereas a thin link spaces them out. A batch keeps the window open.
  *
+ * Pongs also wait behind a peer's unpaced data. While such data arrives instead of pongs, as much may be sent in return.
+ *
  * Invariant: a full window awaits a pong, so it opens again unless the connection has stalled.
  *
  * Pure: time is an argument.
@@ -42,6 +44,9 @@ const RESTART_BYTES = 4 * SEGMENT_BYTES
 const BASE_AGE_MS = 5000
 /** A new measurement includes the queues of other connections, so it raises the round trip no further than this. */
 const RAISED_BASE_MS_MAX = 300
+/** A peer that paces its data sends a pong after at most this much of it. */
+const PACED_BYTES = 2 * SEGMENT_BYTES
+const CREDIT_BYTES_MAX = 16 * SEGMENT_BYTES
 
 interface Ping {
   /** The number of frames before it. It has 32 bits and wraps around. */
@@ -68,10 +73,20 @@ export class SendWindow {
   /** When the latest batch started, and the bytes that it has acknowledged after its first pong. */
   #batchAt = -Infinity
   #batchBytes = 0
+  /** The bytes that have arrived while the next pong was awaited. */
+  #receivedBytes = 0
 
   /** The room for the next frame. Its last segment or message may exceed it. */
   get roomBytes(): number {
-    return Math.min(this.#limitBytes - this.#inFlightBytes + this.#unpingedBytes, this.#limitBytes / FRAMES_PER_WINDOW)
+    const creditBytes = Math.max(0, Math.min(CREDIT_BYTES_MAX, this.#receivedBytes - PACED_BYTES))
+    const freeBytes = this.#limitBytes + creditBytes - this.#inFlightBytes + this.#unpingedBytes
+    return Math.min(freeBytes, this.#limitBytes / FRAMES_PER_WINDOW)
+  }
+
+  /** Records a frame from the peer. Returns true if that may have made room. */
+  received(bytes: number): boolean {
+    if (this.#pings.size > 0) this.#receivedBytes += bytes
+    return this.#receivedBytes > PACED_BYTES
   }
 
   get #bytesPerPing(): number {
@@ -117,6 +132,7 @@ export class SendWindow {
     const before = this.#inFlightBytes
     for (let ping = this.#pings.peek(); ping && ((count - ping.count) | 0) >= 0; ping = this.#pings.peek()) {
       this.#pings.shift()
+      this.#receivedBytes = 0
       this.#inFlightBytes -= ping.bytes
       this.#measure(now, ping)
     }

@@ -404,7 +404,7 @@ export class Connection {
   flush(): void {
     const socket = this.#socket
     if (this.#state !== 'open' || socket === undefined) return
-    this.#frames.flush(socket)
+    this.#frames.flush(socket, this.#isLingering)
     if (this.#isLingering && this.queue.bytes === 0) socket.close()
   }
 

@@ -97,12 +97,17 @@ export class FrameExchange {
    * Writes as many queued messages as the socket should take now. The rest follows when the socket drains, or the send
    * window opens. Only part of a large message is written per turn, because a local socket would otherwise accept all
    * of it at once and delay everything else.
+   * @param isClosing true to ignore the send window, because the socket can deliver its data after the close
    */
-  flush(socket: ConnectionSocket): void {
+  flush(socket: ConnectionSocket, isClosing = false): void {
     const { clock, stallClock, sent, queueBytesMax, frameBytesMax } = this.#context
     let segmentBytes = SEGMENT_BYTES_PER_TURN
     for (;;) {
-      const contents = this.queue.take(socket.bufferedBytes, segmentBytes, this.#window.roomBytes)
+      const contents = this.queue.take(
+        socket.bufferedBytes,
+        segmentBytes,
+        isClosing ? Infinity : this.#window.roomBytes
+      )
       if (contents === undefined) break
       segmentBytes -= contents.segmentBytes
       const { pacedBytes } = contents
@@ -222,6 +227,7 @@ export class FrameExchange {
     // A client cannot rely on its peer to migrate the connection, and a node must free its replies to idle clients.
     if (isMember && this.#context.address !== undefined) this.#awaited.received(awaitedAck && frame.hasNewAck)
     if (frame.hasNewAck) this.#onAck()
+    if (this.#window.received(data.length)) this.#flushRest()
     const { reassembled } = this.#decoder
     const values = this.#decoder.decode(frame.content, heapBytesMax, isMember)
     if (!(awaitedAck && frame.hasNewAck)) this.#isPeerWatching ||= hasClientMessage(values)

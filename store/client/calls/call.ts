@@ -167,7 +167,7 @@ export class Call {
   /** The nodes to try first, from the last redirect. */
   hints: readonly Address[] | undefined
   /** The additional silence that its attempts tolerate, after one of them has timed out too early. */
-  patienceMs = 0
+  patience: { readonly ms: number; readonly epoch: number | undefined } | undefined
   /** The number of backoffs so far. */
   backoffs = 0
   /** The number of consecutive backoffs that one node has caused. */

@@ -88,7 +88,8 @@ export class ProgressChecks {
     if (attempt.progress === 'unchecked' || now - attempt.call.wakeAt > BLOCKED_MS) {
       attempt.timeoutAt = Math.max(attempt.timeoutAt, halfAt)
     } else {
-      const silentAt = Math.max(health.respondedAtOf(attempt.to) + this.#timeoutMs, idleAt) + attempt.call.patienceMs
+      const silentAt =
+        Math.max(health.respondedAtOf(attempt.to) + this.#timeoutMs, idleAt) + this.#patienceMsOf(attempt.call)
       if (now >= silentAt) return true
       attempt.timeoutAt = Math.min(silentAt, halfAt)
     }
@@ -102,7 +103,7 @@ export class ProgressChecks {
   receive(now: number, { working, stalled, sending }: ProgressResponse, from: Address | undefined): void {
     const { health, links } = this.#components
     if (from !== undefined && stalled.length === 0) health.respondedLate(now, from)
-    for (const request of working) this.#learnPatience(now, request)
+    if (!links.isReported) for (const request of working) this.#learnPatience(now, request)
     const served = new Set(sending)
     for (const attempt of this.#awaitingCheck(stalled)) attempt.progress = 'stalled'
     for (const attempt of this.#awaitingCheck(working)) {
@@ -120,7 +121,13 @@ export class ProgressChecks {
     if (attempt?.abandoned !== true || attempt.progress !== 'checking') return
     attempt.progress = 'stalled'
     const { call, timeoutAt } = attempt
-    call.patienceMs = 2 * (this.#timeoutMs + call.patienceMs + now - timeoutAt)
+    const ms = 2 * (this.#timeoutMs + this.#patienceMsOf(call) + now - timeoutAt)
+    call.patience = { ms, epoch: this.#components.router.view?.epoch }
+  }
+
+  /** A view change ends the patience, because it may have removed the silent node. */
+  #patienceMsOf({ patience }: Call): number {
+    return patience !== undefined && patience.epoch === this.#components.router.view?.epoch ? patience.ms : 0
   }
 
   #awaitingCheck(requests: readonly number[]): Attempt[] {
@@ -172,6 +179,8 @@ const isCheckable = ({ call }: Attempt): boolean => call.payload.kind !== 'admin
 function mayBeOvertaken(call: Call): boolean {
   const { payload, bytes } = call
   if (payload.kind === 'write' || payload.kind === 'run' || call.isRenewal) return !call.isSmall
+  // The size of a snapshot's request is unknown.
+  if (payload.kind === 'snapshot') return true
   const items = 'steps' in payload ? payload.steps.length : 'keys' in payload ? payload.keys.length : 1
   return bytes + ITEM_BYTES * items > OVERTAKEN_BYTES
 }

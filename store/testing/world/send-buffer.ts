@@ -126,7 +126,8 @@ export class SendBuffer<Packet extends Sized> {
     this.#write()
   }
 
-  #onIncomingData(): void {
+  #onIncomingData(bytes: number): void {
+    if (this.#window.received(bytes)) this.#write()
     this.#progressAt = this.#host.now()
     if (this.#progressAt - this.#receiptAt < RECEIPT_INTERVAL_MS) return
     this.#receiptAt = this.#progressAt
@@ -140,7 +141,7 @@ export class SendBuffer<Packet extends Sized> {
     this.#host.carry(bytes, () => {
       this.#isCarrying = false
       this.#transmitted += bytes
-      if (bytes === BURST_BYTES || this.#frames.peek()!.isLarge) this.#host.atPeer(peer => peer.#onIncomingData())
+      if (bytes === BURST_BYTES || this.#frames.peek()!.isLarge) this.#host.atPeer(peer => peer.#onIncomingData(bytes))
       while ((this.#frames.peek()?.end ?? Infinity) <= this.#transmitted) {
         const { packets, control } = this.#frames.shift()!
         for (const packet of packets) this.#host.onTransmitted(packet)

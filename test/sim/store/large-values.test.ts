@@ -128,3 +128,29 @@ test('a lost request is resent after one timeout, although data moves on its con
     await done
   })
 })
+
+test("a snapshot's large request is sent once", async () => {
+  const { world, db, link } = await setUp({ mbit: 1 })
+  const keys = Array.from({ length: 900 }, (_, index) => String(index).padEnd(1000, 'k'))
+  await world.run(() => db.getMany(keys, { ...PATIENT, snapshot: db.snapshot() }))
+  expect(link.bytes / 900_000).toBeLessThan(1.05)
+})
+
+test('a pause of all nodes does not make calls miss the next failover', async () => {
+  const world = createTestWorld(3)
+  await world.run(async () => {
+    await world.startCluster(NODES)
+    const db = await world.connect()
+    const keys = Array.from({ length: 12 }, (_, index) => `k${index}`)
+    for (const key of keys) await db.put(key, 'old')
+    await world.sleep(500)
+    for (const name of NODES) world.pause(name)
+    const puts = Promise.all(keys.map(key => db.put(key, 'new')))
+    await world.sleep(2500)
+    for (const name of NODES) world.resume(name)
+    await world.sleep(2)
+    world.pause('a')
+    await puts
+    expect(new Set(await db.getMany(keys))).toEqual(new Set(['new']))
+  })
+})

@@ -106,3 +106,25 @@ test.each([1, 2, 3])('every message is sent, and in the order of its stream, wha
   expect(queue.bytes).toBe(0)
   expect(lanes.filter(({ channel, stream, unsent }) => unsent.length > 0 || queue.isBusy(channel, stream))).toEqual([])
 })
+
+test("opens while a pong waits behind the peer's unpaced data, but not for the data of a peer that paces", () => {
+  const window = new SendWindow()
+  window.received(1e6)
+  window.sent(0, SEGMENT_BYTES, 1)
+  window.received(2 * SEGMENT_BYTES)
+  expect(window.roomBytes).toBe(0)
+  for (let count = 2; count < 10; count++) {
+    window.received(SEGMENT_BYTES)
+    expect(window.roomBytes).toBeGreaterThan(0)
+    window.sent(0, SEGMENT_BYTES, count)
+    expect(window.roomBytes).toBe(0)
+  }
+})
+
+test("one channel's segments do not starve those of another", () => {
+  const queue = new SendQueue(Infinity, 1e6)
+  const channels = [CHANNELS.client, CHANNELS.store, CHANNELS.bulk]
+  for (const channel of channels) queue.push(channel, new Uint8Array(1e6), 1)
+  const served = Array.from({ length: 4 }, () => queue.take(0, Infinity, 1)!.parts[0]!.channel)
+  expect(new Set(served)).toEqual(new Set(channels))
+})

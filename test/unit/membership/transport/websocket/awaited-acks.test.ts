@@ -154,3 +154,11 @@ test('a full send window opens when the connection moves, although its pongs are
   a.frames.flush(a.socket)
   expect(a.frames.queue.bytes).toBeLessThan(bytes)
 })
+
+test('a closing connection does not wait for its send window', () => {
+  const [a] = pair()
+  a.send(200_000)
+  expect(a.frames.queue.bytes).toBeGreaterThan(0)
+  a.frames.flush(a.socket, true)
+  expect(a.frames.queue.bytes).toBe(0)
+})
