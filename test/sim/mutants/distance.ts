@@ -102,8 +102,8 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     name: 'distance: a joiner keeps asking for a configuration that is arriving',
     rule: 'M11',
     file: 'membership/joining/snapshot-wait.ts',
-    find: 'admittedAt)) return true',
-    replace: 'admittedAt)) return false',
+    find: 'pauseMs) return true',
+    replace: 'pauseMs) return false',
     test: 'test/sim/membership/thin-link.test.ts'
   }
 ]
