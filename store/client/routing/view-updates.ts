@@ -57,6 +57,8 @@ interface ViewRequest {
 interface Refresh extends ViewRequest {
   /** When the next node is tried: at `endsAt`, or earlier if this request is hedged. */
   readonly nextAt: number
+  /** Once there is a view, the data on a connection may belong to calls, so a refresh does not wait for all of it. */
+  readonly endsAtMax: number
 }
 
 interface ViewUpdatesComponents {
@@ -91,7 +93,7 @@ export class ViewUpdates {
   /** The refresh in flight. */
   #refresh: Refresh | undefined
   /** Before the first view: earlier refreshes whose responses are still accepted, by request number. */
-  readonly #hedged = new Map<number, ViewRequest>()
+  readonly #hedged = new Map<number, Refresh>()
   /** When the next refresh is due. */
   #refreshAt = Infinity
   /** The earliest time for a refresh that no caller is waiting for. */
@@ -202,14 +204,16 @@ export class ViewUpdates {
   /** Handles the timeout of the refresh in flight, and sends the next refresh if it is due. */
   #sendRefresh(now: number): void {
     if (this.#refresh !== undefined) {
-      const { request, to, endsAt } = this.#refresh
-      if (now < endsAt) {
+      const { request, to } = this.#refresh
+      if (now < this.#refresh.endsAt) {
         this.#hedged.set(request, this.#refresh)
         this.#tryNextNode(now)
+      } else if (this.#extend(now, this.#refresh)) {
+        this.#refresh = { ...this.#refresh, nextAt: this.#refresh.endsAt }
+        return
       } else {
-        const { health, links } = this.#components
         // Calls would be relayed around a node whose response is only queued behind data.
-        if (now - links.movedAt(now, to) >= this.#options.attemptTimeoutMs) health.failed(now, to, 'silent')
+        if (this.#idleAt(now, to) <= now) this.#components.health.failed(now, to, 'silent')
         this.#refreshFailed(now, to)
       }
     }
@@ -232,15 +236,28 @@ export class ViewUpdates {
         request: this.#send(to),
         to,
         endsAt,
+        endsAtMax: this.#router.view === undefined ? Infinity : now + NEXT_VIEW_TIMEOUT_MS,
         nextAt: isHedged ? Math.min(endsAt, now + HEDGE_MS) : endsAt
       }
     }
   }
 
+  /** When the connection to a node will have carried no data for a whole timeout. */
+  #idleAt(now: number, to: Address): number {
+    return this.#components.links.movedAt(now, to) + this.#options.attemptTimeoutMs
+  }
+
+  /** Gives a late refresh more time while its view may be arriving. Returns false if it has timed out. */
+  #extend(now: number, refresh: Refresh): boolean {
+    refresh.endsAt = Math.max(refresh.endsAt, Math.min(this.#idleAt(now, refresh.to), refresh.endsAtMax))
+    return now < refresh.endsAt
+  }
+
   /** Drops the hedged refreshes that have timed out. */
   #expireHedged(now: number): void {
-    for (const [request, { to, endsAt }] of this.#hedged) {
-      if (now < endsAt) continue
+    for (const [request, refresh] of this.#hedged) {
+      const { to, endsAt } = refresh
+      if (now < endsAt || this.#extend(now, refresh)) continue
       this.#hedged.delete(request)
       this.#components.health.failed(now, to, 'silent')
       this.#failedAt.set(to, endsAt)

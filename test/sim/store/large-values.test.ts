@@ -154,3 +154,25 @@ test('a pause of all nodes does not make calls miss the next failover', async ()
     expect(new Set(await db.getMany(keys))).toEqual(new Set(['new']))
   })
 })
+
+test('a client connects although its view takes longer than a timeout, and is sent it once', async () => {
+  const world = createTestWorld(1)
+  const { transport } = world.environment('a')
+  const receive = transport.receive.bind(transport)
+  // A field that clients ignore makes the view as large as that of a big cluster.
+  const padding = new Uint8Array(300_000)
+  transport.receive = (channel, receiver) =>
+    receive(channel, (message, from) =>
+      receiver(message, {
+        ...from,
+        reply: (response, stream) => from.reply({ ...(response as object), padding }, stream)
+      })
+    )
+  const link = world.link([CLIENT], ['a'], { bandwidthBytesPerMs: 125 })
+  await world.run(async () => {
+    await world.startCluster(['a'])
+    await world.connect()
+    await world.sleep(5000)
+  })
+  expect(link.bytes / padding.length).toBeCloseTo(1, 1)
+})
