@@ -9,7 +9,8 @@
  * A slow call is followed by probes in its stream. A probe is a `resolve` without an attempt, and has the number after
  * that of its call. The peer's exchange responds whether it is serving the call. All responses share a stream, so "no"
  * proves a loss. An older release passes the probe to the replica, where it changes nothing, and responds "aborted" or
- * with an error. The call then gets one more timeout.
+ * with an error. The call then gets one more timeout. In a "yes", `seq` is the time in milliseconds for which the
+ * attempt's prepares have made no progress at the peer.
  *
  * Owns the open calls to other nodes, and one timer for all of them.
  */
@@ -23,6 +24,7 @@ import {
   LinkProgress,
   RENEWAL_STREAM
 } from '../../membership/environment/index.ts'
+import type { PrepareProgress } from '../partitions/prepare-progress.ts'
 import { stepsBytes } from '../protocol/client-messages.ts'
 import { NO_CLUSTER } from '../protocol/cluster-number.ts'
 import type { ReplicaResponse } from '../replication/protocol/effects.ts'
@@ -35,7 +37,7 @@ const REVIEW_MS = 500
 const REVIEW_SLACK_MS = 100
 
 const PROBE = Object.freeze({ kind: 'resolve', attempt: '', participant: 0, seq: 0 } as const)
-const SERVING = Object.freeze({ kind: 'resolved', seq: 0, aborted: false } as const)
+const SERVING = Object.freeze({ kind: 'resolved', aborted: false } as const)
 const NOT_SERVING = Object.freeze({ kind: 'done', seq: 0 } as const)
 
 export interface CallExchangeComponents {
@@ -43,6 +45,7 @@ export interface CallExchangeComponents {
     readonly transport: Pick<Environment['transport'], 'send' | 'connect' | 'onLink' | 'sinceProgressMs'>
   }
   readonly responder: Pick<Responder, 'cluster' | 'error'>
+  readonly prepares: PrepareProgress
   /** Handles a valid call from a member, and calls `respond` at most once. */
   readonly serve: (call: PartitionCall, respond: (response: ReplicaResponse) => void) => void
 }
@@ -56,6 +59,8 @@ interface OpenCall {
   probedAt: number
   /** When the call last gave a reason to keep waiting. */
   aliveAt: number
+  /** The time without progress that the peer last reported. */
+  idleMs: number
   /** False once the peer has shown that it does not understand probes. */
   canProbe: boolean
   /** When the next review is due. */
@@ -70,8 +75,8 @@ export class CallExchange {
   readonly #open = new Map<number, OpenCall>()
   /** The blocks of this turn. Invariant: a flush is scheduled while there is one. */
   readonly #blocks = new Map<Address, CallBlockWriter>()
-  /** By caller, the numbers of the calls that this node is serving. */
-  readonly #serving = new Map<Address, Set<number>>()
+  /** By caller and number, the attempts of the calls that this node is serving. */
+  readonly #serving = new Map<Address, Map<number, string>>()
   /** When each member last responded to anything. */
   readonly #respondedAt = new Map<Address, number>()
   readonly #links: LinkProgress
@@ -109,7 +114,11 @@ export class CallExchange {
     const stream = message.kind === 'prepare' && stepsBytes(message.steps) >= CALL_BLOCK_BYTES ? number : 0
     const now = clock.now()
     const dueAt = now + Math.min(timeoutMs, REVIEW_MS)
-    this.#open.set(number, {
+    const untrack =
+      message.kind === 'prepare'
+        ? this.#components.prepares.track(message.attempt, () => this.#idleMs(open))
+        : undefined
+    const open: OpenCall = {
       to,
       partition,
       stream,
@@ -117,14 +126,28 @@ export class CallExchange {
       sentAt: now,
       probedAt: now,
       aliveAt: now,
+      idleMs: 0,
       canProbe: true,
       dueAt,
-      then
-    })
+      then: (response, hasResponded) => {
+        untrack?.()
+        then(response, hasResponded)
+      }
+    }
+    this.#open.set(number, open)
     if (dueAt < this.#timerAt) this.#setTimer(dueAt)
     // Connect explicitly. While the transport backs off after a failed connection attempt, it drops messages.
     transport.connect(to)
     this.#sendCall(to, number, call, stream)
+  }
+
+  #idleMs(call: OpenCall): number {
+    const now = this.#components.environment.clock.now()
+    return Math.max(call.idleMs, now - this.#aliveAt(now, call))
+  }
+
+  #aliveAt(now: number, { to, aliveAt }: OpenCall): number {
+    return Math.max(aliveAt, this.#respondedAt.get(to) ?? -Infinity, this.#links.movedAt(now, to))
   }
 
   #sendCall(to: Address, number: number, call: PartitionCall, stream: number): void {
@@ -161,11 +184,14 @@ export class CallExchange {
 
   #serve(number: number, from: Address, call: PartitionCall, respond: (response: ReplicaResponse) => void): void {
     let serving = this.#serving.get(from)
-    if (serving === undefined) this.#serving.set(from, (serving = new Set()))
+    if (serving === undefined) this.#serving.set(from, (serving = new Map<number, string>()))
     const { kind, attempt } = call.message
-    if (kind === PROBE.kind && attempt === PROBE.attempt)
-      return respond(serving.has(number - 1) ? SERVING : NOT_SERVING)
-    serving.add(number)
+    if (kind === PROBE.kind && attempt === PROBE.attempt) {
+      const served = serving.get(number - 1)
+      if (served === undefined) return respond(NOT_SERVING)
+      return respond({ ...SERVING, seq: Math.floor(this.#components.prepares.idleMs(served)) })
+    }
+    serving.set(number, attempt)
     this.#components.serve(call, response => {
       serving.delete(number)
       respond(response)
@@ -182,6 +208,7 @@ export class CallExchange {
     }
     open.aliveAt = environment.clock.now()
     open.canProbe = response.kind === SERVING.kind && !response.aborted
+    if (response.kind === SERVING.kind && open.canProbe) open.idleMs = response.seq
   }
 
   /** Drops the open calls, and makes no further ones. Responses are still sent. */
@@ -243,7 +270,7 @@ export class CallExchange {
 
   #probeIfDue(now: number, number: number, call: OpenCall): void {
     const { to, partition, sentAt, probedAt } = call
-    call.aliveAt = Math.max(call.aliveAt, this.#respondedAt.get(to) ?? -Infinity, this.#links.movedAt(now, to))
+    call.aliveAt = this.#aliveAt(now, call)
     // While the peer shows signs of life, the pauses double, so that the probes of many calls cannot fill a thin link.
     if (now - call.aliveAt < REVIEW_MS && now - probedAt < probedAt - sentAt) return
     call.probedAt = now

@@ -92,10 +92,15 @@ export class RequestControl {
 
   /** True if this node serves the partition, and data has moved between it and a quorum since that time. */
   isReplicating(partition: number, since: number): boolean {
+    return this.#components.quorumOf(partition)?.needed === 0 || this.replicatedAt(partition) >= since
+  }
+
+  /** When data last moved between this leader and the followers that it needs. -Infinity if it needs none. */
+  replicatedAt(partition: number): number {
     const { clock, links, quorumOf } = this.#components
     const quorum = quorumOf(partition)
-    if (quorum === undefined) return false
-    return quorum.peers.filter(peer => links.movedAt(clock.now(), peer) >= since).length >= quorum.needed
+    const times = quorum?.peers.map(peer => links.movedAt(clock.now(), peer))
+    return times?.sort((a, b) => b - a)[quorum!.needed - 1] ?? -Infinity
   }
 
   #report(remote: Remote, check: number, requests: readonly number[], leads: (partition: number) => boolean): void {

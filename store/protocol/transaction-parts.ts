@@ -13,8 +13,11 @@ export const PART_BYTES_MAX: number = WIRE_LIMITS.transactionBytesMax / 2
 /** From this size on, a transaction costs too much to be sent again only because it is slow. */
 export const LARGE_TRANSACTION_BYTES = 4096
 
+export const transactionBytes = (local: TransactionPart, remote: readonly TransactionPart[]): number =>
+  remote.reduce((sum, { steps }) => sum + stepsBytes(steps), stepsBytes(local.steps))
+
 export const isLargeTransaction = (local: TransactionPart, remote: readonly TransactionPart[]): boolean =>
-  remote.reduce((sum, { steps }) => sum + stepsBytes(steps), stepsBytes(local.steps)) >= LARGE_TRANSACTION_BYTES
+  transactionBytes(local, remote) >= LARGE_TRANSACTION_BYTES
 
 /** Transactions that started in the same millisecond are ordered by a rank below this number. */
 export const AGE_RANKS = 1024

@@ -191,6 +191,8 @@ export interface Peers {
   admit(now: number, to: StoreId, backlog: Backlog): boolean
   /** When the store last acknowledged a message of any transfer, or -Infinity. */
   transferAckAt(store: StoreId): number
+  /** For how long one of the open prepares of an attempt has made no progress. */
+  prepareIdleMs(attempt: string): number
   /** Counts payload that the same process has been sent before. */
   resent(bytes: number): void
 }
@@ -235,7 +237,12 @@ export interface ReplicaContext {
 
 const NO_STORES: ReadonlySet<StoreId> = new Set()
 const ANY_ORDER: Intake = Object.freeze({ defers: () => false, waitMs: () => 0, received() {} })
-const UNSHARED: Peers = Object.freeze({ admit: () => true, transferAckAt: () => -Infinity, resent() {} })
+const UNSHARED: Peers = Object.freeze({
+  admit: () => true,
+  prepareIdleMs: () => 0,
+  transferAckAt: () => -Infinity,
+  resent() {}
+})
 const NONE_SLOW: SlowStores = Object.freeze({ stores: NO_STORES })
 
 export class ReplicaState implements ReplicaContext {

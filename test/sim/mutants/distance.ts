@@ -43,6 +43,14 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     test: 'test/sim/store/thin-links.test.ts'
   },
   {
+    name: 'distance: a large attempt keeps its locks without progress',
+    rule: 'X10',
+    file: 'store/replication/leader/transactions/coordinator.ts',
+    find: 'timeoutMs * IDLE_SHARE',
+    replace: 'timeoutMs * IDLE_SHARE * Infinity',
+    test: 'test/sim/store/thin-links.test.ts'
+  },
+  {
     name: 'distance: a large transaction is resent during its finishes',
     rule: 'X7',
     file: 'store/replication/leader/transactions/decisions.ts',

@@ -95,16 +95,16 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
     name: 'slow link: a leader reports a write that it is replicating as stalled',
     rule: 'overload',
     file: 'store/node/request-control.ts',
-    find: '>= quorum.needed',
-    replace: '>= Infinity',
+    find: '(partition) >= since',
+    replace: '(partition) >= since + Infinity',
     test: 'test/sim/store/large-values.test.ts'
   },
   {
     name: 'slow link: a leader counts followers that have stopped receiving',
     rule: 'overload',
     file: 'store/node/request-control.ts',
-    find: 'peer) >= since',
-    replace: 'peer) >= -Infinity',
+    find: '(partition) >= since',
+    replace: '(partition) >= since - Infinity',
     test: 'test/sim/store/large-values.test.ts'
   },
   {

@@ -15,17 +15,17 @@ const range = (count: number): number[] => Array.from({ length: count }, (_, ind
 const put = (key: string, bytes: number) => ({ type: 'put' as const, key, value: 'x'.repeat(bytes) })
 const puts = (count: number, bytes: number, prefix = 'k') => range(count).map(key => put(prefix + key, bytes))
 
-async function setUp() {
+async function setUp(replicas = 3) {
   const world = createTestWorld(1)
   return await world.run(async () => {
-    const nodes = await world.startCluster(NODES, { partitions: PARTITIONS })
+    const nodes = await world.startCluster(NODES, { partitions: PARTITIONS, replicas })
     const db = await world.connect()
     await db.waitFor('healthy')
     /** Returns a key whose partition the node leads. */
     const keyAt = (name: string): string =>
       range(100)
         .map(key => `k${key}`)
-        .find(key => nodes[NODES.indexOf(name)]!.replicas.get(partitionOf(key, PARTITIONS))!.isLeading)!
+        .find(key => nodes[NODES.indexOf(name)]!.replicas.get(partitionOf(key, PARTITIONS))?.isLeading)!
     /** Loses the first message of over 10 KB on the client channel, and counts such messages. */
     const loseFirstPayload = (name: string): { count: number } => {
       const { transport } = world.environment(name)
@@ -200,6 +200,25 @@ describe('faults are noticed', () => {
       await world.sleep(200)
       expect(await db.get(b, { deadlineMs: 3000 })).toBeUndefined()
       await batch
+    })
+  })
+
+  test.each([
+    ['a hung disk', 5000],
+    ['a hung disk', 200_000],
+    ['a pause', 5000],
+    ['a pause', 200_000]
+  ])('after %s at a participant, a batch of %i bytes frees its other locks in time', async (fault, bytes) => {
+    const { world, db, keyAt } = await setUp(1)
+    const [a, b, c] = NODES.map(keyAt) as [string, string, string]
+    await world.run(async () => {
+      const other = await world.connect()
+      await db.batch([put(a, 1), put(b, 1), put(c, 1)])
+      if (fault === 'a pause') world.pause('c')
+      else world.disk('c').slowness = 1e5
+      const batch = db.batch([put(a, bytes), put(b, 1), put(c, bytes / 2)], { deadlineMs: 3000 })
+      await world.sleep(100)
+      await Promise.all([other.put(b, 'free', { deadlineMs: 1300 }), expect(batch).rejects.toThrow()])
     })
   })
 

@@ -17,7 +17,13 @@ import type { FailedCondition, StoreErrorCode } from '../../../errors.ts'
 import { operationName } from '../../../log/entries.ts'
 import { operationFingerprint } from '../../../log/fingerprint.ts'
 import { isWrite, type TwoPhaseMessage } from '../../../protocol/client-messages.ts'
-import { AGE_RANKS, ageOf, isLargeTransaction, type TransactionPart } from '../../../protocol/transaction-parts.ts'
+import {
+  AGE_RANKS,
+  ageOf,
+  LARGE_TRANSACTION_BYTES,
+  transactionBytes,
+  type TransactionPart
+} from '../../../protocol/transaction-parts.ts'
 import type { ReplicaResponse } from '../../protocol/effects.ts'
 import type { TransactionRequest } from '../../state/host.ts'
 import { cancelled, definiteError } from '../../state/rejections.ts'
@@ -35,6 +41,12 @@ const PARTICIPANT_MS = 4
 const TRANSACTION_MS_MAX = 5000
 /** No attempt is overdue for longer, even if nobody cancels its transaction. */
 const OVERDUE_MS_MAX = 600_000
+/** Other traffic can pass for progress, so the size of a transaction also limits how long it is overdue. */
+const OVERDUE_MS_PER_BYTE = 0.5
+/** An overdue attempt ends if a prepare is idle for this share of the timeout. The rest is for the report to arrive. */
+const IDLE_SHARE = 0.85
+/** A participant shows no progress while it decodes and logs a part. It gets 1 ms per this many bytes. */
+const BYTES_PER_IDLE_MS = 4096
 /** How often an overdue attempt resends a prepare that a working node has not accepted, usually because it was lost. */
 const LATE_RESENDS_MAX = 3
 const BACKOFF_FIRST_MS = 2
@@ -293,12 +305,16 @@ export class Coordinator implements LeaderModule {
     }
   }
 
-  /** A call ends when it stops making progress (../../../node/call-exchange.ts), so an open call is only slow. */
-  #mayBeOverdue({ requests, dueAt }: OpenTransaction, { asked, hasStalled }: CommitAttempt): boolean {
+  /** An overdue attempt keeps other partitions locked, so each of its open prepares must be making progress. */
+  #mayBeOverdue({ requests, dueAt, timeoutMs }: OpenTransaction, { id, asked, hasStalled }: CommitAttempt): boolean {
     const { state } = this.#context
     const { local, remote, isRenewal } = requests[0]
-    if (hasStalled || asked.size === 0 || isRenewal === true || state.now >= dueAt + OVERDUE_MS_MAX) return false
-    return requests.some(request => !state.isCancelled(request)) && isLargeTransaction(local, remote)
+    if (hasStalled || asked.size === 0 || isRenewal === true) return false
+    const bytes = transactionBytes(local, remote)
+    if (bytes < LARGE_TRANSACTION_BYTES) return false
+    if (state.now >= dueAt + Math.min(OVERDUE_MS_MAX, bytes * OVERDUE_MS_PER_BYTE)) return false
+    if (state.peers.prepareIdleMs(id) >= timeoutMs * IDLE_SHARE + bytes / BYTES_PER_IDLE_MS) return false
+    return requests.some(request => !state.isCancelled(request))
   }
 
   takeRetryable(): TransactionRequest[] {

@@ -10,6 +10,7 @@ import {
 } from '../../../../store/node/call-block.ts'
 import { CallExchange } from '../../../../store/node/call-exchange.ts'
 import { Responder } from '../../../../store/node/responder.ts'
+import { PrepareProgress } from '../../../../store/partitions/prepare-progress.ts'
 import type { TwoPhaseMessage } from '../../../../store/protocol/client-messages.ts'
 import { ManualClock } from '../client/fixture.ts'
 
@@ -30,6 +31,7 @@ class Peer {
     const responder = new Responder(silentLog, 1000)
     responder.cluster = cluster
     this.exchange = new CallExchange({
+      prepares: new PrepareProgress(),
       environment: {
         clock: this.clock,
         random: new SeededRandom(seed),

@@ -17,6 +17,7 @@ function leader() {
   const resent: number[] = []
   const peers: Peers = {
     admit: (now, to, backlog) => windows.admit(now, 0, to, backlog),
+    prepareIdleMs: () => 0,
     transferAckAt: () => -Infinity,
     resent: bytes => resent.push(bytes)
   }
