@@ -80,17 +80,19 @@ export class WatchLinks {
     this.components.send(relay ?? node, watchRequests.encode(request), request.stream)
   }
 
-  /** When the connection of a route last showed that it is only slow, or -Infinity. */
-  aliveAt({ node, relay }: Route): number {
+  /** When the connection to a node last showed that it is only slow, or -Infinity. */
+  aliveAt(node: Address): number {
     const { clock, progress } = this.components
-    const respondedAt = relay === undefined ? this.#respondedAt.get(node) : undefined
-    return Math.max(progress.movedAt(clock.now(), relay ?? node), respondedAt ?? -Infinity)
+    return Math.max(progress.movedAt(clock.now(), node), this.#respondedAt.get(node) ?? -Infinity)
   }
 
   /** If the transport reports no progress, asks the node for a sign of life that may overtake a large batch. */
-  probe(route: Route): void {
-    if (this.components.progress.isReported || route.relay !== undefined) return
-    this.send(route, { kind: 'watchUpdate', stream: PROBE_STREAM, number: 0, credit: 0, partitions: [], positions: [] })
+  probe(node: Address): void {
+    if (this.components.progress.isReported) return
+    this.send(
+      { node },
+      { kind: 'watchUpdate', stream: PROBE_STREAM, number: 0, credit: 0, partitions: [], positions: [] }
+    )
   }
 
   /** Handles a message for which `isWatchResponse` is true. */

@@ -2,7 +2,7 @@
  * The client's end of one watch stream: numbers its messages, sends heartbeats, grants credit, and detects a stream
  * that has lost a message or gone silent.
  *
- * Owns: the heartbeat timer and the response timeout.
+ * Owns: the heartbeat timer, the response timeout, and the probe of a relayed stream.
  */
 import type { CancelTimer } from '../../../membership/environment/index.ts'
 import type { WatchBatch, WatchResponse } from '../../protocol/watch-messages.ts'
@@ -45,6 +45,8 @@ export class ClientStream implements LinkedStream {
   #hasSentHeartbeat = false
   #cancelHeartbeat: CancelTimer | undefined
   #cancelTimeout: CancelTimer | undefined
+  #relayProbe: ClientStream | undefined
+  #relayProbeRespondedAt = -Infinity
   #closed = false
 
   constructor(links: WatchLinks, owner: ClientStreamOwner, route: Route, options: ClientStreamOptions) {
@@ -122,14 +124,30 @@ export class ClientStream implements LinkedStream {
     const halfMs = this.#options.timeoutMs / 2
     this.#cancelTimeout = clock.setTimer(halfMs, () => {
       this.#cancelTimeout = clock.setTimer(halfMs, () => this.#onTimeout())
-      this.#links.probe(this.route)
+      if (this.route.relay === undefined) this.#links.probe(this.route.node)
+      else if (this.partitions.size > 0) this.#probeThroughRelay()
     })
+  }
+
+  /** Traffic with a relay says nothing about the node behind it. The heartbeat of a stream without partitions does. */
+  #probeThroughRelay(): void {
+    const received = (probe: ClientStream): boolean => {
+      this.#relayProbeRespondedAt = this.#links.components.clock.now()
+      probe.close()
+      return true
+    }
+    this.#relayProbe?.close()
+    this.#relayProbe = new ClientStream(this.#links, { received, broken: () => {} }, this.route, this.#options)
+    this.#relayProbe.subscribe([], [], false)
+    this.#relayProbe.sendHeartbeat()
   }
 
   /** The response may be queued behind changes, which a new stream would have to carry again. */
   #onTimeout(): void {
     const { timeoutMs } = this.#options
-    if (this.#links.components.clock.now() - this.#links.aliveAt(this.route) < timeoutMs) {
+    const { node, relay } = this.route
+    const aliveAt = relay === undefined ? this.#links.aliveAt(node) : this.#relayProbeRespondedAt
+    if (this.#links.components.clock.now() - aliveAt < timeoutMs) {
       this.#awaitResponse()
       // Another heartbeat keeps the stream open at the node, and its number reveals a lost message.
       return this.#update({ heartbeat: true })
@@ -169,6 +187,7 @@ export class ClientStream implements LinkedStream {
     this.#closed = true
     this.#cancelHeartbeat?.()
     this.#cancelTimeout?.()
+    this.#relayProbe?.close()
     this.#links.remove(this.#id)
     if (notifyNode) this.#links.send(this.route, { kind: 'watchClose', stream: this.#id })
   }

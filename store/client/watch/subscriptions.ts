@@ -48,8 +48,8 @@ const STREAM_WINDOW_BYTES = Object.freeze({ min: 8 * 1024, max: 1024 * 1024 })
 /** A subscription that has lasted this long resets the backoff of its partition. */
 const STABLE_MS = 1000
 /**
- * A heartbeat can be stuck behind a large entry on a link whose progress the client cannot see, such as that from a
- * node to a relay. So each consecutive timeout of a node doubles the next one, at most this many times.
+ * A heartbeat can be stuck behind a large entry on a link whose progress the client cannot see, and so can a probe.
+ * So each consecutive timeout of a node doubles the next one, at most this many times.
  */
 const TIMEOUT_DOUBLINGS_MAX = 5
 

@@ -78,8 +78,8 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     name: 'distance: a watch drops a stream whose data is moving',
     rule: 'S24',
     file: 'store/client/watch/stream.ts',
-    find: 'aliveAt(this.route) < timeoutMs',
-    replace: 'aliveAt(this.route) < 0',
+    find: 'aliveAt < timeoutMs',
+    replace: 'aliveAt < 0',
     test: 'test/sim/store/thin-links.test.ts'
   },
   {

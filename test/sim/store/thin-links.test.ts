@@ -128,6 +128,17 @@ const OPERATIONS: [name: string, behind: 'client' | 'nodes', mbit: number, Opera
   ['a scan', 'client', 1, scan(false)],
   ['a scan of a snapshot', 'client', 2, scan(true)],
   ['a watch of a large value', 'client', 1, watch(1, 5e6)],
+  [
+    'a relayed watch of a large value',
+    'client',
+    1,
+    async ({ world, db, keyAt }) => {
+      const key = keyAt('c')
+      world.partition([CLIENT], ['c'])
+      const [writer, changes] = [await world.connect(), await db.watch(key, PATIENT).ready()]
+      return () => Promise.all([writer.put(key, 'x'.repeat(3e6)), changes[Symbol.asyncIterator]().next()])
+    }
+  ],
   ['a watch with a backlog', 'client', 1, watch(300, 10_000)],
   ['a handover of large states', 'nodes', 5, handover(2, 2e6)],
   ['a handover of small states', 'nodes', 2, handover(32, 50_000)]
@@ -228,6 +239,26 @@ describe('faults are noticed', () => {
     const sent = scene.loseFirstPayload('a')
     await scene.world.run(start, 1000)
     expect(sent.count).toBe(2)
+  })
+
+  test.each(['a', 'b'])('a relayed watch moves on if %s loses the node but keeps sending other data', async relay => {
+    const { world, db, keyAt } = await setUp()
+    const [key, large] = [keyAt('c'), keyAt(relay)]
+    await world.run(async () => {
+      const writer = await world.connect()
+      await db.put(large, 'x'.repeat(200_000))
+      world.partition([CLIENT], ['c'])
+      const changes = await db.watch(key, PATIENT).ready()
+      const seen: unknown[] = []
+      void changes[Symbol.asyncIterator]()
+        .next()
+        .then(({ value }) => seen.push(value))
+      world.link([CLIENT], [relay], { bandwidthBytesPerMs: 12_500 })
+      world.partition([relay], ['c'])
+      await writer.put(key, 'new')
+      for (let round = 0; round < 30 && seen.length === 0; round++) await Promise.all([db.get(large), world.sleep(400)])
+      expect(seen).toMatchObject([{ key }])
+    })
   })
 
   test('a watch moves on if its node dies in the middle of a large value', async () => {
