@@ -333,7 +333,7 @@ export class Session {
     const attempt = this.#attempts.get(response.request)
     if (attempt === undefined) return
     const { call } = attempt
-    if (call.isFollowerRead) this.#distances.readTook(attempt.to, now - attempt.sentAt)
+    if (call.isFollowerRead) this.#distances.readTook(now, attempt.to, now - attempt.sentAt)
     if (isForeign)
       return this.#attempts.rejectedByOtherCluster(now, attempt, {
         ...response,

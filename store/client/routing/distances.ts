@@ -1,12 +1,16 @@
 /**
  * Measures the round trip to each node, and finds the near replicas for `stale` and `session` reads.
  *
- * Only probes are measured, because the time of a read also depends on its size and on the disk. So no read has to
+ * Only probes measure distance, because the time of a read also depends on its size and the disk. So no read has to
  * travel far to find out whether a node is still far. Reads start the probes, and an idle client sends none. A node is
  * probed while it is new, while it is passed over, and after a read whose time does not fit its distance.
  *
  * A node is far if even its fastest recent probe took much longer than the median probe of another replica. Jitter
  * widens the gap between those two figures, so it makes nodes look alike.
+ *
+ * A near node can still be slow to read, for example because of its disk. It is passed over for a while if its reads
+ * keep taking much longer than another replica's would. If large values are the cause, the other replica turns out to
+ * be no faster, and the reads return.
  *
  * Pure: time is an argument.
  */
@@ -23,6 +27,10 @@ const PAUSE_FIRST_MS = 10
 const PAUSE_MAX_MS = 2000
 /** A probe without a response is replaced after this long. */
 const PROBE_TIMEOUT_MS = 5000
+/** Reads may take this much longer than probes without counting as delayed. */
+const DELAY_IGNORED_MS = 20
+/** A node's delay counts for this long after its latest read. The next read then measures it again. */
+const DELAY_KEPT_MS = 5000
 /** Maximum number of tracked nodes. The oldest entry is evicted first. */
 const NODES_MAX = 10_000
 
@@ -38,6 +46,11 @@ interface Distance {
   agreements: number
   /** True if a read since the last probe did not agree with the median. */
   isInDoubt: boolean
+  /** The moving average of the time by which reads exceed the round trip, and when the latest ended. */
+  delayMs: number
+  readAt: number
+  /** Rises with each delayed read, and falls with each other one. Invariant: 0 <= delayedReads <= SAMPLES. */
+  delayedReads: number
   /** The request number of the probe in flight. */
   request: number | undefined
   probedAt: number
@@ -58,14 +71,28 @@ export class Distances {
   /** Returns the replicas that are about as near as the nearest, and sends the probes that are due. */
   nearest(now: number, replicas: readonly Address[]): readonly Address[] {
     if (replicas.length < 2) return replicas
+    const prompt = this.#withoutSlow(now, replicas)
     let nearestMs = Infinity
-    for (const address of replicas) nearestMs = Math.min(nearestMs, this.#distanceOf(now, address).medianMs)
+    for (const address of prompt) nearestMs = Math.min(nearestMs, this.#distanceOf(now, address).medianMs)
     return replicas.filter(address => {
       const node = this.#distanceOf(now, address)
       // The first round trip takes at least as long as it has taken so far.
       const isFar = isMuchLonger(node.samples.length === 0 ? now - node.knownSince : node.fastestMs, nearestMs)
       if (isFar || node.isInDoubt || node.agreements < SAMPLES) this.#probe(now, node)
-      return !isFar
+      return !isFar && prompt.includes(address)
+    })
+  }
+
+  #withoutSlow(now: number, replicas: readonly Address[]): readonly Address[] {
+    let bestMs = Infinity
+    for (const address of replicas) {
+      const node = this.#distanceOf(now, address)
+      bestMs = Math.min(bestMs, node.medianMs + delayOf(now, node))
+    }
+    return replicas.filter(address => {
+      const node = this.#distanceOf(now, address)
+      const delayMs = node.delayedReads > SAMPLES / 2 ? delayOf(now, node) : 0
+      return delayMs <= DELAY_IGNORED_MS || !isMuchLonger(node.medianMs + delayMs, bestMs)
     })
   }
 
@@ -83,9 +110,14 @@ export class Distances {
   }
 
   /** Records how long a node took to respond to a read. */
-  readTook(address: Address, ms: number): void {
+  readTook(now: number, address: Address, ms: number): void {
     const node = this.#nodes.get(address)
-    if (node !== undefined && !agree(ms, node.medianMs)) node.isInDoubt = true
+    if (node === undefined) return
+    if (!agree(ms, node.medianMs)) node.isInDoubt = true
+    const delayMs = Math.max(0, ms - node.medianMs)
+    node.delayMs += (delayMs - node.delayMs) / (now - node.readAt < DELAY_KEPT_MS ? SAMPLES : 1)
+    node.readAt = now
+    node.delayedReads = Math.max(0, Math.min(SAMPLES, node.delayedReads + (delayMs > DELAY_IGNORED_MS ? 1 : -1)))
   }
 
   /** Handles a response. Returns false if it does not belong to a probe. */
@@ -137,6 +169,9 @@ export class Distances {
       medianMs: Infinity,
       agreements: 0,
       isInDoubt: false,
+      delayMs: 0,
+      readAt: -Infinity,
+      delayedReads: 0,
       request: undefined,
       probedAt: now,
       nextProbeAt: now
@@ -145,6 +180,8 @@ export class Distances {
     return node
   }
 }
+
+const delayOf = (now: number, { delayMs, readAt }: Distance): number => (now - readAt < DELAY_KEPT_MS ? delayMs : 0)
 
 const isMuchLonger = (ms: number, thanMs: number): boolean => ms > thanMs * FAR_FACTOR + FAR_MARGIN_MS
 

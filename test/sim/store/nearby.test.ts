@@ -6,13 +6,13 @@ const NODES = ['a', 'b', 'c']
 const CLIENT = 'client-1'
 
 /** Starts three nodes at these round trips from a client. */
-async function setUp(seed: number, roundTripsMs: readonly number[], jitterMs = 0.2) {
+async function setUp(seed: number, roundTripsMs: readonly number[], jitterMs = 0.2, value = 'value') {
   const world = createTestWorld(seed)
   const db = await world.run(async () => {
     await world.startCluster(NODES, { partitions: 4 })
     const client = await world.connect()
     await client.waitFor('healthy')
-    await client.put('key', 'value')
+    await client.put('key', value)
     await world.sleep(3000)
     return client
   })
@@ -36,7 +36,7 @@ async function setUp(seed: number, roundTripsMs: readonly number[], jitterMs = 0
     world.run(async () => {
       sent = { reads: [0, 0, 0], probes: 0 }
       for (let done = 0; done < count; done++) {
-        expect(await db.get('key', { consistency })).toBe('value')
+        expect(await db.get('key', { consistency })).toBe(value)
         await world.sleep(pauseMs)
       }
       return sent
@@ -93,6 +93,22 @@ describe.each([1, 2])('seed %i', seed => {
     expect((await read(50)).reads).toEqual([50, 0, 0])
     world.crash('a')
     expect((await read(50)).reads[1]).toBeGreaterThanOrEqual(49)
+  })
+
+  test('reads avoid a near replica while its disk is slow', async () => {
+    const { world, read } = await setUp(seed, [1, 10, 10])
+    world.disk('a').slowness = 3000
+    expect((await read(90)).reads[0]).toBeLessThan(10)
+    world.disk('a').slowness = 1
+    await read(60, 100)
+    expect((await read(50)).reads).toEqual([50, 0, 0])
+  })
+
+  test('reads of a large value stay near', async () => {
+    const { world, read } = await setUp(seed, [1, 20, 20], 0.2, 'x'.repeat(100_000))
+    for (const node of NODES)
+      world.disturb({ latencyMs: node === 'a' ? 0.5 : 10, bandwidthBytesPerMs: 1000 }, node, CLIENT)
+    expect((await read(100)).reads[0]).toBeGreaterThan(85)
   })
 
   test('a session read pays one near round trip for a near replica that lags', async () => {
