@@ -18,7 +18,7 @@ export interface LinkResult extends Partial<LoadResult> {
   readonly seconds: number
   /** All bytes between the sites, in both directions, over the payload that had to cross. */
   readonly sentRatio: number
-  /** That payload, over what one link could have carried in the time. */
+  /** That payload, over what one link could have carried in the time. A put uses several links, and so exceeds 1. */
   readonly usefulShare: number
   readonly bytesResent: number
 }
