@@ -17,7 +17,6 @@ import { CHANNELS, type Address, type CancelTimer, type Environment, type Remote
 import { LogThrottle } from './environment/log-throttle.ts'
 import { MembershipError } from './base/errors.ts'
 import { type MembershipMessage, validateMessage, toWire } from './protocol/messages.ts'
-import { SnapshotWait } from './joining/snapshot-wait.ts'
 
 /** Effects that the runner performs itself. */
 type RunnerEffectKind = 'persist' | 'send' | 'send-to-all' | 'reply' | 'info' | 'warn' | 'wake'
@@ -43,7 +42,6 @@ export class MachineRunner<State> {
   #machine: MembershipMachine<State> | undefined
   /** Pending inputs. A listener that calls back during an input appends here instead of re-entering the machine. */
   readonly #inputs: { machine: MembershipMachine<State>; input: MachineInput }[] = []
-  #snapshotWait: SnapshotWait | undefined
   #running = false
   #stopped = false
   #cancelWake: CancelTimer = () => {}
@@ -94,11 +92,9 @@ export class MachineRunner<State> {
 
   /** Replaces the current machine by a new one. */
   run(components: MachineComponents<State>): void {
-    this.#machine = new MembershipMachine({ ...components, counters: this.counters })
     const { transport } = this.#environment
-    this.#snapshotWait = new SnapshotWait(() =>
-      [...this.#links].reduce((least, peer) => Math.min(least, transport.sinceProgressMs?.(peer) ?? Infinity), Infinity)
-    )
+    const sinceProgressMs = transport.sinceProgressMs?.bind(transport)
+    this.#machine = new MembershipMachine({ ...components, counters: this.counters, sinceProgressMs })
     for (const address of this.#links) this.apply({ kind: 'link', event: { kind: 'opened', address } })
   }
 
@@ -151,7 +147,6 @@ export class MachineRunner<State> {
       return
     }
     this.counters.messagesReceived[message.kind]++
-    if (message.kind === 'admitted') this.#snapshotWait?.admitted(this.#environment.clock.now())
     this.apply({ kind: 'message', peer: remote, message })
   }
 
@@ -177,7 +172,6 @@ export class MachineRunner<State> {
         this.#persist(machine, effect.token, effect.record)
         break
       case 'send':
-        if (effect.message.kind === 'join-ask' && this.#snapshotWait!.holdsRequest(clock.now())) break
         this.counters.messagesSent[effect.message.kind]++
         transport.send(effect.to, CHANNELS.membership, toWire(effect.message))
         break

@@ -10,7 +10,7 @@
  * some of the joiners (rule M11). Each new member offers it to its subjects, and a joiner fetches it from one of the
  * members that offer it. So each process sends at most about K configurations, and because the overlay is an expander
  * graph, a few hops reach every joiner. A joiner that gets no offer repeats its request, and any member that probes it
- * sends it the configuration (M8).
+ * offers it the configuration (M8).
  *
  * Pure: time is an argument.
  */
@@ -108,7 +108,9 @@ export class Admission {
   answer(now: number, peer: Peer, ask: JoinAsk, believed?: Position): void {
     const joiner = ask.member
     if (this.#view.member(joiner.id) !== undefined) {
-      this.#out.reply(peer, this.#host.snapshot())
+      // A request of phase 2 goes to all observers, so they only offer the configuration.
+      const offer = { kind: 'admitted', position: this.#view.position, member: joiner.id, offer: true } as const
+      this.#out.reply(peer, believed === undefined ? this.#host.snapshot() : offer)
       return
     }
     if (this.#known.size >= PENDING_JOINS_MAX && !this.#known.has(joiner.id)) {

@@ -18,6 +18,7 @@ import type { Address } from '../environment/environment.ts'
 import { MembershipError } from '../base/errors.ts'
 import { hashFraction } from '../model/hash.ts'
 import { describeCluster, ClusterProbe } from './cluster-probe.ts'
+import { JoinRequests, type SinceProgressMs } from './join-requests.ts'
 import {
   type ClusterName,
   clusterToJoin,
@@ -53,6 +54,7 @@ interface Obstacle {
 }
 
 export class JoinProtocol {
+  readonly requests: JoinRequests
   readonly #options: ResolvedOptions
   readonly #self: Member
   readonly #out: Mailbox
@@ -108,7 +110,8 @@ export class JoinProtocol {
     options: ResolvedOptions,
     out: Mailbox,
     startedMs: number,
-    timeoutMs: number
+    timeoutMs: number,
+    sinceProgressMs?: SinceProgressMs
   ) {
     this.#self = self
     this.#options = options
@@ -125,6 +128,7 @@ export class JoinProtocol {
       member: self,
       founding: false
     }
+    this.requests = new JoinRequests(this.#ask, out, options.quietTimeoutMs, sinceProgressMs)
   }
 
   /** Replaces the seeds. A seed function may return a different list each time. */
@@ -258,7 +262,7 @@ export class JoinProtocol {
       this.#acceptOffer(now, offer)
       return undefined
     }
-    for (const address of this.#targets()) this.#out.send(address, this.#ask)
+    for (const address of this.#targets()) this.requests.send(now, address)
     if (this.#hasSeenForeign) this.#identify()
     this.#requested = undefined
     const { joinRetryMs, joinRetryMaxMs } = this.#options
@@ -290,6 +294,7 @@ export class JoinProtocol {
         this.#requested = answer.position.configurationId
         this.#position = answer.position
         this.#setLastResponder(peer)
+        for (const address of [peer.address ?? [], answer.observers].flat()) this.requests.expectFrom(now, address)
         if (answer.observers.length > 0) this.#hasRequested = true
         for (const address of answer.observers)
           this.#out.send(address, { kind: 'join-request', ask: this.#ask, position: answer.position })
@@ -325,6 +330,7 @@ export class JoinProtocol {
       case 'admitted':
         // Ignore a message meant for the previous process at this address.
         if (answer.member !== this.#self.id) break
+        this.requests.admitted(now, peer.address, answer.position)
         this.#position = answer.position
         this.#setLastResponder(peer)
         if (answer.offer) this.#offered(now, peer)
@@ -409,7 +415,7 @@ export class JoinProtocol {
 
   #acceptOffer(now: number, offer: Address): void {
     this.#offers.delete(offer)
-    this.#out.send(offer, this.#ask)
+    this.requests.send(now, offer, true)
     this.#fetchDeadlineMs = now + this.#options.fetchTimeoutMs
     this.#retryAfter(now, this.#options.fetchTimeoutMs)
   }
@@ -423,7 +429,7 @@ export class JoinProtocol {
       if (address === this.#self.address || this.#seeds.includes(address) || this.#learned.has(address)) continue
       if (this.#learned.size >= LEARNED_MAX) return
       this.#learned.add(address)
-      this.#out.send(address, this.#ask)
+      this.requests.send(now, address)
       this.#retryAfter(now, this.#options.joinRetryMs)
     }
   }

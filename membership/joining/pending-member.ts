@@ -31,6 +31,7 @@ import {
   type MembershipMessage
 } from '../protocol/messages.ts'
 import { JoinProtocol } from './join-protocol.ts'
+import type { SinceProgressMs } from './join-requests.ts'
 import { fencedError, isFenced } from '../model/recovery.ts'
 import { NOWHERE } from '../model/position.ts'
 import { RemovalNotice } from './removal-notice.ts'
@@ -49,6 +50,8 @@ export interface PendingMemberComponents<State> extends ProcessIdentity<State> {
    * process never votes as a former member.
    */
   readonly storedEpoch?: number | undefined
+  /** Undefined if the transport does not report progress. */
+  readonly sinceProgressMs?: SinceProgressMs | undefined
 }
 
 /** The first configuration that contains this process. It has not been persisted yet. */
@@ -234,6 +237,7 @@ export class PendingMember<State> {
           options: { clusterName }
         } = this.#components
         if (message.to === self.id && this.#joining?.answersProbe(now, message.position.clusterId) === false) break
+        if (message.to === self.id) this.#joining?.requests.expectFrom(now, message.sender.address)
         const sender = { id: self.id, address: self.address }
         this.#out.reply(peer, {
           kind: 'probe-reply',
@@ -270,6 +274,7 @@ export class PendingMember<State> {
         else if (message.kind === 'returned') this.#joining?.addAddress(now, message.sender.address)
         break
       case 'probe-reply':
+        this.#joining?.requests.replied(now, message)
         if (this.#seedGuard !== undefined) this.#seedGuard.seeds.answered(message)
         else this.#fail(this.#joining?.identified(message))
         break
@@ -506,8 +511,8 @@ export class PendingMember<State> {
   }
 
   #join(now: number, clusterId: ClusterId | undefined, seeds: readonly Address[], timeoutMs: number): void {
-    const { self, options } = this.#components
-    this.#joining = new JoinProtocol(self, clusterId, options, this.#out, now, timeoutMs)
+    const { self, options, sinceProgressMs } = this.#components
+    this.#joining = new JoinProtocol(self, clusterId, options, this.#out, now, timeoutMs, sinceProgressMs)
     this.#joining.seeds(seeds)
     this.#seeds = seeds
     this.#waitingNotice ??= new WaitingNotice(now)

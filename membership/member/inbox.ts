@@ -38,9 +38,6 @@ import type { Fence } from '../view-change/fence.ts'
 import type { ConfigurationHistory } from '../view-change/history.ts'
 import type { ViewChanger } from '../view-change/view-changer.ts'
 
-/** For this long after a view change, a configuration above this size may still be on its way to a joiner. */
-const LARGE_SNAPSHOT = Object.freeze({ bytes: 16 * 1024, travelMs: 30_000 })
-
 /** The objects that messages are routed to. */
 export interface Recipients<State> {
   readonly out: Mailbox
@@ -201,18 +198,15 @@ export class Inbox<State> {
   }
 
   /**
-   * Handles a member that has responded as a non-member, so that it lacks the configuration (rule M8). All its observers
-   * notice that, so they only offer a large one. A process that waits for a forced recovery takes no offers.
+   * Handles a member that has responded as a non-member (rule M8). Its configuration may be on its way, so its
+   * observers only offer another. A process that waits for a forced recovery takes no offers.
    */
-  #repeatAdmission({ id, address }: Member): void {
+  #repeatAdmission(member: Member): void {
     const { history, out } = this.#to
     const { position, configuration } = this.#view
-    const snapshot = history.snapshot()
-    const mayBeUnderway =
-      snapshot.configuration.length + snapshot.state.length > LARGE_SNAPSHOT.bytes &&
-      this.#now - this.#enteredAtMs < LARGE_SNAPSHOT.travelMs &&
-      configuration.recovery === undefined
-    out.send(address, mayBeUnderway ? { kind: 'admitted', position, member: id, offer: true } : snapshot)
+    if (configuration.recovery !== undefined && !history.hasAdmitted(member))
+      out.send(member.address, history.snapshot())
+    else out.send(member.address, { kind: 'admitted', position, member: member.id, offer: true })
   }
 
   #probeAnswered(peer: Peer, reply: ProbeReply): void {

@@ -76,6 +76,11 @@ export class ConfigurationHistory<State> {
     return this.#fold?.objection?.(this.#state, joiner)
   }
 
+  /** Whether one of the decisions that are kept has admitted a member. */
+  hasAdmitted(member: Member): boolean {
+    return this.#decisions.some(({ cut }) => cut.joins.some(({ id }) => id === member.id))
+  }
+
   snapshot(): ConfigurationSnapshot {
     this.#snapshot ??= encodeConfigurationSnapshot(this.#view.configuration, this.#state, this.#fold)
     return this.#snapshot

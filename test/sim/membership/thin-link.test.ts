@@ -2,11 +2,11 @@
 import { expect, test } from 'vitest'
 import { addressOf, MembershipCluster } from './harness.ts'
 
-const SIZE = 12
+const SIZE = 30
 const addresses = (from: number, count: number): string[] =>
   Array.from({ length: count }, (_, index) => addressOf(from + index))
 
-/** Has processes join a cluster whose configuration has 40 KB, and returns how often the members sent it. */
+/** Has processes join a cluster whose configuration has 100 KB, and returns how often the members sent it. */
 async function copiesFor(joiners: number, bandwidthBytesPerMs: number, lost: number, limitMs: number): Promise<number> {
   const cluster = new MembershipCluster({ seed: 1 })
   const { simulation } = cluster
@@ -30,8 +30,12 @@ async function copiesFor(joiners: number, bandwidthBytesPerMs: number, lost: num
   return sent() - before
 }
 
-test('three joiners behind 1 Mbit/s get at most three copies each', async () => {
-  expect(await copiesFor(3, 125, 0, 5000)).toBeLessThanOrEqual(9)
+test('three joiners behind 1 Mbit/s get one copy each', async () => {
+  expect(await copiesFor(3, 125, 0, 5000)).toBe(3)
+})
+
+test('a joiner behind 500 kbit/s gets at most two copies', async () => {
+  expect(await copiesFor(1, 62.5, 0, 10_000)).toBeLessThanOrEqual(2)
 })
 
 test('a joiner fetches a configuration that was lost', async () => {

@@ -102,16 +102,16 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     name: 'distance: every observer sends a joiner the configuration',
     rule: 'M11',
     file: 'membership/member/inbox.ts',
-    find: '> LARGE_SNAPSHOT.bytes',
-    replace: '> Infinity',
+    find: 'configuration.recovery !== undefined && !history',
+    replace: 'configuration.recovery === undefined || !history',
     test: 'test/sim/membership/thin-link.test.ts'
   },
   {
     name: 'distance: a joiner keeps asking for a configuration that is arriving',
     rule: 'M11',
-    file: 'membership/joining/snapshot-wait.ts',
-    find: 'pauseMs) return true',
-    replace: 'pauseMs) return false',
+    file: 'membership/joining/join-requests.ts',
+    find: '< Math.min(this.#stallMs, now - sinceMs)',
+    replace: '< Math.min(this.#stallMs, now - sinceMs, 0)',
     test: 'test/sim/membership/thin-link.test.ts'
   }
 ]

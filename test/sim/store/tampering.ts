@@ -42,6 +42,7 @@ export function tampered(transport: Transport, { incoming = unchanged, outgoing 
     onLink: listener => transport.onLink(listener),
     isBusy: (to, channel, stream) => transport.isBusy(to, channel, stream),
     queuedBytes: to => transport.queuedBytes(to),
+    ...(transport.sinceProgressMs && { sinceProgressMs: transport.sinceProgressMs.bind(transport) }),
     connect: to => {
       transport.connect(to)
     },
