@@ -89,7 +89,7 @@ function service(bytesInFlightMax: number, answerBytesMax = 1000, level = 1): Se
     apply,
     reads: {},
     cancelled: new Set(),
-    schedule: { rate: { answered: () => {}, answeredRead: () => {} } },
+    schedule: { rate: { served: () => {} } },
     get unwrittenBytes() {
       return unwrittenBytes
     }
