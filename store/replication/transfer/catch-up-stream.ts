@@ -14,7 +14,7 @@ import type { EffectQueue } from '../protocol/effects.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import type { Term } from '../state/term.ts'
 
-/** Maximum number of unacknowledged messages. Each holds up to `batchBytesMax` bytes, or one larger entry. */
+/** Maximum unacknowledged data, in messages. Each holds up to `batchBytesMax` bytes, or one larger entry. */
 const IN_FLIGHT_MAX = 4
 
 export class CatchUpStream {
@@ -32,7 +32,7 @@ export class CatchUpStream {
   #sentUpTo = 0
   /** The next ack must reach this index, or entries were lost. */
   #expected = -1
-  /** The last index of each unacknowledged message, in order. Invariant: length <= IN_FLIGHT_MAX. */
+  /** The last index of each unacknowledged message, in order. */
   #inFlight: number[] = []
   /** The entries up to this index were committed before the transfer began. They wait for the node's window. */
   readonly #backlogEnd: number
@@ -116,8 +116,8 @@ export class CatchUpStream {
     const { id: dataId, log } = this.#term.data
     const { batchEntriesMax: entriesMax, batchBytesMax: bytesMax } = this.#state.options
     if (!this.#canSend || this.#readingLog) return
-    if (this.#inFlight.length >= IN_FLIGHT_MAX) return
     const from = this.#end
+    if (!this.#hasRoom(from, to)) return
     this.#isHeld = from < Math.min(to, this.#backlogEnd) && !this.#admit(now, from, to)
     if (from >= to || this.#isHeld) return
     if (from >= log.archivedIndex) {
@@ -136,6 +136,17 @@ export class CatchUpStream {
         this.send(now)
       }
     )
+  }
+
+  /**
+   * Entries wait behind a chunk, which may take seconds. Full batches of small entries are therefore limited only by
+   * their size, or the receiver would fall further behind with each chunk (rule S25).
+   */
+  #hasRoom(from: number, to: number): boolean {
+    if (this.#inFlight.length < IN_FLIGHT_MAX) return true
+    const { batchEntriesMax, batchBytesMax } = this.#state.options
+    const bytes = this.#term.data.log.bytesBetween(this.#position, from)
+    return to - from >= batchEntriesMax && bytes + batchBytesMax <= IN_FLIGHT_MAX * batchBytesMax
   }
 
   #admit(now: number, from: number, to: number): boolean {

@@ -131,6 +131,8 @@ export class TransferSender implements ScheduledTransfer {
   #cursorPosition = -1
   /** True while a chunk or delta is unacknowledged that ordinary messages may overtake. */
   #hasBulkInFlight = false
+  /** The `start` of a first chunk that is in flight, or Infinity. */
+  #unackedStart = Infinity
   /** Where the latest delta started. */
   #deltaFrom = -1
   /** The round of the latest request, chunk or delta. Acks of earlier rounds are stale and are ignored. */
@@ -277,6 +279,7 @@ export class TransferSender implements ScheduledTransfer {
   get neededAfter(): number {
     return Math.min(
       this.#chunkRead?.after === null ? this.#chunkRead.start : Infinity,
+      this.#unackedStart,
       this.#position >= 0 ? this.#position : Infinity
     )
   }
@@ -432,6 +435,7 @@ export class TransferSender implements ScheduledTransfer {
     }
     this.#unansweredSince = undefined
     this.#isAsking = this.#hasBulkInFlight = false
+    this.#unackedStart = Infinity
     const { data } = this.#term
     // An ack with nothing new is not progress. That way a lost catch-up message is detected even while later messages
     // are acknowledged.
@@ -688,7 +692,10 @@ export class TransferSender implements ScheduledTransfer {
     this.#progressAt = now
     this.#beginRound(now)
     this.#nextChunk = undefined
-    if (first) this.#catchUp.pause()
+    if (first) {
+      this.#catchUp.pause()
+      this.#unackedStart = read.start
+    }
     this.#catchUp.prepaidBytes += read.entryBytes
     if (this.#hasResponded) this.#isFromScratch ||= first && this.#position < 0
     else this.#pushed = { request: this.#requestRound, chunk: this.#round }

@@ -1,4 +1,4 @@
-/** Mutants of replication over slow links (rule S24). */
+/** Mutants of replication over slow links (rules S24 and S25). */
 import { type Mutant, mutantsOf } from './mutant.ts'
 
 const mutant = mutantsOf('links')
@@ -32,5 +32,17 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     '? base : Infinity',
     '? Infinity : Infinity'
   ),
-  mutant('a new order voids a catch-up', inFile('transfer/handover'), 'this.#term.members.isCatchingUp(store)', 'false')
+  mutant(
+    'a new order voids a catch-up',
+    inFile('transfer/handover'),
+    'this.#term.members.isCatchingUp(store)',
+    'false'
+  ),
+  mutant('the log drops what follows a first chunk', SENDER, 'this.#unackedStart = read.start', ''),
+  mutant(
+    'small entries fall behind with each chunk',
+    { ...inFile('transfer/catch-up-stream'), rule: 'S25' },
+    'to - from >= batchEntriesMax',
+    'false'
+  )
 ]

@@ -813,7 +813,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'catch-up messages have no window',
     rule: 'S6',
     file: 'store/replication/transfer/catch-up-stream.ts',
-    find: 'if (this.#inFlight.length >= IN_FLIGHT_MAX) return',
+    find: 'if (!this.#hasRoom(from, to)) return',
     replace: '',
     test: 'test/unit/store/replication/transfer/handover.test.ts'
   },

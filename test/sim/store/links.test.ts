@@ -1,7 +1,7 @@
 /** Moves and large values on thin links: each byte crosses once (rule S24), and every move ends (rule S25). */
 import { describe, expect, test } from 'vitest'
 import { createTestWorld } from '../../../store/testing/index.ts'
-import { fill, linkSites, OLD } from '../../bench/network/sites.ts'
+import { fill, linkSites, OLD, PUT, startLoad } from '../../bench/network/sites.ts'
 import { catchUp, largeGet, largePut, rebalance } from '../../bench/network/thin-links.ts'
 import { seedsToRun } from '../../effort.ts'
 import { runLinkScenario } from './link-scenario.ts'
@@ -26,6 +26,25 @@ test.each([
   expect(usefulShare).toBeGreaterThan(0.7)
   expect(bytesResent).toBeLessThan(size.bytes / 1000)
   expect(smallErrors).toBe(0)
+})
+
+test('a transfer is not restarted although the log turns over while each chunk travels', SLOW, async () => {
+  const world = createTestWorld(1)
+  await world.run(async () => {
+    await world.startCluster(['a'], {
+      partitions: 1,
+      replicas: 2,
+      replication: { logEntriesMax: 32, batchEntriesMax: 8 }
+    })
+    const db = await world.connect()
+    await fill(world, db, 5e6, 500_000)
+    linkSites(world, [['a'], ['b']], 2)
+    const stopLoad = startLoad(world, db, 60, PUT)
+    const b = await world.startNode('b')
+    await db.waitFor('balanced', { deadlineMs: 40_000 })
+    await stopLoad()
+    expect(b.status().rebalanceTotals).toMatchObject({ done: 1, restarted: 0 })
+  })
 })
 
 describe('a real loss', SLOW, () => {
