@@ -21,11 +21,17 @@ test.each([
   { name: 'a large put', run: largePut, megabits: 20, partitions: 16, bytes: 8e6, ratioMax: 1.05 },
   { name: 'a large get', run: largeGet, megabits: 20, partitions: 16, bytes: 8e6, ratioMax: 1.05 }
 ])('$name crosses the link once, and no small put fails meanwhile', SLOW, async ({ run, ratioMax, ...size }) => {
-  const { sentRatio, usefulShare, bytesResent, smallErrors } = await run({ seed: 1, hasLoad: true, ...size })
+  const { sentRatio, usefulShare, bytesResent, smallErrors, smallMsMax } = await run({
+    seed: 1,
+    hasLoad: true,
+    ...size
+  })
   expect(sentRatio).toBeLessThan(ratioMax)
   expect(usefulShare).toBeGreaterThan(0.7)
   expect(bytesResent).toBeLessThan(size.bytes / 1000)
   expect(smallErrors).toBe(0)
+  // A put to the same partition waits for the large one.
+  if (run !== largePut) expect(smallMsMax).toBeLessThan(2000)
 })
 
 test('a transfer is not restarted although the log turns over while each chunk travels', SLOW, async () => {
@@ -56,7 +62,7 @@ describe('a real loss', SLOW, () => {
       await fill(world, db, 10, 10)
       linkSites(world, [OLD, ['client-1']], Infinity, 0)
       linkSites(world, [['a'], ['b'], ['c']], Infinity, 2)
-      world.partition(['a'], ['b'], ['c'])
+      for (const from of OLD) for (const to of OLD) world.disturb({ lossProbability: 1 }, from, to)
       const start = world.now
       const put = db.put('key', 'v'.repeat(bytes))
       await world.sleep(200)
@@ -82,7 +88,7 @@ describe('a real loss', SLOW, () => {
       const silent = () => a!.status().transfers.pending.silent
       for (let step = 0; step < 100; step++, await world.sleep(200)) expect(silent()).toBe(0)
       expect(a!.status().bytesResent).toBe(0)
-      world.partition(['a'], ['b'])
+      world.disturb({ lossProbability: 1 }, 'a', 'b')
       await world.sleep(13_000)
       expect(silent()).toBe(1)
       world.heal()
