@@ -39,7 +39,7 @@ const SEGMENT_ORDERS = [CHANNELS.client, CHANNELS.client, CHANNELS.store, CHANNE
   ...new Set([CHANNELS.membership, first, ...CHANNEL_ORDER])
 ])
 
-/** True for a message that is sent whole, but paced. Stream 0 is exempt, because it also carries most small messages. */
+/** True for a message that is sent whole, but paced. Stream 0 is exempt, because it carries most small messages. */
 const isMedium = ({ channel, stream, bytes: { length } }: QueuedMessage): boolean =>
   length > LARGE_FRAME_BYTES &&
   length <= UNSEGMENTED_BYTES_MAX &&
@@ -129,8 +129,8 @@ export class SendQueue {
    * Removes and returns the contents of the next frame; undefined if nothing may be sent now.
    * @param socketBytes the number of bytes that the socket still has to write
    * @param segmentBytesMax no more segments are added once the frame has this many bytes of them
-   * @param roomBytes the room in the send window. The whole messages of each channel, and the segments, may each use it,
-   * so that none of them starves. Membership messages ignore it.
+   * @param roomBytes the room in the send window. The whole messages of each channel, and the segments, may each use
+   * it, so that none of them starves. Membership messages ignore it.
    */
   take(socketBytes: number, segmentBytesMax = Infinity, roomBytes = Infinity): FrameContents | undefined {
     const draft: FrameDraft = { parts: [], bytes: 0, segmentBytes: 0, pacedBytes: 0, completed: 0, isClosed: false }

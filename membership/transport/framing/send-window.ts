@@ -9,7 +9,7 @@
  * A busy event loop on either side also lengthens round trips, but a smaller window would not shorten them. It shows in
  * pongs that arrive in a batch, whereas a thin link spaces them out. A batch keeps the window open.
  *
- * Pongs also wait behind a peer's unpaced data. While such data arrives instead of pongs, as much may be sent in return.
+ * Pongs also wait behind a peer's unpaced data. While that arrives instead of pongs, as much may be sent in return.
  *
  * Invariant: a full window awaits a pong, so it opens again unless the connection has stalled.
  *

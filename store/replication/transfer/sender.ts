@@ -81,7 +81,7 @@ interface ChunkRead {
   readonly start: number
   /** True if the read started without a permit. */
   readonly isPush: boolean
-  /** A first chunk pays for the few unapplied entries too. Many small replicas would otherwise bypass the rate limit. */
+  /** A first chunk pays for the few unapplied entries too, or many small replicas would bypass the rate limit. */
   readonly entryBytes: number
 }
 
@@ -91,7 +91,7 @@ interface Coverage {
   readonly ballot: Ballot | undefined
 }
 
-/** A request of this round asks only for a sign of life. The receiver responds with the latest round that it has seen. */
+/** A request of this round asks only for a sign of life. The receiver responds with its latest round. */
 const NO_ROUND = 0
 
 const NOTHING = (): void => {}
@@ -174,7 +174,7 @@ export class TransferSender implements ScheduledTransfer {
   readonly #copied: CopyProgress
   /**
    * No full transfer that the receiver has, even from an earlier sender, starts after this index. So later versions
-   * reach it as entries, and chunks leave them out. Otherwise inserts could stay ahead of the chunks for ever (rule S25).
+   * reach it as entries, and chunks leave them out. Otherwise inserts could outrun the chunks for ever (rule S25).
    */
   #startMax: number
 

@@ -368,7 +368,7 @@ export class SimulatedNetwork {
     })
   }
 
-  /** Delivers what transports exchange besides messages. TCP never loses that, so it waits while the link is blocked. */
+  /** Delivers what transports exchange besides messages. TCP never loses that, so it waits at a blocked link. */
   #signal(from: LinkEnd, then: (peer: SendBuffer<SimulatedPacket>) => void): void {
     const scheduler = this.#scheduler
     const end = from.peer!

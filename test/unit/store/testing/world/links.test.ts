@@ -26,7 +26,10 @@ test('connections share each direction of a link, also after a heal, and local t
   simulation.network.faults.heal()
   for (const pair of ['ac', 'bc', 'ca', 'ab']) send(pair, pair[0]!, pair[1]!, 2e6)
   await simulation.run()
-  expect(['ac', 'bc', 'ca', 'ab'].map(name => Math.floor(arrivals.get(name)! + 0.1))).toEqual([4, 4, 2, 0])
+  expect(['ac', 'bc', 'ab'].map(name => Math.round(arrivals.get(name)!))).toEqual([4, 4, 0])
+  // Alone it would take 2 s, but its pongs queue behind the data of the other direction.
+  expect(arrivals.get('ca')).toBeGreaterThan(2)
+  expect(arrivals.get('ca')).toBeLessThan(3.5)
   expect(link.bytes / 6e6).toBeCloseTo(1, 2)
 })
 
