@@ -68,7 +68,7 @@ interface KnownTarget extends BatchTarget {
 function paceOf(target: KnownTarget, deadlineMs: number | undefined): Pace | undefined {
   const client = target.db ?? target
   const runner = client.status === 'open' ? client[INTERNALS]?.().runner : undefined
-  // An invalid deadline must fail the import here, and not a batch that nobody awaits yet.
+  // An invalid deadline must fail the import here, rather than in an unawaited batch.
   runner?.countdown({ deadlineMs })
   return runner && new Pace(() => runner.countdown({ deadlineMs }))
 }

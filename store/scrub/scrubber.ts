@@ -241,7 +241,7 @@ export class Scrubber implements ScrubListener {
     let paidAt: number | undefined
     // Each page waits for the one before it, so a small partition is not delayed.
     const pace: PagePace = async (pageBytes, recentBytes) => {
-      // Recent writes are free, or inserts could stay ahead of the comparison for ever (rule S25).
+      // Recent writes are free, or inserts could stay ahead of the comparison forever (rule S25).
       const bytes = pageBytes - recentBytes
       if (paidAt !== undefined) await this.#pages.awaitWorkLimit(partition, Infinity)
       await this.#sleep(Math.max(0, (paidAt ?? -Infinity) - clock.now()))

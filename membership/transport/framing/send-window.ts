@@ -40,7 +40,7 @@ const FAST_PING_BYTES = 1024 * 1024
 /** After a pause of this length the link may have changed, so the window is at most RESTART_BYTES. */
 const PAUSE_MS = 1000
 const RESTART_BYTES = 4 * SEGMENT_BYTES
-/** After this time, the shortest round trip is measured anew, in case the route has changed. */
+/** After this time, the shortest round trip is measured again, in case the route has changed. */
 const BASE_AGE_MS = 5000
 /** A new measurement includes the queues of other connections, so it raises the round trip no further than this. */
 const RAISED_BASE_MS_MAX = 300

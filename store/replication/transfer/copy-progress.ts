@@ -2,7 +2,7 @@
  * Tracks how far one transfer has come, for the estimate of the time left and for noticing a stall.
  *
  * Only work that is bound to end counts as progress: keys beyond all that were sent before, and the entries that these
- * keys may reflect. Repeated chunks and later writes could flow for ever.
+ * keys may reflect. Repeated chunks and later writes could continue indefinitely.
  *
  * Pure.
  */

@@ -174,7 +174,7 @@ export class TransferSender implements ScheduledTransfer {
   readonly #copied: CopyProgress
   /**
    * No full transfer that the receiver has, even from an earlier sender, starts after this index. So later versions
-   * reach it as entries, and chunks leave them out. Otherwise inserts could outrun the chunks for ever (rule S25).
+   * reach it as entries, and chunks leave them out. Otherwise inserts could outrun the chunks forever (rule S25).
    */
   #startMax: number
 

@@ -39,7 +39,7 @@ const ATTEMPT_MS = 1000
 const PARTICIPANT_MS = 4
 /** After this long the home stops trying, in case the client has given up. A client that has not sends it again. */
 const TRANSACTION_MS_MAX = 5000
-/** No attempt is overdue for longer, even if nobody cancels its transaction. */
+/** No attempt is overdue for longer, even if its transaction is never cancelled. */
 const OVERDUE_MS_MAX = 600_000
 /** Other traffic can pass for progress, so the size of a transaction also limits how long it is overdue. */
 const OVERDUE_MS_PER_BYTE = 0.5
