@@ -146,8 +146,11 @@ export class ArchivedLog {
    */
   findCandidate(id: OperationId, after: number): number | undefined {
     const fingerprint = operationFingerprint(id)
-    for (let seq = Math.max(after, this.#compactedIndex) + 1; seq <= this.#last; seq++)
-      if (this.#numbers[this.#at(seq) + 1] === fingerprint) return seq
+    const numbers = this.#numbers
+    const first = Math.max(after, this.#compactedIndex) + 1
+    const last = this.#last
+    for (let seq = first, at = this.#at(first) + 1; seq <= last; seq++, at += NUMBERS)
+      if (numbers[at] === fingerprint) return seq
     return undefined
   }
 

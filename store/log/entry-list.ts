@@ -11,9 +11,10 @@
 import type { OperationId } from '../protocol/client-messages.ts'
 import type { ArchivedLog } from './archived-log.ts'
 import { Block } from './byte-pool.ts'
-import { EncodedWrite, writeFingerprint } from './encoded-write.ts'
+import { EncodedWrite, forEachChange, writeFingerprint } from './encoded-write.ts'
 import {
   type Ballot,
+  changedKeysOf,
   type Entry,
   type EntryBody,
   entryBytes,
@@ -40,6 +41,9 @@ const SLOTS = 6
 
 const ROWS_MIN = 4
 
+/** Receives the key in `bytes[start..end)`. */
+export type KeyVisitor = (bytes: Uint8Array, start: number, end: number) => void
+
 export class EntryList {
   /** Rows before and after the entries are free. Invariant: their sources are 0. */
   #slots: (Block | EntryBody | Ballot | number)[] = []
@@ -50,6 +54,8 @@ export class EntryList {
   /** The totals at `#before` and at `#last`. */
   #totalBefore = 0
   #total = 0
+  /** No later entry has a partition time. Most logs have none, and would otherwise be searched to their start. */
+  #lastTimed = 0
 
   constructor(before: number) {
     // V8 may hold a whole number as a double. One such index would spread to all replicas, and deoptimize their code.
@@ -82,6 +88,7 @@ export class EntryList {
     const { ballot, body } = entry
     if (body instanceof EncodedWrite) return this.addWrite(ballot, body.block, body.start, body.start + body.length)
     const bytes = entryBytes(entry)
+    if (timeOf(entry) !== undefined) this.#lastTimed = this.#last + 1
     return this.#addRow(body, 0, 0, ballot, fingerprintOf(entry), bytes)
   }
 
@@ -146,13 +153,26 @@ export class EntryList {
     return isDecoded ? (this.#slots[this.#row(seq) + SOURCE] as EntryBody) : undefined
   }
 
+  /** Visits the keys that an entry changes, without decoding it. Returns false if the list does not have them. */
+  forEachKey(seq: number, visit: KeyVisitor): boolean {
+    if (!this.#has(seq)) return false
+    const source = this.#slots[this.#row(seq) + SOURCE]
+    if (source instanceof Block) {
+      forEachChange(source.bytes, this.#number(seq, START), (start, end) => visit(source.bytes, start, end))
+      return true
+    }
+    const changed = changedKeysOf(this.entry(seq)!)
+    for (const key of changed?.keys ?? []) visit(key, 0, key.length)
+    return changed !== undefined
+  }
+
   ballotAt(seq: number): Ballot | undefined {
     return this.#has(seq) ? (this.#slots[this.#row(seq) + BALLOT] as Ballot) : undefined
   }
 
   /** The latest partition time in the entries up to `seq`, if any of them has one. */
   timeAt(seq: number): number | undefined {
-    for (let earlier = seq; earlier > this.#before; earlier--) {
+    for (let earlier = Math.min(seq, this.#lastTimed); earlier > this.#before; earlier--) {
       const body = this.decodedBody(earlier)
       const time = body === undefined ? undefined : timeOf({ body })
       if (time !== undefined) return time
@@ -190,8 +210,11 @@ export class EntryList {
   find(id: OperationId): number | undefined {
     if (id.base >= this.#last) return undefined
     const fingerprint = operationFingerprint(id)
-    for (let seq = Math.max(id.base, this.#before) + 1; seq <= this.#last; seq++) {
-      if (this.#number(seq, FINGERPRINT) !== fingerprint) continue
+    const slots = this.#slots
+    const first = Math.max(id.base, this.#before) + 1
+    const last = this.#last
+    for (let seq = first, at = this.#row(first) + FINGERPRINT; seq <= last; seq++, at += SLOTS) {
+      if (slots[at] !== fingerprint) continue
       const { body } = this.entry(seq)!
       if (body.kind === 'write' && operationName(body.id) === operationName(id)) return seq
     }

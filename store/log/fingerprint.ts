@@ -33,8 +33,9 @@ export function encodedOperationFingerprint(bytes: Uint8Array, start: number, en
   return withNumber(hash, number)
 }
 
-export function keyFingerprint(key: Uint8Array): number {
+/** The fingerprint of the key in `bytes[start..end)`. */
+export function keyFingerprint(bytes: Uint8Array, start = 0, end = bytes.length): number {
   let hash = EMPTY
-  for (let index = 0; index < key.length; index++) hash = mix(hash, key[index]!)
+  for (let index = start; index < end; index++) hash = mix(hash, bytes[index]!)
   return finish(hash)
 }

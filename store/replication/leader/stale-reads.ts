@@ -5,11 +5,12 @@
  * Pure.
  */
 import type { FailedCondition } from '../../errors.ts'
-import { changedKeysOf } from '../../log/entries.ts'
+import type { KeyVisitor } from '../../log/entry-list.ts'
+import { keyFingerprint } from '../../log/fingerprint.ts'
 import type { PartitionLog } from '../../log/log.ts'
 import type { TransactionStep } from '../../protocol/client-messages.ts'
 import { isInternalKey, isListedKey } from '../../protocol/internal-keys.ts'
-import { isWithin, keyText } from '../../protocol/key-range.ts'
+import { commonPrefix, isWithin, keyText } from '../../protocol/key-range.ts'
 
 /** Finds a step whose key or range an entry has touched since it was read, or for which the log cannot tell. */
 export function changedSinceRead(log: PartitionLog, steps: readonly TransactionStep[]): FailedCondition | undefined {
@@ -19,15 +20,16 @@ export function changedSinceRead(log: PartitionLog, steps: readonly TransactionS
   )
   if (reads.length === 0) return undefined
   const oldest = reads.reduce((min, { since }) => Math.min(min, since), Infinity)
-  /** By key, its last change. The changes are complete for the entries after `knownAfter`. */
+  /** The last change of each key that may conflict. The changes are complete for the entries after `knownAfter`. */
   const changes = new Map<string, { readonly key: Uint8Array; readonly seq: number }>()
   let knownAfter = log.last
-  for (; knownAfter > oldest; knownAfter--) {
-    const entry = log.entry(knownAfter)
-    const changed = entry === undefined ? undefined : changedKeysOf(entry)
-    if (changed === undefined) break
-    for (const key of changed.keys) if (!changes.has(keyText(key))) changes.set(keyText(key), { key, seq: knownAfter })
+  const mayConflict = keyFilter(reads.map(({ step }) => step))
+  const note: KeyVisitor = (bytes, start, end) => {
+    if (!mayConflict(bytes, start, end)) return
+    const key = bytes.subarray(start, end)
+    if (!changes.has(keyText(key))) changes.set(keyText(key), { key, seq: knownAfter })
   }
+  while (knownAfter > oldest && log.forEachKey(knownAfter, note)) knownAfter--
   const latestFirst = [...changes.values()]
   const stale = reads.find(({ step, since }) => {
     if (since < knownAfter || since > log.last) return true
@@ -39,4 +41,26 @@ export function changedSinceRead(log: PartitionLog, steps: readonly TransactionS
     )
   })
   return stale === undefined ? undefined : { operation: stale.operation, version: 0 }
+}
+
+/**
+ * Returns a test that passes every key that the steps have read, and few others. It allocates nothing, because a slow
+ * transaction is compared with thousands of entries.
+ */
+function keyFilter(steps: readonly TransactionStep[]): (...key: Parameters<KeyVisitor>) => boolean {
+  const fingerprints = new Set<number>()
+  const prefixes: Uint8Array[] = []
+  for (const step of steps) {
+    if (step.kind === 'checkRange') prefixes.push(commonPrefix({ from: step.key, to: step.to }))
+    else fingerprints.add(keyFingerprint(step.key))
+  }
+  return (bytes, start, end) => {
+    for (const prefix of prefixes) if (prefix.length <= end - start && matchesAt(bytes, start, prefix)) return true
+    return fingerprints.size > 0 && fingerprints.has(keyFingerprint(bytes, start, end))
+  }
+}
+
+function matchesAt(bytes: Uint8Array, start: number, prefix: Uint8Array): boolean {
+  for (let index = 0; index < prefix.length; index++) if (bytes[start + index] !== prefix[index]) return false
+  return true
 }

@@ -3,8 +3,8 @@ import { setImmediate } from 'node:timers/promises'
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import fc from 'fast-check'
-import { expect, test } from 'vitest'
-import { type Entry, plainEntry, totalBytes } from '../../../../store/log/entries.ts'
+import { expect, test, vi } from 'vitest'
+import { type Entry, plainEntry, timeOf, totalBytes } from '../../../../store/log/entries.ts'
 import { EntryList } from '../../../../store/log/entry-list.ts'
 import { ballot } from '../replication/replica-harness.ts'
 import { blockOf, received, runOf, writeOf } from './blocks.ts'
@@ -12,9 +12,10 @@ import { blockOf, received, runOf, writeOf } from './blocks.ts'
 setFlagsFromString('--expose-gc')
 const collect = runInNewContext('gc') as () => void
 
-/** Every second entry is kept as bytes. */
+/** Every second entry is kept as bytes, and every tenth has a partition time. */
 function entryAt(seq: number, name: number): Entry {
   const entry = { seq, ballot: ballot(name, 0, 'A'), body: writeOf(`key ${name}`, 'v'.repeat(name % 7)) }
+  if (name % 10 === 0 && entry.body.kind === 'write') return { ...entry, body: { ...entry.body, time: name } }
   if (name % 2 === 0) return entry
   const block = received(blockOf(runOf({ first: seq, ballot: entry.ballot, bodies: [entry.body] })))
   block.cursor.nextRun()
@@ -55,6 +56,8 @@ test('adding, dropping and truncating give the same entries as in an array', () 
         expect(twin.map(({ ballot }) => list.find({ client: `key ${ballot.epoch}`, number: 1, base: 0 }))).toEqual(
           twin.map(({ seq }) => seq)
         )
+        let time: number | undefined
+        expect(twin.map(({ seq }) => list.timeAt(seq))).toEqual(twin.map(entry => (time = timeOf(entry) ?? time)))
         const half = twin.length >> 1
         expect([list.bytesBetween(before, before + half), list.bytesBetween(before + half, last)]).toEqual([
           totalBytes(twin.slice(0, half)),
@@ -63,6 +66,16 @@ test('adding, dropping and truncating give the same entries as in an array', () 
       }
     })
   )
+})
+
+test('finding the partition time does not examine the later entries that have none', () => {
+  const list = new EntryList(0)
+  for (let seq = 1; seq <= 1000; seq++) list.add(entryAt(seq, seq === 1 ? 10 : 2))
+  const examined = vi.spyOn(list, 'decodedBody')
+  expect(list.timeAt(1000)).toBe(10)
+  list.drop(1)
+  expect(list.timeAt(1000)).toBeUndefined()
+  expect(examined).toHaveBeenCalledTimes(1)
 })
 
 test('removed entries can be collected, also after their rows have moved', async () => {
