@@ -10,9 +10,10 @@ import type { MembershipOptions, Role } from '../../membership/index.ts'
 import type { Metadata, StoreId } from '../../membership/model/index.ts'
 import { type AccessOptions, originsProblem } from '../../membership/transport/index.ts'
 import { optionChecks, refuseUnknownNames } from '../validation.ts'
+import { LOG_ENTRIES } from '../log/log.ts'
 import type { Durability } from '../replication/protocol/effects.ts'
 import { LEASE_MS_MAX } from '../replication/protocol/lease-messages.ts'
-import type { PartitionHostOptions } from '../partitions/host.ts'
+import type { PartitionHostOptions, ResolvedHostOptions } from '../partitions/host.ts'
 import { checkAddress, checkListenAddress } from '../protocol/address.ts'
 import { RESERVED_TAGS } from '../protocol/force-order.ts'
 import type { Identity } from '../storage/database/layout.ts'
@@ -216,7 +217,10 @@ export interface NodeOptions extends AccessOptions {
   readonly replication?: Optional<PartitionHostOptions> | undefined
 }
 
-/** The defaults of the node option `replication`. On a small machine, `startNode` lowers `logMemoryBytesMax`. */
+/**
+ * The defaults of the node option `replication`. On a small machine, `startNode` lowers `logMemoryBytesMax`. With fewer
+ * than 1,024 partitions, a node raises `logEntriesMax` unless that option is set.
+ */
 export const REPLICATION_DEFAULTS: PartitionHostOptions = Object.freeze({
   tickMs: 100,
   scrubIntervalMs: 23 * 60 * 60 * 1000,
@@ -232,7 +236,7 @@ export const REPLICATION_DEFAULTS: PartitionHostOptions = Object.freeze({
   batchEntriesMax: 512,
   batchBytesMax: 1024 * 1024,
   chunkBytes: 256 * 1024,
-  logEntriesMax: 1024,
+  logEntriesMax: LOG_ENTRIES.min,
   logBytesMax: 64 * 1024 * 1024,
   logDiskBytes: 16 * 1024 * 1024,
   expiryBatchMax: 1000,
@@ -258,8 +262,7 @@ const REPLICATION_RANGES: Partial<Record<keyof PartitionHostOptions, readonly [m
     batchEntriesMax: [1, 10_000],
     batchBytesMax: [1, 2 * 1024 * 1024],
     chunkBytes: [1, 1024 * 1024],
-    // This many entries always fit in the deduplication window that is sent to a new replica.
-    logEntriesMax: [1, 8192],
+    logEntriesMax: [1, LOG_ENTRIES.max],
     expiryBatchMax: [1, 10_000]
   })
 
@@ -272,7 +275,7 @@ export type ResolvedNodeOptions = Filled<
     (typeof ACCESS_OPTIONS)[number] | 'advertise' | 'partitions' | 'replicas' | 'expect' | 'replication'
   >
 > &
-  Pick<NodeOptions, 'advertise' | 'partitions' | 'replicas' | 'expect'> & { readonly replication: PartitionHostOptions }
+  Pick<NodeOptions, 'advertise' | 'partitions' | 'replicas' | 'expect'> & { readonly replication: ResolvedHostOptions }
 
 const NAMES = Object.freeze([
   'listen',
@@ -400,11 +403,12 @@ export function resolveNodeOptions(options: Partial<NodeOptions> = {}): Resolved
   if (originFault !== undefined) invalid(originFault)
   if (typeof resolved.http === 'string') checkListenAddress('http', resolved.http)
   else if (typeof resolved.http !== 'boolean') invalid('http must be true, false, or the host:port of a separate port')
-  for (const [name, value] of Object.entries(resolved.replication)) {
+  for (const [name, value] of Object.entries(replication)) {
     const [minimum, maximum] = REPLICATION_RANGES[name as keyof PartitionHostOptions] ?? [1, 2 ** 31]
     integer(value, `replication.${name}`, minimum, maximum)
   }
-  return { ...resolved, found }
+  const logEntriesMax = options.replication?.logEntriesMax ?? undefined
+  return { ...resolved, found, replication: { ...replication, logEntriesMax } }
 }
 
 /** The facts about a node that are known only at startup. */

@@ -28,6 +28,7 @@ import {
   watchResponses,
   type WatchUpdate
 } from '../../protocol/watch-messages.ts'
+import { LOG_ENTRIES } from '../../log/log.ts'
 import { Publisher, type PublisherComponents, Subscriber } from './publisher.ts'
 import { NodeStream } from './stream.ts'
 
@@ -38,7 +39,8 @@ export interface WatchHandlerComponents extends Pick<PublisherComponents, 'host'
 export interface WatchHandlerOptions {
   /** The memory that all streams of the node may take. */
   readonly bytesMax: number
-  readonly logEntriesMax: number
+  /** Undefined unless the user has set it. */
+  readonly logEntriesMax: number | undefined
 }
 
 export interface WatchedCluster {
@@ -176,7 +178,8 @@ export class WatchHandler {
     const bytes = STREAM_BYTES.fixed + prefix.length + STREAM_BYTES.perPartition * partitionCount
     const refusal = this.#refusalOf(request, bytes)
     if (refusal !== undefined) return this.#refuse(remote, id, refusal)
-    const progressEntries = this.#options.logEntriesMax * PROGRESS_SHARE
+    // The watch may have to resume at a replica whose log is shorter than the one here.
+    const progressEntries = Math.min(this.#options.logEntriesMax ?? Infinity, LOG_ENTRIES.min) * PROGRESS_SHARE
     const firstPartition = onlyPartition ?? 0
     const target =
       relayTo === undefined

@@ -21,6 +21,7 @@ import { sameKey } from '../../protocol/key-range.ts'
 import type { TransferChunk, EffectQueue } from '../protocol/effects.ts'
 import { type Item, type StoredValues, summarizeItems } from '../../log/item-block.ts'
 import { type Ballot, totalBytes } from '../../log/entries.ts'
+import { LOG_ENTRIES } from '../../log/log.ts'
 import { type GroupMessage, isBulkData, SMALL_REPLICA_BYTES } from '../protocol/messages.ts'
 import type { ReplicaState, ScheduledTransfer } from '../state/replica-state.ts'
 import { RetryTimer } from '../state/retry-timer.ts'
@@ -36,9 +37,6 @@ const DELAY_FACTOR_MAX = 32
 const FIRST_DELAY_FACTOR = 3
 /** Maximum size of a delta, in chunks. A delta is one message, and one batch at the receiver. */
 const DELTA_CHUNKS_MAX = 16
-
-/** Maximum number of dedup records in a full transfer. It equals the longest configurable log. */
-const DEDUP_RECORDS_MAX = 8192
 
 /**
  * A receiver that does not respond for this long is reported as silent, and its permit goes to other transfers until it
@@ -608,7 +606,7 @@ export class TransferSender implements ScheduledTransfer {
       // The first chunk carries the dedup records.
       const retries =
         nextChunk.after === null
-          ? { from: Math.max(data.log.compactedIndex, data.applied - DEDUP_RECORDS_MAX) + 1, to: data.applied }
+          ? { from: Math.max(data.log.compactedIndex, data.applied - LOG_ENTRIES.max) + 1, to: data.applied }
           : undefined
       this.#out.push({
         kind: 'readChunk',
