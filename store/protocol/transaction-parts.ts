@@ -28,6 +28,9 @@ export const ageOf = (startedAt: number, rank: number): number => startedAt * AG
 /** A `reserve` request waits this long for older transactions. It is then rejected, and its client sends it again. */
 export const RESERVE_WAIT_MS_MAX = 2000
 
+/** The number of partitions for which the limits and timeouts that use `weightOf` were chosen. */
+const WEIGHED_PARTITIONS = 1024
+
 /** The steps of a transaction that concern one partition, in their original order. */
 export interface TransactionPart {
   readonly partition: number
@@ -53,4 +56,15 @@ export function splitTransaction(steps: readonly TransactionStep[], partitions: 
     .map(part => ({ part, bytes: stepsBytes(part.steps) }))
     .sort((a, b) => b.bytes - a.bytes)
     .map(({ part }) => part)
+}
+
+/**
+ * Estimates the work of some parts: their number in a cluster of at least `WEIGHED_PARTITIONS` partitions. With fewer
+ * partitions a transaction has fewer parts, but just as many keys.
+ */
+export function weightOf(parts: readonly TransactionPart[]): number {
+  let weight = 0
+  for (const { steps } of parts)
+    weight += steps.length === 1 ? 1 : new Set(steps.map(({ key }) => partitionOf(key, WEIGHED_PARTITIONS))).size
+  return weight
 }

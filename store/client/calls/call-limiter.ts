@@ -20,7 +20,10 @@ type Limits = Pick<FilledSessionOptions, 'operationsInFlightMax' | 'bytesInFligh
 
 /** More scans would exceed the number that a node queues. */
 const SCANS_IN_FLIGHT_MAX = 512
-/** More batch writes would add no throughput, and would delay the small requests behind them on the connection. */
+/**
+ * More batch writes would add no throughput, and would delay the small requests behind them on the connection. They
+ * count by weight, because fewer partitions make fewer and larger writes.
+ */
 const BATCH_WRITES_IN_FLIGHT_MAX = 2048
 /** More transactions would mostly wait for each other's locks, and delay the messages that release them. */
 const TRANSACTIONS_IN_FLIGHT_MAX = 512
@@ -30,15 +33,23 @@ const WINDOW_GROWTH = 1 / 16
 
 const isExempt = (call: Call): boolean => call.isRenewal || call.payload.kind === 'lookup'
 
+const callWeight = ({ payload }: Call): number => (payload.kind === 'write' ? (payload.weight ?? 1) : 1)
+
 class Lane {
   readonly waiting = new DeadlineQueue<Call>()
   readonly windowMax: number
   /** The calls in flight that this lane may have. */
   window: number
   inFlight = 0
+  /** The total weight of the calls in flight. */
+  weight = 0
 
   constructor(windowMax = Infinity) {
     this.window = this.windowMax = windowMax
+  }
+
+  get isFull(): boolean {
+    return this.inFlight >= this.window || this.weight >= this.windowMax
   }
 }
 
@@ -139,9 +150,7 @@ export class CallLimiter {
    */
   #mayOvertake(lane: Lane): boolean {
     if (lane === this.#reads && this.inFlight + 1 < this.#limits.operationsInFlightMax) return true
-    return !this.#lanes.some(
-      ({ waiting, inFlight, window }) => waiting.size > 0 && inFlight < window && inFlight < lane.inFlight
-    )
+    return !this.#lanes.some(({ waiting, inFlight, isFull }) => waiting.size > 0 && !isFull && inFlight < lane.inFlight)
   }
 
   /** Frees the slot of a running call that is backing off. */
@@ -192,7 +201,7 @@ export class CallLimiter {
 
   #fits(lane: Lane, call: Call): boolean {
     const { operationsInFlightMax, bytesInFlightMax } = this.#limits
-    if (lane.inFlight >= lane.window || this.#running.size - this.#exempt >= 2 * operationsInFlightMax) return false
+    if (lane.isFull || this.#running.size - this.#exempt >= 2 * operationsInFlightMax) return false
     const { inFlight } = this
     return inFlight === 0 || (inFlight < operationsInFlightMax && this.#bytes + call.bytes <= bytesInFlightMax)
   }
@@ -214,11 +223,13 @@ export class CallLimiter {
   #start(lane: Lane, call: Call): void {
     this.#running.add(call)
     lane.inFlight++
+    lane.weight += callWeight(call)
     this.#bytes += call.bytes
   }
 
   #release(lane: Lane, call: Call): void {
     lane.inFlight--
+    lane.weight -= callWeight(call)
     this.#bytes -= call.bytes
   }
 

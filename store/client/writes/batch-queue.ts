@@ -2,8 +2,8 @@
  * Decides when a client sends its atomic batches across partitions.
  *
  * Such a batch takes two round trips, and costs two log entries per partition. Sent all at once, large batches would
- * time out together. So a batch whose turn has come (write-order.ts) waits until few enough partitions have work in
- * flight.
+ * time out together. So a batch whose turn has come (write-order.ts) waits until the batches in flight weigh little
+ * enough (`weightOf`).
  *
  * Waiting behind batches that succeed is backpressure, not an outage. The client's default deadline therefore starts
  * again whenever a batch commits, until a batch times out. A `deadlineMs` that was given to the call always counts from
@@ -17,17 +17,18 @@ import { callSignal } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
 import { callDeadlineMs, type CallOptions, CLIENT_LIMITS, type FilledSessionOptions } from '../options.ts'
 
-/** Maximum sum of the partitions of all batches in flight. A single batch may have more. */
-const PARTS_IN_FLIGHT_MAX = 1024
+/** Maximum weight of all batches in flight. A single batch may weigh more. */
+const WEIGHT_IN_FLIGHT_MAX = 1024
 
 /** A batch in many partitions is about three times the work of plain writes, so its default deadline is longer. */
-const WIDE_BATCH = Object.freeze({ freeParts: 64, partMs: 20 })
+const WIDE_BATCH = Object.freeze({ freeWeight: 64, msPerWeight: 20 })
+
+export const isWide = (weight: number): boolean => weight > WIDE_BATCH.freeWeight
 
 type Limits = Pick<FilledSessionOptions, 'deadlineMs' | 'operationsWaitingMax'>
 
 interface QueuedBatch {
-  /** The number of its partitions. */
-  readonly parts: number
+  readonly weight: number
   readonly start: () => void
 }
 
@@ -36,7 +37,7 @@ export class BatchQueue {
   readonly #limits: Limits
   /** In order of arrival. */
   readonly #waiting = new Set<QueuedBatch>()
-  #partsInFlight = 0
+  #weightInFlight = 0
   #committedAt = -Infinity
   #timedOutAt = -Infinity
   /** How long the last successful batch was in flight. */
@@ -53,12 +54,12 @@ export class BatchQueue {
    * @throws {StoreError} STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_OVERLOADED; STORE_INVALID_OPTIONS
    */
   async run<T>(
-    parts: number,
+    weight: number,
     calledAt: number,
     options: CallOptions | undefined,
     send: (options: CallOptions) => Promise<T>
   ): Promise<T> {
-    const extraMs = Math.max(0, parts - WIDE_BATCH.freeParts) * WIDE_BATCH.partMs
+    const extraMs = Math.max(0, weight - WIDE_BATCH.freeWeight) * WIDE_BATCH.msPerWeight
     const deadlineMs = callDeadlineMs(options, Math.min(CLIENT_LIMITS.deadlineMaxMs, this.#limits.deadlineMs + extraMs))
     const signal = callSignal(options)
     const remainingMs = (): number => {
@@ -66,9 +67,9 @@ export class BatchQueue {
       const from = isExtended ? Math.max(calledAt, this.#committedAt) : calledAt
       return Math.min(deadlineMs, Math.ceil(from + deadlineMs - this.#clock.now()))
     }
-    const mustWait = this.#waiting.size > 0 || !this.#fits(parts)
-    if (mustWait) await this.#wait(parts, remainingMs, signal)
-    else this.#partsInFlight += parts
+    const mustWait = this.#waiting.size > 0 || !this.#fits(weight)
+    if (mustWait) await this.#wait(weight, remainingMs, signal)
+    else this.#weightInFlight += weight
     try {
       const leftMs = remainingMs()
       // In a long queue, every batch would otherwise be sent just before its deadline, and none would commit.
@@ -83,17 +84,17 @@ export class BatchQueue {
       if (options?.deadlineMs === undefined && isTimeout(error)) this.#timedOutAt = this.#clock.now()
       throw error
     } finally {
-      this.#partsInFlight -= parts
+      this.#weightInFlight -= weight
       this.#startWaiting()
     }
   }
 
-  #fits(parts: number): boolean {
-    return this.#partsInFlight === 0 || this.#partsInFlight + parts <= PARTS_IN_FLIGHT_MAX
+  #fits(weight: number): boolean {
+    return this.#weightInFlight === 0 || this.#weightInFlight + weight <= WEIGHT_IN_FLIGHT_MAX
   }
 
   /** Resolves once the batch counts as in flight. */
-  #wait(parts: number, remainingMs: () => number, signal: AbortSignal | undefined): Promise<void> {
+  #wait(weight: number, remainingMs: () => number, signal: AbortSignal | undefined): Promise<void> {
     const aborted = (): StoreError =>
       new StoreError('STORE_ABORTED', 'the batch was aborted before it was sent', { cause: signal?.reason })
     if (signal?.aborted === true) throw aborted()
@@ -114,15 +115,15 @@ export class BatchQueue {
       }
       let cancelTimer = this.#clock.setTimer(remainingMs(), onTimer)
       const unlisten = signal === undefined ? undefined : whenAborted(signal, () => stop(aborted()))
-      const batch = { parts, start: stop }
+      const batch = { weight, start: stop }
       this.#waiting.add(batch)
     })
   }
 
   #startWaiting(): void {
     for (const next of this.#waiting) {
-      if (!this.#fits(next.parts)) break
-      this.#partsInFlight += next.parts
+      if (!this.#fits(next.weight)) break
+      this.#weightInFlight += next.weight
       next.start()
     }
   }

@@ -13,11 +13,11 @@ import { optionChecks } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
 import { valuesOfWrite } from '../../protocol/client-codec.ts'
 import { isWrite, type Operation, stepsBytes, type TransactionStep } from '../../protocol/client-messages.ts'
-import { splitTransaction, type TransactionPart } from '../../protocol/transaction-parts.ts'
+import { splitTransaction, type TransactionPart, weightOf } from '../../protocol/transaction-parts.ts'
 import { WIRE_LIMITS } from '../../protocol/wire-limits.ts'
 import type { WarnOnce } from '../../warnings.ts'
 import { CHECKS, mergeChecks, type WithChecks } from './batch-checks.ts'
-import { BatchQueue } from './batch-queue.ts'
+import { BatchQueue, isWide } from './batch-queue.ts'
 import type { EphemeralKeys } from './ephemeral-keys.ts'
 import type { Fence } from './fence.ts'
 import type { IgnoredOptions } from './ignored-options.ts'
@@ -85,7 +85,11 @@ export class Batches {
         }))
       })
     }
-    if (parts.length <= 1 && checks.length === 0) return await writeParts(runner, parts, options)
+    if (parts.length <= 1 && checks.length === 0) {
+      // Among very few partitions, a single part can weigh so much that it must take turns.
+      const takesTurns = atomic !== false && isWide(weightOf(parts)) && sizeProblem(steps) === undefined
+      if (!takesTurns) return await writeParts(runner, parts, options)
+    }
 
     const isConditional = checks.length > 0 || operations.some(({ ifVersion }) => ifVersion !== undefined)
     if (atomic === false && parts.length > 1) {
@@ -117,7 +121,7 @@ export class Batches {
     const startedAt = startTime(this.#clock)
     const keys = steps.map(({ key }) => key)
     const logIndexes = await runner.order.run(keys, options, since =>
-      this.#queue.run(parts.length, since, options, call => send(startedAt, call))
+      this.#queue.run(weightOf(parts), since, options, call => send(startedAt, call))
     )
     const versions = options?.[VERSIONS]
     if (versions === undefined) return
@@ -159,11 +163,13 @@ async function writeParts(
 ): Promise<void> {
   if (parts.length === 0) return
   const load = parts.length > 1 || options?.atomic === false ? Symbol('load') : undefined
-  const calls = parts.map(({ partition, steps }) => {
+  const calls = parts.map(part => {
+    const { partition, steps } = part
     const operations: Operation[] = steps.filter(isWrite)
     const bytes = stepsBytes(operations)
     checkPart(operations, bytes)
-    return { payload: { kind: 'write', operations, isBatch: true, load } as const, partition, bytes }
+    const payload = { kind: 'write', operations, isBatch: true, load, weight: weightOf([part]) } as const
+    return { payload, partition, bytes }
   })
   const versions = options?.[VERSIONS]
   const failures: StoreError[] = []

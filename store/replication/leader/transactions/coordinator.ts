@@ -22,7 +22,8 @@ import {
   ageOf,
   LARGE_TRANSACTION_BYTES,
   transactionBytes,
-  type TransactionPart
+  type TransactionPart,
+  weightOf
 } from '../../../protocol/transaction-parts.ts'
 import type { ReplicaResponse } from '../../protocol/effects.ts'
 import type { TransactionRequest } from '../../state/host.ts'
@@ -35,7 +36,7 @@ import { Access } from './locks.ts'
 
 /** The timeout of a transaction's first attempt. It doubles after each attempt that times out. */
 const ATTEMPT_MS = 1000
-/** Added to the timeout for each participant. */
+/** Added to the timeout for each participant, as `weightOf` counts them. */
 const PARTICIPANT_MS = 4
 /** After this long the home stops trying, in case the client has given up. A client that has not sends it again. */
 const TRANSACTION_MS_MAX = 5000
@@ -123,7 +124,7 @@ export class Coordinator implements LeaderModule {
     const name = operationName(id)
     const open = this.#open.get(name)
     if (open !== undefined) return void open.requests.push(request)
-    const timeoutMs = ATTEMPT_MS + PARTICIPANT_MS * remote.length
+    const timeoutMs = ATTEMPT_MS + PARTICIPANT_MS * weightOf(remote)
     const transaction: OpenTransaction = {
       name,
       requests: [request],
