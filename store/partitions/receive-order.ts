@@ -16,6 +16,8 @@ import type { Intake } from '../replication/state/replica-state.ts'
 
 /** The window, as a share of the node's replicas. A further join can waste at most the replicas in the window. */
 const WINDOW_SHARE = 1 / 16
+/** A larger window hides round trips, but a node with few replicas must not receive most of them at once. */
+const WINDOW_MAX = Object.freeze({ share: 1 / 4, atLeast: 4 })
 /** A replica that arrives this soon after it became due makes `QUICK_ADVANCE` more due, instead of one. */
 const QUICK_MS = 500
 const QUICK_ADVANCE = 3
@@ -33,7 +35,7 @@ export interface ReceiveOrderComponents {
 
 export class ReceiveOrder {
   readonly #components: ReceiveOrderComponents
-  /** The smallest window. It hides the round trips that start each transfer. */
+  /** The smallest window, within `WINDOW_MAX`. It hides the round trips that start each transfer. */
   readonly #windowMin: number
   /** The partitions that are not due yet, in order. */
   #later = new Set<number>()
@@ -74,7 +76,8 @@ export class ReceiveOrder {
     this.#due.clear()
     this.#growth = 0
     for (const partition of this.#deferred) if (!this.#later.has(partition)) this.#deferred.delete(partition)
-    this.#window = Math.max(this.#windowMin, Math.ceil(WINDOW_SHARE * partitions.length))
+    const windowMax = Math.max(WINDOW_MAX.atLeast, Math.ceil(WINDOW_MAX.share * partitions.length))
+    this.#window = Math.min(windowMax, Math.max(this.#windowMin, Math.ceil(WINDOW_SHARE * partitions.length)))
     this.#advance(this.#window)
   }
 

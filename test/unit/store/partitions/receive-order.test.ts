@@ -25,7 +25,10 @@ function joiner(slots: number, held: readonly number[] = [], isThrottling = () =
 }
 
 test.each([
-  [5, 5],
+  [3, 3],
+  [8, 4],
+  [20, 5],
+  [31, 8],
   [40, 8],
   [640, 40]
 ])('of %i new replicas, the first %i are due', (slots, due) => {
@@ -90,7 +93,7 @@ test('the window stays while data flows, and widens when most of it stands still
 test('a new placement starts the window again, without the slots that are gone', async () => {
   const { simulation, order, told } = joiner(40)
   order.changeView(range(20, 30))
-  expect(told).toEqual(range(20, 28))
+  expect(told).toEqual(range(20, 24))
   await simulation.runFor(60_000)
   expect(told).toEqual(range(20, 30))
 })
