@@ -17,7 +17,7 @@ export function partitionView(
   { epoch, live, departed, leaving }: Pick<PartitionView, 'epoch' | 'live' | 'departed' | 'leaving'>
 ): PartitionView {
   const genesis = genesisGroup(state, partition)
-  const [slots, slotEpochs] = [placement.seats(partition), placement.seatEpochs(partition)]
+  const [slots, slotEpochs] = [unfrozen(placement.seats(partition)), placement.seatEpochs(partition)]
   // No spread here: V8 gives each object literal that starts with a spread its own hidden class, which makes field
   // access slow.
   return {
@@ -39,12 +39,15 @@ export function partitionView(
  * The first group of the partition's history. After a restore, it has the form of a forced group with all its members.
  */
 function genesisGroup(state: AgreedState, partition: PartitionIndex): Group {
-  const [members, epoch] = [state.genesisMembers(partition), state.genesisEpoch]
+  const [members, epoch] = [unfrozen(state.genesisMembers(partition)), state.genesisEpoch]
   const base = state.controls.restore?.base ?? 0
   return base === 0
     ? { generation: 0, members, base, previous: { ballot: NO_BALLOT, seq: 0 }, epoch }
     : { generation: epoch, members, base, previous: { ballot: NO_BALLOT, seq: base - 1 }, epoch, forced: epoch }
 }
+
+/** A placement freezes its seats, and V8 has no fast path for `filter` on a frozen array. */
+const unfrozen = (seats: readonly StoreId[]): readonly StoreId[] => [...seats]
 
 /** A restore ends the earlier history of a partition like a forced recovery that keeps no data. */
 const restartOf = ({ forced, base, members }: Group): ForcedRecovery | undefined =>
