@@ -10,7 +10,7 @@ export const LONG_FILES = [
   'test/sim/service/{handover,member-service,ownership,service}',
   'test/sim/store/{batches,blackout,determinism,disks,drain,force,gap,grace,list-append,locks,power,relay,restart}',
   'test/sim/store/{replica-count,scans,scrub,seeds,space,strangers,transactions,upgrade*,watches}',
-  'test/sim/store/{blocks,file-snapshots,lost-quorum,planned-changes,restart-moves,staggered-joins}',
+  'test/sim/store/{blocks,few-partitions,file-snapshots,growth,lost-quorum,planned-changes,restart-moves,staggered-joins}',
   'test/{sim/store/snapshots,unit/store/client/snapshot/snapshot}',
   'test/sim/store/{leave-check,links,operators,queues,restore,thin-links,write-order}',
   'test/unit/store/backup/{backup,restore,under-faults}',
@@ -23,10 +23,10 @@ export const LONG_FILES = [
 ].map(pattern => `${pattern}.test.ts`)
 
 /**
- * The tests of the benchmark programs, and the upgrade from a real release, which needs the git history and minutes to
+ * The tests of the benchmark programs, and those with a real release, which needs the git history and minutes to
  * build. Only `npm run test:extended` runs them, and CI does not.
  */
 export const EXTENDED_FILES = [
-  'test/process/{bench,bench-large,released-upgrade}',
+  'test/process/{bench,bench-large,released-rollback,released-upgrade}',
   'test/unit/bench/membership-bench'
 ].map(pattern => `${pattern}.test.ts`)

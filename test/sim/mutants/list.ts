@@ -12,6 +12,7 @@ import { MOVE_MUTANTS } from './moves.ts'
 import { NODE_MUTANTS } from './node.ts'
 import { ORDER_MUTANTS } from './order.ts'
 import { OVERLOAD_MUTANTS } from './overload.ts'
+import { PARTITION_COUNT_MUTANTS } from './partition-count.ts'
 import { QUEUE_MUTANTS } from './queues.ts'
 import { RECORD_MUTANTS } from './records.ts'
 import { RECOVERY_MUTANTS } from './recovery.ts'
@@ -40,6 +41,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...NODE_MUTANTS,
   ...ORDER_MUTANTS,
   ...OVERLOAD_MUTANTS,
+  ...PARTITION_COUNT_MUTANTS,
   ...QUEUE_MUTANTS,
   ...RECORD_MUTANTS,
   ...RECOVERY_MUTANTS,

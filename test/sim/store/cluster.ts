@@ -30,6 +30,8 @@ export interface StoreClusterOptions extends SimulationOptions {
   readonly size: number
   readonly zones?: number
   readonly replication?: NodeOptions['replication']
+  /** Every start of a node draws its `logEntriesMax` from these, as in an upgrade or a rollback. */
+  readonly logLengths?: readonly number[] | undefined
   /** @default 'sync' */
   readonly durability?: NonNullable<NodeOptions['durability']>
   /**
@@ -114,10 +116,12 @@ export class StoreCluster {
   readonly #onlyCached = new Map<Disk, Set<SegmentWrite>>()
   readonly #views = new ViewMemory()
   readonly #wiretap = new Wiretap()
+  readonly #logLengthRandom: SeededRandom
   #clients = 0
 
   constructor(options: StoreClusterOptions) {
     this.options = options
+    this.#logLengthRandom = new SeededRandom(options.seed).fork('log lengths')
     this.simulation = options.simulation ?? new Simulation(options)
     this.oracle = new StoreOracle({
       nodes: () => this.nodes.values(),
@@ -171,7 +175,11 @@ export class StoreCluster {
       if (this.nodes.has(index)) this.oracle.runs(this.nodes.get(index)!)
     })
     const seeds = [...this.nodes.keys()].map(other => this.addressOf(other))
-    const { zones = 1000, replication, durability, clusterName, gauge } = this.options
+    const { zones = 1000, durability, clusterName, gauge, logLengths } = this.options
+    const replication =
+      logLengths === undefined
+        ? this.options.replication
+        : { ...this.options.replication, logEntriesMax: this.#logLengthRandom.pick(logLengths) }
     const heard: Listener = (partition, message, isRun, to) => {
       if (isRun && message.kind === 'append') this.runsSent++
       try {

@@ -12,6 +12,7 @@ import type { Durability } from '../../../store/replication/protocol/effects.ts'
 import { Actor } from './actor.ts'
 import { StoreCluster } from './cluster.ts'
 import { StoreFaults } from './faults.ts'
+import { logLengthsOf } from './scenario-options.ts'
 import { maybeDrawSites } from './sites.ts'
 import { FenceWorkload } from './fence-workload.ts'
 import { checkHealthyQueues } from './healthy-oracle.ts'
@@ -68,6 +69,7 @@ class QueueScenario {
         },
         usedBytes: () => Promise.resolve(0)
       }),
+      logLengths: logLengthsOf(seed, 50),
       // Small limits, so that ephemeral keys and the clocks of shards travel in snapshots and deltas.
       replication: {
         logEntriesMax: seed % 2 === 0 ? 50 : 400,

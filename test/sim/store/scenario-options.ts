@@ -10,6 +10,10 @@ function sizeOf(seed: number): number {
   return seed % 20 === 7 ? SIZE_LARGE + ((Math.floor(seed / 20) * 7) % 19) : 3 + (seed % 5)
 }
 
+/** In a third of the runs, the replicas' logs differ as much in length as the defaults can. */
+export const logLengthsOf = (seed: number, shortest: number): readonly number[] | undefined =>
+  Math.floor(seed / 5) % 3 === 2 ? [shortest, 4 * shortest, 8 * shortest] : undefined
+
 export function clusterOptionsOf(seed: number, durability: Durability): StoreClusterOptions {
   const size = sizeOf(seed)
   // Small limits, so that compaction, windows and snapshot chunks all occur with little data.
@@ -26,6 +30,7 @@ export function clusterOptionsOf(seed: number, durability: Durability): StoreClu
       rotationProbability: durability === 'sync' ? 0.05 : 0,
       readsAtOnce: Math.floor(seed / 3) % 3 === 1
     },
+    logLengths: logLengthsOf(seed, 12),
     replication: {
       logEntriesMax: 24,
       logBytesMax: 600,

@@ -13,6 +13,7 @@ import type { Durability } from '../../../store/replication/protocol/effects.ts'
 import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
 import { StoreCluster } from './cluster.ts'
 import { StoreFaults } from './faults.ts'
+import { logLengthsOf } from './scenario-options.ts'
 import { maybeDrawSites } from './sites.ts'
 import { LevelPlan } from './level-plan.ts'
 import { SimulatedWatch } from './simulated-watch.ts'
@@ -66,6 +67,7 @@ class TransactionScenario {
       segmentFiles: seed % 7 < 5,
       engineSnapshots: seed % 11 < 6,
       disk: { rotationProbability: durability === 'sync' ? 0.05 : 0, readsAtOnce: seed % 4 === 1 },
+      logLengths: logLengthsOf(seed, 24),
       // Small limits, so that records travel in snapshots and deltas, and finishes leave the dedup window.
       replication: {
         logEntriesMax: seed % 2 === 0 ? 24 : 200,
