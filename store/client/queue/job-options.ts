@@ -4,7 +4,6 @@
  * Pure.
  */
 import { describeValue } from '../../../membership/base/index.ts'
-import type { Random } from '../../../membership/environment/index.ts'
 import { optionChecks } from '../../validation.ts'
 import { StoreError } from '../../errors.ts'
 import { type NewJob, QUEUE_LIMITS } from '../../protocol/queue-records.ts'
@@ -90,8 +89,16 @@ export function checkJobId(id: unknown): string {
 export const checkDelayMs = (value: unknown, name: string): number =>
   Math.ceil(optionChecks.number(value, name, 0, QUEUE_LIMITS.delayMsMax))
 
-/** @throws {StoreError} STORE_INVALID_OPTIONS; STORE_INVALID_VALUE */
-export function newJob(value: unknown, options: JobOptions | undefined, random: Random, warn: WarnOnce): NewJob {
+/**
+ * @param newId generates an ID, given the size of the value
+ * @throws {StoreError} STORE_INVALID_OPTIONS; STORE_INVALID_VALUE
+ */
+export function newJob(
+  value: unknown,
+  options: JobOptions | undefined,
+  newId: (bytes: number) => string,
+  warn: WarnOnce
+): NewJob {
   const { delayMsMax, attemptsMax, valueBytesMax } = QUEUE_LIMITS
   const setting = (name: keyof typeof JOB_DEFAULTS, min: number, max: number): number =>
     optionChecks.integer(options?.[name] ?? JOB_DEFAULTS[name], name, min, max)
@@ -105,12 +112,13 @@ export function newJob(value: unknown, options: JobOptions | undefined, random: 
     optionChecks.callable(options.onDuplicate, 'onDuplicate', 'receives the job that has the ID')
   // The other warning is about a change since 0.1.0, which had no jobs.
   const warnOfConversion: WarnOnce = (topic, message) => topic.startsWith('conversion') && warn(topic, message)
-  return {
-    id: options?.id === undefined ? random.id() : checkJobId(options.id),
-    isUnique: options?.id === undefined,
+  const id = options?.id === undefined ? undefined : checkJobId(options.id)
+  const job = {
+    isUnique: id === undefined,
     delayMs: checkDelayMs(options?.delayMs ?? JOB_DEFAULTS.delayMs, 'delayMs'),
     attempts: setting('attempts', 1, attemptsMax),
     backoffMs: setting('backoffMs', 0, delayMsMax),
     value: encodeUserValue(value, 'the value of the job', valueBytesMax, warnOfConversion)
   }
+  return { id: id ?? newId(job.value.length), ...job }
 }

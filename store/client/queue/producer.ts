@@ -36,6 +36,7 @@ import { awaitShared, requireLevel, writeRecords } from '../records.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { TransactionRun } from '../transactions/run.ts'
 import { ShardReader } from './inspect.ts'
+import { JobIds } from './job-ids.ts'
 import { type DuplicateJob, JOB_NAMES, type JobOptions, newJob, queueName } from './job-options.ts'
 
 const ENQUEUE_NAMES = Object.freeze([...JOB_NAMES, 'onDuplicate'])
@@ -61,6 +62,7 @@ interface AddCall {
 export class Producer {
   readonly #runner: Runner
   readonly #warn: WarnOnce
+  readonly #ids: JobIds
   /** By shard prefix. Invariant: a shard is here exactly while `#drain` runs for it. */
   readonly #waiting = new Map<string, Fifo<AddCall>>()
   /** By queue, its first registration, and the epoch of its latest. */
@@ -69,6 +71,7 @@ export class Producer {
   constructor(runner: Runner, warn: WarnOnce) {
     this.#runner = runner
     this.#warn = warn
+    this.#ids = new JobIds(runner.random)
   }
 
   /**
@@ -109,7 +112,7 @@ export class Producer {
   /** @throws as `Queue.add` */
   async add(queue: string, value: unknown, options?: JobOptions & CallOptions): Promise<string> {
     refuseUnknownNames(options ?? undefined, ADD_NAMES)
-    const job = newJob(value, options, this.#runner.random, this.#warn)
+    const job = newJob(value, options, bytes => this.#ids.next(queue, bytes), this.#warn)
     const deadlineMs = callDeadlineMs(options, 0)
     callSignal(options)
     let call!: AddCall
@@ -145,7 +148,8 @@ export class Producer {
   async enqueue(run: TransactionRun, target: unknown, value: unknown, options?: JobOptions): Promise<string> {
     const queue = queueName(target)
     refuseUnknownNames(options ?? undefined, ENQUEUE_NAMES)
-    const { id, isUnique, value: bytes, ...settings } = newJob(value, options, this.#runner.random, this.#warn)
+    const newId = (): string => this.#runner.random.id()
+    const { id, isUnique, value: bytes, ...settings } = newJob(value, options, newId, this.#warn)
     const prefix = shardPrefix(queue, shardOfJob(id))
     const jobKey = Buffer.from(prefix + PATHS.job(id))
     const existing = await run.inOrder(async () => {
