@@ -290,6 +290,8 @@ export interface WorkRound {
   readonly limit: number
   /** The number of further jobs. A claim has none if it includes a last attempt, or a job that was lost before. */
   readonly ahead: number
+  /** Asks for small values however many jobs the claim has. This is a hint, which releases up to 0.4.0 ignore. */
+  readonly wantsValues?: true
 }
 
 /** Unlike a round, it can be sent at any time, and the worker does not rely on its arrival. Level 3. */

@@ -1,20 +1,22 @@
 /**
  * Decides how many jobs a worker claims beyond its free slots. With short handlers, a round per job would cost more than
  * the job, and the worker would be idle during each. With long handlers, a job that waits here could be running
- * elsewhere. So a worker claims ahead only what it expects to start within `LOOKAHEAD_MS`.
+ * elsewhere. So a worker claims ahead only what it expects to start within `LOOKAHEAD_MS` of its arrival.
  *
  * Pure.
  */
 export const LOOKAHEAD_MS = 100
 
 const JOBS_MAX = 128
-/** The weight of the latest handler in the mean. */
+/** The weight of the latest sample in a mean. */
 const WEIGHT = 1 / 8
 const PAUSE_MS = 1000
 
 export class Lookahead {
   readonly #concurrency: number
   #meanMs: number | undefined
+  /** The mean time from sending a claim until its jobs can start. Invariant: at most `LOOKAHEAD_MS`. */
+  #claimMs = 0
   #pausedUntil = -Infinity
 
   constructor(concurrency: number) {
@@ -26,6 +28,11 @@ export class Lookahead {
     this.#meanMs = this.#meanMs === undefined ? ms : this.#meanMs + WEIGHT * (ms - this.#meanMs)
   }
 
+  /** Records how long a claim took, including the read of its values. */
+  recordClaim(ms: number): void {
+    this.#claimMs += WEIGHT * (Math.min(ms, LOOKAHEAD_MS) - this.#claimMs)
+  }
+
   /** Call it when claiming ahead has not paid off. It resumes once more handlers have finished. */
   pause(now: number): void {
     this.#meanMs = undefined
@@ -35,9 +42,10 @@ export class Lookahead {
   /** @param used the jobs that the worker holds or is claiming */
   jobs(used: number, now: number): number {
     if (this.#meanMs === undefined || this.#meanMs > LOOKAHEAD_MS || now < this.#pausedUntil) return 0
-    const wanted = Math.min(JOBS_MAX, Math.floor((this.#concurrency * LOOKAHEAD_MS) / this.#meanMs))
+    const horizonMs = this.#claimMs + LOOKAHEAD_MS
+    const wanted = Math.min(JOBS_MAX, Math.floor((this.#concurrency * horizonMs) / this.#meanMs))
     const spare = Math.max(0, used - this.#concurrency)
-    // Waiting until most have started keeps the claims large.
-    return spare <= wanted / 4 ? wanted - spare : 0
+    // Waiting until most have started keeps the claims large, but the rest must last until the next ones arrive.
+    return spare <= wanted * Math.max(1 / 4, this.#claimMs / horizonMs) ? wanted - spare : 0
   }
 }

@@ -59,7 +59,8 @@ export class RunningJob implements Fence {
   isLost = false
   /** Undefined until it has been read. */
   value: Uint8Array | undefined
-  claimedAt = 0
+  /** When the worker received the job, or later its value. */
+  arrivedAt = 0
   readonly #claim: Claim
   /** The error of a `job.transaction` that found the job gone. */
   #loss: StoreError | undefined

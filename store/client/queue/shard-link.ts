@@ -25,6 +25,8 @@ export interface Round {
   readonly input: QueueInput & { readonly work: WorkRound }
   readonly reported: readonly (readonly [job: RunningJob, as: NonNullable<RunningJob['confirmed']>])[]
   readonly wasHandingBack: boolean
+  /** The time of its oldest outcome. */
+  readonly finishedAt: number
 }
 
 export class ShardLink {
@@ -59,7 +61,8 @@ export class ShardLink {
   #overdueSince: number | undefined
   #dueAt = Infinity
   #inboxAt = Infinity
-  #finishedAt = 0
+  /** The time of the oldest outcome that is in no round yet. */
+  #finishedAt = Infinity
   #version = -1
   #round = 0
 
@@ -84,10 +87,7 @@ export class ShardLink {
   reportAt(delayMs: number): number {
     if (this.mustHandBack) return 0
     for (const job of this.held.values()) if (job.needsRound) return 0
-    return Math.min(
-      this.finished.size > 0 ? this.#finishedAt + delayMs : Infinity,
-      this.held.size + this.finished.size > 0 ? this.#renewAt : Infinity
-    )
+    return Math.min(this.#finishedAt + delayMs, this.held.size + this.finished.size > 0 ? this.#renewAt : Infinity)
   }
 
   /** A handler may block for half a lease, so none should start while less is left. @returns until when */
@@ -108,7 +108,7 @@ export class ShardLink {
   finish(job: RunningJob, outcome: Outcome, now: number): void {
     // A crash before the report would make a last attempt a dead letter, so its outcome never waits.
     if (job.kind !== 'early') this.#finishedAt = -Infinity
-    else if (this.finished.size === 0) this.#finishedAt = now
+    else this.#finishedAt = Math.min(this.#finishedAt, now)
     this.held.delete(job.token)
     this.finished.set(job, outcome)
   }
@@ -146,7 +146,8 @@ export class ShardLink {
   nextRound(worker: string, leaseMs: number, { limit, ahead }: ClaimLimits, hasStages: boolean): Round {
     const inbox = limit + ahead > 0 ? [...this.inbox].slice(0, QUEUE_LIMITS.batchMax) : []
     for (const id of inbox) this.inbox.delete(id)
-    const [jobs, wasHandingBack] = [[...this.held.values()], this.mustHandBack]
+    const [jobs, wasHandingBack, finishedAt] = [[...this.held.values()], this.mustHandBack, this.#finishedAt]
+    this.#finishedAt = Infinity
     this.mustHandBack = false
     const work: WorkRound = {
       worker,
@@ -159,17 +160,19 @@ export class ShardLink {
         .filter(([, , manner]) => hasStages || manner === undefined),
       limit,
       ahead,
+      wantsValues: true,
       ...(hasStages && { stages: jobs.map(({ stage }) => stage) })
     }
     const reported = [
       ...jobs.map(job => [job, job.stage] as const),
       ...Array.from(this.finished.keys(), job => [job, 'ended'] as const)
     ]
-    return { input: { work, ...(inbox.length > 0 && { inbox }) }, reported, wasHandingBack }
+    return { input: { work, ...(inbox.length > 0 && { inbox }) }, reported, wasHandingBack, finishedAt }
   }
 
   /** @param isDefinite true if the round has certainly had no effect */
-  roundFailed({ input: { work, inbox = [] }, wasHandingBack }: Round, isDefinite: boolean): void {
+  roundFailed({ input: { work, inbox = [] }, wasHandingBack, finishedAt }: Round, isDefinite: boolean): void {
+    this.#finishedAt = Math.min(this.#finishedAt, finishedAt)
     this.mustHandBack ||= wasHandingBack || (work.limit + work.ahead > 0 && !isDefinite)
     for (const id of inbox) this.addToInbox(id, 0)
   }

@@ -74,7 +74,7 @@ export class Slots implements GateMember {
 
   get #stalledAt(): number {
     const [oldest] = this.#unstarted.keys()
-    return oldest !== undefined && this.#running >= this.#concurrency ? oldest.claimedAt + STALL_MS : Infinity
+    return oldest !== undefined && this.#running >= this.#concurrency ? oldest.arrivedAt + STALL_MS : Infinity
   }
 
   /** How many more jobs the worker wants. */
@@ -83,9 +83,10 @@ export class Slots implements GateMember {
     return { limit: Math.max(0, this.#concurrency - this.used), ahead: this.#lookahead.jobs(this.used, now) }
   }
 
-  /** While there are more jobs to start, outcomes wait this long for the next claim. */
+  /** While more jobs are waiting to start or being claimed ahead, outcomes wait this long for the next claim. */
   reportDelayMs(now: number): number {
-    return this.#unstarted.size > 0 && now >= this.#closedUntil(now) ? LOOKAHEAD_MS : 0
+    const hasMore = this.#unstarted.size > 0 || this.used > this.#concurrency
+    return hasMore && now >= this.#closedUntil(now) ? LOOKAHEAD_MS : 0
   }
 
   /** When `step` is due, unless the worker is woken earlier. */
@@ -106,13 +107,19 @@ export class Slots implements GateMember {
 
   accept(link: ShardLink, claimed: readonly RunningJob[], now: number): void {
     for (const job of claimed) {
-      job.claimedAt = now
+      job.arrivedAt = now
       if (job.kind !== 'early') this.#lookahead.pause(now)
       link.held.set(job.token, job)
       this.#unstarted.set(job, link)
     }
     // These jobs must not overtake those that were given up meanwhile.
     if (link.mustHandBack || now < this.#closedUntil(now)) for (const job of claimed) this.handBack(job)
+  }
+
+  /** Call it once the jobs of a claim have their values. A slow read is no stall of the handlers. */
+  ready(claimed: readonly RunningJob[], claimSentAt: number, now: number): void {
+    for (const job of claimed) job.arrivedAt = now
+    this.#lookahead.recordClaim(now - claimSentAt)
   }
 
   handBack(job: RunningJob): void {
@@ -150,7 +157,7 @@ export class Slots implements GateMember {
         for (const other of link.held.values()) this.handBack(other)
       } else if (now >= this.#closedUntil(now) || this.gate.hasTakenOn(job)) {
         const at = this.gate.admit(this, job, now)
-        if (at > now && job.kind === 'alone' && now - job.claimedAt > job.leaseMs) this.#components.onHeldUp(job)
+        if (at > now && job.kind === 'alone' && now - job.arrivedAt > job.leaseMs) this.#components.onHeldUp(job)
         if (at > now) return void (this.#admitAt = at)
         if (!job.needsRound) return job
         blocked = [...(blocked ?? []), link]

@@ -329,7 +329,8 @@ export class Worker {
       const jobs = value.deliveries.map(delivery => new RunningJob(delivery, claim))
       this.#slots.accept(link, jobs, now)
       const unread = jobs.filter(job => link.held.has(job.token) && job.value === undefined)
-      if (unread.length > 0) void this.#readValues(link, unread)
+      if (unread.length > 0) void this.#readValues(link, unread, sentAt)
+      else if (jobs.length > 0) this.#slots.ready(jobs, sentAt, now)
     })
   }
 
@@ -342,11 +343,12 @@ export class Worker {
     }
   }
 
-  #readValues(link: ShardLink, jobs: readonly RunningJob[]): Promise<void> {
+  #readValues(link: ShardLink, jobs: readonly RunningJob[], claimSentAt: number): Promise<void> {
     return this.#request(link, 'isReading', async () => {
       let values: (Buffer | undefined)[] = []
       try {
         values = await this.#reader(link).values(jobs.map(({ id }) => id))
+        this.#slots.ready(jobs, claimSentAt, this.#components.clock.now())
       } finally {
         for (const [index, job] of jobs.entries())
           if ((job.value = values[index]) === undefined) this.#slots.handBack(job)

@@ -26,6 +26,8 @@ const CLAIM_BYTES_MAX = QUEUE_LIMITS.valueBytesMax
 
 /** Up to this size, a claim includes the values. That saves an idle worker a round trip. */
 const INLINE = Object.freeze({ jobs: 4, bytes: 2048 })
+/** The same size in total, for `wantsValues`. It fits into a result beside `claimMax` of the longest IDs. */
+const INLINE_BYTES_MAX = INLINE.jobs * INLINE.bytes
 
 /** Applies one round of a worker. */
 export async function work(shard: Shard, input: WorkRound): Promise<Pick<QueueResult, 'deliveries' | 'lost'>> {
@@ -94,7 +96,10 @@ async function claim(shard: Shard, input: WorkRound, jobs: Record<string, HeldJo
     return (bytes += job.bytes) > CLAIM_BYTES_MAX || (index >= limit && isDelicate) || meetsAlone
   })
   const claimed = excess < 0 ? first : first.slice(0, excess)
-  const isSmall = claimed.length <= INLINE.jobs && claimed.every(job => job.bytes <= INLINE.bytes)
+  const isSmall =
+    input.wantsValues === true
+      ? claimed.reduce((sum, job) => sum + job.bytes, 0) <= INLINE_BYTES_MAX
+      : claimed.length <= INLINE.jobs && claimed.every(job => job.bytes <= INLINE.bytes)
   const values = isSmall ? await shard.values(claimed.map((_, index) => items[index]![0])) : []
   return claimed.map((job, index): Delivery => {
     const [[id, since], token, kind] = [items[index]!, `${round}-${index}`, kindOf(job)]

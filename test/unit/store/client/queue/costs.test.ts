@@ -1,0 +1,102 @@
+/** The commands and reads that jobs cost, and how busy a worker stays, in virtual time. */
+import { afterEach, describe, expect, test, vi } from 'vitest'
+import { ShardReader } from '../../../../../store/client/queue/inspect.ts'
+import { ShardLink } from '../../../../../store/client/queue/shard-link.ts'
+import { Shard } from '../../../../../store/commands/queue/shard.ts'
+import { QUEUE_LIMITS, shardOfJob, SHARDS } from '../../../../../store/protocol/queue-records.ts'
+import { inWorld, range } from './world.ts'
+
+afterEach(() => void vi.restoreAllMocks())
+
+const perShard = (ids: readonly string[]): number[] =>
+  range(SHARDS).map(shard => ids.filter(id => shardOfJob(id) === shard).length)
+
+describe('adding jobs without IDs', () => {
+  test('64 at a time takes at most one command per 32 jobs, in each queue', () =>
+    inWorld(async ({ db }) => {
+      const commands = vi.spyOn(Shard.prototype, 'save')
+      await Promise.all(
+        range(64).map(async caller => {
+          for (const _ of range(10)) await db.queue(`jobs-${caller % 2}`).add(caller)
+        })
+      )
+      expect(commands).toHaveBeenCalledTimes(20)
+      expect(await db.queue('jobs-0').counts()).toMatchObject({ waiting: 320 })
+    }))
+
+  test.each([
+    { each: 32, bytes: 10 },
+    { each: 1, bytes: 40_000 }
+  ])('a burst of values of $bytes bytes gives $each to each shard', ({ each, bytes }) =>
+    inWorld(async ({ db }) => {
+      const ids = await Promise.all(range(each * SHARDS).map(() => db.queue('jobs').add('x'.repeat(bytes))))
+      expect(perShard(ids)).toEqual(range(SHARDS).map(() => each))
+      for (const id of ids) expect(id).toMatch(/^[0-9a-f]{32}$/)
+    })
+  )
+
+  test('separate calls do not share a shard', () =>
+    inWorld(async ({ db }) => {
+      const ids: string[] = []
+      for (const _ of range(32)) ids.push(await db.queue('jobs').add(null))
+      expect(Math.max(...perShard(ids))).toBeLessThan(10)
+    }))
+})
+
+describe('a worker', () => {
+  test.each([
+    { latencyMs: 6, bytes: 100, busyMin: 0.95, readsMax: 0 },
+    { latencyMs: 30, bytes: 100, busyMin: 0.95, readsMax: 0 },
+    { latencyMs: 15, bytes: 3000, busyMin: 0.95, readsMax: 0.12 },
+    { latencyMs: 140, bytes: 3000, busyMin: 0.2, readsMax: 0.12 }
+  ])(
+    'with handlers of 10 ms, values of $bytes bytes and $latencyMs ms of latency shares each round among four jobs',
+    ({ latencyMs, bytes, busyMin, readsMax }) =>
+      inWorld(async ({ world, db, work, until }) => {
+        await Promise.all(range(1024).map(() => db.queue('jobs').add('x'.repeat(bytes))))
+        world.disturb({ latencyMs, jitterMs: 1 })
+        let done = 0
+        work(() => world.sleep(10).then(() => done++))
+        await until(() => done >= 200)
+        const [rounds, reads] = [vi.spyOn(ShardLink.prototype, 'nextRound'), vi.spyOn(ShardReader.prototype, 'values')]
+        done = 0
+        await world.sleep(3000)
+        expect(done / 300).toBeGreaterThan(busyMin)
+        expect(rounds.mock.calls.length / done).toBeLessThan(0.25)
+        expect(reads.mock.calls.length / done).toBeLessThanOrEqual(readsMax)
+      })
+  )
+
+  test('reports each outcome within 100 ms and two round trips', () =>
+    inWorld(async ({ world, db, work, until }) => {
+      const queue = db.queue('jobs')
+      await Promise.all(range(200).map(number => queue.add(null, { id: `${number}` })))
+      world.disturb({ latencyMs: 10, jitterMs: 0 })
+      const found: Promise<unknown>[] = []
+      work(async ({ id }) => {
+        await world.sleep(10)
+        found.push(world.sleep(140).then(() => queue.get(id)))
+      })
+      await until(() => found.length === 200)
+      expect((await Promise.all(found)).filter(job => job !== undefined)).toEqual([])
+    }))
+
+  test.each([
+    { bytes: 120, reads: 0 },
+    { bytes: 130, reads: 1 }
+  ])('takes $reads reads for a full claim with the longest IDs and values of $bytes bytes', ({ bytes, reads }) =>
+    inWorld(async ({ db, work, until }) => {
+      const { claimMax, idLengthMax } = QUEUE_LIMITS
+      const values = range(claimMax).map(number => `${number}`.padEnd(bytes))
+      await Promise.all(
+        values.map((value, number) => db.queue('jobs').add(value, { id: `{t}${number}`.padEnd(idLengthMax, '語') }))
+      )
+      const seen: unknown[] = []
+      const read = vi.spyOn(ShardReader.prototype, 'values')
+      work(({ value }) => seen.push(value), { concurrency: claimMax })
+      await until(() => seen.length === claimMax)
+      expect(seen).toEqual(values)
+      expect(read).toHaveBeenCalledTimes(reads)
+    })
+  )
+})
