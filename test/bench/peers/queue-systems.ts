@@ -18,15 +18,16 @@ export interface QueueSystem {
   close(): Promise<void>
 }
 
+const PARTITIONS = 256
 const TEXT = 'x'.repeat(100)
 
 export async function coterie(): Promise<QueueSystem> {
-  const cluster = await ProcessCluster.form({ nodes: 3, partitions: 1024 })
+  const cluster = await ProcessCluster.form({ nodes: 3, partitions: PARTITIONS })
   const db = await connect(cluster.addresses)
   const add = (queue: string): Promise<unknown> => db.queue(queue).add({ text: TEXT })
   return {
     name: 'coterie',
-    promise: 'on the disks of a majority of three nodes',
+    promise: `on the disks of a majority of three nodes, with ${PARTITIONS} partitions`,
     pids: cluster.addresses.map((_, index) => cluster.node(index).pid),
     put: key => db.put(key, TEXT),
     add,

@@ -1,5 +1,5 @@
 /**
- * Benchmark: a queue on three nodes with default options, beside BullMQ if `redis-server` is installed. The systems
+ * Benchmark: a queue on three nodes with 256 partitions, beside BullMQ if `redis-server` is installed. The systems
  * take turns, round by round, and each figure is the median over the rounds.
  */
 import { setTimeout as delay } from 'node:timers/promises'
