@@ -25,6 +25,8 @@ const FAR_MARGIN_MS = 2
 /** The pause between two probes of a node doubles for as long as their results agree. */
 const PAUSE_FIRST_MS = 10
 const PAUSE_MAX_MS = 2000
+/** The least pause for `measure` once a node has all its samples. The probes of a busy node rarely agree. */
+const MEASURE_PAUSE_MS = 1000
 /** A probe without a response is replaced after this long. */
 const PROBE_TIMEOUT_MS = 5000
 /** Reads may take this much longer than probes without counting as delayed. */
@@ -98,7 +100,10 @@ export class Distances {
 
   /** Keeps measuring these nodes, for `farthestMs`. */
   measure(now: number, addresses: readonly Address[]): void {
-    for (const address of addresses) this.#probe(now, this.#distanceOf(now, address))
+    for (const address of addresses) {
+      const node = this.#distanceOf(now, address)
+      if (node.samples.length < SAMPLES || now - node.probedAt >= MEASURE_PAUSE_MS) this.#probe(now, node)
+    }
   }
 
   /** The round trip to the farthest node that has been measured, or 0. */

@@ -2,6 +2,7 @@
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { ShardReader } from '../../../../../store/client/queue/inspect.ts'
 import { ShardLink } from '../../../../../store/client/queue/shard-link.ts'
+import { Distances } from '../../../../../store/client/routing/distances.ts'
 import { Shard } from '../../../../../store/commands/queue/shard.ts'
 import { QUEUE_LIMITS, shardOfJob, SHARDS } from '../../../../../store/protocol/queue-records.ts'
 import { inWorld, range } from './world.ts'
@@ -66,6 +67,17 @@ describe('a worker', () => {
         expect(reads.mock.calls.length / done).toBeLessThanOrEqual(readsMax)
       })
   )
+
+  test('probes a node with erratic round trips once a second, and still follows its distance', () => {
+    let probes = 0
+    const distances = new Distances(() => ++probes)
+    for (let now = 0; now < 10_000; now += 100) {
+      distances.measure(now, ['a:1'])
+      distances.receive(now + (now < 3000 ? 1 : 10) * 3 ** (probes % 3), probes)
+    }
+    expect(probes).toBe(5 + 9)
+    expect(distances.farthestMs).toBe(10)
+  })
 
   test('reports each outcome within 100 ms and two round trips', () =>
     inWorld(async ({ world, db, work, until }) => {
