@@ -6,5 +6,13 @@ export const REFUSAL_PHRASES = Object.freeze({
   revokedToken: 'has been revoked',
   unknownSecret: 'was signed with the secret',
   abandonedStore: 'abandoned by a forced recovery',
-  copiedDirectory: 'is a copy'
+  copiedDirectory: 'is a copy',
+  fixedSetting: 'is fixed to'
 })
+
+/** Turns the reason for a refused join into sentences. The joiner adds the remedy, because members do not send it. */
+export function withRemedy(reason: string): string {
+  return reason.includes(REFUSAL_PHRASES.fixedSetting)
+    ? `${reason}. That setting cannot change, so start this process again with the cluster's value.`
+    : `${reason}.`
+}

@@ -11,6 +11,7 @@
  *
  * Pure: time is an argument, and jitter is a hash of the member ID and the attempt.
  */
+import { withRemedy } from '../base/refusal-phrases.ts'
 import type { ClusterId, Configuration, Member } from '../model/configuration.ts'
 import type { Mailbox, Peer } from '../protocol/effects.ts'
 import { backoff, jitter } from '../base/backoff.ts'
@@ -324,7 +325,10 @@ export class JoinProtocol {
         this.#reason = answer.reason
         if (answer.retry) break
         return {
-          error: new MembershipError('MEMBERSHIP_JOIN_REFUSED', `The cluster refused this process: ${answer.reason}.`),
+          error: new MembershipError(
+            'MEMBERSHIP_JOIN_REFUSED',
+            `The cluster refused this process: ${withRemedy(answer.reason)}`
+          ),
           spent: answer.spent && this.#hasRequested
         }
       case 'admitted':

@@ -9,6 +9,7 @@
  *
  * Pure: time is an argument, and effects go to the effect queue.
  */
+import { withRemedy } from '../base/refusal-phrases.ts'
 import { type ClusterId, foundingConfiguration, type Configuration, settingsMismatch } from '../model/configuration.ts'
 import type { ProcessIdentity } from '../model/process-identity.ts'
 import type { StoredState, MembershipEffectQueue, Peer } from '../protocol/effects.ts'
@@ -434,7 +435,7 @@ export class PendingMember<State> {
     const mismatch = settingsMismatch(configuration.settings, options.settings)
     if (mismatch !== undefined) {
       // The configuration was accepted in an earlier run with different options.
-      const text = `The cluster was bootstrapped with other settings: ${mismatch}.`
+      const text = `The cluster was bootstrapped with other settings: ${withRemedy(mismatch)}`
       this.#fail(new MembershipError('MEMBERSHIP_JOIN_REFUSED', text))
       return
     }

@@ -7,6 +7,7 @@
  *
  * Pure.
  */
+import { REFUSAL_PHRASES } from '../base/refusal-phrases.ts'
 import { createHash } from 'node:crypto'
 import { describeValue } from '../base/validation.ts'
 import { compareText } from '../base/values.ts'
@@ -101,7 +102,7 @@ export function settingsMismatch(fixed: Settings, given: Settings): string | und
   const key = Object.keys(given).find(key => fixed[key] !== given[key])
   return key === undefined
     ? undefined
-    : `the setting ${key} is fixed to ${String(fixed[key])}, the joiner has ${given[key]!}`
+    : `the setting ${key} ${REFUSAL_PHRASES.fixedSetting} ${String(fixed[key])}, the joiner has ${given[key]!}`
 }
 
 /** A store that a forced recovery has excluded from the cluster forever. */

@@ -27,6 +27,7 @@
  *
  * Pure: time is an argument.
  */
+import { withRemedy } from '../base/refusal-phrases.ts'
 import { REFUSAL_PHRASES } from '../base/refusal-phrases.ts'
 import {
   memberIndex,
@@ -282,7 +283,7 @@ export class Restart<State> {
   #present(now: number, { sender, others }: Present, { kept, quorum }: Current<State>): void {
     const mismatch = settingsMismatch(kept.configuration.settings, this.#components.options.settings)
     if (mismatch !== undefined) {
-      const text = `The cluster refused this process: ${mismatch}.`
+      const text = `The cluster refused this process: ${withRemedy(mismatch)}`
       this.#fail(new MembershipError('MEMBERSHIP_JOIN_REFUSED', text, { definite: false }))
       return
     }

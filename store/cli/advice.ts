@@ -42,6 +42,9 @@ const afterRefusedCredentials = (_: ErrorContext, error: unknown): string => {
 
 const afterRefusedJoin = (_: ErrorContext, error: unknown): string => {
   const { message } = error as Error
+  const partitions = new RegExp(`partitions ${REFUSAL_PHRASES.fixedSetting} (\\d+)`).exec(message)?.[1]
+  if (partitions !== undefined)
+    return `start the node on the same directory with --partitions ${partitions}, or without that option`
   return message.includes(REFUSAL_PHRASES.abandonedStore) || message.includes(REFUSAL_PHRASES.copiedDirectory)
     ? 'start the node with an empty --directory and a --seed; it copies its data from the other nodes'
     : 'change the options named in the message, or install the release that the other nodes run'

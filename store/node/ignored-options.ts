@@ -14,7 +14,10 @@ export interface IgnoredOption {
 
 const FIXED: readonly (readonly [name: keyof StoreSettings, advice: string])[] = Object.freeze([
   ['replicas', 'to change it, run coterie replicas'],
-  ['partitions', 'to change it, export the data and import it into a new cluster'],
+  [
+    'partitions',
+    'correct or remove the option, or this node will be refused when it next rejoins. To change the count, restore a backup into a new cluster'
+  ],
   ['expect', 'it is not needed to join']
 ])
 
