@@ -23,7 +23,7 @@ export const REPLICAS_MAX = 16
 export interface PlacementOptions {
   /**
    * The number of partitions, a power of two from 1 to 65,536. It is fixed when the cluster is bootstrapped. More
-   * partitions spread the load more evenly, and each costs some memory. Use at least 10 per store.
+   * partitions spread the load more evenly, and each costs some memory. 256 are enough for 100 stores.
    * @default 1024
    */
   readonly partitions?: number | undefined

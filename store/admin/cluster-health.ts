@@ -14,6 +14,7 @@ import type { PartitionIndex } from '../../ring/index.ts'
 import {
   announcedChange,
   departingNodes,
+  fewPartitions,
   type Finding,
   fullDisks,
   goneNodes,
@@ -159,7 +160,8 @@ function assessFindings(
     ...pausedRebalance(statuses.map(({ status }) => status)),
     ...announcedChange(statuses.map(({ status }) => status)),
     ...departingNodes(statuses),
-    ...unfinishedUpgrade(working, working.length === members + missing.length)
+    ...unfinishedUpgrade(working, working.length === members + missing.length),
+    ...fewPartitions(placement)
   ])
 }
 

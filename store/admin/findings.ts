@@ -28,6 +28,7 @@ import { burstOf, describeBurst } from './burst.ts'
 import { hasStalled, movementOf } from './movement.ts'
 import { DAMAGE_ADVICE } from './scrub-status.ts'
 import type { NodeStatus } from './status.ts'
+import { partitionShortage } from './partition-advice.ts'
 
 /** One result of a health check. */
 export interface Finding {
@@ -88,6 +89,8 @@ export interface Finding {
     | 'upgrade'
     /** Replicas of a partition share a zone. */
     | 'zones'
+    /** There are fewer than two partitions per node. Always a note. */
+    | 'few-partitions'
   /** A `problem` needs attention or time. A `note` is only informational. */
   readonly severity: 'problem' | 'note'
   /** A description for people. */
@@ -304,6 +307,12 @@ export function singleNode({ replicas }: KnownPlacement, joinFlags: string): Fin
   if (replicas === 1) return []
   const next = `for ${count(replicas, 'replica')}, ${addNodesAdvice(replicas - 1, joinFlags)}`
   return [{ ...note('few-copies', [], 'This development node has the only replica of each key'), next }]
+}
+
+/** A cluster that has outgrown its partition count. It is as safe as any other, so this is only a note. */
+export function fewPartitions(placement: KnownPlacement): Finding[] {
+  const shortage = partitionShortage(placement)
+  return shortage === undefined ? [] : [{ ...note('few-partitions', [], shortage.message), next: shortage.next }]
 }
 
 /** Replicas that are stalled, that still have to be rebuilt, or that are catching up. */

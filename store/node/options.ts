@@ -18,7 +18,7 @@ import { checkAddress, checkListenAddress } from '../protocol/address.ts'
 import { RESERVED_TAGS } from '../protocol/force-order.ts'
 import type { Identity } from '../storage/database/layout.ts'
 
-/** Enough for six nodes. A cluster starts and grows several times faster than with the usual count. */
+/** Enough for 25 nodes. A cluster starts and grows several times faster than with the default count. */
 export const DEV_PARTITIONS = 64
 export const DEFAULT_PARTITIONS = 1024
 
@@ -84,7 +84,8 @@ export interface NodeOptions extends AccessOptions {
    */
   readonly expect?: number | undefined
   /**
-   * The number of partitions: a power of two up to 65,536. It is fixed when the cluster is bootstrapped.
+   * The number of partitions: a power of two up to 65,536. Use 256 for a new cluster that will have up to 100 nodes.
+   * The count is fixed when the cluster is bootstrapped, and a node that joins must omit it or state the same.
    * @default 1024, or 64 for a `dev` node that starts alone
    */
   readonly partitions?: number | undefined

@@ -120,6 +120,7 @@ const HEALTH_CHECKS = [
   'status',
   'survey',
   'upgrade',
+  'partition-advice',
   'upgrade-findings',
   'wait'
 ].map(name => `store/admin/${name}.ts`)

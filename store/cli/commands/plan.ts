@@ -9,6 +9,7 @@ import { STATUS_TIMEOUT_MS } from '../../admin/cluster-report.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { StoreError } from '../../errors.ts'
 import { heldWeightsIn } from '../../admin/announcement-timer.ts'
+import { partitionShortage } from '../../admin/partition-advice.ts'
 import { drainShortage } from '../../admin/remaining-nodes.ts'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import { forecastSpace } from '../../node/space-forecast.ts'
@@ -148,9 +149,19 @@ export const planCommand: CliCommand = {
       replicas: next.replicas,
       fewestLiveReplicas
     }
+    const tooFew = partitionShortage(next)
+    const advice = tooFew === undefined ? undefined : `${tooFew.message}; ${tooFew.next}`
     if (given.flag('json')) {
       terminal.out(
-        jsonLine({ epoch, ...result, withoutMajority: withoutMajority.length, bytes: bytes ?? null, shortages, stores })
+        jsonLine({
+          epoch,
+          ...result,
+          withoutMajority: withoutMajority.length,
+          bytes: bytes ?? null,
+          shortages,
+          stores,
+          advice
+        })
       )
       return EXIT.ok
     }
@@ -184,6 +195,7 @@ export const planCommand: CliCommand = {
         `warning: ${view.addresses[storeId]!} would receive about ${binarySize(neededBytes)} but only has room for ${binarySize(roomBytes)}: its handovers would wait for disk space`
       )
     }
+    if (advice !== undefined) terminal.out(`note: ${advice}`)
     const rows = stores.map(({ storeId, address, before, after, leaders, space, incomingBytes }) => [
       storeId,
       address ?? 'new',

@@ -81,7 +81,9 @@ async function waitFor(goal: string, target: ClusterTarget, timeoutMs: number): 
       if (absent !== undefined && 'error' in absent && absent.error.code !== 'STORE_DEADLINE_EXCEEDED')
         throw absent.error
       if (obstacle === undefined || clock.now() < endsAt) return
-      const advice = health.findings.find(({ next }) => next)?.next ?? 'wait longer with --deadline'
+      // The partition count is never the reason for a timeout.
+      const cause = health.findings.find(({ kind, next }) => next !== undefined && kind !== 'few-partitions')
+      const advice = cause?.next ?? 'wait longer with --deadline'
       throw withAdvice(waitTimeout(goal, timeoutMs, obstacle), advice)
     }
   })

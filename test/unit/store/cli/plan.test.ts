@@ -43,6 +43,21 @@ interface Json {
   stores: { address: string | null; before: number; after: number }[]
 }
 
+test('plan advises below two partitions per node that holds data', async () => {
+  const note = '64 partitions for 33 nodes is fewer than 2 per node'
+  const join = async (...args: string[]): Promise<string> => {
+    const { code, out } = await plan('--join', ...args)
+    expect(code).toBe(0)
+    return out.join('\n')
+  }
+  expect(await join('29')).toContain(`note: ${note}`)
+  expect(JSON.parse(await join('29', '--json'))).toHaveProperty('advice', expect.stringContaining(note))
+  expect(JSON.parse(await join('28', '--json'))).not.toHaveProperty('advice')
+  const { address } = nodes[1]!
+  for (const fewer of ['--weight=0', `--drain=${address}`, `--remove=${address}`])
+    expect(await join('29', fewer)).not.toContain('note:')
+})
+
 test('plan moves only the share of the joining nodes', async () => {
   const { code, out } = await plan('--join', '2', '--json')
   expect(code).toBe(0)

@@ -1,0 +1,100 @@
+/** The advice on the partition count, and what happens to a node that states another count than its cluster has. */
+import { expect, test } from 'vitest'
+import { type Log, silentLog } from '../../../../membership/index.ts'
+import { nextStep } from '../../../../store/cli/advice.ts'
+import { createTestWorld } from '../../../../store/testing/index.ts'
+
+const NAMES = ['a', 'b', 'c']
+/** Overrides what a test world would fill in. */
+const UNSET = { partitions: undefined }
+
+/** Records what is logged about the option `partitions`. */
+function recorder(): { readonly lines: string[]; readonly log: Log } {
+  const lines: string[] = []
+  const at =
+    (level: string): Log['info'] =>
+    ({ option }, message) => {
+      if (option === 'partitions') lines.push(`${level}: ${message}`)
+    }
+  return { lines, log: { ...silentLog, info: at('info'), warn: at('warn') } }
+}
+
+const ADVICE: unknown = expect.stringMatching(/^info: .* default of 1,024 partitions.* partitions to 256/)
+
+test.each([
+  [{}, [ADVICE]],
+  [{ expect: 10 }, [ADVICE]],
+  [{ expect: 11 }, []],
+  [{ expect: 3, partitions: 1024 }, []],
+  [{ dev: true, found: false, seeds: [] }, []]
+])(
+  'only a small cluster with the default count gets advice, and not again after a restart: %o',
+  async (options, expected) => {
+    const [world, { lines, log }] = [createTestWorld(1), recorder()]
+    await world.run(async () => {
+      for (let start = 0; start < 2; start++) {
+        await world.startNode('a', { ...UNSET, ...options }, { log })
+        expect(lines).toEqual(expected)
+        world.crash('a')
+      }
+    })
+  }
+)
+
+test('nodes that bootstrap by vote advise at most once each, and a node that joins does not', async () => {
+  const [world, founders, joiner] = [createTestWorld(2), NAMES.map(recorder), recorder()]
+  const options = { ...UNSET, found: false, expect: 3, seeds: NAMES.map(name => `${name}:7000`) }
+  await world.run(async () => {
+    await Promise.all(NAMES.map((name, index) => world.startNode(name, options, { log: founders[index]!.log })))
+    await world.startNode('d', { ...options, weight: 0 }, { log: joiner.log })
+  })
+  expect(founders.flatMap(({ lines }) => lines)).toContainEqual(ADVICE)
+  expect(Math.max(...founders.map(({ lines }) => lines.length))).toBe(1)
+  expect(joiner.lines).toEqual([])
+})
+
+test('fewer than two partitions per node is a note in a healthy cluster, until a node is drained', async () => {
+  const world = createTestWorld(3)
+  await world.run(async () => {
+    const options = { partitions: 4, replicas: 1 }
+    const first = await world.startNode('a', options)
+    await world.startNode('b', options)
+    expect((await first.waitFor('balanced')).findings).toEqual([])
+    const third = await world.startNode('c', options)
+    expect(await third.waitFor('balanced')).toMatchObject({
+      summary: 'healthy, 3 of 3 nodes, 4 partitions on 1 replica',
+      findings: [{ kind: 'few-partitions', severity: 'note' }]
+    })
+    await third.drain()
+    expect((await first.waitFor('healthy')).findings.map(({ kind }) => kind)).not.toContain('few-partitions')
+  })
+})
+
+test.each([1, 2, 3])('a node with another count is told what to do, and no data is lost (seed %i)', async seed => {
+  const [world, { lines, log }] = [createTestWorld(seed), recorder()]
+  const keys = Array.from({ length: 50 }, (_, index) => `key ${index}`)
+  await world.run(async () => {
+    for (const name of NAMES) await world.startNode(name, { partitions: 16 })
+    const db = await world.connect()
+    await db.waitFor('balanced')
+    await Promise.all(keys.map(key => db.put(key, key)))
+
+    for (const name of NAMES) world.crash(name)
+    await Promise.all(NAMES.map(name => world.startNode(name, { partitions: 256 }, { log })))
+    expect(lines).toEqual(NAMES.map(() => expect.stringMatching(/^warn: .* partitions 16; correct or remove/)))
+
+    world.crash('c')
+    for (const [name, corrected] of Object.entries({ c: { partitions: 16 }, d: UNSET })) {
+      const error = await world.startNode(name, { partitions: 256 }).catch((error: unknown) => error)
+      expect(error).toMatchObject({
+        code: 'MEMBERSHIP_JOIN_REFUSED',
+        message: expect.stringMatching(/fixed to 16, .* again with the cluster's value/)
+      })
+      expect(nextStep(error, { command: 'start', node: '' })).toContain('same directory with --partitions 16,')
+      world.crash(name)
+      await world.startNode(name, corrected)
+    }
+    expect((await db.waitFor('balanced')).summary).toBe('healthy, 4 of 4 nodes, 16 partitions on 3 replicas')
+    expect(await db.getMany(keys)).toEqual(keys)
+  })
+})
