@@ -12,6 +12,7 @@ import { WORKLOAD_NAMES } from './compare/workloads.ts'
 import { growthBench } from './large/growth.ts'
 import { startupBench } from './store/startup.ts'
 import { MOVE_PARTS, movesBench } from './large/moves.ts'
+import { partitionsBench } from './large/partitions.ts'
 import { KEY_BYTES, VALUE_BYTES } from './large/records.ts'
 import { SCALE_PHASES, scaleBench } from './large/scale.ts'
 import { SCAN_PARTS, scansBench } from './large/scans.ts'
@@ -22,6 +23,7 @@ import { membershipBench } from './membership/bench.ts'
 import { outageBench } from './namespaces/outage.ts'
 import { namespaceBench } from './namespaces/scenarios.ts'
 import { NETWORK_PARTS, networkBench } from './network/network.ts'
+import { PARTITIONS } from './partition-count.ts'
 import { OPERATIONS, peersBench } from './peers/peers.ts'
 import { QUEUE_PARTS, queueBench } from './peers/queue.ts'
 import { TRANSACTION_PARTS, transactionsBench } from './peers/transactions.ts'
@@ -74,6 +76,8 @@ const progress = (text: string): void => {
 type Values = ReturnType<typeof parseArgs<{ options: typeof OPTIONS; allowPositionals: true }>>['values']
 
 interface Benchmark {
+  /** The partition count of its clusters, for the output. A row may state another. */
+  readonly partitions?: number
   /** One line of help: what the benchmark measures, and its options. */
   readonly summary: string
   readonly run: (values: Values) => Promise<readonly object[]>
@@ -144,10 +148,12 @@ async function scale(values: Values): Promise<readonly object[]> {
 
 const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   kv: {
+    partitions: PARTITIONS,
     summary: 'throughput, latency and CPU of puts and gets on a cluster of processes',
     run: () => kvBench({ progress })
   },
   compare: {
+    partitions: PARTITIONS,
     summary:
       'this checkout beside other built checkouts and etcd (--against DIRECTORY, --etcd, --only WORKLOAD,..., --counts, --nodes N, --n RECORDS, --runs WINDOWS, --seconds S)',
     run: values =>
@@ -166,6 +172,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
       )
   },
   peers: {
+    partitions: PARTITIONS,
     summary:
       'small puts and gets compared with etcd and Redis Cluster, if installed (--n CONCURRENCY,..., --only put|get, --runs WINDOWS, --seconds S)',
     run: values =>
@@ -180,6 +187,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
       )
   },
   ycsb: {
+    partitions: PARTITIONS,
     summary:
       'YCSB A to F, bulk load, large puts, disk use and restarts compared with etcd (--n RECORDS,..., --only PART,..., --seconds S, --put-seconds S, --runs N)',
     run: values =>
@@ -195,6 +203,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
       )
   },
   transactions: {
+    partitions: PARTITIONS,
     summary:
       'atomic batches, and transfers between accounts beside etcd (--only single|batch|transfers|contended, --runs WINDOWS, --seconds S)',
     run: values =>
@@ -208,6 +217,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
       )
   },
   queue: {
+    partitions: PARTITIONS,
     summary:
       'a job queue beside BullMQ, if Redis is installed (--only workers|empty|latency|backlog, --n BACKLOG, --runs N, --seconds S)',
     run: values =>
@@ -222,6 +232,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
       )
   },
   watches: {
+    partitions: PARTITIONS,
     summary:
       '100 watchers of all keys compared with etcd, and watchers in larger clusters (--only watchers|nodes, --n NODES,..., --seconds S, --runs N)',
     run: values =>
@@ -236,6 +247,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
       )
   },
   scans: {
+    partitions: PARTITIONS,
     summary:
       'short and full scans compared with etcd, quadstore compared with level, and larger clusters (--n RECORDS, --only PART,..., --seconds S, --runs N)',
     run: values =>
@@ -250,6 +262,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
       )
   },
   backup: {
+    partitions: PARTITIONS,
     summary:
       'backup compared with a scan, restore compared with a bulk load, client latency and incremental size (--gigabytes SIZE, --n VALUE_BYTES, --runs N)',
     run: values =>
@@ -268,39 +281,48 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     run: values => startupBench({ against: values.against, runs: integerOption(values, 'runs', undefined), progress })
   },
   idle: {
+    partitions: PARTITIONS,
     summary: 'CPU and memory of an idle node (--seconds S)',
     run: values => idleBench(integerOption(values, 'seconds', undefined))
   },
   http: {
+    partitions: PARTITIONS,
     summary: 'puts and gets with and without the HTTP server (--runs TURNS)',
     run: values => httpCostBench(integerOption(values, 'runs', undefined))
   },
   access: {
+    partitions: PARTITIONS,
     summary: 'puts and gets with and without access control (--runs TURNS)',
     run: values => accessCostBench(integerOption(values, 'runs', undefined))
   },
   engines: {
+    partitions: PARTITIONS,
     summary: 'puts, gets and scans on LevelDB, SQLite, LMDB and RocksDB (--runs N)',
     run: values => enginesBench({ rounds: integerOption(values, 'runs', undefined), progress })
   },
   failover: {
+    partitions: PARTITIONS,
     summary: 'how long clients wait while nodes are killed, drained, joined or restarted (--only SCENARIO, --runs N)',
     run: values => failoverBench({ only: values.only, runs: integerOption(values, 'runs', undefined) })
   },
   sessions: {
+    partitions: PARTITIONS,
     summary: 'whether many clients keep their ephemeral keys through a leader change (--n CLIENTS, --only SCENARIO)',
     run: values => sessionsBench(integerOption(values, 'n', undefined), values.only)
   },
   rebalance: {
+    partitions: PARTITIONS,
     summary: 'how long data takes to move when nodes join (--n KEYS; or --gigabytes PER_NODE, --seconds S, --runs N)',
     run: rebalance
   },
   scale: {
+    partitions: PARTITIONS,
     summary:
       'time, CPU, memory and disk of a cluster from its load to its restore (--gigabytes N or --n RECORDS, --value-bytes N, --seconds S, --directory DIRECTORY, --until PHASE)',
     run: scale
   },
   moves: {
+    partitions: PARTITIONS,
     summary:
       'two nodes join three, beside other built checkouts (--against DIRECTORY, --only empty|1kb|100b, --n RECORDS_MAX, --runs N)',
     run: values =>
@@ -314,7 +336,20 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
         })
       )
   },
+  partitions: {
+    summary:
+      'moves, a bulk load and restarts with 256 partitions and with the default of 1,024 (--n RECORDS, --runs N)',
+    run: values =>
+      inScratchDirectory(() =>
+        partitionsBench({
+          records: integerOption(values, 'n', undefined),
+          runs: integerOption(values, 'runs', undefined),
+          progress
+        })
+      )
+  },
   mechanisms: {
+    partitions: PARTITIONS,
     summary:
       'the same scenario with and without a mechanism (--only prefetch|load-gate|bit-correction, --n RECORDS, --runs N)',
     run: values =>
@@ -332,6 +367,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     run: values => handoverBench(integerOption(values, 'n', undefined))
   },
   'large-values': {
+    partitions: PARTITIONS,
     summary: 'how 8 MiB values affect the latency of small operations (--n ROUNDS)',
     run: values => largeValuesBench(integerOption(values, 'n', undefined))
   },
@@ -383,6 +419,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
       medianOfRuns(values, () => namespaceBench(integerOption(values, 'n', 50), values.only, values.detector))
   },
   outage: {
+    partitions: PARTITIONS,
     summary: 'how soon keys are writable after a network outage; needs root (--n NODES, --seconds S, --runs N)',
     run: async values =>
       outageBench({
@@ -404,7 +441,8 @@ const USAGE = [
 const FULL_HEAP_MIB = 8192
 
 /** Prints one table per `table` field, since each has its own columns. */
-function printTables(rows: readonly { readonly table?: string }[]): void {
+function printTables(rows: readonly { readonly table?: string }[], partitions: number | undefined): void {
+  if (partitions !== undefined) console.log(`Coterie has ${partitions} partitions, unless a row states another count.`)
   for (const name of new Set(rows.map(({ table }) => table))) console.table(rows.filter(({ table }) => table === name))
 }
 
@@ -437,8 +475,9 @@ async function main(): Promise<number> {
   const rows = await benchmark.run(values)
   if (rows.length === 0) throw new UsageError(`--only: no scenario of ${name} has '${values.only ?? ''}' in its name`)
   const machine = { cpus: cpus().length, memoryBytes: totalmem(), node: process.version }
-  if (values.json) process.stdout.write(`${JSON.stringify({ name, machine, rows })}\n`)
-  else printTables(rows)
+  const { partitions } = benchmark
+  if (values.json) process.stdout.write(`${JSON.stringify({ name, machine, partitions, rows })}\n`)
+  else printTables(rows, partitions)
   return 0
 }
 

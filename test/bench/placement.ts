@@ -2,7 +2,8 @@
  * Benchmark: compares the fold placement with a classic ring of virtual nodes.
  *
  * For each strategy and size, it applies single changes to the same formed cluster. It reports the load of the fullest
- * node, the replicas moved compared with the minimum, and the median duration of `next`.
+ * node, the replicas moved compared with the minimum, and the median duration of `next`. A second table shows how
+ * the balance of the fold placement depends on the partition count.
  */
 import { performance } from 'node:perf_hooks'
 import type { StoreId } from '../../membership/model/configuration.ts'
@@ -32,6 +33,15 @@ export interface PlacementRow {
   readonly ms: number
 }
 
+/** The worst balance of a cluster that grows from three nodes to `nodesMax`, one node at a time. */
+export interface BalanceRow {
+  readonly table: 'balance'
+  readonly partitions: number
+  readonly nodesMax: number
+  readonly replicasOverMean: number
+  readonly leadersOverMean: number
+}
+
 interface Size {
   readonly zones: number
   readonly perZone: number
@@ -45,6 +55,8 @@ const SIZES: readonly Size[] = [
   { zones: 3, perZone: 10, partitions: 1024 },
   { zones: 20, perZone: 50, partitions: 8192 }
 ]
+
+const BALANCE = Object.freeze({ partitions: [64, 256, 1024], nodes: [5, 25, 100] })
 
 function racks(zones: number, perZone: number): RosterEntry[] {
   return Array.from({ length: zones * perZone }, (_, index) => {
@@ -106,10 +118,28 @@ function evenBounds(members: RosterEntry[], partitions: number): (epoch: number,
   }
 }
 
+function balance(partitions: number): BalanceRow[] {
+  const rows: BalanceRow[] = []
+  let placement = foldPlacement.first({ epoch: 1, members: racks(REPLICAS, 1) }, { partitions, replicas: REPLICAS })
+  let [replicasOverMean, leadersOverMean] = [0, 0]
+  for (let nodes = REPLICAS + 1; nodes <= Math.max(...BALANCE.nodes); nodes++) {
+    placement = foldPlacement.next(placement, { epoch: placement.epoch + 1, members: racks(nodes, 1) })
+    for (const store of placement.stores) {
+      const held = placement.partitionsOf(store)
+      const led = held.filter(partition => placement.seats(partition)[0] === store)
+      replicasOverMean = Math.max(replicasOverMean, round((held.length * nodes) / (REPLICAS * partitions), 2))
+      leadersOverMean = Math.max(leadersOverMean, round((led.length * nodes) / partitions, 2))
+    }
+    if (BALANCE.nodes.includes(nodes))
+      rows.push({ table: 'balance', partitions, nodesMax: nodes, replicasOverMean, leadersOverMean })
+  }
+  return rows
+}
+
 const round = (value: number, digits: number): number => Number(value.toFixed(digits))
 
-/** One row per strategy, size and change. Takes a few seconds. */
-export async function placementBench(): Promise<PlacementRow[]> {
+/** One row per strategy, size and change, and then the table of balance. Takes a few seconds. */
+export async function placementBench(): Promise<(PlacementRow | BalanceRow)[]> {
   const rows: PlacementRow[] = []
   for (const size of SIZES) {
     rows.push(...measure(foldPlacement, size), ...measure(tokenRing, size))
@@ -118,5 +148,5 @@ export async function placementBench(): Promise<PlacementRow[]> {
       setImmediate(resolve)
     })
   }
-  return rows
+  return [...rows, ...BALANCE.partitions.flatMap(balance)]
 }

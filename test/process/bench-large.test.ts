@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { growthBench } from '../bench/large/growth.ts'
 import { movesBench } from '../bench/large/moves.ts'
+import { partitionsBench } from '../bench/large/partitions.ts'
 import { keyOf, RECORD_BYTES, VALUE_BYTES } from '../bench/large/records.ts'
 import type { Row } from '../bench/large/report.ts'
 import { scaleBench } from '../bench/large/scale.ts'
@@ -69,6 +70,13 @@ test('moves measures a join without and with clients, each from the loaded direc
     { clients: 8, clientRateRatio: expect.any(Number), clientP99Ratio: expect.any(Number), errors: 0 }
   ])
 })
+
+test('partitions measures both counts, and divides the first by the second', async () => {
+  const rows = await partitionsBench({ counts: [8, 16], records: 500, runs: 1, warmUpMs: 1000, baselineMs: 2000 })
+  expect(rows).toMatchObject([{ partitions: 8, errors: 0 }, { partitions: 16, errors: 0 }, { table: 'ratios' }])
+  for (const name of ['emptyMoveCpuMs', 'loadCpuUsPerRecord', 'restartMs', 'moveMs'])
+    expect(rows[2]![name], name).toBeCloseTo(Number(rows[0]![name]) / Number(rows[1]![name]))
+}, 600_000)
 
 test('scale runs every phase, also in several parts, and verifies the restored records', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'coterie-scale-test-'))

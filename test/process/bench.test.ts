@@ -22,7 +22,12 @@ describe('benchmarks', () => {
   test('startup: measures the peers and every program', async () => {
     const rows = await startupBench({ runs: 1 })
     expect(rows.map(({ program }) => program)).toEqual(
-      expect.arrayContaining(["import('bullmq')", 'coterie get', 'README, second run', 'three nodes, second run'])
+      expect.arrayContaining([
+        "import('bullmq')",
+        'coterie get',
+        'README, second run',
+        'three nodes with 256 partitions, second run'
+      ])
     )
     for (const { cpuMs } of rows) expect(cpuMs).toBeGreaterThan(0)
   })

@@ -31,10 +31,10 @@ export class EngineCluster {
   }
 
   /** Starts one node for each engine: `level`, or a name of `ENGINES`. */
-  static async form(engines: readonly string[]): Promise<EngineCluster> {
+  static async form(engines: readonly string[], partitions = 64): Promise<EngineCluster> {
     const cluster = new EngineCluster(engines, await mkdtemp(join(tmpdir(), 'coterie-engines-')))
     try {
-      const founder = await cluster.#start(0, { found: true, expect: engines.length, partitions: 64, replicas: 3 })
+      const founder = await cluster.#start(0, { found: true, expect: engines.length, partitions, replicas: 3 })
       await Promise.all(engines.slice(1).map((_, index) => cluster.#start(index + 1, { seeds: [founder] })))
       return cluster
     } catch (error) {

@@ -15,9 +15,7 @@ import { builtModule, cliOf, importStore } from './checkout.ts'
 import type { ClientCalls } from './client-process.ts'
 import { type Contender, CpuMeter, loadResult, type Window } from './contender.ts'
 import { KEY_PREFIX, type LoopName, type Setup } from './workloads.ts'
-
-/** The default number of partitions. */
-const PARTITIONS = 1024
+import { PARTITIONS } from '../partition-count.ts'
 
 type Result<Name extends keyof ClientCalls> = Awaited<ReturnType<ClientCalls[Name]>>
 

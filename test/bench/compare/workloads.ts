@@ -7,7 +7,7 @@ import { Transfers } from '../peers/transfers.ts'
 
 type Db = Client<string, Uint8Array>
 
-/** How a cluster differs from three nodes with default options. */
+/** How a cluster differs from three nodes with 256 partitions. */
 export interface Setup {
   readonly nodes?: number
   readonly durability?: 'os'

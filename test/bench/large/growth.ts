@@ -24,7 +24,7 @@ export interface GrowthOptions {
   readonly waitMs?: number | undefined
   /** @default 1 */
   readonly runs?: number | undefined
-  /** @default that of the store */
+  /** @default 256 */
   readonly partitions?: number
   readonly progress?: (text: string) => void
 }

@@ -16,6 +16,7 @@ import { keyOf, randomBelow, randomValue } from './records.ts'
 import type { Row } from './report.ts'
 import { sum, untilIdle } from './usage.ts'
 import { mix, writeBatches } from './workloads.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 const DATA_SETS = Object.freeze({
   empty: { records: 0, valueBytes: 0, clients: [0] },
@@ -35,7 +36,7 @@ export interface MovesOptions {
   readonly recordsMax?: number | undefined
   /** @default 3 */
   readonly runs?: number | undefined
-  /** @default 1024 */
+  /** @default 256 */
   readonly partitions?: number
   /** How long clients run before their baseline. @default 10,000 */
   readonly warmUpMs?: number
@@ -47,11 +48,14 @@ export interface MovesOptions {
 }
 
 const FOUNDERS = [0, 1, 2]
-const IDLE_TIMEOUT_MS = 120_000
+export const IDLE_TIMEOUT_MS = 120_000
 /** Old replicas are deleted 2 s after the last transfer. */
 const QUIET_MS = 3000
 
-type Waits = Required<Pick<MovesOptions, 'warmUpMs' | 'baselineMs' | 'retentionMs'>>
+type Waits = Pick<MovesOptions, 'warmUpMs' | 'baselineMs' | 'retentionMs'>
+
+const pidsOf = (cluster: ProcessCluster, nodes: readonly number[]): number[] =>
+  nodes.map(index => cluster.node(index).pid)
 
 /** Owns: one checkout's cluster, which runs only while it is loaded or measured. */
 class Subject {
@@ -67,10 +71,6 @@ class Subject {
 
   #template(index: number): string {
     return join(this.#cluster.root, `template-${index}`)
-  }
-
-  #pids(nodes: readonly number[]): number[] {
-    return nodes.map(index => this.#cluster.node(index).pid)
   }
 
   async #withClient<Result>(use: (client: Client<string, Uint8Array>) => Promise<Result>): Promise<Result> {
@@ -89,7 +89,7 @@ class Subject {
     await this.#withClient(client =>
       writeBatches(client, records, index => ({ type: 'put', key: keyOf(index), value: randomValue(valueBytes) }))
     )
-    await untilIdle(this.#pids(FOUNDERS), IDLE_TIMEOUT_MS)
+    await untilIdle(pidsOf(this.#cluster, FOUNDERS), IDLE_TIMEOUT_MS)
     await this.#cluster.killAll()
     for (const index of FOUNDERS) await cp(this.#cluster.directory(index), this.#template(index), { recursive: true })
   }
@@ -100,59 +100,60 @@ class Subject {
       await rm(cluster.directory(index), { recursive: true, force: true })
     for (const index of FOUNDERS) await cp(this.#template(index), cluster.directory(index), { recursive: true })
     await Promise.all(FOUNDERS.map(index => cluster.restart(index).event('ready')))
-    const result = await this.#withClient(client => this.#grow(client, clients, waits))
+    const result = await this.#withClient(client => measureMove(cluster, client, this.#data, clients, waits))
     await cluster.killAll()
     return result
   }
+}
 
-  async #grow(
-    client: Client<string, Uint8Array>,
-    clients: number,
-    { warmUpMs, baselineMs, retentionMs }: Waits
-  ): Promise<Record<string, number | undefined>> {
-    const cluster = this.#cluster
-    const startedMs = performance.now()
-    const { records, valueBytes } = this.#data
-    const cpuMsOf = (nodes: readonly number[]): number => sum(this.#pids(nodes).map(pid => cpuTimeMs(pid) ?? NaN))
-    await untilIdle(this.#pids(FOUNDERS), IDLE_TIMEOUT_MS)
-    const read = async (): Promise<void> => {
-      await client.get(keyOf(randomBelow(records)))
+/** Adds two nodes to three that hold the given records, and measures the move. */
+export async function measureMove(
+  cluster: ProcessCluster,
+  client: Client<string, Uint8Array>,
+  { records, valueBytes }: { readonly records: number; readonly valueBytes: number },
+  clients: number,
+  { warmUpMs = WARM_UP_MS, baselineMs = BASELINE_MS, retentionMs = 30_000 }: Waits
+): Promise<Record<string, number | undefined>> {
+  const startedMs = performance.now()
+  const cpuMsOf = (nodes: readonly number[]): number => sum(pidsOf(cluster, nodes).map(pid => cpuTimeMs(pid) ?? NaN))
+  await untilIdle(pidsOf(cluster, FOUNDERS), IDLE_TIMEOUT_MS)
+  const read = async (): Promise<void> => {
+    await client.get(keyOf(randomBelow(records)))
+  }
+  const write = (): Promise<void> => client.put(keyOf(randomBelow(records)), randomValue(valueBytes))
+  const traffic = new Traffic(mix(0.5, read, write), clients, CLIENT_INTERVAL_MS)
+  try {
+    if (clients > 0) await delay(warmUpMs)
+    const warmUp = traffic.take()
+    if (clients > 0) await delay(baselineMs)
+    const before = traffic.take()
+    const [beganMs, cpuBeforeMs] = [performance.now(), cpuMsOf(FOUNDERS)]
+    const nodes = [...FOUNDERS, ...Array.from({ length: JOINERS }, (_, index) => cluster.size + index)]
+    await cluster.grow(JOINERS)
+    await untilBalanced(cluster, client, nodes)
+    const cost = { ms: performance.now() - beganMs, cpuMs: cpuMsOf(nodes) - cpuBeforeMs }
+    const during = traffic.take()
+    if (clients === 0) {
+      if (records > 0) await delay(Math.max(0, startedMs + retentionMs - performance.now()))
+      await untilIdle(pidsOf(cluster, nodes), IDLE_TIMEOUT_MS, QUIET_MS)
+      return { ...cost, cpuUntilIdleMs: cpuMsOf(nodes) - cpuBeforeMs }
     }
-    const write = (): Promise<void> => client.put(keyOf(randomBelow(records)), randomValue(valueBytes))
-    const traffic = new Traffic(mix(0.5, read, write), clients, CLIENT_INTERVAL_MS)
-    try {
-      if (clients > 0) await delay(warmUpMs)
-      const warmUp = traffic.take()
-      if (clients > 0) await delay(baselineMs)
-      const before = traffic.take()
-      const [beganMs, cpuBeforeMs] = [performance.now(), cpuMsOf(FOUNDERS)]
-      const nodes = [...FOUNDERS, ...Array.from({ length: JOINERS }, (_, index) => cluster.size + index)]
-      await cluster.grow(JOINERS)
-      await untilBalanced(cluster, client, nodes)
-      const cost = { ms: performance.now() - beganMs, cpuMs: cpuMsOf(nodes) - cpuBeforeMs }
-      const during = traffic.take()
-      if (clients === 0) {
-        if (records > 0) await delay(Math.max(0, startedMs + retentionMs - performance.now()))
-        await untilIdle(this.#pids(nodes), IDLE_TIMEOUT_MS, QUIET_MS)
-        return { ...cost, cpuUntilIdleMs: cpuMsOf(nodes) - cpuBeforeMs }
-      }
-      return {
-        ...cost,
-        clientRateBefore: before.opsPerSecond,
-        clientRateRatio: ratio(during.opsPerSecond, before.opsPerSecond),
-        clientP99Ratio: ratio(during.p99Ms, before.p99Ms),
-        errors: warmUp.failed + before.failed + during.failed
-      }
-    } finally {
-      await traffic.stop()
+    return {
+      ...cost,
+      clientRateBefore: before.opsPerSecond,
+      clientRateRatio: ratio(during.opsPerSecond, before.opsPerSecond),
+      clientP99Ratio: ratio(during.p99Ms, before.p99Ms),
+      errors: warmUp.failed + before.failed + during.failed
     }
+  } finally {
+    await traffic.stop()
   }
 }
 
 /** In a row, `timeRatio` divides this checkout's time by the system's time in the same round. */
 export async function movesBench(options: MovesOptions = {}): Promise<Row[]> {
-  const { against = [], parts = MOVE_PARTS, recordsMax = Infinity, runs = 3, partitions = 1024 } = options
-  const { warmUpMs = WARM_UP_MS, baselineMs = BASELINE_MS, retentionMs = 30_000, progress = () => {} } = options
+  const { against = [], parts = MOVE_PARTS, recordsMax = Infinity, runs = 3, partitions = PARTITIONS } = options
+  const { progress = () => {} } = options
   const checkouts = new Map([['this', THIS_CHECKOUT], ...against.map(path => [path, findCheckout(path)] as const)])
   const rows: Row[] = []
   for (const part of parts) {
@@ -171,7 +172,7 @@ export async function movesBench(options: MovesOptions = {}): Promise<Row[]> {
         for (let run = 1; run <= runs; run++) {
           const round: Row[] = []
           for (const subject of subjects) {
-            const result = await subject.move(clients, { warmUpMs, baselineMs, retentionMs })
+            const result = await subject.move(clients, options)
             const timeRatio = ratio((round[0]?.ms as number | undefined) ?? result.ms, result.ms)
             round.push({ table: 'moves', data: part, clients, system: subject.name, ...result, timeRatio })
             progress(`run ${run} of ${runs}: ${JSON.stringify(medianRows([round]).at(-1))}`)

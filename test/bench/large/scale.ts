@@ -1,6 +1,6 @@
 /**
  * Benchmark: the life of a cluster with a given amount of data, one row per phase. Comparing two sizes shows what grows
- * faster than the data. The nodes have default options, and a heap of 512 MB. Linux only.
+ * faster than the data. The nodes have 256 partitions and a heap of 512 MB. Linux only.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -20,6 +20,7 @@ import { ScaleProgress } from './scale-progress.ts'
 import { diskBytes, sum, untilIdle } from './usage.ts'
 import { UsageMeter } from './usage-meter.ts'
 import { mix, writeBatches } from './workloads.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 /** The phases of each cluster, in order. */
 const CLUSTERS = {
@@ -36,7 +37,7 @@ export interface ScaleOptions {
   readonly directory?: string | undefined
   /** The last phase to run. @default 'verify' */
   readonly until?: PhaseName | undefined
-  /** @default 1024 */
+  /** @default 256 */
   readonly partitions?: number
   /** The duration of the random reads, and of the clients' baseline. @default 10,000 */
   readonly windowMs?: number | undefined
@@ -88,7 +89,7 @@ class Run {
     { directory, addresses }: { readonly directory: string; readonly addresses: readonly string[] },
     work: (run: Run) => Promise<void>
   ): Promise<void> {
-    const { partitions = 1024 } = options
+    const { partitions = PARTITIONS } = options
     const nodeArgs = [`--max-old-space-size=${HEAP_MB}`]
     const directories = new Map(INDEXES.map(index => [index, join(directory, `node-${index}`)]))
     const settings = { nodes: NODES, partitions, nodeArgs, directories, waitsForMissingNodes: true }
@@ -241,7 +242,10 @@ function phasesOf(run: Run, data: KnownRecords, backup: string, windowMs: number
 async function runIn(root: string, options: ScaleOptions): Promise<Row[]> {
   const { records, valueBytes, until = 'verify', windowMs = 10_000, progress = () => {} } = options
   const data = new KnownRecords(records, valueBytes)
-  const saved = new ScaleProgress(root, `${records} records of ${valueBytes} bytes`)
+  const saved = new ScaleProgress(
+    root,
+    `${records} records of ${valueBytes} bytes in ${options.partitions ?? PARTITIONS} partitions`
+  )
   const due = SCALE_PHASES.slice(saved.rows.length, SCALE_PHASES.indexOf(until) + 1)
   const backup = join(root, 'restored', 'backup')
   for (const [name, all] of Object.entries<readonly PhaseName[]>(CLUSTERS)) {

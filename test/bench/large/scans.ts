@@ -10,6 +10,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { Level } from 'level'
+import { DEFAULT_PARTITIONS } from '../../../store/node/options.ts'
 import { TestCluster } from '../../../store/testing/test-cluster.ts'
 import { openSocialGraph, person } from '../../unit/store/client/social-graph.ts'
 import { EtcdCluster } from '../peers/etcd-cluster.ts'
@@ -270,7 +271,7 @@ class Run {
     try {
       // All nodes share one CPU, so the test preset would mistake slow nodes for crashed nodes.
       const options = { membership: { preset: 'wan' } } as const
-      const founder = cluster.startNode({ ...options, found: true, expect: nodes })
+      const founder = cluster.startNode({ ...options, found: true, expect: nodes, partitions: DEFAULT_PARTITIONS })
       const others = Array.from({ length: nodes - 1 }, () => cluster.startNode({ ...options, seeds: ['node-1:7000'] }))
       await Promise.all([founder, ...others])
       const db = await cluster.connect({ deadlineMs: 120_000, attemptTimeoutMs: 30_000 })
@@ -298,7 +299,14 @@ class Run {
       await medianCpuMs(GROWTH.warmUpRequests / nodes, 0)
       const busyCpuMs = await medianCpuMs(GROWTH.busyScans, 0)
       const idleCpuMs = await medianCpuMs(GROWTH.idleScans, GROWTH.idleMs)
-      this.#report({ table: 'growth', nodes, busyCpuMs, busyCpuMsPerNode: busyCpuMs / nodes, idleCpuMs })
+      this.#report({
+        table: 'growth',
+        nodes,
+        partitions: DEFAULT_PARTITIONS,
+        busyCpuMs,
+        busyCpuMsPerNode: busyCpuMs / nodes,
+        idleCpuMs
+      })
     } finally {
       await Promise.all(cluster.nodes.splice(0).map(node => node.kill()))
       await cluster.close()

@@ -20,6 +20,7 @@ import {
   type Write,
   writeBatches
 } from './workloads.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 export interface Subject {
   readonly data: DataSet
@@ -34,8 +35,6 @@ export interface Subject {
 }
 
 export const REPLICAS = 3
-/** The default number of partitions. */
-const PARTITIONS = 1024
 
 /** Owns: the nodes and a client. */
 export class CoterieSubject implements Subject {
@@ -48,7 +47,7 @@ export class CoterieSubject implements Subject {
     this.client = client
   }
 
-  /** Starts three nodes with default options. */
+  /** Starts three nodes with default options, except for the partition count. */
   static async start(partitions = PARTITIONS): Promise<CoterieSubject> {
     // ProcessCluster shortens this delay for tests.
     const args = ['--rereplicate-after-ms', String(REPLICATION_DEFAULTS.rereplicateAfterMs)]

@@ -28,7 +28,7 @@ export interface YcsbOptions {
   readonly putMs?: number | undefined
   /** @default 1 */
   readonly runs?: number | undefined
-  /** @default that of the store */
+  /** @default 256 */
   readonly partitions?: number
   readonly progress?: (text: string) => void
 }

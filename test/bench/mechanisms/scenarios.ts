@@ -10,6 +10,7 @@ import { keyOf, randomValue } from '../large/records.ts'
 import { untilIdle } from '../large/usage.ts'
 import { loadRecords } from '../large/workloads.ts'
 import { memoryOf } from '../store/process-memory.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 /** Runs with the nodes of the given CLI, and returns its figures. */
 export type Scenario = (cli: string, records: number) => Promise<Record<string, number>>
@@ -24,7 +25,7 @@ async function withCluster<Result>(
   options: ClusterOptions,
   use: (cluster: ProcessCluster, client: Client<string, Uint8Array>) => Promise<Result>
 ): Promise<Result> {
-  const cluster = await ProcessCluster.form({ ...options, waitsForMissingNodes: true })
+  const cluster = await ProcessCluster.form({ ...options, partitions: PARTITIONS, waitsForMissingNodes: true })
   try {
     const client = await connect<string, Uint8Array>(cluster.addresses, { valueEncoding: 'view' })
     try {
@@ -45,7 +46,7 @@ async function filesIn(directory: string, ending: string): Promise<string[]> {
 
 /** Two nodes join three whose values are not in the page cache. */
 export const coldMove: Scenario = (cli, records) =>
-  withCluster({ nodes: 3, partitions: 1024, cli }, async (cluster, client) => {
+  withCluster({ nodes: 3, cli }, async (cluster, client) => {
     await loadRecords(client, records)
     const pids = cluster.addresses.map((_, index) => cluster.node(index).pid)
     await untilIdle(pids, IDLE_TIMEOUT_MS)

@@ -5,6 +5,7 @@
  */
 import { createNode } from 'coterie'
 import type { MemberLine } from '../processes/member-process.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 const [address = '', directory = '', nodes = '', seed] = process.argv.slice(2)
 const print = (line: Omit<MemberLine, 'atMs' | 'address'>): void => {
@@ -14,7 +15,9 @@ const print = (line: Omit<MemberLine, 'atMs' | 'address'>): void => {
 const node = createNode({
   listen: address,
   directory,
-  ...(seed === undefined ? { found: true, expect: Number(nodes), partitions: 64, replicas: 3 } : { seeds: [seed] })
+  ...(seed === undefined
+    ? { found: true, expect: Number(nodes), partitions: PARTITIONS, replicas: 3 }
+    : { seeds: [seed] })
 })
 node.on('view-change', ({ configuration: { epoch, id, members }, removed }) => {
   print({ epoch, id, size: members.length, removed: removed.map(member => member.address) })

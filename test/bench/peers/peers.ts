@@ -1,5 +1,5 @@
 /**
- * Benchmark: three Coterie nodes with default options, compared with three-server clusters of etcd and Redis. The
+ * Benchmark: three Coterie nodes with 256 partitions, compared with three-server clusters of etcd and Redis. The
  * systems take turns window by window, so that background noise affects them equally. The idle systems use almost no
  * CPU.
  */
@@ -8,6 +8,7 @@ import type { LoopResult } from '../store/closed-loop.ts'
 import { cpuTimeMs } from '../store/cpu-time.ts'
 import { EtcdDriver } from './etcd-driver.ts'
 import { type Operation, startSystems, type System } from './systems.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 export interface PeerRow {
   readonly system: string
@@ -27,7 +28,6 @@ export interface PeerRow {
   readonly promise: string
 }
 
-const PARTITIONS = 1024
 export const OPERATIONS: readonly Operation[] = ['put', 'get']
 const CONCURRENCIES = [1, 64, 256]
 const WARM_UP_MS = 10_000

@@ -1,5 +1,5 @@
 /**
- * Benchmark: atomic batches and transactions on three nodes with default options, beside etcd's transactions.
+ * Benchmark: atomic batches and transactions on three nodes with 256 partitions, beside etcd's transactions.
  *
  * The variants take turns, window by window, so that other load on the machine affects all of them. Each figure is the
  * median over the windows.
@@ -13,6 +13,7 @@ import { closedLoop, type LoopOptions, type LoopResult } from '../store/closed-l
 import { EtcdCluster } from './etcd-cluster.ts'
 import { EtcdDriver } from './etcd-driver.ts'
 import { Transfers } from './transfers.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 export const TRANSACTION_PARTS = ['single', 'batch', 'transfers', 'contended'] as const
 export type TransactionPart = (typeof TRANSACTION_PARTS)[number]
@@ -46,7 +47,6 @@ export interface TransactionRow {
 type Db = Client<string, Uint8Array>
 type Variant = (options: LoopOptions) => Promise<LoopResult>
 
-const PARTITIONS = 1024
 const KEYS = 10_000
 const CONCURRENCY = 64
 const ACCOUNTS = Object.freeze({ transfers: 10_000, contended: 10 })

@@ -16,6 +16,7 @@ import type { ClientRequest } from '../../../store/protocol/client-messages.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { median, rounded } from '../samples.ts'
 import { closedLoop } from './closed-loop.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 export interface AccessCostRow {
   readonly operation: 'put' | 'get'
@@ -80,7 +81,7 @@ export async function accessCostBench(turns = 20): Promise<AccessCostRow[]> {
   try {
     for (const token of [undefined, createToken('bench', { secret, write: PREFIXES })]) {
       const args = ['--durability', 'os', ...(token === undefined ? [] : ['--secret-file', file])]
-      const cluster = await ProcessCluster.form({ nodes: 3, args })
+      const cluster = await ProcessCluster.form({ nodes: 3, partitions: PARTITIONS, args })
       clusters.push(cluster)
       clients.push(await connect(cluster.addresses, { token }))
     }

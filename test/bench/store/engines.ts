@@ -11,6 +11,7 @@ import { EngineCluster } from '../../process/engine-cluster.ts'
 import { UsageError } from '../../program.ts'
 import { median, rounded } from '../samples.ts'
 import { closedLoop } from './closed-loop.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 const NODES = 3
 const KEYS = 20_000
@@ -71,7 +72,10 @@ async function scans(client: Client<string, Uint8Array>, engine: string): Promis
 }
 
 async function measure(engine: string, windowMs: number): Promise<Turn> {
-  const cluster = await EngineCluster.form(Array.from({ length: NODES }, () => engine))
+  const cluster = await EngineCluster.form(
+    Array.from({ length: NODES }, () => engine),
+    PARTITIONS
+  )
   try {
     const client = await connect<string, Uint8Array>(cluster.addresses, { valueEncoding: 'view', deadlineMs: 60_000 })
     try {

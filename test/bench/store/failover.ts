@@ -21,6 +21,7 @@ import { eventually } from '../../../store/testing/verify/eventually.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { UsageError } from '../../program.ts'
 import { median, rounded } from '../samples.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 export interface FailoverRow {
   readonly scenario: 'kill' | 'close' | 'drain' | 'join' | 'join20' | 'restart'
@@ -182,7 +183,7 @@ type FailoverRun = Pick<FailoverRow, 'gapMs' | 'medianGapMs' | 'undisturbedMs' |
 
 /** Runs a scenario once, on a new cluster. */
 async function measure({ run }: (typeof SCENARIOS)[number]): Promise<FailoverRun> {
-  const cluster = await ProcessCluster.form({ nodes: NODES })
+  const cluster = await ProcessCluster.form({ nodes: NODES, partitions: PARTITIONS })
   const client = await connect(cluster.addresses, { deadlineMs: OPERATION_DEADLINE_MS })
   try {
     await cluster.settled(client)

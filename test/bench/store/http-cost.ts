@@ -10,6 +10,7 @@ import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts
 import { median, rounded } from '../samples.ts'
 import { closedLoop } from './closed-loop.ts'
 import { cpuTimeMs } from './cpu-time.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 export type HttpCostRow =
   | {
@@ -57,7 +58,7 @@ export async function httpCostBench(turns = 50): Promise<HttpCostRow[]> {
   const clusters: ProcessCluster[] = []
   try {
     for (const http of ['on', 'off'])
-      clusters.push(await ProcessCluster.form({ nodes: 3, partitions: 1024, args: ['--http', http] }))
+      clusters.push(await ProcessCluster.form({ nodes: 3, partitions: PARTITIONS, args: ['--http', http] }))
     const clients = await Promise.all(
       clusters.map(cluster => connect<string, Uint8Array>(cluster.addresses, { valueEncoding: 'view' }))
     )

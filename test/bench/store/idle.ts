@@ -13,6 +13,7 @@ import { UsageError } from '../../program.ts'
 import { median, rounded } from '../samples.ts'
 import { cpuTimeMs } from './cpu-time.ts'
 import { memoryOf } from './process-memory.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 /** The figures for nodes are medians. */
 export interface IdleRow {
@@ -23,8 +24,6 @@ export interface IdleRow {
 }
 
 const NODES = 3
-/** The default of `coterie start`. */
-const PARTITIONS = 1024
 
 async function measure(name: IdleRow['process'], pids: readonly number[], seconds: number): Promise<IdleRow> {
   const halfSeconds = seconds / 2

@@ -16,6 +16,7 @@ import { measureRawWebSocket } from '../limits/raw-ws.ts'
 import { rounded } from '../samples.ts'
 import { closedLoop } from './closed-loop.ts'
 import { cpuTimeMs } from './cpu-time.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 export interface KvRow {
   readonly operation: 'put' | 'get'
@@ -41,8 +42,6 @@ const CONCURRENCIES = [1, 16, 64, 256]
 const VALUE_BYTES = [100, 1024]
 const LIMIT_RUN_MS = 300
 const LIMIT_RUNS = 3
-/** The default of `coterie start`. */
-const PARTITIONS = 1024
 /** JIT warm-up time for all processes. */
 const COMPILE_MS = 10_000
 /**

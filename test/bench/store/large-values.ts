@@ -15,6 +15,7 @@ import type { Client } from '../../../store/client/client.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { median, quantile, rounded } from '../samples.ts'
 import { LargeValues } from './large-load-loop.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 const LOADS = ['none', 'another client', 'the same client'] as const
 const KEYS = ['other partitions', 'same partitions'] as const
@@ -33,7 +34,6 @@ export interface LargeValuesRow {
 }
 
 const NODES = 3
-const PARTITIONS = 64
 const LARGE_BYTES = 8 * 1024 * 1024
 const LARGE_KEYS = 8
 const SMALL_BYTES = 100

@@ -8,6 +8,7 @@ import type { NodeStatus } from '../../../store/admin/status.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { rounded } from '../samples.ts'
 import { Traffic, WARM_UP_MS } from './traffic.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 export interface RebalanceRow {
   readonly joined: number
@@ -32,7 +33,6 @@ const JOINS = [1, 5, 20]
 const KEYS = 100_000
 const VALUE_BYTES = 100
 const BATCH_KEYS = 5000
-const PARTITIONS = 256
 const WORKERS = 16
 const UNDISTURBED_MS = 3000
 const SETTLE_TIMEOUT_MS = 120_000

@@ -13,6 +13,7 @@ import { leaseKey } from '../../../store/protocol/ephemeral-records.ts'
 import { eventually } from '../../../store/testing/verify/eventually.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { UsageError } from '../../program.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 interface SessionsRow {
   readonly clients: number
@@ -54,7 +55,7 @@ async function leaderOfSessions(db: Client): Promise<string> {
 }
 
 async function measure(clients: number, scenario: string, signal: NodeJS.Signals): Promise<SessionsRow> {
-  const cluster = await ProcessCluster.form({ nodes: 3, waitsForMissingNodes: true })
+  const cluster = await ProcessCluster.form({ nodes: 3, partitions: PARTITIONS, waitsForMissingNodes: true })
   const children: ChildProcess[] = []
   const db = await connect(cluster.addresses, { deadlineMs: TIMEOUT_MS })
   try {

@@ -7,12 +7,15 @@
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { type Client, connect } from '../../../store/index.ts'
+import { DEFAULT_PARTITIONS } from '../../../store/node/options.ts'
 import { TestCluster } from '../../../store/testing/test-cluster.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { median, rounded } from '../samples.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 export interface SnapshotRow {
   readonly nodes: number
+  readonly partitions: number
   readonly snapshots: number
   readonly takeP50Ms: number
   /** The slowest put of a window with a snapshot: the median and the maximum over the windows. */
@@ -23,22 +26,23 @@ export interface SnapshotRow {
   readonly baselineMaxMs: number
 }
 
-const PARTITIONS = 1024
 const KEYS = 1024
 const WRITERS = 8
 const PROCESSES_MAX = 5
 
 const CLIENT_OPTIONS = Object.freeze({ deadlineMs: 60_000, attemptTimeoutMs: 10_000 })
 
+const partitionsFor = (nodes: number): number => (nodes <= PROCESSES_MAX ? PARTITIONS : DEFAULT_PARTITIONS)
+
 async function startCluster(nodes: number): Promise<{ connect(): Promise<Client>; close(): Promise<unknown> }> {
   if (nodes <= PROCESSES_MAX) {
-    const processes = await ProcessCluster.form({ nodes, partitions: PARTITIONS })
+    const processes = await ProcessCluster.form({ nodes, partitions: partitionsFor(nodes) })
     return { connect: () => connect(processes.addresses, CLIENT_OPTIONS), close: () => processes.close() }
   }
   const cluster = new TestCluster({})
   // All nodes share one CPU, so the test preset would mistake slow nodes for crashed nodes.
   const options = { membership: { preset: 'wan' } } as const
-  const founder = cluster.startNode({ ...options, found: true, expect: nodes, partitions: PARTITIONS })
+  const founder = cluster.startNode({ ...options, found: true, expect: nodes, partitions: partitionsFor(nodes) })
   const others = Array.from({ length: nodes - 1 }, () => cluster.startNode({ ...options, seeds: ['node-1:7000'] }))
   await Promise.all([founder, ...others])
   return {
@@ -80,6 +84,7 @@ async function measure(writer: Client, reader: Client, nodes: number, snapshots:
   await Promise.all(writers)
   return {
     nodes,
+    partitions: partitionsFor(nodes),
     snapshots,
     takeP50Ms: rounded(median(takes)),
     waitP50Ms: rounded(median(waits)),

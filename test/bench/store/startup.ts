@@ -8,6 +8,7 @@ import { text } from 'node:stream/consumers'
 import { startNode } from '../../../store/index.ts'
 import { cliOf, findCheckout, THIS_CHECKOUT } from '../compare/checkout.ts'
 import { repeat, type Row } from '../large/report.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 export interface StartupOptions {
   /** Other built checkouts. */
@@ -28,7 +29,7 @@ const REPORT_CPU = `process.on('exit', () => {
 const THREE_NODES = `import { connect, startNode } from 'coterie'
 const seeds = ['127.0.0.1:7001', '127.0.0.1:7002', '127.0.0.1:7003']
 const nodes = await Promise.all(seeds.map((listen, index) =>
-  startNode({ directory: 'data/' + index, listen, seeds, expect: 3 })))
+  startNode({ directory: 'data/' + index, listen, seeds, expect: 3, partitions: ${PARTITIONS} })))
 const db = await connect(seeds)
 await db.put('greeting', 'hello')
 await db.get('greeting')
@@ -73,7 +74,10 @@ export async function startupBench({ against = [], runs = 9, progress = () => {}
       [['coterie --version'], root => [cliOf(root), '--version']],
       [['coterie get'], root => [cliOf(root), 'get', 'greeting', '--node', node.address]],
       [['README, first run', 'README, second run'], async root => evaluating(await firstProgramOf(root))],
-      [['three nodes, first run', 'three nodes, second run'], () => evaluating(THREE_NODES)]
+      [
+        ['first', 'second'].map(run => `three nodes with ${PARTITIONS} partitions, ${run} run`),
+        () => evaluating(THREE_NODES)
+      ]
     ]
     return await repeat(runs, progress, async report => {
       const own = await createProject(directory, THIS_CHECKOUT)
