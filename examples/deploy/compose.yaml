@@ -9,7 +9,8 @@ x-node: &node
   image: coterie
   # create-secret builds the image. Never pull it: a registry image with this name would not be ours.
   pull_policy: never
-  command: ["start", "--expect", "3", "--seed", "dns:coterie:7000"]
+  # An existing cluster must keep its partition count, which is 1024 if it was created without --partitions.
+  command: ["start", "--expect", "3", "--partitions", "256", "--seed", "dns:coterie:7000"]
   # A shared DNS name that resolves to all running nodes.
   networks:
     default:

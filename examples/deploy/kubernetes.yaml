@@ -71,7 +71,8 @@ spec:
         - name: coterie
           image: coterie
           imagePullPolicy: IfNotPresent
-          args: ["start", "--expect", "3", "--seed", "dns:coterie:7000"]
+          # An existing cluster must keep its partition count, which is 1024 if it was created without --partitions.
+          args: ["start", "--expect", "3", "--partitions", "256", "--seed", "dns:coterie:7000"]
           ports:
             - { name: coterie, containerPort: 7000 }
           # A node opens its data directory before it listens. Allow up to ten minutes for that.

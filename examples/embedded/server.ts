@@ -11,7 +11,7 @@ const UNREADY_MS = 1000
 const node = createNode({
   directory: DIRECTORY,
   listen: LISTEN,
-  partitions: 64,
+  partitions: 256, // Fixed at the first start. For an existing cluster, keep its count.
   standIn: process.env.STAND_IN === 'true',
   ...(SEEDS === undefined ? { dev: true } : { seeds: SEEDS.split(','), expect: 3 })
 })
