@@ -121,6 +121,7 @@ class Backup {
   readonly #rate: RateLimit
   readonly #window: RequestWindow
   readonly #warnings: string[]
+  readonly #deletions = { areLikely: false }
   #transferredBytes = 0
   #writtenBytes = 0
 
@@ -212,6 +213,7 @@ class Backup {
         signal,
         rate: this.#rate,
         window: this.#window,
+        deletions: this.#deletions,
         received: (bytes, totals) => {
           this.#transferredBytes += bytes
           tally.advanced(partition, totals)

@@ -6,7 +6,8 @@
  * key. The digest in each page proves that the remaining records equal the node's. If it does not match, the next of
  * these methods is tried:
  *
- * 1. Assume that no key was deleted.
+ * 1. Assume that no key was deleted, which saves 3 bytes per key. A wrong guess reads the partition twice, so a backup
+ *    stops guessing after the first.
  * 2. Find the deleted keys by the fingerprints of the remaining keys.
  * 3. Read everything. This is needed after a collision of fingerprints, or if the partition has lost writes.
  */
@@ -47,6 +48,8 @@ export interface PartitionBackupComponents {
   readonly signal: AbortSignal
   readonly rate: RateLimit
   readonly window: Pick<RequestWindow, 'run'>
+  /** Shared by all partitions of a backup. `areLikely` is set once method 1 has failed for one of them. */
+  readonly deletions: { areLikely: boolean }
   /** Called after each page, with its size on the network and the totals so far. */
   readonly received: (bytes: number, totals: Totals) => void
   readonly wrote: (bytes: number) => void
@@ -103,7 +106,7 @@ export class PartitionBackup {
 
   /** Returns undefined if the partition must be read in full. */
   async #update({ directory, entry }: EarlierPartition): Promise<Contents | undefined> {
-    const { snapshot, signal } = this.#components
+    const { snapshot, signal, deletions } = this.#components
     const files = entry.files.map(file => locate(directory, this.#partition, file))
     if (entry.position === snapshot.positions[this.#partition]) {
       // Reading the files verifies them.
@@ -112,10 +115,12 @@ export class PartitionBackup {
     }
     if (entry.keys === 0) return undefined
     const since = entry.version
-    return (
-      (await this.#fetch(files, { since, fingerprints: false })) ??
-      (await this.#fetch(files, { since, fingerprints: true }))
-    )
+    if (!deletions.areLikely) {
+      const contents = await this.#fetch(files, { since, fingerprints: false })
+      if (contents !== undefined) return contents
+      deletions.areLikely = true
+    }
+    return await this.#fetch(files, { since, fingerprints: true })
   }
 
   /** Adds a file that turns `files` into the snapshot's contents. Returns undefined if a digest does not match. */
@@ -232,6 +237,7 @@ class PageDifference {
   /** Returns the encoded changes and tombstones up to the last of these earlier records. */
   compare(earlier: readonly BackupRecord[]): Uint8Array {
     const changes: BackupItem[] = []
+    const kept: Uint8Array[] = []
     for (const record of earlier) {
       const { key } = record
       let order = -1
@@ -241,10 +247,11 @@ class PageDifference {
       }
       if (order === 0) continue
       if (this.#takeFingerprint(key)) {
-        this.#unchanged.update(record.encoded)
+        kept.push(record.encoded)
         this.#count(record)
       } else changes.push({ key, value: null, version: 0, expires: 0 })
     }
+    for (const bytes of joinAdjacent(kept)) this.#unchanged.update(bytes)
     return encodeRecords(changes)
   }
 
@@ -274,5 +281,15 @@ class PageDifference {
     totals.keys++
     totals.bytes += key.length + (value?.length ?? 0)
     totals.version = Math.max(totals.version, version)
+  }
+}
+
+/** Joins the views that follow each other in one buffer. A call to the hash costs more than hashing a small record. */
+function* joinAdjacent(views: readonly Uint8Array[]): Generator<Uint8Array> {
+  for (let next = 0; next < views.length; ) {
+    const { buffer, byteOffset } = views[next]!
+    let end = byteOffset
+    while (views[next]?.byteOffset === end && views[next]!.buffer === buffer) end += views[next++]!.length
+    yield new Uint8Array(buffer, byteOffset, end - byteOffset)
   }
 }

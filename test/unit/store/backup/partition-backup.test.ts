@@ -22,6 +22,8 @@ const textOf = ({ key, value, version, expires }: BackupItem): string =>
 
 class Partition {
   readonly items = new Map<string, BackupItem>()
+  /** For each page of the latest backup, whether it had fingerprints. */
+  pages: boolean[] = []
   #index = 0
   #earlier: EarlierPartition | undefined
 
@@ -40,12 +42,14 @@ class Partition {
   }
 
   /** Takes a backup from the previous backup, deletes that, and compares the new files with the items. */
-  async backUp(): Promise<{ received: number; written: number; files: number }> {
+  async backUp(deletions = { areLikely: false }): Promise<{ received: number; written: number; files: number }> {
+    this.pages = []
     const items = [...this.items.values()].sort((a, b) => Buffer.compare(a.key, b.key))
     const snapshot: Partial<ClusterSnapshot> = {
       positions: [String(this.#index)],
       times: [0],
       readPage: (_, from, filter) => {
+        this.pages.push(filter.fingerprints)
         const rest = items.filter(({ key }) => Buffer.compare(key, from) >= 0)
         const page = encodeBackupPage(rest.slice(0, PAGE_ITEMS), filter)
         return Promise.resolve({ page, next: rest[PAGE_ITEMS]?.key ?? null })
@@ -60,6 +64,7 @@ class Partition {
         signal: new AbortController().signal,
         rate: new RateLimit(createSystemClock(), Infinity),
         window: { run: (_, request) => request() },
+        deletions,
         received: count => void (bytes.received += count),
         wrote: count => void (bytes.written += count)
       },
@@ -98,11 +103,29 @@ describe('an incremental backup of a partition', () => {
     expect(written).toBeLessThan(full.written / 10)
   })
 
-  test('notices a value that differs although its version is not newer', async () => {
+  test('requests fingerprints only after a partition had deletions, and then reads each page once', async () => {
+    const deletions = { areLikely: false }
+    const pagesAfter = async (change: 'put' | 'delete'): Promise<boolean[]> => {
+      const partition = new Partition(2 * PAGE_ITEMS)
+      await partition.backUp()
+      // The unchanged records then come from two files.
+      partition.put(50)
+      await partition.backUp()
+      partition[change](99)
+      await partition.backUp(deletions)
+      return partition.pages
+    }
+    expect(await pagesAfter('put')).toEqual([false, false])
+    expect(await pagesAfter('delete')).toEqual([false, false, true, true])
+    expect(await pagesAfter('delete')).toEqual([true, true])
+    expect(await pagesAfter('put')).toEqual([true, true])
+  })
+
+  test.each([false, true])('notices a different value of the same version (deletions: %s)', async areLikely => {
     const partition = new Partition(200)
     await partition.backUp()
     partition.put(150, partition.items.get('150')!.version)
-    await partition.backUp()
+    await partition.backUp({ areLikely })
   })
 
   test('keeps a key deleted when its later files are merged', async () => {
@@ -139,7 +162,7 @@ describe('an incremental backup of a partition', () => {
         else partition.put(below(400))
       }
       if (round === 11) for (let key = 0; key < 400; key++) partition.delete(key)
-      await partition.backUp()
+      await partition.backUp({ areLikely: below(2) === 0 })
     }
   })
 })
