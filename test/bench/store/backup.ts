@@ -1,8 +1,8 @@
 /**
- * Benchmark: backup and restore on three node processes. In one run it compares:
+ * Benchmark: backup and restore on three node processes with 256 partitions. In one run it compares:
  * - a backup with a full scan, and a restore into a new cluster with a bulk load;
  * - the latency of a client during a backup with its latency before;
- * - the bytes of an incremental backup, after 1% of the keys were changed or deleted, with those of a full backup.
+ * - an incremental backup, after 1% of the keys were changed or deleted, with a full backup.
  *
  * The backup and the restore run as `coterie` commands, so that they do not share an event loop with the client.
  */
@@ -108,6 +108,7 @@ export async function backupBench({ bytes = 1e8, valueBytes = 1000, progress }: 
   ]
   const rate = (measure: string, ms: number): object => ({
     measure,
+    partitions: PARTITIONS,
     keys,
     ms: Math.round(ms),
     megabytesPerSecond: rounded(bytes / 1000 / ms)
@@ -143,6 +144,7 @@ export async function backupBench({ bytes = 1e8, valueBytes = 1000, progress }: 
       {
         ...rate('incremental backup', incremental.elapsedMs),
         ...sizes(incremental),
+        timePercent: rounded((100 * incremental.elapsedMs) / full.elapsedMs),
         transferredPercent: rounded((100 * incremental.transferredBytes) / full.transferredBytes),
         writtenPercent: rounded((100 * incremental.writtenBytes) / full.writtenBytes)
       }
