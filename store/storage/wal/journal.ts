@@ -39,6 +39,7 @@ import {
   NO_VALUES,
   pointerInto
 } from './logged-entries.ts'
+import { UnwrittenRecords } from './unwritten-records.ts'
 import { positionAfter, type Wal, type WalPosition } from './wal.ts'
 
 export interface JournalComponents {
@@ -67,6 +68,7 @@ export class Journal {
   readonly #unapplied = new Map<number, Map<number, LoggedBody>>()
   /** The last full state record written for each partition. */
   readonly #states = new Map<number, DurableState>()
+  readonly #records = new UnwrittenRecords()
 
   constructor(components: JournalComponents) {
     this.#components = components
@@ -78,11 +80,17 @@ export class Journal {
     return this.#frame.length + this.#spare.length
   }
 
+  /** Records not yet written, including the frame in flight. */
+  get unwrittenRecords(): number {
+    return this.#records.count
+  }
+
   /** Adds the writes of one partition to the next frame. */
   add(partition: number, writes: readonly StoreWrite[], bodies: BodyBytes): void {
     const frame = this.#frame
     let applied: (StoreWrite & { kind: 'item' }) | undefined
     for (const write of writes) {
+      this.#records.add(write)
       switch (write.kind) {
         case 'state':
           this.#state(partition, write.state)
@@ -119,10 +127,10 @@ export class Journal {
   addBlock(block: Uint8Array): void {
     const start = this.#frame.block(block)
     const { valueBytesMin } = this.#components
-    if (block.length < valueBytesMin) return
     for (const cursor = new BlockCursor(asBuffer(block), 0, block.length); cursor.nextRun(); ) {
       while (cursor.dataId !== NOT_LOGGED && cursor.nextEntry()) {
         const { partition, dataId, seq, bodyStart, bodyEnd } = cursor
+        this.#records.addEncoded(block, bodyStart)
         if (bodyEnd - bodyStart >= valueBytesMin)
           this.#remember(partition, dataId, seq, start + bodyStart, block.subarray(bodyStart, bodyEnd))
       }
@@ -261,10 +269,12 @@ export class Journal {
   }
 
   async #write(frame: FrameBuilder, sync: boolean, isLast: boolean): Promise<void> {
+    this.#records.frameStarted()
     const held = this.#components.backpressure()
     if (held !== undefined) await held
     await this.#components.wal.append(frame, sync, isLast)
     frame.reset()
+    this.#records.frameWritten()
   }
 }
 

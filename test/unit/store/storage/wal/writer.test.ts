@@ -6,6 +6,8 @@ import { describe, expect, test } from 'vitest'
 import { nextTurn } from '../../../../../membership/environment/system.ts'
 import type { StoreWrite } from '../../../../../store/log/store-writes.ts'
 import { BodyBytes } from '../../../../../store/log/body-bytes.ts'
+import { NO_BALLOT } from '../../../../../store/log/entries.ts'
+import { packItems } from '../../../../../store/log/item-block.ts'
 import { DatabaseSegments } from '../../../../../store/storage/segments/database-segments.ts'
 import { visitFrame } from '../../../../../store/storage/wal/frames.ts'
 import { Journal } from '../../../../../store/storage/wal/journal.ts'
@@ -27,7 +29,7 @@ interface Batch {
 /** A writer whose disk calls complete when the test releases them. `pages` are added to the next batch. */
 async function writing(
   afterTurn?: (begin: () => void) => void
-): Promise<{ writer: StoreWriter; batches: Batch[]; pages: string[]; failures: unknown[] }> {
+): Promise<{ writer: StoreWriter; journal: Journal; batches: Batch[]; pages: string[]; failures: unknown[] }> {
   const batches: Batch[] = []
   const pages: string[] = []
   const failures: unknown[] = []
@@ -79,6 +81,7 @@ async function writing(
   }
   return {
     writer: new StoreWriter({ journal, bodies: new BodyBytes(), now: () => now, afterTurn, collect, failed }),
+    journal,
     batches,
     pages,
     failures
@@ -261,6 +264,29 @@ test('counts the batch in flight as unwritten bytes', async () => {
   batches[1]!.end()
   await nextTurn()
   expect(writer.unwrittenBytes).toBe(0)
+})
+
+test('counts a record once while it waits to be logged and applied', async () => {
+  const { writer, journal, batches } = await writing()
+  const [key, value] = [Buffer.from('key'), Buffer.from('value')]
+  const put = { kind: 'put', key, value, expires: 1000 } as const
+  const body = { kind: 'write', id: { client: 'c', number: 1, base: 0 }, operations: [put, put, put] } as const
+  const countAfter = (write: StoreWrite): number => {
+    writer.persist(1, [write], () => {})
+    return journal.unwrittenRecords
+  }
+  expect(countAfter({ kind: 'entry', dataId: 1, entry: { seq: 1, ballot: NO_BALLOT, body } })).toBe(3)
+  writer.flush()
+  await nextTurn()
+  expect(countAfter({ kind: 'apply', dataId: 1, first: 1, bodies: [body] })).toBe(3)
+  const item = { key, value, seq: 1 }
+  expect(countAfter({ kind: 'item', dataId: 2, ...item })).toBe(4)
+  expect(countAfter({ kind: 'items', dataId: 2, block: packItems([item, item]) })).toBe(6)
+  for (const [index, left] of [6, 0].entries()) {
+    batches[index]!.end()
+    await nextTurn()
+    expect(journal.unwrittenRecords).toBe(left)
+  }
 })
 
 test('records the latency of synced and unsynced batches separately, and ignores failed batches', async () => {
