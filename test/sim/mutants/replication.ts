@@ -375,9 +375,33 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a slow disk applies no backpressure',
     rule: 'S8',
     file: 'store/partitions/host.ts',
-    find: 'return this.unwrittenBytes > this.#components.unwrittenBytesMax',
-    replace: 'return false',
+    find: 'this.unwrittenBytes > unwrittenBytesMax ||',
+    replace: '',
     test: 'test/sim/store/slow-disk.test.ts'
+  },
+  {
+    name: 'a stalled follower accepts any number of small records',
+    rule: 'S8',
+    file: 'store/partitions/host.ts',
+    find: 'this.unwrittenRecords > unwrittenRecordsMax(unwrittenBytesMax)',
+    replace: 'false',
+    test: 'test/sim/store/small-records.test.ts'
+  },
+  {
+    name: 'a stalled leader accepts any number of small records',
+    rule: 'S8',
+    file: 'store/node/data-handler.ts',
+    find: 'this.#host.unwrittenRecords > unwrittenRecordsMax(bytesInFlightMax)',
+    replace: 'false',
+    test: 'test/sim/store/small-records.test.ts'
+  },
+  {
+    name: 'a stalled follower asks for entries that it would drop',
+    rule: 'S8',
+    file: 'store/partitions/host.ts',
+    find: 'this.#followsGap(partition, message)',
+    replace: 'false',
+    test: 'test/sim/store/small-records.test.ts'
   },
   {
     name: 'a receiver reports data that it has deleted',
