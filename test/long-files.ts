@@ -12,7 +12,7 @@ export const LONG_FILES = [
   'test/sim/store/{replica-count,scans,scrub,seeds,space,strangers,transactions,upgrade*,watches}',
   'test/sim/store/{blocks,few-partitions,file-snapshots,growth,lost-quorum,planned-changes,restart-moves,staggered-joins}',
   'test/{sim/store/snapshots,unit/store/client/snapshot/snapshot}',
-  'test/sim/store/{leave-check,links,operators,queues,restore,thin-links,write-order}',
+  'test/sim/store/{leave-check,links,operators,queues,restore,small-records,thin-links,write-order}',
   'test/unit/store/backup/{backup,restore,under-faults}',
   'test/unit/store/client/queue/{attempts,faults}',
   'test/unit/store/cli/planned-changes',
