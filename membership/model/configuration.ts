@@ -7,8 +7,8 @@
  *
  * Pure.
  */
-import { REFUSAL_PHRASES } from '../base/refusal-phrases.ts'
 import { createHash } from 'node:crypto'
+import { REFUSAL_PHRASES } from '../base/refusal-phrases.ts'
 import { describeValue } from '../base/validation.ts'
 import { compareText } from '../base/values.ts'
 import type { Address } from '../environment/environment.ts'

@@ -27,8 +27,7 @@
  *
  * Pure: time is an argument.
  */
-import { withRemedy } from '../base/refusal-phrases.ts'
-import { REFUSAL_PHRASES } from '../base/refusal-phrases.ts'
+import { REFUSAL_PHRASES, withRemedy } from '../base/refusal-phrases.ts'
 import {
   memberIndex,
   nextConfiguration,

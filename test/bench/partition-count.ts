@@ -1,2 +1,2 @@
-/** The partition count of the benchmarks on small clusters, also in other checkouts: the one that users are advised. */
+/** The benchmarks of small clusters use the recommended partition count, also in other checkouts. */
 export { RECOMMENDED_PARTITIONS as PARTITIONS } from '../../store/admin/partition-advice.ts'

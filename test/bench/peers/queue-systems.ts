@@ -4,6 +4,7 @@ import { Redis } from 'ioredis'
 import { connect } from '../../../store/index.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { freePorts, Server } from './server.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 export interface QueueSystem {
   readonly name: string
@@ -18,7 +19,6 @@ export interface QueueSystem {
   close(): Promise<void>
 }
 
-const PARTITIONS = 256
 const TEXT = 'x'.repeat(100)
 
 export async function coterie(): Promise<QueueSystem> {
@@ -27,7 +27,7 @@ export async function coterie(): Promise<QueueSystem> {
   const add = (queue: string): Promise<unknown> => db.queue(queue).add({ text: TEXT })
   return {
     name: 'coterie',
-    promise: `on the disks of a majority of three nodes, with ${PARTITIONS} partitions`,
+    promise: 'on the disks of a majority of three nodes',
     pids: cluster.addresses.map((_, index) => cluster.node(index).pid),
     put: key => db.put(key, TEXT),
     add,

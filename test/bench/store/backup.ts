@@ -18,6 +18,7 @@ import { type BackupResult, type Client, connect, Importer, type InputRecord } f
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { quantile, rounded } from '../samples.ts'
 import { WARM_UP_MS } from './traffic.ts'
+import { PARTITIONS } from '../partition-count.ts'
 
 export interface BackupBenchOptions {
   /** The size of all keys and values. @default 100 MB */
@@ -29,7 +30,6 @@ export interface BackupBenchOptions {
 
 const CLI = fileURLToPath(new URL('../../../store/cli/main.js', import.meta.url))
 const NODES = 3
-const PARTITIONS = 256
 const KEY_BYTES = 14
 /** The number of operations that the measured client has in flight. Half are puts. */
 const CONCURRENCY = 4
@@ -108,7 +108,6 @@ export async function backupBench({ bytes = 1e8, valueBytes = 1000, progress }: 
   ]
   const rate = (measure: string, ms: number): object => ({
     measure,
-    partitions: PARTITIONS,
     keys,
     ms: Math.round(ms),
     megabytesPerSecond: rounded(bytes / 1000 / ms)
