@@ -11,6 +11,8 @@ const JOBS_MAX = 128
 /** The weight of the latest sample in a mean. */
 const WEIGHT = 1 / 8
 const PAUSE_MS = 1000
+/** A worker with free slots forgets the mean this long after its last job, so that idle workers share a burst. */
+const IDLE_MS = 2 * LOOKAHEAD_MS
 
 export class Lookahead {
   readonly #concurrency: number
@@ -18,13 +20,15 @@ export class Lookahead {
   /** The mean time from sending a claim until its jobs can start. Invariant: at most `LOOKAHEAD_MS`. */
   #claimMs = 0
   #pausedUntil = -Infinity
+  #finishedAt = -Infinity
 
   constructor(concurrency: number) {
     this.#concurrency = concurrency
   }
 
   /** Records how long a handler took. */
-  record(ms: number): void {
+  record(ms: number, now: number): void {
+    this.#finishedAt = now
     this.#meanMs = this.#meanMs === undefined ? ms : this.#meanMs + WEIGHT * (ms - this.#meanMs)
   }
 
@@ -41,6 +45,7 @@ export class Lookahead {
 
   /** @param used the jobs that the worker holds or is claiming */
   jobs(used: number, now: number): number {
+    if (used < this.#concurrency && now - this.#finishedAt > IDLE_MS) this.#meanMs = undefined
     if (this.#meanMs === undefined || this.#meanMs > LOOKAHEAD_MS || now < this.#pausedUntil) return 0
     const horizonMs = this.#claimMs + LOOKAHEAD_MS
     const wanted = Math.min(JOBS_MAX, Math.floor((this.#concurrency * horizonMs) / this.#meanMs))

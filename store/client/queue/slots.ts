@@ -116,7 +116,7 @@ export class Slots implements GateMember {
     if (link.mustHandBack || now < this.#closedUntil(now)) for (const job of claimed) this.handBack(job)
   }
 
-  /** Call it once the jobs of a claim have their values. A slow read is no stall of the handlers. */
+  /** Call it once the jobs of a claim have their values. Their wait for a slot counts from here. */
   ready(claimed: readonly RunningJob[], claimSentAt: number, now: number): void {
     for (const job of claimed) job.arrivedAt = now
     this.#lookahead.recordClaim(now - claimSentAt)
@@ -184,7 +184,7 @@ export class Slots implements GateMember {
     const outcome = await run(job, link)
     const now = clock.now()
     this.#running--
-    this.#lookahead.record(now - startedAt)
+    this.#lookahead.record(now - startedAt, now)
     if (outcome[2] === 'refused') this.#pause(now)
     else this.#pauses = 0
     link.finish(job, outcome, now)

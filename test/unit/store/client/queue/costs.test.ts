@@ -68,6 +68,22 @@ describe('a worker', () => {
       })
   )
 
+  test('that has been idle leaves the rest of a burst to other workers, however short its earlier jobs were', () =>
+    inWorld(async ({ world, db, work, until }) => {
+      let started = 0
+      const handle = ({ value }: { value: unknown }) => {
+        started++
+        return world.sleep(value as number)
+      }
+      for (const _ of range(8)) work(handle, { concurrency: 4 })
+      await Promise.all(range(400).map(number => db.queue('jobs').add(10, { id: `${number}` })))
+      await until(() => started === 400)
+      await world.sleep(2000)
+      await Promise.all(range(32).map(() => db.queue('jobs').add(3000)))
+      await world.sleep(250)
+      expect(started).toBe(432)
+    }))
+
   test('probes a node with erratic round trips once a second, and still follows its distance', () => {
     let probes = 0
     const distances = new Distances(() => ++probes)
