@@ -31,6 +31,9 @@ const AGES = 16
  */
 const AGES_MAX = 2 * AGES
 
+/** The indexes of evicted entries cannot be evicted. However large they are, entries keep this share of the budget. */
+const ENTRIES_SHARE_MIN = 1 / 4
+
 /** Counts one log's memory against the budget. */
 export class LogAccount {
   readonly #memory: LogMemory
@@ -38,6 +41,7 @@ export class LogAccount {
   /** The latest age in which this log grew, and its last entry in that age. */
   lastMark: AgeMark | undefined
   #bytes = 0
+  #indexBytes = 0
   #closed = false
 
   constructor(memory: LogMemory, log: EvictableLog) {
@@ -69,8 +73,17 @@ export class LogAccount {
     this.#memory.add(bytes)
   }
 
+  /** Like `add`, for the index of the log's evicted entries. */
+  addIndex(bytes: number): void {
+    if (this.#closed) return
+    this.#indexBytes += bytes
+    this.#memory.indexBytes += bytes
+    this.add(bytes)
+  }
+
   /** Returns all of this log's memory to the budget. */
   close(): void {
+    this.addIndex(-this.#indexBytes)
     this.add(-this.#bytes)
     this.#closed = true
     this.lastMark = undefined
@@ -88,6 +101,8 @@ export class LogMemory {
   readonly bytesMax: number
   /** Holds the bytes of the entries. */
   readonly pool = new BytePool()
+  /** The part of `bytes` that indexes evicted entries. `LogAccount` maintains it. */
+  indexBytes = 0
   #bytes = 0
   /** For each age, oldest first, the logs that grew during it. Invariant: never empty. */
   readonly #ages: AgeMark[][] = [[]]
@@ -105,6 +120,11 @@ export class LogMemory {
   /** Approximate size of all logs in memory, in bytes. */
   get bytes(): number {
     return this.#bytes
+  }
+
+  /** Rule X8 needs the latest entries in memory, so long logs must not crowd them out of a small budget. */
+  get isOverBudget(): boolean {
+    return this.#bytes > Math.max(this.bytesMax, this.indexBytes + ENTRIES_SHARE_MIN * this.bytesMax)
   }
 
   /** Number of marks: one per log and age in which the log grew. */
@@ -146,15 +166,11 @@ export class LogMemory {
    * @param force tries even if the last attempt freed too little, because more entries may have reached the disk since
    */
   evict(force = false): void {
-    if (this.#bytes <= this.bytesMax) this.#retryBytes = 0
-    const tries = this.#bytes > this.bytesMax && (force || this.#bytes > this.#retryBytes)
+    if (!this.isOverBudget) this.#retryBytes = 0
+    const tries = this.isOverBudget && (force || this.#bytes > this.#retryBytes)
     if (!tries && this.#ages.length <= AGES_MAX) return
     this.#startAge()
-    for (
-      let left = this.#ages.length - 1;
-      left > 0 && (this.#bytes > this.bytesMax || this.#ages.length > AGES_MAX);
-      left--
-    ) {
+    for (let left = this.#ages.length - 1; left > 0 && (this.isOverBudget || this.#ages.length > AGES_MAX); left--) {
       for (const lastMark of this.#ages.shift()!) {
         const { account, seq } = lastMark
         if (account.closed) continue
@@ -162,6 +178,6 @@ export class LogMemory {
         if (account.log.evict(seq) < seq && account.lastMark === lastMark) this.#mark(account, seq)
       }
     }
-    this.#retryBytes = this.#bytes > this.bytesMax ? this.#bytes + this.bytesMax / AGES : 0
+    this.#retryBytes = this.isOverBudget ? this.#bytes + this.bytesMax / AGES : 0
   }
 }

@@ -367,7 +367,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'logs ignore their memory budget',
     rule: 'S2',
     file: 'store/log/log-memory.ts',
-    find: 'const tries = this.#bytes > this.bytesMax && ',
+    find: 'const tries = this.isOverBudget && ',
     replace: 'const tries = this.bytesMax < 0 && ',
     test: 'test/unit/store/log/log-memory.test.ts'
   },

@@ -46,6 +46,22 @@ function formed(options = {}, logMemoryBytesMax = 0): ReplicaNet {
   return net
 }
 
+test('the latest entries keep a quarter of a budget that the index alone exceeds', () => {
+  const logMemory = new LogMemory(32 * KIB)
+  const data = new ReplicaData(1, 0, 0, [], { ...OPTIONS, logEntriesMax: 8192, logMemory })
+  for (let count = 0; count < 10_000; count++) {
+    logged(data, 1)
+    data.compact()
+    logMemory.evict()
+  }
+  const { compactedIndex, archivedIndex } = data.log
+  expect(logMemory.indexBytes).toBe(8 * (archivedIndex - compactedIndex))
+  expect(logMemory.bytes - logMemory.indexBytes).toBeGreaterThan(4 * KIB)
+  expect(logMemory.bytes - logMemory.indexBytes).toBeLessThanOrEqual(8 * KIB)
+  data.close()
+  expect([logMemory.bytes, logMemory.indexBytes]).toEqual([0, 0])
+})
+
 test('the archive matches its entries after any number of additions and removals', () => {
   for (let seed = 1; seed <= 30; seed++) {
     const random = new SeededRandom(seed)
