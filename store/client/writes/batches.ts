@@ -1,9 +1,9 @@
 /**
  * Writes the batches of a client, once their keys and values are bytes.
  *
- * A batch within one partition is a plain write. A batch across partitions, or with checks, a lock or an ephemeral
- * key, is a transaction without reads. With `atomic: false`, or if it is too large for a transaction, it is one plain
- * write per partition, and the writes to a node share a `load` request (../../protocol/bundles.ts).
+ * A batch within one partition is normally a plain write. A batch across partitions, or with checks, a lock or an
+ * ephemeral key, is a transaction without reads. With `atomic: false`, or if it is too large for a transaction, it is
+ * one plain write per partition, and the writes to a node share a `load` request (../../protocol/bundles.ts).
  *
  * Owns the queue of atomic batches.
  */
@@ -43,6 +43,12 @@ export interface Writer {
 }
 
 type Send = (startedAt: number, options: CallOptions) => Promise<Map<number, number> | undefined>
+
+/**
+ * From this size on, a batch that lies in one partition only because the cluster has so few takes turns as a
+ * transaction. Smaller ones gain more from being pipelined as plain writes.
+ */
+const HEAVY_STEPS = 2000
 
 export class Batches {
   readonly #clock: Clock
@@ -86,9 +92,8 @@ export class Batches {
       })
     }
     if (parts.length <= 1 && checks.length === 0) {
-      // Among very few partitions, a single part can weigh so much that it must take turns.
-      const takesTurns = atomic !== false && isWide(weightOf(parts)) && sizeProblem(steps) === undefined
-      if (!takesTurns) return await writeParts(runner, parts, options)
+      const isHeavy = atomic !== false && steps.length >= HEAVY_STEPS && isWide(weightOf(parts))
+      if (!isHeavy || sizeProblem(steps) !== undefined) return await writeParts(runner, parts, options)
     }
 
     const isConditional = checks.length > 0 || operations.some(({ ifVersion }) => ifVersion !== undefined)
@@ -168,7 +173,9 @@ async function writeParts(
     const operations: Operation[] = steps.filter(isWrite)
     const bytes = stepsBytes(operations)
     checkPart(operations, bytes)
-    const payload = { kind: 'write', operations, isBatch: true, load, weight: weightOf([part]) } as const
+    // A call's own deadline may be too short for more waiting.
+    const weight = options?.deadlineMs === undefined ? weightOf([part]) : 1
+    const payload = { kind: 'write', operations, isBatch: true, load, weight } as const
     return { payload, partition, bytes }
   })
   const versions = options?.[VERSIONS]

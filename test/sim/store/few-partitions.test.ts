@@ -162,16 +162,16 @@ describe.each([1, 32, 256])('batches in %i partitions', partitions => {
     await world.run(async () => {
       await world.startCluster(['a'], { partitions })
       const db = await world.connect({ deadlineMs: 1000 })
-      // Each batch takes about 5 s, and its weight allows it 12.
+      // Each batch takes about 9 s, and its weight allows it 17.
       world.link(['client-1'], ['a'], { bandwidthBytesPerMs: 25 })
-      await Promise.all(Array.from({ length: 6 }, (_, batch) => db.batch(puts(`${batch}`, 1000))))
+      await Promise.all(Array.from({ length: 4 }, (_, batch) => db.batch(puts(`${batch}`, 2000))))
       world.link(['client-1'], ['a'], {})
-      expect(await db.keys().all()).toHaveLength(6000)
+      expect(await db.keys().all()).toHaveLength(8000)
     })
   })
 
   /** Starts ten batches at once, and returns how many of their keys the client sends without waiting. */
-  async function keysInFlight(prefixOf: (batch: number) => string, length: number, atomic: boolean): Promise<number> {
+  async function keysInFlight(prefixOf: (batch: number) => string, length: number, options: object): Promise<number> {
     const world = createTestWorld(1)
     return await world.run(async () => {
       const { db } = await sceneOf(world, ['a'], { partitions })
@@ -179,7 +179,7 @@ describe.each([1, 32, 256])('batches in %i partitions', partitions => {
       onTestFinished(() => offer.mockRestore())
       offer.mockClear()
       world.pause('a')
-      const batches = Array.from({ length: 10 }, (_, batch) => db.batch(puts(prefixOf(batch), length), { atomic }))
+      const batches = Array.from({ length: 10 }, (_, batch) => db.batch(puts(prefixOf(batch), length), options))
       await world.sleep(10)
       let keys = 0
       for (const [at, [, { payload }]] of offer.mock.calls.entries()) {
@@ -195,13 +195,15 @@ describe.each([1, 32, 256])('batches in %i partitions', partitions => {
 
   test('that are not atomic have about as many keys in flight as with 1,024', async () => {
     // 1,000 keys fall into about 640 of 1,024 partitions, and 2,048 such writes may be in flight.
-    const keys = await keysInFlight(String, 1000, false)
+    const keys = await keysInFlight(String, 1000, { atomic: false })
     expect(keys).toBeGreaterThan(3000)
     expect(keys).toBeLessThanOrEqual(4000)
+    // With its own deadline, a batch counts only the writes that it has.
+    expect(await keysInFlight(String, 1000, { atomic: false, deadlineMs: 500 })).toBeGreaterThan(8000)
   })
 
   test.each([true, false])('do not wait if they are small or have one tag (atomic: %s)', async atomic => {
-    expect(await keysInFlight(String, 100, atomic)).toBe(1000)
-    expect(await keysInFlight(batch => `{${batch}}`, 1000, atomic)).toBe(10_000)
+    expect(await keysInFlight(String, 100, { atomic })).toBe(1000)
+    expect(await keysInFlight(batch => `{${batch}}`, 2000, { atomic })).toBe(20_000)
   })
 })
