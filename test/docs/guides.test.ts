@@ -62,8 +62,8 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
   transactions: [
     ['at most # steps', 'protocol/wire-limits.ts', 'transactionStepsMax'],
     ['# MiB of keys and values', 'protocol/wire-limits.ts', 'transactionBytesMax', MIB],
-    ['grows by # ms', 'client/writes/batch-queue.ts', 'partMs'],
-    ['beyond the first #.', 'client/writes/batch-queue.ts', 'freeParts']
+    ['grows by # ms', 'client/writes/batch-queue.ts', 'msPerWeight'],
+    ['beyond the first #.', 'client/writes/batch-queue.ts', 'freeWeight']
   ],
   watches: [
     ['at most # characters', 'client/watch/cursor.ts', 'CURSOR_LENGTH_MAX'],

@@ -11,6 +11,7 @@ import { statusCommand } from '../../store/cli/commands/status.ts'
 import { CLIENT_DEFAULTS, CLIENT_LIMITS } from '../../store/client/options.ts'
 import { STORE_ERROR_CODES, StoreError } from '../../store/errors.ts'
 import { errorResponse } from '../../store/http/responses.ts'
+import { defaultLogEntries } from '../../store/log/log.ts'
 import { REPLICATION_DEFAULTS, resolveNodeOptions } from '../../store/node/options.ts'
 import { ANNOUNCEMENT_LIMITS } from '../../store/protocol/announcement.ts'
 import { LEVELS } from '../../store/protocol/levels.ts'
@@ -89,7 +90,7 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `${SNAPSHOT_LIMITS.pinsMax}, with ${size(store('storage/reads/pins', 'PINS_BYTES_MAX'))} of memory`,
     `expires after ${seconds(SNAPSHOT_LIMITS.pinIdleMs)} s`,
     `${SNAPSHOT_LIMITS.holdMs} ms at a time (${seconds(SNAPSHOT_LIMITS.holdMsMax)} s on`,
-    `(at most ${count(store('replication/transfer/sender', 'DEDUP_RECORDS_MAX'))})`,
+    [128, 256, 512, 1024].map(partitions => count(defaultLogEntries(partitions))).join(' | '),
     `results over ${store('log/entries', 'OUTCOME_KEPT_BYTES_MAX')} bytes`,
     `latest ${size(store('storage/reads/log-reader', 'OUTCOMES_BYTES_MAX'))} of results`,
     `adds ${store('node/data-handler', 'OPERATION_BYTES')} bytes`,

@@ -19,10 +19,13 @@ let db: Client
 
 beforeAll(async () => {
   const parts = { storage, log: silentLog }
-  const founder = await startNode({ directory: 'a', found: true, expect: 3, partitions: 16 }, parts)
+  const replication = { logEntriesMax: 1024 }
+  const founder = await startNode({ directory: 'a', found: true, expect: 3, partitions: 16, replication }, parts)
   nodes.push(
     founder,
-    ...(await Promise.all(['b', 'c'].map(directory => startNode({ directory, seeds: [founder.address] }, parts))))
+    ...(await Promise.all(
+      ['b', 'c'].map(directory => startNode({ directory, seeds: [founder.address], replication }, parts))
+    ))
   )
   db = await connect([founder.address], { deadlineMs: 30_000 })
 })
