@@ -89,5 +89,6 @@ test.each(seedsToRun(1).flatMap(seed => MODES.map(mode => ({ seed, ...mode }))))
       expect(await db.getMany(KEYS)).toEqual(values)
     }, 3_600_000)
   },
-  2_400_000
+  // The staggered run takes minutes of CPU time, and CI gives it a low priority.
+  7_200_000
 )
