@@ -408,7 +408,7 @@ export function resolveNodeOptions(options: Partial<NodeOptions> = {}): Resolved
     const [minimum, maximum] = REPLICATION_RANGES[name as keyof PartitionHostOptions] ?? [1, 2 ** 31]
     integer(value, `replication.${name}`, minimum, maximum)
   }
-  const logEntriesMax = options.replication?.logEntriesMax ?? undefined
+  const logEntriesMax = options.replication?.logEntriesMax
   return { ...resolved, found, replication: { ...replication, logEntriesMax } }
 }
 

@@ -25,7 +25,7 @@ const FAR_MARGIN_MS = 2
 /** The pause between two probes of a node doubles for as long as their results agree. */
 const PAUSE_FIRST_MS = 10
 const PAUSE_MAX_MS = 2000
-/** The least pause for `measure` once a node has all its samples. The probes of a busy node rarely agree. */
+/** The minimum pause for `measure` once a node has all its samples. The probes of a busy node rarely agree. */
 const MEASURE_PAUSE_MS = 1000
 /** A probe without a response is replaced after this long. */
 const PROBE_TIMEOUT_MS = 5000
