@@ -35,6 +35,8 @@ import type { ReplicaResponse, Ticket } from '../replication/protocol/effects.ts
 /** A request that concerns one partition. Only these can be relayed. */
 export type DataRequest = Extract<ClientRequest, { readonly partition: number }>
 
+type StatusRequest = Extract<ClientRequest, { readonly kind: 'status' }>
+
 /** The maximum number of leaders that one request is forwarded to, one after another. */
 const LEADERS_MAX = 2
 
@@ -119,14 +121,22 @@ export class Relay {
   }
 
   /** Sends a request to another node under a new number. Calls `then` once, with the response or with NOT_LEADER. */
-  send(to: Address, request: DataRequest, waitMs: number, then: Forwarded['then'], ticket?: Ticket): void {
+  send(
+    to: Address,
+    request: DataRequest | StatusRequest,
+    waitMs: number,
+    then: Forwarded['then'],
+    ticket?: Ticket
+  ): void {
     this.#unlisten ??= this.#components.transport.onLink(event => {
       this.#onLink(event)
     })
     const number = ++this.#requests
     const mayTakeEffect = 'id' in request && request.id.base >= 0
     const { cluster } = request
-    const stream = isRenewal(request) ? RENEWAL_STREAM : isOrdered(request) ? ORDERED_STREAM : number
+    const isData = request.kind !== 'status'
+    const stream =
+      isData && isRenewal(request) ? RENEWAL_STREAM : isData && isOrdered(request) ? ORDERED_STREAM : number
     const forwarded: Forwarded = { then, to, stream, mayTakeEffect, cluster, waitMs, ticket, cancel: () => {} }
     this.#forwarded.set(number, forwarded)
     if (ticket !== undefined) this.#numbers.set(ticket, number)

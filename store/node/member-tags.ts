@@ -13,7 +13,7 @@ import { type Membership, MembershipError } from '../../membership/index.ts'
 import type { Metadata } from '../../membership/model/index.ts'
 import { CHANGE_TAG } from '../protocol/cluster-change.ts'
 import { RESERVED_TAGS } from '../protocol/force-order.ts'
-import { LEAVE_TAG } from '../protocol/leave-tag.ts'
+import { LEAVE_TAG, STOP_TAG } from '../protocol/leave-tag.ts'
 import { LEVELS_TAG, RECORDED_LEVEL_TAG } from '../protocol/levels.ts'
 import { EPOCH_TAG } from '../replication/transfer/next-group.ts'
 import { DAMAGED_TAG } from '../scrub/replacement.ts'
@@ -31,7 +31,8 @@ const NODE_TAGS: readonly string[] = Object.freeze([
   EPOCH_TAG,
   LEAVE_TAG,
   LEVELS_TAG,
-  RECORDED_LEVEL_TAG
+  RECORDED_LEVEL_TAG,
+  STOP_TAG
 ])
 
 /** Removes the tags that a node maintains itself, so that a program can pass a node's current tags back to `update`. */

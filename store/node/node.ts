@@ -15,6 +15,7 @@ import type { Metadata, StoreId } from '../../membership/model/index.ts'
 import { accessStatus } from '../access/status.ts'
 import { logChange, THIS_PROCESS } from '../admin/admin-log.ts'
 import type { DrainOptions } from '../admin/drain.ts'
+import type { LeaveOrCloseResult } from '../admin/leave-on-stop.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import { upgradeCluster, type UpgradeOptions, type UpgradePlan } from '../admin/upgrade.ts'
 import type { Survey } from '../admin/survey.ts'
@@ -81,6 +82,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   /** Defined while the directory and the port are being opened. */
   #opening: Promise<void> | undefined
   #closing: Promise<void> | undefined
+  #leavingOrClosing: Promise<LeaveOrCloseResult> | undefined
   /** True while a closing node still serves its partitions, until other nodes have taken over. */
   #isHandingOver = false
   /** The error that stopped the node. */
@@ -396,6 +398,18 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   }
 
   /**
+   * Leaves the cluster if that is safe, and closes the node in any case. Call it instead of `close()` if the data
+   * directory ends with the process. It works in every state, and a second call has the same result.
+   *
+   * Nodes that stop together take turns, and a drain takes as long as it needs. If all members are stopping, or after
+   * 15 to 20 s without progress, the node logs the reason and closes with the data that it has not handed over.
+   * `close()` ends the attempt at once.
+   */
+  leaveOrClose(): Promise<LeaveOrCloseResult> {
+    return (this.#leavingOrClosing ??= this.#leaveOrClose())
+  }
+
+  /**
    * Shuts the node down gracefully. It closes its services, transfers leadership to nodes that can take over right
    * away, and releases its port and data directory. A node that is later started on the same directory rejoins the
    * cluster.
@@ -521,6 +535,32 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     }
     this.#running?.fail(error)
     this.#emit('failed', error)
+  }
+
+  async #leaveOrClose(): Promise<LeaveOrCloseResult> {
+    try {
+      const reason = await this.#tryToLeave()
+      if (this.#running?.leaving.status?.state === 'left') return { left: true }
+      this.#environment.log.warn(
+        { next: 'keep its directory and start a node on it again, unless coterie status shows a healthy cluster' },
+        `this node closes without leaving the cluster, and keeps its data: ${reason}`
+      )
+      return { left: false, reason }
+    } finally {
+      await this.close()
+    }
+  }
+
+  /** Resolves with the reason to report if the node has not left by then. */
+  async #tryToLeave(): Promise<string> {
+    let reason: string | undefined
+    if (!this.stopped.aborted) {
+      if (this.#running?.placement.view === undefined) return 'it has not joined the cluster'
+      logChange(this.#environment.log, THIS_PROCESS, { leave: 'drained' })
+      reason = await this.#running.leaveOnStop(this.stopped)
+    }
+    if (this.#failure !== undefined) return `it has failed: ${this.#failure.message}`
+    return reason ?? 'it was closed before it could leave'
   }
 
   async #close(): Promise<void> {

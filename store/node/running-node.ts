@@ -26,6 +26,7 @@ import { defaultCountAdvice } from '../admin/partition-advice.ts'
 import { FormationNotice } from '../admin/formation-notice.ts'
 import { summarizeReplicas } from '../admin/replica-summary.ts'
 import { Drain, type DrainOptions, unlessAborted } from '../admin/drain.ts'
+import { LeaveOnStop } from '../admin/leave-on-stop.ts'
 import { LeavePreparation } from '../admin/leave-preparation.ts'
 import { OwnWeight, type SendWeight } from '../admin/own-weight.ts'
 import { isDissolution } from '../admin/remaining-nodes.ts'
@@ -44,7 +45,7 @@ import {
 } from '../protocol/agreed-state.ts'
 import { CHANGE_TAG, type ClusterChange } from '../protocol/cluster-change.ts'
 import { keyLimitTags } from '../protocol/key-limit.ts'
-import { LEAVE_TAG, leavingStores } from '../protocol/leave-tag.ts'
+import { LEAVE_TAG, leavingStores, STOP_TAG, stoppingStores } from '../protocol/leave-tag.ts'
 import { type LevelRange, levelTags, RECORDED_LEVEL_TAG } from '../protocol/levels.ts'
 import { EPOCH_TAG } from '../replication/transfer/next-group.ts'
 import { DAMAGED_TAG } from '../scrub/replacement.ts'
@@ -258,11 +259,33 @@ export class RunningNode {
       this.announcement.changeView(state.controls.announcement, Math.max(0, turn))
       this.scrubber.changeView(configuration, state.partitions)
       // Rule C3. Every member sees this configuration, so all of them leave, even one that has just given up.
+      // A member that is only being stopped has not agreed to dissolve the cluster.
       const { placement, controls } = state
-      if (isDissolution({ placement, leaving: leavingStores(configuration), announcement: controls.announcement }))
+      if (
+        stoppingStores(configuration).size === 0 &&
+        isDissolution({ placement, leaving: leavingStores(configuration), announcement: controls.announcement })
+      )
         this.leaving.request('now')
     }
     return rebalance
+  }
+
+  /** See `LeaveOnStop.run`. */
+  leaveOnStop(stopped: AbortSignal): Promise<string | undefined> {
+    const { membership, host, drain, leaving } = this
+    return new LeaveOnStop({
+      membership,
+      clock: this.#components.environment.clock,
+      host,
+      drain,
+      leaving,
+      setStopTag: () => MemberTags.of(membership).set(STOP_TAG, 'true'),
+      queryTransfers: (store, then) => {
+        const address = host.addressOf(store)
+        if (store === host.self) then(this.progress.status())
+        else if (address !== undefined) this.clients.queryStatus(address, ({ transfers }) => then(transfers))
+      }
+    }).run(stopped)
   }
 
   /** See `StoreNode.update`. */

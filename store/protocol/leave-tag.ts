@@ -23,3 +23,12 @@ export function leavingStores({ members }: Pick<Configuration, 'members'>, stage
   )
   return new Set(leaving.map(({ storeId }) => storeId))
 }
+
+/**
+ * Marks a member whose process is about to end, whether or not it can leave first. Releases up to 0.4.0 neither set nor
+ * read it.
+ */
+export const STOP_TAG = `${RESERVED_TAGS}stop`
+
+export const stoppingStores = ({ members }: Pick<Configuration, 'members'>): Set<StoreId> =>
+  new Set(members.filter(({ metadata }) => STOP_TAG in metadata.tags).map(({ storeId }) => storeId))
