@@ -133,6 +133,7 @@ const FOR_ALL: Readonly<Record<string, readonly string[]>> = {
     'membership/',
     'ring',
     'store/errors.ts',
+    'store/caller-stack.ts',
     'store/validation.ts',
     'store/file-modes.ts',
     'store/files.ts',
