@@ -7,6 +7,7 @@
 import type { AnyClient } from '../client/client.ts'
 import { CallOrder } from './call-order.ts'
 import { isOverdue, prefixOf, type PrefixOptions, succeeds, TEXT, toTtlMs } from './keyspace.ts'
+import { nameCallers } from '../caller-stack.ts'
 
 export type { PrefixOptions } from './keyspace.ts'
 
@@ -49,6 +50,10 @@ export class CoterieRateLimitStore {
   constructor(db: AnyClient, options: PrefixOptions = {}) {
     this.prefix = prefixOf(db, options, 'rate-limit/')
     this.#db = db
+  }
+
+  static {
+    nameCallers(this.prototype, ['get', 'increment', 'decrement', 'resetKey', 'resetAll'])
   }
 
   /** Called by express-rate-limit with the options of the limiter. */

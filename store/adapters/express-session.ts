@@ -13,6 +13,7 @@ import { WIRE_LIMITS } from '../protocol/wire-limits.ts'
 import { CallOrder } from './call-order.ts'
 import { prefixOf, type PrefixOptions, succeeds, toTtlMs } from './keyspace.ts'
 import { areSame, type Cookie, type CookieSettings, expiryOf, settingsOf } from './session-cookie.ts'
+import { forCaller } from '../caller-stack.ts'
 
 /** The options of `createSessionStore`. */
 export interface SessionStoreOptions extends PrefixOptions {
@@ -77,8 +78,13 @@ const copyOf = (session: Session): Session => JSON.parse(JSON.stringify(session)
  */
 function respond<Result>(operation: Promise<Result>, done: Callback<Result> | undefined): Promise<Result> | undefined {
   if (typeof done !== 'function') {
-    operation.catch((error: unknown) => process.emitWarning(error as Error))
-    return operation
+    const call: Promise<Result> = operation.catch((reason: unknown) => {
+      const error = forCaller(reason)
+      // Added earlier, this handler would have hidden the caller.
+      call.catch(() => process.emitWarning(error as Error))
+      throw error
+    })
+    return call
   }
   operation.then(
     result => process.nextTick(done, null, result),

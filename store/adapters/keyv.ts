@@ -5,6 +5,7 @@ import { checkStep } from '../client/requests.ts'
 import { CallOrder } from './call-order.ts'
 import { prefixOf, type PrefixOptions, succeeds, TEXT, toTtlMs } from './keyspace.ts'
 import { expiresAt, isLive, textOf } from './keyv-values.ts'
+import { nameCallers } from '../caller-stack.ts'
 
 export type { PrefixOptions } from './keyspace.ts'
 
@@ -41,6 +42,10 @@ export class CoterieKeyv extends EventEmitter {
     super()
     this.#prefix = prefixOf(db, options, 'keyv/')
     this.#db = db
+  }
+
+  static {
+    nameCallers(this.prototype, ['get', 'getMany', 'has', 'hasMany', 'set', 'setMany', 'delete', 'deleteMany', 'clear'])
   }
 
   /**

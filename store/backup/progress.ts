@@ -4,6 +4,7 @@
  * Pure: the clock is injected.
  */
 import type { Clock } from '../../membership/environment/index.ts'
+import { fromApplication } from '../caller-stack.ts'
 
 /** How far a backup, a check or a restore has got. */
 export interface BackupProgress {
@@ -41,6 +42,10 @@ export class ProgressMeter {
     const gained = (fraction ?? 0) - this.#startFraction
     const elapsedMs = this.#clock.now() - this.#startedAt
     const leftMs = gained > 0 ? Math.round((elapsedMs * (1 - fraction!)) / gained) : undefined
-    this.#listener?.({ phase: this.#phase, keys, bytes, fraction, leftMs })
+    try {
+      this.#listener?.({ phase: this.#phase, keys, bytes, fraction, leftMs })
+    } catch (error) {
+      throw fromApplication(error)
+    }
   }
 }

@@ -6,6 +6,7 @@ import type { AnyClient } from '../client/client.ts'
 import { type ClientInternals, INTERNALS } from '../client/internals.ts'
 import { callDeadlineMs } from '../client/options.ts'
 import { Pace } from '../client/pace.ts'
+import { forCaller } from '../caller-stack.ts'
 import { StoreError } from '../errors.ts'
 import type { ProgressListener } from './progress.ts'
 
@@ -68,7 +69,7 @@ export async function abortable<T>(signal: AbortSignal, what: string, work: () =
     signal.throwIfAborted()
     return await work()
   } catch (error) {
-    if (!signal.aborted) throw error
+    if (!signal.aborted) throw forCaller(error)
     throw new StoreError('STORE_ABORTED', `${what} was interrupted`, { definite: false, cause: signal.reason })
   }
 }

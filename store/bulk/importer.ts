@@ -11,6 +11,7 @@ import { type ClientInternals, INTERNALS } from '../client/internals.ts'
 import { Pace } from '../client/pace.ts'
 import type { InputRecord } from './records.ts'
 import { SeenKeys } from './seen-keys.ts'
+import { forCaller } from '../caller-stack.ts'
 
 const BATCH_RECORDS_MAX = 10_000
 /** A larger record gets a batch of its own. All keys of a batch may land in one partition, which accepts 16 MiB. */
@@ -136,8 +137,8 @@ export class Importer {
     }
     await this.#send(batch)
     await this.#inFlight.at(-1)?.settled
-    const failure = this.#failure ?? unreadable
-    if (failure !== undefined) throw failure.error
+    if (this.#failure !== undefined) throw forCaller(this.#failure.error)
+    if (unreadable !== undefined) throw unreadable.error
   }
 
   get #batchBytesMax(): number {

@@ -18,6 +18,7 @@ import {
   type TokenSource
 } from '../../membership/transport/client.ts'
 import { callSignal, optionChecks } from '../validation.ts'
+import { forCaller } from '../caller-stack.ts'
 import { StoreError } from '../errors.ts'
 import { Client, type ClientOptions } from './client.ts'
 import type { AnyCommands } from './commands.ts'
@@ -112,7 +113,7 @@ export async function opened<Opening extends { open(): Promise<void> }>(client: 
     await client.open()
   } catch (error) {
     // abstract-level wraps the error in its own.
-    throw error instanceof Error && error.cause instanceof StoreError ? error.cause : error
+    throw forCaller(error instanceof Error && error.cause instanceof StoreError ? error.cause : error)
   }
   return client
 }

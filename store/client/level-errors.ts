@@ -7,19 +7,26 @@
 import type { EventEmitter } from 'node:events'
 import { isPromise, warningOf } from '../../membership/base/index.ts'
 import { boundListeners } from '../../membership/environment/index.ts'
+import { forCaller, fromApplication, keepFrames } from '../caller-stack.ts'
 
 /** Errors of event listeners. These belong to the application, and are thrown after a write has succeeded. */
 const listenerErrors = new WeakSet<Error>()
 
-function rethrow(error: unknown): never {
-  if (!(error instanceof Error) || 'definite' in error || listenerErrors.has(error)) throw error
+function complete(error: unknown): unknown {
+  if (!(error instanceof Error) || 'definite' in error || listenerErrors.has(error)) return error
   const { code } = error as { readonly code?: unknown }
   if (error instanceof TypeError) {
     const isArgument = /^(?:The first argument|A batch operation)/.test(error.message)
     Reflect.set(error, 'code', code ?? (isArgument ? 'STORE_INVALID_OPTIONS' : 'STORE_INVALID_VALUE'))
-  } else if (typeof code !== 'string' || !code.startsWith('LEVEL_')) throw error
+    // It may come from an encoding of the application.
+    keepFrames(error)
+  } else if (typeof code !== 'string' || !code.startsWith('LEVEL_')) return error
   Reflect.set(error, 'definite', true)
-  throw error
+  return error
+}
+
+function rethrow(error: unknown): never {
+  throw forCaller(complete(error))
 }
 
 /** Reports the first rejection of an async listener, by emitter and event. */
@@ -39,7 +46,7 @@ export function callListeners(emitter: EventEmitter, event: string | symbol, arg
     }
   } catch (error) {
     if (error instanceof Error) listenerErrors.add(error)
-    throw error
+    throw fromApplication(error)
   }
   return true
 }
@@ -51,7 +58,7 @@ function warnOfListener(emitter: EventEmitter, event: string | symbol, error: un
   warn(error)
 }
 
-/** Wraps methods of an object or a prototype, so that their errors and rejections are completed. */
+/** Wraps methods of an object or a prototype, so that their errors are completed and name the caller. */
 export function completeErrors<Target extends object>(target: Target, names: readonly (keyof Target)[]): Target {
   for (const name of names) {
     const method = target[name] as (...args: unknown[]) => unknown
@@ -60,7 +67,7 @@ export function completeErrors<Target extends object>(target: Target, names: rea
         const result = method.apply(this, args)
         return result instanceof Promise ? result.catch(rethrow) : result
       } catch (error) {
-        return rethrow(error)
+        throw complete(error)
       }
     }
     Object.defineProperty(target, name, { value, writable: true, configurable: true })

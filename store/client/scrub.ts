@@ -7,6 +7,7 @@
  */
 import { unawaited } from '../../membership/base/index.ts'
 import { type Clock, delay, type Random } from '../../membership/environment/index.ts'
+import { fromApplication } from '../caller-stack.ts'
 import { StoreError } from '../errors.ts'
 import { decodeAgreedState } from '../protocol/agreed-state.ts'
 import type { Damage, ScrubJob, ScrubJobStatus, ScrubResult } from '../protocol/scrub-messages.ts'
@@ -209,7 +210,11 @@ export class ClusterCheck {
       received += status.results.length
       this.#bytes += Math.max(0, status.bytes - bytes)
       bytes = status.bytes
-      onProgress?.({ ...this.#progress, bytes: this.#bytes, damage: [...this.#damage.values()] })
+      try {
+        onProgress?.({ ...this.#progress, bytes: this.#bytes, damage: [...this.#damage.values()] })
+      } catch (error) {
+        throw fromApplication(error)
+      }
       if (status.isDone) return undefined
       await delay(clock, pollMs, signal)
     }

@@ -115,6 +115,9 @@ interface Root {
   transaction<T>(body: (tx: Transaction<unknown, unknown>) => T | Promise<T>, options?: TransactionOptions): Promise<T>
 }
 
+/** abstract-level implements these methods, but does not declare them. */
+const inherited = AbstractSublevel.prototype as object as Record<'_open' | '_clear', (options: object) => Promise<void>>
+
 /** The class behind `ClientSublevel` (client.ts), which is the type that users see. */
 export class WatchableSublevel<Parent, K = string, V = string> extends AbstractSublevel<Parent, Format, K, V> {
   readonly #watchBytes: WatchBytes
@@ -176,9 +179,15 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
   }
 
   /** @internal */
+  async _open(options: object): Promise<void> {
+    // abstract-level would add a handler to the parent's opening, which hides the caller of a failed `open` from V8.
+    const parent = this.parent as Pick<this, 'status' | 'deferAsync'>
+    if (parent.status === 'opening') await parent.deferAsync(() => Promise.resolve())
+    await inherited._open.call(this, options)
+  }
+
+  /** @internal */
   async _clear(options: object): Promise<void> {
-    // abstract-level implements this method, but does not declare it.
-    const inherited = Object.getPrototypeOf(WatchableSublevel.prototype) as { _clear(options: object): Promise<void> }
     await inherited._clear.call(this, withEncodedPrefix(this, options))
   }
 

@@ -12,6 +12,7 @@ import { statusesIn } from '../admin/member-states.ts'
 import { movementOf } from '../admin/movement.ts'
 import { countUnsettled, type NodeStatus } from '../admin/status.ts'
 import { type Inspection, isWaitGoal, WAIT_MS, waitForGoal, type WaitGoal, waitTimeout } from '../admin/wait.ts'
+import { fromApplication } from '../caller-stack.ts'
 import { StoreError } from '../errors.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../validation.ts'
 import type { Runner } from './calls/runner.ts'
@@ -89,7 +90,11 @@ export async function waitForCluster(
   let summary = 'not every node has responded'
   const inspected = (found: Inspection, obstacle: string | undefined): void => {
     summary = obstacle ?? found.health.summary
-    if (!ending.signal.aborted) onProgress?.(progressOf(found, summary))
+    try {
+      if (!ending.signal.aborted) onProgress?.(progressOf(found, summary))
+    } catch (error) {
+      throw fromApplication(error)
+    }
   }
   const unlisten: (() => void)[] = []
   try {

@@ -6,6 +6,7 @@
 import { CHANNELS, type Transport } from '../../membership/environment/index.ts'
 import { optionChecks } from '../validation.ts'
 import type { AnyClient } from '../client/client.ts'
+import { forCaller } from '../caller-stack.ts'
 import { StoreError } from '../errors.ts'
 import type { StoreNode } from '../node/node.ts'
 import { ServiceRouter } from '../node/service-router.ts'
@@ -43,13 +44,17 @@ export async function createService<Held, Message = unknown, Answer = unknown>(
     'on',
     'off'
   ])
-  const resolved = resolveServiceOptions(options as ServiceOptions<Held>)
-  const service =
-    'openService' in on
-      ? await onNode<Held, Message, Answer>(on, resolved)
-      : onMembership<Held, Message, Answer>(on, resolved)
-  await service.start()
-  return service
+  try {
+    const resolved = resolveServiceOptions(options as ServiceOptions<Held>)
+    const service =
+      'openService' in on
+        ? await onNode<Held, Message, Answer>(on, resolved)
+        : onMembership<Held, Message, Answer>(on, resolved)
+    await service.start()
+    return service
+  } catch (error) {
+    throw forCaller(error)
+  }
 }
 
 function onMembership<Held, Message, Answer>(

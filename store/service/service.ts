@@ -11,6 +11,7 @@ import { partitionOf } from '../../ring/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { type CallOptions, callDeadlineMs } from '../client/options.ts'
+import { forCaller } from '../caller-stack.ts'
 import { StoreError } from '../errors.ts'
 import type { ServicePort, ServiceReceiver } from '../node/service-router.ts'
 import { describeThrown } from '../protocol/command-outcome.ts'
@@ -195,11 +196,15 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
    * call certainly had no effect.
    */
   async call(key: string, message: Message, options?: CallOptions): Promise<Answer> {
-    refuseUnknownNames(options, ['deadlineMs', 'signal'])
-    if (typeof key !== 'string') return optionChecks.fail('the key of a call must be a string')
-    const limits = { deadlineMs: callDeadlineMs(options, this.#options.deadlineMs), signal: callSignal(options) }
-    const bytes = encodeUserValue(message ?? null, 'the message', SERVICE_LIMITS.callBytesMax, this.#warn)
-    return decodeUserValue(await this.#calls.call(this.partitionOf(key), key, bytes, limits)) as Answer
+    try {
+      refuseUnknownNames(options, ['deadlineMs', 'signal'])
+      if (typeof key !== 'string') return optionChecks.fail('the key of a call must be a string')
+      const limits = { deadlineMs: callDeadlineMs(options, this.#options.deadlineMs), signal: callSignal(options) }
+      const bytes = encodeUserValue(message ?? null, 'the message', SERVICE_LIMITS.callBytesMax, this.#warn)
+      return decodeUserValue(await this.#calls.call(this.partitionOf(key), key, bytes, limits)) as Answer
+    } catch (error) {
+      throw forCaller(error)
+    }
   }
 
   /**

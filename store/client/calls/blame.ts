@@ -4,6 +4,7 @@
  *
  * Owns a weak table for all clients of the process, so that the errors look the same to users.
  */
+import { originalOf } from '../../caller-stack.ts'
 import type { StoreError, StoreErrorCode } from '../../errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import type { NodeHealth } from '../routing/node-health.ts'
@@ -85,7 +86,7 @@ export type BlameOf = (error: StoreError) => Blame | undefined
 export function blamesFromNow(cluster: number): BlameOf {
   const after = serial
   return error => {
-    const record = records.get(error)
+    const record = records.get(originalOf(error))
     return record?.cluster === cluster && record.serial > after ? record.blame : undefined
   }
 }

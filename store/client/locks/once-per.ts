@@ -6,6 +6,7 @@
 import { bindContext, BoundAbortController, delay } from '../../../membership/environment/index.ts'
 import { whenAborted } from '../../../membership/base/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
+import { fromApplication } from '../../caller-stack.ts'
 import { StoreError } from '../../errors.ts'
 import { BUILT_IN, type ClaimInput } from '../../protocol/built-in-inputs.ts'
 import { isTransient, RETRY_MS } from '../outages.ts'
@@ -82,7 +83,11 @@ export async function runOnce(
     for (let claimed = await claim(); claimed !== undefined && !signal.aborted; claimed = await claim()) {
       if (claimed.isOurs && claimed.period > lastPeriod) {
         lastPeriod = claimed.period
-        await runJob({ period: claimed.period, signal })
+        try {
+          await runJob({ period: claimed.period, signal })
+        } catch (error) {
+          throw fromApplication(error)
+        }
       }
       const nextMs = (claimed.period + 1) * periodMs
       while (!signal.aborted && clock.wallNow() < nextMs)

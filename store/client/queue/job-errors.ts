@@ -5,6 +5,7 @@
  * Pure.
  */
 import { inspect } from 'node:util'
+import { originalOf } from '../../caller-stack.ts'
 import { StoreError, type StoreErrorCode } from '../../errors.ts'
 import { describeThrown } from '../../protocol/command-outcome.ts'
 import type { JobError } from '../../protocol/queue-records.ts'
@@ -75,7 +76,10 @@ export type Fault = (typeof FAULTS)[number]
  */
 export function faultOf(thrown: unknown, blameOf: BlameOf, interruption?: StoreError, depth = 0): Fault {
   const { name, code, cause, errors } = partsOf(thrown)
-  if (interruption !== undefined && (thrown === interruption || code === 'JOB_LOST' || ABORT_NAMES.includes(name)))
+  if (
+    interruption !== undefined &&
+    (originalOf(thrown) === interruption || code === 'JOB_LOST' || ABORT_NAMES.includes(name))
+  )
     return 'lease'
   const inner = (): Fault => {
     if (depth >= CAUSES.countMax) return 'caller'

@@ -1,5 +1,6 @@
 /** Calls the user's `handler` and `onError` for one worker, and turns each run into the outcome that its shard gets. */
 import { captureContext } from '../../../membership/environment/index.ts'
+import { fromApplication } from '../../caller-stack.ts'
 import { StoreError } from '../../errors.ts'
 import type { Outcome } from '../../protocol/queue-records.ts'
 import { decodeUserValue } from '../../protocol/user-values.ts'
@@ -107,7 +108,7 @@ export class JobHandler {
             'Pass onError to work() to see further failures'
         )
     } catch (thrown) {
-      fail(thrown)
+      fail(fromApplication(thrown))
     }
   }
 

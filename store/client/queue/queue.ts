@@ -20,6 +20,7 @@ import { type QueueRemoval, Remover } from './removal.ts'
 import type { JobInfo, JobState, QueueCounts } from './job-info.ts'
 import type { AddOptions, AnyType, Job, WorkOptions } from './types.ts'
 import { type QueueComponents, Worker } from './worker.ts'
+import { forCaller, nameCallers } from '../../caller-stack.ts'
 
 const LISTS = Object.freeze(['waiting', 'delayed', 'running', 'dead'] as const)
 
@@ -39,6 +40,10 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
     this.#open = open
   }
 
+  static {
+    nameCallers(this.prototype, ['work', 'counts', 'get', 'cancel', 'retry', 'delete', 'purge', 'remove'])
+  }
+
   /**
    * Adds a job, and resolves once a quorum has it. The value may be anything that a command's input may be, up to 4
    * MiB.
@@ -49,9 +54,13 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
   async add(value: T, options?: AddOptions, ...rest: unknown[]): Promise<string> {
     if (rest.length === 1 && typeof rest[0] === 'object')
       optionChecks.fail('a job has no name: call add(value, options)')
-    const opened = this.#open()
-    // The value is encoded before the call returns, unless the client is still opening.
-    return await (opened instanceof Promise ? await opened : opened).producer.add(this.name, value, options)
+    try {
+      const opened = this.#open()
+      // The value is encoded before the call returns, unless the client is still opening.
+      return await (opened instanceof Promise ? await opened : opened).producer.add(this.name, value, options)
+    } catch (error) {
+      throw forCaller(error)
+    }
   }
 
   /**
@@ -109,11 +118,15 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
    */
   async *jobs(state: JobState, options?: CallOptions): AsyncGenerator<JobInfo<T>, void> {
     if (!LISTS.includes(state)) optionChecks.fail(`the state to list must be one of ${LISTS.join(', ')}`)
-    const { runner, readers } = await this.#readers(options)
-    for (const reader of readers) {
-      const jobs = reader.list(state) as AsyncGenerator<JobInfo<T>, void>
-      const next = (): Promise<IteratorResult<JobInfo<T>>> => runner.foreground(jobs.next())
-      for (let job = await next(); job.done !== true; job = await next()) yield job.value
+    try {
+      const { runner, readers } = await this.#readers(options)
+      for (const reader of readers) {
+        const jobs = reader.list(state) as AsyncGenerator<JobInfo<T>, void>
+        const next = (): Promise<IteratorResult<JobInfo<T>>> => runner.foreground(jobs.next())
+        for (let job = await next(); job.done !== true; job = await next()) yield job.value
+      }
+    } catch (error) {
+      throw forCaller(error)
     }
   }
 

@@ -6,6 +6,7 @@
  */
 import { backoff, warningOf } from '../../../membership/base/index.ts'
 import { BoundAbortController, type InContext } from '../../../membership/environment/index.ts'
+import { forCaller } from '../../caller-stack.ts'
 import { StoreError } from '../../errors.ts'
 import { UNCONFIRMED_LOSSES_MAX } from '../../protocol/job-attempts.ts'
 import { LOCK_TTL_MS_MAX } from '../../protocol/lock-records.ts'
@@ -159,9 +160,13 @@ export class RunningJob implements Fence {
       path => ({ kind: 'del', key: Buffer.from(this.#claim.prefix + path) }) as const
     )
     this.check()
-    const result = await transact(body, options, { fence: this, writes })
-    this.#isOver = this.isCommitted = true
-    return result
+    try {
+      const result = await transact(body, options, { fence: this, writes })
+      this.#isOver = this.isCommitted = true
+      return result
+    } catch (error) {
+      throw forCaller(error)
+    }
   }
 
   check(): FenceCheck {

@@ -12,6 +12,7 @@ import { checkKey } from '../requests.ts'
 import type { Runner } from '../calls/runner.ts'
 import { SnapshotPages, type SnapshotSource } from './reads.ts'
 import type { SharedSnapshot, SnapshotQueue } from './shared-snapshot.ts'
+import { forCaller } from '../../caller-stack.ts'
 
 /** The options of `snapshot`. */
 export interface SnapshotOptions {
@@ -72,7 +73,11 @@ export class ClientSnapshot extends LevelSnapshot implements Snapshot {
   }
 
   async ready(): Promise<void> {
-    await this.#shared.taken
+    try {
+      await this.#shared.taken
+    } catch (error) {
+      throw forCaller(error)
+    }
   }
 
   _close(): Promise<void> {

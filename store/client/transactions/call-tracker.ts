@@ -12,9 +12,11 @@
  *
  * Owns nothing.
  */
+import { forCaller, fromApplication } from '../../caller-stack.ts'
 import { StoreError } from '../../errors.ts'
 
 const ignore = (): void => {}
+const never = (): Promise<never> => new Promise(ignore)
 
 export class CallTracker {
   readonly #warn: (message: string) => void
@@ -33,27 +35,34 @@ export class CallTracker {
 
   /** Starts a call. Its promise never causes an unhandled rejection. */
   track<T>(kind: 'read' | 'write', start: () => Promise<T>): Promise<T> {
-    const call = new Promise<T>((resolve, reject) => {
-      if (this.#state === 'ended') return reject(this.#lateCall(kind))
-      if (this.#state === 'returned') return this.#failUnawaited()
-      const settle = (then: () => void): void => {
-        if (kind === 'write') this.#pendingWrites.delete(call)
-        else this.#pendingReads--
-        if (kind === 'write' || !this.#dropsReads) then()
-      }
-      start().then(
-        result => settle(() => resolve(result)),
-        (error: Error) => {
-          if (kind === 'write') this.#failure ??= { error }
-          settle(() => reject(error))
-        }
-      )
-    })
-    if (this.#state === 'running') {
-      if (kind === 'write') this.#pendingWrites.add(call)
-      else this.#pendingReads++
+    if (this.#state === 'ended') {
+      const late = Promise.reject(this.#lateCall(kind))
+      late.catch(ignore)
+      return late
     }
-    call.catch(ignore)
+    if (this.#state === 'returned') {
+      this.#failUnawaited()
+      return never()
+    }
+    /** Returns false if the outcome is dropped. */
+    const settle = (): boolean => {
+      if (kind === 'write') this.#pendingWrites.delete(call)
+      else this.#pendingReads--
+      return kind === 'write' || !this.#dropsReads
+    }
+    const call: Promise<T> = start().then(
+      result => (settle() ? result : never()),
+      (reason: unknown) => {
+        const error = fromApplication(forCaller(reason))
+        if (kind === 'write') this.#failure ??= { error }
+        // Added earlier, this handler would have hidden the caller.
+        call.catch(ignore)
+        if (settle()) throw error
+        return never()
+      }
+    )
+    if (kind === 'write') this.#pendingWrites.add(call)
+    else this.#pendingReads++
     return call
   }
 

@@ -15,6 +15,7 @@
 import { count, whenAborted } from '../../../membership/base/index.ts'
 import type { Clock } from '../../../membership/environment/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
+import { fromApplication } from '../../caller-stack.ts'
 import { StoreError } from '../../errors.ts'
 import type { Operation, TransactionStep } from '../../protocol/client-messages.ts'
 import { AGE_RANKS, ageOf, splitTransaction } from '../../protocol/transaction-parts.ts'
@@ -179,12 +180,14 @@ export class RetryLoop<T> {
         ...(this.#signal === undefined ? [] : [whenAborted(this.#signal, interrupt)])
       ]
       const call = async (): Promise<void> => {
+        let hasReturned = false
         try {
           const value = await this.#body(new TransactionHandle({ client, run, calls, producer }))
+          hasReturned = true
           await calls.finish()
           resolve({ value })
         } catch (error) {
-          resolve({ error })
+          resolve({ error: hasReturned ? error : fromApplication(error) })
         }
         end()
       }

@@ -6,6 +6,7 @@
 import { whenAborted } from '../../../membership/base/index.ts'
 import { BoundAbortController } from '../../../membership/environment/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
+import { forCaller } from '../../caller-stack.ts'
 import { StoreError } from '../../errors.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { callDeadlineMs } from '../options.ts'
@@ -87,8 +88,12 @@ export class Watcher<K, V, Event = ChangeEvent<K, V>> implements AsyncIterableIt
    * @throws {StoreError} as `next`
    */
   async ready(): Promise<this> {
-    await (this.#starting ??= this.#start())
-    return this
+    try {
+      await (this.#starting ??= this.#start())
+      return this
+    } catch (error) {
+      throw forCaller(error)
+    }
   }
 
   /**
@@ -164,7 +169,7 @@ export class Watcher<K, V, Event = ChangeEvent<K, V>> implements AsyncIterableIt
       return next === 'reset' ? event : withCursor(event, this.#source.mark())
     } catch (error) {
       this.#finish()
-      throw error
+      throw forCaller(error)
     }
   }
 
