@@ -46,6 +46,8 @@ import { SegmentFiles } from './storage/segments/segment-files.ts'
 import { selfTestStorage } from './storage/directory/self-test.ts'
 import { lockIfUsed } from './storage/directory/storage-lock.ts'
 import { lockStore } from './storage/directory/store-lock.ts'
+import { watchLogWrites } from './storage/thread-pool.ts'
+import type { PoolRequest } from './storage/pool-monitor.ts'
 
 export type { CoterieNode, KillableNode } from './system-node.ts'
 export { DirectoryLock } from './storage/directory/directory-lock.ts'
@@ -161,7 +163,7 @@ export function createNode(options: NodeOptions, plugins: NodePlugins = {}): Cot
       broadcaster,
       fold,
       ...(commands === undefined ? {} : { commands }),
-      ...systemStorageHooks(usesLevel, hasTransportPlugin)
+      ...systemStorageHooks(usesLevel, hasTransportPlugin, watchLogWrites(log))
     },
     withMemoryDefaults({
       ...options,
@@ -179,7 +181,7 @@ export function createNode(options: NodeOptions, plugins: NodePlugins = {}): Cot
   )
 }
 
-function systemStorageHooks(usesLevel: boolean, hasTransportPlugin: boolean): StorageHooks {
+function systemStorageHooks(usesLevel: boolean, hasTransportPlugin: boolean, logWrite: PoolRequest): StorageHooks {
   return {
     bootId: readBootId(),
     saveDisplacedKeys,
@@ -188,7 +190,11 @@ function systemStorageHooks(usesLevel: boolean, hasTransportPlugin: boolean): St
     // nor the disk does without it.
     lockStore: async (database, path) =>
       hasTransportPlugin && database.supports.permanence === false ? undefined : await lockStore(database, path),
-    segmentFiles: { open: (path, locate) => new SegmentFiles(resolve(path), locate), isPreferred: usesLevel },
+    segmentFiles: {
+      open: (path, locate) => new SegmentFiles(resolve(path), locate, logWrite),
+      isPreferred: usesLevel,
+      logWrite
+    },
     ...(usesLevel
       ? { guardDirectory: guardLevelDirectory, diskGauge: openDiskGauge, syncEarlier: syncLevelLogs }
       : {

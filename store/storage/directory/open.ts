@@ -15,6 +15,7 @@
  */
 import { RELEASE_VERSION } from '../../../membership/base/index.ts'
 import { type Database, type Environment, readRecord } from '../../../membership/environment/index.ts'
+import type { PoolRequest } from '../pool-monitor.ts'
 import { StoreError } from '../../errors.ts'
 import { describeLevels, type LevelRange, LEVELS } from '../../protocol/levels.ts'
 import type { Durability } from '../../replication/protocol/effects.ts'
@@ -51,6 +52,8 @@ export interface SegmentFilesAccess {
   readonly open: (directory: string, locate?: () => string) => SegmentStore
   /** False for a storage plugin, which uses files only if an earlier run with the default storage created them. */
   readonly isPreferred: boolean
+  /** Watches the writes of the log if it is stored in the database instead. */
+  readonly logWrite?: PoolRequest
 }
 
 export interface OpenComponents extends Pick<Environment, 'clock' | 'random' | 'log'> {
@@ -123,7 +126,10 @@ export async function openEngine(
   const { database, clock, log, segmentFiles, progressed } = components
   const { directory } = options
   const place = before.segments ?? (segmentFiles?.isPreferred === true ? 'files' : 'database')
-  const segments = place === 'files' ? segmentFiles?.open(directory) : new DatabaseSegments(components)
+  const segments =
+    place === 'files'
+      ? segmentFiles?.open(directory)
+      : new DatabaseSegments({ ...components, logWrite: segmentFiles?.logWrite })
   if (segments === undefined) {
     throw new StoreError(
       'STORE_DIRECTORY_INVALID',

@@ -18,6 +18,7 @@ import { createRequire } from 'node:module'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Level } from 'level'
 import { createRealClock, type Database, type StorageFactory } from '../../../membership/environment/index.ts'
+import { threadPool } from '../thread-pool.ts'
 import { StoreError } from '../../errors.ts'
 import { createDirectory, usingDirectory } from '../../files.ts'
 import { LOG_BYTES } from '../database/batch-chain.ts'
@@ -68,6 +69,9 @@ interface RangeOptions {
 interface LevelHooks {
   _open(options: object): Promise<void>
   _close(): Promise<void>
+  _get(key: unknown, options: object): Promise<unknown>
+  _getMany(keys: unknown[], options: object): Promise<unknown[]>
+  compactRange(...range: unknown[]): Promise<void>
   _put(key: unknown, value: unknown, options: object): Promise<void>
   _del(key: unknown, options: object): Promise<void>
   _batch(operations: unknown[], options: object): Promise<void>
@@ -108,14 +112,14 @@ function reportingSkips(iterator: IteratorHooks, options: RangeOptions, isOpen: 
   iterator._next = async () => {
     // If `next` throws, the caller has seen the error, and `_close` need not check again.
     ended = true
-    const entry = await next()
+    const entry = await threadPool.own(next)
     ended = entry === undefined
     return entry
   }
   iterator._nextv = async (size, nextOptions) => {
     ended = true
     // Requesting one entry beyond the limit makes the iterator reach its end in the same thread pool call.
-    const entries = await nextv(size < left ? size : size + 1, nextOptions)
+    const entries = await threadPool.own(() => nextv(size < left ? size : size + 1, nextOptions))
     left -= entries.length
     ended = entries.length === 0
     return entries
@@ -124,7 +128,7 @@ function reportingSkips(iterator: IteratorHooks, options: RangeOptions, isOpen: 
     try {
       if (ended || !isOpen()) return
       if (left > 0) iterator._seek(endOf(options), {})
-      await nextv(1, {})
+      await threadPool.own(() => nextv(1, {}))
     } finally {
       await close()
     }
@@ -249,8 +253,20 @@ const defineStoreLevel = (): LevelConstructor =>
       return retryTransient(this.#clock, async () => {
         if ((inodeOf(this.location) ?? this.#inode) !== this.#inode)
           throw new StoreError('STORE_FAILED', `${this.location} was replaced by another directory`)
-        await write()
+        await threadPool.own(write)
       })
+    }
+
+    override _get(key: unknown, options: object): Promise<unknown> {
+      return threadPool.own(() => super._get(key, options))
+    }
+
+    override _getMany(keys: unknown[], options: object): Promise<unknown[]> {
+      return threadPool.own(() => super._getMany(keys, options))
+    }
+
+    override compactRange(...range: unknown[]): Promise<void> {
+      return threadPool.own(() => super.compactRange(...range))
     }
 
     override _put(key: unknown, value: unknown, options: object): Promise<void> {

@@ -15,6 +15,7 @@ import { type DatabaseChange, deleteRange, type KeyBounds, writeBatch, writeErro
 import { retryTransient } from '../disk-errors.ts'
 import { BINARY, chunkKey, endOfChunk, ranges, segmentOf } from '../database/layout.ts'
 import type { SegmentAppender, SegmentStore } from './segment-store.ts'
+import type { PoolRequest } from '../pool-monitor.ts'
 
 const CHUNK_BYTES_MAX = 256 * 1024
 
@@ -23,6 +24,8 @@ export interface DatabaseSegmentsComponents {
   readonly clock: Clock
   /** Makes earlier batches durable, for databases in which a synced batch does not (see power-loss.ts). */
   readonly syncEarlier?: (() => Promise<void>) | undefined
+  /** Runs each write, which the database may pass to the thread pool. */
+  readonly logWrite?: PoolRequest | undefined
 }
 
 const MARKER_BYTES = 6
@@ -53,7 +56,7 @@ export class DatabaseSegments implements SegmentStore {
   }
 
   async append(segment: number, size: number): Promise<SegmentAppender> {
-    const { database, clock, syncEarlier } = this.#components
+    const { database, clock, syncEarlier, logWrite = start => start() } = this.#components
     const markerKey = chunkKey(segment, 0)
     let marker = await retryTransient(clock, () => readRecord(database, markerKey))
     const syncAll = async (): Promise<void> => {
@@ -73,7 +76,7 @@ export class DatabaseSegments implements SegmentStore {
           const chunk = new Uint8Array(bytes.subarray(at, at + CHUNK_BYTES_MAX))
           chunks.push([chunkKey(segment, offset + at + chunk.length), chunk])
         }
-        return writeBatch(database, clock, chunks, sync)
+        return logWrite(() => writeBatch(database, clock, chunks, sync))
       },
       sync: syncAll,
       close: () => Promise.resolve()

@@ -22,6 +22,8 @@ import {
   segmentName,
   type SegmentStore
 } from './segment-store.ts'
+import type { PoolRequest } from '../pool-monitor.ts'
+import { threadPool } from '../thread-pool.ts'
 
 /** Below this size, the extra read that a pointer costs outweighs what LevelDB saves in compactions. */
 const VALUE_BYTES_MIN = 256
@@ -60,6 +62,7 @@ class FileAppender implements SegmentAppender {
   readonly #synchronous: FileHandle | undefined
   /** Empty if nothing is written ahead. */
   readonly #zeros: Uint8Array
+  readonly #request: PoolRequest
   /** The end of the last completed write. */
   #end: number
   /** The size of the file. Invariant: the bytes from `#end` to here are zeros, unless a write has failed. */
@@ -67,7 +70,14 @@ class FileAppender implements SegmentAppender {
   /** The latest write. It uses the descriptor, because `FileHandle.write` costs twice as much, so `close` must wait. */
   #writing: Promise<void> | undefined
 
-  constructor(file: FileHandle, synchronous: FileHandle | undefined, size: number, zeros: Uint8Array) {
+  constructor(
+    file: FileHandle,
+    synchronous: FileHandle | undefined,
+    size: number,
+    zeros: Uint8Array,
+    request: PoolRequest
+  ) {
+    this.#request = request
     this.#file = file
     this.#synchronous = synchronous
     this.#zeros = zeros
@@ -83,16 +93,17 @@ class FileAppender implements SegmentAppender {
     let done = 0
     if (sync && offset + bytes.length > this.#fileBytes && bytes.length <= ZEROS.writeBytesMax)
       // On a nearly full disk this is a short write, and the zeros that did not fit are left out.
-      done = (await file.writev([bytes, this.#zeros.subarray(0, offset)], offset)).bytesWritten
+      done = (await this.#request(() => file.writev([bytes, this.#zeros.subarray(0, offset)], offset))).bytesWritten
     while (done < bytes.length)
-      done += (await writeAsync(file.fd, bytes, done, bytes.length - done, offset + done)).bytesWritten
-    if (sync && this.#synchronous === undefined) await file.datasync()
+      done += (await this.#request(() => writeAsync(file.fd, bytes, done, bytes.length - done, offset + done)))
+        .bytesWritten
+    if (sync && this.#synchronous === undefined) await this.#request(() => file.datasync())
     this.#end = offset + bytes.length
     this.#fileBytes = Math.max(this.#fileBytes, offset + done)
   }
 
   sync(): Promise<void> {
-    return this.#file.datasync()
+    return this.#request(() => this.#file.datasync())
   }
 
   /** Removes the remaining zeros. They may reappear after a power loss, and are then ignored. */
@@ -111,6 +122,7 @@ class FileAppender implements SegmentAppender {
 export class SegmentFiles implements SegmentStore {
   readonly valueBytesMin = VALUE_BYTES_MIN
   readonly #locate: () => string
+  readonly #logWrite: PoolRequest
   /** The mode of new files, once one is needed. */
   #mode: number | undefined
   /** In order of opening. */
@@ -118,7 +130,8 @@ export class SegmentFiles implements SegmentStore {
   readonly #readersMax = Math.min(READERS.max, Math.max(READERS.min, READERS.share * socketsMax()))
 
   /** @param locate returns the directory's current path */
-  constructor(directory: string, locate: () => string = () => directory) {
+  constructor(directory: string, locate: () => string = () => directory, logWrite: PoolRequest = threadPool.own) {
+    this.#logWrite = logWrite
     this.#locate = locate
   }
 
@@ -143,9 +156,9 @@ export class SegmentFiles implements SegmentStore {
     const file = await open(path, constants.O_WRONLY | constants.O_CREAT, this.#mode)
     let synchronous: FileHandle | undefined
     try {
-      await file.truncate(size)
-      await file.datasync()
-      await syncDirectory(this.#directory)
+      await threadPool.own(() => file.truncate(size))
+      await threadPool.own(() => file.datasync())
+      await threadPool.own(() => syncDirectory(this.#directory))
       // O_DSYNC saves an event loop turn between a write and its fdatasync. On macOS it would not flush the drive's
       // cache.
       if (process.platform === 'linux') synchronous = await open(path, constants.O_WRONLY | constants.O_DSYNC)
@@ -153,7 +166,9 @@ export class SegmentFiles implements SegmentStore {
       await file.close()
       throw error
     }
-    return new FileAppender(file, synchronous, size, Buffer.alloc(isLogSegment(segment) ? ZEROS.bytesMax : 0))
+    return isLogSegment(segment)
+      ? new FileAppender(file, synchronous, size, Buffer.alloc(ZEROS.bytesMax), this.#logWrite)
+      : new FileAppender(file, synchronous, size, Buffer.alloc(0), threadPool.own)
   }
 
   async rewrite(segment: number, offset: number, bytes: Uint8Array): Promise<void> {
@@ -188,7 +203,9 @@ export class SegmentFiles implements SegmentStore {
     try {
       let done = 0
       for (let count = 1; count > 0 && done < target.length; done += count) {
-        count = (await readAsync(reader.descriptor, target, done, target.length - done, offset + done)).bytesRead
+        count = (
+          await threadPool.own(() => readAsync(reader.descriptor, target, done, target.length - done, offset + done))
+        ).bytesRead
       }
       return done
     } finally {
@@ -207,7 +224,7 @@ export class SegmentFiles implements SegmentStore {
 
   async remove(segment: number): Promise<void> {
     this.#evict(segment)
-    await rm(this.#path(segment), { force: true })
+    await threadPool.own(() => rm(this.#path(segment), { force: true }))
   }
 
   close(): Promise<void> {
