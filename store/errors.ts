@@ -171,7 +171,12 @@ export class StoreError extends Error {
   readonly operation: number | undefined
 
   constructor(code: StoreErrorCode, message: string, options: StoreErrorOptions = {}) {
-    super(message, options.cause === undefined ? {} : { cause: options.cause })
+    const cause = options.cause === undefined ? {} : { cause: options.cause }
+    // The check of an argument can be more than the default of 10 frames away from the caller.
+    const { stackTraceLimit } = Error
+    Reflect.set(Error, 'stackTraceLimit', stackTraceLimit * 3)
+    super(message, cause)
+    Reflect.set(Error, 'stackTraceLimit', stackTraceLimit)
     this.name = 'StoreError'
     this.code = code
     this.definite = options.definite ?? true

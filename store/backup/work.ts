@@ -66,8 +66,8 @@ export async function internalsOf(db: AnyClient): Promise<ClientInternals> {
 /** Runs `work`, and reports any failure after the signal was aborted as STORE_ABORTED. */
 export async function abortable<T>(signal: AbortSignal, what: string, work: () => Promise<T>): Promise<T> {
   try {
-    signal.throwIfAborted()
-    return await work()
+    // After a microtask, the stack also reaches a caller whose helper has returned the promise without awaiting it.
+    return await (signal.aborted ? Promise.reject(signal.reason as Error) : work())
   } catch (error) {
     if (!signal.aborted) throw forCaller(error)
     throw new StoreError('STORE_ABORTED', `${what} was interrupted`, { definite: false, cause: signal.reason })

@@ -24,6 +24,7 @@ import {
 } from '#abstract-level'
 import { openDespiteFakeTimers } from '../../membership/environment/index.ts'
 import { optionChecks } from '../validation.ts'
+import { forCaller } from '../caller-stack.ts'
 import { StoreError } from '../errors.ts'
 import { batchWithChecks, hasChecks } from './writes/batch-checks.ts'
 import { batchOptions, ChainedBatch } from './writes/chained-batch.ts'
@@ -267,7 +268,11 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
     operations: Array<ClientBatchOperation<this, K, V>>,
     options?: AbstractBatchOptions<K, V>
   ): Promise<number[]> {
-    return await writeEntries(this, given => this.batch(operations as never[], given), lengthOf(operations), options)
+    try {
+      return await writeEntries(this, given => this.batch(operations as never[], given), lengthOf(operations), options)
+    } catch (error) {
+      throw forCaller(error)
+    }
   }
 
   /** The parent would copy the options into every operation, including those that a hook of this sublevel added. */
