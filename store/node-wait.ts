@@ -6,6 +6,7 @@
 import type { Clock } from '../membership/environment/index.ts'
 import type { Health } from './admin/cluster-health.ts'
 import { reportJoiningNode } from './admin/cluster-report.ts'
+import type { NodeStatus } from './admin/status.ts'
 import type { Inspection, WaitGoal } from './admin/wait.ts'
 import type { Client } from './client/client.ts'
 import type { ConnectOptions } from './client/connect.ts'
@@ -13,9 +14,12 @@ import { INTERNALS } from './client/internals.ts'
 import { CLIENT_LIMITS } from './client/options.ts'
 import { inspectMembers, waitForCluster, type WaitOptions, type WaitScope } from './client/wait.ts'
 import type { StoreError } from './errors.ts'
-import type { StoreNode } from './node/node.ts'
 
-type ConnectableNode = StoreNode & { connect(options: Pick<ConnectOptions, 'signal' | 'deadlineMs'>): Promise<Client> }
+interface ConnectableNode {
+  readonly stopped: AbortSignal
+  status(): NodeStatus | Promise<NodeStatus>
+  connect(options: Pick<ConnectOptions, 'signal' | 'deadlineMs'>): Promise<Client>
+}
 
 /** @throws as `CoterieNode.waitFor` */
 export async function waitOnNode(
@@ -26,7 +30,9 @@ export async function waitOnNode(
 ): Promise<Health> {
   let connecting: Promise<Client> | undefined
   const inspect = async (scope: WaitScope): Promise<Inspection> => {
-    const status = node.status()
+    const status = await node.status()
+    // A client that was opened after the end of the wait would never be closed.
+    scope.signal.throwIfAborted()
     const named = [{ node: status.address, status }]
     if (status.epoch === 0) return { named, all: [], epoch: 0, health: reportJoiningNode(status).health }
     const client = await (connecting ??= node.connect({

@@ -7,6 +7,7 @@
 import { networkInterfaces } from 'node:os'
 import { resolve } from 'node:path'
 import {
+  type Clock,
   createJsonLog,
   createRealClock,
   createSystemRandom,
@@ -22,7 +23,6 @@ import { HttpServer } from './http/server.ts'
 import { startable, wrapDetector } from './node/detector.ts'
 import { openDiskGauge, openPluginDiskGauge } from './node/disk-gauge.ts'
 import { withMemoryDefaults } from './node/machine-memory.ts'
-import type { StoreNode } from './node/node.ts'
 import { ACCESS_OPTIONS, type NodeOptions, resolveNodeOptions } from './node/options.ts'
 import { ownAddress } from './node/own-address.ts'
 import {
@@ -34,7 +34,7 @@ import {
   type StartPlugins,
   type StorageHooks
 } from './node/plugins.ts'
-import { type CoterieNode, SystemNode } from './system-node.ts'
+import { type CoterieNode, SystemNode, type SystemNodeSetup } from './system-node.ts'
 import { parseListenAddress } from './protocol/address.ts'
 import { CLIENT_HEAP_BYTES_MAX } from './protocol/wire-limits.ts'
 import { type AgreedState, createAgreedStateFold } from './protocol/agreed-state.ts'
@@ -130,13 +130,13 @@ export function createNode(options: NodeOptions, plugins: NodePlugins = {}): Cot
         })
   if (webSockets !== undefined && typeof http === 'string')
     webSockets.access.isExposed ||= isExposedAt(parseListenAddress(http).host, access, tls)
-  const createOwnTransport = (ownClock = clock): Transport =>
+  const createOwnTransport = (ownClock: Clock): Transport =>
     createWebSocketTransport({ clock: ownClock, log, tls, ...transportOptionsOf(access) })
-  const createHttpServer = (node: StoreNode): HttpServer | undefined => {
+  const createHttpServer: SystemNodeSetup['createHttpServer'] = parts => {
     if (http === false || webSockets === undefined) return undefined
     const limits = { connectionsMax, allowedOrigins, bytesInFlightMax, answerBytesMax }
     httpServer = new HttpServer(
-      { node, transport: webSockets, clock, log, tls, createOwnTransport },
+      { ...parts, transport: webSockets, clock, log, tls },
       { listen: http === true ? undefined : parseListenAddress(http), ownHost, ...limits }
     )
     return httpServer
@@ -176,7 +176,8 @@ export function createNode(options: NodeOptions, plugins: NodePlugins = {}): Cot
       createHttpServer,
       tls,
       hasTransportPlugin,
-      createOwnTransport: webSockets?.access.authenticator.isEnabled === true ? createOwnTransport : undefined
+      createOwnTransport,
+      hasAccessControl: webSockets?.access.authenticator.isEnabled === true
     }
   )
 }

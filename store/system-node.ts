@@ -1,39 +1,50 @@
 /**
- * The node that `createNode` returns: a `StoreNode` with an HTTP server, `connect`, `waitFor` and `kill`.
+ * The node that `createNode` returns: a `StoreNode` with an HTTP server, `connect`, `readiness`, `waitFor` and `kill`.
  *
- * Owns the HTTP server.
+ * Owns the HTTP server and the node's own client.
  */
+import { once } from 'node:events'
 import type { Clock, Log, Transport } from '../membership/environment/index.ts'
 import { accessOf } from './access/gate.ts'
 import type { Health } from './admin/cluster-health.ts'
 import type { WaitGoal } from './admin/wait.ts'
 import { callSignal } from './validation.ts'
+import { forCaller, nameCallers } from './caller-stack.ts'
 import type { Client } from './client/client.ts'
 import type { AnyCommands } from './client/commands.ts'
 import { connect, type ConnectOptions } from './client/connect.ts'
-import { INTERNALS } from './client/internals.ts'
-import { CLOCK, DetachableClock } from './client/detachable-clock.ts'
 import type { WaitOptions } from './client/wait.ts'
 import { StoreError } from './errors.ts'
+import type { HttpHandlerComponents } from './http/handler.ts'
+import { type ProbeResult, ReadinessProbe } from './http/health.ts'
+import { OwnClient } from './http/own-client.ts'
 import { StoreNode } from './node/node.ts'
 import type { NodeOptions } from './node/options.ts'
 import type { NodeComponents } from './node/plugins.ts'
 import { StartNotices } from './node/start-notices.ts'
+import { type ClientAccess, NodeClients } from './node-clients.ts'
 import { waitOnNode } from './node-wait.ts'
 
 /** A node that runs in this process, as returned by `startNode` and `createNode`. */
 export interface CoterieNode extends StoreNode {
   /**
    * Connects a client to the cluster, with this node as its seed and with this node's TLS settings. The client has
-   * the rights of the node, unless you pass a `token`.
-   * @throws {StoreError} the same codes as the `connect` function; STORE_CLOSED if the node has not been started or is
-   * closed; STORE_NOT_SUPPORTED if the node has a `transport` plugin and `options.transport` is missing
+   * the rights of the node, unless you pass a `token`. If the node is joining or busy, the call waits for as long as
+   * the node runs; pass a `signal` to limit that.
+   * @throws {StoreError} the codes of the `connect` function, except STORE_NO_SEED; STORE_CLOSED if the node has not
+   * been started or is closed; STORE_FAILED; STORE_NOT_SUPPORTED if the node has a `transport` plugin and
+   * `options.transport` is missing
    */
   connect<K = string, V = string, C = AnyCommands>(
     options?: Omit<ConnectOptions<K, V>, 'tls'>
   ): Promise<Client<K, V, C>>
   // Last, so that `ReturnType` finds a client of strings.
   connect(options?: Omit<ConnectOptions, 'tls'>): Promise<Client>
+  /**
+   * Returns the answer and the reason of `/readyz`: whether the node is a member and has caught up. It can be called at
+   * any time, also with `http: false`. A node with a `transport` plugin checks only its own replicas.
+   */
+  readiness(): Promise<ProbeResult>
   /**
    * Waits until this node has joined and the cluster is available, healthy or balanced, like `coterie status --wait`.
    * It can be called while `start()` is pending.
@@ -58,41 +69,66 @@ interface NodeHttpServer {
   close(): Promise<void>
 }
 
-export interface SystemNodeSetup {
+export interface SystemNodeSetup extends ClientAccess {
   /** Returns undefined if the node does not serve HTTP. */
-  readonly createHttpServer: (node: StoreNode) => NodeHttpServer | undefined
-  readonly tls: ConnectOptions['tls']
-  /** True if the transport is a user's plugin. The node then cannot know how clients connect to it. */
-  readonly hasTransportPlugin: boolean
-  /** With access control: creates a client's transport that has the credentials of the node. */
-  readonly createOwnTransport: ((clock: Clock) => Transport) | undefined
+  readonly createHttpServer: (
+    parts: Pick<HttpHandlerComponents, 'node' | 'client' | 'readiness'>
+  ) => NodeHttpServer | undefined
 }
 
 export class SystemNode extends StoreNode implements CoterieNode {
   readonly #http: NodeHttpServer | undefined
-  readonly #setup: SystemNodeSetup
+  readonly #ownClient: OwnClient
+  readonly #readiness: ReadinessProbe
+  readonly #clients: NodeClients
   readonly #transport: Transport & { readonly kill?: () => void }
   readonly #clock: Clock
   readonly #log: Log
   readonly #notices: StartNotices
-  readonly #onClosed = new Set<() => void>()
+  readonly #opened = new Promise<void>(resolve => this.once('opened', resolve))
   #listening: Promise<unknown> | undefined
   #wasStarted = false
 
   constructor(components: NodeComponents, options: NodeOptions, setup: SystemNodeSetup) {
     super(components, options)
-    this.#setup = setup
     this.#transport = components.environment.transport
     this.#clock = components.environment.clock
     this.#log = components.environment.log
     this.#notices = new StartNotices(components.environment)
-    this.#http = setup.createHttpServer(this)
+    const { clock, log } = components.environment
+    const transport = (): Transport => setup.createOwnTransport(clock)
+    const client = (this.#ownClient = new OwnClient({
+      clock,
+      status: () => this.status(),
+      connect: signal =>
+        connect<Buffer, Buffer>([this.address], {
+          keyEncoding: 'buffer',
+          valueEncoding: 'buffer',
+          log,
+          signal,
+          transport
+        })
+    }))
+    this.#readiness = new ReadinessProbe(async () =>
+      setup.hasTransportPlugin ? [] : (await client.report()).partitionStates
+    )
+    this.#clients = new NodeClients(
+      { log, stopped: this.stopped, address: signal => this.#addressOnceOpened(signal) },
+      setup
+    )
+    this.#http = setup.createHttpServer({ node: this, client, readiness: this.#readiness })
+    this.on('view-change', ({ state }) => this.#readiness.changeView(state.placement))
     // Programs pass these methods as callbacks, as in `process.once('SIGTERM', node.close)`.
     this.start = this.start.bind(this)
     this.close = this.close.bind(this)
     this.connect = this.connect.bind(this)
+    this.readiness = this.readiness.bind(this)
     this.waitFor = this.waitFor.bind(this)
     this.kill = this.kill.bind(this)
+  }
+
+  static {
+    nameCallers(this.prototype, ['connect', 'waitFor'])
   }
 
   override async start(signal?: AbortSignal | null): Promise<void> {
@@ -105,14 +141,14 @@ export class SystemNode extends StoreNode implements CoterieNode {
       await this.#listening
     } catch (error) {
       this.#wasStarted = false
-      throw error
+      throw forCaller(error)
     }
     if (accessOf(this.#transport)?.isExposed === true) this.#warnAboutExposure()
     try {
       await super.start(signal)
     } catch (error) {
       await this.#http?.close()
-      throw error
+      throw error === signal?.reason ? error : forCaller(error)
     }
   }
 
@@ -128,50 +164,45 @@ export class SystemNode extends StoreNode implements CoterieNode {
 
   override async close(): Promise<void> {
     await this.#http?.close()
-    await super.close()
-    for (const notify of this.#onClosed) notify()
-    this.#onClosed.clear()
+    await Promise.all([this.#ownClient.close(), super.close()])
+    this.#clients.nodeClosed()
   }
 
   async connect<K = string, V = string, C = AnyCommands>(
     options: Omit<ConnectOptions<K, V>, 'tls'> = {}
   ): Promise<Client<K, V, C>> {
-    const { tls, hasTransportPlugin, createOwnTransport } = this.#setup
-    const clock = new DetachableClock()
-    const own = { log: this.#log, ...options, [CLOCK]: clock }
-    if (hasTransportPlugin && options.transport === undefined) {
-      throw new StoreError(
-        'STORE_NOT_SUPPORTED',
-        'this node has a transport plugin: pass a transport of the same kind to connect() as the option transport, and use that client'
-      )
-    }
-    if (!this.#wasStarted) throw new StoreError('STORE_CLOSED', 'the node has not been started')
-    if (this.status().state === 'closed') throw new StoreError('STORE_CLOSED', 'the node is closed')
-    if (createOwnTransport !== undefined && options.token === undefined && options.transport === undefined)
-      return this.#adopt(await connect<K, V, C>([this.address], { ...own, transport: () => createOwnTransport(clock) }))
-    return this.#adopt(await connect<K, V, C>([this.address], { ...own, ...(tls === undefined ? {} : { tls }) }))
+    if (this.stopped.aborted && this.status().state === 'closed')
+      throw new StoreError('STORE_CLOSED', 'the node is closed')
+    return await this.#clients.connect(options)
   }
 
-  /** Tells a client when this node is closed, so that its watches and locks do not keep the process alive forever. */
-  #adopt<K, V, C>(client: Client<K, V, C>): Client<K, V, C> {
-    const { address } = this
-    const notify = (): void => client[INTERNALS]().runner.nodeClosed(address)
-    this.#onClosed.add(notify)
-    client.on('open', () => this.#onClosed.add(notify))
-    client.on('closing', () => this.#onClosed.delete(notify))
-    return client
+  /** With port 0, the address is not known until the transport listens. */
+  async #addressOnceOpened(signal: AbortSignal): Promise<string> {
+    await this.#requireStarted()
+    if (!signal.aborted) await Promise.race([this.#opened, once(signal, 'abort')])
+    if (signal.aborted)
+      throw new StoreError('STORE_ABORTED', 'connecting was aborted by its signal', { cause: signal.reason })
+    return this.address
   }
 
-  async waitFor(goal: WaitGoal, options?: WaitOptions): Promise<Health> {
+  async #requireStarted(): Promise<void> {
     // If this fails, `start` reports the error, and the node counts as not started.
     await Promise.allSettled([this.#listening])
     if (!this.#wasStarted) throw new StoreError('STORE_CLOSED', 'the node has not been started')
+  }
+
+  async readiness(): Promise<ProbeResult> {
+    return await this.#readiness.check(this.status())
+  }
+
+  async waitFor(goal: WaitGoal, options?: WaitOptions): Promise<Health> {
+    await this.#requireStarted()
     return await waitOnNode(this, this.#clock, goal, options)
   }
 
   async kill(): Promise<void> {
     // A crash tells no one.
-    this.#onClosed.clear()
+    this.#clients.forget()
     this.#transport.kill?.()
     this.endServices()
     await this.close()

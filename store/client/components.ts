@@ -19,6 +19,11 @@ export interface ClientComponents {
   readonly lookup?: HostLookup | undefined
   /** Aborts `open()`. It has no effect once the client is open. */
   readonly signal?: AbortSignal | undefined
+  /**
+   * While this returns true, `open()` waits for its seed beyond the deadline.
+   * @internal
+   */
+  readonly keepsWaiting?: (() => boolean) | undefined
 }
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS */

@@ -26,6 +26,9 @@ import { validateTransport } from './components.ts'
 import { CLOCK, type DetachableClock } from './detachable-clock.ts'
 import { type EncodingOptions, type GivenEncoding, refuseUnknownOptions, type TypeOfEncoding } from './options.ts'
 
+/** The option of `connect` by which a node provides `ClientComponents.keepsWaiting`. */
+export const KEEPS_WAITING = Symbol('keeps waiting')
+
 export interface ConnectOptions<K = string, V = string> extends ClientOptions<K, V> {
   /**
    * Receives warnings that do not fail any operation, such as invalid responses.
@@ -55,6 +58,8 @@ export interface ConnectOptions<K = string, V = string> extends ClientOptions<K,
   readonly signal?: AbortSignal | null | undefined
   /** @internal */
   readonly [CLOCK]?: DetachableClock
+  /** @internal */
+  readonly [KEEPS_WAITING]?: () => boolean
 }
 
 /**
@@ -88,7 +93,16 @@ export function clientArguments<K, V>(
   seeds: Seeds,
   options: ConnectOptions<K, V>
 ): ConstructorParameters<typeof Client<K, V>> {
-  const { tls, token, transport: own, signal: _, log: given, [CLOCK]: clock = createRealClock(), ...rest } = options
+  const {
+    tls,
+    token,
+    transport: own,
+    signal: _,
+    log: given,
+    [CLOCK]: clock = createRealClock(),
+    [KEEPS_WAITING]: keepsWaiting,
+    ...rest
+  } = options
   if (own !== undefined) validateTransport(own)
   if (own !== undefined && tls !== undefined) optionChecks.fail('tls has no effect with a transport of your own')
   if (own !== undefined && token !== undefined) optionChecks.fail('token has no effect with a transport of your own')
@@ -102,7 +116,7 @@ export function clientArguments<K, V>(
     own ?? ((): Transport => createDialingTransport({ clock, log, token, ...certificates }))
   )
   return [
-    { transport, clock, random, log, signal },
+    { transport, clock, random, log, signal, keepsWaiting },
     { ...rest, seeds: bindContext(seeds) }
   ]
 }

@@ -18,17 +18,14 @@
  *
  * By the time a request arrives here, the transport has rejected disallowed origins and set the CORS headers
  * (request-guard.ts). ../access/authorize.ts lists the permission of each route.
- *
- * Owns: a cluster client, created on first use.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { ADVICE } from '../../membership/base/index.ts'
 import type { Clock, Log } from '../../membership/environment/index.ts'
 import { TRANSPORT_PATH } from '../../membership/transport/index.ts'
 import { HTTP_ROUTES, type HttpRoute } from '../access/authorize.ts'
-import { StoreError } from '../errors.ts'
 import type { ViewChange } from '../../membership/index.ts'
-import { type ClusterReport, plainReport, reportCluster, reportJoiningNode } from '../admin/cluster-report.ts'
+import { plainReport } from '../admin/cluster-report.ts'
 import { memoryLimits } from '../node/machine-memory.ts'
 import type { StoreNode } from '../node/node.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
@@ -40,13 +37,13 @@ import { type CallRoute, CALLS } from './calls.ts'
 import { ChangeRoutes } from './changes.ts'
 import { ENTRIES_MAX, readValues, scanPage, valueKeysOf } from './entry-lists.ts'
 import { forecast } from './forecast.ts'
-import { liveness, type ProbeResult, ReadinessProbe } from './health.ts'
+import { liveness, type ProbeResult, type ReadinessProbe } from './health.ts'
 import { type HotKeyList, hotKeySource } from './hot-keys.ts'
 import { entryKeyOf, keyQueryOf } from './key-browser.ts'
-import { type ByteClient, KEY_METHODS, KeyRoutes } from './keys.ts'
-import { fetchReports } from './members.ts'
+import { KEY_METHODS, KeyRoutes } from './keys.ts'
 import { NodeMetrics, type Sources } from './metrics.ts'
 import { type Overview, overviewSource } from './overview.ts'
+import type { OwnClient } from './own-client.ts'
 import { findPageFile } from './page-files.ts'
 import { QueueReporter } from './queue-report.ts'
 import { Transfer } from './transfer.ts'
@@ -54,8 +51,8 @@ import { Transfer } from './transfer.ts'
 export interface HttpHandlerComponents {
   readonly node: Pick<StoreNode, 'status' | 'on' | 'off' | 'followsCluster'>
   readonly transport: Sources['transport'] & HttpGateComponents['transport']
-  /** Opens a client for the node's cluster. The signal aborts the attempt. */
-  readonly connect: (signal: AbortSignal) => Promise<ByteClient>
+  readonly client: OwnClient
+  readonly readiness: ReadinessProbe
   readonly clock: Clock
   readonly log: Log
 }
@@ -106,41 +103,36 @@ export class HttpHandler {
   readonly #overview: () => Promise<Overview>
   readonly #hotKeys: () => Promise<HotKeyList>
   readonly #queues: QueueReporter
-  readonly #readiness = new ReadinessProbe(async () => (await this.#report()).partitionStates)
-  #client: Promise<ByteClient> | undefined
   #metrics: NodeMetrics | undefined
   readonly #closing = new AbortController()
 
   constructor(parts: HttpHandlerComponents, { bytesInFlightMax, answerBytesMax }: HttpLimits) {
     this.#components = parts
     this.#gate = new HttpGate(parts)
-    const shared = { clock: parts.clock, closing: this.#closing.signal }
+    const connect = parts.client.connected
+    const shared = { connect, clock: parts.clock, closing: this.#closing.signal }
     const { heapBytes, machineBytes } = memoryLimits()
-    this.#keys = new KeyRoutes(
-      { ...shared, connect: () => this.#connected() },
-      {
-        uploadBytesMax: bytesInFlightMax,
-        operationBytesMax: Math.min(4 * bytesInFlightMax, heapBytes / 4, machineBytes / 4),
-        downloadBytesMax: answerBytesMax * SHARES.values
-      }
-    )
-    this.#streams = new ChangeRoutes({ ...shared, connect: () => this.#connected() }, answerBytesMax * SHARES.changes)
+    this.#keys = new KeyRoutes(shared, {
+      uploadBytesMax: bytesInFlightMax,
+      operationBytesMax: Math.min(4 * bytesInFlightMax, heapBytes / 4, machineBytes / 4),
+      downloadBytesMax: answerBytesMax * SHARES.values
+    })
+    this.#streams = new ChangeRoutes(shared, answerBytesMax * SHARES.changes)
     this.#reportBudget = new ByteBudget(parts.clock, answerBytesMax * SHARES.reports)
-    this.#queues = new QueueReporter({ connect: () => this.#connected(), clock: parts.clock, log: parts.log })
+    this.#queues = new QueueReporter({ connect, clock: parts.clock, log: parts.log })
     this.#overview = overviewSource({
-      connect: () => this.#connected(),
+      connect,
       clock: parts.clock,
       changes: () => this.#changes.entries,
       queues: this.#queues,
       ownStatus: () => parts.node.status()
     })
-    this.#hotKeys = hotKeySource(() => this.#connected(), parts.clock)
+    this.#hotKeys = hotKeySource(connect, parts.clock)
     parts.node.on('view-change', this.#onViewChange)
   }
 
   readonly #onViewChange = (change: ViewChange<AgreedState>): void => {
     this.#changes.add(this.#components.clock.wallNow(), change)
-    this.#readiness.changeView(change.state.placement)
   }
 
   /** The `request` listener. Never throws. */
@@ -235,7 +227,7 @@ export class HttpHandler {
     [
       '/readyz',
       async ({ response }) => {
-        respondProbe(response, await this.#readiness.check(this.#components.node.status()))
+        respondProbe(response, await this.#components.readiness.check(this.#components.node.status()))
       }
     ],
     ['/changes', (transfer, query, requireAccess) => this.#streams.serve(query, transfer, requireAccess)],
@@ -293,7 +285,7 @@ export class HttpHandler {
     [
       '/forecast',
       async (transfer, query) => {
-        const { view } = await this.#connected()
+        const { view } = await this.#components.client.connected()
         const { nodes } = await this.#overview()
         const spaces = nodes.flatMap(({ storeId, copies, status }) =>
           status === undefined ? [] : [{ storeId, replicas: copies, space: status.space }]
@@ -307,7 +299,7 @@ export class HttpHandler {
       async transfer => {
         const metrics = (this.#metrics ??= new NodeMetrics())
         const status = this.#components.node.status()
-        const { ok: ready } = await this.#readiness.check(status)
+        const { ok: ready } = await this.#components.readiness.check(status)
         const text = await metrics.text({
           status,
           ready,
@@ -334,7 +326,7 @@ export class HttpHandler {
 
   async #status(): Promise<Buffer> {
     if (this.#reports.size >= REPORTS_MAX) return await [...this.#reports].at(-1)!
-    const report = this.#report().then(({ nodes, health }) => jsonBody(plainReport(nodes, health)))
+    const report = this.#components.client.report().then(({ nodes, health }) => jsonBody(plainReport(nodes, health)))
     this.#reports.add(report)
     try {
       return await report
@@ -343,31 +335,11 @@ export class HttpHandler {
     }
   }
 
-  async #report(): Promise<ClusterReport> {
-    const own = this.#components.node.status()
-    if (own.epoch === 0) return reportJoiningNode(own)
-    const client = await this.#connected()
-    return await reportCluster(client.view, [], asked => fetchReports(client, asked), this.#components.clock)
-  }
-
-  /** Returns the shared client, opening it if needed. If that fails, the next request tries again. */
-  async #connected(): Promise<ByteClient> {
-    if (this.#closing.signal.aborted) throw new StoreError('STORE_CLOSED', 'the node is closed')
-    const opening = (this.#client ??= this.#components.connect(this.#closing.signal))
-    try {
-      return await opening
-    } catch (error) {
-      if (this.#client === opening) this.#client = undefined
-      throw error
-    }
-  }
-
   /** Closes the client, which ends all streams and pending requests, and aborts incomplete uploads. */
   async close(): Promise<void> {
     this.#closing.abort()
     this.#components.node.off('view-change', this.#onViewChange)
-    const client = await this.#client?.catch(() => undefined)
-    await client?.close()
+    await this.#components.client.close()
     this.#metrics?.close()
   }
 }

@@ -12,7 +12,9 @@ import type { NodeStatus } from '../admin/status.ts'
 import { count } from '../../membership/base/index.ts'
 import { RESTORE_ADVICE } from '../protocol/restore-state.ts'
 
+/** The answer of `node.readiness()`, `/readyz` or `/healthz`. */
 export interface ProbeResult {
+  /** True if the probe succeeds. Over HTTP, that is the status 200 instead of 503. */
   readonly ok: boolean
   /** A human-readable explanation. */
   readonly reason: string
@@ -78,7 +80,7 @@ function predecessorsOf(self: StoreId, placement: Placement): StoreId[] {
 }
 
 /**
- * Computes the result of `/readyz` and the value of `coterie_ready`.
+ * Computes the result of `node.readiness()` and `/readyz`, and the value of `coterie_ready`.
  *
  * The replicas of a lost store are rebuilt on several nodes, not only on its replacement. A node that joined after a
  * store left therefore also waits until all of that store's replicas are rebuilt. The other nodes stay ready, so that a

@@ -5,21 +5,12 @@
  * Owns: the handler, and the separate listener if there is one.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import type { Clock, Log, Transport } from '../../membership/environment/index.ts'
 import { Listener, type TransportTls } from '../../membership/transport/index.ts'
-import { connect } from '../client/connect.ts'
-import type { StoreNode } from '../node/node.ts'
 import { type HttpLimits, HttpHandler, type HttpHandlerComponents } from './handler.ts'
 
-export interface HttpServerComponents {
-  readonly node: StoreNode
-  readonly transport: HttpHandlerComponents['transport']
-  readonly clock: Clock
-  readonly log: Log
+export interface HttpServerComponents extends HttpHandlerComponents {
   /** The node's TLS credentials, which the separate listener also uses. */
   readonly tls: (() => TransportTls) | undefined
-  /** Creates a client's transport that has the credentials of the node. */
-  readonly createOwnTransport: () => Transport
 }
 
 export interface HttpServerOptions extends HttpLimits {
@@ -38,28 +29,10 @@ export class HttpServer {
   readonly #handler: HttpHandler
   readonly #listener: Listener | undefined
 
-  constructor(
-    { node, transport, clock, log, tls, createOwnTransport }: HttpServerComponents,
-    options: HttpServerOptions
-  ) {
+  constructor(components: HttpServerComponents, options: HttpServerOptions) {
+    const { transport, clock, log, tls } = components
     const { listen, ownHost, connectionsMax, allowedOrigins } = options
-    this.#handler = new HttpHandler(
-      {
-        node,
-        transport,
-        clock,
-        log,
-        connect: signal =>
-          connect<Buffer, Buffer>([node.address], {
-            keyEncoding: 'buffer',
-            valueEncoding: 'buffer',
-            log,
-            signal,
-            transport: createOwnTransport
-          })
-      },
-      options
-    )
+    this.#handler = new HttpHandler(components, options)
     if (listen === undefined) return
     this.#listener = new Listener(
       log,

@@ -20,6 +20,7 @@ import type { NodeStatus } from '../admin/status.ts'
 import { upgradeCluster, type UpgradeOptions, type UpgradePlan } from '../admin/upgrade.ts'
 import type { Survey } from '../admin/survey.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../validation.ts'
+import { nameCallers } from '../caller-stack.ts'
 import { withBuiltIn } from '../commands/built-in.ts'
 import { checkCommands } from '../commands/command.ts'
 import { StoreError } from '../errors.ts'
@@ -595,6 +596,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
 
   static {
     recordListenerContexts(this.prototype)
+    nameCallers(this.prototype, ['drain', 'undrain', 'update', 'configure', 'upgrade', 'force', 'leave'])
   }
 
   #emit<Name extends keyof NodeEvents>(name: Name, ...values: NodeEvents[Name]): void {

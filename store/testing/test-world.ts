@@ -18,6 +18,8 @@ import { waitOnNode } from '../node-wait.ts'
 import { StoreNode } from '../node/node.ts'
 import type { NodeOptions } from '../node/options.ts'
 import { checkPlugins, type NodeComponents, type StartPlugins } from '../node/plugins.ts'
+import { ReadinessProbe } from '../http/health.ts'
+import { OwnClient } from '../http/own-client.ts'
 import { type CoterieNode, resolveFold, TRANSPORT_OPTIONS } from '../start.ts'
 import { type Disk, DISK_DEFAULTS, type DiskOptions } from './world/disk.ts'
 import { type LinkFaults, type LinkShape, NO_FAULTS } from './world/faults.ts'
@@ -211,6 +213,14 @@ export class TestWorld {
     const unused = TRANSPORT_OPTIONS.filter(option => options[option] !== undefined && options[option] !== false)
     this.#warnUnused([...unused, ...(tls === undefined ? [] : ['tls'])], log)
     const { directory = DIRECTORY } = options
+    const probe = new ReadinessProbe(async () => {
+      const client = new OwnClient({
+        clock: environment.clock,
+        status: () => node.status(),
+        connect: () => this.connect()
+      })
+      return (await client.report().finally(() => client.close())).partitionStates
+    })
     const node: CoterieNode = Object.assign(
       new StoreNode({ environment, bootId: host.bootId, fold: agreedState, ...components } as NodeComponents, {
         ...(others.length === 0 ? { found: true, partitions: 16 } : { seeds: others }),
@@ -221,12 +231,14 @@ export class TestWorld {
       }),
       {
         connect: this.connect.bind(this),
+        readiness: () => probe.check(node.status()),
         waitFor: (...args: Parameters<CoterieNode['waitFor']>) => waitOnNode(node, environment.clock, ...args),
         kill: async () => {
           this.crash(name)
         }
       }
     )
+    node.on('view-change', ({ state }) => probe.changeView(state.placement))
     this.#nodes.set(name, node)
     this.#directories.set(name, directory)
     try {

@@ -15,7 +15,7 @@ export const CANNOT_DIAL = 'CANNOT_DIAL'
 
 const UNTRUSTED = 'has a certificate from an untrusted authority'
 
-const REASONS: Readonly<Record<string, string>> = Object.freeze({
+const CERTIFICATE_REASONS: Readonly<Record<string, string>> = Object.freeze({
   CERT_HAS_EXPIRED: 'has an expired certificate',
   CERT_NOT_YET_VALID: 'has a certificate that is not valid yet',
   CERT_REVOKED: 'has a revoked certificate',
@@ -24,9 +24,12 @@ const REASONS: Readonly<Record<string, string>> = Object.freeze({
   SELF_SIGNED_CERT_IN_CHAIN: UNTRUSTED,
   UNABLE_TO_GET_ISSUER_CERT: UNTRUSTED,
   UNABLE_TO_GET_ISSUER_CERT_LOCALLY: UNTRUSTED,
-  UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNTRUSTED,
-  ENOTFOUND: 'has a host name that does not resolve'
+  UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNTRUSTED
 })
+
+/** True if a text quotes the reason for which this process has rejected a peer's certificate. */
+export const mentionsRejectedCertificate = (text: string): boolean =>
+  Object.values(CERTIFICATE_REASONS).some(reason => text.includes(reason))
 
 /** The reason in an OpenSSL error message, between the function name and the file name. */
 const OPENSSL = /SSL routines:[^:]*:([^:]+)/
@@ -39,7 +42,8 @@ const OPENSSL = /SSL routines:[^:]*:([^:]+)/
  */
 export function dialFailure(usesTls: boolean, code = '', message = ''): string | undefined {
   if (code === HTTP_REFUSAL || code === CANNOT_DIAL) return message
-  if (Object.hasOwn(REASONS, code)) return REASONS[code]
+  if (code === 'ENOTFOUND') return 'has a host name that does not resolve'
+  if (Object.hasOwn(CERTIFICATE_REASONS, code)) return CERTIFICATE_REASONS[code]
   const detail = OPENSSL.exec(message)?.[1]
   if (detail !== undefined) {
     if (detail === 'wrong version number' || detail === 'packet length too long') return 'does not speak TLS'

@@ -1,0 +1,55 @@
+/**
+ * The client through which a node serves HTTP requests and checks its readiness.
+ *
+ * Owns the client, which is opened on first use.
+ */
+import type { Clock } from '../../membership/environment/index.ts'
+import { type ClusterReport, reportCluster, reportJoiningNode } from '../admin/cluster-report.ts'
+import type { NodeStatus } from '../admin/status.ts'
+import { StoreError } from '../errors.ts'
+import type { ByteClient } from './keys.ts'
+import { fetchReports } from './members.ts'
+
+export interface OwnClientComponents {
+  readonly status: () => NodeStatus
+  /** Opens a client for the node's cluster. The signal aborts the attempt. */
+  readonly connect: (signal: AbortSignal) => Promise<ByteClient>
+  readonly clock: Clock
+}
+
+export class OwnClient {
+  readonly #components: OwnClientComponents
+  readonly #closing = new AbortController()
+  #client: Promise<ByteClient> | undefined
+
+  constructor(components: OwnClientComponents) {
+    this.#components = components
+  }
+
+  /** Returns the client, opening it if needed. If that fails, the next call tries again. */
+  readonly connected = async (): Promise<ByteClient> => {
+    if (this.#closing.signal.aborted) throw new StoreError('STORE_CLOSED', 'the node is closed')
+    const opening = (this.#client ??= this.#components.connect(this.#closing.signal))
+    try {
+      return await opening
+    } catch (error) {
+      if (this.#client === opening) this.#client = undefined
+      throw error
+    }
+  }
+
+  /** Queries all members for their status. */
+  async report(): Promise<ClusterReport> {
+    const own = this.#components.status()
+    if (own.epoch === 0) return reportJoiningNode(own)
+    const client = await this.connected()
+    return await reportCluster(client.view, [], asked => fetchReports(client, asked), this.#components.clock)
+  }
+
+  async close(): Promise<void> {
+    this.#closing.abort()
+    // The caller of `connected` gets the error of a failed attempt.
+    const client = await this.#client?.catch(() => undefined)
+    await client?.close()
+  }
+}
