@@ -7,7 +7,8 @@
 import { resolve } from 'node:path'
 import { checkCommands, type Commands } from '../commands/command.ts'
 import { messageOf, UsageError } from './command.ts'
-import { isObject, loadUserModule } from './user-module.ts'
+import { isObject } from '../node/module-exports.ts'
+import { loadUserModule } from './user-module.ts'
 
 const EXPECTED_EXPORTS =
   'export functions, such as export async function transfer(store, input) { … }, or a default object that contains them'

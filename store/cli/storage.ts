@@ -9,7 +9,8 @@ import type { StorageFactory } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
 import { messageOf, UsageError } from './command.ts'
 import { nearest } from './text.ts'
-import { isObject, loadUserModule } from './user-module.ts'
+import { isObject } from '../node/module-exports.ts'
+import { loadUserModule } from './user-module.ts'
 
 interface BuiltInEngine {
   readonly name: string

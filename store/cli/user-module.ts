@@ -8,6 +8,7 @@ import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { basename, dirname, relative } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { createSystemClock } from '../../membership/environment/index.ts'
+import { exportsOf } from '../node/module-exports.ts'
 import { UsageError } from './command.ts'
 import { nearest } from './text.ts'
 
@@ -127,21 +128,6 @@ async function importModule(file: string, kind: ModuleKind): Promise<Readonly<Re
   }
 }
 
-export const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
-  typeof value === 'object' && value !== null
-
-/**
- * Returns the default export of a module, or else an object of its named exports. An ES module compiled to CommonJS is
- * marked with `__esModule` and has its exports one level deeper.
- */
-function exported(module: Readonly<Record<string, unknown>>): unknown {
-  if (!Object.hasOwn(module, 'default')) return { ...module }
-  const given = module['default']
-  if (!isObject(given) || given['__esModule'] !== true) return given
-  if (Object.hasOwn(given, 'default')) return given['default']
-  return Object.fromEntries(Object.entries(given).filter(([name]) => name !== '__esModule'))
-}
-
 /**
  * Imports the module at the absolute path `file`.
  * @returns its default export, or else an object of its named exports
@@ -149,5 +135,5 @@ function exported(module: Readonly<Record<string, unknown>>): unknown {
  */
 export async function loadUserModule(file: string, kind: ModuleKind): Promise<unknown> {
   checkFile(file, kind)
-  return exported(await importModule(file, kind))
+  return exportsOf(await importModule(file, kind))
 }

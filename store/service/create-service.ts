@@ -39,6 +39,8 @@ export async function createService<Held, Message = unknown, Answer = unknown>(
   on: ServiceNode | ServiceMembership,
   options: ServiceOptions<Held, Message, Answer>
 ): Promise<Service<Held, Message, Answer>> {
+  if ('readiness' in Object(on) && !('openService' in on))
+    optionChecks.fail('a service cannot run on a node in another thread: start the node with startNode')
   optionChecks.object<ServiceMembership>(on, 'the first argument', 'a node or a membership that has been started', [
     'update',
     'on',

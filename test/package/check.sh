@@ -78,11 +78,11 @@ cd "$tools"
 # With scripts, npm would compile rocksdb and sqlite3 for many minutes. @keyv/test-suite does not use its sqlite3.
 npm ci "${quiet[@]}" --ignore-scripts > /dev/null
 
-step 'with other packages: bundlers, Jest, libraries for Level, engines, and the adapters while a node is killed'
+step 'with other packages: bundlers, tsx, Jest, libraries for Level, engines, and the adapters while a node is killed'
 project "$tools/packed"
 cp -r "$work/alone/node_modules" .
 cp "$here"/user/*.[cm]js "$here"/adapters/* .
-for name in bundles level-libraries engines; do node --test-reporter spec "$name.test.mjs"; done
+for name in bundles thread level-libraries engines; do node --test-reporter spec "$name.test.mjs"; done
 "$tools"/node_modules/.bin/jest --resetModules --testRegex '\.jest\.cjs$' --testTimeout 300000 --cacheDirectory "$work/jest"
 "$tools"/node_modules/.bin/vitest run adapters
 "$newest_tsc" --ignoreConfig --noEmit --strict --module nodenext types.mts

@@ -5,7 +5,8 @@
  * Every module keeps its path in `dist/`, as a file that re-exports from its chunk. A process therefore has one copy of
  * each class, whichever paths it imports, and the tests run the code that is published.
  *
- * The compiler's output also works without this step. `test/separate-modules.ts` relies on that.
+ * The compiler's output also works without this step, except for `startNodeInThread`.
+ * `test/separate-modules.ts` relies on that.
  */
 import { readdirSync, rmSync } from 'node:fs'
 import { isAbsolute, join, posix, relative } from 'node:path'
@@ -25,6 +26,7 @@ const USES = {
   membership: 'membership/index',
   client: 'store/client/index',
   node: 'store/start',
+  thread: 'store/thread/node-server',
   store: 'store/index',
   cli: 'store/cli/run',
   launcher: 'store/cli/program'
@@ -32,6 +34,9 @@ const USES = {
 
 /** These modules act as soon as they are loaded, so they must not share a file with others. */
 const PROGRAMS = [USES.launcher, 'store/cli/signals']
+
+/** These start a node's thread. In a shared file, they would add the node and that thread to the bundles of clients. */
+const THREAD_HOST = ['store/thread/thread-node', 'store/thread/node-thread']
 
 /** The path of a source file from the root, without its extension. */
 const nameOf = file => relative(root, file).replaceAll('\\', '/').slice(0, -'.ts'.length)
@@ -65,6 +70,7 @@ async function assignChunks() {
     }
   }
   for (const name of PROGRAMS) chunks.delete(`${name}.js`)
+  for (const name of THREAD_HOST) chunks.set(`${name}.js`, 'thread-host')
   return id => chunks.get(`${nameOf(id)}.js`)
 }
 
@@ -81,7 +87,8 @@ const relativeUrls = {
   transform: {
     filter: { code: 'import.meta.url' },
     handler(code, id) {
-      const adjust = url => url.replace(/(?<=')\.\.?\/[^']*/g, path => posix.join('..', nameOf(id), '..', path))
+      const fromChunks = path => `../${posix.join(nameOf(id), '..', path).replace(/^dist\//, '')}`
+      const adjust = url => url.replace(/(?<=')\.\.?\/[^']*/g, fromChunks)
       return { code: code.replace(FILE_URL, adjust), map: null }
     }
   },

@@ -247,6 +247,15 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   'store/http/page': ['store/admin', 'store/http', 'store/node'],
   'store/engines': [],
   'store/replication/protocol': ['store/protocol', 'store/log'],
+  'store/thread': [
+    'store',
+    'store/access',
+    'store/protocol',
+    'store/client',
+    'store/node',
+    'store/admin',
+    'store/http/health.ts'
+  ],
   'store/cli': ['store/'],
   'store/testing': ['store/']
 }
@@ -343,6 +352,9 @@ describe('a running node or client needs no file of the package', () => {
     'membership/detection/stand-in/stand-in.ts': ['import.meta'],
     'store/engines/peer.ts': ['node:module', 'import.meta'],
     'store/storage/leveldb/level-storage.ts': ['node:module', 'import.meta'],
+    // A node's thread loads the package and the user's plugins when it starts.
+    'store/thread/node-thread.ts': ['import.meta'],
+    'store/thread/plugin-module.ts': ['import()'],
     // The CLI loads what a command needs when that command begins.
     'store/cli/main.ts': ['import()'],
     'store/cli/program.ts': ['import()'],

@@ -5,6 +5,7 @@
  */
 import { X509Certificate } from 'node:crypto'
 import { readFileSync, statSync } from 'node:fs'
+import { fileURLToPath } from 'node:url'
 import type { Clock } from '../../environment/environment.ts'
 import { createSystemClock } from '../../environment/system.ts'
 import { describeValue } from '../../base/validation.ts'
@@ -23,6 +24,11 @@ export interface TlsFiles extends Omit<TransportTls, 'ca' | 'cert' | 'key' | 'pf
 
 /** Minimum time between two checks of the files. */
 const CHECK_INTERVAL_MS = 1000
+
+const sources = new WeakMap<() => TransportTls, TlsFiles>()
+
+const pathOf = (file: string | URL | undefined): string | undefined =>
+  file instanceof URL ? fileURLToPath(file) : file
 
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g
 
@@ -75,7 +81,7 @@ export function tlsFromFiles(files: TlsFiles, clock: Pick<Clock, 'now'> = create
   let checkedAt = -Infinity
   let stamps: string | undefined
   let options: TransportTls
-  return () => {
+  const read = (): TransportTls => {
     if (stamps !== undefined && clock.now() - checkedAt < CHECK_INTERVAL_MS) return options
     checkedAt = clock.now()
     const now = paths.map(stampOf).join()
@@ -89,4 +95,9 @@ export function tlsFromFiles(files: TlsFiles, clock: Pick<Clock, 'now'> = create
     stamps = now
     return options
   }
+  sources.set(read, { ...others, ca: pathOf(ca), cert: pathOf(cert), key: pathOf(key) })
+  return read
 }
+
+/** The argument of `tlsFromFiles` that gave this function, from which another thread can create its own. */
+export const filesOfTls = (source: () => TransportTls): TlsFiles | undefined => sources.get(source)

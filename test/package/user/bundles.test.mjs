@@ -55,13 +55,17 @@ const BACKUP_AND_CSV = `
   await backup(db, 'backup')
   for await (const { key } of readRecords([Buffer.from('key,value\\na,1\\n')])) await db.get(String(key))`
 
+const NODE_NAMES = 'startNode, startNodeInThread'
 const NODE_BODY = `
-startNode({ directory: 'data', found: true, partitions: 4, replicas: 1, standIn: true }).then(async node => {
+async function run(start) {
+  const node = await start({ directory: 'data', found: true, partitions: 4, replicas: 1, standIn: true })
   const get = path => fetch('http://' + node.address + '/' + path).then(response => response.text())
   const script = await get(/assets[^"]*\\.js/.exec(await get('')))
   console.log(script.includes('uplot'), (await get('metrics')).includes('process_cpu_seconds_total'))
   await node.close()
-})`
+}
+run(startNode).then(() => run(startNodeInThread))`
+const NODE_OUTPUT = 'true true\n'.repeat(2)
 
 const outside = mkdtempSync(join(tmpdir(), 'coterie-bundles-'))
 const node = await startNode({ directory: join(outside, 'data'), found: true, partitions: 8 })
@@ -127,8 +131,8 @@ for (const [bundler, format] of [
   })
 }
 
-test('webpack keeps the stand-in and the dashboard', async () => {
-  const [input, output] = save('webpack', 'esm', 'coterie', 'startNode', NODE_BODY)
+test('webpack keeps the thread, the stand-in and the dashboard', async () => {
+  const [input, output] = save('webpack', 'esm', 'coterie', NODE_NAMES, NODE_BODY)
   const file = output.replace(/mjs$/, 'cjs')
   assert.deepEqual(
     await BUNDLERS.webpack(input, file, 'cjs', { level: `commonjs ${resolve('node_modules/level')}` }),
@@ -136,17 +140,17 @@ test('webpack keeps the stand-in and the dashboard', async () => {
   )
   // webpack replaces an `import.meta.url` that it does not understand with a path on the machine of the build.
   assert.equal(/file:\/\/\S*node_modules\/coterie\S*/.exec(readFileSync(file, 'utf8'))?.[0], undefined)
-  await expectOutput(file, 'true true\n')
+  await expectOutput(file, NODE_OUTPUT)
 })
 
 for (const format of ['esm', 'cjs']) {
-  test(`@vercel/nft traces a node with its stand-in and dashboard in the format ${format}`, async () => {
+  test(`@vercel/nft traces a node with its thread, stand-in and dashboard in the format ${format}`, async () => {
     // As the manual says, a CommonJS program has to name LevelDB itself.
     const body = format === 'cjs' ? `\nrequire('level')${NODE_BODY}` : NODE_BODY
-    const [input, file] = save('nft', format, 'coterie', 'startNode', body)
+    const [input, file] = save('nft', format, 'coterie', NODE_NAMES, body)
     for (const path of (await nodeFileTrace([input])).fileList) cpSync(path, join(dirname(file), path))
     // The flag selects the CommonJS copy, which is all that nft traces for require() on Node.js 20.
-    await expectOutput(join(dirname(file), 'programs', basename(input)), 'true true\n', [
+    await expectOutput(join(dirname(file), 'programs', basename(input)), NODE_OUTPUT, [
       '--no-experimental-require-module'
     ])
   })

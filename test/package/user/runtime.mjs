@@ -1,5 +1,5 @@
 // Runs in Bun or Deno: uses the cluster of the given seed as a client, and then joins it with an embedded node.
-import { startNode } from 'coterie'
+import { startNode, startNodeInThread } from 'coterie'
 import { connect } from 'coterie/client'
 import assert from 'node:assert/strict'
 import process from 'node:process'
@@ -20,9 +20,9 @@ await assert.rejects(startNode({ directory, seeds: [seed] }), { code: 'STORE_DIR
 assert.equal(await (await fetch(`http://${node.address}/kv/count`)).text(), '2')
 await node.close()
 
-// A node of its own shows that LevelDB keeps the data.
-for (const expected of [undefined, 'kept']) {
-  const alone = await startNode({ directory: `${directory}-alone`, found: true, partitions: 4 })
+// A node of its own shows that LevelDB keeps the data, in any thread.
+for (const [start, expected] of [[startNode], [startNodeInThread, 'kept'], [startNode, 'kept']]) {
+  const alone = await start({ directory: `${directory}-alone`, found: true, partitions: 4 })
   const own = await connect([alone.address])
   assert.equal(await own.get('key'), expected)
   await own.put('key', 'kept')

@@ -1,0 +1,65 @@
+/** Imports the user's module with the plugins, inside the node's thread. */
+import { messageOf, misspelledNameProblem } from '../../membership/base/index.ts'
+import { codeOf } from '../files.ts'
+import { exportsOf } from '../node/module-exports.ts'
+import type { NodeOptions } from '../node/options.ts'
+import { type NodePlugins, PLUGIN_NAMES } from '../node/plugins.ts'
+import { optionChecks } from '../validation.ts'
+import type { ThreadSetup } from './messages.ts'
+
+export type PluginModule = NodePlugins & Pick<NodeOptions, 'seeds' | 'secret'>
+
+const NAMES: readonly string[] = Object.freeze([...PLUGIN_NAMES, 'seeds', 'secret'])
+
+/**
+ * Returns the known exports. Others are ignored, because the application may import the module too.
+ * @throws {StoreError} STORE_INVALID_OPTIONS
+ */
+export async function loadPluginModule({ module: url, options, tls, hasLog }: ThreadSetup): Promise<PluginModule> {
+  if (url === undefined) return {}
+  const { fail, record } = optionChecks
+  // A data URL can be long, and can contain a secret.
+  const subject = url.startsWith('data:') ? 'the plugin module' : `the plugin module ${url}`
+  const namespace = await registerTsx(url)
+    .then(() => importModule(url))
+    .catch((cause: unknown) => {
+      const advice = codeOf(cause) === 'ERR_UNKNOWN_FILE_EXTENSION' ? '; name a JavaScript file, or install tsx' : ''
+      return fail(`${subject} cannot be loaded: ${messageOf(cause)}${advice}`, cause)
+    })
+  const all = { ...namespace, ...record(exportsOf(namespace), `the default export of ${subject}`) }
+  const known = Object.entries(all).filter(
+    ([name, value]) => NAMES.includes(name) && value !== undefined && value !== null
+  )
+  const misspelling = misspelledNameProblem(all, NAMES, '')
+  if (misspelling !== undefined) fail(`${subject} has a misspelled export: ${misspelling}`)
+  if (!NAMES.some(name => name in all)) fail(`${subject} exports none of ${NAMES.join(', ')}`)
+  const fromHost: Readonly<Record<string, unknown>> = { ...options, tls, log: hasLog || undefined }
+  for (const [name] of known)
+    if (fromHost[name] !== undefined) fail(`${name} is both an argument and an export of ${subject}: remove one`)
+  return Object.fromEntries(known)
+}
+
+/**
+ * Lets tsx compile the module, if the process runs under tsx, or if the runtime cannot run that TypeScript file itself.
+ * On Node.js 20, tsx registers itself only in the main thread, and Vitest's transforms never reach another thread.
+ */
+async function registerTsx(url: string): Promise<void> {
+  // The tsx command passes the URL of its loader, which may be outside the project.
+  const loader = process.execArgv.find(flag => /^file:.*\/tsx\/dist\/loader\.mjs$/.test(flag))
+  const runsTypeScript =
+    Reflect.get(process.features, 'typescript') || 'bun' in process.versions || 'deno' in process.versions
+  if (loader === undefined && (runsTypeScript || !/\.[cm]?ts$/.test(new URL(url).pathname))) return
+  try {
+    for (const api of ['cjs/api', 'esm/api']) {
+      const { register } = await importModule(loader?.replace(/loader\.mjs$/, `${api}/index.mjs`) ?? `tsx/${api}`)
+      if (typeof register === 'function') register()
+    }
+  } catch (error) {
+    // Another loader may be registered. If not, importing the module fails with advice.
+    if (codeOf(error) !== 'ERR_MODULE_NOT_FOUND') throw error
+  }
+}
+
+async function importModule(url: string): Promise<Readonly<Record<string, unknown>>> {
+  return await import(/* webpackIgnore: true */ /* @vite-ignore */ url)
+}

@@ -1,0 +1,79 @@
+/** Checks the arguments of `startNodeInThread`, and turns them into data that can be posted to the thread. */
+import { isAbsolute } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { describeValue, messageOf, RELEASE_VERSION } from '../../membership/base/index.ts'
+import type { TlsSource } from '../../membership/index.ts'
+import { filesOfTls } from '../../membership/transport/index.ts'
+import { type NodeOptions, resolveNodeOptions } from '../node/options.ts'
+import { checkPlugins, PLUGIN_NAMES, type StartPlugins } from '../node/plugins.ts'
+import { optionChecks, refuseUnknownNames } from '../validation.ts'
+import type { ThreadSetup } from './messages.ts'
+
+/** The second argument of `startNodeInThread`. */
+export interface ThreadPlugins extends Pick<StartPlugins, 'log' | 'signal'> {
+  /**
+   * The URL or absolute path of a module that the thread imports, such as `new URL('./plugins.js', import.meta.url)`.
+   * It exports the plugins of `startNode` by their names, or as one default object. It can also export functions for
+   * the options `seeds` and `secret`.
+   * @default none
+   */
+  readonly module?: URL | string | undefined
+  /**
+   * TLS options, or the result of `tlsFromFiles`. Any other function has to come from `module`.
+   * @default plain TCP
+   */
+  readonly tls?: TlsSource | undefined
+}
+
+const OWN_NAMES: readonly string[] = Object.freeze(['module', 'log', 'tls', 'signal'])
+const EXAMPLE = "{ module: new URL('./plugins.js', import.meta.url) }"
+
+const refuse = (name: string): never =>
+  optionChecks.fail(
+    `functions cannot be passed to a thread: export ${name} from a module, and name that module by its URL in the second argument, as in ${EXAMPLE}`
+  )
+
+/** @throws {StoreError} STORE_INVALID_OPTIONS */
+export function threadSetup(options: NodeOptions, plugins: ThreadPlugins): ThreadSetup {
+  if (typeof plugins === 'function') refuse('the plugins')
+  if (typeof plugins === 'string' || plugins instanceof URL)
+    optionChecks.fail(`the second argument must be an object, such as ${EXAMPLE}`)
+  const given = optionChecks.record(plugins, 'the plugins') as StartPlugins
+  for (const name of PLUGIN_NAMES) if (!OWN_NAMES.includes(name) && given[name] != null) refuse(name)
+  refuseUnknownNames(
+    Object.fromEntries(Object.entries(given).filter(([, value]) => value != null)),
+    OWN_NAMES,
+    'plugin'
+  )
+  const { log, tls } = checkPlugins({ log: plugins.log, tls: plugins.tls })
+  resolveNodeOptions(options)
+  for (const name of ['seeds', 'secret'] as const) if (typeof options[name] === 'function') refuse(name)
+  const tlsData = typeof tls === 'function' ? { files: filesOfTls(tls) ?? refuse('tls') } : tls && { options: tls }
+  return {
+    release: RELEASE_VERSION,
+    options: plainCopy(options, 'options'),
+    module: moduleUrl(plugins.module),
+    tls: plainCopy(tlsData, 'tls'),
+    hasLog: log !== undefined
+  }
+}
+
+/** @throws {StoreError} STORE_INVALID_OPTIONS if the value cannot be posted */
+export function plainCopy<Value>(value: Value, name: string): Value {
+  try {
+    return structuredClone(value)
+  } catch (cause) {
+    return optionChecks.fail(
+      `${name} must be plain data, because functions cannot be passed between threads: ${messageOf(cause)}`,
+      cause
+    )
+  }
+}
+
+function moduleUrl(module: unknown): string | undefined {
+  if (module === undefined || module === null) return undefined
+  if (module instanceof URL) return module.href
+  if (typeof module === 'string' && isAbsolute(module)) return pathToFileURL(module).href
+  if (typeof module === 'string' && URL.canParse(module)) return module
+  return optionChecks.fail(`module must be a URL or an absolute path, as in ${EXAMPLE}, not ${describeValue(module)}`)
+}

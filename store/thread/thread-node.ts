@@ -1,0 +1,255 @@
+/**
+ * `startNodeInThread`, and the handle through which the application uses that node.
+ *
+ * Owns the thread (node-thread.ts).
+ */
+import { EventEmitter } from 'node:events'
+import {
+  createJsonLog,
+  createRealClock,
+  emitGuarded,
+  guardedLog,
+  type Log,
+  nextTurn,
+  recordListenerContexts
+} from '../../membership/environment/index.ts'
+import type { Configuration, ViewChange } from '../../membership/index.ts'
+import { difference } from '../../membership/internal.ts'
+import type { StoreId } from '../../membership/model/index.ts'
+import type { Health } from '../admin/cluster-health.ts'
+import type { LeaveOrCloseResult } from '../admin/leave-on-stop.ts'
+import type { NodeStatus } from '../admin/status.ts'
+import type { WaitGoal } from '../admin/wait.ts'
+import { forCaller, nameCallers } from '../caller-stack.ts'
+import type { Client } from '../client/client.ts'
+import type { AnyCommands } from '../client/commands.ts'
+import type { ConnectOptions } from '../client/connect.ts'
+import type { WaitOptions } from '../client/wait.ts'
+import { StoreError } from '../errors.ts'
+import { liveness, type ProbeResult } from '../http/health.ts'
+import type { NodeEvents } from '../node/events.ts'
+import type { NodeOptions } from '../node/options.ts'
+import { NodeClients } from '../node-clients.ts'
+import { waitOnNode } from '../node-wait.ts'
+import { decodeAgreedState } from '../protocol/agreed-state.ts'
+import type { CoterieNode } from '../system-node.ts'
+import { callSignal, refuseUnknownNames } from '../validation.ts'
+import { hostAccess } from './credentials.ts'
+import type { Credentials, Notice, Started, ThreadSetup } from './messages.ts'
+import { NodeThread } from './node-thread.ts'
+import { unpack } from './packing.ts'
+import { plainCopy, type ThreadPlugins, threadSetup } from './setup.ts'
+
+type SharedMember = 'address' | 'storeId' | 'connect' | 'waitFor' | 'readiness' | 'leave' | 'leaveOrClose' | 'close'
+type Events = Omit<NodeEvents, 'opened'>
+
+/**
+ * A node that runs in a worker thread, as returned by `startNodeInThread`. It has the events of a node, and these members
+ * of {@link CoterieNode}: `address`, `storeId`, `connect`, `waitFor`, `readiness`, `leave`, `leaveOrClose` and `close`.
+ * It also emits `failed` if the thread throws or runs out of heap.
+ */
+export interface ThreadNode extends EventEmitter<Events>, Pick<CoterieNode, SharedMember | typeof Symbol.asyncDispose> {
+  /** Returns the node's current state and its view of the cluster. After the thread has ended, only `state` is current. */
+  status(): Promise<NodeStatus>
+}
+
+/**
+ * Starts a node in a worker thread, so that the node and the application do not block each other's event loop. Resolves
+ * when the node is a member of its cluster. The thread ends when the node is closed.
+ * @param options the options of `startNode`
+ * @throws the errors of `startNode`
+ * @throws {StoreError} STORE_INVALID_OPTIONS if an argument has a function, or `module` cannot be loaded; STORE_FAILED if
+ * the thread ends before the node has started
+ */
+export async function startNodeInThread(options: NodeOptions, plugins: ThreadPlugins = {}): Promise<ThreadNode> {
+  const setup = threadSetup(options, plugins)
+  const signal = callSignal(plugins)
+  if (signal?.aborted === true) throw signal.reason as Error
+  return await Handle.start(setup, { ...plugins, signal })
+}
+
+class Handle extends EventEmitter<Events> implements ThreadNode {
+  readonly #log: Log
+  readonly #thread: NodeThread
+  readonly #stopped = new AbortController()
+  readonly #credentials: Credentials = {}
+  /** Resolves when the thread has exited, and the listeners and clients know. */
+  readonly #ended: Promise<void>
+  /** The latest status that the thread has posted. Like `#clients`, it is set before the application has the handle. */
+  #status!: NodeStatus
+  #clients: NodeClients | undefined
+  #configuration: Configuration | undefined
+  #leavingOrClosing: Promise<LeaveOrCloseResult> | undefined
+  #hasFailed = false
+  #hasLeft = false
+  #isClosed = false
+
+  static async start(setup: ThreadSetup, { log, tls, signal }: ThreadPlugins): Promise<Handle> {
+    const handle = new Handle(setup, guardedLog(log ?? createJsonLog({ level: 'warn' })))
+    try {
+      await handle.#start(setup.options, tls ?? undefined, signal ?? undefined)
+      return handle
+    } catch (error) {
+      await handle.close()
+      throw error === signal?.reason ? error : forCaller(error)
+    }
+  }
+
+  private constructor(setup: ThreadSetup, log: Log) {
+    super()
+    this.#log = log
+    this.#thread = new NodeThread(setup, (notice, skipped) => this.#notified(notice, skipped))
+    this.#ended = this.#thread.exited.then(crash => this.#exited(crash))
+    // Programs pass these methods as callbacks, as in `process.once('SIGTERM', node.close)`.
+    for (const name of ['close', 'leaveOrClose', 'connect', 'waitFor', 'readiness'] as const)
+      Object.assign(this, { [name]: this[name].bind(this) })
+  }
+
+  async #start(options: NodeOptions, tls: ThreadPlugins['tls'], signal: AbortSignal | undefined): Promise<void> {
+    const { status, hasTransportPlugin } = await this.#thread.call<Started>('start', () => this.#throwStop(), {
+      signal
+    })
+    this.#status = status
+    const [log, stopped] = [this.#log, this.#stopped.signal]
+    // Either may have happened while the result was on its way.
+    for (const ended of [signal, stopped]) if (ended?.aborted === true) throw ended.reason as Error
+    const access = { ...hostAccess(options, { tls, log }, this.#credentials), hasTransportPlugin }
+    this.#clients = new NodeClients({ log, stopped, address: async () => status.address }, access)
+  }
+
+  get address(): string {
+    return this.#status.address
+  }
+
+  get storeId(): StoreId {
+    return this.#status.storeId as StoreId
+  }
+
+  async connect<K = string, V = string, C = AnyCommands>(
+    options: Omit<ConnectOptions<K, V>, 'tls'> = {}
+  ): Promise<Client<K, V, C>> {
+    if (this.#isClosed) throw closedError()
+    return await this.#clients!.connect(options)
+  }
+
+  async waitFor(goal: WaitGoal, options?: WaitOptions): Promise<Health> {
+    const node = { stopped: this.#stopped.signal, status: () => this.status(), connect: this.connect }
+    return await waitOnNode(node, createRealClock(), goal, options)
+  }
+
+  async status(): Promise<NodeStatus> {
+    const status = (this.#status = await this.#thread.call('status', () => this.#finalStatus()))
+    return this.#isClosed ? { ...status, state: 'closed' } : status
+  }
+
+  async readiness(): Promise<ProbeResult> {
+    return await this.#thread.call('readiness', () => liveness(this.#finalStatus()))
+  }
+
+  async leave(options: Parameters<CoterieNode['leave']>[0] = {}): Promise<void> {
+    refuseUnknownNames(options, ['drain', 'deadlineMs', 'signal'])
+    const checked = { ...plainCopy({ ...options, signal: undefined }, 'options'), signal: callSignal(options) }
+    await this.#thread.call('leave', () => (this.#hasLeft ? undefined : this.#throwStop()), checked)
+    await this.close()
+  }
+
+  leaveOrClose(): Promise<LeaveOrCloseResult> {
+    const ifExited = (): LeaveOrCloseResult =>
+      this.#hasLeft ? { left: true } : { left: false, reason: this.#isClosed ? 'it was closed' : 'it has failed' }
+    return (this.#leavingOrClosing ??= this.#thread.call('leaveOrClose', ifExited).finally(this.close))
+  }
+
+  async close(): Promise<void> {
+    this.#markClosed()
+    try {
+      await this.#thread.call('close', () => undefined)
+    } finally {
+      await this.#ended
+    }
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close()
+  }
+
+  #notified(notice: Notice, skipped: number): void {
+    switch (notice.topic) {
+      case 'view-change':
+        return this.#changeView(notice.change, skipped > 0)
+      case 'left':
+      case 'rebalance':
+      case 'progress':
+      case 'ready':
+        this.#hasLeft ||= notice.topic === 'left'
+        return this.#emit(notice.topic, ...notice.values)
+      case 'failed':
+        return this.#fail(unpack(notice.error) as Error)
+      case 'credentials':
+        return void Object.assign(this.#credentials, notice.credentials)
+      case 'closed':
+        this.#status = notice.status
+        return this.#markClosed()
+      default:
+        if (skipped > 0) {
+          const fields = { lines: skipped, ofLevel: notice.topic, next: 'avoid blocking the event loop' }
+          this.#log.warn(fields, "log lines of the node's thread were dropped, because this thread did not read them")
+        }
+        this.#log[notice.topic](unpack(notice.fields) as Parameters<Log['warn']>[0], notice.message)
+    }
+  }
+
+  #changeView(change: ViewChange<Uint8Array>, isAfterGap: boolean): void {
+    const previous = this.#configuration
+    this.#configuration = change.configuration
+    if (this.listenerCount('view-change') === 0) return
+    const gap = isAfterGap && { gap: true, cut: undefined, previous, ...difference(previous, change.configuration) }
+    this.#emit('view-change', { ...change, ...gap, state: decodeAgreedState(change.state) })
+  }
+
+  async #exited(crash: StoreError | undefined): Promise<void> {
+    // The result of `start` may have arrived in this very turn, and the application has yet to add its listeners.
+    await nextTurn()
+    this.#clients?.nodeClosed()
+    if (crash === undefined) return
+    // Without clients, `start` reports the error.
+    if (this.#clients !== undefined)
+      this.#log.error(
+        { store: this.storeId, error: crash },
+        'the thread of this node has ended: fix the cause of the error, then restart the node'
+      )
+    this.#stopped.abort(crash)
+    this.#fail(crash)
+  }
+
+  #fail(error: Error): void {
+    if (this.#hasFailed) return
+    this.#hasFailed = true
+    this.#stopped.abort(new StoreError('STORE_FAILED', `the node has failed: ${error.message}`, { cause: error }))
+    this.#emit('failed', error)
+  }
+
+  #markClosed(): void {
+    this.#isClosed = true
+    this.#stopped.abort(closedError())
+  }
+
+  #finalStatus(): NodeStatus {
+    return { ...this.#status, state: this.#isClosed ? 'closed' : 'failed' }
+  }
+
+  async #throwStop(): Promise<never> {
+    await this.#ended
+    throw this.#stopped.signal.reason as StoreError
+  }
+
+  static {
+    recordListenerContexts(this.prototype)
+    nameCallers(this.prototype, ['connect', 'waitFor', 'leave', 'close'])
+  }
+
+  #emit(name: keyof Events, ...values: readonly unknown[]): void {
+    emitGuarded(this as EventEmitter, name, values, this.#log)
+  }
+}
+
+const closedError = (): StoreError => new StoreError('STORE_CLOSED', 'the node is closed')

@@ -1,0 +1,139 @@
+/** What a node on the main thread and a node in a worker thread have in common: readiness, connecting and leaving. */
+import { once } from 'node:events'
+import { describe, expect, test } from 'vitest'
+import { TransportError } from '../../membership/index.ts'
+import {
+  type CoterieNode,
+  createNode,
+  createSecret,
+  createToken,
+  startNode,
+  startNodeInThread,
+  StoreError,
+  type ThreadNode,
+  tlsFromFiles
+} from '../../store/index.ts'
+import { freeAddress, freeAddresses, until } from '../real-io.ts'
+import { CLUSTER, STRANGER } from '../unit/membership/transport/tls/certificates.ts'
+import { embedded } from './embedded.ts'
+
+describe.each(Object.entries({ startNode, startNodeInThread }))('%s', (_name, starter) => {
+  const setUp = () => embedded<CoterieNode | ThreadNode>(starter)
+
+  test('readiness gives the answer and the reason of /readyz', async () => {
+    const { start } = setUp()
+    const node = await start('a', { found: true, expect: 2 })
+    const expectAnswer = (ok: boolean, reason: RegExp) =>
+      expect
+        .poll(async () => {
+          const [own, response] = await Promise.all([node.readiness(), fetch(`http://${node.address}/readyz`)])
+          return [own.ok, response.ok, own.reason === (await response.text()).trim() && own.reason]
+        })
+        .toEqual([ok, ok, expect.stringMatching(reason)])
+    await expectAnswer(false, /waiting for more/)
+    const other = await start('b', { seeds: [node.address] })
+    await expectAnswer(true, /has 2 nodes/)
+    await other.close()
+    await expectAnswer(false, /majority|quorum/)
+    await node.close()
+    expect(await node.readiness()).toEqual({ ok: false, reason: 'The node is closed.' })
+  })
+
+  test('with mutual TLS, a secret and no HTTP, clients need no token, and a replacement becomes ready', async () => {
+    const { start, keep, write } = setUp()
+    const [cert, secret, seeds] = [write('cert', CLUSTER.cert), createSecret(), await freeAddresses(3)]
+    const tls = tlsFromFiles({ ca: cert, cert, key: write('key', CLUSTER.key), requestCert: true })
+    const options = { secretFile: write('secret', secret), http: false, seeds, expect: 3 }
+    const nodes = await Promise.all(seeds.map((listen, index) => start(`${index}`, { ...options, listen }, { tls })))
+    await keep(await nodes[0]!.connect()).put('key', 'value')
+    await nodes[0]!.waitFor('balanced')
+    await nodes[2]!.close()
+    await expect.poll(async () => (await nodes[0]!.status()).members).toBe(2)
+    const replacement = await start('new', options, { tls: tls() })
+    await expect.poll(replacement.readiness).toMatchObject({ ok: true })
+    const reader = keep(await replacement.connect({ token: createToken('reader', { secret, read: [''] }) }))
+    expect(await reader.get('key')).toBe('value')
+    await expect(reader.put('key', 'other')).rejects.toMatchObject({ code: 'STORE_FORBIDDEN' })
+  })
+
+  test('connect outlasts its deadline, but not its signal or its node', async () => {
+    const { start, keep } = setUp()
+    const node = await start('a', {}, { tls: { ...CLUSTER, ca: CLUSTER.cert } })
+    expect(keep(await node.connect({ deadlineMs: 1 })).status).toBe('open')
+    const unreachable = await start('b', { listen: await freeAddress(), advertise: await freeAddress() })
+    const waiting = unreachable.connect({ deadlineMs: 1 }).catch((error: unknown) => error)
+    await expect(unreachable.connect({ deadlineMs: 1, signal: AbortSignal.timeout(300) })).rejects.toMatchObject({
+      code: 'STORE_ABORTED'
+    })
+    await unreachable.close()
+    expect(await waiting).toMatchObject({ code: 'STORE_CLOSED' })
+  })
+
+  test('connect does not wait for a certificate that it rejects', async () => {
+    const node = await setUp().start('a', {}, { tls: { ...CLUSTER, ca: STRANGER.cert } })
+    await expect(node.connect({ deadlineMs: 1000 })).rejects.toMatchObject({
+      code: 'STORE_INVALID_OPTIONS',
+      message: expect.stringContaining('untrusted authority')
+    })
+  })
+
+  test('errors have their classes and codes, and name the caller', async () => {
+    const { start, optionsOf } = setUp()
+    const node = await start('a')
+    await start('b', { seeds: [node.address] })
+    const signal = AbortSignal.abort(new Error('enough'))
+    async function applicationHandler(call: () => Promise<unknown>) {
+      await call()
+    }
+    const expectError = async (call: () => Promise<unknown>, code: string, errorClass: unknown = StoreError) => {
+      const error = await applicationHandler(call).catch((error: unknown) => error)
+      expect(error).toBeInstanceOf(errorClass)
+      expect(error).toMatchObject({ code, stack: expect.stringContaining('applicationHandler') })
+    }
+    await expectError(() => starter(optionsOf('a')), 'STORE_DIRECTORY_LOCKED')
+    await expectError(
+      () => starter(optionsOf('c', { listen: node.address })),
+      'TRANSPORT_ADDRESS_IN_USE',
+      TransportError
+    )
+    await expectError(() => starter(optionsOf('c', { secret: 'short' })), 'STORE_INVALID_OPTIONS')
+    await expectError(() => node.waitFor('healthy', { deadlineMs: 50 }), 'STORE_DEADLINE_EXCEEDED')
+    await expectError(() => node.connect({ signal }), 'STORE_ABORTED')
+    await expectError(() => node.leave(), 'STORE_TOO_FEW_STORES')
+    await node.close()
+    await expectError(() => node.connect(), 'STORE_CLOSED')
+    await expectError(() => node.waitFor('healthy'), 'STORE_CLOSED')
+  })
+
+  test('an aborted start rejects with the reason, and leaves the directory free', async () => {
+    const { start } = setUp()
+    const signal = AbortSignal.timeout(1000)
+    const error = await start('a', { seeds: [await freeAddress()] }, { signal }).catch((error: unknown) => error)
+    expect(error).toBe(signal.reason)
+    expect(await (await start('a')).status()).toMatchObject({ state: 'ready' })
+  })
+
+  test('leaves, unless its signal is aborted', async () => {
+    const { start } = setUp()
+    const first = await start('a', { replicas: 1 })
+    const [second, third] = await Promise.all(['b', 'c'].map(name => start(name, { seeds: [first.address] })))
+    const signal = AbortSignal.abort('enough')
+    await expect(second!.leave({ signal })).rejects.toMatchObject({ code: 'STORE_ABORTED', cause: 'enough' })
+    await Promise.all([once(second!, 'left'), second!.leave()])
+    expect(await second!.status()).toMatchObject({ state: 'closed' })
+    expect(await second!.leaveOrClose()).toEqual({ left: true })
+    expect(await third!.leaveOrClose()).toEqual({ left: true })
+    expect(await first.leaveOrClose()).toEqual({ left: false, reason: expect.any(String) })
+  })
+})
+
+test('connect waits for a node that has no port yet, and then no cluster, and says so', async () => {
+  const { start, keep, optionsOf, log, lines } = embedded(startNode)
+  const seed = await freeAddress()
+  const node = keep(createNode(optionsOf('a', { seeds: [seed] }), { log }))
+  expect(await node.readiness()).toEqual({ ok: false, reason: 'The node has not joined a cluster yet.' })
+  const pending = Promise.all([node.start(), node.connect()])
+  await until(() => lines.some(({ message }) => message.startsWith('connect() is still waiting')))
+  await start('seed', { listen: seed })
+  expect(await keep((await pending)[1]).get('key')).toBeUndefined()
+})

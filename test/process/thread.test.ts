@@ -1,0 +1,180 @@
+/** What only a node in a worker thread does. embedded.test.ts has the rest. */
+import { execFile, execFileSync } from 'node:child_process'
+import { once } from 'node:events'
+import { rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { promisify } from 'node:util'
+import { expect, test } from 'vitest'
+import type { ViewChange } from '../../membership/index.ts'
+import {
+  type AgreedState,
+  createSecret,
+  createService,
+  startNode,
+  startNodeInThread,
+  StoreError
+} from '../../store/index.ts'
+import { NOTICES_MAX } from '../../store/thread/notice-window.ts'
+import { until } from '../real-io.ts'
+import { CLUSTER, STRANGER } from '../unit/membership/transport/tls/certificates.ts'
+import { ROOT } from '../unit/repository.ts'
+import { embedded } from './embedded.ts'
+
+const built = (path: string) => join(ROOT, 'dist', path)
+const specifier = (path: string) => JSON.stringify(pathToFileURL(built(path)))
+const run = (...args: string[]) => promisify(execFile)(process.execPath, args, { timeout: 200_000 })
+const script = (body: string) => [
+  '--input-type=module',
+  '-e',
+  `import * as coterie from ${specifier('store/index.js')}\n${body}`
+]
+const setUp = () => embedded(startNodeInThread)
+
+test('refuses functions and unusable modules, and says what to do', async () => {
+  const { start, write } = setUp()
+  const tls = { ...CLUSTER, checkServerIdentity() {} }
+  const cases: [options: object, plugins: object, message: RegExp][] = [
+    [{ seeds: () => [] }, {}, /functions cannot .* export seeds from a module/],
+    [{ secret: createSecret }, {}, /functions cannot .* export secret from a module/],
+    [{ membership: { joinTimeoutMs() {} } }, {}, /functions cannot/],
+    [{}, { storage() {} }, /export storage from a module/],
+    [{}, { commands: { hello() {} } }, /export commands from a module/],
+    [{}, { tls: () => CLUSTER }, /export tls from a module/],
+    [{}, { tls }, /tls must be plain data/],
+    [{}, { modul: '/plugins.js' }, /did you mean 'module'/],
+    [{}, { module: './plugins.js' }, /must be a URL or an absolute path/],
+    [{}, { module: `${write('there.mjs', '')}.missing` }, /cannot be loaded: Cannot find module/],
+    [{}, { module: write('throws.mjs', 'throw null') }, /cannot be loaded: null/],
+    [{}, { module: write('none.mjs', 'export function hello() {}') }, /exports none of/],
+    [{}, { module: write('typo.mjs', 'export const comands = {}') }, /did you mean 'commands'/],
+    [{}, { module: write('wrong.mjs', 'export default { storage: 1 }') }, /the plugin storage must be/],
+    [{ seeds: [] }, { module: write('both.mjs', 'export const seeds = () => []') }, /both an argument and an export/]
+  ]
+  for (const [options, plugins, message] of cases)
+    await expect(start('a', options, plugins)).rejects.toMatchObject({
+      code: 'STORE_INVALID_OPTIONS',
+      message: expect.stringMatching(message)
+    })
+})
+
+test('a module that exits fails the start, and one that hangs can be aborted', async () => {
+  const { start, write } = setUp()
+  await expect(start('a', {}, { module: write('exit.mjs', 'process.exit(0)') })).rejects.toMatchObject({
+    code: 'STORE_FAILED'
+  })
+  const plugins = { module: write('hang.mjs', 'await new Promise(() => {})'), signal: AbortSignal.timeout(500) }
+  await expect(start('a', {}, plugins)).rejects.toMatchObject({ name: 'TimeoutError' })
+})
+
+test("runs the module's storage and commands in the thread, and logs their errors in the host", async () => {
+  const { start, write, keep, lines, optionsOf } = setUp()
+  const module = write(
+    'plugins.mjs',
+    `import { isMainThread } from 'node:worker_threads'
+    export { sqliteStorage as storage } from ${specifier('store/engines/sqlite.js')}
+    export const commands = { where() { setTimeout(() => { throw new RangeError('stray') }, 50); return isMainThread } }`
+  )
+  const node = await start('a', {}, { module: pathToFileURL(module) })
+  expect(await keep(await node.connect()).run('where', null, { tag: 'tag' })).toBe(false)
+  await until(() => lines.some(({ fields }) => fields['error'] instanceof RangeError))
+  expect(lines.map(({ level }) => level)).toContain('info')
+  expect(await node.status()).toMatchObject({ state: 'ready', address: node.address, storeId: node.storeId })
+  await expect(createService(node as never, {} as never)).rejects.toThrow(/cannot run on a node in another thread/)
+  await node.close()
+  await expect(startNode(optionsOf('a'))).rejects.toMatchObject({ code: 'STORE_DIRECTORY_INVALID' })
+})
+
+test("clients follow the rotation of the module's secret and certificate", async () => {
+  const { start, write, keep } = setUp()
+  const credentials = [CLUSTER, STRANGER].map(pair => ({ tls: { ...pair, ca: pair.cert }, secret: createSecret() }))
+  const module = write(
+    'plugins.cjs',
+    `const all = ${JSON.stringify(credentials)}
+    module.exports = { tls: () => all[0].tls, secret: () => all[0].secret, commands: { rotate() { all[0] = all[1] } } }`
+  )
+  const node = await start('a', {}, { module })
+  const before = (await node.status()).access!.secretIds
+  await keep(await node.connect()).run('rotate', null, { tag: 'tag' })
+  await expect.poll(async () => (await node.status()).access!.secretIds).not.toEqual(before)
+  await expect.poll(async () => keep(await node.connect()).status).toBe('open')
+})
+
+test('emits the same events as a node on the main thread, and ends when an operator removes it', async () => {
+  const { start, keep, optionsOf, log } = setUp()
+  const first = keep(await startNode(optionsOf('a'), { log }))
+  const node = await start('b', { seeds: [first.address] })
+  await expect.poll(node.readiness).toMatchObject({ ok: true })
+  const events = [first, node].map(async source => {
+    const [[change], [rebalance]] = await Promise.all([once(source, 'view-change'), once(source, 'rebalance')])
+    const { reason: _, state, ...rest } = change as ViewChange<AgreedState>
+    return { ...rest, rebalance, seats: state.placement!.partitionsOf(node.storeId) }
+  })
+  await start('c', { seeds: [first.address] })
+  expect(await events[1]).toEqual(await events[0])
+  await node.waitFor('balanced')
+  await Promise.all([once(node, 'left'), run(built('store/cli/main.js'), 'leave', '--node', node.address, '--yes')])
+  await expect.poll(() => node.readiness()).toEqual({ ok: false, reason: 'The node is closed.' })
+})
+
+test('serves its cluster while the host is blocked, and then reports the view changes with a gap', async () => {
+  const { start, optionsOf } = setUp()
+  const node = await start('a')
+  const changes: ViewChange<AgreedState>[] = []
+  node.on('view-change', change => changes.push(change))
+  const updates = NOTICES_MAX.events + 5
+  const options = JSON.stringify(optionsOf('b', { seeds: [node.address], role: 'agent', weight: 0 }))
+  execFileSync(
+    process.execPath,
+    script(`const node = await coterie.startNode(${options})
+      for (let n = 0; n < ${updates}; n++) await node.update({ tags: { n: String(n) } })
+      await (await node.connect()).put('key', 'value')
+      await node.leave({ drain: false })
+      process.exit()`),
+    { timeout: 200_000 }
+  )
+  await until(() => changes.at(-1)?.configuration.members.length === 1)
+  expect(changes.length).toBeLessThanOrEqual(NOTICES_MAX.events + 1)
+  expect(changes.filter(({ gap }) => gap)).toEqual([changes.at(-1)])
+  const previous = changes.at(-2)!.configuration
+  const removed = previous.members.filter(({ role }) => role === 'agent')
+  expect(changes.at(-1)).toMatchObject({ cut: undefined, previous, joined: [], removed })
+})
+
+test.each([
+  ['throw new Error("a bug")', /a bug/],
+  ['Promise.reject(new Error("a bug"))', /a bug/],
+  ['process.exit(0)', /exited with code 0/],
+  ['for (let n = 0, list; n < 1e8; n++) globalThis.list = list = { list }', /out of memory/]
+])('after %s, the node has failed, and its directory opens with every write', async (ending, message) => {
+  const { directory } = setUp().optionsOf('a')
+  const { stdout } = await run('--max-old-space-size=96', built('test/process/thread-program.js'), directory, ending)
+  expect(JSON.parse(stdout)).toEqual({
+    code: 'STORE_FAILED',
+    message: expect.stringMatching(message),
+    state: 'failed',
+    ok: false,
+    codes: Array(3).fill('STORE_FAILED'),
+    lost: 0
+  })
+})
+
+test('a node that fails inside a healthy thread reports that, and can be closed', async () => {
+  const { start, optionsOf } = setUp()
+  const node = await start('a')
+  const failed = once(node, 'failed')
+  rmSync(optionsOf('a').directory, { recursive: true, maxRetries: 10 })
+  expect((await failed)[0]).toBeInstanceOf(StoreError)
+  expect(await node.status()).toMatchObject({ state: 'failed' })
+  await expect(node.connect()).rejects.toMatchObject({ code: 'STORE_FAILED' })
+  await node.close()
+  expect(await node.status()).toMatchObject({ state: 'closed' })
+})
+
+test('runs from --eval, and prints nothing by default', async () => {
+  const options = JSON.stringify(setUp().optionsOf('a'))
+  expect(await run(...script(`await (await coterie.startNodeInThread(${options})).close()`))).toEqual({
+    stdout: '',
+    stderr: ''
+  })
+})
