@@ -32,6 +32,7 @@ import { formationBench } from './processes/formation.ts'
 import { medianRows } from './samples.ts'
 import { inScratchDirectory } from './scratch.ts'
 import { backupBench } from './store/backup.ts'
+import { embeddingBench } from './store/embedding.ts'
 import { enginesBench } from './store/engines.ts'
 import { failoverBench } from './store/failover.ts'
 import { sessionsBench } from './store/sessions.ts'
@@ -284,6 +285,13 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     partitions: PARTITIONS,
     summary: 'CPU and memory of an idle node (--seconds S)',
     run: values => idleBench(integerOption(values, 'seconds', undefined))
+  },
+  embedding: {
+    partitions: PARTITIONS,
+    summary:
+      'event-loop delay and memory of a host with a node in a thread, on its main thread, or none (--n RECORDS, --runs N)',
+    run: values =>
+      medianOfRuns(values, () => inScratchDirectory(() => embeddingBench(integerOption(values, 'n', undefined))))
   },
   http: {
     partitions: PARTITIONS,
