@@ -4,7 +4,8 @@
  *
  * Run it: npm run example -- embedded
  *
- * To run only some steps, name them: kill, replace, block or deploy. STAND_IN=true sets the node option `standIn`.
+ * To run only some steps, name them: kill, replace, block or deploy. With LEAVE_ON_STOP=true, the deploy gives each
+ * process an empty directory.
  */
 import { type Client, connect } from 'coterie'
 import { type ChildProcess, fork } from 'node:child_process'
@@ -35,15 +36,16 @@ const STEPS: Readonly<Record<string, () => Promise<void>>> = {
     await start(0)
   },
   async block() {
-    console.log('process 0 blocks its event loop for 5 s')
-    processes.get(0)!.send(5000)
-    await delay(5000)
+    console.log('process 0 blocks its event loop for 10 s')
+    processes.get(0)!.send(10_000)
+    await delay(10_000)
     await untilReady(0)
   },
   async deploy() {
     console.log('each process in turn gets SIGTERM, and is restarted')
     for (const index of INDEXES) {
       await stop(index, 'SIGTERM')
+      if (process.env.LEAVE_ON_STOP === 'true') await rm(join(directory, String(index)), { recursive: true })
       await start(index)
     }
   }

@@ -1,31 +1,34 @@
-/** One process of an HTTP service that counts visits. It runs its own node. */
-import { createNode, StoreError } from 'coterie'
+/** One process of an HTTP service that counts visits. It runs its own node in a worker thread. */
+import { startNodeInThread, StoreError, tlsFromFiles } from 'coterie'
 import { once } from 'node:events'
 import { createServer, type IncomingMessage } from 'node:http'
 import { setTimeout as delay } from 'node:timers/promises'
 
-const { PORT = '8080', DIRECTORY = 'data', LISTEN, SEEDS } = process.env
+const { PORT = '8080', DIRECTORY = 'data', LISTEN, SEEDS, DEV, SECRET_FILE, TLS, LEAVE_ON_STOP } = process.env
+if (!SEEDS && DEV !== 'true') throw new Error('set SEEDS to the addresses of the three nodes, or DEV=true to run alone')
 /** How long the load balancer takes to notice that a process is no longer ready. */
 const UNREADY_MS = 1000
 
-const node = createNode({
-  directory: DIRECTORY,
-  listen: LISTEN,
-  partitions: 256, // Fixed at the first start. For an existing cluster, keep its count.
-  standIn: process.env.STAND_IN === 'true',
-  ...(SEEDS === undefined ? { dev: true } : { seeds: SEEDS.split(','), expect: 3 })
-})
+const node = await startNodeInThread(
+  {
+    directory: DIRECTORY,
+    listen: LISTEN,
+    partitions: 256, // Fixed at the first start. For an existing cluster, keep its count.
+    secretFile: SECRET_FILE,
+    ...(SEEDS ? { seeds: SEEDS.split(','), expect: 3 } : { dev: true })
+  },
+  { tls: TLS ? tlsFromFiles({ ca: `${TLS}/ca.crt`, cert: `${TLS}/tls.crt`, key: `${TLS}/tls.key` }) : undefined }
+)
 // A node that has failed, such as on a disk error, does not recover. Let the supervisor restart the process.
 node.on('failed', () => process.exit(1))
-await node.start()
 const db = await node.connect()
 let isStopping = false
 
 async function route({ method, url = '' }: IncomingMessage): Promise<[status: number, body: string]> {
   if (url === '/ready') {
     if (isStopping) return [503, 'stopping']
-    const probe = await fetch(`http://${node.address}/readyz`)
-    return [probe.status, await probe.text()]
+    const { ok, reason } = await node.readiness()
+    return [ok ? 200 : 503, reason]
   }
   if (!/^\/visits\/[\w-]{1,100}$/.test(url)) return [404, 'try /visits/NAME']
   return [200, String(method === 'POST' ? await db.increment(url) : ((await db.get(url)) ?? 0))]
@@ -52,7 +55,9 @@ await new Promise<void>(resolve => {
   node.on('left', resolve)
 })
 isStopping = true
+// A second signal does not wait for the node to leave.
+process.on('SIGTERM', node.close).on('SIGINT', node.close)
 await delay(UNREADY_MS)
 await once(server.close(), 'close')
 await db.close()
-await node.close()
+await (LEAVE_ON_STOP === 'true' ? node.leaveOrClose() : node.close())
