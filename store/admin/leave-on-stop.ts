@@ -8,6 +8,7 @@ import type { Membership } from '../../membership/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
+import { graceOf } from '../replication/transfer/grace-period.ts'
 import type { Drain } from './drain.ts'
 import type { LeaveController } from './leave.ts'
 import type { TransfersStatus } from './rebalance-progress.ts'
@@ -31,7 +32,7 @@ export interface LeaveOrCloseResult {
 export interface LeaveOnStopComponents {
   readonly membership: Membership<AgreedState>
   readonly clock: Clock
-  readonly host: Pick<PartitionHost, 'self' | 'deletions' | 'closeNotices'>
+  readonly host: Pick<PartitionHost, 'self' | 'replicas' | 'deletions' | 'closeNotices'>
   readonly drain: Pick<Drain, 'status'>
   readonly leaving: LeaveController
   readonly setStopTag: () => Promise<void>
@@ -71,7 +72,7 @@ export class LeaveOnStop {
       if (typeof step === 'object') return step.reason
       if (step === 'leave' && state !== 'draining' && now >= this.#retryAt) this.#attempt(stopped)
     }
-    return leaving.status?.state === 'leaving' ? 'the cluster did not confirm its removal in time' : undefined
+    return leaving.status?.state === 'leaving' ? 'the cluster did not confirm its removal' : undefined
   }
 
   #view(): StopView {
@@ -102,6 +103,12 @@ export class LeaveOnStop {
     if (this.#check.idleMs(now) < QUERY_MS || now < this.#queryAt || membership.status !== 'member') return
     this.#queryAt = now + QUERY_MS
     if (host.deletions > 0) return this.#check.progressed(now)
+    // A leader reports a paused handover as paused, even if it becomes a repair when a grace period ends.
+    for (const { isMember, group, view, state } of host.replicas.values()) {
+      if (!isMember || view!.slots.every(store => group!.members.includes(store))) continue
+      const grace = graceOf(now, group!, view!, state.options.rereplicateAfterMs)
+      if (grace !== undefined) this.#check.awaitsGrace(now, grace.until)
+    }
     for (const { storeId } of membership.configuration.members)
       queryTransfers(storeId, transfers => this.#check.reported(clock.now(), transfers))
   }

@@ -23,7 +23,7 @@ const GATHER_MS_MAX = 6000
 const PATIENCE_MS = 15_000
 /** All but the lowest store ID wait this much longer, and so see that member close first. */
 const TURN_MS = 5000
-/** A node waits for the end of an absent store's grace period if no more than this is left. The default is 60 s. */
+/** A node waits for the end of an absent store's grace period (60 s by default) up to this long after progress. */
 const GRACE_MS_MAX = 120_000
 
 /** The cluster as a stopping member sees it. */
@@ -55,6 +55,8 @@ export class StopCheck {
   }
   #gatheredAt: number
   #progressAt: number
+  /** The last time that the node was waiting for a grace period to end. */
+  #graceAt = -Infinity
   #replicasMin = Infinity
   /** What handovers have been waiting for since the last progress. */
   #obstacle: string | undefined
@@ -65,9 +67,9 @@ export class StopCheck {
     this.#gatheredAt = now + GATHER_MS
   }
 
-  /** The time since the last progress. */
+  /** The time since the last progress, or since the end of a grace period. */
   idleMs(now: number): number {
-    return now - this.#progressAt
+    return now - Math.max(this.#progressAt, this.#graceAt)
   }
 
   progressed(now: number): void {
@@ -75,12 +77,19 @@ export class StopCheck {
     this.#obstacle = undefined
   }
 
+  /** Records that a replica will be rebuilt from `until` on. */
+  awaitsGrace(now: number, until: number): void {
+    if (until - this.#progressAt <= GRACE_MS_MAX) this.#graceAt = now
+  }
+
   /** Records a member's handovers. Only a leader sees a transfer advance, and a draining node soon leads nothing. */
   reported(now: number, transfers: Pick<TransfersStatus, 'pending' | 'standsStill' | 'graceLeftMs'>): void {
     const { pending, standsStill, graceLeftMs = Infinity } = transfers
     const isMoving =
-      standsStill === undefined && pending.copying + pending.rate + pending.comparing + pending.ending > 0
-    if (isMoving || graceLeftMs <= GRACE_MS_MAX) this.progressed(now)
+      standsStill === undefined &&
+      [pending.copying, pending.rate, pending.comparing, pending.ending].some(left => left > 0)
+    this.awaitsGrace(now, now + graceLeftMs)
+    if (isMoving) this.progressed(now)
     else if (pending.space > 0) this.#obstacle = 'the other nodes have no disk space for its replicas'
     else if (pending.grace + pending.majority > 0) this.#obstacle ??= 'partitions are waiting for a node that is down'
   }

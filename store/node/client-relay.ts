@@ -319,6 +319,8 @@ const RESPONSE_KINDS: ReadonlySet<unknown> = new Set<NodeResponse['kind']>([
   'error'
 ])
 
-/** True for a response to a forwarded request. Requests never have these kinds. */
-export const isResponse = (message: unknown): boolean =>
-  RESPONSE_KINDS.has((message as { readonly kind?: unknown } | null | undefined)?.kind)
+/** True for a response to a forwarded request. Only `status` is also a kind of request. */
+export function isResponse(message: unknown): boolean {
+  const fields = message as { readonly kind?: unknown; readonly status?: unknown } | null | undefined
+  return fields?.kind === 'status' ? fields.status !== undefined : RESPONSE_KINDS.has(fields?.kind)
+}
