@@ -14,6 +14,7 @@ import { type Environment, type Membership, MembershipError, type ViewChange } f
 import type { Metadata, StoreId } from '../../membership/model/index.ts'
 import { accessStatus } from '../access/status.ts'
 import { logChange, THIS_PROCESS } from '../admin/admin-log.ts'
+import { CloseCheck } from '../admin/close-check.ts'
 import type { DrainOptions } from '../admin/drain.ts'
 import type { LeaveOrCloseResult } from '../admin/leave-on-stop.ts'
 import type { NodeStatus } from '../admin/status.ts'
@@ -80,6 +81,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   #running: RunningNode | undefined
   #state: NodeStatus['state'] = 'joining'
   #wasStarted = false
+  #wasKilled = false
   /** Defined while the directory and the port are being opened. */
   #opening: Promise<void> | undefined
   #closing: Promise<void> | undefined
@@ -193,10 +195,11 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   }
 
   /**
-   * Stops the node's services without a handover, as a crash would. Called by `kill`.
+   * Stops the node's services without a handover, as a crash would, and silences the warning of `close`. Called by `kill`.
    * @internal
    */
   endServices(): void {
+    this.#wasKilled = true
     this.#services.close()
   }
 
@@ -414,6 +417,9 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    * Shuts the node down gracefully. It closes its services, transfers leadership to nodes that can take over right
    * away, and releases its port and data directory. A node that is later started on the same directory rejoins the
    * cluster.
+   *
+   * It does not wait until the cluster can spare the node, but logs a warning if it sees that a running cluster loses a
+   * majority. If the directory ends with the process, call `leaveOrClose()` instead.
    */
   close(): Promise<void> {
     return (this.#closing ??= this.#close())
@@ -555,8 +561,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   /** Resolves with the reason to report if the node has not left by then. */
   async #tryToLeave(): Promise<string> {
     let reason: string | undefined
-    if (!this.stopped.aborted) {
-      if (this.#running?.placement.view === undefined) return 'it has not joined the cluster'
+    if (this.#running?.placement.view === undefined) reason = 'it has not joined the cluster'
+    else if (!this.stopped.aborted) {
       logChange(this.#environment.log, THIS_PROCESS, { leave: 'drained' })
       reason = await this.#running.leaveOnStop(this.stopped)
     }
@@ -573,8 +579,10 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     this.#running?.stopReporting()
     if (this.#failure === undefined) {
       this.#isHandingOver = true
+      const check = this.#running && new CloseCheck(this.#environment.clock.now(), this.#running.host)
       if (this.#services.isInUse) await this.#services.closeServices(true)
       await this.#running?.host.handOver(HANDOVER_MS_MAX)
+      if (check !== undefined && !this.#wasKilled) this.#running?.warnAboutClose(check)
       this.#isHandingOver = false
       this.#state = 'closed'
     }

@@ -21,6 +21,7 @@ import { membershipChecks } from '../../membership/internal.ts'
 import { checkMetadata, type ClusterId, type Metadata } from '../../membership/model/index.ts'
 import { accessOf } from '../access/gate.ts'
 import { AnnouncementTimer } from '../admin/announcement-timer.ts'
+import { CLOSE_ADVICE, type CloseCheck } from '../admin/close-check.ts'
 import { configureCluster } from '../admin/configure.ts'
 import { defaultCountAdvice } from '../admin/partition-advice.ts'
 import { FormationNotice } from '../admin/formation-notice.ts'
@@ -326,6 +327,15 @@ export class RunningNode {
     this.progress.stop()
     this.announcement.stop()
     this.#formation.stop()
+  }
+
+  /** Warns if the cluster loses a majority with this node, which has transferred its leadership and is closing. */
+  warnAboutClose(check: CloseCheck): void {
+    const { environment } = this.#components
+    const { view } = this.placement
+    if (view === undefined || this.leaving.status?.state === 'left') return
+    const warning = check.warning(view.configuration, this.placement.missingStores().length > 0)
+    if (warning !== undefined) environment.log.warn({ next: CLOSE_ADVICE }, warning)
   }
 
   /** Rejects all pending and future requests, and drops out of the cluster. */

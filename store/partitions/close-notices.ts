@@ -10,13 +10,14 @@ import { Closing } from '../replication/state/closing.ts'
 export class CloseNotices {
   readonly #senders = new Closing()
   #latestAt = -Infinity
+  #live: ReadonlyMap<StoreId, number> = new Map()
 
   /** The members whose current process is closing or closed. */
   get closing(): ReadonlySet<StoreId> {
     return new Set(this.#senders.stores.keys())
   }
 
-  /** The last time that a peer began or finished closing. */
+  /** The last time that a peer began or finished closing, unless a node has joined since. */
   get latestAt(): number {
     return this.#latestAt
   }
@@ -32,5 +33,7 @@ export class CloseNotices {
 
   changeView(live: ReadonlyMap<StoreId, number>): void {
     this.#senders.changeView(live)
+    if ([...live.keys()].some(store => !this.#live.has(store))) this.#latestAt = -Infinity
+    this.#live = live
   }
 }
