@@ -43,6 +43,8 @@ export interface Terminal {
    * process, so the command can clean up.
    */
   interruption(): AbortSignal
+  /** Returns a signal that is aborted by the second such signal, which would otherwise end the process at once. */
+  secondInterruption?(): AbortSignal
   /** Asks a yes-or-no question. Only present on a TTY. */
   readonly confirm?: ((question: string) => Promise<boolean>) | undefined
   /** Width of the terminal in columns; absent for a file or a pipe. */

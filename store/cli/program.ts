@@ -11,7 +11,7 @@ import { RELEASE_VERSION } from '../../membership/base/index.ts'
 import { StoreError } from '../errors.ts'
 import { EXIT, type Terminal } from './command.ts'
 import { OutputStream } from './output.ts'
-import { catchSignals } from './signals.ts'
+import { catchSecondSignal, catchSignals } from './signals.ts'
 import { printableFields } from './text.ts'
 
 /** `process.stdin` is silently empty if it is a directory or a block device. Reading the descriptor is not. */
@@ -57,6 +57,7 @@ const terminal: Terminal = {
   // Reading `process.stdin` would open the stream, which most commands do not need.
   confirm: isatty(0) && process.stderr.isTTY ? confirm : undefined,
   interruption: catchSignals,
+  secondInterruption: catchSecondSignal,
   environment: process.env,
   // A terminal of unknown width has 0 columns.
   columns: process.stdout.columns || undefined,

@@ -15,6 +15,7 @@ import { outlivesTerminal, processTraces } from './hangup.ts'
 const DUPLICATE_SIGNAL_MS = 500
 
 let interruption: AbortController | undefined
+let secondInterruption: AbortController | undefined
 
 const ignoresHangup = outlivesTerminal(processTraces())
 if (ignoresHangup) process.on('SIGHUP', () => {})
@@ -23,14 +24,13 @@ if (ignoresHangup) process.on('SIGHUP', () => {})
 export function catchSignals(): AbortSignal {
   if (interruption !== undefined) return interruption.signal
   const controller = (interruption = new AbortController())
-  let askedAt = 0
+  let askedAt = -Infinity
   const end = (name: string): void => {
-    if (!controller.signal.aborted) {
-      askedAt = performance.now()
-      controller.abort(new StoreError('STORE_ABORTED', `interrupted by ${name}`))
-    } else if (performance.now() - askedAt > DUPLICATE_SIGNAL_MS) {
-      process.exit(EXIT.failed)
-    }
+    if (performance.now() - askedAt <= DUPLICATE_SIGNAL_MS) return
+    askedAt = performance.now()
+    const next = [controller, secondInterruption].find(stage => stage?.signal.aborted === false)
+    if (next === undefined) process.exit(EXIT.failed)
+    next.abort(new StoreError('STORE_ABORTED', `interrupted by ${name}`))
   }
   // Windows has no SIGTERM: its service wrappers send Ctrl-C or Ctrl-Break. Elsewhere SIGBREAK never arrives.
   for (const name of ['SIGINT', 'SIGTERM', 'SIGBREAK'] as const)
@@ -43,3 +43,6 @@ export function catchSignals(): AbortSignal {
     })
   return controller.signal
 }
+
+/** Makes the second signal abort the returned signal. It then takes a third to exit without cleanup. */
+export const catchSecondSignal = (): AbortSignal => (secondInterruption ??= new AbortController()).signal

@@ -2,13 +2,14 @@
  * `coterie start`: runs a node in this process until it is interrupted, leaves the cluster or fails.
  *
  * On SIGINT, SIGTERM or SIGHUP the node hands over the partitions it leads and shuts down gracefully. It keeps its
- * data, and rejoins the cluster when it is restarted with the same directory.
+ * data, and rejoins the cluster when it is restarted with the same directory. With `--leave-on-stop`, it first tries to
+ * leave the cluster.
  *
  * If a running node finds its directory damaged and the cluster can do without it, a new store takes its place.
  *
  * Owns: the node.
  */
-import { createSystemClock } from '../../../membership/environment/index.ts'
+import { createSystemClock, type Log } from '../../../membership/environment/index.ts'
 import { LOG_OPTIONS, createLog, withoutViewChanges } from '../logs.ts'
 import { NodeLog } from '../node-log.ts'
 import { modesIn } from '../../file-modes.ts'
@@ -16,7 +17,7 @@ import type { CoterieNode } from '../../start.ts'
 import type { NodeOptions } from '../../node/options.ts'
 import type { NodePlugins } from '../../node/plugins.ts'
 import { StartNotices } from '../../node/start-notices.ts'
-import { list } from '../../../membership/base/index.ts'
+import { list, whenAborted } from '../../../membership/base/index.ts'
 import {
   type Arguments,
   codeOf,
@@ -86,8 +87,9 @@ class Reporter {
     this.#print({ event: 'left', address: this.#node.address }, 'left the cluster')
   }
 
-  closed(): void {
-    this.#print({ event: 'closed', address: this.#node.address }, 'closed')
+  /** @param reason why the node did not leave, with `--leave-on-stop` */
+  closed(reason: string | undefined): void {
+    this.#print({ event: 'closed', address: this.#node.address, ...(reason === undefined ? {} : { reason }) }, 'closed')
   }
 
   #printReady(): void {
@@ -213,6 +215,7 @@ async function run(
     )
     if (interrupted.aborted) resolve(undefined)
   })
+  let reason: string | undefined
   try {
     await node.start(interrupted)
     onJoined?.()
@@ -222,11 +225,24 @@ async function run(
   } catch (error) {
     if (!interrupted.aborted) throw error
   } finally {
+    if (interrupted.aborted && given.flag('leave-on-stop')) reason = await leaveOrClose(node, terminal, log)
     nodeLog.stop()
     await node.close()
   }
-  reporter.closed()
+  reporter.closed(reason)
   return EXIT.ok
+}
+
+/** Resolves with the reason if the node closed without leaving, as it does at a second signal. */
+async function leaveOrClose(node: CoterieNode, terminal: Terminal, log: Log): Promise<string | undefined> {
+  log.info({}, 'trying to leave the cluster first; a second signal closes this node at once')
+  const result = node.leaveOrClose()
+  const second = terminal.secondInterruption?.()
+  if (second !== undefined) {
+    await Promise.race([result, new Promise<void>(resolve => whenAborted(second, resolve))])
+    await node.close()
+  }
+  return (await result).reason
 }
 
 export const startCommand: CliCommand = {
@@ -322,6 +338,10 @@ export const startCommand: CliCommand = {
       value: 'time',
       time: 'seconds',
       help: 'time limit for a server-side command (default 1s)'
+    },
+    'leave-on-stop': {
+      type: 'boolean',
+      help: 'on SIGTERM or SIGINT, hand over the data and leave the cluster, for deploys in which the directory ends with the process. A node that cannot leave safely closes and keeps its data. A second signal closes at once'
     },
     repair: {
       type: 'boolean',
