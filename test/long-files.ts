@@ -10,7 +10,7 @@ export const LONG_FILES = [
   'test/sim/service/{handover,member-service,ownership,service}',
   'test/sim/store/{batches,blackout,determinism,disks,drain,force,gap,grace,list-append,locks,power,relay,restart}',
   'test/sim/store/{replica-count,scans,scrub,seeds,space,strangers,transactions,upgrade*,watches}',
-  'test/sim/store/{few-partitions,growth}',
+  'test/sim/store/{close-warning,few-partitions,growth,leave-on-stop}',
   'test/sim/store/{blocks,file-snapshots,lost-quorum,planned-changes,restart-moves,staggered-joins}',
   'test/{sim/store/snapshots,unit/store/client/snapshot/snapshot}',
   'test/sim/store/{leave-check,links,operators,queues,restore,small-records,thin-links,write-order}',
