@@ -121,6 +121,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
     // Programs pass these methods as callbacks, as in `process.once('SIGTERM', node.close)`.
     this.start = this.start.bind(this)
     this.close = this.close.bind(this)
+    this.leaveOrClose = this.leaveOrClose.bind(this)
     this.connect = this.connect.bind(this)
     this.readiness = this.readiness.bind(this)
     this.waitFor = this.waitFor.bind(this)
