@@ -29,6 +29,8 @@ const FRAME = /\n\s+at (?!.*node:internal).*:\d+.*/g
  * In the `catch` block of an async function, this costs a successful call neither a promise nor a microtask.
  */
 export function forCaller(error: unknown): unknown {
+  // A subclass may be the application's, and may have private fields.
+  if (error instanceof StoreError && error.constructor !== StoreError) keepFrames(error)
   const ownStack = kept.get(error as object)
   if (ownStack === null || (ownStack === undefined && !isOurs(error))) return error
   const copy = new Error()
@@ -48,17 +50,15 @@ export function forCaller(error: unknown): unknown {
   return copy
 }
 
-/** A rejection handler for the promise that a public call returns: `return promise.catch(throwForCaller)`. */
-export function throwForCaller(error: unknown): never {
-  throw forCaller(error)
-}
-
 /** Wraps methods that return promises. Each call then takes one more microtask, whether it succeeds or fails. */
 export function nameCallers<Target extends object>(target: Target, names: readonly (keyof Target)[]): void {
   for (const name of names) {
     const method = target[name] as (...args: unknown[]) => Promise<unknown>
     function value(this: unknown, ...args: unknown[]): Promise<unknown> {
-      return method.apply(this, args).catch(throwForCaller)
+      return method.apply(this, args).catch((error: unknown) => {
+        const { signal } = Object(args.at(-1)) as { readonly signal?: AbortSignal | null }
+        throw error === signal?.reason ? error : forCaller(error)
+      })
     }
     Object.defineProperty(target, name, { value, writable: true, configurable: true })
   }

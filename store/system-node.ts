@@ -32,8 +32,8 @@ export interface CoterieNode extends StoreNode {
    * the rights of the node, unless you pass a `token`. If the node is joining or busy, the call waits for as long as
    * the node runs; pass a `signal` to limit that.
    * @throws {StoreError} the codes of the `connect` function, except STORE_NO_SEED; STORE_CLOSED if the node has not
-   * been started or is closed; STORE_FAILED; STORE_NOT_SUPPORTED if the node has a `transport` plugin and
-   * `options.transport` is missing
+   * been started or is closed; STORE_FAILED; STORE_INVALID_OPTIONS if TLS rejects the node's own certificate;
+   * STORE_NOT_SUPPORTED if the node has a `transport` plugin and `options.transport` is missing
    */
   connect<K = string, V = string, C = AnyCommands>(
     options?: Omit<ConnectOptions<K, V>, 'tls'>

@@ -2,7 +2,7 @@
 export { decodeMessage, encodeMessage, VALUES_MAX } from './framing/message-codec.ts'
 export { tlsFromFiles } from './tls/files.ts'
 export { reloadingTls, type TlsSource } from './tls/options.ts'
-export { mentionsRejectedCertificate } from './websocket/dial-failure.ts'
+export { mentionsTlsRejection } from './websocket/dial-failure.ts'
 export { createDialingTransport } from './websocket/endpoint.ts'
 export { checkToken } from './access/options.ts'
 export type { TokenSource } from './access/tokens.ts'

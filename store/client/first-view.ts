@@ -1,6 +1,6 @@
 /** Fetches the view that a client needs in order to open. */
 import type { Log } from '../../membership/environment/index.ts'
-import { mentionsRejectedCertificate } from '../../membership/transport/client.ts'
+import { mentionsTlsRejection } from '../../membership/transport/client.ts'
 import { StoreError } from '../errors.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { optionChecks } from '../validation.ts'
@@ -24,8 +24,8 @@ export async function firstView(
       return await runner.refresh(attemptMs)
     } catch (error) {
       if (!(error instanceof StoreError) || error.code !== 'STORE_NO_SEED' || keepsWaiting?.() !== true) throw error
-      if (mentionsRejectedCertificate(error.message))
-        optionChecks.fail(`the TLS options of this node reject its own certificate: ${error.message}`, error)
+      if (mentionsTlsRejection(error.message))
+        optionChecks.fail(`this node cannot connect to itself with its TLS options: ${error.message}`, error)
       if (hasWarned || attemptMs < ATTEMPT_MS) continue
       hasWarned = true
       const next = 'unless the node is joining or overloaded, check its advertised address and its TLS options'

@@ -16,10 +16,15 @@ const WARNING =
   'password hashing, compression or file access, occupies its threads. Limit that work, or start the process with ' +
   `a larger UV_THREADPOOL_SIZE (the default is ${DEFAULT_THREADS})`
 
-function createMonitor(): PoolMonitor {
-  const ownRequests =
-    (getEnvironmentData(OWN_REQUESTS) as Int32Array | undefined) ?? new Int32Array(new SharedArrayBuffer(4))
+/** Gives later threads a new count. A thread that has crashed never subtracts the requests that it had in flight. */
+export function recountInNewThreads(): Int32Array {
+  const ownRequests = new Int32Array(new (globalThis.SharedArrayBuffer ?? ArrayBuffer)(4))
   setEnvironmentData(OWN_REQUESTS, ownRequests)
+  return ownRequests
+}
+
+function createMonitor(): PoolMonitor {
+  const ownRequests = (getEnvironmentData(OWN_REQUESTS) as Int32Array | undefined) ?? recountInNewThreads()
   const configured = Number.parseInt(process.env['UV_THREADPOOL_SIZE'] ?? String(DEFAULT_THREADS), 10)
   return new PoolMonitor({
     clock: createRealClock({ unref: true }),

@@ -9,7 +9,7 @@ import type { NodeOptions } from '../node/options.ts'
 
 /** The thread's `workerData`. */
 export interface ThreadSetup {
-  readonly release: string
+  readonly coterieRelease: string
   readonly options: NodeOptions
   /** The URL of the user's module with the plugins. */
   readonly module: string | undefined

@@ -62,7 +62,7 @@ export class NodeServer {
   }
 
   async #start(signal: AbortSignal): Promise<Started> {
-    const { release, options, tls } = this.#setup
+    const { coterieRelease: release, options, tls } = this.#setup
     if (release !== RELEASE_VERSION) {
       const message = `this process runs Coterie ${release}, but ${RELEASE_VERSION} has been installed since: restart the process`
       throw new StoreError('STORE_NOT_SUPPORTED', message)

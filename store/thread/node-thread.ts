@@ -5,11 +5,15 @@
  */
 import { Worker } from 'node:worker_threads'
 import { messageOf, whenAborted } from '../../membership/base/index.ts'
+import { createRealClock, delay } from '../../membership/environment/index.ts'
 import { StoreError } from '../errors.ts'
 import { codeOf } from '../files.ts'
+import { recountInNewThreads } from '../storage/thread-pool.ts'
 import { ABORT_REASON, type Method, type Notice, type ThreadSetup, type ToHost, type ToThread } from './messages.ts'
 import { unpack } from './packing.ts'
 
+/** How long `close` waits for a thread whose event loop is blocked, as by an endless loop in a command. */
+const STUCK_SECONDS = 15
 const BUNDLE_ADVICE = 'in a bundled program, mark coterie as external'
 
 type Outcome = Exclude<ToHost, { kind: 'notice' }>
@@ -19,13 +23,14 @@ export class NodeThread {
   readonly exited: Promise<StoreError | undefined>
   readonly #worker: Worker
   readonly #calls = new Map<number, (outcome: Outcome | undefined) => void>()
+  /** Why the thread ends, unless it does so by itself. */
+  #cause: unknown
   #lastCall = 0
   #hasExited = false
 
   constructor(setup: ThreadSetup, notify: (notice: Notice, skipped: number) => void) {
     const worker = (this.#worker = spawn(setup))
     let hasClosed = false
-    let cause: unknown
     // Loaders and the user's module can post on this port too.
     worker.on('message', (message: ToHost | undefined) => {
       if (message?.kind === 'result' || message?.kind === 'error') this.#calls.get(message.call)?.(message)
@@ -35,12 +40,13 @@ export class NodeThread {
       notify(message.notice, message.skipped)
     })
     worker.on('error', error => {
-      cause = error
+      this.#cause ??= error
     })
     this.exited = new Promise(resolve => {
       worker.once('exit', code => {
         this.#hasExited = true
-        resolve(hasClosed ? undefined : crashError(code, cause))
+        if (!hasClosed) recountInNewThreads()
+        resolve(hasClosed ? undefined : crashError(code, this.#cause))
         for (const settle of this.#calls.values()) settle(undefined)
       })
     })
@@ -67,6 +73,22 @@ export class NodeThread {
     const error = unpack(outcome.error)
     if (error instanceof Error && error.cause === ABORT_REASON) error.cause = signal!.reason
     throw error === ABORT_REASON ? signal!.reason : error
+  }
+
+  /** Closes the node. Terminates the thread instead if it does not even read the call, which is as safe as a crash. */
+  async close(): Promise<void> {
+    const responded = new AbortController()
+    const probe = this.call('status', () => undefined).finally(() => responded.abort())
+    await Promise.all([probe, this.call('close', () => undefined), this.#terminateUnless(responded.signal)])
+  }
+
+  async #terminateUnless(responded: AbortSignal): Promise<void> {
+    const clock = createRealClock()
+    // Counts ticks, not elapsed time, because the host may be blocked too.
+    for (let left = STUCK_SECONDS; left > 0 && !responded.aborted; left--) await delay(clock, 1000, responded)
+    if (responded.aborted) return
+    this.#cause ??= new Error(`it did not respond to close() for ${STUCK_SECONDS} s, and was terminated`)
+    await this.#worker.terminate()
   }
 
   #post(message: ToThread): void {

@@ -12,12 +12,12 @@ export type PluginModule = NodePlugins & Pick<NodeOptions, 'seeds' | 'secret'>
 const NAMES: readonly string[] = Object.freeze([...PLUGIN_NAMES, 'seeds', 'secret'])
 
 /**
- * Returns the known exports. Others are ignored, because the application may import the module too.
+ * Returns the known exports. The application may import the module too, so others are ignored unless they look misspelled.
  * @throws {StoreError} STORE_INVALID_OPTIONS
  */
 export async function loadPluginModule({ module: url, options, tls, hasLog }: ThreadSetup): Promise<PluginModule> {
   if (url === undefined) return {}
-  const { fail, record } = optionChecks
+  const { fail } = optionChecks
   // A data URL can be long, and can contain a secret.
   const subject = url.startsWith('data:') ? 'the plugin module' : `the plugin module ${url}`
   const namespace = await registerTsx(url)
@@ -26,7 +26,7 @@ export async function loadPluginModule({ module: url, options, tls, hasLog }: Th
       const advice = codeOf(cause) === 'ERR_UNKNOWN_FILE_EXTENSION' ? '; name a JavaScript file, or install tsx' : ''
       return fail(`${subject} cannot be loaded: ${messageOf(cause)}${advice}`, cause)
     })
-  const all = { ...namespace, ...record(exportsOf(namespace), `the default export of ${subject}`) }
+  const all = { ...namespace, ...(exportsOf(namespace) as object) }
   const known = Object.entries(all).filter(
     ([name, value]) => NAMES.includes(name) && value !== undefined && value !== null
   )

@@ -1,10 +1,11 @@
 /** Checks the arguments of `startNodeInThread`, and turns them into data that can be posted to the thread. */
 import { isAbsolute } from 'node:path'
 import { pathToFileURL } from 'node:url'
+import { workerData } from 'node:worker_threads'
 import { describeValue, messageOf, RELEASE_VERSION } from '../../membership/base/index.ts'
 import type { TlsSource } from '../../membership/index.ts'
 import { filesOfTls } from '../../membership/transport/index.ts'
-import { type NodeOptions, resolveNodeOptions } from '../node/options.ts'
+import { ACCESS_OPTIONS, type NodeOptions, resolveNodeOptions } from '../node/options.ts'
 import { checkPlugins, PLUGIN_NAMES, type StartPlugins } from '../node/plugins.ts'
 import { optionChecks, refuseUnknownNames } from '../validation.ts'
 import type { ThreadSetup } from './messages.ts'
@@ -35,6 +36,11 @@ const refuse = (name: string): never =>
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS */
 export function threadSetup(options: NodeOptions, plugins: ThreadPlugins): ThreadSetup {
+  // Otherwise each thread would start another, without end.
+  if ((workerData as Partial<ThreadSetup> | null)?.coterieRelease !== undefined)
+    optionChecks.fail(
+      "startNodeInThread cannot be called in a node's thread: keep it out of plugin and preloaded modules"
+    )
   if (typeof plugins === 'function') refuse('the plugins')
   if (typeof plugins === 'string' || plugins instanceof URL)
     optionChecks.fail(`the second argument must be an object, such as ${EXAMPLE}`)
@@ -48,10 +54,13 @@ export function threadSetup(options: NodeOptions, plugins: ThreadPlugins): Threa
   const { log, tls } = checkPlugins({ log: plugins.log, tls: plugins.tls })
   resolveNodeOptions(options)
   for (const name of ['seeds', 'secret'] as const) if (typeof options[name] === 'function') refuse(name)
-  const tlsData = typeof tls === 'function' ? { files: filesOfTls(tls) ?? refuse('tls') } : tls && { options: tls }
+  const tlsData =
+    typeof tls === 'function'
+      ? { files: filesOfTls(tls) ?? refuse('tls') }
+      : tls && { options: withFields(tls, ['requestCert', 'rejectUnauthorized']) }
   return {
-    release: RELEASE_VERSION,
-    options: plainCopy(options, 'options'),
+    coterieRelease: RELEASE_VERSION,
+    options: plainCopy(withFields(options, ['directory', ...ACCESS_OPTIONS]), 'options'),
     module: moduleUrl(plugins.module),
     tls: plainCopy(tlsData, 'tls'),
     hasLog: log !== undefined
@@ -61,13 +70,26 @@ export function threadSetup(options: NodeOptions, plugins: ThreadPlugins): Threa
 /** @throws {StoreError} STORE_INVALID_OPTIONS if the value cannot be posted */
 export function plainCopy<Value>(value: Value, name: string): Value {
   try {
-    return structuredClone(value)
+    return structuredClone(withoutProxies(value)) as Value
   } catch (cause) {
     return optionChecks.fail(
       `${name} must be plain data, because functions cannot be passed between threads: ${messageOf(cause)}`,
       cause
     )
   }
+}
+
+/** A node reads these fields by name, so they may be inherited getters. Dropping one would turn off access control. */
+function withFields<Fields extends object>(fields: Fields, names: readonly (keyof Fields)[]): Fields {
+  const entries = names.map(name => [name, fields[name]]).filter(([, value]) => value !== undefined)
+  return { ...fields, ...Object.fromEntries(entries) }
+}
+
+/** Configuration libraries return proxies, which cannot be cloned. */
+function withoutProxies(value: unknown): unknown {
+  if (Array.isArray(value)) return Array.from(value, withoutProxies)
+  if (Object.prototype.toString.call(value) !== '[object Object]') return value
+  return Object.fromEntries(Object.entries(value as object).map(([name, field]) => [name, withoutProxies(field)]))
 }
 
 function moduleUrl(module: unknown): string | undefined {

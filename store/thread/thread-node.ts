@@ -162,7 +162,7 @@ class Handle extends EventEmitter<Events> implements ThreadNode {
   async close(): Promise<void> {
     this.#markClosed()
     try {
-      await this.#thread.call('close', () => undefined)
+      await this.#thread.close()
     } finally {
       await this.#ended
     }

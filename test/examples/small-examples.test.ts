@@ -92,6 +92,11 @@ describe('the examples', () => {
     expect(run).toMatchObject({ code: 0, leftBehind: [], alive: [] })
   })
 
+  test('embedded does not run alone unless it is told to', async () => {
+    const run = await runCopy(project, 'embedded/server.ts', [])
+    expect(run).toMatchObject({ code: 1, stderr: expect.stringContaining('set SEEDS') as unknown, leftBehind: [] })
+  })
+
   test('start their processes when they are built, too', async () => {
     expect(await runProgram('run.js', ['accounts'])).toMatchObject({ code: 0, stderr: '', leftBehind: [], alive: [] })
   })

@@ -69,11 +69,14 @@ describe.each(Object.entries({ startNode, startNodeInThread }))('%s', (_name, st
     expect(await waiting).toMatchObject({ code: 'STORE_CLOSED' })
   })
 
-  test('connect does not wait for a certificate that it rejects', async () => {
-    const node = await setUp().start('a', {}, { tls: { ...CLUSTER, ca: STRANGER.cert } })
+  test.each([
+    ['untrusted authority', { ...CLUSTER, ca: STRANGER.cert }],
+    ['rejected the TLS handshake', { ca: CLUSTER.cert }]
+  ])('connect does not wait if TLS cannot work: %s', async (reason, tls) => {
+    const node = await setUp().start('a', {}, { tls })
     await expect(node.connect({ deadlineMs: 1000 })).rejects.toMatchObject({
       code: 'STORE_INVALID_OPTIONS',
-      message: expect.stringContaining('untrusted authority')
+      message: expect.stringContaining(reason)
     })
   })
 
@@ -136,4 +139,28 @@ test('connect waits for a node that has no port yet, and then no cluster, and sa
   await until(() => lines.some(({ message }) => message.startsWith('connect() is still waiting')))
   await start('seed', { listen: seed })
   expect(await keep((await pending)[1]).get('key')).toBeUndefined()
+})
+
+test("the reasons of signals and the application's subclasses of StoreError are not copied", async () => {
+  const { start, keep } = embedded(startNode)
+  const node = await start('a')
+  const signal = AbortSignal.abort(new StoreError('LOCK_LOST', 'lost'))
+  await expect(node.update({ weight: 2 }, { signal })).rejects.toBe(signal.reason)
+  const db = keep(await node.connect())
+  const own = new (class extends StoreError {})('STORE_INVALID_VALUE', 'invalid')
+  const encode = (): never => {
+    throw own
+  }
+  await expect(
+    db.put('key', 'value', { valueEncoding: { name: 'own', format: 'utf8', encode, decode: encode } })
+  ).rejects.toBe(own)
+  let jobSignal: AbortSignal | undefined
+  const ended = db
+    .oncePer('job', 1000, ({ signal }) => {
+      jobSignal = signal
+    })
+    .catch((error: unknown) => error)
+  await until(() => jobSignal !== undefined)
+  await db.close()
+  expect(await ended).toBe(jobSignal!.reason)
 })

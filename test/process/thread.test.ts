@@ -1,12 +1,12 @@
 /** What only a node in a worker thread does. embedded.test.ts has the rest. */
 import { execFile, execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { rmSync } from 'node:fs'
+import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import type { ViewChange } from '../../membership/index.ts'
+import { createWebSocketTransport, type ViewChange } from '../../membership/index.ts'
 import {
   type AgreedState,
   createSecret,
@@ -34,6 +34,7 @@ const setUp = () => embedded(startNodeInThread)
 test('refuses functions and unusable modules, and says what to do', async () => {
   const { start, write } = setUp()
   const tls = { ...CLUSTER, checkServerIdentity() {} }
+  const starts = `await (await import(${specifier('store/index.js')})).startNodeInThread({})`
   const cases: [options: object, plugins: object, message: RegExp][] = [
     [{ seeds: () => [] }, {}, /functions cannot .* export seeds from a module/],
     [{ secret: createSecret }, {}, /functions cannot .* export secret from a module/],
@@ -49,6 +50,7 @@ test('refuses functions and unusable modules, and says what to do', async () => 
     [{}, { module: write('none.mjs', 'export function hello() {}') }, /exports none of/],
     [{}, { module: write('typo.mjs', 'export const comands = {}') }, /did you mean 'commands'/],
     [{}, { module: write('wrong.mjs', 'export default { storage: 1 }') }, /the plugin storage must be/],
+    [{}, { module: write('again.mjs', starts) }, /cannot be called in a node's thread/],
     [{ seeds: [] }, { module: write('both.mjs', 'export const seeds = () => []') }, /both an argument and an export/]
   ]
   for (const [options, plugins, message] of cases)
@@ -56,6 +58,38 @@ test('refuses functions and unusable modules, and says what to do', async () => 
       code: 'STORE_INVALID_OPTIONS',
       message: expect.stringMatching(message)
     })
+})
+
+test('reads options through getters and proxies, as startNode does', async () => {
+  const { keep, optionsOf } = setUp()
+  const secret = createSecret()
+  const options = Object.assign(
+    Object.create({
+      get secret() {
+        return secret
+      }
+    }),
+    optionsOf('a', { tags: new Proxy({ name: 'a' }, {}) })
+  )
+  const node = keep(await startNodeInThread(new Proxy(options, {})))
+  expect((await node.status()).access).toMatchObject({ anonymous: 'none' })
+})
+
+test('close ends a thread that is stuck', async () => {
+  const { start, write, keep } = setUp()
+  const mark = write('mark', '')
+  const module = write(
+    'stuck.mjs',
+    `import { rmSync } from 'node:fs'
+    const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 600_000)
+    export const commands = { stick() { setTimeout(() => block(rmSync(${JSON.stringify(mark)}))) } }`
+  )
+  const node = await start('a', {}, { module })
+  const call = Promise.allSettled([keep(await node.connect()).run('stick', null, { tag: 'tag' })])
+  await until(() => !existsSync(mark))
+  const [[error], readiness] = await Promise.all([once(node, 'failed'), node.readiness(), node.close(), call])
+  expect([error.message, readiness.ok]).toEqual([expect.stringContaining('did not respond'), false])
+  expect(await (await start('a')).status()).toMatchObject({ state: 'ready' })
 })
 
 test('a module that exits fails the start, and one that hangs can be aborted', async () => {
@@ -83,6 +117,19 @@ test("runs the module's storage and commands in the thread, and logs their error
   await expect(createService(node as never, {} as never)).rejects.toThrow(/cannot run on a node in another thread/)
   await node.close()
   await expect(startNode(optionsOf('a'))).rejects.toMatchObject({ code: 'STORE_DIRECTORY_INVALID' })
+})
+
+test('with a transport from the module, a client brings its own', async () => {
+  const { start, write, keep } = setUp()
+  const module = write(
+    'plugins.mjs',
+    `import { createWebSocketTransport } from ${specifier('membership/index.js')}
+    export const transport = createWebSocketTransport({ listen: { host: '127.0.0.1', port: 0 } })`
+  )
+  const node = await start('a', {}, { module })
+  await expect(node.connect()).rejects.toMatchObject({ code: 'STORE_NOT_SUPPORTED' })
+  await keep(await node.connect({ transport: createWebSocketTransport({}) })).put('key', 'value')
+  await expect.poll(node.readiness).toMatchObject({ ok: true })
 })
 
 test("clients follow the rotation of the module's secret and certificate", async () => {
@@ -113,7 +160,7 @@ test('emits the same events as a node on the main thread, and ends when an opera
   await start('c', { seeds: [first.address] })
   expect(await events[1]).toEqual(await events[0])
   await node.waitFor('balanced')
-  await Promise.all([once(node, 'left'), run(built('store/cli/main.js'), 'leave', '--node', node.address, '--yes')])
+  await Promise.all([once(node, 'left'), run(built('store/cli/main.js'), 'leave', '--node', node.address)])
   await expect.poll(() => node.readiness()).toEqual({ ok: false, reason: 'The node is closed.' })
 })
 

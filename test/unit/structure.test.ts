@@ -254,7 +254,8 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
     'store/client',
     'store/node',
     'store/admin',
-    'store/http/health.ts'
+    'store/http/health.ts',
+    'store/storage/thread-pool.ts'
   ],
   'store/cli': ['store/'],
   'store/testing': ['store/']

@@ -27,9 +27,12 @@ const CERTIFICATE_REASONS: Readonly<Record<string, string>> = Object.freeze({
   UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNTRUSTED
 })
 
-/** True if a text quotes the reason for which this process has rejected a peer's certificate. */
-export const mentionsRejectedCertificate = (text: string): boolean =>
-  Object.values(CERTIFICATE_REASONS).some(reason => text.includes(reason))
+const NO_CERTIFICATE = 'requires a client certificate, but this process has none'
+const REJECTED_HANDSHAKE = 'rejected the TLS handshake'
+
+/** True if a text quotes a reason that only other TLS options can cure. */
+export const mentionsTlsRejection = (text: string): boolean =>
+  [...Object.values(CERTIFICATE_REASONS), NO_CERTIFICATE, REJECTED_HANDSHAKE].some(reason => text.includes(reason))
 
 /** The reason in an OpenSSL error message, between the function name and the file name. */
 const OPENSSL = /SSL routines:[^:]*:([^:]+)/
@@ -47,9 +50,7 @@ export function dialFailure(usesTls: boolean, code = '', message = ''): string |
   const detail = OPENSSL.exec(message)?.[1]
   if (detail !== undefined) {
     if (detail === 'wrong version number' || detail === 'packet length too long') return 'does not speak TLS'
-    return detail.endsWith('certificate required')
-      ? 'requires a client certificate, but this process has none'
-      : `rejected the TLS handshake (${detail})`
+    return detail.endsWith('certificate required') ? NO_CERTIFICATE : `${REJECTED_HANDSHAKE} (${detail})`
   }
   // A TLS node gives no reason when it is dialled without TLS, or when it rejects a certificate.
   if (code !== 'ECONNRESET') return undefined

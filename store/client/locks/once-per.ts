@@ -6,7 +6,7 @@
 import { bindContext, BoundAbortController, delay } from '../../../membership/environment/index.ts'
 import { whenAborted } from '../../../membership/base/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
-import { fromApplication } from '../../caller-stack.ts'
+import { forCaller, fromApplication, keepFrames } from '../../caller-stack.ts'
 import { StoreError } from '../../errors.ts'
 import { BUILT_IN, type ClaimInput } from '../../protocol/built-in-inputs.ts'
 import { isTransient, RETRY_MS } from '../outages.ts'
@@ -69,7 +69,8 @@ export async function runOnce(
     whenAborted(closing, () => {
       ending.abort(new StoreError('STORE_CLOSED', 'the client was closed'))
     }),
-    components.onLockout(error => ending.abort(error))
+    // A copy, because other calls get the same error.
+    components.onLockout(error => ending.abort(forCaller(error)))
   ]
   if (given !== undefined)
     unlisten.push(
@@ -97,5 +98,7 @@ export async function runOnce(
     for (const stop of unlisten) stop()
   }
   // If the caller has aborted the job as well as closing the client, stopping is not an error.
-  if (!isCancelled()) throw signal.reason as StoreError
+  if (isCancelled()) return
+  keepFrames(signal.reason as StoreError)
+  throw signal.reason as StoreError
 }

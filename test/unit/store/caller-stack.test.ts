@@ -292,7 +292,7 @@ test('connecting, opening, importing and restoring', async () => {
   const [address, options] = [await freeAddress(), { deadlineMs: 50 }]
   const empty = mkdtempSync(join(tmpdir(), 'coterie-stack-'))
   onTestFinished(() => rmSync(empty, { recursive: true }))
-  const level = (name = '') => new CoterieLevel(address + name, options)
+  const level = (name = '') => new CoterieLevel(address + name, options) as object as Client
   const load = (text: string): Promise<void> =>
     new Importer(level()).run(readRecords(Readable.from([Buffer.from(text)])))
   const calls: Calls = {
