@@ -55,8 +55,9 @@ await new Promise<void>(resolve => {
   node.on('left', resolve)
 })
 isStopping = true
-// A second signal does not wait for the node to leave.
-process.on('SIGTERM', node.close).on('SIGINT', node.close)
+// A second signal waits neither for requests nor for the node to leave.
+const closeNow = (): Promise<void> => node.close().then(() => process.exit())
+process.on('SIGTERM', closeNow).on('SIGINT', closeNow)
 await delay(UNREADY_MS)
 await once(server.close(), 'close')
 await db.close()
