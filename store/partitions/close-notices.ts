@@ -9,7 +9,7 @@ import { Closing } from '../replication/state/closing.ts'
 
 export class CloseNotices {
   readonly #senders = new Closing()
-  #latestAt = -Infinity
+  #latest: { readonly store: StoreId; readonly at: number } | undefined
   #live: ReadonlyMap<StoreId, number> = new Map()
 
   /** The members whose current process is closing or closed. */
@@ -17,23 +17,24 @@ export class CloseNotices {
     return new Set(this.#senders.stores.keys())
   }
 
-  /** The last time that a peer began or finished closing, unless a node has joined since. */
+  /** The last time that a peer began or finished closing, unless it has been removed or a node has joined since. */
   get latestAt(): number {
-    return this.#latestAt
+    return this.#latest?.at ?? -Infinity
   }
 
   received(now: number, from: StoreId, incarnation: number): void {
     this.#senders.add(from, incarnation)
-    this.#latestAt = now
+    this.#latest = { store: from, at: now }
   }
 
   disconnected(now: number, store: StoreId): void {
-    if (this.#senders.stores.has(store)) this.#latestAt = now
+    if (this.#senders.stores.has(store)) this.#latest = { store, at: now }
   }
 
   changeView(live: ReadonlyMap<StoreId, number>): void {
     this.#senders.changeView(live)
-    if ([...live.keys()].some(store => !this.#live.has(store))) this.#latestAt = -Infinity
+    const isRemoved = this.#latest !== undefined && !live.has(this.#latest.store)
+    if (isRemoved || [...live.keys()].some(store => !this.#live.has(store))) this.#latest = undefined
     this.#live = live
   }
 }

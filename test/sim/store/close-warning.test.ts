@@ -1,4 +1,5 @@
 /** `close()` warns if it takes a majority away from a running cluster, but not if the whole cluster stops. */
+import { once } from 'node:events'
 import { describe, expect, test } from 'vitest'
 import { seedsToRun } from '../../effort.ts'
 import { indexes, stoppable } from './stopping.ts'
@@ -29,6 +30,15 @@ describe.each(seedsToRun(1))('seed %i', seed => {
     ).length
     await close(1)
     expect(warnings()).toEqual(replicas === 5 ? [] : [expect.stringContaining(`leaves ${lost} partition`)])
+  })
+
+  test('the second of three nodes warns as soon as the cluster has removed the first', async () => {
+    const { simulation, nodes, close, warnings } = await watched(3)
+    const removed = Promise.all([1, 2].map(index => once(nodes.get(index)!, 'view-change')))
+    await close(0)
+    await simulation.settle(removed)
+    await close(1)
+    expect(warnings()).toEqual([expect.stringContaining('leaves 32 partitions')])
   })
 
   test('a voter warns if only the voters lose their majority', async () => {
