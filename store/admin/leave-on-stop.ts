@@ -11,8 +11,7 @@ import type { AgreedState } from '../protocol/agreed-state.ts'
 import { graceOf } from '../replication/transfer/grace-period.ts'
 import type { Drain } from './drain.ts'
 import type { LeaveController } from './leave.ts'
-import type { TransfersStatus } from './rebalance-progress.ts'
-import { StopCheck, type StopView } from './stop-check.ts'
+import { StopCheck, type StopView, type TransfersReport } from './stop-check.ts'
 
 const POLL_MS = 100
 /** The interval at which the members are asked for their progress, while this node sees none itself. */
@@ -37,7 +36,7 @@ export interface LeaveOnStopComponents {
   readonly leaving: LeaveController
   readonly setStopTag: () => Promise<void>
   /** Calls `then` if the member responds. */
-  readonly queryTransfers: (store: StoreId, then: (transfers: TransfersStatus) => void) => void
+  readonly queryTransfers: (store: StoreId, then: (transfers: TransfersReport) => void) => void
 }
 
 export class LeaveOnStop {
@@ -107,7 +106,7 @@ export class LeaveOnStop {
     for (const { isMember, group, view, state } of host.replicas.values()) {
       if (!isMember || view!.slots.every(store => group!.members.includes(store))) continue
       const grace = graceOf(now, group!, view!, state.options.rereplicateAfterMs)
-      if (grace !== undefined) this.#check.awaitsGrace(now, grace.until)
+      if (grace !== undefined) this.#check.expectsProgress(now, grace.until)
     }
     for (const { storeId } of membership.configuration.members)
       queryTransfers(storeId, transfers => this.#check.reported(clock.now(), transfers))

@@ -10,11 +10,12 @@
  *
  * Pure: time is an argument.
  */
+import { wire } from '../../membership/base/index.ts'
 import { type Configuration, majorityOf, type StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex } from '../../ring/index.ts'
+import { StoreError } from '../errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { stoppingStores } from '../protocol/leave-tag.ts'
-import type { TransfersStatus } from './rebalance-progress.ts'
 
 /** No data moves until this long after the latest member began to stop, because all the others may follow. */
 const GATHER_MS = 2000
@@ -23,8 +24,32 @@ const GATHER_MS_MAX = 6000
 const PATIENCE_MS = 15_000
 /** All but the lowest store ID wait this much longer, and so see that member close first. */
 const TURN_MS = 5000
-/** A node waits for the end of an absent store's grace period (60 s by default) up to this long after progress. */
-const GRACE_MS_MAX = 120_000
+/** Up to this long after progress, a node waits for a chunk in transit, or for a grace period (60 s by default). */
+const WAIT_MS_MAX = 120_000
+
+const handovers = wire.natural()
+
+/** The part of a member's `TransfersStatus` that shows progress. */
+const TransfersReport = wire.object({
+  pending: wire.object({
+    grace: handovers,
+    majority: handovers,
+    space: handovers,
+    rate: handovers,
+    copying: handovers,
+    comparing: wire.optional(handovers),
+    ending: handovers
+  }),
+  standsStill: wire.optional(wire.unknown),
+  graceLeftMs: wire.optional(wire.natural())
+})
+export type TransfersReport = wire.Infer<typeof TransfersReport>
+
+/** Reads that part from the status of any release since 0.2.0. */
+export const { decode: decodeStatus } = wire.codec(
+  wire.object({ transfers: TransfersReport }),
+  problem => new StoreError('STORE_INVALID_MESSAGE', problem)
+)
 
 /** The cluster as a stopping member sees it. */
 export interface StopView {
@@ -55,8 +80,8 @@ export class StopCheck {
   }
   #gatheredAt: number
   #progressAt: number
-  /** The last time that the node was waiting for a grace period to end. */
-  #graceAt = -Infinity
+  /** The last time that the node was waiting for a chunk to arrive or a grace period to end. */
+  #waitedAt = -Infinity
   #replicasMin = Infinity
   /** What handovers have been waiting for since the last progress. */
   #obstacle: string | undefined
@@ -67,9 +92,9 @@ export class StopCheck {
     this.#gatheredAt = now + GATHER_MS
   }
 
-  /** The time since the last progress, or since the end of a grace period. */
+  /** The time since the last progress, or since the end of a wait for it. */
   idleMs(now: number): number {
-    return now - Math.max(this.#progressAt, this.#graceAt)
+    return now - Math.max(this.#progressAt, this.#waitedAt)
   }
 
   progressed(now: number): void {
@@ -77,18 +102,20 @@ export class StopCheck {
     this.#obstacle = undefined
   }
 
-  /** Records that a replica will be rebuilt from `until` on. */
-  awaitsGrace(now: number, until: number): void {
-    if (until - this.#progressAt <= GRACE_MS_MAX) this.#graceAt = now
+  /** Records that progress is expected, but not before `until`. */
+  expectsProgress(now: number, until: number): void {
+    if (until - this.#progressAt <= WAIT_MS_MAX) this.#waitedAt = now
   }
 
   /** Records a member's handovers. Only a leader sees a transfer advance, and a draining node soon leads nothing. */
-  reported(now: number, transfers: Pick<TransfersStatus, 'pending' | 'standsStill' | 'graceLeftMs'>): void {
+  reported(now: number, transfers: TransfersReport): void {
     const { pending, standsStill, graceLeftMs = Infinity } = transfers
     const isMoving =
       standsStill === undefined &&
-      [pending.copying, pending.rate, pending.comparing, pending.ending].some(left => left > 0)
-    this.awaitsGrace(now, now + graceLeftMs)
+      [pending.copying, pending.rate, pending.comparing ?? 0, pending.ending].some(left => left > 0)
+    this.expectsProgress(now, now + graceLeftMs)
+    // On a slow link, a transfer looks stalled until its chunk has arrived.
+    if (pending.copying > 0) this.expectsProgress(now, now)
     if (isMoving) this.progressed(now)
     else if (pending.space > 0) this.#obstacle = 'the other nodes have no disk space for its replicas'
     else if (pending.grace + pending.majority > 0) this.#obstacle ??= 'partitions are waiting for a node that is down'

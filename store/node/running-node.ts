@@ -284,7 +284,7 @@ export class RunningNode {
       queryTransfers: (store, then) => {
         const address = host.addressOf(store)
         if (store === host.self) then(this.progress.status())
-        else if (address !== undefined) this.clients.queryStatus(address, ({ transfers }) => then(transfers))
+        else if (address !== undefined) this.clients.queryTransfers(address, then)
       }
     }).run(stopped)
   }

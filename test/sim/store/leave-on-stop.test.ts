@@ -1,7 +1,8 @@
 /** `leaveOrClose`: a node leaves if that is safe, and otherwise closes with its data in bounded time. */
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { seedsToRun } from '../../effort.ts'
 import { MembershipError } from '../../../membership/index.ts'
+import { NO_TRANSFERS } from '../../../store/admin/rebalance-progress.ts'
 import { StoreNode } from '../../../store/node/node.ts'
 import { StoreCluster } from './cluster.ts'
 import { indexes, stoppable } from './stopping.ts'
@@ -124,6 +125,35 @@ describe.each(seedsToRun(1))('seed %i', seed => {
     expect(node.status().drain).toMatchObject({ state: 'draining', leading: 0, copies: 1 })
     expect(await simulation.settle(result, 200_000)).toEqual({ left: true })
   })
+
+  test('a drain is not cut short if one value takes 30 s to cross a link', async () => {
+    const { cluster, simulation, nodes, client } = await stoppable(4, seed, { partitions: 1 })
+    await cluster.fill(client, 3, 'v'.repeat(900_000))
+    const members = [...nodes.values()].filter(({ replicas }) => replicas.get(0)?.isMember)
+    const receiver = [...nodes.values()].find(node => !members.includes(node))!
+    const senders = members.map(({ address }) => address)
+    simulation.network.link([receiver.address], senders, { latencyMs: 100, bandwidthBytesPerMs: 30 })
+    const node = members.find(({ replicas }) => !replicas.get(0)!.isLeading)!
+    expect(await simulation.settle(node.leaveOrClose(), 300_000)).toEqual({ left: true })
+  })
+})
+
+test.each([
+  ['no status', null, 25_000],
+  ['no transfers', {}, 25_000],
+  ['no handovers', { transfers: {} }, 25_000],
+  [
+    'a transfer that never advances',
+    { transfers: { pending: { ...NO_TRANSFERS.pending, copying: 1 }, standsStill: {} } },
+    150_000
+  ]
+])('a node still gives up if a peer responds with %s', async (_name, status, limitMs) => {
+  const { simulation, nodes } = await stoppable(4, 1, { partitions: 2 })
+  const [node, peer] = [...nodes.values()].filter(({ replicas }) => replicas.get(0)?.isMember)
+  await simulation.settle(node!.configure({ kind: 'pauseRebalance' }))
+  const responses = vi.spyOn(peer!, 'status').mockReturnValue(status as never)
+  expect(await simulation.settle(node!.leaveOrClose(), limitMs)).toEqual({ left: false, reason: saying('paused') })
+  expect(responses).toHaveBeenCalled()
 })
 
 test.each([0, 5000])('close() after %i ms ends the attempt, whose reason is logged once', async afterMs => {
