@@ -58,7 +58,9 @@ export class NodeClients {
     }
   }
 
-  /** Tells the clients that the node is closed, so that their watches and locks do not keep the process alive forever. */
+  /**
+   * Tells the clients that the node is closed, so that their watches and locks do not keep the process alive forever.
+   */
   nodeClosed(): void {
     for (const notify of this.#onClosed) notify()
     this.forget()

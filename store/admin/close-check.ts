@@ -1,6 +1,6 @@
 /**
- * Finds out whether a closing node takes a majority away from a cluster that is otherwise running. It uses only what the
- * node learns anyway while it transfers leadership.
+ * Finds out whether a closing node takes a majority away from a cluster that is otherwise running. It uses only what
+ * the node learns anyway while it transfers leadership.
  *
  * A closing peer never becomes a candidate, so a peer that takes over a partition was running after this node began to
  * close. Whether it will stop next cannot be known, so the check stays quiet where stopping all nodes one by one looks

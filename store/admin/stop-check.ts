@@ -71,7 +71,9 @@ export type StopStep = 'leave' | 'wait' | { readonly reason: string }
 export class StopCheck {
   readonly #self: StoreId
   readonly #startedAt: number
-  /** The changes of members seen so far. Each is progress only once, or a flapping member could hold the node forever. */
+  /**
+   * The changes of members seen so far. Each is progress only once, or a flapping member could hold the node forever.
+   */
   readonly #seen = {
     joined: new Set<StoreId>(),
     stopping: new Set<StoreId>(),

@@ -6,7 +6,9 @@ import type { ClusterView } from '../protocol/client-messages.ts'
 import { optionChecks } from '../validation.ts'
 import type { Runner } from './calls/runner.ts'
 
-/** The length of each further attempt. The client's deadline suits its operations, and may be too short for a handshake. */
+/**
+ * The length of each further attempt. The client's deadline suits its operations, and may be too short for a handshake.
+ */
 const ATTEMPT_MS = 10_000
 
 /**

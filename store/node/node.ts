@@ -195,7 +195,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   }
 
   /**
-   * Stops the node's services without a handover, as a crash would, and silences the warning of `close`. Called by `kill`.
+   * Stops the node's services without a handover, as a crash would, and silences the warning of `close`. Called by
+   * `kill`.
    * @internal
    */
   endServices(): void {

@@ -58,7 +58,9 @@ export class PoolMonitor {
   /** Runs a request of a node, so that it is not mistaken for the application's work. */
   readonly own: PoolRequest = start => this.#run(start, this.#release)
 
-  /** Returns a function like `own` for the writes of one log. `delayed` is called once, when the pool has delayed one. */
+  /**
+   * Returns a function like `own` for the writes of one log. `delayed` is called once, when the pool has delayed one.
+   */
   watch(delayed: () => void): PoolRequest {
     let hasReported = false
     let wasSlow = true

@@ -1,6 +1,7 @@
 /**
  * What a node's thread and its host post to each other: method calls, their results, events and log lines. Keys and
- * values never pass here, because clients use the node's port. Both sides run the same release, so nothing is versioned.
+ * values never pass here, because clients use the node's port. Both sides run the same release, so nothing is
+ * versioned.
  */
 import type { LogLevel } from '../../membership/environment/index.ts'
 import type { TlsFiles, TransportTls, ViewChange } from '../../membership/index.ts'

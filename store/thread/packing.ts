@@ -1,6 +1,6 @@
 /**
- * Prepares errors and log fields for another thread. A structured clone would drop the class and the `code` of an error,
- * and fail on a function. A user's command can throw anything, so the size of the copy is limited.
+ * Prepares errors and log fields for another thread. A structured clone would drop the class and the `code` of an
+ * error, and fail on a function. A user's command can throw anything, so the size of the copy is limited.
  *
  * Pure.
  */

@@ -12,7 +12,8 @@ export type PluginModule = NodePlugins & Pick<NodeOptions, 'seeds' | 'secret'>
 const NAMES: readonly string[] = Object.freeze([...PLUGIN_NAMES, 'seeds', 'secret'])
 
 /**
- * Returns the known exports. The application may import the module too, so others are ignored unless they look misspelled.
+ * Returns the known exports. The application may import the module too, so others are ignored unless they look
+ * misspelled.
  * @throws {StoreError} STORE_INVALID_OPTIONS
  */
 export async function loadPluginModule({ module: url, options, tls, hasLog }: ThreadSetup): Promise<PluginModule> {

@@ -44,12 +44,14 @@ type SharedMember = 'address' | 'storeId' | 'connect' | 'waitFor' | 'readiness' 
 type Events = Omit<NodeEvents, 'opened'>
 
 /**
- * A node that runs in a worker thread, as returned by `startNodeInThread`. It has the events of a node, and these members
- * of {@link CoterieNode}: `address`, `storeId`, `connect`, `waitFor`, `readiness`, `leave`, `leaveOrClose` and `close`.
- * It also emits `failed` if the thread throws or runs out of heap.
+ * A node that runs in a worker thread, as returned by `startNodeInThread`. It has the events of a node, and these
+ * members of {@link CoterieNode}: `address`, `storeId`, `connect`, `waitFor`, `readiness`, `leave`, `leaveOrClose` and
+ * `close`. It also emits `failed` if the thread throws or runs out of heap.
  */
 export interface ThreadNode extends EventEmitter<Events>, Pick<CoterieNode, SharedMember | typeof Symbol.asyncDispose> {
-  /** Returns the node's current state and its view of the cluster. After the thread has ended, only `state` is current. */
+  /**
+   * Returns the node's current state and its view of the cluster. After the thread has ended, only `state` is current.
+   */
   status(): Promise<NodeStatus>
 }
 
@@ -58,8 +60,8 @@ export interface ThreadNode extends EventEmitter<Events>, Pick<CoterieNode, Shar
  * when the node is a member of its cluster. The thread ends when the node is closed.
  * @param options the options of `startNode`
  * @throws the errors of `startNode`
- * @throws {StoreError} STORE_INVALID_OPTIONS if an argument has a function, or `module` cannot be loaded; STORE_FAILED if
- * the thread ends before the node has started
+ * @throws {StoreError} STORE_INVALID_OPTIONS if an argument has a function, or `module` cannot be loaded; STORE_FAILED
+ * if the thread ends before the node has started
  */
 export async function startNodeInThread(options: NodeOptions, plugins: ThreadPlugins = {}): Promise<ThreadNode> {
   const setup = threadSetup(options, plugins)
@@ -90,7 +92,8 @@ class Handle extends EventEmitter<Events> implements ThreadNode {
       await handle.#start(setup.options, tls ?? undefined, signal ?? undefined)
       return handle
     } catch (error) {
-      await handle.close()
+      // If its node did not start, the thread exits by itself.
+      await (handle.#status === undefined ? handle.#ended : handle.close())
       throw error === signal?.reason ? error : forCaller(error)
     }
   }

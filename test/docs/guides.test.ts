@@ -17,6 +17,11 @@ type Fact = readonly [phrase: string, path: string, name: string, unit?: number]
 
 const FACTS: Readonly<Record<string, readonly Fact[]>> = {
   adapters: [['exceed # KiB', 'protocol/wire-limits.ts', 'keyBytesMax', 1024]],
+  embedding: [
+    ['stuck for # s', 'thread/node-thread.ts', 'STUCK_SECONDS'],
+    ['# log lines', 'thread/notice-window.ts', 'logLines'],
+    ['# events', 'thread/notice-window.ts', 'events']
+  ],
   'ephemeral-keys': [['heartbeat every # seconds', 'client/writes/ephemeral-keys.ts', 'HEARTBEAT_MS', 1000]],
   rebalances: [
     ['# minutes by default', 'admin/wait.ts', 'WAIT_MS', 60_000],

@@ -1,6 +1,6 @@
 /** What only a node in a worker thread does. embedded.test.ts has the rest. */
 import { execFile, execFileSync } from 'node:child_process'
-import { once } from 'node:events'
+import { type EventEmitter, once } from 'node:events'
 import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
@@ -11,6 +11,7 @@ import {
   type AgreedState,
   createSecret,
   createService,
+  type Rebalance,
   startNode,
   startNodeInThread,
   StoreError
@@ -107,10 +108,14 @@ test("runs the module's storage and commands in the thread, and logs their error
     'plugins.mjs',
     `import { isMainThread } from 'node:worker_threads'
     export { sqliteStorage as storage } from ${specifier('store/engines/sqlite.js')}
-    export const commands = { where() { setTimeout(() => { throw new RangeError('stray') }, 50); return isMainThread } }`
+    let isDue = false
+    const stray = () => { if (isDue) throw new RangeError('stray'); setTimeout(stray, 5) }
+    export const commands = { where() { stray(); return isMainThread }, fail() { isDue = true } }`
   )
   const node = await start('a', {}, { module: pathToFileURL(module) })
-  expect(await keep(await node.connect()).run('where', null, { tag: 'tag' })).toBe(false)
+  const db = keep(await node.connect())
+  expect(await db.run('where', null, { tag: 'tag' })).toBe(false)
+  await db.run('fail', null, { tag: 'tag' })
   await until(() => lines.some(({ fields }) => fields['error'] instanceof RangeError))
   expect(lines.map(({ level }) => level)).toContain('info')
   expect(await node.status()).toMatchObject({ state: 'ready', address: node.address, storeId: node.storeId })
@@ -142,7 +147,8 @@ test("clients follow the rotation of the module's secret and certificate", async
   )
   const node = await start('a', {}, { module })
   const before = (await node.status()).access!.secretIds
-  await keep(await node.connect()).run('rotate', null, { tag: 'tag' })
+  // The rotation may end this connection before the response.
+  await Promise.allSettled([keep(await node.connect()).run('rotate', null, { tag: 'tag' })])
   await expect.poll(async () => (await node.status()).access!.secretIds).not.toEqual(before)
   await expect.poll(async () => keep(await node.connect()).status).toBe('open')
 })
@@ -151,11 +157,16 @@ test('emits the same events as a node on the main thread, and ends when an opera
   const { start, keep, optionsOf, log } = setUp()
   const first = keep(await startNode(optionsOf('a'), { log }))
   const node = await start('b', { seeds: [first.address] })
-  await expect.poll(node.readiness).toMatchObject({ ok: true })
-  const events = [first, node].map(async source => {
-    const [[change], [rebalance]] = await Promise.all([once(source, 'view-change'), once(source, 'rebalance')])
-    const { reason: _, state, ...rest } = change as ViewChange<AgreedState>
-    return { ...rest, rebalance, seats: state.placement!.partitionsOf(node.storeId) }
+  const events = [first, node].map(async (source: EventEmitter) => {
+    const firstOfThree = <Event extends Pick<Rebalance, 'configuration'>>(name: string) =>
+      new Promise<Event>(resolve =>
+        source.on(name, (event: Event) => event.configuration.members.length === 3 && resolve(event))
+      )
+    const [{ reason: _, state, ...change }, rebalance] = await Promise.all([
+      firstOfThree<ViewChange<AgreedState>>('view-change'),
+      firstOfThree<Rebalance>('rebalance')
+    ])
+    return { change, rebalance, seats: state.placement!.partitionsOf(node.storeId) }
   })
   await start('c', { seeds: [first.address] })
   expect(await events[1]).toEqual(await events[0])

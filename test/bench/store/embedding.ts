@@ -1,6 +1,6 @@
 /**
- * What a node costs its host. Three applications run side by side in one cluster: with a node in a worker thread, with a
- * node on the main thread, and with only a client. The delays include the sampling interval of 5 ms.
+ * What a node costs its host. Three applications run side by side in one cluster: with a node in a worker thread, with
+ * a node on the main thread, and with only a client. The delays include the sampling interval of 5 ms.
  */
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'

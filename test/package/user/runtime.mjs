@@ -16,7 +16,8 @@ await assert.rejects(db.put('count', 3, { ifAbsent: true }), { name: 'StoreError
 await db.close()
 
 const node = await startNode({ directory, seeds: [seed], standIn: true })
-await assert.rejects(startNode({ directory, seeds: [seed] }), { code: 'STORE_DIRECTORY_LOCKED' })
+for (const start of [startNode, startNodeInThread])
+  await assert.rejects(start({ directory, seeds: [seed] }), { code: 'STORE_DIRECTORY_LOCKED' })
 assert.equal(await (await fetch(`http://${node.address}/kv/count`)).text(), '2')
 await node.close()
 
