@@ -31,11 +31,11 @@ await writers
 
 const calls = [node.connect(), node.waitFor('healthy'), node.leave()]
 const codes = await Promise.all(calls.map(call => call.catch(({ code }: StoreError) => code)))
-const reader = await reopened.connect()
-const lost = (await reader.getMany(acknowledged)).filter(value => value !== 'value').length
+const reader = await reopened.connect({ deadlineMs: 500 })
+const lost = (await reader.getMany(acknowledged, { deadlineMs: 60_000 })).filter(value => value !== 'value').length
 const [{ state }, { ok }] = await Promise.all([node.status(), node.readiness()])
 console.log(
   JSON.stringify({ code: error instanceof StoreError && error.code, message: error.message, state, ok, codes, lost })
 )
-// Neither the open client nor the module's timer may keep the process alive.
+// Neither the open client nor the module's timer may keep the process alive beyond the client's deadline.
 await reopened[Symbol.asyncDispose]()
