@@ -85,7 +85,9 @@ export class SystemNode extends StoreNode implements CoterieNode {
   readonly #clock: Clock
   readonly #log: Log
   readonly #notices: StartNotices
-  readonly #opened = new Promise<void>(resolve => this.once('opened', resolve))
+  readonly #opened = new Promise<void>(resolve => {
+    this.afterOpened = resolve
+  })
   #listening: Promise<unknown> | undefined
   #wasStarted = false
 
@@ -117,7 +119,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
       setup
     )
     this.#http = setup.createHttpServer({ node: this, client, readiness: this.#readiness })
-    this.on('view-change', ({ state }) => this.#readiness.changeView(state.placement))
+    this.afterViewChange = ({ state }) => this.#readiness.changeView(state.placement)
     // Programs pass these methods as callbacks, as in `process.once('SIGTERM', node.close)`.
     this.start = this.start.bind(this)
     this.close = this.close.bind(this)

@@ -235,6 +235,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
         this.#opening = undefined
       })
       throwIfCancelled()
+      this.afterOpened?.()
       this.#emit('opened')
       await this.#join(abortSignal)
     } catch (error) {
@@ -431,6 +432,14 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     await this.close()
   }
 
+  /**
+   * Hooks for `SystemNode`. Listeners would count toward the application's limit, and it could remove them.
+   * @internal
+   */
+  protected afterOpened?(): void
+  /** @internal */
+  protected afterViewChange?(change: ViewChange<AgreedState>): void
+
   async #open(throwIfCancelled: () => void): Promise<void> {
     const environment = this.#environment
     const notices = this.#notices
@@ -512,6 +521,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       return
     }
     const rebalance = running.changeView(change)
+    this.afterViewChange?.(change)
     this.#emit('view-change', change)
     if (change.state.placement === undefined) {
       this.#state = 'waiting'

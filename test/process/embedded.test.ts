@@ -164,3 +164,11 @@ test("the reasons of signals and the application's subclasses of StoreError are 
   await db.close()
   expect(await ended).toBe(jobSignal!.reason)
 })
+
+test("connect and readiness use none of the node's listeners, which belong to the application", async () => {
+  const { keep, optionsOf, log } = embedded(startNode)
+  const node = keep(createNode(optionsOf('a', { http: false }), { log }))
+  expect(node.eventNames()).toEqual([])
+  await node.removeAllListeners().start()
+  expect(keep(await node.connect()).status).toBe('open')
+})
