@@ -55,10 +55,10 @@ await new Promise<void>(resolve => {
   node.on('left', resolve)
 })
 isStopping = true
-// A second signal waits neither for requests nor for the node to leave.
+await delay(UNREADY_MS)
+// From now on, a second signal closes at once. An earlier one may be the first again, forwarded by npm or a wrapper.
 const closeNow = (): Promise<void> => node.close().then(() => process.exit())
 process.on('SIGTERM', closeNow).on('SIGINT', closeNow)
-await delay(UNREADY_MS)
 await once(server.close(), 'close')
 await db.close()
 await (LEAVE_ON_STOP === 'true' ? node.leaveOrClose() : node.close())

@@ -1,6 +1,6 @@
 /**
- * Gives the host's clients the TLS options and the secret of the node. What the host passed as an argument, it reads
- * itself. What the user's module exports exists only in the thread, which posts each new value.
+ * Gives the host's clients the TLS options and the secret of the node. The host already has those that were passed as
+ * arguments. Those from the user's module exist only in the thread, which posts each new value.
  *
  * Owns a timer in the thread.
  */
@@ -48,7 +48,10 @@ export function shareCredentials(
   share('secret', secret)
 }
 
-/** In the host. @param shared updated in place with what the thread posts */
+/**
+ * In the host: returns the credentials for `connect()`.
+ * @param shared updated in place whenever the thread posts new values
+ */
 export function hostAccess(
   options: NodeOptions,
   { tls: given, log }: { readonly tls: TlsSource | undefined; readonly log: Log },

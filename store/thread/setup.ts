@@ -45,7 +45,8 @@ export function threadSetup(options: NodeOptions, plugins: ThreadPlugins): Threa
   if (typeof plugins === 'string' || plugins instanceof URL)
     optionChecks.fail(`the second argument must be an object, such as ${EXAMPLE}`)
   const given = optionChecks.record(plugins, 'the plugins') as StartPlugins
-  for (const name of PLUGIN_NAMES) if (!OWN_NAMES.includes(name) && given[name] != null) refuse(name)
+  const inEither = { ...options, ...given }
+  for (const name of PLUGIN_NAMES) if (!OWN_NAMES.includes(name) && inEither[name] != null) refuse(name)
   refuseUnknownNames(
     Object.fromEntries(Object.entries(given).filter(([, value]) => value != null)),
     OWN_NAMES,

@@ -67,7 +67,7 @@ export async function startNodeInThread(options: NodeOptions, plugins: ThreadPlu
   const setup = threadSetup(options, plugins)
   const signal = callSignal(plugins)
   if (signal?.aborted === true) throw signal.reason as Error
-  return await Handle.start(setup, { ...plugins, signal })
+  return await Handle.start(setup, plugins)
 }
 
 class Handle extends EventEmitter<Events> implements ThreadNode {

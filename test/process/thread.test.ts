@@ -43,6 +43,7 @@ test('refuses functions and unusable modules, and says what to do', async () => 
     [{}, { storage() {} }, /export storage from a module/],
     [{}, { commands: { hello() {} } }, /export commands from a module/],
     [{}, { tls: () => CLUSTER }, /export tls from a module/],
+    [{ commands: { hello() {} } }, {}, /export commands from a module/],
     [{}, { tls }, /tls must be plain data/],
     [{}, { modul: '/plugins.js' }, /did you mean 'module'/],
     [{}, { module: './plugins.js' }, /must be a URL or an absolute path/],
