@@ -33,7 +33,11 @@ export function forCaller(error: unknown): unknown {
   if (error instanceof StoreError && error.constructor !== StoreError) keepFrames(error)
   const ownStack = kept.get(error as object)
   if (ownStack === null || (ownStack === undefined && !isOurs(error))) return error
+  // The frames that are dropped below count toward the limit too.
+  const { stackTraceLimit } = Error
+  Reflect.set(Error, 'stackTraceLimit', stackTraceLimit * 3)
   const copy = new Error()
+  Reflect.set(Error, 'stackTraceLimit', stackTraceLimit)
   // The frames of this function and of the handler that called it are of no interest.
   const frames = (String(copy.stack).match(FRAME) ?? []).slice(2).join('')
   if (ownStack !== undefined) {

@@ -67,7 +67,7 @@ export function completeErrors<Target extends object>(target: Target, names: rea
         const result = method.apply(this, args)
         return result instanceof Promise ? result.catch(rethrow) : result
       } catch (error) {
-        throw complete(error)
+        throw forCaller(complete(error))
       }
     }
     Object.defineProperty(target, name, { value, writable: true, configurable: true })

@@ -393,3 +393,15 @@ test.each(seedsToRun(5))('successes and failures settle in the order of their re
     expect(settled).toEqual(expected)
   }, seed)
 )
+
+test('frames of Node.js and abstract-level do not crowd out the caller', () =>
+  inWorld(async db => {
+    await db.close()
+    const { stackTraceLimit } = Error
+    onTestFinished(() => {
+      Error.stackTraceLimit = stackTraceLimit
+    })
+    // Depending on what runs the microtasks, Node.js itself takes up to half of the default 10 frames.
+    Error.stackTraceLimit = 5
+    expect(await check({ iterator: () => drain(new CoterieKeyv(db).iterator()) })).toEqual([])
+  }))
