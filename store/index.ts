@@ -136,4 +136,4 @@ export {
   type ServiceOptions,
   type Tenure
 } from './service/options.ts'
-export { STORE_ERROR_CODES, StoreError, type StoreErrorCode } from './errors.ts'
+export { STORE_ERROR_CODES, StoreError, type StoreErrorCode } from './base/errors.ts'

@@ -9,8 +9,8 @@ import type { Client } from './client/client.ts'
 import { connect, type ConnectOptions, KEEPS_WAITING } from './client/connect.ts'
 import { CLOCK, DetachableClock } from './client/detachable-clock.ts'
 import { INTERNALS } from './client/internals.ts'
-import { StoreError } from './errors.ts'
-import { callSignal } from './validation.ts'
+import { StoreError } from './base/errors.ts'
+import { callSignal } from './base/validation.ts'
 
 /** How a client gets access to a node. */
 export interface ClientAccess {

@@ -13,7 +13,7 @@ import type { ConnectOptions } from './client/connect.ts'
 import { INTERNALS } from './client/internals.ts'
 import { CLIENT_LIMITS } from './client/options.ts'
 import { inspectMembers, waitForCluster, type WaitOptions, type WaitScope } from './client/wait.ts'
-import type { StoreError } from './errors.ts'
+import type { StoreError } from './base/errors.ts'
 
 interface ConnectableNode {
   readonly stopped: AbortSignal

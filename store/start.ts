@@ -18,7 +18,7 @@ import {
 import { type Fold, StandIn } from '../membership/index.ts'
 import { createWebSocketTransport, isExposedAt, NODE_GUARDS, reloadingTls } from '../membership/transport/index.ts'
 import { resolveNodeAccess, transportOptionsOf } from './access/node-access.ts'
-import { optionChecks, refuseUnknownNames } from './validation.ts'
+import { optionChecks, refuseUnknownNames } from './base/validation.ts'
 import { HttpServer } from './http/server.ts'
 import { startable, wrapDetector } from './node/detector.ts'
 import { openDiskGauge, openPluginDiskGauge } from './node/disk-gauge.ts'

@@ -8,7 +8,7 @@ export function buildSeparateModules(directory: string, root = '.'): void {
   for (const name of ['package.json', 'dist/prebundled', 'dist/store/http/page'])
     cpSync(join(root, name), join(directory, name), { recursive: true })
   symlinkSync(resolve(root, 'node_modules'), join(directory, 'node_modules'), 'junction')
-  const compiler = ['node_modules/typescript-native/bin/tsc', '-p', 'test/package/tsconfig.package.json']
+  const compiler = ['node_modules/typescript-native/bin/tsc', '-p', 'test/build-scripts/tsconfig.package.json']
   const options = ['--declaration', 'false', '--outDir', resolve(directory, 'dist')]
   execFileSync(process.execPath, [...compiler, ...options], { cwd: root, stdio: 'inherit' })
 }

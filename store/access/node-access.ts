@@ -7,7 +7,7 @@ import {
   type SecretSource,
   type TransportTls
 } from '../../membership/transport/index.ts'
-import { optionChecks } from '../validation.ts'
+import { optionChecks } from '../base/validation.ts'
 
 /** Validates the options, and reads the secret. @throws {StoreError} STORE_INVALID_OPTIONS */
 export function resolveNodeAccess(

@@ -14,7 +14,7 @@ import {
   signToken,
   TOKEN_LENGTH_MAX
 } from '../../membership/transport/index.ts'
-import { optionChecks, refuseUnknownNames } from '../validation.ts'
+import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { WIRE_LIMITS } from '../protocol/wire-limits.ts'
 

@@ -4,7 +4,7 @@
  * Applications rely on that when they do not await a call, as in `request.session.destroy(); response.redirect('/')`.
  * The client orders only writes: a read may overtake a write, and so may the read that begins an update.
  */
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 
 /** For each key, a promise that settles when all of its tracked calls have. */
 type Pending = Map<string, Promise<unknown>>

@@ -7,7 +7,7 @@
 import type { AnyClient } from '../client/client.ts'
 import { CallOrder } from './call-order.ts'
 import { isOverdue, prefixOf, type PrefixOptions, succeeds, TEXT, toTtlMs } from './keyspace.ts'
-import { nameCallers } from '../caller-stack.ts'
+import { nameCallers } from '../base/caller-stack.ts'
 
 export type { PrefixOptions } from './keyspace.ts'
 

@@ -5,15 +5,15 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { silentLog } from '../../membership/environment/index.ts'
-import { optionChecks } from '../validation.ts'
+import { optionChecks } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import type { VersionedEntry } from '../client/versions.ts'
-import { createWarnOnce } from '../warnings.ts'
+import { createWarnOnce } from '../base/warnings.ts'
 import { WIRE_LIMITS } from '../protocol/wire-limits.ts'
 import { CallOrder } from './call-order.ts'
 import { prefixOf, type PrefixOptions, succeeds, toTtlMs } from './keyspace.ts'
 import { areSame, type Cookie, type CookieSettings, expiryOf, settingsOf } from './session-cookie.ts'
-import { forCaller } from '../caller-stack.ts'
+import { forCaller } from '../base/caller-stack.ts'
 
 /** The options of `createSessionStore`. */
 export interface SessionStoreOptions extends PrefixOptions {

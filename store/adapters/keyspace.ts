@@ -1,7 +1,7 @@
 /** What the adapters share: the client that they accept, and how they store text under a prefix with a TTL. */
-import { optionChecks, refuseUnknownNames } from '../validation.ts'
+import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { WIRE_LIMITS } from '../protocol/wire-limits.ts'
 
 /** The options that every adapter accepts. */

@@ -1,7 +1,7 @@
 /** The serialized values that Keyv passes to its adapter: which of them can be stored, and when they expire. */
 import { isUtf8 } from 'node:buffer'
 import type { VersionedEntry } from '../client/versions.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { isOverdue } from './keyspace.ts'
 
 /** The start and the end of `{"value":…,"expires":…}`, which Keyv's default serializers write. */

@@ -5,7 +5,7 @@ import { checkStep } from '../client/requests.ts'
 import { CallOrder } from './call-order.ts'
 import { prefixOf, type PrefixOptions, succeeds, TEXT, toTtlMs } from './keyspace.ts'
 import { expiresAt, isLive, textOf } from './keyv-values.ts'
-import { nameCallers } from '../caller-stack.ts'
+import { nameCallers } from '../base/caller-stack.ts'
 
 export type { PrefixOptions } from './keyspace.ts'
 

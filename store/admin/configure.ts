@@ -1,7 +1,7 @@
 /** Has the cluster agree on a `ClusterChange` (rule C1, protocol/cluster-change.ts). */
 import { isDeepStrictEqual } from 'node:util'
 import { type Membership, MembershipError } from '../../membership/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { type ClusterChange, controlsAfter, encodeProposal, levelRefusal } from '../protocol/cluster-change.ts'
 

@@ -5,7 +5,7 @@
 import { list } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { type ForcePlan, planForce, STILL_CHANGING } from './force.ts'
 import type { NodeReport, StatusReport } from './member-states.ts'
 import { awaitedAddresses, findQuorumLoss, findUnidentified, isRunning } from './quorum-loss.ts'

@@ -15,8 +15,8 @@
  */
 import type { Membership } from '../../membership/index.ts'
 import { majorityOf, type StoreId } from '../../membership/model/index.ts'
-import { optionChecks } from '../validation.ts'
-import { StoreError } from '../errors.ts'
+import { optionChecks } from '../base/validation.ts'
+import { StoreError } from '../base/errors.ts'
 import { comparePositions, eraOf } from '../log/entries.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { fitsInTags, type ForceOrder, type Survivor, withOrder } from '../protocol/force-order.ts'

@@ -15,7 +15,7 @@
 import { count } from '../../membership/base/index.ts'
 import type { Configuration, StoreId } from '../../membership/model/index.ts'
 import type { PlacementTable } from '../../ring/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import type { Controls } from '../protocol/cluster-change.ts'
 import { type LeaveStage, leavingStores } from '../protocol/leave-tag.ts'
 import type { Replica } from '../replication/replica.ts'

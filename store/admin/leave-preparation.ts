@@ -7,7 +7,7 @@
 import { type Clock, delay } from '../../membership/environment/index.ts'
 import type { Membership } from '../../membership/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import type { LeaveStage } from '../protocol/leave-tag.ts'
 import type { Replica } from '../replication/replica.ts'

@@ -7,7 +7,7 @@ import { JointSignal } from '../../membership/base/index.ts'
 import { type Clock, delay, type Log } from '../../membership/environment/index.ts'
 import type { Membership } from '../../membership/index.ts'
 import { checkLeaveOptions } from '../../membership/internal.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import type { LeaveMode } from '../protocol/client-messages.ts'
 import type { DrainOptions } from './drain.ts'
 

@@ -7,7 +7,7 @@
  *
  * Pure: time is an argument.
  */
-import { BUCKET_BOUNDS_MS, Histogram, percentile } from '../histogram.ts'
+import { BUCKET_BOUNDS_MS, Histogram, percentile } from '../base/histogram.ts'
 
 export const OPERATION_KINDS = Object.freeze(['read', 'write', 'scan'] as const)
 export type OperationKind = (typeof OPERATION_KINDS)[number]

@@ -13,7 +13,7 @@
 import { wire } from '../../membership/base/index.ts'
 import { type Configuration, majorityOf, type StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex } from '../../ring/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { stoppingStores } from '../protocol/leave-tag.ts'
 

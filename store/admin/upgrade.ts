@@ -4,7 +4,7 @@
  */
 import { whenAborted } from '../../membership/base/index.ts'
 import type { Membership } from '../../membership/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import type { ClusterChange } from '../protocol/cluster-change.ts'
 import { describeOlderNodes, type LevelRange, levelsOf } from '../protocol/levels.ts'

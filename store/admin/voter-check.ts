@@ -7,7 +7,7 @@
  * Pure: time is an argument.
  */
 import { type Configuration, isVoter, type StoreId } from '../../membership/model/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { leavingStores } from '../protocol/leave-tag.ts'
 import type { LeaveStep } from './leave-check.ts'
 

@@ -4,7 +4,7 @@
  */
 import { count, duration } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import type { Finding, Health, NodeReport } from './cluster-health.ts'
 import { statusesIn } from './member-states.ts'
 import { countUnsettled } from './status.ts'

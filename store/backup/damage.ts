@@ -4,7 +4,7 @@
  * Pure.
  */
 import { count } from '../../membership/base/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 
 /** A file of a backup that is missing, truncated, corrupt or from another backup. */
 export interface DamagedBackupFile {

@@ -1,8 +1,8 @@
 /** The file operations that the files of a backup have in common. */
 import { join } from 'node:path'
 import { createSystemRandom } from '../../membership/environment/index.ts'
-import { StoreError } from '../errors.ts'
-import { codeOf } from '../files.ts'
+import { StoreError } from '../base/errors.ts'
+import { codeOf } from '../base/files.ts'
 import { damaged } from './damage.ts'
 
 /**

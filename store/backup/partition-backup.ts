@@ -13,7 +13,7 @@
  */
 import { createHash } from 'node:crypto'
 import type { ClusterSnapshot, SnapshotPage } from '../client/snapshot/cluster-snapshot.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import {
   type BackupFilter,
   type BackupItem,

@@ -4,7 +4,7 @@
  * Pure: the clock is injected.
  */
 import type { Clock } from '../../membership/environment/index.ts'
-import { fromApplication } from '../caller-stack.ts'
+import { fromApplication } from '../base/caller-stack.ts'
 
 /** How far a backup, a check or a restore has got. */
 export interface BackupProgress {

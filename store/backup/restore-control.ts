@@ -2,7 +2,7 @@
 import { delay } from '../../membership/environment/index.ts'
 import type { ClientInternals } from '../client/internals.ts'
 import { readState } from '../client/routing/router.ts'
-import { StoreError, type StoreErrorCode } from '../errors.ts'
+import { StoreError, type StoreErrorCode } from '../base/errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import type { RestoreChange, RestoreState } from '../protocol/restore-state.ts'
 import { inParallel, repeatIfExpired, type BackupWorkOptions } from './work.ts'

@@ -7,7 +7,7 @@
  *
  * Pure.
  */
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { ERA_NUMBERS, erasSkipped } from '../protocol/force-order.ts'
 import { BASE_MAX, TOKEN_EPOCH_MAX } from '../protocol/restore-state.ts'
 import { VERSIONS_PER_SECOND } from '../protocol/version-floor.ts'

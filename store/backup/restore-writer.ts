@@ -8,7 +8,7 @@
  */
 import type { ClientInternals } from '../client/internals.ts'
 import { KEYS_ONLY, readMany } from '../client/requests.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import type { BackupRecord } from '../protocol/backup-page.ts'
 import { type Operation, operationBytes, WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'

@@ -5,13 +5,13 @@
  * A full restore takes the cluster through the phases of ../protocol/restore-state.ts. All its state is in the cluster,
  * so any process that has the backup can resume it.
  */
-import { optionChecks } from '../validation.ts'
+import { optionChecks } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import type { ClientInternals } from '../client/internals.ts'
 import type { CallOptions } from '../client/options.ts'
 import { recordPages } from '../client/records.ts'
 import type { Runner } from '../client/calls/runner.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { isWithin, type KeyRange, prefixEnd } from '../protocol/key-range.ts'
 import { PATHS, shardPrefix, SHARDS } from '../protocol/queue-records.ts'
 import { BASE_MAX, eraAbove, isRestoring, RESTORE_ENDED, type RestoreState } from '../protocol/restore-state.ts'

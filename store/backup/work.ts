@@ -1,13 +1,13 @@
 /** What backups, checks and restores have in common: their options, a pool of workers and a rate limit. */
 import { unawaited, whenAborted } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../validation.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { type ClientInternals, INTERNALS } from '../client/internals.ts'
 import { callDeadlineMs } from '../client/options.ts'
 import { Pace } from '../client/pace.ts'
-import { forCaller } from '../caller-stack.ts'
-import { StoreError } from '../errors.ts'
+import { forCaller } from '../base/caller-stack.ts'
+import { StoreError } from '../base/errors.ts'
 import type { ProgressListener } from './progress.ts'
 
 /** Long enough to outlast an election, or a compaction on a busy node. */

@@ -5,7 +5,7 @@
  */
 import { isAscii, isUtf8 } from 'node:buffer'
 import { TextDecoder } from 'node:util'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { InputError } from './input-error.ts'
 
 /** Magic numbers, in hexadecimal, of files that are not text or use an unsupported encoding. */

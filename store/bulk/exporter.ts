@@ -14,7 +14,7 @@ import { MergedScan, type ScanItem } from '../client/ranges/scan.ts'
 import type { PinSet } from '../client/snapshot/pin-set.ts'
 import { SnapshotPages } from '../client/snapshot/reads.ts'
 import { takeSnapshot } from '../client/snapshot/take.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { tagOfRange } from '../protocol/key-range.ts'
 import { SNAPSHOT_LOST_ADVICE, SNAPSHOT_NEEDS_LEADERS } from '../protocol/snapshot-messages.ts'
 

@@ -11,7 +11,7 @@ import { type ClientInternals, INTERNALS } from '../client/internals.ts'
 import { Pace } from '../client/pace.ts'
 import type { InputRecord } from './records.ts'
 import { SeenKeys } from './seen-keys.ts'
-import { forCaller } from '../caller-stack.ts'
+import { forCaller } from '../base/caller-stack.ts'
 
 const BATCH_RECORDS_MAX = 10_000
 /** A larger record gets a batch of its own. All keys of a batch may land in one partition, which accepts 16 MiB. */

@@ -3,7 +3,7 @@
  *
  * Pure.
  */
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { list } from '../../membership/base/index.ts'
 
 /** Maximum number of input characters to quote in a message. */

@@ -3,7 +3,7 @@
  *
  * Pure.
  */
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { InputError, quoted, quotedList } from './input-error.ts'
 import { memberText } from './json-rows.ts'
 import type { Row } from './row.ts'

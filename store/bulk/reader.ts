@@ -3,7 +3,7 @@
  *
  * The caller opens and closes the source.
  */
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
 import { asBuffer, count, unawaited } from '../../membership/base/index.ts'
 import { csvRows } from './csv-rows.ts'

@@ -5,7 +5,7 @@
  */
 import { FULL_STOP_STEPS, mentionsOtherVersion, REFUSAL_PHRASES } from '../../membership/base/index.ts'
 import type { MembershipErrorCode, TransportErrorCode } from '../../membership/index.ts'
-import type { StoreErrorCode } from '../errors.ts'
+import type { StoreErrorCode } from '../base/errors.ts'
 import { codeOf, UsageError } from './command.ts'
 
 interface ErrorContext {

@@ -7,7 +7,7 @@
 import { connect } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseAddress } from '../../membership/environment/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 
 /** A running node usually responds within this time, and is then not probed. */
 const PROBE_AFTER_MS = 200

@@ -10,9 +10,9 @@
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { isAddress } from '../../membership/environment/index.ts'
-import { StoreError } from '../errors.ts'
-import { modesIn } from '../file-modes.ts'
-import { rewriteFile, syncDirectorySync } from '../files.ts'
+import { StoreError } from '../base/errors.ts'
+import { modesIn } from '../base/file-modes.ts'
+import { rewriteFile, syncDirectorySync } from '../base/files.ts'
 import { diskMessage } from '../storage/disk-errors.ts'
 
 export class RejoinFile {

@@ -3,7 +3,7 @@
  *
  * Owns: the process's signal handlers, from the first call of `catchSignals`.
  */
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { EXIT } from './command.ts'
 import { outlivesTerminal, processTraces } from './hangup.ts'
 

@@ -4,7 +4,7 @@ import { type Finding, pausedRebalance, rebalanceProgress } from '../admin/findi
 import { movementOf } from '../admin/movement.ts'
 import { OUT_OF_REACH_ADVICE } from '../admin/reach.ts'
 import type { NodeStatus } from '../admin/status.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { type Terminal, withAdvice } from './command.ts'
 import { statusesIn } from '../admin/member-states.ts'

@@ -6,7 +6,7 @@
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { StorageFactory } from '../../membership/environment/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { messageOf, UsageError } from './command.ts'
 import { nearest } from './text.ts'
 import { isObject } from '../node/module-exports.ts'

@@ -1,10 +1,10 @@
 /** Sends a command to the leader of its tag's partition, and decodes the result. */
-import { optionChecks, refuseUnknownNames } from '../validation.ts'
-import { StoreError } from '../errors.ts'
+import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
+import { StoreError } from '../base/errors.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { type CommandError, decodeOutcome, encodeInput } from '../protocol/command-outcome.ts'
-import type { WarnOnce } from '../warnings.ts'
+import type { WarnOnce } from '../base/warnings.ts'
 import type { CallOptions } from './options.ts'
 import { checkKey } from './requests.ts'
 import type { Runner } from './calls/runner.ts'

@@ -1,7 +1,7 @@
 /** The environment that a `Client` is constructed with, and its validation. */
 import { checkEnvironment } from '../../membership/base/index.ts'
 import type { Clock, HostLookup, Log, Random, Transport } from '../../membership/environment/index.ts'
-import { optionChecks } from '../validation.ts'
+import { optionChecks } from '../base/validation.ts'
 
 export interface ClientComponents {
   /**

@@ -17,9 +17,9 @@ import {
   type TlsSource,
   type TokenSource
 } from '../../membership/transport/client.ts'
-import { callSignal, optionChecks } from '../validation.ts'
-import { forCaller } from '../caller-stack.ts'
-import { StoreError } from '../errors.ts'
+import { callSignal, optionChecks } from '../base/validation.ts'
+import { forCaller } from '../base/caller-stack.ts'
+import { StoreError } from '../base/errors.ts'
 import { Client, type ClientOptions } from './client.ts'
 import type { AnyCommands } from './commands.ts'
 import { validateTransport } from './components.ts'

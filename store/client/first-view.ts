@@ -1,9 +1,9 @@
 /** Fetches the view that a client needs in order to open. */
 import type { Log } from '../../membership/environment/index.ts'
 import { mentionsTlsRejection } from '../../membership/transport/client.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
-import { optionChecks } from '../validation.ts'
+import { optionChecks } from '../base/validation.ts'
 import type { Runner } from './calls/runner.ts'
 
 /**

@@ -69,4 +69,4 @@ export type {
 export type { Watcher } from './watch/watcher.ts'
 export { type ClusterView, type Operation, type OperationId, WIRE_LIMITS } from '../protocol/client-messages.ts'
 export type { NodeStatus } from '../admin/status.ts'
-export { STORE_ERROR_CODES, StoreError, type StoreErrorCode } from '../errors.ts'
+export { STORE_ERROR_CODES, StoreError, type StoreErrorCode } from '../base/errors.ts'

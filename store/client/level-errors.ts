@@ -7,7 +7,7 @@
 import type { EventEmitter } from 'node:events'
 import { isPromise, warningOf } from '../../membership/base/index.ts'
 import { boundListeners } from '../../membership/environment/index.ts'
-import { forCaller, fromApplication, keepFrames } from '../caller-stack.ts'
+import { forCaller, fromApplication, keepFrames } from '../base/caller-stack.ts'
 
 /** Errors of event listeners. These belong to the application, and are thrown after a write has succeeded. */
 const listenerErrors = new WeakSet<Error>()

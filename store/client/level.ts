@@ -6,7 +6,7 @@
  */
 import { describeValue, misspelledNameProblem } from '../../membership/base/index.ts'
 import { openDespiteFakeTimers, type Seeds } from '../../membership/environment/index.ts'
-import { optionChecks } from '../validation.ts'
+import { optionChecks } from '../base/validation.ts'
 import { Client } from './client.ts'
 import type { AnyCommands } from './commands.ts'
 import { clientArguments, type ConnectOptions, opened } from './connect.ts'

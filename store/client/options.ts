@@ -15,8 +15,8 @@ import type {
 import { misspelledNameProblem, describeValue } from '../../membership/base/index.ts'
 import { seedsProblem, type Seeds } from '../../membership/environment/index.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
-import { optionChecks, refuseUnknownNames } from '../validation.ts'
-import { StoreError } from '../errors.ts'
+import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
+import { StoreError } from '../base/errors.ts'
 import type { Lock } from './locks/lock-types.ts'
 import type { Holding, TypedBy, WithKeyEncoding, WithValueEncoding } from './typing.ts'
 

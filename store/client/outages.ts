@@ -4,7 +4,7 @@
  */
 import { ForwardClock, type Lease, timeLeft } from '../../membership/base/index.ts'
 import type { Clock } from '../../membership/environment/index.ts'
-import { StoreError, type StoreErrorCode } from '../errors.ts'
+import { StoreError, type StoreErrorCode } from '../base/errors.ts'
 
 /** The delay before a retry after a transient error. */
 export const RETRY_MS = 100

@@ -1,7 +1,7 @@
 /** What queues and ephemeral keys share: the check of the cluster's level, and access to their listed records. */
 import { whenAborted } from '../../membership/base/index.ts'
-import { callSignal } from '../validation.ts'
-import { StoreError } from '../errors.ts'
+import { callSignal } from '../base/validation.ts'
+import { StoreError } from '../base/errors.ts'
 import { type Operation, stepsBytes } from '../protocol/client-messages.ts'
 import type { KeyRange } from '../protocol/key-range.ts'
 import { featureRefusal, RECORDS_LEVEL } from '../protocol/levels.ts'

@@ -5,8 +5,8 @@
 import { asBuffer } from '../../membership/base/index.ts'
 import { type Operation, operationBytes, type TransactionStep, WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { isInternalKey, checkNotInternalKey } from '../protocol/internal-keys.ts'
-import { optionChecks } from '../validation.ts'
-import { StoreError } from '../errors.ts'
+import { optionChecks } from '../base/validation.ts'
+import { StoreError } from '../base/errors.ts'
 import type { CallPayload, SuccessResponse } from './calls/call.ts'
 import {
   callConsistency,

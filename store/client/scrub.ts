@@ -7,8 +7,8 @@
  */
 import { unawaited } from '../../membership/base/index.ts'
 import { type Clock, delay, type Random } from '../../membership/environment/index.ts'
-import { fromApplication } from '../caller-stack.ts'
-import { StoreError } from '../errors.ts'
+import { fromApplication } from '../base/caller-stack.ts'
+import { StoreError } from '../base/errors.ts'
 import { decodeAgreedState } from '../protocol/agreed-state.ts'
 import type { Damage, ScrubJob, ScrubJobStatus, ScrubResult } from '../protocol/scrub-messages.ts'
 import type { Runner } from './calls/runner.ts'

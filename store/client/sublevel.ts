@@ -23,9 +23,9 @@ import {
   type AbstractValueIteratorOptions
 } from '#abstract-level'
 import { openDespiteFakeTimers } from '../../membership/environment/index.ts'
-import { optionChecks } from '../validation.ts'
-import { forCaller } from '../caller-stack.ts'
-import { StoreError } from '../errors.ts'
+import { optionChecks } from '../base/validation.ts'
+import { forCaller } from '../base/caller-stack.ts'
+import { StoreError } from '../base/errors.ts'
 import { batchWithChecks, hasChecks } from './writes/batch-checks.ts'
 import { batchOptions, ChainedBatch } from './writes/chained-batch.ts'
 import { ignoredOptionsOf } from './writes/ignored-options.ts'

@@ -4,7 +4,7 @@
  * Each calls the plain abstract-level method, so that encodings, options and hooks work as usual. abstract-level does
  * not know about versions, so the options carry an empty array, which the client fills (requests.ts).
  */
-import { optionChecks } from '../validation.ts'
+import { optionChecks } from '../base/validation.ts'
 import { ignoredOptionsOf } from './writes/ignored-options.ts'
 
 /** A value with its version, as returned by `getEntry`. */

@@ -3,7 +3,7 @@
  * dedicated methods.
  */
 import { captureContext } from '../../membership/environment/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { BUILT_IN, type IncrementInput, type TouchInput } from '../protocol/built-in-inputs.ts'
 import { QUEUE_COMMAND } from '../protocol/queue-records.ts'
 import { claim } from './claim.ts'

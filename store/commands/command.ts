@@ -4,7 +4,7 @@
  * Pure.
  */
 import type { Operation } from '../protocol/client-messages.ts'
-import { optionChecks } from '../validation.ts'
+import { optionChecks } from '../base/validation.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 

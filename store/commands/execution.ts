@@ -11,10 +11,10 @@
  * Owns the timers of the invocation.
  */
 import type { CancelTimer, Clock, InContext } from '../../membership/environment/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { encodeFailure, encodeResult } from '../protocol/command-outcome.ts'
 import { decodeBuiltInInput, decodeUserValue } from '../protocol/user-values.ts'
-import type { WarnOnce } from '../warnings.ts'
+import type { WarnOnce } from '../base/warnings.ts'
 import type { BuiltInStore, Command, CommandStore } from './command.ts'
 import { attribute, contained, uncontained, withWatchdog } from './containment.ts'
 import type { CommandRun } from './run.ts'

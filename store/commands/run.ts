@@ -7,8 +7,8 @@
  */
 import { joinsMoreThan } from '../../membership/base/index.ts'
 import { partitionOf, routingKey } from '../../ring/index.ts'
-import { optionChecks, refuseUnknownNames } from '../validation.ts'
-import { StoreError } from '../errors.ts'
+import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
+import { StoreError } from '../base/errors.ts'
 import { type Ballot, compareBallots, NO_BALLOT } from '../log/entries.ts'
 import type { CommandReadResult } from '../replication/protocol/effects.ts'
 import { type Operation, operationBytes, WIRE_LIMITS } from '../protocol/client-messages.ts'

@@ -8,7 +8,7 @@ import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel, Abstract
 import { nextTurn } from '../../membership/environment/index.ts'
 import type { Database, StorageFactory } from '../../membership/index.ts'
 import type { open, RangeOptions, RootDatabase } from 'lmdb'
-import { createFile, usingDirectory } from '../files.ts'
+import { createFile, usingDirectory } from '../base/files.ts'
 import { loadPeer } from './peer.ts'
 
 type Library = { readonly open: typeof open }

@@ -1,6 +1,6 @@
 /** Loads the package behind an engine. It is an optional peer dependency, which the user has to install. */
 import { createRequire } from 'node:module'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 
 /** A node that restarts must not depend on the module cache, or on files that a deploy has removed. */
 const loaded = new Map<string, unknown>()

@@ -10,8 +10,8 @@ import { realpathSync, statSync } from 'node:fs'
 import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel, AbstractSnapshot } from 'abstract-level'
 import type { Database, StorageFactory } from '../../membership/index.ts'
 import type Sqlite from 'libsql'
-import { StoreError } from '../errors.ts'
-import { createFile, rewriteFile, usingDirectory } from '../files.ts'
+import { StoreError } from '../base/errors.ts'
+import { createFile, rewriteFile, usingDirectory } from '../base/files.ts'
 import { loadPeer } from './peer.ts'
 
 type Connection = InstanceType<typeof Sqlite>

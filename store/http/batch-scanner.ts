@@ -6,7 +6,7 @@
  *
  * Pure.
  */
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { WIRE_LIMITS } from '../protocol/wire-limits.ts'
 import { NO_OPERATIONS, notAnOperation } from './batch.ts'
 import { refuseBody } from './json-body.ts'

@@ -9,7 +9,7 @@
  */
 import type { CancelTimer, Clock } from '../../membership/environment/index.ts'
 import { whenAborted } from '../../membership/base/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { LoadGate } from './load-gate.ts'
 
 /** Reservations up to this size count as small. */

@@ -10,7 +10,7 @@
 import { jsonField, whenAborted } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
 import type { SourceEvent, WatchSource, WatchSourceOptions } from '../client/watch/source.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import type { ByteBudget } from './byte-budget.ts'
 import { objectWithValue } from './json-values.ts'
 import { CHUNK_BYTES, type Transfer } from './transfer.ts'

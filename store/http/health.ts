@@ -6,7 +6,7 @@
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import type { Placement } from '../../ring/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import type { PartitionState } from '../admin/partition-states.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import { count } from '../../membership/base/index.ts'

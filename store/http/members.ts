@@ -1,5 +1,5 @@
 /** Fetches the status of cluster members for the HTTP routes. */
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import type { NodeReport } from '../admin/cluster-health.ts'
 import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
 import type { NodeStatus } from '../admin/status.ts'

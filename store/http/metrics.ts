@@ -7,7 +7,7 @@
  */
 import { collectDefaultMetrics, type Metric, Registry } from '#prom-client'
 import { type WebSocketTransport, formatMetrics } from '../../membership/index.ts'
-import { BUCKET_BOUNDS_MS, type DurationTotals } from '../histogram.ts'
+import { BUCKET_BOUNDS_MS, type DurationTotals } from '../base/histogram.ts'
 import { OPERATION_KINDS } from '../admin/operation-meter.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import type { QueueCounts } from '../client/queue/job-info.ts'

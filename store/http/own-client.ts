@@ -6,7 +6,7 @@
 import type { Clock } from '../../membership/environment/index.ts'
 import { type ClusterReport, reportCluster, reportJoiningNode } from '../admin/cluster-report.ts'
 import type { NodeStatus } from '../admin/status.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import type { ByteClient } from './keys.ts'
 import { fetchReports } from './members.ts'
 

@@ -1,7 +1,7 @@
 /** Helpers for HTTP responses: security headers, parameter checks, and errors as JSON. */
 import type { ServerResponse } from 'node:http'
 import { unknownNameProblem } from '../../membership/base/index.ts'
-import { StoreError, type StoreErrorCode } from '../errors.ts'
+import { StoreError, type StoreErrorCode } from '../base/errors.ts'
 import { type CommandError, describeThrown } from '../protocol/command-outcome.ts'
 
 /** Sent with every response, so that browsers never sniff, execute or cache a stored value. */

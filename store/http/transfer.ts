@@ -10,7 +10,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Clock } from '../../membership/environment/index.ts'
 import { whenAborted } from '../../membership/base/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { HttpError, type HttpErrorResponse, JSON_TYPE, jsonBody, writeHead } from './responses.ts'
 import { type ByteBudget, type Holder, SMALL_BYTES } from './byte-budget.ts'

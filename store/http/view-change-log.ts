@@ -6,7 +6,7 @@
  */
 import type { ViewChange } from '../../membership/index.ts'
 import { describeProposal } from '../admin/admin-log.ts'
-import { Histogram, type DurationTotals } from '../histogram.ts'
+import { Histogram, type DurationTotals } from '../base/histogram.ts'
 
 /** Number of view changes that are kept. */
 const CHANGES_MAX = 100

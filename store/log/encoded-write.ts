@@ -14,8 +14,8 @@
  *
  * Pure.
  */
-import { checks } from '../validation.ts'
-import { StoreError } from '../errors.ts'
+import { checks } from '../base/validation.ts'
+import { StoreError } from '../base/errors.ts'
 import { type OperationId, WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { read16, read32, read64, write16, write32, write64 } from './big-endian.ts'
 import type { Block, BytePool } from './byte-pool.ts'

@@ -10,7 +10,7 @@
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import type { OperationId } from '../protocol/client-messages.ts'
-import type { FailedCondition } from '../errors.ts'
+import type { FailedCondition } from '../base/errors.ts'
 import { changeCount, EncodedWrite, payloadBytes, writeFingerprint } from './encoded-write.ts'
 import { operationFingerprint } from './fingerprint.ts'
 import { ERA_NUMBERS } from '../protocol/force-order.ts'

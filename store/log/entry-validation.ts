@@ -6,8 +6,8 @@
 import type { StoreId } from '../../membership/model/index.ts'
 import { commandOutcome, failedCondition, OperationId, WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { wire } from '../../membership/base/index.ts'
-import { checks } from '../validation.ts'
-import { StoreError } from '../errors.ts'
+import { checks } from '../base/validation.ts'
+import { StoreError } from '../base/errors.ts'
 import {
   type Ballot,
   type EntryChange,

@@ -17,7 +17,7 @@ import {
 } from '../../membership/environment/index.ts'
 import { MemberStorage } from '../../membership/internal.ts'
 import type { Configuration } from '../../membership/model/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { parseListenAddress } from '../protocol/address.ts'
 import { decodeIdentity, type Home, type Identity, identityKey } from '../storage/database/layout.ts'
 import { membershipRecords } from '../storage/database/membership-records.ts'

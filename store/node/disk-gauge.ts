@@ -2,7 +2,7 @@
 import type { Stats } from 'node:fs'
 import { lstat, readdir, stat, statfs } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
-import { codeOf } from '../files.ts'
+import { codeOf } from '../base/files.ts'
 import type { DiskGauge } from '../partitions/disk-monitor.ts'
 
 /** The unit of `Stats.blocks`. */

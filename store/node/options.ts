@@ -9,7 +9,7 @@ import { type Address, areStaticSeeds, seedsProblem, type Seeds } from '../../me
 import type { MembershipOptions, Role } from '../../membership/index.ts'
 import type { Metadata, StoreId } from '../../membership/model/index.ts'
 import { type AccessOptions, originsProblem } from '../../membership/transport/index.ts'
-import { optionChecks, refuseUnknownNames } from '../validation.ts'
+import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import { LOG_ENTRIES } from '../log/log.ts'
 import type { Durability } from '../replication/protocol/effects.ts'
 import { LEASE_MS_MAX } from '../replication/protocol/lease-messages.ts'

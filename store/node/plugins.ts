@@ -20,7 +20,7 @@ import type {
 } from '../../membership/index.ts'
 import { factoryChecks } from '../../membership/internal.ts'
 import type { PlacementStrategy, PlacementTable } from '../../ring/index.ts'
-import { optionChecks, refuseUnknownNames } from '../validation.ts'
+import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import type { Commands } from '../commands/command.ts'
 import type { DiskGauge } from '../partitions/disk-monitor.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'

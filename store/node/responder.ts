@@ -3,7 +3,7 @@
  * queued bytes (response-budget.ts).
  */
 import type { Log, Remote } from '../../membership/environment/index.ts'
-import type { StoreErrorCode } from '../errors.ts'
+import type { StoreErrorCode } from '../base/errors.ts'
 import { encodeResponse } from '../protocol/client-codec.ts'
 import { type NodeResponse, WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { NO_CLUSTER } from '../protocol/cluster-number.ts'

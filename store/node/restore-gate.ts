@@ -3,7 +3,7 @@
  *
  * Pure.
  */
-import type { StoreErrorCode } from '../errors.ts'
+import type { StoreErrorCode } from '../base/errors.ts'
 import { NAMES_PREFIX } from '../protocol/queue-records.ts'
 import { isRestoring, RESTORE_ENDED, RESTORE_UNFINISHED } from '../protocol/restore-state.ts'
 import type { ScanSpec } from '../protocol/scan-messages.ts'

@@ -35,7 +35,7 @@ import { LeaveController } from '../admin/leave.ts'
 import { ProgressReporter } from '../admin/rebalance-progress.ts'
 import { nodeExplanation, type NodeStatus } from '../admin/status.ts'
 import type { Commands } from '../commands/command.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { PartitionHost } from '../partitions/host.ts'
 import {
   type AgreedState,

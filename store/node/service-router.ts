@@ -18,8 +18,8 @@ import {
   type Remote
 } from '../../membership/environment/index.ts'
 import { AccessGate } from '../access/gate.ts'
-import { optionChecks } from '../validation.ts'
-import { StoreError } from '../errors.ts'
+import { optionChecks } from '../base/validation.ts'
+import { StoreError } from '../base/errors.ts'
 import { type ServiceMessage, validateServiceMessage, encodeServiceMessage } from '../protocol/service-messages.ts'
 import { noHandoverPending } from '../protocol/ownership-messages.ts'
 

@@ -9,7 +9,7 @@
 import { Semaphore } from '../../membership/base/index.ts'
 import { type CancelTimer, type Environment, inMicrotask } from '../../membership/environment/index.ts'
 import { partitionOf } from '../../ring/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { type Entry, plainEntry } from '../log/entries.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'

@@ -13,8 +13,8 @@
  * Pure.
  */
 import { hash64, type StoreId } from '../../membership/model/index.ts'
-import { checks } from '../validation.ts'
-import { StoreError } from '../errors.ts'
+import { checks } from '../base/validation.ts'
+import { StoreError } from '../base/errors.ts'
 import { read48, write48 } from '../log/big-endian.ts'
 import type { BytePool } from '../log/byte-pool.ts'
 import { NUMBER_MAX } from '../log/entries.ts'

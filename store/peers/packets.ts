@@ -26,8 +26,8 @@
  * Pure.
  */
 import { PARTITIONS_MAX } from '../../ring/index.ts'
-import { checks } from '../validation.ts'
-import { StoreError } from '../errors.ts'
+import { checks } from '../base/validation.ts'
+import { StoreError } from '../base/errors.ts'
 import { read32, write32 } from '../log/big-endian.ts'
 import type { BodyBytes } from '../log/body-bytes.ts'
 import { Block, POOLED_BYTES_MAX } from '../log/byte-pool.ts'

@@ -15,7 +15,7 @@
  */
 import { wire } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 
 /** Maximum number of peers whose marks are remembered. The peers that started longest ago are forgotten first. */
 const PEERS_MAX = 1024

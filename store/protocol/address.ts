@@ -5,7 +5,7 @@
  * Pure.
  */
 import { type Address, type HostPort, isAddress, parseAddress } from '../../membership/environment/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 
 /**
  * @param name the option's name, for the error message

@@ -23,8 +23,8 @@ import {
   type PlacementStrategy,
   PlacementTable
 } from '../../ring/index.ts'
-import { checks, type Checks } from '../validation.ts'
-import { StoreError } from '../errors.ts'
+import { checks, type Checks } from '../base/validation.ts'
+import { StoreError } from '../base/errors.ts'
 import { withWeightsOf } from './announcement.ts'
 import { WIRE_LIMITS } from './client-messages.ts'
 import { Controls, INITIAL_CONTROLS, nextControls } from './cluster-change.ts'

@@ -16,8 +16,8 @@
  *
  * Pure.
  */
-import { checks } from '../validation.ts'
-import { StoreError } from '../errors.ts'
+import { checks } from '../base/validation.ts'
+import { StoreError } from '../base/errors.ts'
 import { type ClientRequest, type Operation, operationBytes } from './client-messages.ts'
 import { encodeRequest, type LoadRequest, type WriteRequest } from './client-codec.ts'
 import { BUNDLE_NUMBERS_MAX, BUNDLE_WRITES_MAX } from './wire-limits.ts'

@@ -7,8 +7,8 @@
  */
 import { describeValue, joinsMoreThan } from '../../membership/base/index.ts'
 import { decodeMessage, encodeMessage } from '../../membership/transport/client.ts'
-import { StoreError } from '../errors.ts'
-import type { WarnOnce } from '../warnings.ts'
+import { StoreError } from '../base/errors.ts'
+import type { WarnOnce } from '../base/warnings.ts'
 import { WIRE_LIMITS } from './client-messages.ts'
 import { decodeUserValue, encodeUserValue } from './user-values.ts'
 

@@ -13,7 +13,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { wire } from '../../membership/base/index.ts'
 import type { Configuration, Member, StoreId } from '../../membership/model/index.ts'
 import { PARTITIONS_MAX } from '../../ring/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 
 /** Tag names with this prefix are reserved. */
 export const RESERVED_TAGS = 'coterie.'

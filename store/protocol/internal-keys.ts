@@ -9,7 +9,7 @@
  *
  * Pure.
  */
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 
 /**
  * The forms of internal keys, as the manual lists them. `.wanted` keys and the sessions of services are no longer

@@ -8,7 +8,7 @@
  * Pure.
  */
 import { routingKey } from '../../ring/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { WIRE_LIMITS } from './wire-limits.ts'
 
 /** The keys k with `from <= k < to`. An empty `from` begins at the first key; a `to` of null has no end. */

@@ -6,7 +6,7 @@
  */
 import { wire } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { SERVICE_LIMITS } from './service-limits.ts'
 
 const { natural, nullable, object } = wire

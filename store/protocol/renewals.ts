@@ -4,7 +4,7 @@
  *
  * Pure.
  */
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { BUILT_IN } from './built-in-inputs.ts'
 import type { ClientRequest, TransactionStep } from './client-messages.ts'
 import { sessionRecordOf } from './ephemeral-records.ts'

@@ -18,8 +18,8 @@
 import { types } from 'node:util'
 import { addProperty, makeSparse, objectWith } from '../../membership/base/index.ts'
 import { decodeMessage, encodeMessage, VALUES_MAX } from '../../membership/transport/client.ts'
-import { StoreError } from '../errors.ts'
-import type { WarnOnce } from '../warnings.ts'
+import { StoreError } from '../base/errors.ts'
+import type { WarnOnce } from '../base/warnings.ts'
 import { checkValueCount, toPlainData } from './plain-data.ts'
 
 const TAG = '\0'

@@ -9,7 +9,7 @@
  */
 import { wire } from '../../membership/base/index.ts'
 import { PARTITIONS_MAX } from '../../ring/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { WIRE_LIMITS } from './client-messages.ts'
 
 /** The position with which a client subscribes to the changes from now on. */

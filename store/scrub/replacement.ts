@@ -8,7 +8,7 @@
  * Pure.
  */
 import type { Configuration, StoreId } from '../../membership/model/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { RESERVED_TAGS } from '../protocol/force-order.ts'
 import type { Replica } from '../replication/replica.ts'
 

@@ -9,7 +9,7 @@
 import type { StoreId } from '../../membership/model/index.ts'
 import type { Address, LinkEvent } from '../../membership/environment/index.ts'
 import { backoff, jitter, whenAborted } from '../../membership/base/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import type { ServicePort } from '../node/service-router.ts'
 import type { CallResponse, CallMessage, CallResult } from '../protocol/service-messages.ts'
 import { failure } from './call-failure.ts'

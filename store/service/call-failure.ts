@@ -5,7 +5,7 @@
  * Pure.
  */
 import { describeValue } from '../../membership/base/index.ts'
-import { STORE_ERROR_CODES } from '../errors.ts'
+import { STORE_ERROR_CODES } from '../base/errors.ts'
 import type { CallResult } from '../protocol/service-messages.ts'
 
 const LIBRARY_CODE = /^(?:MEMBERSHIP|TRANSPORT|LEVEL)_/

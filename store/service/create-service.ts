@@ -4,10 +4,10 @@
  * Owns the service routers of transports that do not belong to a node.
  */
 import { CHANNELS, type Transport } from '../../membership/environment/index.ts'
-import { optionChecks } from '../validation.ts'
+import { optionChecks } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
-import { forCaller } from '../caller-stack.ts'
-import { StoreError } from '../errors.ts'
+import { forCaller } from '../base/caller-stack.ts'
+import { StoreError } from '../base/errors.ts'
 import type { StoreNode } from '../node/node.ts'
 import { ServiceRouter } from '../node/service-router.ts'
 import { NODE_SERVICE_TAGS } from '../node/member-tags.ts'

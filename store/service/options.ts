@@ -6,7 +6,7 @@
 import { bindContext, captureContext, type InContext } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { isPartitionCount } from '../../ring/index.ts'
-import { optionChecks, refuseUnknownNames } from '../validation.ts'
+import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
 

@@ -8,11 +8,11 @@
  */
 import { type Address, type Remote, silentLog } from '../../membership/environment/index.ts'
 import { partitionOf } from '../../ring/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../validation.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { type CallOptions, callDeadlineMs } from '../client/options.ts'
-import { forCaller } from '../caller-stack.ts'
-import { StoreError } from '../errors.ts'
+import { forCaller } from '../base/caller-stack.ts'
+import { StoreError } from '../base/errors.ts'
 import type { ServicePort, ServiceReceiver } from '../node/service-router.ts'
 import { describeThrown } from '../protocol/command-outcome.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
@@ -23,7 +23,7 @@ import {
   encodeServiceMessage
 } from '../protocol/service-messages.ts'
 import { decodeUserValue, encodeUserValue } from '../protocol/user-values.ts'
-import { createWarnOnce, type WarnOnce } from '../warnings.ts'
+import { createWarnOnce, type WarnOnce } from '../base/warnings.ts'
 import { Activation } from './activation.ts'
 import { failure } from './call-failure.ts'
 import { CallPacer } from './call-pacer.ts'

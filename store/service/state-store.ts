@@ -11,10 +11,10 @@
 import { backoff, Semaphore } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
-import { optionChecks } from '../validation.ts'
+import { optionChecks } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { INTERNAL } from '../client/requests.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
 import type { ReleasedState, LoadResult } from './ownership-protocol.ts'
 

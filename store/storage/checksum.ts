@@ -9,7 +9,7 @@
  * Pure.
  */
 import { h32Range } from '../../membership/base/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { checksumOfRange } from '../log/item-hashes.ts'
 import { systemCodeOf } from './engine-errors.ts'
 

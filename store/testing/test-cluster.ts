@@ -11,7 +11,7 @@ import { createMemoryHub, type MemoryHub } from '../../membership/transport/inde
 import type { Client } from '../client/client.ts'
 import type { AnyCommands } from '../client/commands.ts'
 import { connect, type ConnectOptions } from '../client/connect.ts'
-import { optionChecks, refuseUnknownNames } from '../validation.ts'
+import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import type { NodeOptions } from '../node/options.ts'
 import type { NodePlugins } from '../node/plugins.ts'
 import { type CoterieNode, startNode } from '../start.ts'

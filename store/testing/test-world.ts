@@ -9,7 +9,7 @@
  */
 import { type Environment, guardedLog, isAddress, type Log } from '../../membership/environment/index.ts'
 import { describeValue } from '../../membership/base/index.ts'
-import { callSignal, optionChecks } from '../validation.ts'
+import { callSignal, optionChecks } from '../base/validation.ts'
 import { foreignOptions, refuseUnknownOptions } from '../client/options.ts'
 import { Client } from '../client/client.ts'
 import type { AnyCommands } from '../client/commands.ts'

@@ -11,7 +11,7 @@ import { createWebSocketTransport, reloadingTls } from '../../membership/transpo
 import { resolveNodeAccess, transportOptionsOf } from '../access/node-access.ts'
 import type { NodeOptions } from '../node/options.ts'
 import type { ClientAccess } from '../node-clients.ts'
-import { optionChecks } from '../validation.ts'
+import { optionChecks } from '../base/validation.ts'
 import type { Credentials } from './messages.ts'
 import type { PluginModule } from './plugin-module.ts'
 import { plainCopy } from './setup.ts'

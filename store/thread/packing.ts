@@ -7,7 +7,7 @@
 import { inspect, types } from 'node:util'
 import { asBuffer, MembershipError, TransportError } from '../../membership/base/index.ts'
 import { RingError } from '../../ring/index.ts'
-import { StoreError } from '../errors.ts'
+import { StoreError } from '../base/errors.ts'
 
 const DEPTH_MAX = 12
 const VALUES_MAX = 10_000

@@ -1,10 +1,10 @@
 /** Imports the user's module with the plugins, inside the node's thread. */
 import { messageOf, misspelledNameProblem } from '../../membership/base/index.ts'
-import { codeOf } from '../files.ts'
+import { codeOf } from '../base/files.ts'
 import { exportsOf } from '../node/module-exports.ts'
 import type { NodeOptions } from '../node/options.ts'
 import { type NodePlugins, PLUGIN_NAMES } from '../node/plugins.ts'
-import { optionChecks } from '../validation.ts'
+import { optionChecks } from '../base/validation.ts'
 import type { ThreadSetup } from './messages.ts'
 
 export type PluginModule = NodePlugins & Pick<NodeOptions, 'seeds' | 'secret'>

@@ -7,7 +7,7 @@ import type { TlsSource } from '../../membership/index.ts'
 import { filesOfTls } from '../../membership/transport/index.ts'
 import { ACCESS_OPTIONS, type NodeOptions, resolveNodeOptions } from '../node/options.ts'
 import { checkPlugins, PLUGIN_NAMES, type StartPlugins } from '../node/plugins.ts'
-import { optionChecks, refuseUnknownNames } from '../validation.ts'
+import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import type { ThreadSetup } from './messages.ts'
 
 /** The second argument of `startNodeInThread`. */

@@ -205,7 +205,7 @@ describe('the manual', () => {
   })
 
   test.each([
-    ['store/errors.ts', 'store/docs/reference/errors.md'],
+    ['store/base/errors.ts', 'store/docs/reference/errors.md'],
     ['membership/base/errors.ts', 'membership/docs/errors.md'],
     ['ring/errors.ts', 'ring/README.md']
   ])('documents every error code of %s', (source, page) => {

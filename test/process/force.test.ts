@@ -1,7 +1,7 @@
 /** Tests `coterie force` on a cluster of processes that has lost two of five nodes along with their directories. */
 import { rm } from 'node:fs/promises'
 import { expect, test } from 'vitest'
-import { StoreError } from '../../store/errors.ts'
+import { StoreError } from '../../store/base/errors.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { runCli } from '../../store/testing/verify/node-process.ts'
 import { connected, formCluster } from './cluster.ts'

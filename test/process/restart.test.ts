@@ -6,7 +6,7 @@
  * get one replica fewer than it had.
  */
 import { expect, test } from 'vitest'
-import { StoreError } from '../../store/errors.ts'
+import { StoreError } from '../../store/base/errors.ts'
 import type { NodeStatus } from '../../store/admin/status.ts'
 import { checkHistory } from '../../store/testing/verify/checker.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'

@@ -32,7 +32,7 @@ function run(command: string, variables = {}) {
   return spawnSync(command, { cwd: clone, env, shell: true, encoding: 'utf8' })
 }
 
-const setUp = (variables = {}) => run('node test/package/setup.js', variables)
+const setUp = (variables = {}) => run('node test/build-scripts/setup.js', variables)
 
 function pack(name: string, fields = {}): Record<string, string> {
   write('package/package.json', { name, version: '1.0.0', ...fields })
@@ -50,7 +50,7 @@ beforeAll(() => {
     optionalDependencies: pack('native', { os: [process.platform], cpu: [process.arch] })
   })
   for (const name of ['dependencies', 'prepare', 'setup'])
-    cpSync(`test/package/${name}.js`, at(`test/package/${name}.js`))
+    cpSync(`test/build-scripts/${name}.js`, at(`test/build-scripts/${name}.js`))
   expect(run('npm install --ignore-scripts --include=dev --include=optional --no-audit')).toMatchObject({ status: 0 })
   cpSync(clone, installed, { recursive: true })
 })
@@ -61,7 +61,7 @@ beforeEach(() => {
 afterAll(() => rmSync(folder, { recursive: true }))
 
 test('every script begins with the set-up, except for the steps of an install and of the build', () => {
-  const first = /^(?:node test\/package\/setup\.js|npm run build --silent) && /
+  const first = /^(?:node test\/build-scripts\/setup\.js|npm run build --silent) && /
   expect(Object.keys(scripts).filter(name => !first.test(scripts[name]!))).toEqual(['prepare', 'bundle'])
 })
 

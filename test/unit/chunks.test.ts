@@ -1,4 +1,4 @@
-/** What the built entry points load. test/package/chunks.js merges their modules. */
+/** What the built entry points load. test/build-scripts/chunks.js merges their modules. */
 import { execFileSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
@@ -56,7 +56,7 @@ test('importing does not open standard input', () => {
 })
 
 test('a class is the same through every path', () => {
-  const program = `const paths = ['coterie', 'coterie/client', './dist/store/index.js', './dist/store/errors.js']
+  const program = `const paths = ['coterie', 'coterie/client', './dist/store/index.js', './dist/store/base/errors.js']
     const modules = await Promise.all(paths.map(path => import(path)))
     console.log([...new Set(modules.map(({ StoreError }) => StoreError))].map(({ name }) => name).join())`
   expect(String(execFileSync(process.execPath, ['--input-type=module', '--eval', program]))).toBe('StoreError\n')

@@ -129,18 +129,7 @@ const HEALTH_CHECKS = [
 const FOR_ALL: Readonly<Record<string, readonly string[]>> = {
   membership: ['membership/base', 'membership/environment'],
   ring: ['membership/'],
-  store: [
-    'membership/',
-    'ring',
-    'store/errors.ts',
-    'store/caller-stack.ts',
-    'store/validation.ts',
-    'store/file-modes.ts',
-    'store/files.ts',
-    'store/histogram.ts',
-    'store/warnings.ts',
-    'store/watchful-signal.ts'
-  ]
+  store: ['membership/', 'ring', 'store/base']
 }
 
 /**
@@ -180,6 +169,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
     'membership/joining',
     'membership/leaving'
   ],
+  'store/base': [],
   'store/protocol': [],
   'store/access': ['store/protocol'],
   'store/log': ['store/protocol'],
@@ -400,11 +390,10 @@ describe('coterie/client', () => {
 
   /**
    * Packages that bundle without native code, banners or warnings. `#ws` and `#abstract-level` are explained in
-   * test/package/prebundle.js.
+   * test/build-scripts/prebundle.js.
    */
   const PACKAGES = ['#abstract-level', '#ws', 'msgpackr/pack', 'xxhash-wasm']
-  const FOLDERS =
-    /^(?:ring|membership\/(?:base|environment|model|transport)|store\/(?:client|protocol))\/|^store\/[^/]+$/
+  const FOLDERS = /^(?:ring|membership\/(?:base|environment|model|transport)|store\/(?:base|client|protocol))\//
   const SERVER =
     /^node:(?:https?|cluster|worker_threads|child_process|module|vm)$|\/listener\.ts$|^store\/(?:start|index)\.ts$/
 

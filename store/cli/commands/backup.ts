@@ -8,7 +8,7 @@ import { type BackupDamage, BackupDamagedError, describeFile, STILL_RESTORABLE }
 import { readManifest } from '../../backup/manifest.ts'
 import type { BackupProgress, ProgressListener } from '../../backup/progress.ts'
 import { abortRestore, restore, type RestoreResult } from '../../backup/restore.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { SNAPSHOT_NEEDS_LEADERS } from '../../protocol/snapshot-messages.ts'
 import {

@@ -1,6 +1,6 @@
 /** `coterie del`: deletes one key, or all keys with a prefix after a confirmation. */
 import { count } from '../../../membership/base/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import {
   type Arguments,
   CLIENT_OPTIONS,

@@ -4,7 +4,7 @@
  * Interrupting the command does not stop the drain.
  */
 import { setTimeout as delay } from 'node:timers/promises'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import type { NodeStatus } from '../../admin/status.ts'
 import { announceDrains, checkDrains } from '../cluster-controls.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../command.ts'

@@ -2,7 +2,7 @@
  * `coterie explain`: prints one node's account of a view change: who reported what, how many members voted, and how
  * long it took.
  */
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import type { NodeExplanation } from '../../admin/status.ts'
 import { count, duration, list } from '../../../membership/base/index.ts'
 import { withAdvice, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'

@@ -7,7 +7,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import type { ClusterView, LeaveMode } from '../../protocol/client-messages.ts'
-import { StoreError, STORE_ERROR_CODES, type StoreErrorCode } from '../../errors.ts'
+import { StoreError, STORE_ERROR_CODES, type StoreErrorCode } from '../../base/errors.ts'
 import { countUnsettled, type NodeStatus } from '../../admin/status.ts'
 import { count, list, number } from '../../../membership/base/index.ts'
 import type { PlacementTable } from '../../../ring/index.ts'

@@ -2,7 +2,7 @@
 import type { Client } from '../../client/client.ts'
 import type { ScanItem } from '../../client/ranges/scan.ts'
 import type { SyncEvent } from '../../client/watch/events.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { jsonField } from '../../../membership/base/index.ts'
 import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../command.ts'
 import { parseTarget, withBytesClient } from '../connection.ts'

@@ -12,7 +12,7 @@
 import { createSystemClock, type Log } from '../../../membership/environment/index.ts'
 import { LOG_OPTIONS, createLog, withoutViewChanges } from '../logs.ts'
 import { NodeLog } from '../node-log.ts'
-import { modesIn } from '../../file-modes.ts'
+import { modesIn } from '../../base/file-modes.ts'
 import type { CoterieNode } from '../../start.ts'
 import type { NodeOptions } from '../../node/options.ts'
 import type { NodePlugins } from '../../node/plugins.ts'

@@ -3,7 +3,7 @@ import { createToken } from '../../access/permissions.ts'
 import { createSystemRandom } from '../../../membership/environment/index.ts'
 import { checkToken } from '../../../membership/transport/client.ts'
 import type { TokenSource } from '../../../membership/transport/index.ts'
-import { optionChecks } from '../../validation.ts'
+import { optionChecks } from '../../base/validation.ts'
 import { type Arguments, type OptionSpecs, UsageError } from '../command.ts'
 
 /** The access options of `coterie start`. Client commands declare theirs in `CLIENT_OPTIONS`. */

@@ -24,7 +24,7 @@ import {
 } from '../../../membership/environment/index.ts'
 import { ORDERED_STREAM } from '../../protocol/bundles.ts'
 import { type ClientRequest, REQUEST_LEVELS } from '../../protocol/client-messages.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { type Attempt, type Call, type ErrorResponse, isChange, type SuccessResponse } from './call.ts'
 import type { Distances } from '../routing/distances.ts'
 import type { NodeHealth } from '../routing/node-health.ts'

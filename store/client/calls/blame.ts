@@ -4,8 +4,8 @@
  *
  * Owns a weak table for all clients of the process, so that the errors look the same to users.
  */
-import { originalOf } from '../../caller-stack.ts'
-import type { StoreError, StoreErrorCode } from '../../errors.ts'
+import { originalOf } from '../../base/caller-stack.ts'
+import type { StoreError, StoreErrorCode } from '../../base/errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import type { NodeHealth } from '../routing/node-health.ts'
 import type { Call } from './call.ts'

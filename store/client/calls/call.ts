@@ -17,7 +17,7 @@ import type {
   SnapshotRequest,
   TransactionStep
 } from '../../protocol/client-messages.ts'
-import { StoreError, type StoreErrorCode } from '../../errors.ts'
+import { StoreError, type StoreErrorCode } from '../../base/errors.ts'
 import { compareKeys } from '../../protocol/key-range.ts'
 import { isPageOf, NOT_COVERED, type ScanSpec } from '../../protocol/scan-messages.ts'
 import { RESERVE_WAIT_MS_MAX } from '../../protocol/transaction-parts.ts'

@@ -6,7 +6,7 @@
  */
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { Address } from '../../../membership/environment/index.ts'
-import type { StoreError } from '../../errors.ts'
+import type { StoreError } from '../../base/errors.ts'
 import { RESTORE_UNFINISHED } from '../../protocol/restore-state.ts'
 import type { Call, ErrorResponse } from './call.ts'
 import { findRejection } from '../routing/lockout.ts'

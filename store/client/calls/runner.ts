@@ -26,7 +26,7 @@ import type { ClusterView, NodeResponse } from '../../protocol/client-messages.t
 import { decodeResponse, requestNumberOf } from '../../protocol/client-codec.ts'
 import { bundleRequests, type OutgoingRequest, unpackResponses } from '../../protocol/bundles.ts'
 import { isWatchResponse } from '../../protocol/watch-messages.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import {
   type AdminCallBody,
   Call,
@@ -36,8 +36,8 @@ import {
   type SuccessResponse
 } from './call.ts'
 import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from '../options.ts'
-import { callSignal } from '../../validation.ts'
-import { createWarnOnce, type WarnOnce } from '../../warnings.ts'
+import { callSignal } from '../../base/validation.ts'
+import { createWarnOnce, type WarnOnce } from '../../base/warnings.ts'
 import type { LockoutListener } from '../routing/lockout.ts'
 import { DetachableClock } from '../detachable-clock.ts'
 import { Orphan } from './orphan.ts'

@@ -1,7 +1,7 @@
 /** The types and keys that locks and elections (lock.ts) share with periodic jobs (once-per.ts). */
 import type { Clock, Random } from '../../../membership/environment/index.ts'
-import { optionChecks } from '../../validation.ts'
-import type { StoreError } from '../../errors.ts'
+import { optionChecks } from '../../base/validation.ts'
+import type { StoreError } from '../../base/errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import type { RenewalOptions } from '../calls/call.ts'
 import type { CommandEntry, RunOptions } from '../commands.ts'

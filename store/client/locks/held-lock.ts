@@ -11,10 +11,10 @@
  */
 import { BoundAbortController, delay } from '../../../membership/environment/index.ts'
 import { whenAborted } from '../../../membership/base/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import type { LockInput } from '../../protocol/lock-records.ts'
-import { wasAborted, watchfulSignal } from '../../watchful-signal.ts'
+import { wasAborted, watchfulSignal } from '../../base/watchful-signal.ts'
 import { RENEWAL } from '../calls/call.ts'
 import { isTransient, LEASE_FRACTION, RETRY_MS, startLease } from '../outages.ts'
 import type { CoordinationComponents } from './coordination.ts'

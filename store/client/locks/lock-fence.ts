@@ -6,10 +6,10 @@
  * original's fence. JSON and structured clones keep only the fence's id, from which a new fence is made. That fence is
  * not told of renewals, and reads the record when its check fails.
  */
-import { optionChecks } from '../../validation.ts'
-import { StoreError } from '../../errors.ts'
+import { optionChecks } from '../../base/validation.ts'
+import { StoreError } from '../../base/errors.ts'
 import { decodeLock, isHeld } from '../../protocol/lock-records.ts'
-import { wasAborted } from '../../watchful-signal.ts'
+import { wasAborted } from '../../base/watchful-signal.ts'
 import type { FenceOptions, UnknownOptionListener } from '../options.ts'
 import { readRecord } from '../records.ts'
 import type { Fence } from '../writes/fence.ts'

@@ -6,8 +6,8 @@
  */
 import { delay } from '../../../membership/environment/index.ts'
 import { whenAborted } from '../../../membership/base/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
-import { StoreError } from '../../errors.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../../base/validation.ts'
+import { StoreError } from '../../base/errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import { decodeLock, isHeld, LOCK_TTL_MS_MAX, type LockRefusal, type TakeInput } from '../../protocol/lock-records.ts'
 import { isTransient, RETRY_MS, startLease } from '../outages.ts'

@@ -5,9 +5,9 @@
  */
 import { bindContext, BoundAbortController, delay } from '../../../membership/environment/index.ts'
 import { whenAborted } from '../../../membership/base/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
-import { forCaller, fromApplication, keepFrames } from '../../caller-stack.ts'
-import { StoreError } from '../../errors.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../../base/validation.ts'
+import { forCaller, fromApplication, keepFrames } from '../../base/caller-stack.ts'
+import { StoreError } from '../../base/errors.ts'
 import { BUILT_IN, type ClaimInput } from '../../protocol/built-in-inputs.ts'
 import { isTransient, RETRY_MS } from '../outages.ts'
 import { type CoordinationComponents, coordinationKey, type OnceOptions, type JobContext } from './coordination.ts'

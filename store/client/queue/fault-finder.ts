@@ -6,7 +6,7 @@
  *
  * Owns the probe in flight, which the jobs of a worker share.
  */
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { type Blame, blamesFromNow, SLOW_MS, travelMs } from '../calls/blame.ts'
 import { RENEWAL } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'

@@ -5,8 +5,8 @@
  * Pure.
  */
 import { inspect } from 'node:util'
-import { originalOf } from '../../caller-stack.ts'
-import { StoreError, type StoreErrorCode } from '../../errors.ts'
+import { originalOf } from '../../base/caller-stack.ts'
+import { StoreError, type StoreErrorCode } from '../../base/errors.ts'
 import { describeThrown } from '../../protocol/command-outcome.ts'
 import type { JobError } from '../../protocol/queue-records.ts'
 import type { BlameOf } from '../calls/blame.ts'

@@ -1,7 +1,7 @@
 /** Calls the user's `handler` and `onError` for one worker, and turns each run into the outcome that its shard gets. */
 import { captureContext } from '../../../membership/environment/index.ts'
-import { fromApplication } from '../../caller-stack.ts'
-import { StoreError } from '../../errors.ts'
+import { fromApplication } from '../../base/caller-stack.ts'
+import { StoreError } from '../../base/errors.ts'
 import type { Outcome } from '../../protocol/queue-records.ts'
 import { decodeUserValue } from '../../protocol/user-values.ts'
 import type { FaultFinder, Judge } from './fault-finder.ts'

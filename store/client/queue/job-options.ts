@@ -4,11 +4,11 @@
  * Pure.
  */
 import { describeValue } from '../../../membership/base/index.ts'
-import { optionChecks } from '../../validation.ts'
-import { StoreError } from '../../errors.ts'
+import { optionChecks } from '../../base/validation.ts'
+import { StoreError } from '../../base/errors.ts'
 import { type NewJob, QUEUE_LIMITS } from '../../protocol/queue-records.ts'
 import { encodeUserValue } from '../../protocol/user-values.ts'
-import type { WarnOnce } from '../../warnings.ts'
+import type { WarnOnce } from '../../base/warnings.ts'
 
 /** The options of a new job. */
 export interface JobOptions {

@@ -11,8 +11,8 @@
  */
 import { Fifo } from '../../../membership/base/index.ts'
 import { delay, inMicrotask } from '../../../membership/environment/index.ts'
-import { callSignal, refuseUnknownNames } from '../../validation.ts'
-import { StoreError } from '../../errors.ts'
+import { callSignal, refuseUnknownNames } from '../../base/validation.ts'
+import { StoreError } from '../../base/errors.ts'
 import {
   type InboxItem,
   type JobRecord,
@@ -28,7 +28,7 @@ import {
 import { REMOVAL_LEVEL } from '../../protocol/levels.ts'
 import { type AddResult, type ReportedState, reportedState } from '../../protocol/queue-duplicates.ts'
 import { SEAL_PATH, unsealWrites } from '../../protocol/queue-removal.ts'
-import type { WarnOnce } from '../../warnings.ts'
+import type { WarnOnce } from '../../base/warnings.ts'
 import { runCommand } from '../commands.ts'
 import { isTransient, RETRY_MS } from '../outages.ts'
 import { CALL_NAMES, callDeadlineMs, type CallOptions } from '../options.ts'

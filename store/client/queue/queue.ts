@@ -1,6 +1,6 @@
 /** The handle of a durable queue. It has no state of its own, so any number of handles may share a name. */
 import { types } from 'node:util'
-import { optionChecks, refuseUnknownNames } from '../../validation.ts'
+import { optionChecks, refuseUnknownNames } from '../../base/validation.ts'
 import {
   QUEUE_COMMAND,
   type QueueInput,
@@ -20,7 +20,7 @@ import { type QueueRemoval, Remover } from './removal.ts'
 import type { JobInfo, JobState, QueueCounts } from './job-info.ts'
 import type { AddOptions, AnyType, Job, WorkOptions } from './types.ts'
 import { type QueueComponents, Worker } from './worker.ts'
-import { forCaller, nameCallers } from '../../caller-stack.ts'
+import { forCaller, nameCallers } from '../../base/caller-stack.ts'
 
 const LISTS = Object.freeze(['waiting', 'delayed', 'running', 'dead'] as const)
 

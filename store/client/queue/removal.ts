@@ -4,7 +4,7 @@
  * For each shard, it first lists the IDs of the jobs, and then deletes those in batches. So it ends even if producers
  * add jobs faster than it deletes them. Every step may be repeated, and leaves a queue that works.
  */
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { prefixEnd } from '../../protocol/key-range.ts'
 import {
   type ListItem,

@@ -9,8 +9,8 @@
  */
 import { backoff, jitter, whenAborted } from '../../../membership/base/index.ts'
 import { type CancelTimer, delay } from '../../../membership/environment/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
-import { StoreError } from '../../errors.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../../base/validation.ts'
+import { StoreError } from '../../base/errors.ts'
 import { describeThrown } from '../../protocol/command-outcome.ts'
 import { ATTEMPTS_LEVEL } from '../../protocol/levels.ts'
 import { LOCK_TTL_MS_MAX } from '../../protocol/lock-records.ts'

@@ -11,7 +11,7 @@
  *
  * Owns nothing: `PageFetcher` makes the calls.
  */
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { compareKeys, type KeyRange, keyText } from '../../protocol/key-range.ts'
 import type { CallOptions } from '../options.ts'
 import { type FetchOptions, PageFetcher, type Pages, type ScanComponents } from './page-fetcher.ts'

@@ -6,7 +6,7 @@
  *
  * Owns nothing: `Pages` makes the requests.
  */
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { isEmpty, rest } from '../../protocol/key-range.ts'
 import type { Pages } from './page-fetcher.ts'
 

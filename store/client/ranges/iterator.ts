@@ -7,7 +7,7 @@
  * without the earlier one.
  */
 import { AbstractIterator } from '#abstract-level'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import type { FetchOptions, ScanComponents } from './page-fetcher.ts'
 import { pagesFor } from '../snapshot/snapshot.ts'
 import { MergedScan } from './scan.ts'

@@ -7,14 +7,14 @@
  * Owns the listeners on the signals that end the operation, while requests are in flight.
  */
 import { JointSignal } from '../../../membership/base/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { isEmpty, type KeyRange, type RangeBounds, rangeOf } from '../../protocol/key-range.ts'
 import { NOT_COVERED, type Page, type ScanSpec } from '../../protocol/scan-messages.ts'
 import type { Call, SuccessResponse } from '../calls/call.ts'
 import { callDeadlineMs, type CallOptions } from '../options.ts'
 import { Pace } from '../pace.ts'
 import type { Runner } from '../calls/runner.ts'
-import { callSignal } from '../../validation.ts'
+import { callSignal } from '../../base/validation.ts'
 
 export interface ScanComponents {
   readonly runner: Runner

@@ -3,7 +3,7 @@
  *
  * Pure.
  */
-import { optionChecks, refuseUnknownNames } from '../../validation.ts'
+import { optionChecks, refuseUnknownNames } from '../../base/validation.ts'
 import { fenceOf } from '../locks/lock-fence.ts'
 import { type CountOptions, refuseMisspeltRange } from '../options.ts'
 

@@ -10,7 +10,7 @@
  *
  * Owns nothing: `Pages` makes the requests.
  */
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { clampRange } from '../../protocol/key-limit.ts'
 import { compareKeys, isEmpty, isWithin, type KeyRange, rest, successor } from '../../protocol/key-range.ts'
 import type { Page, ScanSpec } from '../../protocol/scan-messages.ts'

@@ -11,7 +11,7 @@
  *
  * Pure: time is an argument.
  */
-import type { StoreError } from '../../errors.ts'
+import type { StoreError } from '../../base/errors.ts'
 import type { NodeHealth, Rejection } from './node-health.ts'
 import type { Router } from './router.ts'
 

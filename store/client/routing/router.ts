@@ -14,7 +14,7 @@ import { isPartitionCount, partitionOf, routingKey, type PartitionIndex, type Pl
 import { type AgreedState, decodeAgreedState } from '../../protocol/agreed-state.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { clusterNumber, NO_CLUSTER } from '../../protocol/cluster-number.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { commonPrefix, type KeyRange } from '../../protocol/key-range.ts'
 import { FIRST_LEVEL } from '../../protocol/levels.ts'
 import type { NodeHealth } from './node-health.ts'

@@ -11,7 +11,7 @@
 import type { Address } from '../../../membership/environment/index.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { describeCluster } from '../../protocol/cluster-number.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 
 export class SeedCheck {
   /** When the check ends even if some seeds have not responded. */

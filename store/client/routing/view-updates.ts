@@ -23,7 +23,7 @@ import {
   type ClusterView,
   type NodeResponse
 } from '../../protocol/client-messages.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import type { NodeHealth } from './node-health.ts'
 import type { FilledSessionOptions } from '../options.ts'
 import { readState, type Router } from './router.ts'

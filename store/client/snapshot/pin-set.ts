@@ -4,7 +4,7 @@
  * Owns: the pins, and the timer that renews them.
  */
 import type { Address, CancelTimer } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { SNAPSHOT_LIMITS, type SnapshotResult, type SnapshotStep } from '../../protocol/snapshot-messages.ts'
 import { RENEWAL, type RenewalOptions, type SnapshotCallBody, type SuccessResponse } from '../calls/call.ts'
 import type { CallOptions } from '../options.ts'

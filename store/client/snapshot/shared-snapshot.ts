@@ -4,7 +4,7 @@
  *
  * Owns: each snapshot's pins and its barrier in the write gate.
  */
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { keyText } from '../../protocol/key-range.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { PinSet } from './pin-set.ts'

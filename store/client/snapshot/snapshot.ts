@@ -5,14 +5,14 @@
  */
 import { AbstractSnapshot } from '#abstract-level'
 import { describeValue } from '../../../membership/base/index.ts'
-import { optionChecks, refuseUnknownNames } from '../../validation.ts'
+import { optionChecks, refuseUnknownNames } from '../../base/validation.ts'
 import { callDeadlineMs } from '../options.ts'
 import { type FetchOptions, PageFetcher, type Pages, type ScanComponents } from '../ranges/page-fetcher.ts'
 import { checkKey } from '../requests.ts'
 import type { Runner } from '../calls/runner.ts'
 import { SnapshotPages, type SnapshotSource } from './reads.ts'
 import type { SharedSnapshot, SnapshotQueue } from './shared-snapshot.ts'
-import { forCaller } from '../../caller-stack.ts'
+import { forCaller } from '../../base/caller-stack.ts'
 
 /** The options of `snapshot`. */
 export interface SnapshotOptions {

@@ -13,7 +13,7 @@
  */
 import { backoff, jitter, JointSignal, list } from '../../../membership/base/index.ts'
 import { type Address, delay } from '../../../membership/environment/index.ts'
-import { StoreError, type StoreErrorCode } from '../../errors.ts'
+import { StoreError, type StoreErrorCode } from '../../base/errors.ts'
 import {
   type DecidedPart,
   SNAPSHOT_LIMITS,

@@ -12,8 +12,8 @@
  *
  * Owns nothing.
  */
-import { forCaller, fromApplication } from '../../caller-stack.ts'
-import { StoreError } from '../../errors.ts'
+import { forCaller, fromApplication } from '../../base/caller-stack.ts'
+import { StoreError } from '../../base/errors.ts'
 
 const ignore = (): void => {}
 const never = (): Promise<never> => new Promise(ignore)

@@ -4,7 +4,7 @@
  * Owns nothing: the runner makes the calls.
  */
 import type { Clock } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { stepsBytes, type TransactionStep } from '../../protocol/client-messages.ts'
 import { splitTransaction, type TransactionPart } from '../../protocol/transaction-parts.ts'
 import { WIRE_LIMITS } from '../../protocol/wire-limits.ts'

@@ -5,7 +5,7 @@
  *
  * Owns nothing: the runner makes the calls.
  */
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import type { TransactionStep } from '../../protocol/client-messages.ts'
 import { splitTransaction } from '../../protocol/transaction-parts.ts'
 import type { EphemeralKeys } from '../writes/ephemeral-keys.ts'

@@ -8,7 +8,7 @@
  * Owns nothing: the runner makes the calls.
  */
 import { AbstractIterator } from '#abstract-level'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import {
   compareKeys,
   isEmpty,

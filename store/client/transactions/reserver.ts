@@ -5,7 +5,7 @@
  * Owns the transaction's reservations until `release`.
  */
 import type { Clock } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { isWrite, stepsBytes, type TransactionStep } from '../../protocol/client-messages.ts'
 import { splitTransaction } from '../../protocol/transaction-parts.ts'
 import { WIRE_LIMITS } from '../../protocol/wire-limits.ts'

@@ -14,9 +14,9 @@
  */
 import { count, whenAborted } from '../../../membership/base/index.ts'
 import type { Clock } from '../../../membership/environment/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
-import { fromApplication } from '../../caller-stack.ts'
-import { StoreError } from '../../errors.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../../base/validation.ts'
+import { fromApplication } from '../../base/caller-stack.ts'
+import { StoreError } from '../../base/errors.ts'
 import type { Operation, TransactionStep } from '../../protocol/client-messages.ts'
 import { AGE_RANKS, ageOf, splitTransaction } from '../../protocol/transaction-parts.ts'
 import type { EphemeralKeys } from '../writes/ephemeral-keys.ts'

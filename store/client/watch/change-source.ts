@@ -3,7 +3,7 @@
  *
  * Owns: the feed, and any feed that only reads the current positions.
  */
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import type { CommittedChange } from '../../protocol/packed-changes.ts'
 import { type CursorMark, decodeCursor } from './cursor.ts'
 import { ChangeFeed, type FeedOptions } from './feed.ts'

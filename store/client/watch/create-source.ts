@@ -3,7 +3,7 @@
  *
  * Owns nothing.
  */
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { lockOfGroup } from '../../protocol/lock-records.ts'
 import { isNewsPrefix } from '../../protocol/queue-records.ts'
 import { checkKey } from '../requests.ts'

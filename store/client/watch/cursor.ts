@@ -14,8 +14,8 @@
 import { createHash } from 'node:crypto'
 import { constants, deflateRawSync, inflateRawSync } from 'node:zlib'
 import { ByteReader, writeVarint } from '../../../membership/base/index.ts'
-import { checks } from '../../validation.ts'
-import { StoreError } from '../../errors.ts'
+import { checks } from '../../base/validation.ts'
+import { StoreError } from '../../base/errors.ts'
 import { FORMAT_VERSIONS } from '../../protocol/versions.ts'
 
 const FORMATS = Object.freeze({ plain: 1, compressed: 2, truncated: FORMAT_VERSIONS.watchCursor })

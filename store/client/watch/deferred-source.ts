@@ -1,5 +1,5 @@
 /** The source of a watch that was created while its client was still opening. It creates the real source in `start`. */
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import type { CursorMark } from './cursor.ts'
 import type { SourceEvent, WatchSource } from './source.ts'
 

@@ -11,7 +11,7 @@
  * Owns: the subscriptions, the queue and the loans.
  */
 import { asBuffer, Fifo } from '../../../membership/base/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { areEntriesValid, ChangeReader, type CommittedChange } from '../../protocol/packed-changes.ts'
 import { FROM_NOW, SEGMENT_NUMBERS, type WatchBatch } from '../../protocol/watch-messages.ts'
 import { type CursorMark, type WatchPlace, WatchProgress, type WatchScope } from './cursor.ts'

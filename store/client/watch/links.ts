@@ -7,7 +7,7 @@
  * Owns: the table of open streams, and the lookups in flight.
  */
 import type { Address, Clock, LinkProgress, Log, Remote } from '../../../membership/environment/index.ts'
-import type { StoreError } from '../../errors.ts'
+import type { StoreError } from '../../base/errors.ts'
 import { type WatchRequest, watchRequests, type WatchResponse, watchResponses } from '../../protocol/watch-messages.ts'
 import { Call } from '../calls/call.ts'
 import type { FilledSessionOptions } from '../options.ts'

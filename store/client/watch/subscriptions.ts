@@ -10,7 +10,7 @@
  */
 import { backoff } from '../../../membership/base/index.ts'
 import { type Address, type CancelTimer, inMicrotask } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import type { WatchBatch } from '../../protocol/watch-messages.ts'
 import type { WatchScope } from './cursor.ts'
 import type { Route, WatchLinks } from './links.ts'

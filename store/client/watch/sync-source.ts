@@ -15,7 +15,7 @@
  */
 import { Fifo } from '../../../membership/base/index.ts'
 import { type Clock, delay } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { clampRange } from '../../protocol/key-limit.ts'
 import { isBelow, type KeyRange, prefixEnd, successor } from '../../protocol/key-range.ts'

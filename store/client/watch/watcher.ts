@@ -5,9 +5,9 @@
  */
 import { whenAborted } from '../../../membership/base/index.ts'
 import { BoundAbortController } from '../../../membership/environment/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../../validation.ts'
-import { forCaller } from '../../caller-stack.ts'
-import { StoreError } from '../../errors.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../../base/validation.ts'
+import { forCaller } from '../../base/caller-stack.ts'
+import { StoreError } from '../../base/errors.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { callDeadlineMs } from '../options.ts'
 import type { CursorMark } from './cursor.ts'

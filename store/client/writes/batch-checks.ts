@@ -6,7 +6,7 @@
  *
  * Pure.
  */
-import { optionChecks } from '../../validation.ts'
+import { optionChecks } from '../../base/validation.ts'
 import type { TransactionStep } from '../../protocol/client-messages.ts'
 import { ignoredOptionsOf } from './ignored-options.ts'
 import { conditionOf, type FenceOptions, type PutOptions, refuseMisspelt } from '../options.ts'

@@ -13,8 +13,8 @@
  */
 import { whenAborted } from '../../../membership/base/index.ts'
 import type { Clock } from '../../../membership/environment/index.ts'
-import { callSignal } from '../../validation.ts'
-import { StoreError } from '../../errors.ts'
+import { callSignal } from '../../base/validation.ts'
+import { StoreError } from '../../base/errors.ts'
 import { callDeadlineMs, type CallOptions, CLIENT_LIMITS, type FilledSessionOptions } from '../options.ts'
 
 /** Maximum weight of all batches in flight. A single batch may weigh more. */

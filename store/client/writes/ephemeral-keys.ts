@@ -11,7 +11,7 @@
  */
 import { backoff } from '../../../membership/base/index.ts'
 import { delay } from '../../../membership/environment/index.ts'
-import { StoreError, type StoreErrorCode } from '../../errors.ts'
+import { StoreError, type StoreErrorCode } from '../../base/errors.ts'
 import type { TransactionStep } from '../../protocol/client-messages.ts'
 import { ENDED, leaseKey, OPEN, SESSION_MAX, stateKey, tieKey } from '../../protocol/ephemeral-records.ts'
 import { keyText } from '../../protocol/key-range.ts'

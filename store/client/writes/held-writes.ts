@@ -9,7 +9,7 @@
  */
 import { whenAborted } from '../../../membership/base/index.ts'
 import type { Clock } from '../../../membership/environment/index.ts'
-import { StoreError, type StoreErrorCode } from '../../errors.ts'
+import { StoreError, type StoreErrorCode } from '../../base/errors.ts'
 import type { Call } from '../calls/call.ts'
 import type { CallOptions, FilledSessionOptions } from '../options.ts'
 import type { Hold, WriteTurn } from './turn.ts'

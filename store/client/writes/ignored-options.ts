@@ -4,7 +4,7 @@
  * refused, because an unknown option may be meant for a hook.
  */
 import { misspelledNameProblem } from '../../../membership/base/index.ts'
-import type { WarnOnce } from '../../warnings.ts'
+import type { WarnOnce } from '../../base/warnings.ts'
 import { CALL_NAMES, type PutOptions, WRITE_NAMES } from '../options.ts'
 
 /** The key under which a client has its `IgnoredOptions`, for its sublevels and chained batches. */

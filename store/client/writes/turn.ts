@@ -1,6 +1,6 @@
 /** The place of one write in the order of a client's writes (write-order.ts). */
 import type { CancelTimer } from '../../../membership/environment/index.ts'
-import type { StoreError } from '../../errors.ts'
+import type { StoreError } from '../../base/errors.ts'
 import type { KeySlot } from './key-table.ts'
 
 /** The state of a write while it is held back. */

@@ -1,4 +1,4 @@
-/** How the dashboard is bundled. test/package/page.js turns the result into the module that nodes serve it from. */
+/** How the dashboard is bundled. test/build-scripts/page.js turns the result into the module that nodes serve it from. */
 import { fileURLToPath } from 'node:url'
 import { defineConfig } from 'vite'
 

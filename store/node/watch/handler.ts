@@ -17,7 +17,7 @@ import {
   type Remote
 } from '../../../membership/environment/index.ts'
 import { AccessGate, type AccessRefusal } from '../../access/gate.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import {
   isWatchRequest,
   isWatchResponse,

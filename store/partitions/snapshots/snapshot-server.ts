@@ -6,7 +6,7 @@
  */
 import { type CancelTimer, type Clock, type Random, TimerSet } from '../../../membership/environment/index.ts'
 import { routingKey } from '../../../ring/index.ts'
-import type { StoreErrorCode } from '../../errors.ts'
+import type { StoreErrorCode } from '../../base/errors.ts'
 import type { BackupFilter } from '../../protocol/backup-page.ts'
 import { isWrite } from '../../protocol/client-messages.ts'
 import { compareKeys } from '../../protocol/key-range.ts'

@@ -14,7 +14,7 @@
  *
  * Pure.
  */
-import type { FailedCondition } from '../../errors.ts'
+import type { FailedCondition } from '../../base/errors.ts'
 import type { UnappliedChange } from '../../log/unapplied-changes.ts'
 import { isWithin, type KeyRange, keyText } from '../../protocol/key-range.ts'
 import type { EffectQueue } from '../protocol/effects.ts'

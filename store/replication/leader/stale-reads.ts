@@ -4,7 +4,7 @@
  *
  * Pure.
  */
-import type { FailedCondition } from '../../errors.ts'
+import type { FailedCondition } from '../../base/errors.ts'
 import type { KeyVisitor } from '../../log/entry-list.ts'
 import { keyFingerprint } from '../../log/fingerprint.ts'
 import type { PartitionLog } from '../../log/log.ts'

@@ -11,7 +11,7 @@
  * Pure.
  */
 import { wire } from '../../../membership/base/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { compareBallots, type Entry, isKeysOnly, NUMBER_MAX, plainEntry } from '../../log/entries.ts'
 import { ballot, group, KEYS_MAX, MEMBERS_MAX, position, storeId, validateBody } from '../../log/entry-validation.ts'
 import { type Item, summarizeItems } from '../../log/item-block.ts'

@@ -7,7 +7,7 @@
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { ReplicaErrorResponse, ReplicaResponse } from '../protocol/effects.ts'
 import type { ReplicaState } from './replica-state.ts'
-import type { FailedCondition } from '../../errors.ts'
+import type { FailedCondition } from '../../base/errors.ts'
 
 type ErrorCode = ReplicaErrorResponse['code']
 /** A replica, its state or its term. The response carries the epoch of its view, or 0 if there is none. */

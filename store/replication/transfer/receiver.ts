@@ -15,7 +15,7 @@
  * Pure.
  */
 import type { StoreId } from '../../../membership/model/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import type { ArchivedLog } from '../../log/archived-log.ts'
 import { ReplicaData } from '../../log/replica-data.ts'
 import { keyText, sameKey } from '../../protocol/key-range.ts'

@@ -28,8 +28,8 @@
  */
 // Unlike 'msgpackr/pack', this entry point also loads the native string decoder, which all decoders then use.
 import { Packr } from 'msgpackr'
-import { checks } from '../../validation.ts'
-import { StoreError } from '../../errors.ts'
+import { checks } from '../../base/validation.ts'
+import { StoreError } from '../../base/errors.ts'
 import type { DurableState } from '../../log/store-writes.ts'
 import type { ExpiryRecord } from '../../replication/protocol/effects.ts'
 import { read16, read32, read48, write16, write32, write48 } from '../../log/big-endian.ts'

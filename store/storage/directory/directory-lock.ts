@@ -11,7 +11,7 @@
  */
 import { closeSync, fstatSync, openSync, readlinkSync, realpathSync } from 'node:fs'
 import type { Log } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { diskMessage } from '../disk-errors.ts'
 import { tryFlock } from './file-lock.ts'
 import { lockName, tryLockName, type Unlock } from './socket-lock.ts'

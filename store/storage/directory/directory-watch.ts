@@ -10,8 +10,8 @@
 import { closeSync, existsSync, fstatSync, openSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import type { CancelTimer, Clock, Log } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../errors.ts'
-import { codeOf } from '../../files.ts'
+import { StoreError } from '../../base/errors.ts'
+import { codeOf } from '../../base/files.ts'
 import type { DirectoryLock } from './directory-lock.ts'
 import { ENGINE_MARKER, storeFilesIn } from './engine-guard.ts'
 

@@ -5,7 +5,7 @@
  * Owns: the record, until the directory is closed.
  */
 import type { Database } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { BINARY, encodeRecord, type Identity, identityKey } from '../database/layout.ts'
 
 /** Differs from every boot ID. */

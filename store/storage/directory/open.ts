@@ -16,7 +16,7 @@
 import { RELEASE_VERSION } from '../../../membership/base/index.ts'
 import { type Database, type Environment, readRecord } from '../../../membership/environment/index.ts'
 import type { PoolRequest } from '../pool-monitor.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { describeLevels, type LevelRange, LEVELS } from '../../protocol/levels.ts'
 import type { Durability } from '../../replication/protocol/effects.ts'
 import { BatchChain, checkBatchNumbers } from '../database/batch-chain.ts'

@@ -11,7 +11,7 @@
 import { inspect } from 'node:util'
 import { abandonIfPromise } from '../../../membership/base/index.ts'
 import { type Database, nextTurn, readRecord } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { isCorruption } from '../checksum.ts'
 import { diskErrorIn } from '../disk-errors.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'

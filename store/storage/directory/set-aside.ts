@@ -7,9 +7,9 @@
  */
 import { existsSync, mkdirSync, readdirSync, renameSync, rmdirSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { StoreError } from '../../errors.ts'
-import { modesIn } from '../../file-modes.ts'
-import { syncDirectorySync } from '../../files.ts'
+import { StoreError } from '../../base/errors.ts'
+import { modesIn } from '../../base/file-modes.ts'
+import { syncDirectorySync } from '../../base/files.ts'
 import { diskMessage } from '../disk-errors.ts'
 import { ENGINE_MARKER } from './engine-guard.ts'
 import { findForeignFiles, hasLevelName } from '../leveldb/foreign-files.ts'

@@ -10,7 +10,7 @@ import { unlinkSync } from 'node:fs'
 import { connect, createServer, type Server } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { codeOf } from '../../files.ts'
+import { codeOf } from '../../base/files.ts'
 
 /** Releases the lock. Resolves when another process can take it. */
 export type Unlock = () => Promise<void>

@@ -5,7 +5,7 @@
  * The caller owns the lock.
  */
 import type { Log, StorageFactory } from '../../../membership/environment/index.ts'
-import { createDirectory, USES_DIRECTORY } from '../../files.ts'
+import { createDirectory, USES_DIRECTORY } from '../../base/files.ts'
 import { DirectoryLock } from './directory-lock.ts'
 import { storeFilesIn } from './engine-guard.ts'
 

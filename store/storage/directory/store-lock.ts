@@ -7,7 +7,7 @@
  * It does not reach other containers.
  */
 import { type Database, readRecord } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { decodeIdentity, identityKey } from '../database/layout.ts'
 import { lockName, tryLockName, type Unlock } from './socket-lock.ts'
 

@@ -15,7 +15,7 @@
  */
 import { open, readdir, readFile, readlink, stat, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { damaged } from '../checksum.ts'
 import { diskMessage, diskErrorIn } from '../disk-errors.ts'
 import { findForeignFiles, type ForeignFile } from './foreign-files.ts'

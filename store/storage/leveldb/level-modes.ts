@@ -1,5 +1,5 @@
 /**
- * Restricts LevelDB's new files to the mode that other new files get (../../file-modes.ts).
+ * Restricts LevelDB's new files to the mode that other new files get (../../base/file-modes.ts).
  *
  * LevelDB gives every file the mode 0644 less the umask, which a library must not change. In a private directory that
  * exposes nothing. In a directory that others can enter, new files are looked for every second.
@@ -9,7 +9,7 @@
 import { chmod, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { clearInterval, setInterval as every } from 'node:timers'
-import { GROUP_ENTERS, modesIn, OTHERS_ENTER } from '../../file-modes.ts'
+import { GROUP_ENTERS, modesIn, OTHERS_ENTER } from '../../base/file-modes.ts'
 import { hasLevelName } from './foreign-files.ts'
 
 const INTERVAL_MS = 1000

@@ -10,7 +10,7 @@ import { mkdtemp, readdir, readFile, rm, symlink } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Database } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { readLevelManifest } from './level-manifest.ts'
 
 export type Preview = (database: Database) => Promise<void>

@@ -1,6 +1,6 @@
 /** Reads replicas' logs: summaries from the log index, and complete entries from the segments that still exist. */
 import type { Database } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { read32 } from '../../log/big-endian.ts'
 import type { EntriesSpec } from '../../replication/protocol/effects.ts'
 import { type Entry, withoutValues } from '../../log/entries.ts'

@@ -12,8 +12,8 @@ import { type FileHandle, open, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { socketsMax } from '../../../membership/transport/index.ts'
-import { modesIn } from '../../file-modes.ts'
-import { syncDirectory } from '../../files.ts'
+import { modesIn } from '../../base/file-modes.ts'
+import { syncDirectory } from '../../base/files.ts'
 import { beginsWithText } from '../leveldb/foreign-files.ts'
 import {
   isLogSegment,

@@ -10,7 +10,7 @@
  */
 import type { BodyBytes } from '../../log/body-bytes.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
-import { type DurationTotals, Histogram } from '../../histogram.ts'
+import { type DurationTotals, Histogram } from '../../base/histogram.ts'
 import type { Journal } from './journal.ts'
 
 export interface StoreWriterComponents {

@@ -8,7 +8,7 @@ import type { Detector, DetectorFactory, LinkEvidence } from '../../../membershi
 import { SeededRandom } from '../../../membership/environment/index.ts'
 import { LAN, type MembershipTuning } from '../../../membership/model/index.ts'
 import { type Filled, withDefaults } from '../../../membership/base/index.ts'
-import { optionChecks } from '../../validation.ts'
+import { optionChecks } from '../../base/validation.ts'
 import { type Check, runChecks } from './check.ts'
 import { DetectorDriver, prompt, silent, SUBJECT, type ReplySchedule } from './detector-driver.ts'
 import { expect } from './expect.ts'

@@ -11,7 +11,7 @@ import {
   type Transport
 } from '../../../membership/environment/index.ts'
 import { withDefaults } from '../../../membership/base/index.ts'
-import { optionChecks } from '../../validation.ts'
+import { optionChecks } from '../../base/validation.ts'
 import { type Check, runChecks } from './check.ts'
 import { expect, expectError } from './expect.ts'
 

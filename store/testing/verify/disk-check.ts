@@ -4,7 +4,7 @@
  * Owns: the databases, which it closes before it returns.
  */
 import type { StorageFactory } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import type { ProcessCluster } from './process-cluster.ts'
 import { type ComparedNode, compareReplicas, type ReplicaComparison } from './replica-comparison.ts'
 import { StoppedDirectory } from './stopped-directory.ts'

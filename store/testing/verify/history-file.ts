@@ -24,7 +24,7 @@
  */
 import { type FileHandle, open } from 'node:fs/promises'
 import { resolve } from 'node:path'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { diskMessage } from '../../storage/disk-errors.ts'
 import type { HistoryOperation } from './history.ts'
 

@@ -4,7 +4,7 @@ import { resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { FULL_STOP_STEPS } from '../../../membership/base/index.ts'
 import type { connect } from '../../client/connect.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 
 export interface InstalledRelease {
   /** The path of its CLI. */

@@ -10,7 +10,7 @@
  *
  * Pure, except that it reads the given directories.
  */
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { encodeBody } from '../../log/entry-codec.ts'
 import { changedKeysOf, type Entry, type Group, operationName } from '../../log/entries.ts'
 import { isExpiring } from '../../protocol/ephemeral-records.ts'

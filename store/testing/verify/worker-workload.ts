@@ -7,7 +7,7 @@
 import { join } from 'node:path'
 import { SeededRandom } from '../../../membership/environment/index.ts'
 import type { Client } from '../../client/client.ts'
-import { StoreError } from '../../errors.ts'
+import { StoreError } from '../../base/errors.ts'
 import { machineNow, sleep, WAIT_TIMEOUT_MS } from './eventually.ts'
 import { CLI, Subprocess } from './node-process.ts'
 import { type AddedJob, checkWorkers, EFFECTS, eventsOf, PRESENT, QUEUE, type WorkerEvent } from './worker-history.ts'

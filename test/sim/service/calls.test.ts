@@ -1,6 +1,6 @@
 /** Service calls, and user code that throws or never returns. */
 import { describe, expect, test, vi } from 'vitest'
-import { StoreError } from '../../../store/errors.ts'
+import { StoreError } from '../../../store/base/errors.ts'
 import type { ServiceOptions } from '../../../store/service/options.ts'
 import { addressOf } from '../membership/harness.ts'
 import { addToAll, type Count, counting, keysOf, lossesIn, ServiceHosts } from './hosts.ts'

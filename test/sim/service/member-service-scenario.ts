@@ -7,7 +7,7 @@
  * nothing.
  */
 import { MembershipError } from '../../../membership/base/errors.ts'
-import { StoreError } from '../../../store/errors.ts'
+import { StoreError } from '../../../store/base/errors.ts'
 import type { ServiceOptions } from '../../../store/service/options.ts'
 import { createService } from '../../../store/service/create-service.ts'
 import type { Service } from '../../../store/service/service.ts'

@@ -7,7 +7,7 @@
  * never requested.
  */
 import type { Client } from '../../../store/client/client.ts'
-import { StoreError } from '../../../store/errors.ts'
+import { StoreError } from '../../../store/base/errors.ts'
 import { createService } from '../../../store/service/create-service.ts'
 import type { Service } from '../../../store/service/service.ts'
 import { OwnerWatch } from './owner-checker.ts'

@@ -6,7 +6,7 @@
  */
 import { delay } from '../../../membership/environment/index.ts'
 import type { Client } from '../../../store/client/client.ts'
-import { StoreError } from '../../../store/errors.ts'
+import { StoreError } from '../../../store/base/errors.ts'
 import type { SimulatedHost } from '../../../store/testing/world/host.ts'
 import type { StoreCluster } from './cluster.ts'
 

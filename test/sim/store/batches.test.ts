@@ -5,7 +5,7 @@
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
 import type { Client } from '../../../store/client/client.ts'
-import { StoreError } from '../../../store/errors.ts'
+import { StoreError } from '../../../store/base/errors.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster } from './cluster.ts'
 import { StoreFaults } from './faults.ts'

@@ -2,7 +2,7 @@
 import { afterEach, expect, test, vi } from 'vitest'
 import { CHANNELS, delay } from '../../../membership/environment/index.ts'
 import { partitionOf } from '../../../ring/index.ts'
-import { StoreError } from '../../../store/errors.ts'
+import { StoreError } from '../../../store/base/errors.ts'
 import { CallBlockWriter, decodeCallBlock, isCallBlock } from '../../../store/node/call-block.ts'
 import { PartitionHost } from '../../../store/partitions/host.ts'
 import type { TwoPhaseMessage } from '../../../store/protocol/client-messages.ts'

@@ -7,7 +7,7 @@
  */
 import { expect, test } from 'vitest'
 import type { Client } from '../../../store/client/client.ts'
-import { StoreError } from '../../../store/errors.ts'
+import { StoreError } from '../../../store/base/errors.ts'
 import { checkHistory } from '../../../store/testing/verify/checker.ts'
 import type { HistoryOperation } from '../../../store/testing/verify/history.ts'
 import { seedsToRun } from '../../effort.ts'

@@ -6,7 +6,7 @@
  * Owns two processes, and the record of their jobs.
  */
 import type { Client, Job } from '../../../store/client/index.ts'
-import { StoreError } from '../../../store/errors.ts'
+import { StoreError } from '../../../store/base/errors.ts'
 import { Actor, type Fail } from './actor.ts'
 import type { StoreCluster } from './cluster.ts'
 

@@ -7,7 +7,7 @@
 import type { SeededRandom } from '../../../membership/environment/index.ts'
 import type { Job } from '../../../store/client/queue/types.ts'
 import type { Client } from '../../../store/client/client.ts'
-import type { StoreError } from '../../../store/errors.ts'
+import type { StoreError } from '../../../store/base/errors.ts'
 import type { EntryChange } from '../../../store/log/entries.ts'
 import type { JobRecord } from '../../../store/protocol/queue-records.ts'
 import { decodeUserValue } from '../../../store/protocol/user-values.ts'

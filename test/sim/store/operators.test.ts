@@ -6,7 +6,7 @@
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
 import { Client } from '../../../store/client/client.ts'
-import { StoreError } from '../../../store/errors.ts'
+import { StoreError } from '../../../store/base/errors.ts'
 import type { StoreNode } from '../../../store/node/node.ts'
 import { LEAVE_TAG } from '../../../store/protocol/leave-tag.ts'
 import { seedsToRun } from '../../effort.ts'

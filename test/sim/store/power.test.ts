@@ -6,7 +6,7 @@
 import { describe, expect, test } from 'vitest'
 import type { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import type { Client } from '../../../store/client/client.ts'
-import { StoreError } from '../../../store/errors.ts'
+import { StoreError } from '../../../store/base/errors.ts'
 import { seedsToRun } from '../../effort.ts'
 import { addressOf, StoreCluster } from './cluster.ts'
 import { runStoreScenario } from './scenario.ts'

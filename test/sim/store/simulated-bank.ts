@@ -7,7 +7,7 @@
  */
 import type { Random } from '../../../membership/environment/environment.ts'
 import type { Client } from '../../../store/client/client.ts'
-import { StoreError } from '../../../store/errors.ts'
+import { StoreError } from '../../../store/base/errors.ts'
 import { account, ACCOUNTS, SUM, type Transfer } from './bank-commands.ts'
 import type { StoreCluster } from './cluster.ts'
 

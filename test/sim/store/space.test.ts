@@ -10,7 +10,7 @@
  */
 import { expect, test } from 'vitest'
 import type { Client } from '../../../store/client/client.ts'
-import type { StoreError } from '../../../store/errors.ts'
+import type { StoreError } from '../../../store/base/errors.ts'
 import type { NodeStatus } from '../../../store/admin/status.ts'
 import { recoveryOf } from '../../../store/protocol/disk-reserve.ts'
 import { WRITE_AMPLIFICATION } from '../../../store/replication/state/disk-quotas.ts'

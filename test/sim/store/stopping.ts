@@ -1,6 +1,6 @@
 /** A simulated cluster whose nodes are stopped while a client writes, with a model of the acknowledged writes. */
 import { expect, vi } from 'vitest'
-import { StoreError } from '../../../store/errors.ts'
+import { StoreError } from '../../../store/base/errors.ts'
 import type { LeaveOrCloseResult } from '../../../store/index.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 

@@ -6,7 +6,7 @@
  */
 import { MembershipError } from '../../../membership/base/errors.ts'
 import type { StoreNode } from '../../../store/node/node.ts'
-import { StoreError } from '../../../store/errors.ts'
+import { StoreError } from '../../../store/base/errors.ts'
 import type { Disk } from '../../../store/testing/world/disk.ts'
 import { addressOf, type StoreCluster } from './cluster.ts'
 

@@ -9,7 +9,7 @@ import { expect, onTestFinished, test, vi } from 'vitest'
 import { CoterieRateLimitStore } from '../../../store/adapters/express-rate-limit.ts'
 import { createSessionStore } from '../../../store/adapters/express-session.ts'
 import { CoterieKeyv } from '../../../store/adapters/keyv.ts'
-import { forCaller } from '../../../store/caller-stack.ts'
+import { forCaller } from '../../../store/base/caller-stack.ts'
 import {
   abortRestore,
   backup,

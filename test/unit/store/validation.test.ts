@@ -5,7 +5,7 @@
  * floods the message.
  */
 import { describe, expect, test } from 'vitest'
-import { callSignal, checks, optionChecks, refuseUnknownNames } from '../../../store/validation.ts'
+import { callSignal, checks, optionChecks, refuseUnknownNames } from '../../../store/base/validation.ts'
 
 const { fail, integer, natural, boolean, text, bytes, list, record } = checks(
   (problem, cause) => new RangeError(`refused: ${problem}`, { cause })

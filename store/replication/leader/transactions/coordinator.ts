@@ -13,7 +13,7 @@
  * Pure.
  */
 import { backoff } from '../../../../membership/base/index.ts'
-import type { FailedCondition, StoreErrorCode } from '../../../errors.ts'
+import type { FailedCondition, StoreErrorCode } from '../../../base/errors.ts'
 import { operationName } from '../../../log/entries.ts'
 import { operationFingerprint } from '../../../log/fingerprint.ts'
 import { isWrite, type TwoPhaseMessage } from '../../../protocol/client-messages.ts'

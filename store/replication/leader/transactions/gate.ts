@@ -8,7 +8,7 @@
  *
  * Pure.
  */
-import type { FailedCondition } from '../../../errors.ts'
+import type { FailedCondition } from '../../../base/errors.ts'
 import { isWrite, type TransactionStep } from '../../../protocol/client-messages.ts'
 import { ephemeralExpiry } from '../../../protocol/ephemeral-records.ts'
 import { type Conditions, needsState } from '../conditions.ts'

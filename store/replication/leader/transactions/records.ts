@@ -7,7 +7,7 @@
  * Pure.
  */
 import { type EntryChange, ownOperation } from '../../../log/entries.ts'
-import type { FailedCondition } from '../../../errors.ts'
+import type { FailedCondition } from '../../../base/errors.ts'
 import type { Operation, OperationId } from '../../../protocol/client-messages.ts'
 import {
   decodeRecord,

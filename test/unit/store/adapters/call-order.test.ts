@@ -1,6 +1,6 @@
 import { expect, test, vi } from 'vitest'
 import { CallOrder } from '../../../../store/adapters/call-order.ts'
-import { StoreError } from '../../../../store/errors.ts'
+import { StoreError } from '../../../../store/base/errors.ts'
 
 test('writes start at once, and other keys do not wait for them', () => {
   const order = new CallOrder()

@@ -9,7 +9,7 @@ import { getEventListeners } from 'node:events'
 import { expect, test } from 'vitest'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { LeaveController, type LeaveComponents } from '../../../../store/admin/leave.ts'
-import { StoreError } from '../../../../store/errors.ts'
+import { StoreError } from '../../../../store/base/errors.ts'
 
 interface Bench {
   readonly departure: LeaveController

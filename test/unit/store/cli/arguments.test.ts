@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest'
 import { Arguments, codeOf, type CliCommand, UsageError } from '../../../../store/cli/command.ts'
 import { nextStep } from '../../../../store/cli/advice.ts'
 import { COMMANDS } from '../../../../store/cli/run.ts'
-import { STORE_ERROR_CODES, StoreError } from '../../../../store/errors.ts'
+import { STORE_ERROR_CODES, StoreError } from '../../../../store/base/errors.ts'
 import { runInTerminal } from './terminal.ts'
 
 const coterie = (...args: string[]) => runInTerminal(args)

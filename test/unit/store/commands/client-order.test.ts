@@ -1,7 +1,7 @@
 /** A node makes a client's request wait only for that client's earlier requests to the same keys (rule S19). */
 import { expect, test } from 'vitest'
 import { ClientOrder, type OrderedRequest } from '../../../../store/commands/client-order.ts'
-import type { StoreErrorCode } from '../../../../store/errors.ts'
+import type { StoreErrorCode } from '../../../../store/base/errors.ts'
 import type { ReplicaResponse } from '../../../../store/replication/protocol/effects.ts'
 import { bytes, ManualClock } from '../client/fixture.ts'
 

@@ -2,7 +2,7 @@
 import { setImmediate as settled } from 'node:timers/promises'
 import { expect, test, vi } from 'vitest'
 import { silentLog } from '../../../../membership/environment/index.ts'
-import { StoreError } from '../../../../store/errors.ts'
+import { StoreError } from '../../../../store/base/errors.ts'
 import { QueueReporter } from '../../../../store/http/queue-report.ts'
 
 const COUNTS = { waiting: 1, delayed: 2, running: 3, dead: 4, oldestAgeMs: 5 }

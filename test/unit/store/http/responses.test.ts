@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { isTransient } from '../../../../store/client/outages.ts'
-import { STORE_ERROR_CODES, StoreError } from '../../../../store/errors.ts'
+import { STORE_ERROR_CODES, StoreError } from '../../../../store/base/errors.ts'
 import { errorResponse } from '../../../../store/http/responses.ts'
 
 test.each(['STORE_RESTORING', 'TRANSACTION_CONFLICT'] as const)('%s tells the caller to retry', code => {

@@ -11,7 +11,7 @@ import { SeededRandom } from '../../../../membership/environment/seeded-random.t
 import { silentLog } from '../../../../membership/environment/system.ts'
 import type { Client } from '../../../../store/client/client.ts'
 import { connect } from '../../../../store/client/connect.ts'
-import { StoreError } from '../../../../store/errors.ts'
+import { StoreError } from '../../../../store/base/errors.ts'
 import { errorResponse } from '../../../../store/http/responses.ts'
 import { ChangeRoutes, STREAMS_MAX } from '../../../../store/http/changes.ts'
 import { CURSOR_CHECK_MS, HEARTBEAT_MS, ID_EVERY_MS } from '../../../../store/http/event-stream.ts'

@@ -1,7 +1,7 @@
 /** A block carries its runs unchanged, and a block from another node is either rejected or safe to log. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { StoreError } from '../../../../store/errors.ts'
+import { StoreError } from '../../../../store/base/errors.ts'
 import { type EntryBody, NUMBER_MAX, totalBytes } from '../../../../store/log/entries.ts'
 import { BLOCK_BYTES, NOT_LOGGED } from '../../../../store/log/entry-block.ts'
 import { decodeBody, encodeBody } from '../../../../store/log/entry-codec.ts'

@@ -1,7 +1,7 @@
 /** The encoding of blocks and their acks. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { StoreError } from '../../../../store/errors.ts'
+import { StoreError } from '../../../../store/base/errors.ts'
 import { BytePool } from '../../../../store/log/byte-pool.ts'
 import { NUMBER_MAX } from '../../../../store/log/entries.ts'
 import {

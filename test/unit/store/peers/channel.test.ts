@@ -12,7 +12,7 @@ import { BodyBytes } from '../../../../store/log/body-bytes.ts'
 import type { GroupMessage } from '../../../../store/replication/protocol/messages.ts'
 import { PeerChannel } from '../../../../store/peers/channel.ts'
 import { WriteMarks, type WriteMarksComponents } from '../../../../store/peers/write-marks.ts'
-import type { StoreError } from '../../../../store/errors.ts'
+import type { StoreError } from '../../../../store/base/errors.ts'
 import { blockOf, runOf } from '../log/blocks.ts'
 
 const PARTITIONS = 8

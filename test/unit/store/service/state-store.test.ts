@@ -1,7 +1,7 @@
 /** The saved states of a service, when a write has an unknown outcome. */
 import { expect, test } from 'vitest'
 import type { AnyClient } from '../../../../store/client/client.ts'
-import { StoreError } from '../../../../store/errors.ts'
+import { StoreError } from '../../../../store/base/errors.ts'
 import { StateStore } from '../../../../store/service/state-store.ts'
 import { Simulation } from '../../../../store/testing/world/simulation.ts'
 

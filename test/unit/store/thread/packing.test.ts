@@ -2,7 +2,7 @@ import { serialize } from 'node:v8'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { MembershipError, TransportError } from '../../../../membership/base/index.ts'
-import { StoreError } from '../../../../store/errors.ts'
+import { StoreError } from '../../../../store/base/errors.ts'
 import { pack, unpack } from '../../../../store/thread/packing.ts'
 
 const posted = (value: unknown) => unpack(structuredClone(pack(value)))

@@ -7,7 +7,7 @@
  * deadline.
  */
 import { describe, expect, test } from 'vitest'
-import type { StoreError } from '../../../../../store/errors.ts'
+import type { StoreError } from '../../../../../store/base/errors.ts'
 import { FakeCluster, Fixture, hint, type Sent, values, watch, withBase } from '../fixture.ts'
 import { ScriptedStream } from '../watch/scripted-stream.ts'
 

@@ -13,7 +13,7 @@ import { silentLog } from '../../../../../membership/environment/system.ts'
 import { WIRE_LIMITS } from '../../../../../store/protocol/client-messages.ts'
 import { Client } from '../../../../../store/client/client.ts'
 import { connect } from '../../../../../store/client/connect.ts'
-import { StoreError } from '../../../../../store/errors.ts'
+import { StoreError } from '../../../../../store/base/errors.ts'
 import {
   bytes,
   FakeCluster,

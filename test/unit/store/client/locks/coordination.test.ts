@@ -13,7 +13,7 @@ import { startLease } from '../../../../../store/client/outages.ts'
 import { takeLock } from '../../../../../store/client/locks/lock.ts'
 import { runOnce } from '../../../../../store/client/locks/once-per.ts'
 import type { CallOptions } from '../../../../../store/client/options.ts'
-import { StoreError } from '../../../../../store/errors.ts'
+import { StoreError } from '../../../../../store/base/errors.ts'
 import type { LockInput } from '../../../../../store/protocol/lock-records.ts'
 import { ManualClock, watch } from '../fixture.ts'
 

@@ -18,7 +18,7 @@ import {
   pageBytes,
   SCAN_BYTES_MAX
 } from '../../../../../store/client/ranges/scan.ts'
-import { StoreError } from '../../../../../store/errors.ts'
+import { StoreError } from '../../../../../store/base/errors.ts'
 import { after, before, EVERYTHING } from '../../../../../store/protocol/key-range.ts'
 import { isPageOf, NOT_COVERED, type Page } from '../../../../../store/protocol/scan-messages.ts'
 import { WIRE_LIMITS } from '../../../../../store/protocol/wire-limits.ts'

@@ -2,7 +2,7 @@
 import { expect, test, vi } from 'vitest'
 import { type RangeBounds, rangeOf } from '../../../../../store/protocol/key-range.ts'
 import { WATCH_SOURCE } from '../../../../../store/client/watch/source.ts'
-import { StoreError } from '../../../../../store/errors.ts'
+import { StoreError } from '../../../../../store/base/errors.ts'
 import { WIRE_LIMITS } from '../../../../../store/protocol/wire-limits.ts'
 import { Fixture } from '../fixture.ts'
 import { ScriptedStream } from './scripted-stream.ts'

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { BatchQueue } from '../../../../../store/client/writes/batch-queue.ts'
 import type { CallOptions } from '../../../../../store/client/options.ts'
-import { StoreError } from '../../../../../store/errors.ts'
+import { StoreError } from '../../../../../store/base/errors.ts'
 import { ManualClock } from '../fixture.ts'
 
 function setUp(operationsWaitingMax = 10) {

@@ -1,5 +1,5 @@
 /** The argument checks shared by all layers, set up to throw the store's errors. Pure. */
-import { checks, type Checks } from '../membership/base/index.ts'
+import { checks, type Checks } from '../../membership/base/index.ts'
 import { StoreError } from './errors.ts'
 
 export { checks, type Checks }

@@ -1,5 +1,5 @@
 /** Warnings for the author of an application. They must be seen even if the application has no log. */
-import { type Log, silentLog } from '../membership/environment/index.ts'
+import { type Log, silentLog } from '../../membership/environment/index.ts'
 
 /** Reports `message`, unless `topic` has been reported before. */
 export type WarnOnce = (topic: string, message: string) => void

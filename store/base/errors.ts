@@ -1,5 +1,5 @@
 /** The store's error class. Errors are identified by a stable `code`, which is also how they are sent to clients. */
-import type { StoreId } from '../membership/model/index.ts'
+import type { StoreId } from '../../membership/model/index.ts'
 
 /** Every code that a `StoreError` can have. */
 export const STORE_ERROR_CODES = Object.freeze([

@@ -53,7 +53,7 @@ const withTabs = text => text.replace(/^(?: {4})+/gm, spaces => '\t'.repeat(spac
 function buildPublished() {
   const folders = ['membership', 'ring', 'store'].map(name => join(dist, name))
   for (const path of [...folders, join(dist, '.tsbuildinfo')]) rmSync(path, { recursive: true, force: true })
-  run('node node_modules/typescript-native/bin/tsc -p test/package/tsconfig.package.json --emitDeclarationOnly')
+  run('node node_modules/typescript-native/bin/tsc -p test/build-scripts/tsconfig.package.json --emitDeclarationOnly')
   removeUnusedDeclarations(folders)
   for (const file of folders.flatMap(filesIn))
     writeFileSync(file, withTabs(withoutDefaultBuffer(readFileSync(file, 'utf8'))))
