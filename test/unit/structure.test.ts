@@ -297,13 +297,8 @@ describe('imports', () => {
     expect(ofBase.filter(({ to }) => !within('membership/base')(to) && to !== 'xxhash-wasm')).toEqual([])
   })
 
-  test('have no runtime cycles', () => {
-    expect(cycles(imports.filter(({ typesOnly }) => !typesOnly))).toEqual([])
-  })
-
-  test('have no type cycles either, except between the simulated transport and its network', () => {
-    const folders = cycles(imports).map(circle => [...new Set(circle.map(path => dirname(path)))].sort().join())
-    expect(folders).toEqual(['store/testing/world'])
+  test('have no cycles, not even of types', () => {
+    expect(cycles(imports)).toEqual([])
   })
 
   test('stay within each folder and what the table allows', () => {

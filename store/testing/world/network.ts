@@ -23,7 +23,6 @@ import { LinkQueue, type SharedLink } from './link.ts'
 import { UNSEGMENTED_BYTES_MAX } from '../../../membership/transport/index.ts'
 import { copyAgain, MessageCopier } from './message-copy.ts'
 import { QUEUE_BYTES_MAX, SendBuffer } from './send-buffer.ts'
-import type { SimulatedTransport } from './transport.ts'
 
 /** The part of the simulation that the network, hosts and disks use. */
 export interface Scheduler {
@@ -56,10 +55,24 @@ export interface SimulatedPacket {
   readonly digest: number
 }
 
+/** What the network needs from the transport of a process. */
+export interface Endpoint {
+  readonly name: string
+  readonly address: Address | undefined
+  readonly owner: EventOwner
+  readonly listening: boolean
+  readonly lingers: boolean
+  endTowards(address: Address): LinkEnd | undefined
+  register(end: LinkEnd): void
+  opened(end: LinkEnd): void
+  ended(end: LinkEnd, kind: 'closed' | 'refused' | 'unreachable'): void
+  deliver(end: LinkEnd, channel: Channel, message: unknown): void
+}
+
 /** One side of a connection. */
 export interface LinkEnd {
   readonly connectionId: number
-  readonly transport: SimulatedTransport
+  readonly transport: Endpoint
   /** The peer's address, or its host name if it does not listen. */
   readonly peerName: string
   /** Undefined if the peer does not listen. */
@@ -127,7 +140,7 @@ export class SimulatedNetwork {
   readonly #scheduler: Scheduler
   readonly #random: SeededRandom
   readonly #copier = new MessageCopier()
-  readonly #listeners = new Map<Address, SimulatedTransport>()
+  readonly #listeners = new Map<Address, Endpoint>()
   /** Hosts that have lost power. They do not even refuse connections. */
   readonly #poweredOff = new Set<string>()
   readonly #connectTimeoutMs: number
@@ -155,13 +168,13 @@ export class SimulatedNetwork {
   }
 
   /** Returns false if another process is listening on the address. */
-  listen(address: Address, transport: SimulatedTransport): boolean {
+  listen(address: Address, transport: Endpoint): boolean {
     if (this.#listeners.has(address)) return false
     this.#listeners.set(address, transport)
     return true
   }
 
-  unlisten(address: Address, transport: SimulatedTransport): void {
+  unlisten(address: Address, transport: Endpoint): void {
     if (this.#listeners.get(address) === transport) this.#listeners.delete(address)
   }
 
@@ -170,12 +183,7 @@ export class SimulatedNetwork {
     else this.#poweredOff.delete(host)
   }
 
-  #newEnd(
-    transport: SimulatedTransport,
-    peerName: string,
-    peerAddress: Address | undefined,
-    state: LinkEnd['state']
-  ): LinkEnd {
+  #newEnd(transport: Endpoint, peerName: string, peerAddress: Address | undefined, state: LinkEnd['state']): LinkEnd {
     return {
       connectionId: ++this.#connections,
       transport,
@@ -211,7 +219,7 @@ export class SimulatedNetwork {
   }
 
   /** Starts connecting to an address. */
-  dial(transport: SimulatedTransport, to: Address): LinkEnd {
+  dial(transport: Endpoint, to: Address): LinkEnd {
     const end = this.#newEnd(transport, to, to, 'dialling')
     const back = this.faults.between(to, transport.name)
     const there = end.faults
@@ -238,7 +246,7 @@ export class SimulatedNetwork {
     end.transport.ended(end, kind)
   }
 
-  #accept(dialled: LinkEnd, target: SimulatedTransport): void {
+  #accept(dialled: LinkEnd, target: Endpoint): void {
     if (!target.listening || dialled.state !== 'dialling') return
     const dialler = dialled.transport
     const towardsDialler = (): LinkEnd | undefined =>

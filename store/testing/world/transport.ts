@@ -6,11 +6,11 @@
 import type { Address, Channel, LinkEvent, Remote, Transport } from '../../../membership/environment/index.ts'
 import { TransportError } from '../../../membership/base/index.ts'
 import type { EventOwner } from './event-queue.ts'
-import type { LinkEnd, SimulatedPacket, Scheduler, SimulatedNetwork } from './network.ts'
+import type { Endpoint, LinkEnd, SimulatedPacket, Scheduler, SimulatedNetwork } from './network.ts'
 
 type Receiver = (message: unknown, from: Remote) => void
 
-export class SimulatedTransport implements Transport {
+export class SimulatedTransport implements Transport, Endpoint {
   /** The host's name, which is also its address if it listens. */
   readonly name: string
   readonly address: Address | undefined
