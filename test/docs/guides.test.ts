@@ -54,15 +54,9 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
     ['(# while closing)', 'service/ownership-protocol.ts', 'SILENT_LEASES_CLOSING'],
     ['signals after # second', 'service/service.ts', 'NODE_CLOSE_GRACE_MS', 1000],
     ['waits for at most #.', 'node/service-router.ts', 'CLOSE_MS_MAX', 1000],
-    ['up to # s of backoff', 'service/activation.ts', 'RETRY_MAX_MS', 1000],
-    ['outlasts # leases', 'service/activation.ts', 'ABANDON_AFTER_LEASES'],
-    ['within # ms', 'service/activation.ts', 'QUICK_FAILURE_MS']
+    ['up to # s of backoff', 'service/activation.ts', 'RETRY_MAX_MS', 1000]
   ],
-  snapshots: [
-    ['dead for # seconds', 'protocol/snapshot-messages.ts', 'pinIdleMs', 1000],
-    ['# open snapshots', 'protocol/snapshot-messages.ts', 'pinsMax'],
-    ['up to # MiB', 'storage/reads/pins.ts', 'PINS_BYTES_MAX', MIB]
-  ],
+  snapshots: [['dead for # seconds', 'protocol/snapshot-messages.ts', 'pinIdleMs', 1000]],
   'storage-engines': [['adds up to # bytes', 'storage/directory/self-test.ts', 'PREFIX_BYTES']],
   transactions: [
     ['at most # steps', 'protocol/wire-limits.ts', 'transactionStepsMax'],
@@ -77,8 +71,23 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
   ]
 }
 
-test.each(Object.entries(FACTS))('guides/%s.md states the numbers of the source', (page, facts) => {
-  const text = read(`store/docs/guides/${page}.md`).replace(/\s+/g, ' ')
+/** Numbers for which the guides link to the reference. */
+const LINKED_FACTS: Readonly<Record<string, readonly Fact[]>> = {
+  'reference/api/coterie': [
+    ['longer than both # leases', 'service/activation.ts', 'ABANDON_AFTER_LEASES'],
+    ['failed within # ms', 'service/activation.ts', 'QUICK_FAILURE_MS']
+  ],
+  'reference/limits': [
+    ['Open snapshots, per node | #,', 'protocol/snapshot-messages.ts', 'pinsMax'],
+    ['with # MiB of memory', 'storage/reads/pins.ts', 'PINS_BYTES_MAX', MIB]
+  ]
+}
+
+test.each([
+  ...Object.entries(FACTS).map(([guide, facts]) => [`guides/${guide}`, facts] as const),
+  ...Object.entries(LINKED_FACTS)
+])('%s.md states the numbers of the source', (page, facts) => {
+  const text = read(`store/docs/${page}.md`).replace(/\s+/g, ' ')
   const phrases = facts.map(([phrase, path, name, unit = 1]) =>
     phrase.replace('#', (constant(path, name) / unit).toLocaleString('en-US'))
   )
