@@ -1,7 +1,7 @@
 # An image that runs the coterie CLI. Build it from the root of a checkout:
 #   docker build -f examples/deploy/Dockerfile -t coterie .
 
-ARG NODE=24-slim
+ARG NODE=26-slim
 
 FROM node:${NODE} AS build
 WORKDIR /build
