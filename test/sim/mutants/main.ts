@@ -2,6 +2,7 @@
  * `npm run mutants`: applies each mutant in turn and checks that a test or a simulator seed catches it.
  *
  *     --only TEXT    mutants whose name or file contains this text, or that break this rule, such as M15
+ *     --since REF    mutants of the files that differ from this git commit in more than their imports
  *     --limit N      seeds to try for a mutant that names no test (60)
  *     --workers W    mutants tested in parallel (one per core)
  *
@@ -9,6 +10,7 @@
  * the scenario or the oracle, or write a test and name it in the mutant. Run it in the root of the repository, after a
  * build.
  */
+import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { availableParallelism, tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -26,20 +28,30 @@ function verdictOn(detection: Detection | undefined): string {
   return STALE.test(error) ? `STALE: ${error}` : `caught by ${detection.by}: ${error}`
 }
 
+function filesChangedSince(commit: string): Set<string> {
+  const args = ['diff', '--numstat', '--no-renames', '-I^import ', '-I^} from ', '--end-of-options', commit, '--']
+  const { status, stdout, stderr, error } = spawnSync('git', args, { encoding: 'utf8' })
+  if (status !== 0) throw new UsageError(`--since: ${error?.message ?? stderr.trim()}`)
+  return new Set(stdout.match(/[^\t\n]+$/gm))
+}
+
 async function main(): Promise<number> {
   const { values } = parseArgs({
     options: {
       limit: { type: 'string', default: '60' },
       only: { type: 'string', default: '' },
+      since: { type: 'string' },
       workers: { type: 'string', default: String(availableParallelism()) }
     }
   })
-  const { only } = values
+  const { only, since } = values
   const seedsMax = positiveInteger('limit', values.limit)
   const workers = positiveInteger('workers', values.workers)
-  const queue = MUTANTS.filter(({ name, file, rule }) => name.includes(only) || file.includes(only) || rule === only)
+  const named = MUTANTS.filter(({ name, file, rule }) => name.includes(only) || file.includes(only) || rule === only)
+  if (named.length === 0) throw new UsageError(`--only: no mutant has '${only}' in its name or file, or as its rule`)
+  const changed = since === undefined ? undefined : filesChangedSince(since)
+  const queue = named.filter(({ file }) => changed?.has(file) ?? true)
   const total = queue.length
-  if (total === 0) throw new UsageError(`--only: no mutant has '${only}' in its name or file, or as its rule`)
 
   let caught = 0
   const base = mkdtempSync(join(tmpdir(), 'coterie-mutants-'))
