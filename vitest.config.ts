@@ -37,6 +37,7 @@ export default defineConfig(({ mode }) => ({
   test: {
     include: { long: LONG_FILES, extended: EXTENDED_FILES }[mode] ?? ['test/**/*.test.ts'],
     exclude: [...defaultExclude, ...({ short: [...LONG_FILES, ...EXTENDED_FILES], long: EXTENDED_FILES }[mode] ?? [])],
+    setupFiles: process.env['CPU_TIMES'] ? ['test/cpu-time.ts'] : [],
     server: { deps: { external: [BUILT] } },
     // These end what hangs and prove nothing: no test is to meet them on a machine that is slow, or busy with other
     // things as well. They are longer than any wait inside of a test (WAIT_TIMEOUT_MS), which can say what it waited
@@ -50,6 +51,8 @@ export default defineConfig(({ mode }) => ({
     // Reloading the modules takes as long as most test files do, so only the long run, with fewer and heavier files,
     // isolates them.
     isolate: mode === 'long' || mode === 'extended',
+    // Simulated clusters allocate quickly and keep little, so a larger young generation saves garbage collections.
+    execArgv: mode === 'short' ? ['--max-semi-space-size=64'] : [],
     // Without isolation, a spy on a prototype would outlive its file.
     restoreMocks: true,
     sequence: { sequencer: WaitingFirst }

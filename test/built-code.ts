@@ -13,9 +13,10 @@ const ROOT = fileURLToPath(new URL('../', import.meta.url))
 /** The modules that Node.js loads directly, bypassing Vitest. */
 export const BUILT = /\/dist\//
 
-/** Tests that locate files relative to their own path run from source. */
+/** Tests that locate files by their own path run from source. So does the setup file, which Node.js would cache. */
 const staysInPlace = (path: string): boolean =>
-  path.endsWith('.test.ts') && readFileSync(path, 'utf8').includes('import.meta')
+  path === `${ROOT}test/cpu-time.ts` ||
+  (path.endsWith('.test.ts') && readFileSync(path, 'utf8').includes('import.meta'))
 
 /** Redirects each module and test to its build output. */
 export function builtCode(): Plugin {

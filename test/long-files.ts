@@ -1,26 +1,32 @@
 /**
  * The test files that `npm run test:long` runs. `npm test` runs all that neither list names, so no test runs twice.
  *
- * A file belongs here if it starts a cluster of processes or takes more than about ten seconds.
+ * A file belongs here if it starts a cluster of processes or takes more than about eight seconds. The manual's checks
+ * and one simulation of the whole store are exceptions, because most changes can break them.
  */
 export const LONG_FILES = [
   'test/{bad-input,examples,page,process}/**/*',
   'test/docs/{reference,runbook,samples}',
-  'test/sim/membership/{bootstrap,centralized,confirm,joins,loss,membership,outage,random-histories,restart,tree,update}',
+  'test/sim/membership/{bootstrap,centralized,confirm,ensemble,foreign-cluster,joins,loss,membership,metrics,outage}',
+  'test/sim/membership/{random-histories,restart,scarce-cpu,tree,update}',
   'test/sim/service/{handover,member-service,ownership,service}',
-  'test/sim/store/{batches,blackout,determinism,disks,drain,force,gap,grace,list-append,locks,power,relay,restart}',
-  'test/sim/store/{replica-count,scans,scrub,seeds,space,strangers,transactions,upgrade*,watches}',
-  'test/sim/store/{close-warning,few-partitions,growth,leave-on-stop}',
-  'test/sim/store/{blocks,file-snapshots,lost-quorum,planned-changes,restart-moves,staggered-joins}',
-  'test/{sim/store/snapshots,unit/store/client/snapshot/snapshot}',
-  'test/sim/store/{leave-check,links,operators,queues,restore,small-records,thin-links,write-order}',
-  'test/unit/store/backup/{backup,restore,under-faults}',
-  'test/unit/store/client/queue/{attempts,faults}',
-  'test/unit/store/cli/planned-changes',
-  'test/unit/store/access/{cluster,rotation}',
-  'test/unit/membership/dissemination/broadcaster-conformance',
-  'test/unit/store/{client/{routing/lockout-cluster,quadstore},large-transactions,testing/cluster}',
-  'test/unit/store/storage/{engine-crashes,leveldb/level-directory,directory/migration}'
+  'test/sim/store/{batches,blackout,blocks,close-warning,deletions,deposed,determinism,disks,drain,few-partitions}',
+  'test/sim/store/{file-snapshots,force,gap,grace,growth,health,join-cost,large-values,leave-check,leave-on-stop}',
+  'test/sim/store/{links,list-append,locks,lost-quorum,move-pace,move-progress,nearby,operators,overload}',
+  'test/sim/store/{planned-changes,power,queue-races,queues,relay,replica-count,restart,restart-moves,restore,scans}',
+  'test/sim/store/{scrub,seeds,slow-disk,small-records,snapshots,space,staggered-joins,steady-leaders,strangers}',
+  'test/sim/store/{thin-links,throttle,transactions,upgrade*,watches,write-order,write-waits}',
+  'test/unit/membership/{consensus/consensus-safety,detection/detector-conformance}',
+  'test/unit/membership/{dissemination/broadcaster-conformance,transport/websocket/migrations}',
+  'test/unit/ring/fold-balance',
+  'test/unit/store/{access/cluster,access/rotation,backup/backup,backup/restore,backup/under-faults,cli/logs}',
+  'test/unit/store/{cli/planned-changes,large-transactions,large-values,testing/cluster,testing/plugins/storage}',
+  'test/unit/store/client/{abstract-level,named-level,quadstore,queue/attempts,queue/costs,queue/faults,queue/outages}',
+  'test/unit/store/client/{queue/queue,queue/removal,ranges/scan,routing/lockout-cluster,snapshot/snapshot}',
+  'test/unit/store/client/{writes/ephemeral-keys,writes/fenced-writes,writes/write-order}',
+  'test/unit/store/replication/{any-message,message-limits,transfer/unsynced-entries}',
+  'test/unit/store/storage/{database/checkpoints,directory/migration,engine-crashes,leveldb/level-directory}',
+  'test/unit/store/storage/reads/page-reader'
 ].map(pattern => `${pattern}.test.ts`)
 
 /**

@@ -2,11 +2,15 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { basename, dirname, join, normalize } from 'node:path'
 import ts from 'typescript'
-import { describe, expect, test } from 'vitest'
+import { afterAll, describe, expect, test } from 'vitest'
 import { startCommand } from '../../store/cli/commands/start.ts'
 import { REPLICATION_DEFAULTS } from '../../store/node/options.ts'
 import { LAYERS, parse, paths, read, ROOT, within } from '../unit/repository.ts'
 import { pages, samplesOf } from './markdown.ts'
+
+/** The sources and libraries that samples import, which every compilation shares. */
+const imported = new Map<string, ts.SourceFile | undefined>()
+afterAll(() => imported.clear())
 
 /** Compiles in-memory programs as if they were files next to their pages, and returns the diagnostics. */
 function compile(programs: ReadonlyMap<string, string>): string[] {
@@ -30,7 +34,9 @@ function compile(programs: ReadonlyMap<string, string>): string[] {
   host.readFile = path => programs.get(path) ?? readFile(path)
   host.getSourceFile = (path, version, ...rest) => {
     const text = programs.get(path)
-    return text === undefined ? getSourceFile(path, version, ...rest) : ts.createSourceFile(path, text, version, true)
+    if (text !== undefined) return ts.createSourceFile(path, text, version, true)
+    if (!imported.has(path)) imported.set(path, getSourceFile(path, version, ...rest))
+    return imported.get(path)
   }
   const program = ts.createProgram([...programs.keys()], settings, host)
   return [...programs.keys()].flatMap(path => {
