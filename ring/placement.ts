@@ -10,7 +10,7 @@
  *
  * Pure.
  */
-import type { Filled } from '../membership/base/index.ts'
+import { type Filled, plainCount } from '../membership/base/index.ts'
 import type { Configuration, Fold, Member, StoreId } from '../membership/model/index.ts'
 import { checkStrategy, optionChecks } from './validation.ts'
 import { RingError } from './errors.ts'
@@ -175,7 +175,9 @@ export function placementFold<S extends Placement>(
       if (state.partitions !== complete.partitions || state.replicas !== complete.replicas) {
         throw new RingError(
           'RING_INVALID_STATE',
-          `the placement has ${state.partitions} partitions of ${state.replicas} replicas, but this process is configured for ${complete.partitions} of ${complete.replicas}`
+          `the placement has ${plainCount(state.partitions, 'partition')} of ` +
+            `${plainCount(state.replicas, 'replica')}, but this process is configured for ${complete.partitions} of ` +
+            `${complete.replicas}`
         )
       }
       return state

@@ -3,6 +3,7 @@
  *
  * Pure.
  */
+import { plainCount } from '../membership/base/index.ts'
 import type { StoreId } from '../membership/model/index.ts'
 import { checkPlacement } from './validation.ts'
 import { RingError } from './errors.ts'
@@ -65,7 +66,7 @@ function compare(before: Placement, after: Placement): Plan {
   if (before.partitions !== after.partitions) {
     throw new RingError(
       'RING_MISMATCH',
-      `a placement of ${before.partitions} partitions cannot become one of ${after.partitions}`
+      `a placement of ${plainCount(before.partitions, 'partition')} cannot become one of ${after.partitions}`
     )
   }
   const moves: Move[] = []

@@ -8,6 +8,7 @@
  *
  * Pure.
  */
+import { plainCount } from '../membership/base/index.ts'
 import { checkStrategy, optionChecks } from './validation.ts'
 import { RingError } from './errors.ts'
 import type { PartitionIndex } from './partition.ts'
@@ -38,7 +39,8 @@ export function nextWithReplicas(
   if (after.replicas !== replicas) {
     throw new RingError(
       'RING_INVALID_OPTIONS',
-      `the placement ${strategy.name} keeps ${after.replicas} replicas instead of ${replicas}: it must take their number from the previous placement`
+      `the placement ${strategy.name} keeps ${plainCount(after.replicas, 'replica')} instead of ${replicas}: it ` +
+        `must take their number from the previous placement`
     )
   }
   return kept === undefined ? after : withHistory(previous, after)

@@ -3,6 +3,7 @@
  *
  * Pure, apart from the callbacks, which are called synchronously.
  */
+import { plainCount } from '../membership/base/index.ts'
 import type { StoreId } from '../membership/model/index.ts'
 import { checkPlacement, checkStrategy, configurationChecks, optionChecks } from './validation.ts'
 import { RingError } from './errors.ts'
@@ -165,7 +166,7 @@ export class Sharder<S extends Placement = FoldState> {
     if (failures.length > 0) {
       throw new RingError(
         'RING_CALLBACK_FAILED',
-        `${failures.length} callbacks failed while applying epoch ${after.epoch}`,
+        `${plainCount(failures.length, 'callback')} failed while applying epoch ${after.epoch}`,
         { cause: new AggregateError(failures) }
       )
     }

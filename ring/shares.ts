@@ -11,6 +11,7 @@
  *
  * Pure. All arithmetic is on integers, so that every process gets the same result (rule R1).
  */
+import { plainCount } from '../membership/base/index.ts'
 import { RingError } from './errors.ts'
 import { mix } from './hash.ts'
 
@@ -102,7 +103,10 @@ export function computeShares(
     }
     if (rest.length > 0) groups.push({ slots: rest, extras })
     if (extras < 0 || (rest.length === 0 && extras !== 0))
-      throw new RingError('RING_INVARIANT', `the shares do not add up: ${extras} replicas are left`)
+      throw new RingError(
+        'RING_INVARIANT',
+        `the shares do not add up: ${plainCount(extras, 'replica is', 'replicas are')} left`
+      )
   }
   return { replicas, depth, floor, numerator, denominator, groups, zoneLimit }
 }
@@ -194,7 +198,8 @@ export function chooseTargets(
       targets[storeIndex]!++
       left--
     }
-    if (left !== 0) throw new RingError('RING_INVARIANT', `${left} replicas do not fit into any zone`)
+    if (left !== 0)
+      throw new RingError('RING_INVARIANT', `${plainCount(left, 'replica does', 'replicas do')} not fit into any zone`)
   }
   return targets
 }

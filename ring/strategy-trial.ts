@@ -8,6 +8,7 @@
  * Pure.
  */
 import { createHash } from 'node:crypto'
+import { plainCount } from '../membership/base/index.ts'
 import type { StoreId } from '../membership/model/index.ts'
 import { checkStrategy } from './validation.ts'
 import { RingError } from './errors.ts'
@@ -90,7 +91,7 @@ export function identify(strategy: PlacementStrategy<PlacementTable>): string {
     for (let partition = 0; partition < OPTIONS.partitions; partition++) {
       const held = after.seats(partition as PartitionIndex).filter(store => present.has(store)).length
       const wanted = Math.min(OPTIONS.replicas, roster.members.length)
-      if (held < wanted) fail(`partition ${partition} gets ${held} of ${wanted} stores`)
+      if (held < wanted) fail(`partition ${partition} gets ${held} of ${plainCount(wanted, 'store')}`)
     }
     hash.update(encoded)
     before = after

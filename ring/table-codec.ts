@@ -6,6 +6,7 @@
  *
  * Pure.
  */
+import { plainCount } from '../membership/base/index.ts'
 import type { StoreId } from '../membership/model/index.ts'
 import { StateReader, StateWriter } from './bytes.ts'
 import { describeValue } from './validation.ts'
@@ -77,7 +78,7 @@ export function decodeTable(bytes: Uint8Array, strategy?: string, itsVersion?: n
   const partitions = reader.integer(PARTITIONS_MAX)
   const replicas = reader.integer(REPLICAS_MAX)
   if (epoch < 1 || replicas < 1 || !isPartitionCount(partitions))
-    throw invalid(`has ${partitions} partitions of ${replicas} replicas in epoch ${epoch}`)
+    throw invalid(`has ${plainCount(partitions, 'partition')} of ${plainCount(replicas, 'replica')} in epoch ${epoch}`)
   const records = decodeRecords(reader, epoch)
 
   const seats = new Int32Array(partitions * replicas).fill(EMPTY)
@@ -108,7 +109,7 @@ export function decodeTable(bytes: Uint8Array, strategy?: string, itsVersion?: n
     }
     offsets[partition + 1] = slots.length
   }
-  if (reader.left > 0) throw invalid(`is followed by ${reader.left} bytes`)
+  if (reader.left > 0) throw invalid(`is followed by ${plainCount(reader.left, 'byte')}`)
   const former = { offsets, slots: Int32Array.from(slots), lostEpochs: Uint32Array.from(lostEpochs) }
   const data = { strategy: name, version, epoch, partitions, replicas, records, seats, seatEpochs, former }
   const again = encodeTable(data)

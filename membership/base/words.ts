@@ -11,6 +11,10 @@ export const number = (value: number): string => value.toLocaleString('en-US')
 export const count = (value: number, noun: string, plural = `${noun}s`): string =>
   `${number(value)} ${value === 1 ? noun : plural}`
 
+/** Like `count`, but without separators, for text that scripts may parse: `1 partition`, `1024 partitions`. */
+export const plainCount = (value: number, noun: string, plural = `${noun}s`): string =>
+  `${value} ${value === 1 ? noun : plural}`
+
 /** `512 B`, `17.1 MB`, `2.4 GB` */
 export function size(bytes: number): string {
   const unit = Math.min(4, Math.floor(Math.log10(Math.max(1, bytes)) / 3))

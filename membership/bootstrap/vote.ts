@@ -13,6 +13,7 @@
  *
  * Pure: time is an argument, and jitter is a hash of the member ID and the attempt.
  */
+import { plainCount } from '../base/words.ts'
 import { backoff, jitter } from '../base/backoff.ts'
 import { listAddresses, type SeedGroup } from '../environment/address.ts'
 import type { Address } from '../environment/environment.ts'
@@ -226,7 +227,8 @@ export class BootstrapVote {
     // A seed that this process has not heard from may be included in `count`, so the two shortfalls cannot be added.
     const clauses = [
       count < this.#expect
-        ? `waiting for ${this.#expect - count} of ${this.#expect} nodes ${goal}: start them with the same options`
+        ? `waiting for ${this.#expect - count} of ${plainCount(this.#expect, 'node')} ${goal}: ` +
+          `start ${this.#expect - count === 1 ? 'it' : 'them'} with the same options`
         : lacksSeeds || count < quorum.size
           ? `waiting for more seeds ${goal}: start them, or remove those that never ran from every seed list`
           : `about ${goal}`,

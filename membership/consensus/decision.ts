@@ -6,6 +6,7 @@
  *
  * Pure.
  */
+import { plainCount } from '../base/words.ts'
 import { type ConsensusBallot, compareBallots, FAST_BALLOT, isFast } from '../protocol/consensus-messages.ts'
 import {
   cutDigest,
@@ -55,7 +56,8 @@ export function checkDecision(configuration: Configuration, decision: Decision):
   if (new Set(voters).size !== voters.length) refuse('a voter is listed twice')
   for (const voter of voters) if (electorate.indexOf(voter) < 0) refuse(`${voter} is listed as a voter but has no vote`)
   const quorum = fast ? electorate.fastQuorum : electorate.classicQuorum
-  if (voters.length < quorum) refuse(`${voters.length} voters are fewer than the quorum of ${quorum}`)
+  if (voters.length < quorum)
+    refuse(`${plainCount(voters.length, 'voter is', 'voters are')} fewer than the quorum of ${quorum}`)
   const invalid = cutError(configuration, cut)
   if (invalid !== undefined) refuse(invalid)
 }

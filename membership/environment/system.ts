@@ -5,6 +5,7 @@
  * Owns real timers.
  */
 import { randomBytes } from 'node:crypto'
+import { plainCount } from '../base/words.ts'
 import { type Optional, describeValue } from '../base/validation.ts'
 import { optionChecks } from '../base/option-validation.ts'
 import type { Clock, Database, Environment, Log, Random } from './environment.ts'
@@ -193,7 +194,7 @@ function jsonReplacer(): (name: string, value: unknown) => unknown {
     }
     if (Array.isArray(value) || ArrayBuffer.isView(value)) {
       const { length = 0 } = value as { readonly length?: number }
-      if (length > itemsLeft) return `a list of ${length} items`
+      if (length > itemsLeft) return `a list of ${plainCount(length, 'item')}`
       itemsLeft -= length
     }
     return typeof value === 'bigint' ? value.toString() : value

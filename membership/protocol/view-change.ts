@@ -6,6 +6,7 @@
  *
  * Pure.
  */
+import { plainCount } from '../base/words.ts'
 import { optionChecks } from '../base/option-validation.ts'
 import type { ConsensusBallot } from './consensus-messages.ts'
 import type { Configuration, Cut, Member, MemberId } from '../model/configuration.ts'
@@ -104,13 +105,14 @@ export function formatExplanation(explanation: Explanation): string {
   const lines = [`epoch ${epoch}: ${learned} at ${decidedAtMs.toFixed(1)} ms`]
   if (fast != null && ballot != null) {
     const path = fast ? 'the fast path' : `recovery, ballot ${ballot.round} of member ${ballot.member}`
-    lines.push(`  ${voters.length} votes, by ${path}`)
+    lines.push(`  ${plainCount(voters.length, 'vote')}, by ${path}`)
   }
   if (firstAlertAtMs != null) lines.push(`  first alert ${(decidedAtMs - firstAlertAtMs).toFixed(1)} ms before`)
   if (proposedAtMs != null) lines.push(`  proposed ${(decidedAtMs - proposedAtMs).toFixed(1)} ms before`)
   for (const { subject, status, reporters, implicit, high } of alerts) {
     lines.push(
-      `  ${status} ${subject}: ${reporters.length} alerts and ${implicit.length} implicit alerts (${high} needed), from ${reporters.join(', ')}`
+      ` ${status} ${subject}: ${plainCount(reporters.length, 'alert')} and ` +
+        `${plainCount(implicit.length, 'implicit alert')} (${high} needed), from ${reporters.join(', ')}`
     )
   }
   return lines.join('\n')

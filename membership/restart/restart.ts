@@ -27,6 +27,7 @@
  *
  * Pure: time is an argument.
  */
+import { plainCount } from '../base/words.ts'
 import { REFUSAL_PHRASES, withRemedy } from '../base/refusal-phrases.ts'
 import {
   memberIndex,
@@ -220,7 +221,7 @@ export class Restart<State> {
     } = this.#current
     const missing = quorum.missing(now)
     if (missing.length === 0) return undefined
-    return `waiting for ${missing.length} of ${members.length} members: ${listAddresses(missing.map(({ address }) => address))}`
+    return `waiting for ${missing.length} of ${plainCount(members.length, 'member')}: ${listAddresses(missing.map(({ address }) => address))}`
   }
 
   /** Describes what is still needed for a quorum, as a clause. */

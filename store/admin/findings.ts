@@ -11,7 +11,8 @@ import {
   FULL_STOP_STEPS,
   list,
   mentionsOtherVersion,
-  number
+  number,
+  plainCount
 } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { recoveryOf } from '../protocol/disk-reserve.ts'
@@ -158,7 +159,7 @@ export function noView(statuses: readonly StatusReport[]): Finding {
 
 export function tooFewNodes(running: number, expect: number, joinFlags: string): Finding {
   const needed = Math.max(1, expect - running)
-  const message = `Waiting for ${number(needed)} of ${count(expect, 'node')}: nothing can be stored until they have joined`
+  const message = `Waiting for ${number(needed)} of ${count(expect, 'node')}: nothing can be stored until ${needed === 1 ? 'it has' : 'they have'} joined`
   return problem('too-few-nodes', [], message, addNodesAdvice(needed, joinFlags))
 }
 
@@ -224,7 +225,7 @@ export function goneNodes(
   const isIrreplaceable = missing.some(({ storeId }) => placement.partitionsOf(storeId as StoreId).length > 0)
   const forMs = Math.max(...missing.map(node => node.forMs))
   const alternative = isIrreplaceable
-    ? `; if ${missing.length === 1 ? 'it is' : 'they are'} lost, start a new node to restore ${placement.replicas} replicas`
+    ? `; if ${missing.length === 1 ? 'it is' : 'they are'} lost, start a new node to restore ${plainCount(placement.replicas, 'replica')}`
     : graceLeftMs < Infinity
       ? `; otherwise the others copy its data in ${duration(graceLeftMs)}`
       : ', or wait until the others have copied its data'
@@ -290,7 +291,7 @@ export function placementViolations(
     // If all replicas exist, the shortage comes from a draining node that has nowhere to move its replicas.
     const message =
       fewest === placement.replicas
-        ? `Too few nodes remain for ${number(fewest)} replicas: a draining node keeps its replicas until another node joins`
+        ? `Too few nodes remain for ${count(fewest, 'replica')}: a draining node keeps its replicas until another node joins`
         : `${short === placement.partitions ? 'Every key has' : 'Some keys have'} ${count(fewest, 'replica')} instead of ${number(placement.replicas)}`
     findings.push(problem('few-copies', [], message, addNodesAdvice(Math.max(1, needed), joinFlags)))
   }

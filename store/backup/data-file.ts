@@ -13,7 +13,7 @@
 import { createHash } from 'node:crypto'
 import { type FileHandle, open, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { h64Raw, number, wire } from '../../membership/base/index.ts'
+import { count, h64Raw, number, wire } from '../../membership/base/index.ts'
 import { type BackupRecord, decodeRecords } from '../protocol/backup-page.ts'
 import { FORMAT_VERSIONS } from '../protocol/versions.ts'
 import { damaged } from './damage.ts'
@@ -126,7 +126,7 @@ export async function checkSize({ path, bytes }: LocatedFile): Promise<void> {
   if (!stats.isFile()) throw damaged(path, 'is not a regular file')
   if (stats.size === bytes) return
   const problem = stats.size < bytes ? 'is truncated or was replaced' : 'was changed or replaced'
-  throw damaged(path, `${problem}: it has ${number(stats.size)} bytes instead of ${number(bytes)}`)
+  throw damaged(path, `${problem}: it has ${count(stats.size, 'byte')} instead of ${number(bytes)}`)
 }
 
 /**

@@ -7,6 +7,7 @@
  * Pure.
  */
 import type { IncomingHttpHeaders } from 'node:http'
+import { plainCount } from '../../membership/base/index.ts'
 import { HttpError } from './responses.ts'
 
 export const entityTag = (version: number): string => `"${version}"`
@@ -98,7 +99,7 @@ export function requestedRange(headers: IncomingHttpHeaders, version: number, le
   if (first === '' && Number(last) > 0 && length === 0) return undefined
   const start = first === '' ? Math.max(0, length - Number(last)) : Number(first)
   if (start >= length)
-    throw new HttpError(416, 'RANGE_NOT_SATISFIABLE', `The value has ${length} bytes.`, {
+    throw new HttpError(416, 'RANGE_NOT_SATISFIABLE', `The value has ${plainCount(length, 'byte')}.`, {
       'content-range': `bytes */${length}`
     })
   return { start, end: first === '' || last === '' ? length : Math.min(length, Number(last) + 1) }

@@ -11,7 +11,7 @@
  * Pure.
  */
 import { Packr } from 'msgpackr/pack'
-import { REFUSAL_PHRASES, wire } from '../../membership/base/index.ts'
+import { plainCount, REFUSAL_PHRASES, wire } from '../../membership/base/index.ts'
 import type { Configuration, Fold, StoreId } from '../../membership/model/index.ts'
 import {
   decodeTable,
@@ -220,7 +220,7 @@ export function tryReplicas(
   try {
     return nextWithReplicas(strategy, previous, { ...configuration, epoch: previous.epoch + 1 }, replicas)
   } catch (error) {
-    return `the placement plugin cannot place ${replicas} replicas: ${error instanceof Error ? error.message : String(error)}`
+    return `the placement plugin cannot place ${plainCount(replicas, 'replica')}: ${error instanceof Error ? error.message : String(error)}`
   }
 }
 

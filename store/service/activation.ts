@@ -7,7 +7,7 @@
  *
  * Owns the signal, the running and queued calls, and their timers.
  */
-import { backoff } from '../../membership/base/index.ts'
+import { backoff, plainCount } from '../../membership/base/index.ts'
 import { BoundAbortController, type CancelTimer, type Clock, delay } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { StoreError } from '../base/errors.ts'
@@ -230,7 +230,9 @@ export class Activation<Held> {
     if ((await this.#unlessAbandoned(this.#serve())) === ABANDONED) {
       failed(
         undefined,
-        `${this.#running.size} calls of partition ${partition} did not return after their signal was aborted, and are abandoned`
+        this.#running.size === 1
+          ? `1 call of partition ${partition} did not return after its signal was aborted, and is abandoned`
+          : `${this.#running.size} calls of partition ${partition} did not return after their signal was aborted, and are abandoned`
       )
     }
     // `release` gets the full time limit, however long the calls took.
@@ -263,7 +265,8 @@ export class Activation<Held> {
       if (blamesState && this.#ending === undefined && (await this.#tryAcquire(undefined, limitMs)) === undefined) {
         failed(
           error,
-          `the state of partition ${partition} is lost: acquire failed ${failures} times with it, and succeeded without it`
+          `the state of partition ${partition} is lost: acquire failed ${plainCount(failures, 'time')} with it, ` +
+            `and succeeded without it`
         )
         return
       }

@@ -4,7 +4,7 @@
  *
  * Owns the protocol's timer, the pending quorum confirmation, and the state store.
  */
-import { ForwardClock, type Moment } from '../../membership/base/index.ts'
+import { ForwardClock, type Moment, plainCount } from '../../membership/base/index.ts'
 import {
   type Address,
   type CancelTimer,
@@ -181,7 +181,9 @@ export class OwnershipDriver {
     )
     if (other === undefined) return
     optionChecks.fail(
-      `the service '${name}' has ${other.partitions} partitions, not ${partitions}: ${other.address} runs with ${other.partitions} partitions. Use the same number in all of its processes, or give this service another name`
+      `the service '${name}' has ${plainCount(other.partitions, 'partition')}, not ${partitions}: ` +
+        `${other.address} runs with ${plainCount(other.partitions, 'partition')}. Use the same number in all of its ` +
+        `processes, or give this service another name`
     )
   }
 

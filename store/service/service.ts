@@ -6,6 +6,7 @@
  *
  * Owns the driver, the activations, and the calls that are running or waiting in this process.
  */
+import { plainCount } from '../../membership/base/index.ts'
 import { type Address, type Remote, silentLog } from '../../membership/environment/index.ts'
 import { partitionOf } from '../../ring/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../base/validation.ts'
@@ -383,7 +384,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
     if (handler === undefined) return failure(`the service '${name}' has no function 'call'`, true)
     const { callsMax } = SERVICE_LIMITS
     if (this.#callsInFlight.size >= callsMax)
-      return failure(`the owner already has ${callsMax} calls of the service '${name}' in flight`, true)
+      return failure(`the owner already has ${plainCount(callsMax, 'call')} of the service '${name}' in flight`, true)
     const entry = { from, isCancelled: false }
     const isCancelled = (): boolean => entry.isCancelled
     this.#callsInFlight.set(callName(from, call), entry)

@@ -8,7 +8,7 @@
  *
  * Owns the requests in flight and their retry timers.
  */
-import { backoff, Semaphore } from '../../membership/base/index.ts'
+import { backoff, plainCount, Semaphore } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { optionChecks } from '../base/validation.ts'
@@ -96,7 +96,8 @@ export class StateStore {
     )
     if (!entries.some(entry => parseRecord(entry as VersionedValue<string> | undefined).hasState)) return
     optionChecks.fail(
-      `the service '${this.#name}' has ${saved} partitions, not ${this.#partitions}, and states are saved for them: give a service with another number of partitions another name`
+      `the service '${this.#name}' has ${plainCount(saved, 'partition')}, not ${this.#partitions}, and states ` +
+        `are saved for them: give a service with another number of partitions another name`
     )
   }
 

@@ -23,6 +23,7 @@ import { createServer as createSecureServer } from 'node:https'
 import type { AddressInfo, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { type WebSocket, WebSocketServer } from '#ws'
+import { plainCount } from '../../base/words.ts'
 import type { CancelTimer, Clock, Log } from '../../environment/environment.ts'
 import { callGuarded } from '../../base/callbacks.ts'
 import { TransportError } from '../../base/errors.ts'
@@ -311,7 +312,7 @@ export class Listener {
   #fullRefusal(): HttpRefusal {
     const isLimit = this.#admission.size >= this.#options.connectionsMax
     const remedy = isLimit ? 'raise connectionsMax' : 'raise the open file limit (ulimit -n)'
-    const reason = `This node has ${this.#admission.size} connections and no room for more: ${remedy}, or use another node.`
+    const reason = `This node has ${plainCount(this.#admission.size, 'connection')} and no room for more: ${remedy}, or use another node.`
     return { status: 503, reason, headers: { 'retry-after': '1' } }
   }
 

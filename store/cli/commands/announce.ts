@@ -1,4 +1,5 @@
 /** `coterie announce`: holds back joins and drains until a planned change is complete, so that they move data once. */
+import { plainCount } from '../../../membership/base/index.ts'
 import { announcedChange } from '../../admin/findings.ts'
 import { ANNOUNCEMENT_LIMITS } from '../../protocol/announcement.ts'
 import type { ClusterChange } from '../../protocol/cluster-change.ts'
@@ -58,7 +59,8 @@ export const announceCommand: CliCommand = {
     if (given.flag('json')) terminal.out(jsonLine({ ok: true, announcement, epoch, members }))
     else if (announcement !== null) terminal.out(announcedChange([status])[0]!.message)
     else {
-      if (change.kind === 'announce') terminal.out(`Nothing to wait for: the cluster already has ${members} nodes`)
+      if (change.kind === 'announce')
+        terminal.out(`Nothing to wait for: the cluster already has ${plainCount(members, 'node')}`)
       if (wasAnnounced) terminal.out('The announcement has ended, and the changes that it held back take effect')
       else if (change.kind !== 'announce') terminal.out('No change is announced')
     }

@@ -3,7 +3,7 @@ import { partitionOf, type Placement } from '../../../ring/index.ts'
 import { type AgreedState, decodeAgreedState } from '../../protocol/agreed-state.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
-import { count } from '../../../membership/base/index.ts'
+import { count, plainCount } from '../../../membership/base/index.ts'
 import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal } from '../command.ts'
 import { fetchView, parseTarget } from '../connection.ts'
 import { table } from '../table.ts'
@@ -33,7 +33,7 @@ export const membersCommand: CliCommand = {
           storeId,
           address,
           role: view.agents?.includes(storeId) === true ? 'agent' : 'voter',
-          // These fields come from the placement, which does not exist until the expected nodes have joined.
+          // These fields come from the placement, which does not exist until the expected nodes ${members === 1 ? 'has' : 'have'} joined.
           ...(placement === undefined
             ? {}
             : {
@@ -154,7 +154,9 @@ export const ringCommand: CliCommand = {
       for (const line of table(['key', 'partition', 'role', 'store ID', 'address'], rows)) terminal.out(line)
       return EXIT.ok
     }
-    terminal.out(`epoch ${view.epoch}: ${partitions} partitions with ${replicas} replicas each, digest ${digest}`)
+    terminal.out(
+      `epoch ${view.epoch}: ${plainCount(partitions, 'partition')} with ${plainCount(replicas, 'replica')} each, digest ${digest}`
+    )
     terminal.out(
       `partitions with reduced redundancy: ${violations.zone} with replicas in the same zone, ${violations.replicas} with too few replicas, ${violations.departed} with a replica on a missing node`
     )

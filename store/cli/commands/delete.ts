@@ -34,7 +34,8 @@ async function deletePrefix(given: Arguments, terminal: Terminal, prefix: string
   const keys = await withClient(parseTarget(given, terminal), async client => {
     const keys = await client.count({ prefix })
     if (keys === 0) return keys
-    const what = prefix === '' ? `all ${count(keys, 'key')}` : `${count(keys, 'key')} with the prefix '${prefix}'`
+    const all = keys === 1 ? 'the only key' : `all ${count(keys, 'key')}`
+    const what = prefix === '' ? all : `${count(keys, 'key')} with the prefix '${prefix}'`
     await confirmDeletion(given, terminal, what)
     await client.clear({ prefix })
     return keys

@@ -4,6 +4,7 @@
  * Interrupting the command does not stop the drain.
  */
 import { setTimeout as delay } from 'node:timers/promises'
+import { plainCount } from '../../../membership/base/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { NodeStatus } from '../../admin/status.ts'
 import { announceDrains, checkDrains } from '../cluster-controls.ts'
@@ -17,7 +18,8 @@ import { jsonLine } from '../text.ts'
 const POLL_MS = 500
 
 const progressOf = ({ address, drain }: NodeStatus): string =>
-  `${address}: ${drain!.state}; still leads ${drain!.leading} partitions and holds ${drain!.copies} replicas`
+  `${address}: ${drain!.state}; still leads ${plainCount(drain!.leading, 'partition')} and holds ` +
+  `${plainCount(drain!.copies, 'replica')}`
 
 export const drainCommand: CliCommand = {
   name: 'drain',

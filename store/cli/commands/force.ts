@@ -6,7 +6,7 @@
  * the next configuration or not at all. It also works if the cluster has no quorum, or was started on file-system
  * snapshots.
  */
-import { count, list } from '../../../membership/base/index.ts'
+import { count, list, plainCount } from '../../../membership/base/index.ts'
 import { createSystemClock } from '../../../membership/environment/index.ts'
 import { isVoter, type StoreId } from '../../../membership/model/index.ts'
 import { STATUS_TIMEOUT_MS } from '../../admin/cluster-report.ts'
@@ -54,7 +54,8 @@ function describePlan({ partitions, refused, more, order }: ForcePlan, terminal:
       terminal.out(`partition ${partition}: this replica is DAMAGED, so some of its keys may be wrong or missing`)
   }
   for (const { partition, reason } of refused) terminal.out(`partition ${partition}: cannot be forced: ${reason}`)
-  if (more > 0) terminal.out(`${more} more partitions follow in the next round`)
+  if (more > 0)
+    terminal.out(`${plainCount(more, 'more partition follows', 'more partitions follow')} in the next round`)
   if (partitions.length > 0) {
     const emptied = partitions.filter(({ empty }) => empty).length
     terminal.out(

@@ -9,7 +9,7 @@ import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import type { ClusterView, LeaveMode } from '../../protocol/client-messages.ts'
 import { StoreError, STORE_ERROR_CODES, type StoreErrorCode } from '../../base/errors.ts'
 import { countUnsettled, type NodeStatus } from '../../admin/status.ts'
-import { count, list, number } from '../../../membership/base/index.ts'
+import { count, list, number, plainCount } from '../../../membership/base/index.ts'
 import type { PlacementTable } from '../../../ring/index.ts'
 import { heldWeightsIn } from '../../admin/announcement-timer.ts'
 import { countHolders, countUnavailable, drainShortage, isDissolution } from '../../admin/remaining-nodes.ts'
@@ -37,7 +37,7 @@ const codes: readonly string[] = STORE_ERROR_CODES
 function describeStep({ address, drain, leaving }: NodeStatus): string {
   if (leaving?.state === 'left') return `${address}: shutting down`
   if (leaving?.state !== 'draining') return `${address}: ${leaving?.state ?? 'requested'}`
-  return `${address}: draining; still leads ${drain!.leading} partitions and holds ${drain!.copies} replicas`
+  return `${address}: draining; still leads ${plainCount(drain!.leading, 'partition')} and holds ${plainCount(drain!.copies, 'replica')}`
 }
 
 /** @throws {StoreError} if the node failed to leave */
@@ -66,8 +66,10 @@ export function leaveWarning(
     return 'no nodes will remain, so nothing can be read; the data stays in the data directories'
   }
   const unavailable = countUnavailable(placement, leaving, mode)
+  const returning =
+    leaving.size === 1 ? 'this node returns with its data directory' : 'these nodes return with their data directories'
   if (unavailable > 0)
-    return `${number(unavailable)} of ${count(placement.partitions, 'partition')} will be unavailable until these nodes return with their data directories`
+    return `${number(unavailable)} of ${count(placement.partitions, 'partition')} will be unavailable until ${returning}`
   if (drainShortage(removal) === undefined) return undefined
   return `every key will have ${count(countHolders(removal), 'replica')} instead of ${placement.replicas} until another node joins; consider starting a replacement first`
 }

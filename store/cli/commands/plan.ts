@@ -13,7 +13,7 @@ import { partitionShortage } from '../../admin/partition-advice.ts'
 import { drainShortage } from '../../admin/remaining-nodes.ts'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import { forecastSpace } from '../../node/space-forecast.ts'
-import { binarySize, count } from '../../../membership/base/index.ts'
+import { binarySize, count, plainCount } from '../../../membership/base/index.ts'
 import { withAdvice, type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
 import { fetchPlacement } from '../cluster-controls.ts'
 import { parseTarget, respondingStatuses } from '../connection.ts'
@@ -167,7 +167,8 @@ export const planCommand: CliCommand = {
     }
     const { moves, lowerBound, leaderChanges } = result
     terminal.out(
-      `from epoch ${epoch}: ${moves} replicas would move (minimum ${lowerBound}); ${leaderChanges} partitions would get a new preferred leader`
+      `from epoch ${epoch}: ${plainCount(moves, 'replica')} would move (minimum ${lowerBound}); ` +
+        `${plainCount(leaderChanges, 'partition')} would get a new preferred leader`
     )
     const safety =
       withoutMajority.length === 0

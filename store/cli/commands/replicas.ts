@@ -4,7 +4,7 @@
  * Interrupting the command does not stop the rebalance.
  */
 import { setTimeout as delay } from 'node:timers/promises'
-import { count } from '../../../membership/base/index.ts'
+import { count, plainCount } from '../../../membership/base/index.ts'
 import { type PlacementTable, REPLICAS_MAX } from '../../../ring/index.ts'
 import { countHolders, drainShortage } from '../../admin/remaining-nodes.ts'
 import { countUnsettled } from '../../admin/status.ts'
@@ -33,7 +33,7 @@ export function parseReplicas(name: string, text: string): number {
 export function shortageWarning(placement: PlacementTable): string | undefined {
   if (drainShortage({ placement }) === undefined) return undefined
   const nodes = countHolders({ placement })
-  return `warning: only ${count(nodes, 'node')} can hold data, too few for ${placement.replicas} replicas; the remaining replicas are created when more nodes join`
+  return `warning: only ${count(nodes, 'node')} can hold data, too few for ${plainCount(placement.replicas, 'replica')}; the remaining replicas are created when more nodes join`
 }
 
 /**

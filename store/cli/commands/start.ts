@@ -17,7 +17,7 @@ import type { CoterieNode } from '../../start.ts'
 import type { NodeOptions } from '../../node/options.ts'
 import type { NodePlugins } from '../../node/plugins.ts'
 import { StartNotices } from '../../node/start-notices.ts'
-import { list, whenAborted } from '../../../membership/base/index.ts'
+import { list, plainCount, whenAborted } from '../../../membership/base/index.ts'
 import {
   type Arguments,
   codeOf,
@@ -60,7 +60,7 @@ class Reporter {
     const { expect } = this.#node.membership.state
     this.#print(
       { event: 'joined', address, storeId, clusterId, epoch, members, expect },
-      `joined at ${address}: store ${storeId}, epoch ${epoch}, ${members} members`
+      `joined at ${address}: store ${storeId}, epoch ${epoch}, ${plainCount(members, 'member')}`
     )
     if (this.#ready) this.#printReady()
     else this.waiting()
@@ -100,7 +100,7 @@ class Reporter {
     } = this.#node.status()
     this.#print(
       { event: 'ready', address, epoch, partitions: total, seats },
-      `ready at ${address}: replica of ${seats} of ${total} partitions`
+      `ready at ${address}: replica of ${seats} of ${plainCount(total, 'partition')}`
     )
   }
 

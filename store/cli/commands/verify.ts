@@ -1,4 +1,5 @@
 /** `coterie verify`: runs a local cluster of real processes under a random workload and checks every response. */
+import { plainCount } from '../../../membership/base/index.ts'
 import { type CliCommand, EXIT, UsageError } from '../command.ts'
 import { ENGINE_NAMES, loadStorage } from '../storage.ts'
 import { jsonLine } from '../text.ts'
@@ -77,16 +78,22 @@ export const verifyCommand: CliCommand = {
       const { succeeded, failedDefinite, failedIndefinite, conditionsHeld, conditionsFailed, scans } = report
       const { epochs, moves, duplicates, longestGapMs, events, copies, values, locks, counted, jobs } = report
       terminal.out(
-        `${succeeded} operations succeeded; ${failedDefinite} failed without effect, ${failedIndefinite} with an unknown outcome`
+        `${plainCount(succeeded, 'operation')} succeeded; ${failedDefinite} failed without effect, ` +
+          `${failedIndefinite} with an unknown outcome`
       )
       terminal.out(
-        `${conditionsHeld} conditional writes applied and ${conditionsFailed} rejected; ${scans} scans; ${report.transactions} transactions; compared ${values} values across ${copies} replicas`
+        `${plainCount(conditionsHeld, 'conditional write')} applied and ${conditionsFailed} rejected; ` +
+          `${plainCount(scans, 'scan')}; ${plainCount(report.transactions, 'transaction')}; compared ` +
+          `${plainCount(values, 'value')} across ${plainCount(copies, 'replica')}`
       )
       terminal.out(
-        `clients acquired ${locks} locks, drew ${counted} numbers from a counter, and ran a job exclusively in ${jobs} periods`
+        `clients acquired ${plainCount(locks, 'lock')}, drew ${plainCount(counted, 'number')} from a counter, ` +
+          `and ran a job exclusively in ${plainCount(jobs, 'period')}`
       )
       terminal.out(
-        `the cluster went through ${epochs} configurations and moved ${moves} replicas, ${duplicates} of them twice; the longest gap without a successful operation was ${longestGapMs} ms`
+        `the cluster went through ${plainCount(epochs, 'configuration')} and moved ` +
+          `${plainCount(moves, 'replica')}, ${duplicates} of them twice; the longest gap without a successful ` +
+          `operation was ${longestGapMs} ms`
       )
       terminal.out(
         `events: ${Object.entries(events)
@@ -96,13 +103,17 @@ export const verifyCommand: CliCommand = {
       if (report.workers !== undefined) {
         const { pauses, kills, completed, redelivered, fenced, refused, ephemeral } = report.workers
         terminal.out(
-          `through ${pauses} pauses and ${kills} kills, workers completed ${completed} queued jobs with ${redelivered} redeliveries, made ${fenced} fenced writes and wrote ${ephemeral} ephemeral keys; ${refused} stale writes were refused`
+          `through ${plainCount(pauses, 'pause')} and ${plainCount(kills, 'kill')}, workers completed ` +
+            `${plainCount(completed, 'queued job')} with ${plainCount(redelivered, 'redelivery', 'redeliveries')}, ` +
+            `made ${plainCount(fenced, 'fenced write')} and wrote ${plainCount(ephemeral, 'ephemeral key')}; ` +
+            `${plainCount(refused, 'stale write was', 'stale writes were')} refused`
         )
       }
       if (report.upgrade !== undefined) {
         const { from, to, restarts } = report.upgrade
         terminal.out(
-          `upgraded from ${from.version} at level ${from.level} to ${to.version} at level ${to.level}, with ${restarts} restarts`
+          `upgraded from ${from.version} at level ${from.level} to ${to.version} at level ${to.level}, with ` +
+            `${plainCount(restarts, 'restart')}`
         )
       }
       for (const problem of report.problems) terminal.out(`PROBLEM: ${problem}`)

@@ -136,9 +136,13 @@ function partitionError(
     health.respondedAt >= call.submittedAt && router.members.some(address => health.lastFailure(address) === undefined)
   const all = absent.length === slots.length && absent.every(({ address }) => address === undefined)
   if (all || (reachesOthers && absent.length > (slots.length - 1) / 2)) {
+    const [missing, needed] =
+      slots.length === 1
+        ? ['the only replica', 'that replica']
+        : [`${absent.length} of the ${slots.length} replicas`, 'a majority of them']
     const message =
-      `${absent.length} of the ${slots.length} replicas of the partition are missing: ${listSome(absent.map(describeReplica))}. ` +
-      'It becomes available again when a majority of them is running and reachable'
+      `${missing} of the partition ${absent.length === 1 ? 'is' : 'are'} missing: ` +
+      `${listSome(absent.map(describeReplica))}. It becomes available again when ${needed} is running and reachable`
     return call.error('PARTITION_UNAVAILABLE', message, { waitingFor })
   }
   const silent = slots

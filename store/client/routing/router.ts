@@ -8,6 +8,7 @@
  *
  * Pure.
  */
+import { plainCount } from '../../../membership/base/index.ts'
 import type { Address } from '../../../membership/environment/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import { isPartitionCount, partitionOf, routingKey, type PartitionIndex, type Placement } from '../../../ring/index.ts'
@@ -129,7 +130,7 @@ export class Router {
     if (before !== undefined && state.partitions !== this.#partitions) {
       throw new StoreError(
         'STORE_INVALID_MESSAGE',
-        `a view with ${state.partitions} partitions, but this cluster has ${this.#partitions}`
+        `a view with ${plainCount(state.partitions, 'partition')}, but this cluster has ${this.#partitions}`
       )
     }
     this.#view = view

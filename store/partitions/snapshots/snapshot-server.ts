@@ -4,6 +4,7 @@
  *
  * Owns: the holds, the pins with their timers, and the queues of their reads.
  */
+import { plainCount } from '../../../membership/base/index.ts'
 import { type CancelTimer, type Clock, type Random, TimerSet } from '../../../membership/environment/index.ts'
 import { routingKey } from '../../../ring/index.ts'
 import type { StoreErrorCode } from '../../base/errors.ts'
@@ -130,7 +131,8 @@ export class SnapshotServer {
     const limit = this.#pins.size >= SNAPSHOT_LIMITS.pinsMax ? 'which is the limit' : 'which use all their memory'
     return errorOf(
       'SNAPSHOT_FAILED',
-      `a node has ${this.#pins.size} open snapshots, ${limit}: close each snapshot when you no longer need it`
+      `a node has ${plainCount(this.#pins.size, 'open snapshot')}, ${limit}: close each snapshot when you no ` +
+        `longer need it`
     )
   }
 

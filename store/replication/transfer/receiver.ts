@@ -14,6 +14,7 @@
  *
  * Pure.
  */
+import { plainCount } from '../../../membership/base/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { ArchivedLog } from '../../log/archived-log.ts'
@@ -360,7 +361,7 @@ export class TransferReceiver {
     try {
       const archive = archiveDedupRecords(retries, compactedIndex, time)
       if (archive.last === start) return archive
-      problem = `${archive.last - compactedIndex} entries after ${compactedIndex}`
+      problem = `${plainCount(archive.last - compactedIndex, 'entry', 'entries')} after ${compactedIndex}`
     } catch (error) {
       if (!(error instanceof StoreError)) throw error
       problem = `invalid dedup records: ${error.message}`

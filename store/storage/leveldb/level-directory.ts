@@ -15,6 +15,7 @@
  */
 import { open, readdir, readFile, readlink, stat, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
+import { plainCount } from '../../../membership/base/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import { damaged } from '../checksum.ts'
 import { diskMessage, diskErrorIn } from '../disk-errors.ts'
@@ -159,7 +160,7 @@ async function checkTables(directory: string, tables: ReadonlyMap<number, number
       const name = fileName(number, extension)
       try {
         const { size } = await stat(join(directory, name))
-        if (size !== bytes) wrong.push(`${name} has ${size} bytes instead of ${bytes}`)
+        if (size !== bytes) wrong.push(`${name} has ${plainCount(size, 'byte')} instead of ${bytes}`)
         return
       } catch (error) {
         if (!isMissing(error)) throw error

@@ -18,7 +18,7 @@ import { type ConsensusMessage, type Report, reportBy } from '../../../membershi
 import { SeededRandom } from '../../../membership/environment/index.ts'
 import { makeMember } from './members.ts'
 import { BroadcastNetwork, factsOf, type LinkModel } from './broadcaster-network.ts'
-import { type Filled, withDefaults } from '../../../membership/base/index.ts'
+import { type Filled, plainCount, withDefaults } from '../../../membership/base/index.ts'
 import { optionChecks } from '../../base/validation.ts'
 import { type Check, runChecks } from './check.ts'
 import { expect } from './expect.ts'
@@ -348,7 +348,7 @@ export const BROADCASTER_CHECKS: readonly Check<BroadcasterSetting>[] = [
           broadcastFrom(network, Array(origins).keys(), (view, index) => [vote(view, index, cutOf(0))])
           network.run()
           expectAllDelivered(network)
-          expect(network.frames, `frames, ${origins} origins, ${size} members`).toBeAtMost(
+          expect(network.frames, `frames, ${plainCount(origins, 'origin')}, ${plainCount(size, 'member')}`).toBeAtMost(
             framesMax(size, origins, network.tuning.ringCount)
           )
         }

@@ -7,7 +7,7 @@
 import type { Detector, DetectorFactory, LinkEvidence } from '../../../membership/index.ts'
 import { SeededRandom } from '../../../membership/environment/index.ts'
 import { LAN, type MembershipTuning } from '../../../membership/model/index.ts'
-import { type Filled, withDefaults } from '../../../membership/base/index.ts'
+import { type Filled, plainCount, withDefaults } from '../../../membership/base/index.ts'
 import { optionChecks } from '../../base/validation.ts'
 import { type Check, runChecks } from './check.ts'
 import { DetectorDriver, prompt, silent, SUBJECT, type ReplySchedule } from './detector-driver.ts'
@@ -136,7 +136,10 @@ export const DETECTOR_CHECKS: readonly Check<DetectorSetting>[] = [
           failedFirst ||= driver.detector.failing && !driver.detector.faulty
           return driver.detector.faulty
         })
-        expect(verdict, `a verdict within ${setting.silenceVerdictMs} ms of silence after ${probes} replies`).toBe(true)
+        expect(
+          verdict,
+          `a verdict within ${setting.silenceVerdictMs} ms of silence after ${plainCount(probes, 'reply', 'replies')}`
+        ).toBe(true)
         expect(failedFirst, 'failing before the verdict').toBe(true)
         expect(
           driver.run(driver.now + 20 * setting.tuning.probeIntervalMs, silent, () => !driver.detector.faulty),

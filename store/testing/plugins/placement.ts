@@ -6,6 +6,7 @@
  *
  * Pure.
  */
+import { plainCount } from '../../../membership/base/index.ts'
 import { SeededRandom } from '../../../membership/environment/index.ts'
 import {
   nextWithReplicas,
@@ -139,7 +140,7 @@ export const PLACEMENT_CHECKS: readonly Check<Strategy>[] = [
       for (const replicas of [5, 2, members.length + 1, 3, 1, 3]) {
         const configuration = roster(before.epoch + 1, members)
         const after = nextWithReplicas(strategy as PlacementStrategy<PlacementTable>, before, configuration, replicas)
-        const step = `going from ${before.replicas} to ${replicas} replicas`
+        const step = `going from ${before.replicas} to ${plainCount(replicas, 'replica')}`
         expect(violationsOfStep(before, after).slice(0, 3), `violations when ${step}`).toEqual([])
         for (const partition of partitionIndexes(after))
           expect(after.seats(partition).length, `stores of partition ${partition} after ${step}`).toBe(

@@ -8,7 +8,7 @@ import { type Database, readRecord, SeededRandom, type StorageFactory } from '..
 import { compactable } from '../../storage/database/compactor.ts'
 import { checkDatabase, selfTestStorage } from '../../storage/directory/self-test.ts'
 import { recordsOf } from '../../storage/reads/record-source.ts'
-import { type Filled, withDefaults } from '../../../membership/base/index.ts'
+import { type Filled, plainCount, withDefaults } from '../../../membership/base/index.ts'
 import { optionChecks } from '../../base/validation.ts'
 import { type Check, runChecks } from './check.ts'
 import { expect } from './expect.ts'
@@ -188,7 +188,7 @@ export const STORAGE_CHECKS: readonly Check<StorageSetting>[] = [
         const written: string[] = []
         for (let time = 0; time < REOPENINGS; time++) {
           const database = await open('again')
-          expect(await all(database), `the entries after ${time} closes`).toEqual(written)
+          expect(await all(database), `the entries after ${plainCount(time, 'close')}`).toEqual(written)
           await database.batch([{ type: 'put', key: bytes(`key ${time}`), value: bytes('value') }], {
             ...BYTES,
             sync: true

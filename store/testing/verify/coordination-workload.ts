@@ -9,6 +9,7 @@
  * - The job runs at most once per period.
  * - A key that is touched before its TTL elapses does not expire.
  */
+import { plainCount } from '../../../membership/base/index.ts'
 import type { Clock, Random } from '../../../membership/environment/index.ts'
 import type { Client } from '../../client/client.ts'
 import type { Lock } from '../../client/locks/lock-types.ts'
@@ -171,7 +172,8 @@ export class CoordinationWorkload {
     const count = Number((await client.get(COUNTER)) ?? 0)
     if (count >= this.#numbers.size && count <= this.#numbers.size + this.#unknownIncrements) return
     throw new Error(
-      `the counter is ${count} after ${this.#numbers.size} acknowledged increments and ${this.#unknownIncrements} with an unknown outcome`
+      `the counter is ${count} after ${plainCount(this.#numbers.size, 'acknowledged increment')} and ` +
+        `${this.#unknownIncrements} with an unknown outcome`
     )
   }
 }

@@ -6,6 +6,7 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
+import { plainCount } from '../../../membership/base/index.ts'
 import type { Client } from '../../client/client.ts'
 import { countUnsettled, type NodeStatus } from '../../admin/status.ts'
 import { eventually, WAIT_TIMEOUT_MS } from './eventually.ts'
@@ -205,7 +206,9 @@ export class ProcessCluster {
   async idle(client: Pick<Client, 'nodeStatus'>, nodes?: readonly number[]): Promise<NodeStatus[]> {
     return await this.settled(client, nodes, WAIT_TIMEOUT_MS, statuses => {
       const busy = statuses.find(({ partitions }) => partitions.busy > 0)
-      return busy === undefined ? undefined : `${busy.partitions.busy} partitions are busy at ${busy.address}`
+      return busy === undefined
+        ? undefined
+        : `${plainCount(busy.partitions.busy, 'partition is', 'partitions are')} busy at ${busy.address}`
     })
   }
 
@@ -233,11 +236,13 @@ function unsettled(statuses: readonly NodeStatus[]): string | undefined {
     ({ state, membership, members }) => state !== 'ready' || membership !== 'member' || members !== statuses.length
   )
   if (outlier !== undefined)
-    return `${outlier.address} is ${outlier.state}, ${outlier.membership}, and sees ${outlier.members} of ${statuses.length} expected members`
+    return `${outlier.address} is ${outlier.state}, ${outlier.membership}, and sees ${outlier.members} of ${plainCount(statuses.length, 'expected member')}`
   if (new Set(statuses.map(({ configurationId }) => configurationId)).size > 1)
     return 'the nodes are in different configurations'
   const open = countUnsettled(statuses)
-  if (open !== 0) return `${open} partitions are not settled`
+  if (open !== 0) return `${plainCount(open, 'partition is', 'partitions are')} not settled`
   const leftovers = statuses.reduce((sum, { partitions }) => sum + partitions.leftovers, 0)
-  return leftovers === 0 ? undefined : `${leftovers} obsolete replicas have not been deleted`
+  return leftovers === 0
+    ? undefined
+    : `${plainCount(leftovers, 'obsolete replica has', 'obsolete replicas have')} not been deleted`
 }

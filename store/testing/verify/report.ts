@@ -4,6 +4,7 @@
  *
  * Pure.
  */
+import { plainCount } from '../../../membership/base/index.ts'
 import type { NodeStatus } from '../../admin/status.ts'
 import type { ChurnEvent } from './churn.ts'
 import type { HistoryOperation } from './history.ts'
@@ -96,7 +97,7 @@ export function reportOf(findings: VerifyFindings): VerifyReport {
   const duplicates = rebalanceStats.reduce((sum, stats) => sum + stats.duplicates, 0)
   const all = [
     ...problems,
-    ...(duplicates > 0 ? [`${duplicates} transfers ran twice`] : []),
+    ...(duplicates > 0 ? [`${plainCount(duplicates, 'transfer')} ran twice`] : []),
     ...(new Set(statuses.map(({ placementDigest }) => placementDigest)).size > 1
       ? ['the nodes have different placements']
       : []),

@@ -7,7 +7,7 @@
  *
  * Pure.
  */
-import { count } from '../../../membership/base/index.ts'
+import { count, plainCount } from '../../../membership/base/index.ts'
 import type { NodeStatus } from '../../admin/status.ts'
 
 export interface RestartMoves {
@@ -41,7 +41,7 @@ export function restartMoves(
     moves += copied
     if (copied !== expected) problems.push(`node ${index} received ${count(copied, 'replica')} instead of ${expected}`)
     if (gained[index] !== 0 && (heir === undefined || (index !== heir && index !== restarted)))
-      problems.push(`node ${index} went from ${slots[index]!} to ${partitions.seats} replicas`)
+      problems.push(`node ${index} went from ${slots[index]!} to ${plainCount(partitions.seats, 'replica')}`)
   }
   return { moves, heir, problems }
 }

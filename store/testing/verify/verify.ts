@@ -20,7 +20,7 @@
  *
  * Owns: the processes, their directories, the clients and the history file. It releases them all before it returns.
  */
-import { count, list } from '../../../membership/base/index.ts'
+import { count, list, plainCount } from '../../../membership/base/index.ts'
 import { createSystemClock, SeededRandom, type StorageFactory } from '../../../membership/environment/index.ts'
 import { connect } from '../../client/connect.ts'
 import type { Client } from '../../client/client.ts'
@@ -244,7 +244,8 @@ class VerifyRun {
       this.#check(prefix, result.history)
       this.#rounds.push({ prefix, result, lists })
       progress(
-        `round ${round}: ${result.succeeded} operations, ${result.failedDefinite + result.failedIndefinite} failed`
+        `round ${round}: ${plainCount(result.succeeded, 'operation')}, ` +
+          `${result.failedDefinite + result.failedIndefinite} failed`
       )
     }
   }
@@ -320,7 +321,7 @@ export async function verify(options: VerifyOptions = {}): Promise<VerifyReport>
   const resolved = { nodes: 5, durationMs: 60_000, churn: false, seed: 1, progress: () => {}, ...options, oldRelease }
   const file = options.historyFile === undefined ? undefined : await HistoryFile.create(options.historyFile)
   try {
-    resolved.progress(`starting a cluster of ${resolved.nodes} processes`)
+    resolved.progress(`starting a cluster of ${plainCount(resolved.nodes, 'process', 'processes')}`)
     const args = options.storage === undefined ? [] : ['--storage', options.storage.option]
     const upgrading = oldRelease === undefined ? {} : { cli: oldRelease.cli, waitsForMissingNodes: true }
     const cluster = await ProcessCluster.form({ nodes: resolved.nodes, args, ...upgrading })

@@ -5,6 +5,7 @@
  * Owns: the worker processes. `close()` kills them.
  */
 import { join } from 'node:path'
+import { plainCount } from '../../../membership/base/index.ts'
 import { SeededRandom } from '../../../membership/environment/index.ts'
 import type { Client } from '../../client/client.ts'
 import { StoreError } from '../../base/errors.ts'
@@ -148,7 +149,8 @@ export class WorkerWorkload {
       const { waiting, delayed, running, dead } = await client.queue(QUEUE).counts()
       return waiting + delayed + running + dead
     }
-    if (!(await waitUntil(async () => (await jobsLeft()) === 0))) problem(`${await jobsLeft()} jobs never completed`)
+    if (!(await waitUntil(async () => (await jobsLeft()) === 0)))
+      problem(`${plainCount(await jobsLeft(), 'job')} never completed`)
     await Promise.all([...this.#alive].map(worker => this.#kill(worker)))
     let remaining: string[] = []
     await waitUntil(async () => (remaining = await client.keys({ prefix: PRESENT }).all()).length === 0)

@@ -49,7 +49,7 @@ describe('coterie start', () => {
   test('prints stable lines on standard output, and logs only warnings without a terminal', async () => {
     const { lines, errors } = await started([])
     expect(lines).toEqual([
-      expect.stringMatching(/^joined at 127\.0\.0\.1:\d+: store [0-9a-f]{32}, epoch 1, 1 members$/),
+      expect.stringMatching(/^joined at 127\.0\.0\.1:\d+: store [0-9a-f]{32}, epoch 1, 1 member$/),
       expect.stringMatching(/^ready at 127\.0\.0\.1:\d+: replica of 8 of 8 partitions$/),
       'closed'
     ])
