@@ -19,7 +19,7 @@ import { StoreError } from '../base/errors.ts'
 import type { Controls } from '../protocol/cluster-change.ts'
 import { type LeaveStage, leavingStores } from '../protocol/leave-tag.ts'
 import type { Replica } from '../replication/replica.ts'
-import { countHolders, countUnavailable, keepsMajority } from './remaining-nodes.ts'
+import { countHolders, countUnavailable, keepsMajority, withShrinkAdvice } from './remaining-nodes.ts'
 
 /**
  * A handover is stuck after the group or its slots have had no majority for this long. Until then, this store may still
@@ -55,7 +55,9 @@ export type LeaveStep = 'leave' | 'wait' | 'drain' | LeaveStage | StoreError
 export function placementRefusal(self: StoreId, placement: PlacementTable, definite: boolean): StoreError | undefined {
   const needed = countUnavailable(placement, new Set([self]), 'drained')
   if (needed === 0) return undefined
-  const message = `${count(needed, 'partition')} would become unavailable without this node; ${OVERRIDE}`
+  const reason = `${count(needed, 'partition')} would become unavailable without this node`
+  const holders = countHolders({ placement, leaving: new Set([self]) })
+  const message = `${withShrinkAdvice(reason, holders, placement.replicas)}; ${OVERRIDE}`
   return new StoreError('STORE_TOO_FEW_STORES', message, { definite })
 }
 

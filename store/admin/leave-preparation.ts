@@ -58,7 +58,8 @@ export class LeavePreparation {
     if (isAnnounced && keepsReplicas) {
       throw new StoreError(
         'STORE_TOO_FEW_STORES',
-        'too few nodes would remain after the announced change: announce more nodes, or end the announcement'
+        'too few nodes would remain after the announced change: announce more nodes, or end the announcement ' +
+          `(${drain.shortage()!})`
       )
     }
     const check = isAnnounced || isDrained ? undefined : new LeaveCheck(self, replicas, keepsReplicas)

@@ -27,6 +27,12 @@ export function countHolders({ placement, leaving, announcement, held }: Removal
   return announced + placement.stores.filter(holds).length
 }
 
+/** Adds to a refusal how the cluster can shrink to `holders` nodes with data, if fewer replicas would allow that. */
+export function withShrinkAdvice(refusal: string, holders: number, replicas: number): string {
+  if (holders === 0 || holders >= replicas) return refusal
+  return `${refusal}; to shrink to ${count(holders, 'node')}, first run coterie replicas ${holders}`
+}
+
 /**
  * Why the remaining nodes cannot take over all data; undefined if they can. With fewer of them than replicas, either a
  * group would have to shrink, which it never does (rule R2), or a group member is missing, and the old replicas must
@@ -35,7 +41,10 @@ export function countHolders({ placement, leaving, announcement, held }: Removal
 export function drainShortage(removal: Removal): string | undefined {
   const [holders, { replicas }] = [countHolders(removal), removal.placement]
   if (holders >= replicas) return undefined
-  return `only ${count(holders, 'other node')} in the cluster can take data, too few for ${count(replicas, 'replica')}; add a node, or start one that is missing`
+  const reason =
+    `only ${count(holders, 'other node')} in the cluster can take data, too few for ${count(replicas, 'replica')}; ` +
+    'add a node, or start one that is missing'
+  return withShrinkAdvice(reason, holders, replicas)
 }
 
 export const keepsMajority = (group: readonly StoreId[], remains: (store: StoreId) => boolean): boolean =>

@@ -16,6 +16,7 @@ import type { PartitionIndex } from '../../ring/index.ts'
 import { StoreError } from '../base/errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { stoppingStores } from '../protocol/leave-tag.ts'
+import { withShrinkAdvice } from './remaining-nodes.ts'
 
 /** No data moves until this long after the latest member began to stop, because all the others may follow. */
 const GATHER_MS = 2000
@@ -157,10 +158,16 @@ export class StopCheck {
   }
 
   #explain(view: StopView, stopping: ReadonlySet<StoreId>): string {
-    const { controls } = view.state
+    const { controls, placement } = view.state
     if (!view.hasQuorum) return 'it cannot reach a majority of the members'
     if (!stopping.has(this.#self)) return view.refusal ?? 'a majority of the members did not respond'
-    if (this.#mustStay(view, stopping)) return 'too few nodes would remain for a majority of the replicas'
+    if (this.#mustStay(view, stopping)) {
+      const staying = view.configuration.members.filter(
+        ({ storeId, metadata }) => metadata.weight > 0 && !stopping.has(storeId)
+      )
+      const reason = 'too few nodes would remain for a majority of the replicas'
+      return withShrinkAdvice(reason, staying.length, placement!.replicas)
+    }
     if (view.refusal !== undefined) return view.refusal
     if (controls.announcement !== undefined) return 'its drain is waiting for an announced change'
     if (controls.isRebalancePaused === true) return 'rebalancing is paused'

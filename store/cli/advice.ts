@@ -5,6 +5,7 @@
  */
 import { FULL_STOP_STEPS, mentionsOtherVersion, REFUSAL_PHRASES } from '../../membership/base/index.ts'
 import type { MembershipErrorCode, TransportErrorCode } from '../../membership/index.ts'
+import { NEEDS_SEEDS } from '../node/options.ts'
 import type { StoreErrorCode } from '../base/errors.ts'
 import { codeOf, UsageError } from './command.ts'
 
@@ -50,6 +51,26 @@ const afterRefusedJoin = (_: ErrorContext, error: unknown): string => {
     : 'change the options named in the message, or install the release that the other nodes run'
 }
 
+const afterTooFewStores = ({ command, node }: ErrorContext, error: unknown): string => {
+  const lowering = /coterie replicas \d+/.exec((error as Error).message)?.[0]
+  const shrink = lowering === undefined ? '' : `, or run ${lowering} --node ${node} and try again`
+  const advice = `add a node or restart a missing one first${shrink}`
+  if (command !== 'leave') return advice
+  return (
+    `${advice}; with --now the node leaves anyway, and keys that depend on it become unavailable; ` +
+    'to dissolve the cluster, name all its nodes'
+  )
+}
+
+const afterInvalidMembership = (context: ErrorContext, error: unknown): string => {
+  if (context.command !== 'start') return seeHelp(context)
+  const dev = (error as Error).message.includes(NEEDS_SEEDS) ? 'to run a single node for development, pass --dev; ' : ''
+  return (
+    `${dev}to bootstrap a cluster, pass --found to one node, or the same --expect and --seed to all nodes; ` +
+    'to join a cluster, pass --seed with the address of a member; see coterie start --help'
+  )
+}
+
 /** Codes that are not listed here point to the command's `--help`. */
 const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCode | TransportErrorCode, Advice>>> = {
   STORE_INVALID_OPTIONS: seeHelp,
@@ -88,8 +109,7 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
   STORE_OVERLOADED: 'try again in a moment, with fewer concurrent operations',
   STORE_DISK_FULL: ({ node }) =>
     `delete keys, free or add disk space, or add nodes; coterie status --node ${node} shows the free space of each node`,
-  STORE_TOO_FEW_STORES: ({ command }) =>
-    `add a node or restart a missing one first${command === 'leave' ? '; with --now the node leaves anyway, and keys that depend on it become unavailable; to dissolve the cluster, name all its nodes' : ''}`,
+  STORE_TOO_FEW_STORES: afterTooFewStores,
   STORE_FORCE_REFUSED: ({ node }) =>
     `coterie status --node ${node} shows the next step, and prints the exact command if a forced recovery is needed`,
   STORE_FAILED: 'fix the problem in the message, such as a full disk, and restart the node with the same directory',
@@ -113,10 +133,7 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
   NOT_READY: ({ node }) =>
     `the cluster is waiting for its initial nodes; coterie status --node ${node} shows how many are missing`,
   BASE_REQUIRED: RETRY,
-  MEMBERSHIP_INVALID_OPTIONS: context =>
-    context.command === 'start'
-      ? 'to bootstrap a cluster, pass --found to one node, or the same --expect and --seed to all nodes; to join a cluster, pass --seed with the address of a member; see coterie start --help'
-      : seeHelp(context),
+  MEMBERSHIP_INVALID_OPTIONS: afterInvalidMembership,
   MEMBERSHIP_JOIN_REFUSED: afterRefusedJoin,
   MEMBERSHIP_JOIN_TIMEOUT: `check that the --seed nodes are running and reachable from here; ${TLS}; then restart this node. If its cluster has lost a majority for good, add --join-timeout 1h and run coterie status`,
   MEMBERSHIP_ALREADY_FOUNDED:

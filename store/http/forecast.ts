@@ -5,6 +5,7 @@
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import { type RosterEntry, strategyOf, whatIf } from '../../ring/index.ts'
+import { drainShortage } from '../admin/remaining-nodes.ts'
 import { heldWeightsIn } from '../admin/announcement-timer.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import { decodeAgreedState } from '../protocol/agreed-state.ts'
@@ -27,6 +28,8 @@ export interface Forecast {
   readonly bytes?: number
   /** Addresses of the nodes that would run out of disk space. */
   readonly withoutRoom: readonly string[]
+  /** Why the drain would be refused. Absent if it would not. */
+  readonly drainRefusal?: string
 }
 
 /**
@@ -40,7 +43,7 @@ export function forecast(
   nodes: readonly NodeSpace[],
   statuses: readonly NodeStatus[] = []
 ): Forecast {
-  const { placement } = decodeAgreedState(view.state)
+  const { placement, controls } = decodeAgreedState(view.state)
   if (placement === undefined)
     throw new HttpError(409, 'NOT_READY', 'Nothing is stored yet, so there is nothing to move.')
   requireParameters(query, ['join'], { lists: ['remove', 'drain', 'double'] })
@@ -83,8 +86,10 @@ export function forecast(
       `This cluster uses the custom placement strategy ${placement.data.strategy}, which cannot be previewed here.`
     )
   }
-  const { plan, fewestLiveReplicas, withoutMajority } = whatIf(placement, change, { strategy })
+  const { after, plan, fewestLiveReplicas, withoutMajority } = whatIf(placement, change, { strategy })
   const { bytes, shortages } = forecastSpace(plan.moves, nodes)
+  const drainRefusal =
+    change.drain.length === 0 ? undefined : drainShortage({ placement: after, announcement: controls.announcement })
   return {
     epoch: view.epoch,
     moves: plan.moves.length,
@@ -92,6 +97,7 @@ export function forecast(
     fewestLiveReplicas,
     withoutMajority: withoutMajority.length,
     ...(bytes === undefined ? {} : { bytes }),
-    withoutRoom: shortages.map(({ storeId }) => view.addresses[storeId] ?? storeId)
+    withoutRoom: shortages.map(({ storeId }) => view.addresses[storeId] ?? storeId),
+    ...(drainRefusal === undefined ? {} : { drainRefusal })
   }
 }

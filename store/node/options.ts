@@ -4,7 +4,7 @@
  *
  * Pure.
  */
-import { type Filled, type Optional, withDefaults } from '../../membership/base/index.ts'
+import { type Filled, MembershipError, type Optional, withDefaults } from '../../membership/base/index.ts'
 import { type Address, areStaticSeeds, seedsProblem, type Seeds } from '../../membership/environment/index.ts'
 import type { MembershipOptions, Role } from '../../membership/index.ts'
 import type { Metadata, StoreId } from '../../membership/model/index.ts'
@@ -21,6 +21,9 @@ import type { Identity } from '../storage/database/layout.ts'
 /** Enough for 25 nodes. A cluster starts and grows several times faster than with the default count. */
 export const DEV_PARTITIONS = 64
 export const DEFAULT_PARTITIONS = 1024
+
+/** The CLI chooses its advice by this part of the message. */
+export const NEEDS_SEEDS = 'a node needs seeds (addresses of other nodes) to join a cluster'
 
 /**
  * The first argument of `startNode` and `createNode`. Every node needs a `directory`. To bootstrap a cluster, set
@@ -421,6 +424,7 @@ export interface StartupFacts {
   readonly placement: string
 }
 
+/** @throws {MembershipError} MEMBERSHIP_INVALID_OPTIONS if the node can neither join a cluster nor bootstrap one */
 export function membershipOptions(
   options: ResolvedNodeOptions,
   identity: Identity,
@@ -446,6 +450,14 @@ export function membershipOptions(
   // Nodes that bootstrap by vote count how many of the seeds respond, so they all need the same list, including
   // themselves.
   const bootstrapsByVote = !isRejoining && !found && expect !== undefined
+  // The membership would refuse this too, but it does not know the option `dev`.
+  if (!isRejoining && !found && peers.length === 0 && startsAlone(options)) {
+    throw new MembershipError(
+      'MEMBERSHIP_INVALID_OPTIONS',
+      `${NEEDS_SEEDS}. To run a single node for development, set dev: true. ` +
+        'To bootstrap a new cluster, set found: true on one node'
+    )
+  }
   return {
     ...membership,
     clusterName,

@@ -8,7 +8,7 @@ import { plainCount } from '../../../membership/base/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { NodeStatus } from '../../admin/status.ts'
 import { announceDrains, checkDrains } from '../cluster-controls.ts'
-import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../command.ts'
+import { CLIENT_OPTIONS, codeOf, type CliCommand, EXIT } from '../command.ts'
 import { fetchView, parseTarget, requireStatuses } from '../connection.ts'
 import { changePrinter } from '../progress-bar.ts'
 import { StallWatch } from '../stall-watch.ts'
@@ -41,7 +41,13 @@ export const drainCommand: CliCommand = {
       if (target.nodes.length > 1 && !given.flag('no-wait')) await checkDrains(await requireStatuses(target), target)
       await announceDrains(target, notices)
     }
-    let statuses = await requireStatuses(target, { kind: 'drain', drain: !given.flag('undo') })
+    let statuses = await requireStatuses(target, { kind: 'drain', drain: !given.flag('undo') }).catch(
+      async (error: unknown) => {
+        // A node counts only its own drain, so it would advise too many replicas.
+        if (codeOf(error) === 'STORE_TOO_FEW_STORES') await checkDrains(await requireStatuses(target), target)
+        throw error
+      }
+    )
     const printProgress = changePrinter(notices)
     let stalls: StallWatch | undefined
     while (!given.flag('undo') && !given.flag('no-wait') && statuses.some(({ drain }) => drain!.state !== 'drained')) {

@@ -12,7 +12,13 @@ import { countUnsettled, type NodeStatus } from '../../admin/status.ts'
 import { count, list, number, plainCount } from '../../../membership/base/index.ts'
 import type { PlacementTable } from '../../../ring/index.ts'
 import { heldWeightsIn } from '../../admin/announcement-timer.ts'
-import { countHolders, countUnavailable, drainShortage, isDissolution } from '../../admin/remaining-nodes.ts'
+import {
+  countHolders,
+  countUnavailable,
+  drainShortage,
+  isDissolution,
+  withShrinkAdvice
+} from '../../admin/remaining-nodes.ts'
 import { announceDrains, checkDrains } from '../cluster-controls.ts'
 import { CLIENT_OPTIONS, codeOf, type CliCommand, EXIT } from '../command.ts'
 import {
@@ -109,7 +115,10 @@ async function checkMajorities(
   const cause =
     others.length === 0 ? '' : `, because ${names(others)} ${others.length === 1 ? 'is' : 'are'} leaving too`
   const message = `${names(named)} could not leave the cluster: ${count(unavailable, 'partition')} would become unavailable${cause}`
-  throw new StoreError('STORE_TOO_FEW_STORES', message)
+  throw new StoreError(
+    'STORE_TOO_FEW_STORES',
+    withShrinkAdvice(message, countHolders({ placement, leaving }), placement.replicas)
+  )
 }
 
 /**

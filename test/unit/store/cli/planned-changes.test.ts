@@ -197,3 +197,35 @@ test.each([
 ])('the rate %s is %i bytes per second', (text, bytes) => {
   expect(parseRate(text)).toBe(bytes)
 })
+
+test.each([
+  [['leave'], 1],
+  [['drain'], 1],
+  [['drain', '--no-wait'], 1],
+  [['drain'], 2]
+])('%j down to %i of three nodes advises a number of replicas that works', async (command, staying) => {
+  const { nodes, coterie } = await formed(3)
+  const shrink = () => coterie(...command, ...flagsOf(nodes.slice(staying)))
+  const advice = `replicas ${staying} --node ${nodes[staying]!.address}`
+  expect(await shrink()).toEqual({ code: 1, text: expect.stringContaining(`run coterie ${advice} and try again`) })
+  expect(await coterie(...advice.split(' '))).toMatchObject({ code: 0 })
+  expect(await shrink()).toMatchObject({ code: 0 })
+  expect(await coterie('status', '--wait', 'balanced')).toMatchObject({ code: 0 })
+})
+
+test('the API and the dashboard advise one replica for the last node but one, and none for the last', async () => {
+  const { nodes, coterie } = await formed(3)
+  const [first, second, third] = nodes as [CoterieNode, CoterieNode, CoterieNode]
+  const preview = async (): Promise<string> =>
+    (await fetch(`http://${first.address}/forecast?drain=${second.address}`)).text()
+  await third.leave()
+  const advice = 'to shrink to 1 node, first run coterie replicas 1'
+  await expect(second.leave()).rejects.toThrow(advice)
+  await expect(second.drain()).rejects.toThrow(advice)
+  expect(await preview()).toContain(advice)
+  expect(await coterie('replicas', '1')).toMatchObject({ code: 0 })
+  await expect.poll(preview).not.toContain('drainRefusal')
+  await second.leave()
+  expect((await coterie('ring')).text).toContain('16 partitions with 1 replica each')
+  expect(await coterie('drain')).toEqual({ code: 1, text: expect.not.stringContaining('coterie replicas') })
+})

@@ -1,5 +1,7 @@
 /** The option `dev`: one node that is healthy on its own, and grows into an ordinary cluster. */
 import { expect, test } from 'vitest'
+import { resolveOptions } from '../../../../membership/model/options.ts'
+import { nextStep } from '../../../../store/cli/advice.ts'
 import { silentLog } from '../../../../membership/index.ts'
 import { nodeVariables } from '../../../../store/cli/options/variables.ts'
 import { resolveNodeOptions } from '../../../../store/node/options.ts'
@@ -80,4 +82,21 @@ test('a development cluster has 64 partitions, and keeps them when its nodes res
     await Promise.all(names.map(name => world.startNode(name, { ...UNSET, found: false, expect: 3 })))
     expect((await db.waitFor('healthy')).summary).toContain('3 of 3 nodes, 64 partitions on 3 replicas')
   })
+})
+
+test('a node without seeds suggests dev, but only where that option would help', async () => {
+  const world = createTestWorld(1)
+  const adviceFor = (error: unknown): string => nextStep(error, { command: 'start', node: '' })
+  await world.run(async () => {
+    const refusal = (name: string, options: object): Promise<unknown> =>
+      world.startNode(name, { ...DEV, dev: false, ...options }).catch((error: unknown) => error)
+    const code = 'MEMBERSHIP_INVALID_OPTIONS'
+    const alone = await refusal('a', {})
+    expect(alone).toMatchObject({ code, message: expect.stringContaining('set dev: true') })
+    expect(adviceFor(alone)).toContain('pass --dev')
+    const expecting = await refusal('b', { expect: 3 })
+    expect(expecting).toMatchObject({ code, message: expect.not.stringContaining('dev') })
+    expect(adviceFor(expecting)).not.toContain('--dev')
+  })
+  expect(() => resolveOptions({ clusterName: 'test' })).toThrow(/^(?!.*dev).*needs seeds/)
 })
