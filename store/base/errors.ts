@@ -92,7 +92,7 @@ export const STORE_ERROR_CODES = Object.freeze([
   'TRANSACTION_CLOSED',
   /** A fenced write had no effect, because its lock or leadership has been released or has expired. */
   'LOCK_LOST',
-  /** A job's transaction had no effect, because the job has been completed or has passed to another worker. */
+  /** A job's transaction had no effect, because the job is complete, was removed or has passed to another worker. */
   'JOB_LOST',
   /** The cluster has ended the client's session and deletes its ephemeral keys, because the heartbeats had stopped. */
   'EPHEMERAL_KEYS_LOST',

@@ -20,7 +20,8 @@ import {
   type PurgeState,
   type RemovalInput,
   type RemovalResults,
-  type RemovalStep
+  type RemovalStep,
+  SEAL_PATH
 } from '../../protocol/queue-removal.ts'
 import { entriesOf } from '../../protocol/scan-messages.ts'
 import type { Runner } from '../calls/runner.ts'
@@ -42,6 +43,13 @@ export interface QueueRemoval {
   /** False if the queue was not found, or if it keeps its name because a client has used it meanwhile. */
   readonly removed: boolean
 }
+
+/** True if a removal is known to have sealed the shard. It only chooses a message, so a failed read counts as false. */
+export const isSealed = (runner: Runner, prefix: string, options: CallOptions): Promise<boolean> =>
+  readRecord(runner, Buffer.from(prefix + SEAL_PATH), options).then(
+    ({ version }) => version > 0,
+    () => false
+  )
 
 /** One call of `purge` or `remove`. */
 export class Remover {

@@ -18,6 +18,7 @@ import { readRecord } from '../records.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { Companion } from '../transactions/retry-loop.ts'
 import type { TransactionOptions } from '../transactions/transaction.ts'
+import { isSealed } from './removal.ts'
 import type { Job } from './types.ts'
 
 export type Transact = <T>(
@@ -27,6 +28,12 @@ export type Transact = <T>(
 ) => Promise<T>
 
 export const LEASE_LOST = "the worker's lease was not renewed in time, so the job may pass to another worker"
+
+const COMPLETED = 'another call of job.transaction has completed the job'
+const QUEUE_REMOVED = "the job's queue was removed"
+export const LEASE_EXPIRED = "the worker's lease has expired, and the job may have passed to another worker"
+/** A removal has no seal before its end, or once the queue is used again. The cluster may also have lost writes. */
+const TAKEN_AWAY = 'the worker no longer has the job, most likely because its queue was removed'
 
 /** Each further overrun doubles a job's lease, so that a handler that always blocks for too long still completes. */
 const OVERRUNS_TOLERATED = 2
@@ -56,8 +63,10 @@ export class RunningJob implements Fence {
   confirmed: Stage | 'ended' | undefined
   /** True once `job.transaction` has completed the job. */
   isCommitted = false
-  /** True once the shard has said that the worker no longer has the job. */
-  isLost = false
+  /** Why the worker no longer has the job, once the shard has said so. */
+  lostBecause: string | undefined
+  /** True once the job's shard has been seen with the seal of a removal. */
+  isRemoved = false
   /** Undefined until it has been read. */
   value: Uint8Array | undefined
   /** When the worker received the job, or later its value. */
@@ -69,6 +78,7 @@ export class RunningJob implements Fence {
   #ending: AbortController | undefined
   #reason: StoreError | undefined
   readonly #transactions = new Set<Promise<unknown>>()
+  #transactionCount = 0
   #isOver = false
 
   constructor([token, id, attempt, kind, value, [lost, overruns, spare] = [0, 0, 0]]: Delivery, claim: Claim) {
@@ -106,6 +116,20 @@ export class RunningJob implements Fence {
   get isAborted(): boolean {
     if (!this.#isOver && !this.#claim.hasLease()) this.abort(LEASE_LOST)
     return this.#reason !== undefined
+  }
+
+  /** True if the lease has run out at some time. Otherwise no other worker can have claimed the job. */
+  get hasLapsed(): boolean {
+    return this.#reason?.message === LEASE_LOST || !this.#claim.hasLease()
+  }
+
+  /** Records that the shard no longer has the job for this worker. Call it before the lease is renewed. */
+  lose(): void {
+    this.lostBecause ??= this.#causeOfLoss()
+  }
+
+  #causeOfLoss(): string {
+    return this.isRemoved ? QUEUE_REMOVED : (this.lostBecause ?? (this.hasLapsed ? LEASE_EXPIRED : TAKEN_AWAY))
   }
 
   abort(message: string, cause?: unknown): void {
@@ -160,6 +184,7 @@ export class RunningJob implements Fence {
       path => ({ kind: 'del', key: Buffer.from(this.#claim.prefix + path) }) as const
     )
     this.check()
+    this.#transactionCount++
     try {
       const result = await transact(body, options, { fence: this, writes })
       this.#isOver = this.isCommitted = true
@@ -179,11 +204,12 @@ export class RunningJob implements Fence {
   }
 
   async refresh(runner: Runner, { key }: FenceCheck, options: CallOptions): Promise<boolean> {
-    if ((await readRecord(runner, key, options)).version === this.#claim.version) return false
-    this.#loss = new StoreError(
-      'JOB_LOST',
-      `the job '${this.id}' has been completed or removed, or has passed to another worker, so the transaction had no effect`
-    )
+    const { version } = await readRecord(runner, key, options)
+    if (version === this.#claim.version) return false
+    if (version === 0 && (await isSealed(runner, this.#claim.prefix, options))) this.isRemoved = true
+    const mayBeComplete = this.#transactionCount > 1 && !this.isRemoved
+    const cause = this.isCommitted ? COMPLETED : `${mayBeComplete ? `${COMPLETED}, or ` : ''}${this.#causeOfLoss()}`
+    this.#loss = new StoreError('JOB_LOST', `the transaction of the job '${this.id}' had no effect: ${cause}`)
     throw this.#loss
   }
 }

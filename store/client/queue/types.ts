@@ -27,7 +27,7 @@ export interface WorkOptions<T = unknown> {
   readonly leaseMs?: number | undefined
   /**
    * Called with each error that a handler of this worker throws, and with JOB_LOST if a handler has succeeded after its
-   * job passed to another worker.
+   * job was removed or passed to another worker.
    * @default a warning for the first error only
    */
   readonly onError?: ((error: unknown, job: Pick<Job<T>, 'id' | 'value' | 'attempt'>) => void) | undefined
@@ -46,7 +46,7 @@ export interface Job<T = unknown, K = AnyType, V = AnyType> {
   /**
    * Like `Client.transaction`, but completes the job in the same commit. The writes therefore happen exactly once,
    * however often the job is delivered. A job has at most one such commit.
-   * @throws {StoreError} JOB_LOST if the job is complete or has passed to another worker; otherwise as
+   * @throws {StoreError} JOB_LOST if the job is complete, was removed or has passed to another worker; otherwise as
    * `Client.transaction`
    */
   transaction<Result>(

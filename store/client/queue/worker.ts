@@ -37,6 +37,7 @@ import { JobHandler } from './job-handler.ts'
 import { LOOKAHEAD_MS } from './lookahead.ts'
 import { QueueNews } from './news.ts'
 import type { Producer } from './producer.ts'
+import { isSealed } from './removal.ts'
 import { LEASE_LOST, RunningJob, type Transact } from './running-job.ts'
 import { type ClaimLimits, INBOX_MAX, NO_CLAIM, type Round, ShardLink } from './shard-link.ts'
 import { afterTurn, Slots } from './slots.ts'
@@ -58,6 +59,8 @@ const TURN_MS = 2 * LOOKAHEAD_MS
  */
 const PATIENCE_MS = Object.freeze({ first: 8, max: 250 })
 const RETRY_MS_MAX = 2000
+/** The signals of lost jobs wait at most this long for the reason. */
+const SEAL_READ_MS = 1000
 const TIMER_MS_MAX = 2 ** 31 - 1
 
 export class Worker {
@@ -318,6 +321,8 @@ export class Worker {
           throw error
         })
         .finally(() => (this.#slots.claiming -= limit))
+      // Jobs that this round has claimed must not wait, and prove that the shard has no seal.
+      if (value.lost.length > 0 && value.deliveries.length === 0) await this.#detectRemoval(link, round, value.lost)
       this.#noteLosses(link, round, value.lost)
       link.roundSucceeded(round, sentAt, leftMs)
       const now = clock.now()
@@ -334,11 +339,20 @@ export class Worker {
     })
   }
 
+  /** The shard does not say why jobs are lost. If their lease is still valid, this looks for the seal of a removal. */
+  async #detectRemoval(link: ShardLink, { reported }: Round, lost: readonly string[]): Promise<void> {
+    const jobs = reported.map(([job]) => job).filter(job => lost.includes(job.token) && job.lostBecause === undefined)
+    if (jobs.every(job => job.hasLapsed)) return
+    const deadlineMs = Math.max(1, Math.min(SEAL_READ_MS, Math.floor(link.leftMs() / 2)))
+    if (await isSealed(this.#components.runner, link.prefix, { deadlineMs }))
+      for (const job of jobs) job.isRemoved = true
+  }
+
   #noteLosses(link: ShardLink, { reported }: Round, lost: readonly string[]): void {
     for (const [job, as] of reported) {
-      job.isLost ||= lost.includes(job.token)
-      if (!job.isLost) continue
-      if (link.held.has(job.token)) job.abort('the job has passed to another worker')
+      if (lost.includes(job.token)) job.lose()
+      if (job.lostBecause === undefined) continue
+      if (link.held.has(job.token)) job.abort(job.lostBecause)
       else if (as === 'ended' && link.finished.get(job)?.[1] === null && !job.isCommitted) this.#handler.lost(job)
     }
   }

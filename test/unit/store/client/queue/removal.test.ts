@@ -271,3 +271,56 @@ test('a probe tells the queues with jobs from purged and unknown ones', () =>
     const found = await occupiedQueues(db[INTERNALS]().runner, [...names, 'unknown'], {}, () => expect.unreachable())
     expect(found).toEqual(new Set(['waiting', 'delayed']))
   }))
+
+describe('the message for a lost job', () => {
+  const commit = (job: Job): Promise<void> => job.transaction(tx => tx.put('effect', ''))
+  const failure = (code: string, text: string): object => ({ code, message: expect.stringContaining(text) })
+
+  test.each([
+    [false, "the job's queue was removed"],
+    [true, 'most likely because its queue was removed']
+  ])('names the removal of its queue (used again: %s)', (isReused, text) =>
+    inWorld(async ({ world, db, work, until }) => {
+      const [queue, jobs, errors] = [db.queue('jobs'), [] as Job[], [] as unknown[]]
+      for (const id of ['{a}0', '{a}1']) await queue.add(null, { id })
+      const stop = work(job => (jobs.push(job), world.sleep(20_000)), {
+        concurrency: 2,
+        onError: error => void errors.push(error)
+      })
+      await until(() => jobs.length === 2)
+      await queue.remove()
+      if (isReused) await queue.add(null, { id: '{a}0', delayMs: HOUR })
+      await expect(commit(jobs[0]!)).rejects.toMatchObject(failure('JOB_LOST', text))
+      await until(() => jobs[0]!.signal.aborted)
+      await stop()
+      // The second handler has noticed nothing, and succeeds.
+      expect(errors).toMatchObject([failure('STORE_ABORTED', text), failure('JOB_LOST', text)])
+    })
+  )
+
+  test('names the lease if another worker has completed the job', () =>
+    inWorld(async ({ world, db, connect, work, until }) => {
+      const [queue, cutOff, jobs] = [db.queue('jobs'), await connect(), [] as Job[]]
+      const id = await queue.add(null)
+      const stops = [work(job => (jobs.push(job), world.sleep(20_000)), { leaseMs: 1000 }, cutOff)]
+      await until(() => jobs.length === 1)
+      const { runner } = cutOff[INTERNALS]()
+      const [perform, healed] = [runner.perform.bind(runner), until(async () => (await queue.get(id)) === undefined)]
+      runner.perform = (...call) => healed.then(() => perform(...call))
+      stops.push(work(() => null))
+      await healed
+      await expect(commit(jobs[0]!)).rejects.toMatchObject(failure('JOB_LOST', 'lease has expired'))
+      expect(jobs[0]!.signal.reason).toMatchObject(failure('STORE_ABORTED', 'lease was not renewed'))
+      await Promise.all(stops.map(stop => stop()))
+    }))
+
+  test("names the handler's other transaction", () =>
+    inWorld(async ({ db, work, until }) => {
+      const errors: unknown[] = []
+      await db.queue('jobs').add(null)
+      const stop = work(job => Promise.all([commit(job), commit(job)]).catch((error: unknown) => errors.push(error)))
+      await until(() => errors.length > 0)
+      await stop()
+      expect(errors).toMatchObject([failure('JOB_LOST', 'job.transaction')])
+    }))
+})
