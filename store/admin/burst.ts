@@ -55,6 +55,8 @@ export class BurstTracker {
   /** The placement before the burst, if this node has seen it. */
   #base: Placement | undefined
   #burst: Omit<BurstStatus, keyof Progress> | undefined
+  /** True once a view change has found this node without work. Later work belongs to another burst. */
+  #isOver = false
   #movedOnTotal = 0
 
   constructor(self: StoreId, replicas: ReadonlyMap<number, Replica>) {
@@ -67,13 +69,25 @@ export class BurstTracker {
     return this.#movedOnTotal
   }
 
+  /** The first epoch of the latest burst. */
+  get since(): number | undefined {
+    return this.#burst?.since
+  }
+
+  /** Ends the burst if this node has no work left. Call it before the replicas learn of a view change. */
+  continues(now: number): boolean {
+    this.#isOver ||= ![...this.#replicas.values()].some(replica => hasWork(now, replica))
+    return !this.#isOver
+  }
+
   /**
    * Records a placement that may move replicas. Call it before the replicas learn of the placement.
    * @param previous undefined for the first placement that this node sees
    */
   changeView(now: number, previous: Placement | undefined, placement: Placement): void {
     const { epoch } = placement
-    const before = [...this.#replicas.values()].some(replica => hasWork(now, replica)) ? this.#burst : undefined
+    const before = this.continues(now) ? this.#burst : undefined
+    this.#isOver = false
     if (before === undefined) this.#base = previous
     const lost = before === undefined ? 0 : this.#countLost(before.since, placement)
     this.#movedOnTotal += lost

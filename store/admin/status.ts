@@ -30,6 +30,21 @@ export interface RebalanceStatus extends RebalanceCounts {
   readonly moves: number
   /** The fewest moves that any placement could have needed. */
   readonly lowerBound: number
+  /** The epoch in which the rebalance began, if this view change continues an earlier one on this node. */
+  readonly since?: number
+  /**
+   * The addresses of the nodes that the moves are for, and the new number of replicas if that has changed. Absent if
+   * nothing moves, or if this node did not see the previous epoch.
+   */
+  readonly causes?: {
+    readonly joined?: readonly string[]
+    readonly draining?: readonly string[]
+    readonly removed?: readonly string[]
+    readonly returned?: readonly string[]
+    readonly reweighted?: readonly string[]
+    readonly rezoned?: readonly string[]
+    readonly replicas?: number
+  }
 }
 
 /** A node's disk usage. */
@@ -238,7 +253,7 @@ export function countUnsettled(statuses: readonly Pick<NodeStatus, 'partitions'>
 export const isCatchingUp = (status: Pick<NodeStatus, 'partitions' | 'rebalancePaused'>): boolean =>
   status.partitions.incomplete > 0 || (status.partitions.awaited > 0 && status.rebalancePaused !== true)
 
-export type PlanSize = Pick<RebalanceStatus, 'moves' | 'lowerBound'>
+export type PlanSize = Pick<RebalanceStatus, 'moves' | 'lowerBound' | 'since' | 'causes'>
 
 export function rebalanceStatus(stats: RebalanceStats, plans: ReadonlyMap<number, PlanSize>): RebalanceStatus[] {
   const epochs = new Set([...plans.keys(), ...stats.epochs()])

@@ -12,6 +12,7 @@ import { list } from '../../membership/base/index.ts'
 import type { Clock } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex } from '../../ring/index.ts'
+import { causesOf, describeCauses } from '../admin/rebalance-causes.ts'
 import type { Health } from '../admin/cluster-health.ts'
 import { type ClusterReport, reportCluster, reportJoiningNode } from '../admin/cluster-report.ts'
 import { classifyMembers } from '../admin/member-states.ts'
@@ -147,6 +148,7 @@ function overviewOf(view: ClusterView | undefined, report: ClusterReport, local:
   const silent = new Set(members.flatMap(([store]) => (statusOf.has(store) ? [] : [store])))
   const rebalance =
     placement && rebalanceOf(epoch, statuses, addresses, of => movesDoneAt(silent, of, placement, partitionStates))
+  const causes = rebalance && causesOf(rebalance.epoch, statuses, state!, addresses)
   const traffic = sumTraffic(
     local.status.operations.recent,
     statuses.map(({ operations }) => operations.recent)
@@ -182,7 +184,9 @@ function overviewOf(view: ClusterView | undefined, report: ClusterReport, local:
       [...moving, ...stalled].map(partition => [partition, indexes(placement!.seats(partition as PartitionIndex))])
     ),
     activity: activityOf(movement, statuses),
-    ...(rebalance === undefined ? {} : { rebalance }),
+    ...(rebalance === undefined
+      ? {}
+      : { rebalance: { ...rebalance, ...(causes && { cause: describeCauses(causes) }) } }),
     traffic,
     hottest: hottestPartitions(statuses),
     changes: local.changes

@@ -17,6 +17,8 @@ export interface RebalanceOverview {
   readonly epoch: number
   /** The first epoch, if several rebalances overlap. The counts then cover all of them. */
   readonly since?: number
+  /** The nodes that the rebalance is for, such as `a and b joined`. Absent if they are unknown. */
+  readonly cause?: string
   /** Replicas that one of them copied and a later one assigned to another node. Present with `since`. */
   readonly movedOn?: number
   /** Number of replicas that the plan moves. `lowerBound` is the minimum for any placement. */

@@ -216,7 +216,7 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     await shows('#summary').toContain('RebalancePaused')
     await last.update({ weight: 2 })
     const complete = new RegExp(`Epoch ${last.status().epoch}: .*Rebalance complete\\..*to move(\\d+).*done\\1 `)
-    await shows('#rebalance').toContain('An operator has paused rebalancing.')
+    await shows('#rebalance').toContain(`${last.address} changed weight. An operator has paused rebalancing.`)
     await first.configure({ kind: 'resumeRebalance' })
     await shows('#rebalance').toMatch(complete)
 

@@ -1,12 +1,22 @@
 /**
  * `coterie explain`: prints one node's account of a view change: who reported what, how many members voted, and how
- * long it took.
+ * long it took. If the change is part of a rebalance, it also names the nodes that the rebalance is for.
  */
+import { decodeAgreedState } from '../../protocol/agreed-state.ts'
+import { STATUS_TIMEOUT_MS } from '../../admin/cluster-report.ts'
+import { causesOf, describeCauses, type RebalanceCauses } from '../../admin/rebalance-causes.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { NodeExplanation } from '../../admin/status.ts'
 import { count, duration, list } from '../../../membership/base/index.ts'
 import { withAdvice, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
-import { fetchExplanation, requireStatuses, parseTarget } from '../connection.ts'
+import {
+  type ClusterTarget,
+  fetchExplanation,
+  fetchOwnStatuses,
+  fetchView,
+  parseTarget,
+  requireStatuses
+} from '../connection.ts'
 import { jsonLine } from '../text.ts'
 
 /** `T` after a round trip through msgpack, which turns undefined fields into null. */
@@ -50,6 +60,28 @@ function explanationLines(explanation: OnTheWire<NodeExplanation>): string[] {
   return lines
 }
 
+/** Asks all members, because `node` may have joined during the rebalance. Those that do not respond are left out. */
+async function fetchCauses(node: string, target: ClusterTarget, epoch: number): Promise<RebalanceCauses | undefined> {
+  const brief = { ...target, nodes: [node], deadlineMs: Math.min(target.deadlineMs, STATUS_TIMEOUT_MS) }
+  try {
+    const { addresses, clusterId, state } = await fetchView(brief)
+    const responses = await fetchOwnStatuses([...new Set([node, ...Object.values(addresses)])], brief)
+    const statuses = responses.flatMap(response =>
+      'status' in response && response.status.clusterId === clusterId ? [response.status] : []
+    )
+    return causesOf(epoch, statuses, decodeAgreedState(state), addresses)
+  } catch (error) {
+    // A node that has failed serves no view, but still explains its view changes.
+    if (error instanceof StoreError) return undefined
+    throw error
+  }
+}
+
+function rebalanceLine(causes: RebalanceCauses): string {
+  const { since, epoch } = causes
+  return `  rebalance of ${since === epoch ? `epoch ${epoch}` : `epochs ${since} to ${epoch}`}: ${describeCauses(causes)}`
+}
+
 export const explainCommand: CliCommand = {
   name: 'explain',
   usage: '[epoch]',
@@ -77,8 +109,11 @@ export const explainCommand: CliCommand = {
         'use --node to query a node that has been a member for longer, or omit the epoch for the current one'
       )
     }
-    if (given.flag('json')) terminal.out(jsonLine(explanation))
-    else for (const line of explanationLines(explanation)) terminal.out(line)
+    const json = given.flag('json')
+    if (!json) for (const line of explanationLines(explanation)) terminal.out(line)
+    const rebalance = await fetchCauses(node, target, epoch)
+    if (json) terminal.out(jsonLine({ ...explanation, ...(rebalance && { rebalance }) }))
+    else if (rebalance !== undefined) terminal.out(rebalanceLine(rebalance))
     return EXIT.ok
   }
 }

@@ -68,8 +68,9 @@ export function rebalancePanel(overview: Overview): TemplateResult {
   const isActive = activity === 'moving' || activity === 'building'
   const inFlight = isActive ? Math.min(rebalance.underWay, left) : 0
   const width = (replicas: number): string => `width: ${(100 * replicas) / Math.max(1, total)}%`
-  const cause = change === undefined ? '' : `: ${whatChanged(change)}`
-  const title = since === undefined ? `Epoch ${epoch}${cause}` : `Epochs ${since} to ${epoch} overlap`
+  const cause = rebalance.cause ?? (change === undefined || since !== undefined ? undefined : whatChanged(change))
+  const epochs = since === undefined ? `Epoch ${epoch}` : `Epochs ${since} to ${epoch} overlap`
+  const title = cause === undefined ? epochs : `${epochs}: ${cause}`
   // What the cluster does or waits for now may have nothing to do with an earlier rebalance.
   const past = epoch < current && left === 0 && !isActive ? 'Rebalance complete. ' : ''
   const outcome = value === 'Idle' ? 'Rebalance complete.' : past + present

@@ -1,6 +1,8 @@
 /** `coterie announce`, `coterie rebalance`, and `drain` and `leave` with several nodes, against an in-process cluster. */
 import { MemoryLevel } from 'memory-level'
 import { expect, onTestFinished, test } from 'vitest'
+import { list } from '../../../../membership/base/index.ts'
+import { causesOf, describeCauses } from '../../../../store/admin/rebalance-causes.ts'
 import type { Database } from '../../../../membership/environment/environment.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { parseRate } from '../../../../store/cli/commands/rebalance.ts'
@@ -228,4 +230,55 @@ test('the API and the dashboard advise one replica for the last node but one, an
   await second.leave()
   expect((await coterie('ring')).text).toContain('16 partitions with 1 replica each')
   expect(await coterie('drain')).toEqual({ code: 1, text: expect.not.stringContaining('coterie replicas') })
+})
+
+const namesOf = (nodes: readonly CoterieNode[]): string => list(nodes.map(({ address }) => address).sort())
+
+async function explainedCause({ address }: CoterieNode): Promise<string | undefined> {
+  const { code, text } = await transcriptOf(['explain', '--node', address])
+  expect(code, text).toBe(0)
+  return /rebalance of [^:]*: (.*)/.exec(text)?.[1]
+}
+
+async function expectCause(nodes: readonly CoterieNode[], cause: string): Promise<void> {
+  for (const node of nodes) {
+    await expect.poll(() => explainedCause(node)).toBe(cause)
+    const overview = async (): Promise<unknown> => (await fetch(`http://${node.address}/overview`)).json()
+    await expect.poll(overview).toMatchObject({ rebalance: { cause } })
+  }
+}
+
+test.each(['announce --nodes 6', 'rebalance pause'])('after %s, all nodes of the rebalance are named', async hold => {
+  const { nodes, join, coterie } = await formed(3)
+  const [first, heavy, drained] = nodes as [CoterieNode, CoterieNode, CoterieNode]
+  const earlier = await join()
+  await earlier.waitFor('balanced')
+  expect(await coterie(...hold.split(' '))).toMatchObject({ code: 0 })
+  expect(await explainedCause(first)).toBeUndefined()
+  const joiners = [await join()]
+  await heavy.update({ weight: 2 })
+  await drained.update({ weight: 0 })
+  joiners.push(await join())
+  if (hold === 'rebalance pause') await coterie('rebalance', 'resume')
+  await joiners[1]!.waitFor('balanced')
+  const cause = `${namesOf(joiners)} joined; ${drained.address} began to drain`
+  await expectCause([first, joiners[1]!], `${cause}; ${heavy.address} changed weight`)
+
+  // Earlier releases report no causes, and the placement does not show a change of weight.
+  const statuses = [...nodes, earlier, ...joiners].map(node => node.status())
+  const old = statuses.map(status => ({
+    ...status,
+    rebalances: status.rebalances.map(({ since: _since, causes: _causes, ...counts }) => counts)
+  }))
+  const addresses = Object.fromEntries(statuses.map(({ storeId, address }) => [storeId, address]))
+  expect(describeCauses(causesOf(old[0]!.burst!.epoch, old, first.membership.state, addresses)!)).toBe(cause)
+
+  await drained.update({ weight: 1 })
+  await expectCause([drained], `${drained.address} changed weight`)
+})
+
+test('the nodes of a rebalance are still named after they have left', async () => {
+  const { nodes, coterie } = await formed(5)
+  await coterie('leave', ...flagsOf(nodes.slice(3)))
+  await expectCause([nodes[0]!], `${namesOf(nodes.slice(3))} began to drain`)
 })
