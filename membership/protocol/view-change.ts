@@ -111,7 +111,7 @@ export function formatExplanation(explanation: Explanation): string {
   if (proposedAtMs != null) lines.push(`  proposed ${(decidedAtMs - proposedAtMs).toFixed(1)} ms before`)
   for (const { subject, status, reporters, implicit, high } of alerts) {
     lines.push(
-      ` ${status} ${subject}: ${plainCount(reporters.length, 'alert')} and ` +
+      `  ${status} ${subject}: ${plainCount(reporters.length, 'alert')} and ` +
         `${plainCount(implicit.length, 'implicit alert')} (${high} needed), from ${reporters.join(', ')}`
     )
   }

@@ -159,7 +159,9 @@ export function noView(statuses: readonly StatusReport[]): Finding {
 
 export function tooFewNodes(running: number, expect: number, joinFlags: string): Finding {
   const needed = Math.max(1, expect - running)
-  const message = `Waiting for ${number(needed)} of ${count(expect, 'node')}: nothing can be stored until ${needed === 1 ? 'it has' : 'they have'} joined`
+  const message =
+    `Waiting for ${number(needed)} of ${count(expect, 'node')}: ` +
+    `nothing can be stored until ${needed === 1 ? 'it has' : 'they have'} joined`
   return problem('too-few-nodes', [], message, addNodesAdvice(needed, joinFlags))
 }
 

@@ -35,7 +35,8 @@ export class FormationNotice {
         const seed = configuration.members[0]!.address
         log[level](
           { members, expected, seed },
-          `waiting for ${expected - present} of ${expected} members: start ${expected - present === 1 ? 'it' : 'them'} with the seed ${seed}`
+          `waiting for ${expected - present} of ${expected} members: ` +
+            `start ${expected - present === 1 ? 'it' : 'them'} with the seed ${seed}`
         )
       }
       this.waits(configuration, expected)

@@ -18,7 +18,7 @@ const EXAMPLES: Readonly<Record<string, readonly (string | RegExp)[]>> = {
     /plan: (\d+) moves \(minimum \1\);/,
     /d: (\d+) of \1 moves done, \d+ bytes received, 0 moves done twice/,
     'configuration 4 has 3 members',
-    /remove \w+: \d+ alerts/,
+    /remove \w+: \d+ alerts?/,
     '2000 of 2000 keys are still there'
   ],
   'membership-only': [

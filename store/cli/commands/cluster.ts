@@ -33,7 +33,7 @@ export const membersCommand: CliCommand = {
           storeId,
           address,
           role: view.agents?.includes(storeId) === true ? 'agent' : 'voter',
-          // These fields come from the placement, which does not exist until the expected nodes ${members === 1 ? 'has' : 'have'} joined.
+          // These fields come from the placement, which does not exist until the expected nodes have joined.
           ...(placement === undefined
             ? {}
             : {
@@ -128,7 +128,10 @@ export const ringCommand: CliCommand = {
     if (placement === undefined) {
       const members = Object.keys(view.addresses).length
       if (given.flag('json')) terminal.out(jsonLine({ epoch: view.epoch, members, expect, placement: null }))
-      else terminal.out(`no partitions are assigned yet: ${members} of ${expect} nodes have joined`)
+      else
+        terminal.out(
+          `no partitions are assigned yet: ${members} of ${expect} nodes ${members === 1 ? 'has' : 'have'} joined`
+        )
       return EXIT.ok
     }
     const { partitions, replicas, digest } = placement
@@ -155,7 +158,8 @@ export const ringCommand: CliCommand = {
       return EXIT.ok
     }
     terminal.out(
-      `epoch ${view.epoch}: ${plainCount(partitions, 'partition')} with ${plainCount(replicas, 'replica')} each, digest ${digest}`
+      `epoch ${view.epoch}: ${plainCount(partitions, 'partition')} with ${plainCount(replicas, 'replica')} each, ` +
+        `digest ${digest}`
     )
     terminal.out(
       `partitions with reduced redundancy: ${violations.zone} with replicas in the same zone, ${violations.replicas} with too few replicas, ${violations.departed} with a replica on a missing node`

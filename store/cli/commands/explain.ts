@@ -79,7 +79,8 @@ async function fetchCauses(node: string, target: ClusterTarget, epoch: number): 
 
 function rebalanceLine(causes: RebalanceCauses): string {
   const { since, epoch } = causes
-  return `  rebalance of ${since === epoch ? `epoch ${epoch}` : `epochs ${since} to ${epoch}`}: ${describeCauses(causes)}`
+  const epochs = since === epoch ? `epoch ${epoch}` : `epochs ${since} to ${epoch}`
+  return `  rebalance of ${epochs}: ${describeCauses(causes)}`
 }
 
 export const explainCommand: CliCommand = {

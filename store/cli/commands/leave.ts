@@ -43,7 +43,10 @@ const codes: readonly string[] = STORE_ERROR_CODES
 function describeStep({ address, drain, leaving }: NodeStatus): string {
   if (leaving?.state === 'left') return `${address}: shutting down`
   if (leaving?.state !== 'draining') return `${address}: ${leaving?.state ?? 'requested'}`
-  return `${address}: draining; still leads ${plainCount(drain!.leading, 'partition')} and holds ${plainCount(drain!.copies, 'replica')}`
+  return (
+    `${address}: draining; still leads ${plainCount(drain!.leading, 'partition')} ` +
+    `and holds ${plainCount(drain!.copies, 'replica')}`
+  )
 }
 
 /** @throws {StoreError} if the node failed to leave */
@@ -75,7 +78,10 @@ export function leaveWarning(
   const returning =
     leaving.size === 1 ? 'this node returns with its data directory' : 'these nodes return with their data directories'
   if (unavailable > 0)
-    return `${number(unavailable)} of ${count(placement.partitions, 'partition')} will be unavailable until ${returning}`
+    return (
+      `${number(unavailable)} of ${count(placement.partitions, 'partition')} will be unavailable ` +
+      `until ${returning}`
+    )
   if (drainShortage(removal) === undefined) return undefined
   return `every key will have ${count(countHolders(removal), 'replica')} instead of ${placement.replicas} until another node joins; consider starting a replacement first`
 }

@@ -391,7 +391,7 @@ describe('a vote', () => {
     const { vote, run } = bench(3, ['a:7000', 'b:7000', 'c:7000'])
     expect(run(0, 5000, [b])).toEqual(new Set(['call']))
     expect(vote.waitsFor(5000)).toBe(
-      "waiting for 1 of 3 nodes to bootstrap the cluster 'test': start them with the same options; present: a:7000, b:7000; no response from c:7000"
+      "waiting for 1 of 3 nodes to bootstrap the cluster 'test': start it with the same options; present: a:7000, b:7000; no response from c:7000"
     )
     expect(run(5000, 60_000, [b, c])).toContain('prepare')
   })
