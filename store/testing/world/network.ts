@@ -129,6 +129,11 @@ const CHANNEL_COUNT = Object.keys(CHANNELS).length
 /** A lane is one stream of one channel, and is the unit of ordering. */
 const laneOf = (channel: Channel, stream: number): number => stream * CHANNEL_COUNT + channel
 
+const BYTES_IN_HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, '0'))
+
+/** Formats a 32-bit word like `toString(16)`, which is slow for large numbers. */
+const hexOf = (word: number): string => (word < 256 ? word.toString(16) : hexOf(word >>> 8) + BYTES_IN_HEX[word & 255]!)
+
 const passes = ({ blocked, cut }: LinkFaults): boolean => !blocked && !cut
 
 /** True while a side that was closed in order still has data to transmit. */
@@ -461,7 +466,7 @@ export class SimulatedNetwork {
       }
       this.#scheduler.trace(
         end.transport.name,
-        `${packet.channel} from ${from.transport.name} ${packet.bytes} ${packet.digest.toString(16)}`
+        `${packet.channel} from ${from.transport.name} ${packet.bytes} ${hexOf(packet.digest)}`
       )
       this.statistics.delivered++
       end.transport.deliver(end, packet.channel, packet.message)

@@ -7,8 +7,7 @@
 import { type Entry, operationName, OUTCOME_KEPT_BYTES_MAX, timeOf } from '../../../store/log/entries.ts'
 import { isExpiring } from '../../../store/protocol/ephemeral-records.ts'
 
-export const hex = ({ buffer, byteOffset, length }: Uint8Array): string =>
-  Buffer.from(buffer, byteOffset, length).toString('hex')
+export const hex = (bytes: Uint8Array): string => (Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes)).toString('hex')
 
 /**
  * An entry without its ballot, which changes when a later leader proposes it again, and without values, which

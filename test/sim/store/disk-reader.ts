@@ -43,7 +43,7 @@ import {
 import { weightOf } from '../../../store/storage/segments/segment-table.ts'
 import type { Checkpoint } from '../../../store/storage/database/store-index.ts'
 import { positionAfter, type WalPosition } from '../../../store/storage/wal/wal.ts'
-import { SortedMap } from '../../../store/testing/world/sorted-map.ts'
+import { compareBytes, SortedMap } from '../../../store/testing/world/sorted-map.ts'
 import { keyIndexProblem } from '../../unit/store/storage/reads/page-harness.ts'
 import { hex } from './committed-history.ts'
 
@@ -60,6 +60,8 @@ interface LogEnd {
 }
 
 interface DecodedState {
+  /** The latest contents of the disk that are known to have this state. */
+  content: SortedMap
   readonly record: Uint8Array
   readonly positions: Uint8Array | undefined
   readonly state: DurableState
@@ -69,7 +71,7 @@ const START: Checkpoint = { segment: 0, offset: 0, liveBytes: 0, recordBytes: 0 
 
 function* within(content: SortedMap, { gte, lt }: RecordRange): Generator<readonly [Uint8Array, Uint8Array]> {
   for (const entry of content.entries(gte, false)) {
-    if (Buffer.compare(entry[0], lt) >= 0) return
+    if (compareBytes(entry[0], lt) >= 0) return
     yield entry
   }
 }
@@ -118,10 +120,10 @@ export class DiskReader {
   /** Returns false at the end of the log. Frames start and end with a chunk. */
   #readFrame(): boolean {
     const position = this.#end
-    let bytes = Buffer.alloc(0)
+    const chunks: Uint8Array[] = []
     for (const chunk of this.#chunksAfter(position.segment, position.offset)) {
-      bytes = Buffer.concat([bytes, chunk[1]])
-      const frame = frameAt(bytes, { salt: this.#salt, ...position }, 0)
+      chunks.push(chunk[1])
+      const frame = frameAt(Buffer.concat(chunks), { salt: this.#salt, ...position }, 0)
       if (frame === undefined) continue
       this.#apply(frame, position)
       this.#end = positionAfter(position, frame.length, isLastFrame(frame))
@@ -136,7 +138,8 @@ export class DiskReader {
       this.#changes.set(hex(key), { key, record, position })
     }
     const put = (partition: number, copy: number, { key, value, seq, expires }: Item): void => {
-      change(dataKey(partition, copy, key), encodeValue(dataKey(partition, copy, key), seq, value, expires))
+      const recordKey = dataKey(partition, copy, key)
+      change(recordKey, encodeValue(recordKey, seq, value, expires))
       if (!isExpiring(expires)) return
       change(expiryKey(partition, copy, expires, key), encodeExpiring(expiryKey(partition, copy, expires, key), seq))
     }
@@ -192,20 +195,24 @@ export class DiskReader {
   keys(range: RecordRange): Uint8Array[] {
     const keys = new Map([...within(this.#content, range)].map(([key]) => [hex(key), key]))
     for (const [name, { key }] of this.#changes)
-      if (Buffer.compare(key, range.gte) >= 0 && Buffer.compare(key, range.lt) < 0) keys.set(name, key)
+      if (compareBytes(key, range.gte) >= 0 && compareBytes(key, range.lt) < 0) keys.set(name, key)
     return [...keys.values()].filter(key => this.get(key) !== undefined)
   }
 
   state(partition: number): DurableState | undefined {
+    const known = this.#states.get(partition)
+    if (known?.content === this.#content) return known.state
     const [record, positions] = [this.get(stateKey(partition)), this.get(positionsKey(partition))]
     if (record === undefined) return undefined
-    const known = this.#states.get(partition)
-    if (known?.record === record && known.positions === positions) return known.state
+    if (known?.record === record && known.positions === positions) {
+      known.content = this.#content
+      return known.state
+    }
     const state = {
       ...decodeState(stateKey(partition), record),
       ...(positions === undefined ? {} : decodePositions(positionsKey(partition), positions))
     }
-    this.#states.set(partition, { record, positions, state })
+    this.#states.set(partition, { content: this.#content, record, positions, state })
     return state
   }
 

@@ -39,8 +39,10 @@ export class StoreDisks {
   #read(store: StoreId, kind: keyof DiskContents = 'disk'): DiskReader | undefined {
     const content = this.#contents[kind](store)
     if (content === undefined) return undefined
-    if (!this.#readers[kind].has(store)) this.#readers[kind].set(store, new DiskReader())
-    return this.#readers[kind].get(store)!.at(content)
+    // While everything is synced, one reader serves both kinds, so that each frame is parsed once.
+    const readers = this.#readers[content === this.#contents.disk(store) ? 'disk' : 'synced']
+    if (!readers.has(store)) readers.set(store, new DiskReader())
+    return readers.get(store)!.at(content)
   }
 
   state(partition: number, store: StoreId): DurableState | undefined {

@@ -3,7 +3,7 @@
  *
  * Owns its client.
  */
-import { expect } from 'vitest'
+import assert from 'node:assert/strict'
 import type { Client } from '../../../store/client/client.ts'
 import { partitionOf } from '../../../ring/index.ts'
 import type { StoreCluster } from './cluster.ts'
@@ -42,7 +42,7 @@ export class GapMeter {
     let succeededMs = simulation.nowMs
     for (let turn = 0; !this.#stopped; turn++) {
       if (turn % 2 === 0) await this.#client.put(key, String(turn))
-      else expect(await this.#client.get(key)).toBe(String(turn - 1))
+      else assert.equal(await this.#client.get(key), String(turn - 1))
       const gap = { key, ms: simulation.nowMs - succeededMs - (turn === 0 ? 0 : PAUSE_MS), endedMs: simulation.nowMs }
       if (gap.ms > (this.#longest.get(key)?.ms ?? -Infinity)) this.#longest.set(key, gap)
       succeededMs = simulation.nowMs

@@ -2,6 +2,7 @@
 import { type Address, CHANNELS, type Environment } from '../../../membership/environment/environment.ts'
 import { PARTITIONS_MAX } from '../../../ring/index.ts'
 import { BodyBytes } from '../../../store/log/body-bytes.ts'
+import { BytePool } from '../../../store/log/byte-pool.ts'
 import type { RunHeader } from '../../../store/log/entry-block.ts'
 import { appendedOf, appendOfRun, decodeBlockMessage } from '../../../store/peers/block-messages.ts'
 import { type Packet, unpack } from '../../../store/peers/packets.ts'
@@ -13,6 +14,7 @@ export type Listener = (partition: number, message: GroupMessage, isRun: boolean
 export class Wiretap {
   /** The runs of every block, by its receiver and number. A duplicate may be acknowledged at any later time. */
   readonly #blocks = new Map<string, (RunHeader & { readonly partition: number })[]>()
+  readonly #pool = new BytePool()
 
   /** Returns the environment for the node at `address`, which passes what the node sends to `heard`. */
   tap(environment: Environment, address: Address, heard: Listener): Environment {
@@ -20,7 +22,7 @@ export class Wiretap {
     const send: typeof transport.send = (to, channel, message, stream) => {
       if (channel === CHANNELS.store && message instanceof Uint8Array) this.#hearBlock(address, to, message, heard)
       const { m: packet } = message as { m?: Packet }
-      for (const item of packet === undefined ? [] : unpack(packet, new BodyBytes()))
+      for (const item of packet === undefined ? [] : unpack(packet, new BodyBytes(this.#pool)))
         heard(item.partition, item.message, false, to)
       transport.send(to, channel, message, stream)
     }
@@ -35,7 +37,7 @@ export class Wiretap {
   }
 
   #hearBlock(from: Address, to: Address, bytes: Uint8Array, heard: Listener): void {
-    const { message } = decodeBlockMessage(bytes, new BodyBytes().pool, PARTITIONS_MAX)
+    const { message } = decodeBlockMessage(bytes, this.#pool, PARTITIONS_MAX)
     if (message.kind === 'ack') {
       const runs = this.#blocks.get(`${from} ${message.number}`)
       if (runs === undefined) throw new Error(`${from} has acknowledged block ${message.number}, which it was not sent`)
