@@ -88,6 +88,8 @@ export class DiskReader {
   #logs = new Map<string, LogEnd>()
   /** By partition, the state that was decoded last. The oracle needs it for nearly every message. */
   readonly #states = new Map<number, DecodedState>()
+  /** The contents that last passed `miscount`, which reads the whole disk and is called for each of its replicas. */
+  #counted: SortedMap | undefined
 
   /** Switches to another state of the disk. */
   at(content: SortedMap): this {
@@ -264,6 +266,13 @@ export class DiskReader {
    * does.
    */
   miscount(): string | undefined {
+    if (this.#content === this.#counted) return undefined
+    const problem = this.#findMiscount()
+    if (problem === undefined) this.#counted = this.#content
+    return problem
+  }
+
+  #findMiscount(): string | undefined {
     const indexProblem = keyIndexProblem(
       [ranges.data, ranges.index].flatMap(range => [...within(this.#content, range)])
     )
