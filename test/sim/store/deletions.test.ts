@@ -8,6 +8,7 @@ import { StoreCluster } from './cluster.ts'
 
 /** Each of three nodes gives a quarter of the keys to a fourth, which takes more than one step to delete. */
 const KEYS = 6 * STEP.records
+const BATCH_KEYS = 1024
 const TOTAL_BYTES = 2 ** 40
 
 afterEach(() => {
@@ -21,7 +22,9 @@ async function afterJoin() {
   const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: 8, gauge })
   const client = await cluster.connect()
   const { simulation } = cluster
-  await cluster.fill(client, KEYS, 'value')
+  const puts = Array.from({ length: KEYS }, (_, key) => ({ type: 'put' as const, key: `key ${key}`, value: 'value' }))
+  for (let at = 0; at < KEYS; at += BATCH_KEYS)
+    await simulation.settle(client.batch(puts.slice(at, at + BATCH_KEYS), { atomic: false }))
   cluster.start(3)
   await cluster.rest()
   const deleting = () => [...cluster.nodes.values()].filter(({ storeId }) => cluster.oracle.strayOn(storeId))

@@ -21,7 +21,9 @@ interface Running {
 }
 
 async function formed(seed: number, options: Partial<StoreClusterOptions> = {}): Promise<Running> {
-  const cluster = await StoreCluster.formed({ seed, size: NODES, partitions: 4, ...options })
+  // The grace period only has to outlast a restart.
+  const replication = { rereplicateAfterMs: 5000 }
+  const cluster = await StoreCluster.formed({ seed, size: NODES, partitions: 4, replication, ...options })
   const client = await cluster.connect(30_000)
   await writeAll({ cluster, client }, 'first')
   await cluster.rest()

@@ -50,6 +50,7 @@ test.each(seedsToRun(1).flatMap(seed => MODES.map(mode => ({ seed, ...mode }))))
     /** Returns the number of copies, relative to a join of the same nodes in one view change. */
     async function growTo(size: number) {
       const { membership } = nodes[0]!
+      if (waveMs > 0) await nodes[0]!.configure({ kind: 'transferRate' })
       const [before, copiesBefore] = [membership.state.placement!, copies()]
       const starts = []
       for (let index = nodes.length; index < size; index++) {
@@ -57,8 +58,12 @@ test.each(seedsToRun(1).flatMap(seed => MODES.map(mode => ({ seed, ...mode }))))
         await world.sleep(((0.5 + world.random()) * waveMs) / (size - nodes.length))
       }
       nodes.push(...(await Promise.all(starts)))
+      if (waveMs > 0) {
+        expect(membership.configuration.epoch).toBeGreaterThan(before.epoch + 1)
+        // Only a later join makes a copy useless, so the rest of the wave need not be slow.
+        await nodes[0]!.configure({ kind: 'transferRate', bytesPerSecond: 2 ** 20 })
+      }
       while (!isAtRest()) await world.sleep(1000)
-      if (waveMs > 0) expect(membership.configuration.epoch).toBeGreaterThan(before.epoch + 1)
       const together = foldPlacement.next(before, { ...membership.configuration, epoch: before.epoch + 1 })
       return (copies() - copiesBefore) / plan(before, together).moves.length
     }
@@ -89,6 +94,6 @@ test.each(seedsToRun(1).flatMap(seed => MODES.map(mode => ({ seed, ...mode }))))
       expect(await db.getMany(KEYS)).toEqual(values)
     }, 3_600_000)
   },
-  // The staggered run takes minutes of CPU time, and CI gives it a low priority.
+  // The staggered run takes about a minute of CPU time, and CI gives it a low priority.
   7_200_000
 )

@@ -177,7 +177,11 @@ test('a raised count waits for the work limit, and the repair of a lost replica 
   const lost = cluster.nodes.get(2)!.status().partitions.replicas
   expect(lost).toBeGreaterThan(0)
   cluster.crash(2)
-  await simulation.run({ untilMs: simulation.nowMs + 600_000, until: () => replicasHeld(cluster) >= 3 * PARTITIONS })
+  await simulation.run({
+    untilMs: simulation.nowMs + 600_000,
+    until: () => replicasHeld(cluster) >= 3 * PARTITIONS,
+    everyMs: 100
+  })
   expect(replicasHeld(cluster)).toBeGreaterThanOrEqual(3 * PARTITIONS)
   expect(replicasHeld(cluster)).toBeLessThanOrEqual(3 * PARTITIONS + lost)
   limit.mockRestore()
