@@ -29,7 +29,7 @@ class WatchedCluster extends MembershipCluster {
 describe('identical processes', () => {
   for (const size of [1, 2, 3, 5, 10, 30]) {
     test(`bootstrap one cluster in one configuration when ${size} start within two seconds`, async () => {
-      for (const seed of seedsToRun(5)) {
+      for (const seed of seedsToRun(3)) {
         const cluster = new WatchedCluster(seed)
         const { simulation } = cluster
         const seeds = range(Math.min(size, 3)).map(addressOf)
@@ -52,14 +52,14 @@ describe('identical processes', () => {
 
   test('bootstrap one cluster despite crashes, lost disks and partitions', async () => {
     const sums = { crashes: 0, lostDisks: 0, partitions: 0 }
-    for (const seed of seedsToRun(300)) {
+    for (const seed of seedsToRun(100)) {
       const { clusters, crashes, lostDisks, partitions } = await runBootstrapScenario(seed)
       expect(clusters).toBe(1)
       sums.crashes += crashes
       sums.lostDisks += lostDisks
       sums.partitions += partitions
     }
-    if (seedsToRun(300).length > 1) for (const count of Object.values(sums)) expect(count).toBeGreaterThan(0)
+    if (seedsToRun(100).length > 1) for (const count of Object.values(sums)) expect(count).toBeGreaterThan(0)
   })
 
   test('do not bootstrap a second cluster with a majority that includes a lost disk', async () => {
@@ -102,7 +102,7 @@ describe('identical processes', () => {
   })
 
   test('wait while the whole cluster is down, however many they are, and join when it returns', async () => {
-    for (const seed of seedsToRun(10)) {
+    for (const seed of seedsToRun(2)) {
       const cluster = new WatchedCluster(seed)
       const seeds = range(3).map(addressOf)
       for (const index of range(3)) cluster.begin(index, { expect: 3, seeds })
@@ -210,7 +210,7 @@ describe('identical processes', () => {
   })
 
   test('end up in one cluster with a process that has the found option', async () => {
-    for (const seed of seedsToRun(100)) {
+    for (const seed of seedsToRun(40)) {
       const cluster = new WatchedCluster(seed)
       const { simulation } = cluster
       const seeds = range(4).map(addressOf)

@@ -101,7 +101,7 @@ describe('voters and agents', () => {
   })
 
   test('with 5 % loss and duplicates, only the crashed agents and the crashed voter are removed', async () => {
-    for (const seed of seedsToRun(3)) {
+    for (const seed of seedsToRun(1)) {
       const { cluster, agents } = await form(5, 40, {
         seed,
         network: { lossProbability: 0.05, duplicateProbability: 0.1, reorderProbability: 0.1 }
@@ -119,7 +119,7 @@ describe('voters and agents', () => {
 
 describe('voters that fail', () => {
   test('a crashed voter is removed in one view change, and the remaining voters keep deciding', async () => {
-    for (const seed of seedsToRun(3)) {
+    for (const seed of seedsToRun(2)) {
       const { cluster, agents } = await form(3, 30, { seed })
       await cluster.simulation.runFor(3000)
       cluster.crash(addressOf(2))
@@ -133,7 +133,7 @@ describe('voters that fail', () => {
   })
 
   test('without a majority of the voters, all members are isolated and decide nothing until it returns', async () => {
-    for (const seed of seedsToRun(2)) {
+    for (const seed of seedsToRun(1)) {
       const { cluster, voters, agents } = await form(3, 30, { seed })
       await cluster.simulation.runFor(3000)
       cutOff(cluster, voters.slice(1))

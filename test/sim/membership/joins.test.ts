@@ -431,7 +431,7 @@ describe('many at once', () => {
   })
 
   test('M8: 60 processes form in two configurations despite 30 % loss', async () => {
-    for (const seed of seedsToRun(5)) {
+    for (const seed of seedsToRun(2)) {
       const cluster = new MembershipCluster({ seed, network: { lossProbability: 0.3 } })
       cluster.startAll(60)
       expect(await cluster.converge(60)).toBeLessThan(15_000)

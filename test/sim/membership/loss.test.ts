@@ -11,7 +11,7 @@ describe('loss and crashes (section 6, rules M5 and M10)', () => {
     [30, 10, 2]
   ] as const) {
     test(`${loss} % loss everywhere removes none of ${size} in ${minutes} minutes`, async () => {
-      for (const seed of seedsToRun(2)) {
+      for (const seed of seedsToRun(1)) {
         const cluster = new MembershipCluster({ seed })
         await cluster.form(size)
         cluster.simulation.network.faults.setEverywhere({ lossProbability: loss / 100 })

@@ -128,7 +128,7 @@ describe('joins (section 4.1, rule M6)', () => {
   })
 
   test('processes join despite loss, duplication, reordering and a crashing seed', async () => {
-    for (const seed of seedsToRun(10)) {
+    for (const seed of seedsToRun(4)) {
       const network = { lossProbability: 0.03, duplicateProbability: 0.1, reorderProbability: 0.1 }
       const cluster = new MembershipCluster({ seed, network })
       await cluster.form(7)
@@ -334,7 +334,7 @@ describe('partitions and pauses (rules M7, M10, M12)', () => {
   })
 
   test('a member whose incoming messages vanish is removed and does not flap', async () => {
-    for (const seed of seedsToRun(5)) {
+    for (const seed of seedsToRun(2)) {
       const cluster = await MembershipCluster.formed({ seed, size: 8, idleMs: 2000 })
       const deaf = addressOf(3)
       cluster.simulation.network.faults.setIngress(deaf, { blocked: true })

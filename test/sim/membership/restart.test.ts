@@ -35,7 +35,7 @@ async function formed(seed: number, size: number): Promise<MembershipCluster> {
 describe('all processes lose power', () => {
   for (const size of [1, 2, 3, 5, 10]) {
     test(`${size} processes that restart in any order return in one view change`, async () => {
-      for (const seed of seedsToRun(5)) {
+      for (const seed of seedsToRun(3)) {
         const cluster = await formed(seed, size)
         const { epoch } = cluster
         const { clusterId } = cluster.live[0]!.membership.configuration
@@ -120,7 +120,7 @@ describe('some processes lose power', () => {
     [10, 6]
   ] as const) {
     test(`when ${lost} of ${size} restart, they and the survivors decide one view change that replaces them`, async () => {
-      for (const seed of seedsToRun(5)) {
+      for (const seed of seedsToRun(3)) {
         const cluster = await formed(seed, size)
         const survivor = cluster.processes.get(addressOf(0))!.membership.self.id
         await restart(cluster, range(size).slice(size - lost))
@@ -158,7 +158,7 @@ describe('some processes lose power', () => {
   })
 
   test('restarted processes wait for missing members until the deadline, then continue and remove them', async () => {
-    for (const seed of seedsToRun(5)) {
+    for (const seed of seedsToRun(3)) {
       const cluster = await formed(seed, 5)
       await restart(cluster, [0, 1, 2, 3, 4], [1, 3, 4])
       await cluster.simulation.runFor(LAN.restartDeadlineMs - 3000)

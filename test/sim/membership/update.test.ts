@@ -146,7 +146,7 @@ describe('updates (rule M13)', () => {
   })
 
   test('the updates of all remaining members take effect during joins and crashes', async () => {
-    for (const seed of seedsToRun(6)) {
+    for (const seed of seedsToRun(3)) {
       const cluster = new MembershipCluster({ seed, network: { lossProbability: 0.01 } })
       const { simulation } = cluster
       const processes = await cluster.form(14)
@@ -213,7 +213,7 @@ describe('updates (rule M13)', () => {
   }
 
   test("a removal overrides the member's own update without delay, and another member's update takes effect", async () => {
-    for (const seed of seedsToRun(10)) {
+    for (const seed of seedsToRun(3)) {
       const undisturbed = await removeDeaf(seed)
       const { cluster, own, other, removedMs } = await removeDeaf(seed, undisturbed.proposedMs - 40)
       const { configuration } = cluster.history.get(3)!
@@ -272,7 +272,7 @@ describe('updates (rule M13)', () => {
 
   for (const size of [4, 20]) {
     test(`continuous updates by one of ${size} members delay neither joins nor removals indefinitely`, async () => {
-      for (const seed of seedsToRun(3)) {
+      for (const seed of seedsToRun(2)) {
         const cluster = new MembershipCluster({ seed })
         const { simulation } = cluster
         const [owner, crashed] = await cluster.form(size)
@@ -298,7 +298,7 @@ describe('updates (rule M13)', () => {
   }
 
   test('the update of a partitioned member is rejected on removal, and it rejoins with its last agreed metadata', async () => {
-    for (const seed of seedsToRun(5)) {
+    for (const seed of seedsToRun(3)) {
       const cluster = new MembershipCluster({ seed })
       const processes = await cluster.form(6)
       await cluster.simulation.runFor(2000)

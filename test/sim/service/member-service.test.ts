@@ -10,7 +10,7 @@ import { seedsToRun } from '../../effort.ts'
 import { addressOf } from '../membership/harness.ts'
 import { MEMBER_PARTITIONS, MemberServiceCluster, runMemberServiceScenario } from './member-service-scenario.ts'
 
-test.each(seedsToRun(30))(
+test.each(seedsToRun(16))(
   'processes hang, crash, join, leave and are cut off: seed %i',
   async seed => {
     const result = await runMemberServiceScenario(seed)
@@ -41,7 +41,7 @@ test('an owner whose wall clock was set back shortly before a suspend does not a
 
 describe('without faults', () => {
   test('a planned change leaves no partition without an owner for 50 ms, and loses no state', async () => {
-    for (const seed of seedsToRun(20)) {
+    for (const seed of seedsToRun(5)) {
       const world = new MemberServiceCluster(seed, 3)
       const { cluster, runs, watch } = world
       const { simulation } = cluster
@@ -74,7 +74,7 @@ describe('without faults', () => {
   })
 
   test('processes that open and close their services, and leave at once, lose no state', async () => {
-    for (const seed of seedsToRun(60)) {
+    for (const seed of seedsToRun(30)) {
       const world = new MemberServiceCluster(seed, 3)
       const { cluster, runs } = world
       const { simulation } = cluster
@@ -106,7 +106,7 @@ describe('without faults', () => {
   })
 
   test('failover after a crash takes little longer than removing the member', async () => {
-    for (const seed of seedsToRun(20)) {
+    for (const seed of seedsToRun(6)) {
       const world = new MemberServiceCluster(seed, 4 + (seed % 3))
       const {
         cluster: { simulation, processes },

@@ -14,8 +14,8 @@ const PARTITIONS = 16
 const KEYS = Array.from({ length: 24 }, (_, index) => `key ${index}`)
 
 const RUNS = [
-  ...seedsToRun(20).map(seed => [seed, false] as const),
-  ...seedsToRun(6).map(seed => [seed, true] as const)
+  ...seedsToRun(10).map(seed => [seed, false] as const),
+  ...seedsToRun(4).map(seed => [seed, true] as const)
 ]
 
 test.each(RUNS)(

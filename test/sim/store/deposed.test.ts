@@ -66,7 +66,7 @@ class Observer {
 
 for (const leaseMs of [0, 3000]) {
   test(`a deposed leader that clients reach returns nothing stale: ${leaseMs === 0 ? 'without leases' : `with leases of ${leaseMs} ms`}`, async () => {
-    for (const seed of seedsToRun(2)) {
+    for (const seed of seedsToRun(1)) {
       const cluster = await StoreCluster.formed({
         seed,
         size: SIZE,

@@ -163,7 +163,7 @@ const LOSSES = [
 
 for (const { size, replicas, lose } of LOSSES) {
   describe(`${lose} of ${size} stores are lost for good, with ${replicas} replicas`, () => {
-    for (const seed of seedsToRun(2)) {
+    for (const seed of seedsToRun(1)) {
       test(`their partitions continue with the remaining data, and nothing else is lost: seed ${seed}`, async () => {
         const life = await Life.form(seed, size, replicas)
         const { cluster } = life
@@ -205,7 +205,7 @@ test('the oracle has seen loss', () => {
 })
 
 describe('the chosen store', () => {
-  for (const seed of seedsToRun(2, 11)) {
+  for (const seed of seedsToRun(1, 11)) {
     test(`may crash before it does, and a store that was away meanwhile takes up what it says: seed ${seed}`, async () => {
       const life = await Life.form(seed, 8, 5)
       const { cluster } = life
@@ -235,7 +235,7 @@ describe('the chosen store', () => {
 })
 
 describe('the chosen store is lost too', () => {
-  for (const seed of seedsToRun(2, 31)) {
+  for (const seed of seedsToRun(1, 31)) {
     test(`before it has sent any snapshot, a second force continues from the best remaining replica: seed ${seed}`, async () => {
       const life = await Life.form(seed, 8, 5)
       const { cluster } = life

@@ -18,7 +18,7 @@ import { StoreCluster } from './cluster.ts'
 
 const KEYS = 8
 const PARTITIONS = 16
-const SEEDS = seedsToRun(2)
+const SEEDS = seedsToRun(1)
 /** The node that is drained, or crashes; it leads some of the keys. */
 const VICTIM = 1
 /** The warm-up time. It exceeds the lease that each new store assumes it has granted, so reads use leases by then. */

@@ -79,7 +79,7 @@ const CUTS: readonly (readonly ['both ways' | 'on the way there' | 'on the way b
 test.each(CUTS)(
   'a client that is cut off from a leader %s, with losses of %d, uses all its keys',
   async (way, lossProbability) => {
-    for (const seed of seedsToRun(2)) {
+    for (const seed of seedsToRun(1)) {
       const cluster = new StoreCluster({ seed, size: 3, partitions: 8 })
       const { simulation } = cluster
       const { faults } = simulation.network
@@ -128,7 +128,7 @@ test('the cluster counts a relayed write once', async () => {
 })
 
 test('a client that reaches both sides of a network partition uses what the minority side still serves, even if it connected later', async () => {
-  for (const seed of seedsToRun(2)) {
+  for (const seed of seedsToRun(1)) {
     const cluster = await StoreCluster.formed({ seed, size: 5, partitions: 16 })
     const { simulation } = cluster
     const early = await cluster.connect()

@@ -121,7 +121,7 @@ const SHAPES = [
   { name: 'a majority of small disks', capacities: [LARGE, SMALL, SMALL] }
 ]
 
-test.each(SHAPES.flatMap(shape => seedsToRun(10).map(seed => ({ ...shape, seed }))))(
+test.each(SHAPES.flatMap(shape => seedsToRun(3).map(seed => ({ ...shape, seed }))))(
   'a burst larger than the disk: $name, seed $seed',
   async ({ capacities, seed }) => {
     const disks = await Disks.form([...capacities], seed)

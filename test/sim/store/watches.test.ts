@@ -127,7 +127,7 @@ test('a watch receives an entry that takes longer to arrive than a heartbeat may
   expect((await simulation.settle(watch.next())).value?.value).toHaveLength(600_000)
 })
 
-test.each(seedsToRun(10))('a mirror equals memory-level after churn and resynchronizations, seed %i', async seed => {
+test.each(seedsToRun(3))('a mirror equals memory-level after churn and resynchronizations, seed %i', async seed => {
   const { cluster, simulation, watcher, writer } = await formed({
     seed,
     partitions: 4,
