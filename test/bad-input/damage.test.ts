@@ -45,6 +45,8 @@ const PARTITIONS = 8
 const TOUCHED = 100
 /** Segments roll over at half this size, and are collected once 32 times this much has been overwritten since. */
 const LOG_DISK_BYTES = 32 * 1024
+/** An idle leader sends its commit index after a few times `retryMs`, and `settled` has to wait for that. */
+const REPLICATION = { rereplicateAfterMs: 0, retryMs: 100 }
 
 /** The victim's log is either one segment, or many with the oldest collected into value segments. */
 type Layout = 'one segment' | 'many segments'
@@ -122,16 +124,15 @@ async function form(layout: Layout): Promise<void> {
   shutDown = () => nodes.close()
   directory = nodes.directory()
   directories = [nodes.directory(), nodes.directory()]
-  const replication = { rereplicateAfterMs: 0 }
   const founder = await nodes.found({
     expect: 3,
     partitions: PARTITIONS,
     replicas: 3,
     directory: directories[0]!,
-    replication
+    replication: REPLICATION
   })
   const start = (name: string, more = {}): Promise<CoterieNode> =>
-    nodes.start({ seeds: [founder.address], directory: name, replication: { ...replication, ...more } })
+    nodes.start({ seeds: [founder.address], directory: name, replication: { ...REPLICATION, ...more } })
   const [other, victim] = await Promise.all([
     start(directories[1]!),
     start(directory, layout === 'many segments' ? { logDiskBytes: LOG_DISK_BYTES } : {})
@@ -241,8 +242,8 @@ async function expectRefusal(code: string, file = ''): Promise<void> {
     const again = nodes.create({ directory, seeds: survivors.map(({ address }) => address) })
     await expect(again.start()).rejects.toMatchObject({ code, message: expect.stringContaining(file) as string })
     expect(again.status().state).toBe('closed')
-    await expectCorrectReads()
   }
+  await expectCorrectReads()
 }
 
 /** Checks that all replicas are byte-identical and hold the values that were written. */
@@ -280,7 +281,7 @@ async function expectRepair(): Promise<void> {
   const replaced = await nodes.start({
     directory,
     seeds: survivors.map(({ address }) => address),
-    replication: { rereplicateAfterMs: 0 }
+    replication: REPLICATION
   })
   expect(replaced.storeId).not.toBe(storeId)
   await writeAgain()
@@ -369,6 +370,14 @@ describe('a damaged directory is rejected, serves nothing, and can be replaced b
   test.each(refused)('%s: %s', async (_name, code, damage) => {
     await damage()
     await expectRefusal(code)
+    setAside(directory)
+    expect(await readdir(directory)).toEqual([])
+  })
+
+  // Each case above ends with an empty directory and the same survivors, so one replacement covers them all.
+  test('the new store recovers all data', async () => {
+    await rm(join(directory, 'CURRENT'))
+    await expectRefusal(DAMAGED)
     await expectRepair()
   })
 })
