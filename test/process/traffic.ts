@@ -1,5 +1,6 @@
 /** Background traffic for fault tests on a real cluster: a seeded workload, and preloaded data that must survive. */
 import type { AbstractBatchOperation } from 'abstract-level'
+import type { Clock } from '../../membership/environment/environment.ts'
 import { createSystemClock } from '../../membership/environment/system.ts'
 import { SeededRandom } from '../../membership/environment/seeded-random.ts'
 import type { Client } from '../../store/client/client.ts'
@@ -10,6 +11,10 @@ import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventual
 const WORKERS = 12
 const KEYS = 40
 const THINK_MS = 20
+/** The factor on think times between bursts. At full speed, the traffic would take all the CPU that it can get. */
+const SLOWDOWN = 20
+/** A burst outlasts `progress` by this many operations, so that the fault that follows happens under full load. */
+const BURST_TAIL = 100
 const LOADED = 300
 
 const loadedKey = (index: number): string => `loaded-${index}`
@@ -37,10 +42,18 @@ export class Traffic {
   readonly #running: Promise<WorkloadResult>
   #stopped = false
   #succeeded = 0
+  /** The workers run at full speed until this many operations have succeeded. */
+  #burstEnd = BURST_TAIL
 
   constructor(clients: readonly Client[], seed: number) {
+    const system = createSystemClock()
+    const clock: Clock = {
+      ...system,
+      setTimer: (thinkMs, resume) =>
+        system.setTimer(this.#succeeded < this.#burstEnd ? thinkMs : SLOWDOWN * thinkMs, resume)
+    }
     this.#running = runWorkload(
-      { clock: createSystemClock(), random: new SeededRandom(seed) },
+      { clock, random: new SeededRandom(seed) },
       {
         clients: clients.map(client => this.#counted(client)),
         workers: WORKERS,
@@ -72,9 +85,10 @@ export class Traffic {
     } as WorkloadDatabase
   }
 
-  /** Waits until this many more operations have succeeded. */
+  /** Runs at full speed until this many more operations have succeeded. */
   async progress(operations: number): Promise<void> {
     const aim = this.#succeeded + operations
+    this.#burstEnd = aim + BURST_TAIL
     await eventually(WAIT_TIMEOUT_MS, () => {
       const left = aim - this.#succeeded
       return Promise.resolve(

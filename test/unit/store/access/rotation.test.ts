@@ -1,8 +1,12 @@
 /** Tests the changes of access control under traffic: new secrets, expiring tokens, and turning it on. */
 import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
 import { expect, onTestFinished, test } from 'vitest'
 import { type Client, createSecret, type NodeOptions } from '../../../../store/index.ts'
 import { eventually, SecuredCluster } from './cluster.ts'
+
+/** The pause between writes, except while a test waits for them. Without it, the writer would fill a core. */
+const THINK_MS = 25
 
 function createCluster(): SecuredCluster {
   const cluster = new SecuredCluster()
@@ -20,18 +24,20 @@ async function startTraffic(db: Client, prefix: string): Promise<{ progress(): P
     for (let next = await watcher.next(); next.done !== true; next = await watcher.next())
       if (next.value.type === 'put') seen.push(`${next.value.key} ${next.value.value}`)
   }
+  let goal = 0
   const write = async (): Promise<void> => {
     for (let turn = 0; !stopping.signal.aborted; turn++) {
       const key = `${prefix}${turn % 16}`
       const count = await db.increment(key)
       expect(count).toBe(Math.floor(turn / 16) + 1)
       written.push(`${key} ${count}`)
+      if (written.length >= goal) await delay(THINK_MS)
     }
   }
   const [watching, writing] = [watch(), write()].map(task => task.catch((error: unknown) => errors.push(error)))
   return {
     async progress() {
-      const goal = written.length + 32
+      goal = written.length + 32
       await eventually(() => expect(errors.length > 0 || written.length >= goal).toBe(true))
       expect(errors).toEqual([])
     },
