@@ -9,12 +9,14 @@ interface Closable {
   close(): Promise<void>
 }
 
+/** @param onFinished a concurrent test must pass the `onTestFinished` of its context */
 export function embedded<Node extends Closable>(
-  startNode: (options: NodeOptions, plugins: ThreadPlugins) => Promise<Node>
+  startNode: (options: NodeOptions, plugins: ThreadPlugins) => Promise<Node>,
+  onFinished = onTestFinished
 ) {
   const root = mkdtempSync(join(tmpdir(), 'coterie-test-embedded-'))
   const open: Closable[] = []
-  onTestFinished(async () => {
+  onFinished(async () => {
     await Promise.all(open.map(item => item.close()))
     rmSync(root, { recursive: true })
   })

@@ -77,23 +77,6 @@ test('reads options through getters and proxies, as startNode does', async () =>
   expect((await node.status()).access).toMatchObject({ anonymous: 'none' })
 })
 
-test('close ends a thread that is stuck', async () => {
-  const { start, write, keep } = setUp()
-  const mark = write('mark', '')
-  const module = write(
-    'stuck.mjs',
-    `import { rmSync } from 'node:fs'
-    const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 600_000)
-    export const commands = { stick() { setTimeout(() => block(rmSync(${JSON.stringify(mark)}))) } }`
-  )
-  const node = await start('a', {}, { module })
-  const call = Promise.allSettled([keep(await node.connect()).run('stick', null, { tag: 'tag' })])
-  await until(() => !existsSync(mark))
-  const [[error], readiness] = await Promise.all([once(node, 'failed'), node.readiness(), node.close(), call])
-  expect([error.message, readiness.ok]).toEqual([expect.stringContaining('did not respond'), false])
-  expect(await (await start('a')).status()).toMatchObject({ state: 'ready' })
-})
-
 test('a module that exits fails the start, and one that hangs can be aborted', async () => {
   const { start, write } = setUp()
   await expect(start('a', {}, { module: write('exit.mjs', 'process.exit(0)') })).rejects.toMatchObject({
@@ -200,23 +183,44 @@ test('serves its cluster while the host is blocked, and then reports the view ch
   expect(changes.at(-1)).toMatchObject({ cut: undefined, previous, joined: [], removed })
 })
 
-test.each([
+// The concurrent tests spend most of their time waiting for a deadline.
+test.concurrent('close ends a thread that is stuck', async ({ expect, onTestFinished }) => {
+  const { start, write, keep } = embedded(startNodeInThread, onTestFinished)
+  const mark = write('mark', '')
+  const module = write(
+    'stuck.mjs',
+    `import { rmSync } from 'node:fs'
+    const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 600_000)
+    export const commands = { stick() { setTimeout(() => block(rmSync(${JSON.stringify(mark)}))) } }`
+  )
+  const node = await start('a', {}, { module })
+  const call = Promise.allSettled([keep(await node.connect()).run('stick', null, { tag: 'tag' })])
+  await until(() => !existsSync(mark))
+  const [[error], readiness] = await Promise.all([once(node, 'failed'), node.readiness(), node.close(), call])
+  expect([error.message, readiness.ok]).toEqual([expect.stringContaining('did not respond'), false])
+  expect(await (await start('a')).status()).toMatchObject({ state: 'ready' })
+})
+
+test.concurrent.for<[string, RegExp]>([
   ['throw new Error("a bug")', /a bug/],
   ['Promise.reject(new Error("a bug"))', /a bug/],
   ['process.exit(0)', /exited with code 0/],
   ['for (let n = 0, list; n < 1e8; n++) globalThis.list = list = { list }', /out of memory/]
-])('after %s, the node has failed, and its directory opens with every write', async (ending, message) => {
-  const { directory } = setUp().optionsOf('a')
-  const { stdout } = await run('--max-old-space-size=96', built('test/process/thread-program.js'), directory, ending)
-  expect(JSON.parse(stdout)).toEqual({
-    code: 'STORE_FAILED',
-    message: expect.stringMatching(message),
-    state: 'failed',
-    ok: false,
-    codes: Array(3).fill('STORE_FAILED'),
-    lost: 0
-  })
-})
+])(
+  'after %s, the node has failed, and its directory opens with every write',
+  async ([ending, message], { expect, onTestFinished }) => {
+    const { directory } = embedded(startNodeInThread, onTestFinished).optionsOf('a')
+    const { stdout } = await run('--max-old-space-size=96', built('test/process/thread-program.js'), directory, ending)
+    expect(JSON.parse(stdout)).toEqual({
+      code: 'STORE_FAILED',
+      message: expect.stringMatching(message),
+      state: 'failed',
+      ok: false,
+      codes: Array(3).fill('STORE_FAILED'),
+      lost: 0
+    })
+  }
+)
 
 test('a node that fails inside a healthy thread reports that, and can be closed', async () => {
   const { start, optionsOf } = setUp()
