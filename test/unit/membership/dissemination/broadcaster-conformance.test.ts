@@ -207,6 +207,8 @@ const FLAWS: readonly Flaw[] = [
         readonly #times = new Map<string, number>()
         override relay(now: number, via: MemberId | undefined, message: BroadcastMessage): void {
           super.relay(now, via, message)
+          // One flawed member is enough. If all were, they would multiply each other's duplicates.
+          if (this.view.self.id !== this.view.configuration.members[0]!.id) return
           const text = `${via} ${JSON.stringify(message)}`
           const times = (this.#times.get(text) ?? 0) + 1
           this.#times.set(text, times)
@@ -400,9 +402,9 @@ const FLAWS: readonly Flaw[] = [
     /bounded memory/,
     flawed(
       class extends Flawed {
-        readonly #seen: string[] = []
+        readonly #seen: object[] = []
         override relay(now: number, via: MemberId | undefined, message: BroadcastMessage): void {
-          this.#seen.push(JSON.stringify(message).slice(0, 200))
+          this.#seen.push({ now, via, kind: message.kind })
           super.relay(now, via, message)
         }
       }
