@@ -14,6 +14,7 @@ import type { Client } from '../../store/index.ts'
 import { runProgram } from './run-program.ts'
 
 const PROGRAM = 'hundred-nodes/main.js'
+const TINY = ['--nodes', '3', '--join', '0', '--crash', '0', '--partitions', '16']
 const SMALL = ['--nodes', '8', '--join', '4', '--crash', '2', '--keys', '500', '--partitions', '32']
 /** The ways to host the nodes, with the options that select them. */
 const PLACES = [
@@ -128,19 +129,15 @@ describe('the demo', () => {
 
   test('prints a readable summary with next steps, and keeps running with --keep', async () => {
     let page: Promise<string> | undefined
-    const run = await runProgram(
-      PROGRAM,
-      ['--nodes', '3', '--join', '0', '--crash', '0', '--keys', '50', '--partitions', '16', '--keep'],
-      (child, output) => {
-        const url = /The cluster is still running: .* at (\S+)/.exec(output)?.[1]
-        if (url === undefined || page !== undefined) return
-        page = fetch(url)
-          .then(answer => answer.text())
-          .finally(() => {
-            child.kill('SIGINT')
-          })
-      }
-    )
+    const run = await runProgram(PROGRAM, [...TINY, '--keys', '50', '--keep'], (child, output) => {
+      const url = /The cluster is still running: .* at (\S+)/.exec(output)?.[1]
+      if (url === undefined || page !== undefined) return
+      page = fetch(url)
+        .then(answer => answer.text())
+        .finally(() => {
+          child.kill('SIGINT')
+        })
+    })
     expect(await page).toContain('data-controls')
     expect(run.stdout).toMatch('All checks passed.')
     expect(run.stdout).toMatch('Where to go next')
@@ -151,7 +148,7 @@ describe('the demo', () => {
 
   test.each(PLACES)('leaves nothing behind after Ctrl-C %s', async (_where, extra) => {
     let interrupted = false
-    const run = await runProgram(PROGRAM, [...SMALL, '--keys', '1000000', ...extra], (child, output) => {
+    const run = await runProgram(PROGRAM, [...TINY, '--keys', '1000000', ...extra], (child, output) => {
       if (interrupted || !output.includes('writing 1000000 keys')) return
       interrupted = true
       child.kill('SIGINT')

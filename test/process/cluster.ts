@@ -5,8 +5,11 @@ import { connect } from '../../store/client/connect.ts'
 import { type ClusterOptions, ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
 import { Traffic } from './traffic.ts'
 
+/** With five nodes and three replicas, any two nodes still share a partition. */
+const PARTITIONS = 16
+
 export async function formCluster(options: ClusterOptions): Promise<ProcessCluster> {
-  const cluster = await ProcessCluster.form(options)
+  const cluster = await ProcessCluster.form({ partitions: PARTITIONS, ...options })
   onTestFinished(() => cluster.close())
   return cluster
 }

@@ -10,7 +10,7 @@ import type { Client } from '../../store/client/client.ts'
 import type { NodeStatus } from '../../store/admin/status.ts'
 import { checkHistory } from '../../store/testing/verify/checker.ts'
 import type { WorkloadResult } from '../../store/testing/verify/workload.ts'
-import type { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
+import type { ClusterOptions, ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
 import { sleep } from '../../store/testing/verify/eventually.ts'
 import { connected, formCluster, startTraffic } from './cluster.ts'
 import { load, missing, type Traffic } from './traffic.ts'
@@ -33,9 +33,9 @@ function expectConsistent(result: WorkloadResult, statuses: readonly NodeStatus[
 async function survives(
   seed: number,
   happen: (cluster: ProcessCluster, observer: Client, traffic: Traffic) => Promise<void>,
-  args: readonly string[] = []
+  options: Partial<ClusterOptions> = {}
 ): Promise<void> {
-  const cluster = await formCluster({ nodes: NODES, args })
+  const cluster = await formCluster({ nodes: NODES, ...options })
   const clients = [await connected([cluster.address(0)]), await connected([cluster.address(4)])]
   const observer = clients[0]!
   await load(observer)
@@ -62,16 +62,21 @@ test('stays linearizable and loses no write when killed nodes return before or d
 })
 
 test('stays linearizable and loses no write when nodes return after their replicas were reassigned', async () => {
-  await survives(4, async (cluster, observer, traffic) => {
-    for (const victim of [1, 4]) {
-      await cluster.node(victim).kill()
-      await cluster.settled(observer, others(victim))
-      await traffic.progress(200)
-      cluster.restart(victim)
-      await cluster.settled(observer)
-      await traffic.progress(200)
-    }
-  })
+  // With 32 partitions, a returning node gets more replicas than `transfersMax`.
+  await survives(
+    4,
+    async (cluster, observer, traffic) => {
+      for (const victim of [1, 4]) {
+        await cluster.node(victim).kill()
+        await cluster.settled(observer, others(victim))
+        await traffic.progress(200)
+        cluster.restart(victim)
+        await cluster.settled(observer)
+        await traffic.progress(200)
+      }
+    },
+    { partitions: 32 }
+  )
 })
 
 async function killTwo(cluster: ProcessCluster): Promise<void> {
@@ -85,7 +90,7 @@ test('stays linearizable and loses no write when two nodes are killed at once an
 })
 
 test('loses no write with durability os when two processes are killed at once', async () => {
-  await survives(6, killTwo, ['--durability', 'os'])
+  await survives(6, killTwo, { args: ['--durability', 'os'] })
 })
 
 test('a paused node serves no stale reads when it resumes', async () => {

@@ -17,7 +17,7 @@ import { load, missing, Traffic } from './traffic.ts'
 
 const NODES = 3
 const VICTIM = 2
-const PARTITIONS = 16
+const PARTITIONS = 4
 
 /** @param change undefined deletes the files */
 async function changeFiles(

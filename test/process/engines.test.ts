@@ -11,11 +11,12 @@ import { connected } from './cluster.ts'
 import { EngineCluster } from './engine-cluster.ts'
 import { load, missing, Traffic } from './traffic.ts'
 
+const PARTITIONS = 8
 const NAMES = Object.keys(ENGINES)
 const CLUSTERS = [['level', ...NAMES], ...NAMES.map(name => [name, name, name])]
 
 test.each(CLUSTERS)('%s, %s, %s: loses no acknowledged write when all nodes are killed', async (...engines) => {
-  const cluster = await EngineCluster.form(engines)
+  const cluster = await EngineCluster.form(engines, PARTITIONS)
   onTestFinished(() => cluster.close())
   const client = await connected(cluster.addresses)
   await load(client)

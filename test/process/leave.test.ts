@@ -6,7 +6,7 @@ import { connected, formCluster } from './cluster.ts'
 import { load, missing } from './traffic.ts'
 
 test('a leaving node drains, leaves the cluster and exits with code 0', async () => {
-  const cluster = await formCluster({ nodes: 5, partitions: 32 })
+  const cluster = await formCluster({ nodes: 5 })
   const client = await connected(cluster.addresses.slice(0, 2))
   await load(client)
   await cluster.settled(client)
@@ -45,7 +45,7 @@ test('a leaving node drains, leaves the cluster and exits with code 0', async ()
 })
 
 test('every command succeeds when all nodes leave at once', async () => {
-  const cluster = await formCluster({ nodes: 3, partitions: 32 })
+  const cluster = await formCluster({ nodes: 3 })
   const answers = await Promise.all(
     [0, 1, 2].map(index => runCli(['leave', '--now', '--node', cluster.address(index)], { timeoutMs: WAIT_TIMEOUT_MS }))
   )

@@ -55,7 +55,7 @@ test('names the invalid option in the error', async () => {
 /** Runs a service through a crash, a power failure and a partition, and returns the counts that it read. */
 async function life(world: TestWorld): Promise<number[]> {
   const names = ['a', 'b', 'c']
-  const nodes = await world.startCluster(names)
+  const nodes = await world.startCluster(names, { partitions: 4 })
   const db = await world.connect()
   const counters = await Promise.all(nodes.map(node => startCounters(node, db)))
   const read = async (): Promise<number> => {
