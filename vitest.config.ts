@@ -38,6 +38,8 @@ export default defineConfig(({ mode }) => ({
     include: { long: LONG_FILES, extended: EXTENDED_FILES }[mode] ?? ['test/**/*.test.ts'],
     exclude: [...defaultExclude, ...({ short: [...LONG_FILES, ...EXTENDED_FILES], long: EXTENDED_FILES }[mode] ?? [])],
     setupFiles: process.env['CPU_TIMES'] ? ['test/cpu-time.ts'] : [],
+    // Extra certificates slow the start of every process, and only the extended tests download anything.
+    env: mode === 'short' || mode === 'long' ? { NODE_EXTRA_CA_CERTS: '' } : {},
     server: { deps: { external: [BUILT] } },
     // These end what hangs and prove nothing: no test is to meet them on a machine that is slow, or busy with other
     // things as well. They are longer than any wait inside of a test (WAIT_TIMEOUT_MS), which can say what it waited
