@@ -40,7 +40,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     file: 'store/replication/leader/transactions/coordinator.ts',
     find: 'if (hasStalled || ',
     replace: 'if (',
-    test: 'test/sim/store/thin-links.test.ts'
+    test: 'test/unit/store/replication/leader/transactions/transactions.test.ts'
   },
   {
     name: 'distance: a large attempt keeps its locks without progress',

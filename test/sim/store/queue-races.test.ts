@@ -192,7 +192,9 @@ describe('queues', () => {
     }
     void work(other)
     await simulation.runFor(200)
-    await simulation.settle(Promise.all(Array.from({ length: 20 }, () => db.queue('jobs').add('v'))))
+    // Without IDs, the jobs would share a shard.
+    const adds = Array.from({ length: 20 }, (_, id) => db.queue('jobs').add('v', { id: String(id) }))
+    await simulation.settle(Promise.all(adds))
     await until(() => starts.length === 20)
   })
 

@@ -1,6 +1,7 @@
 /** Nodes that join at random times during a rebalance copy hardly more than if they had joined together (rule S18). */
 import { expect, test } from 'vitest'
 import { foldPlacement, plan } from '../../../ring/index.ts'
+import { keepOrder } from '../../../ring/keep-order.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster } from './cluster.ts'
 
@@ -42,7 +43,26 @@ async function joinOneByOne(seed: number): Promise<number> {
   return copies / plan(before, together).moves.length
 }
 
-// The senders' order alone gives a mean of 1.06, and with the receivers' order it is 1.02.
+test('a fast sender waits with the replicas that the joiner is least likely to keep', async () => {
+  const size = 6
+  const replication = { transferBytesPerSecondMax: 2000, chunkBytes: 4096 }
+  const cluster = new StoreCluster({ seed: 1, size, partitions: PARTITIONS, replication })
+  const { simulation } = cluster
+  const unlimited = { replication: { chunkBytes: 4096 } }
+  cluster.start(0, { found: true, expect: size, partitions: PARTITIONS, ...unlimited })
+  for (let index = 1; index < size; index++) cluster.start(index)
+  await simulation.settle(Promise.all(cluster.starts.values()))
+  await cluster.fill(await cluster.connect(), 4 * PARTITIONS, VALUE.repeat(4))
+  await cluster.rest()
+  const joiner = cluster.start(size, unlimited)
+  await simulation.settle(cluster.starts.get(size)!)
+  await simulation.runFor(1500)
+  const order = keepOrder(joiner.membership.state.placement!, joiner.storeId)
+  const lastReceived = order.findLastIndex(partition => joiner.replicas.get(partition)?.data !== undefined)
+  expect(lastReceived).toBeGreaterThanOrEqual(0)
+  expect(lastReceived).toBeLessThan(order.length / 2)
+})
+
 test('staggered joins copy at most a tenth more, and 4 % more on average', { timeout: 2_400_000 }, async () => {
   const seeds = seedsToRun(6)
   let sum = 0

@@ -505,6 +505,15 @@ describe('progress (X10, X11)', () => {
     expect(values(world)).toEqual(NEW)
   })
 
+  test('a large attempt is overdue only until a prepare fails, even if the link is busy', () => {
+    const [world] = prepared([put('a', 'new'), put('b', 'x'.repeat(100_000))])
+    world.pass(1500)
+    expect(world.sent).not.toContain('abort')
+    world.take('prepare').reply(TIMED_OUT)
+    world.pass(100)
+    expect(world.sent).toContain('abort')
+  })
+
   test('a transaction fails at once if a participant has no quorum', () => {
     const world = formed()
     world.participant.view(2, 'A', 'ABC')
