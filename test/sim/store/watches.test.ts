@@ -118,8 +118,14 @@ test('a node drops the streams of a client that has gone silent', async () => {
   expect(streams()).toEqual([0, 0, 0])
 })
 
-test('a watch receives an entry that takes longer to arrive than a heartbeat may', async () => {
+test.each(['full', 'minimal'])('an entry may take longer to arrive than a heartbeat, on a %s transport', async kind => {
   const { cluster, simulation, watcher, writer } = await formed()
+  if (kind === 'minimal') {
+    // It reports no progress and has one stream, so probes wait behind the entry too.
+    Object.assign(simulation.host('client 1').environment.transport, { sinceProgressMs: undefined })
+    const send = simulation.network.send.bind(simulation.network)
+    simulation.network.send = (from, channel, message, _stream, packet) => send(from, channel, message, 0, packet)
+  }
   const watch = await simulation.settle(watcher.watch('{t}', { waitMs: 300 }).ready())
   for (const index of cluster.nodes.keys())
     simulation.network.faults.setLink(addressOf(index), 'client 1', { bandwidthBytesPerMs: 200 })
