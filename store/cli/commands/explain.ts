@@ -110,11 +110,14 @@ export const explainCommand: CliCommand = {
         'use --node to query a node that has been a member for longer, or omit the epoch for the current one'
       )
     }
-    const json = given.flag('json')
-    if (!json) for (const line of explanationLines(explanation)) terminal.out(line)
+    // Scripts must not wait for a silent member, so the JSON has only this node's account.
+    if (given.flag('json')) {
+      terminal.out(jsonLine(explanation))
+      return EXIT.ok
+    }
+    for (const line of explanationLines(explanation)) terminal.out(line)
     const rebalance = await fetchCauses(node, target, epoch)
-    if (json) terminal.out(jsonLine({ ...explanation, ...(rebalance && { rebalance }) }))
-    else if (rebalance !== undefined) terminal.out(rebalanceLine(rebalance))
+    if (rebalance !== undefined) terminal.out(rebalanceLine(rebalance))
     return EXIT.ok
   }
 }
