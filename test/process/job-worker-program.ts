@@ -9,6 +9,9 @@ export interface Task {
   readonly blockMs?: number
 }
 
+// Exits with the test's process, even if that is killed.
+process.stdin.on('end', () => process.exit(1)).resume()
+
 const [address, leaseMs] = process.argv.slice(2)
 const clients = { a: await connect([address!]), b: await connect([address!]) }
 await Promise.all(

@@ -33,7 +33,7 @@ async function supervise({ node, db }: Scene, leaseMs: number, onStart = (): voi
   const left = async (): Promise<number> => {
     if (child === undefined) {
       const args = ['dist/test/process/job-worker-program.js', node.address, String(leaseMs)]
-      child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
+      child = spawn(process.execPath, args, { stdio: ['pipe', 'pipe', 'inherit'] })
       child.stdout!.on('data', bytes => (output += bytes)).once('data', onStart)
       closed = once(child, 'close').then(() => (child = undefined))
     }

@@ -87,7 +87,7 @@ async function measure({ cluster, client, limits }: Target, testCase: Case): Pro
     windowMs: WINDOW_MS,
     windows: WINDOWS,
     edge: () => {
-      nodes.push(pids.map(cpuTimeMs))
+      nodes.push(pids.map(pid => cpuTimeMs(pid)))
       clients.push(process.cpuUsage())
     }
   })
