@@ -26,6 +26,8 @@ export type ReportedEffect<State> = Exclude<MembershipEffect<State>, { kind: Run
 
 export interface MachineRunnerHost<State> {
   report(effect: ReportedEffect<State>): void
+  /** Called for each valid message from a process that listens. */
+  heard(from: Address): void
   /** Called when it would be unsafe to continue. */
   halt(error: Error): void
 }
@@ -147,6 +149,7 @@ export class MachineRunner<State> {
       return
     }
     this.counters.messagesReceived[message.kind]++
+    if (remote.address !== undefined) this.#host.heard(remote.address)
     this.apply({ kind: 'message', peer: remote, message })
   }
 

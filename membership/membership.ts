@@ -95,6 +95,11 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
    * @internal
    */
   onLoaded: ((state: State) => void) | undefined
+  /**
+   * Called with the sender's address for each valid message.
+   * @internal
+   */
+  onHeard: ((from: string) => void) | undefined
   readonly #environment: MembershipEnvironment
   readonly #options: ResolvedOptions
   readonly #hasStorage: boolean
@@ -135,6 +140,7 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
       report: effect => {
         this.#onEffect(effect)
       },
+      heard: from => this.onHeard?.(from),
       halt
     }))
     this.#lifecycle = new Lifecycle(
@@ -298,6 +304,14 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
       edgesFaulty: faulty,
       linksOpen
     })
+  }
+
+  /**
+   * The same as in `metrics`, without the cost of collecting the others.
+   * @internal
+   */
+  get probesMissed(): number {
+    return this.#runner.counters.probesMissed
   }
 
   /**

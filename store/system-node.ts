@@ -111,8 +111,9 @@ export class SystemNode extends StoreNode implements CoterieNode {
           transport
         })
     }))
-    this.#readiness = new ReadinessProbe(async () =>
-      setup.hasTransportPlugin ? [] : (await client.report()).partitionStates
+    this.#readiness = new ReadinessProbe(
+      async () => (setup.hasTransportPlugin ? [] : (await client.report()).partitionStates),
+      () => this.checkDisk()
     )
     this.#clients = new NodeClients(
       { log, stopped: this.stopped, address: signal => this.#addressOnceOpened(signal) },

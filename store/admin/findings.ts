@@ -16,6 +16,7 @@ import {
 } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { recoveryOf } from '../protocol/disk-reserve.ts'
+import { SLOW_CAUSES } from '../protocol/slow-status.ts'
 import type { PartitionState } from './partition-states.ts'
 import type {
   KnownCluster,
@@ -64,7 +65,7 @@ export interface Finding {
     | 'stalled'
     /** Lost replicas have not been rebuilt yet. */
     | 'under-replicated'
-    /** A node is, or recently was, much slower than its peers, and avoids leadership. */
+    /** A node is, or recently was, much slower than its peers, and avoids leadership; or its disk hangs. */
     | 'slow'
     /** Nodes are nearly out of disk space, and reject new data. */
     | 'disk-full'
@@ -244,16 +245,27 @@ export function fullDisks(statuses: readonly StatusReport[]): Finding[] {
   return [problem('disk-full', addressesOf(full), `The disk is nearly full on ${list(disks)}`, next)]
 }
 
+/**
+ * A node that only stalls now and then is a note: it has all its data, and other nodes lead, so there is nothing that
+ * `waitFor` should wait for.
+ */
 export function slowNodes(statuses: readonly StatusReport[]): Finding[] {
-  return statuses.flatMap(({ node, status: { slow } }): Finding[] => {
-    if (slow === undefined) return []
-    if (slow.state === 'probation') {
-      return [
-        note('slow', [node], `${node} was slow, and resumes leading partitions in ${duration(slow.probationLeftMs)}`)
-      ]
+  return statuses.flatMap(({ node, status: { slow, hungDisk } }): Finding[] => {
+    if (hungDisk !== undefined) {
+      const message = `The disk of ${node} hangs: a ${hungDisk.operation} has not returned for ${duration(hungDisk.forMs)}`
+      return [problem('slow', [node], message, `${SLOW_CAUSES.disk.advice}; do not stop another node meanwhile`)]
     }
+    if (slow === undefined) return []
+    const { cause = 'cpu' } = slow
+    // A later release may report a cause that this one does not know.
+    const { symptom, advice } = SLOW_CAUSES[cause] ?? { symptom: cause, advice: 'check its log' }
+    if (slow.state === 'probation') {
+      const message = `${node} was slow, and resumes leading partitions in ${duration(slow.probationLeftMs)}`
+      return [note('slow', [node], slow.cause === undefined ? message : `${message} (cause: ${cause})`)]
+    }
+    const next = `${advice}; other nodes lead its partitions meanwhile`
+    if (cause !== 'cpu') return [{ ...note('slow', [node], `${node} is slow: ${symptom}`), next }]
     const message = `${node} is slow: its event loop delay is ${number(slow.delayMs)} ms, against ${number(slow.peersDelayMs)} ms on its peers`
-    const next = 'check its CPU limit, and what else runs on its machine; other nodes lead its partitions meanwhile'
     return [problem('slow', [node], message, next)]
   })
 }

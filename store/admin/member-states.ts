@@ -91,7 +91,8 @@ export function partitionStatesOf(reports: readonly NodeReport[], cluster: Known
   for (const [store, { inventory }] of working) if (inventory !== undefined) summaries.set(store, inventory)
   const known = new Set([...silent, ...failed, ...rejoining, ...cutOff, ...summaries.keys()])
   const notQueried = new Set((Object.keys(cluster.addresses) as StoreId[]).filter(store => !known.has(store)))
-  return computePartitionStates(cluster.placement, { summaries, notQueried })
+  const hung = new Map([...working].flatMap(([store, { hungDisk }]) => (hungDisk ? [[store, hungDisk.operation]] : [])))
+  return computePartitionStates(cluster.placement, { summaries, notQueried, hung })
 }
 
 /**

@@ -53,6 +53,8 @@ export interface CollectedSummaries {
    * result.
    */
   readonly notQueried: ReadonlySet<StoreId>
+  /** The members whose disks hang, with the operation that does. @default none */
+  readonly hung?: ReadonlyMap<StoreId, 'read' | 'write'>
 }
 
 export type PlacementSlots = Pick<Placement, 'partitions' | 'stores' | 'seats' | 'formerHolders'>
@@ -83,7 +85,7 @@ function latestGroupReports(summaries: CollectedSummaries['summaries']): Map<num
 /** The state of a partition for which at least one store knows a group. */
 function groupState(
   reports: readonly GroupReport[],
-  { summaries, notQueried }: CollectedSummaries
+  { summaries, notQueried, hung }: CollectedSummaries
 ): Omit<PartitionState, 'partition' | 'rebuilding'> {
   const {
     entry: { generation, members: indexes },
@@ -103,7 +105,7 @@ function groupState(
   const [complete, behind, stalled, absent]: [StoreId[], StoreId[], StoreId[], StoreId[]] = [[], [], [], []]
   for (const member of members) {
     if (!summaries.has(member) && !notQueried.has(member)) absent.push(member)
-    else if (leaderReports('stalled', member)) stalled.push(member)
+    else if (leaderReports('stalled', member) || hung?.get(member) === 'write') stalled.push(member)
     else if (isComplete(conditionOf(member)) && !leaderReports('behind', member)) complete.push(member)
     else behind.push(member)
   }
@@ -115,7 +117,7 @@ function groupState(
       voters.map(condition => (condition === 'doubted' ? ({ doubted: true } as const) : {})),
       members.length
     )
-  const isLed = leader !== undefined || members.some(member => notQueried.has(member))
+  const isLed = leader === undefined ? members.some(member => notQueried.has(member)) : hung?.has(leader.store) !== true
   const state =
     voters.length < majority || (leader === undefined && !canElect)
       ? 'unavailable'

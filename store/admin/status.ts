@@ -15,7 +15,7 @@ import type { FormerMembers, MissingStore } from './former-members.ts'
 import type { DrainStatus } from './drain.ts'
 import type { LeavingStatus } from './leave.ts'
 import type { TransfersStatus } from './rebalance-progress.ts'
-import type { SlowStatus } from '../partitions/slow-node-detector.ts'
+import type { HungDisk, SlowStatus } from '../protocol/slow-status.ts'
 import type { DiskSpace } from '../partitions/disk-monitor.ts'
 import type { RebalanceStats, RebalanceCounts } from '../partitions/rebalance-stats.ts'
 import type { LevelRange } from '../protocol/levels.ts'
@@ -194,6 +194,8 @@ export interface NodeStatus {
   readonly leaving?: LeavingStatus
   /** Present while the node avoids leadership because it is, or recently was, much slower than its peers. */
   readonly slow?: SlowStatus
+  /** Present while a read or a write has been waiting for the disk for 5 seconds or more. */
+  readonly hungDisk?: HungDisk
   /** How the node is protected; absent if its transport plugin has no access control. */
   readonly access?: AccessStatus
   /** The number of client operations in flight on this node. */

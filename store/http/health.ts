@@ -9,8 +9,11 @@ import type { Placement } from '../../ring/index.ts'
 import { StoreError } from '../base/errors.ts'
 import type { PartitionState } from '../admin/partition-states.ts'
 import type { NodeStatus } from '../admin/status.ts'
-import { count } from '../../membership/base/index.ts'
+import { count, duration } from '../../membership/base/index.ts'
 import { RESTORE_ADVICE } from '../protocol/restore-state.ts'
+
+/** A node is not ready once its disk has hung for this long. A shorter stall should not take it out of service. */
+const HUNG_DISK_MS = 10_000
 
 /** The answer of `node.readiness()`, `/readyz` or `/healthz`. */
 export interface ProbeResult {
@@ -27,11 +30,17 @@ export function liveness({ state }: NodeStatus): ProbeResult {
   return { ok: true, reason: 'The node is alive.' }
 }
 
-/** Readiness according to the node's own status: it is a member, its partitions have quorum, and it has caught up. */
+/** Readiness by the node's own status: its disk works, it is a member, its partitions have quorum, and it is current. */
 export function readiness(status: NodeStatus): ProbeResult {
   const alive = liveness(status)
   if (!alive.ok) return alive
-  const { state, membership, members, partitions } = status
+  const { state, membership, members, partitions, hungDisk } = status
+  if (hungDisk !== undefined && hungDisk.forMs >= HUNG_DISK_MS) {
+    return {
+      ok: false,
+      reason: `The disk hangs: a ${hungDisk.operation} has not returned for ${duration(hungDisk.forMs)}. Do not restart another node.`
+    }
+  }
   if (membership === 'isolated') return { ok: false, reason: 'The node cannot reach a majority of the members.' }
   if (membership !== 'member') return { ok: false, reason: 'The node has not joined a cluster yet.' }
   if (state !== 'ready')
@@ -90,15 +99,20 @@ function predecessorsOf(self: StoreId, placement: Placement): StoreId[] {
  */
 export class ReadinessProbe {
   readonly #partitionStates: () => Promise<readonly PartitionState[]>
+  readonly #checkDisk: () => void
   /** Concurrent probes share one query. */
   #pendingQuery: Promise<readonly PartitionState[]> | undefined
   #placement: Placement | undefined
   /** Departed stores whose replicas are all rebuilt. Cached to avoid querying the cluster again. */
   readonly #rebuilt = new Set<StoreId>()
 
-  /** @param partitionStates queries all members for the state of the partitions */
-  constructor(partitionStates: () => Promise<readonly PartitionState[]>) {
+  /**
+   * @param partitionStates queries all members for the state of the partitions
+   * @param checkDisk starts a write if the disk is idle, so that a later probe notices if it hangs
+   */
+  constructor(partitionStates: () => Promise<readonly PartitionState[]>, checkDisk: () => void = () => {}) {
     this.#partitionStates = partitionStates
+    this.#checkDisk = checkDisk
   }
 
   changeView(placement: Placement | undefined): void {
@@ -108,6 +122,7 @@ export class ReadinessProbe {
 
   async check(status: NodeStatus): Promise<ProbeResult> {
     const own = readiness(status)
+    if (own.ok) this.#checkDisk()
     if (!own.ok || this.#placement === undefined) return own
     const predecessors = predecessorsOf(status.storeId as StoreId, this.#placement).filter(
       store => !this.#rebuilt.has(store)

@@ -12,6 +12,7 @@ import { OPERATION_KINDS } from '../admin/operation-meter.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import type { QueueCounts } from '../client/queue/job-info.ts'
 import type { QueueReport } from './queue-report.ts'
+import { SLOW_CAUSES } from '../protocol/slow-status.ts'
 import type { ViewChangeLog } from './view-change-log.ts'
 
 /** The inputs of one scrape. */
@@ -105,6 +106,16 @@ const FAMILIES: readonly Family[] = [
     type: 'gauge',
     help: '1 if the node is much slower than its peers and is avoiding leadership, otherwise 0.',
     read: ({ slow }) => one(Number(slow?.state === 'slow'))
+  },
+  {
+    name: 'coterie_slow_cause',
+    type: 'gauge',
+    help: '1 for the cause of coterie_slow, otherwise 0.',
+    read: ({ slow }) =>
+      Object.keys(SLOW_CAUSES).map(cause => ({
+        labels: { cause },
+        value: Number(slow?.state === 'slow' && slow.cause === cause)
+      }))
   },
   {
     name: 'coterie_partitions',

@@ -46,6 +46,8 @@ export interface CallExchangeComponents {
   }
   readonly responder: Pick<Responder, 'cluster' | 'error'>
   readonly prepares: PrepareProgress
+  /** Called while a peer has not responded to a call, nor to the probe that followed it. */
+  readonly onQuiet?: (peer: Address) => void
   /** Handles a valid call from a member, and calls `respond` at most once. */
   readonly serve: (call: PartitionCall, respond: (response: ReplicaResponse) => void) => void
 }
@@ -204,11 +206,16 @@ export class CallExchange {
     if (open?.to !== from || !open.canProbe) return
     if (response.kind === NOT_SERVING.kind) {
       this.#open.delete(number)
-      return open.then(responder.error('NOT_READY', 'the call or its response was lost', false), true)
+      return open.then(responder.error('NOT_READY', 'the call or its response was lost', false), false)
     }
     open.aliveAt = environment.clock.now()
     open.canProbe = response.kind === SERVING.kind && !response.aborted
     if (response.kind === SERVING.kind && open.canProbe) open.idleMs = response.seq
+  }
+
+  /** Ends the calls to a peer that is known to be silent. */
+  abandon(peer: Address): void {
+    this.#giveUp(({ to }) => to === peer, 'the leader does not respond')
   }
 
   /** Drops the open calls, and makes no further ones. Responses are still sent. */
@@ -271,6 +278,7 @@ export class CallExchange {
   #probeIfDue(now: number, number: number, call: OpenCall): void {
     const { to, partition, sentAt, probedAt } = call
     call.aliveAt = this.#aliveAt(now, call)
+    if (now - call.aliveAt >= 2 * (REVIEW_MS - REVIEW_SLACK_MS)) this.#components.onQuiet?.(to)
     // While the peer shows signs of life, the pauses double, so that the probes of many calls cannot fill a thin link.
     if (now - call.aliveAt < REVIEW_MS && now - probedAt < probedAt - sentAt) return
     call.probedAt = now

@@ -35,6 +35,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
   const stats = directory?.rebalanceStats ?? new RebalanceStats()
   const announcement = running?.announcement.status
   const burst = running?.placement.bursts.status(stats)
+  const hungDisk = host?.slow.sampler.hungDisk
   return {
     storeId,
     address,
@@ -68,6 +69,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     ...(self?.metadata.weight === 0 && drain?.isWeightless === true ? { weightless: true } : {}),
     ...(leaving?.status === undefined ? {} : { leaving: leaving.status }),
     ...(host?.slow.status === undefined ? {} : { slow: host.slow.status }),
+    ...(hungDisk === undefined ? {} : { hungDisk }),
     ...(sources.access === undefined ? {} : { access: sources.access }),
     operationsInFlight: clients?.data.inFlight ?? 0,
     operations: (clients?.data.meter ?? new OperationMeter()).status(clock.wallNow()),

@@ -169,6 +169,14 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   }
 
   /**
+   * Starts a write if the disk is idle, so that the status shows if it hangs.
+   * @internal
+   */
+  checkDisk(): void {
+    this.#running?.host.slow.sampler.checkDisk(this.#environment.clock.now())
+  }
+
+  /**
    * True while the node learns of the cluster's view changes, and so of revoked tokens.
    * @internal
    */

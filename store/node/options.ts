@@ -251,6 +251,9 @@ export const REPLICATION_DEFAULTS: PartitionHostOptions = Object.freeze({
   leaseReadsMin: 4
 })
 
+/** A vanished leader is replaced after about this long, unless the user has asked for a longer `takeoverMs`. */
+const EARLY_FAILOVER_MS = 1500
+
 /**
  * The options whose range is not 1 to 2^31. The batch limits exist because a message can hold at most a million values,
  * however small they are.
@@ -412,7 +415,9 @@ export function resolveNodeOptions(options: Partial<NodeOptions> = {}): Resolved
     integer(value, `replication.${name}`, minimum, maximum)
   }
   const logEntriesMax = options.replication?.logEntriesMax
-  return { ...resolved, found, replication: { ...replication, logEntriesMax } }
+  const takeoverMs = options.replication?.takeoverMs
+  const failover = takeoverMs !== undefined && takeoverMs > EARLY_FAILOVER_MS ? 'timed' : 'early'
+  return { ...resolved, found, replication: { ...replication, logEntriesMax, failover } }
 }
 
 /** The facts about a node that are known only at startup. */

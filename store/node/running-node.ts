@@ -152,6 +152,8 @@ export class RunningNode {
         needsEpoch: after => {
           MemberTags.of(node!.membership).setLater(EPOCH_TAG, String(after))
         },
+        probesMissed: () => node!.membership.probesMissed,
+        slowStoresChanged: stores => clients?.slowStoresChanged(stores),
         failed: owner.fail
       },
       options.replication
@@ -192,6 +194,7 @@ export class RunningNode {
     const { membership } = this
     // A node that waits for its quorum accepts `force`, so it must refuse revoked tokens before it has a view.
     membership.onLoaded = state => accessOf(environment.transport)?.authenticator.setRevoked(state.controls.revoked)
+    membership.onHeard = address => host.heardFrom(address)
     this.#weight = new OwnWeight(membership)
     this.drain = new Drain({
       membership,

@@ -1,10 +1,11 @@
 /**
  * Sends clients the current view of the cluster, either immediately or at the next view change. A client that is
- * waiting for a new leader therefore learns of the new configuration as soon as this node does.
+ * waiting for a new leader therefore learns of the new configuration as soon as this node does. The view also names the
+ * slow stores, so that clients do not try them first.
  *
  * Owns the waiting requests, at most one per connection.
  */
-import type { Configuration } from '../../membership/model/index.ts'
+import type { Configuration, StoreId } from '../../membership/model/index.ts'
 import type { Remote } from '../../membership/environment/index.ts'
 import { type AgreedState, encodeAgreedState } from '../protocol/agreed-state.ts'
 import { encodeResponse } from '../protocol/client-codec.ts'
@@ -29,6 +30,8 @@ interface WaitingRequest {
   readonly remote: Remote
   /** The epoch that the client already knows. */
   readonly after: number
+  /** The slow stores that it knows. Undefined for a release before 0.6. */
+  readonly slow: readonly StoreId[] | undefined
 }
 
 export class ViewHandler {
@@ -37,6 +40,7 @@ export class ViewHandler {
   #configuration: Configuration | undefined
   #state: AgreedState | undefined
   #cluster = NO_CLUSTER
+  #slow: ReadonlySet<StoreId> = new Set()
   /** By connection ID, oldest first. A second request on a connection replaces the first, which gets no response. */
   readonly #waiting = new Map<number, WaitingRequest>()
 
@@ -57,6 +61,22 @@ export class ViewHandler {
     )
   }
 
+  setSlowStores(stores: ReadonlySet<StoreId>): void {
+    if (stores === this.#slow) return
+    this.#slow = stores
+    this.#view = undefined
+    this.#respondToAll(
+      waiting => this.#hasNews(waiting),
+      () => ({ kind: 'view', view: this.#current() })
+    )
+  }
+
+  #hasNews({ after, slow }: Pick<WaitingRequest, 'after' | 'slow'>): boolean {
+    const { epoch } = this.#configuration!
+    if (epoch !== after || slow === undefined) return epoch > after
+    return slow.length !== this.#slow.size || slow.some(store => !this.#slow.has(store))
+  }
+
   /** Fails all waiting requests. */
   fail(response: ReplicaResponse): void {
     this.#respondToAll(
@@ -66,13 +86,13 @@ export class ViewHandler {
   }
 
   /** Handles a view request. Requires an earlier call of `changeView`. */
-  handle({ request, after }: ClientRequest & { kind: 'view' }, remote: Remote): void {
-    if (after === undefined || this.#configuration!.epoch > after) {
+  handle({ request, after, slow }: ClientRequest & { kind: 'view' }, remote: Remote): void {
+    if (after === undefined || this.#hasNews({ after, slow })) {
       this.#reply({ request, remote }, { kind: 'view', view: this.#current() })
       return
     }
     this.#waiting.delete(remote.connectionId)
-    this.#waiting.set(remote.connectionId, { request, remote, after })
+    this.#waiting.set(remote.connectionId, { request, remote, after, slow })
     if (this.#waiting.size <= WAITING_MAX) return
     const [connection, oldest] = this.#waiting.entries().next().value!
     this.#waiting.delete(connection)
@@ -89,7 +109,7 @@ export class ViewHandler {
     for (const waiting of due) this.#reply(waiting, response())
   }
 
-  #reply({ request, remote }: Omit<WaitingRequest, 'after'>, response: ReplicaResponse): void {
+  #reply({ request, remote }: Pick<WaitingRequest, 'request' | 'remote'>, response: ReplicaResponse): void {
     remote.reply(encodeResponse({ ...response, request, cluster: this.#cluster }), request)
   }
 
@@ -105,6 +125,7 @@ export class ViewHandler {
       addresses: Object.fromEntries(configuration.members.map(member => [member.storeId, member.address])),
       ...(agents.length === 0 ? {} : { agents }),
       state: encodeAgreedState(state),
+      ...(this.#slow.size > 0 && { slow: [...this.#slow] }),
       ...(this.#isUnsynced && { unsynced: true })
     })
   }

@@ -8,6 +8,10 @@
  *
  * Each closed connection counts as one crash, however many refusals follow. Otherwise two live stores that refuse each
  * other's connections would depose each other forever.
+ *
+ * A machine that loses power or its network gives neither sign. Its store counts as crashed once a caller has found it
+ * silent and this node has confirmed that (../peers/contacts.ts), and until it is heard from again. One broken link is
+ * therefore not enough.
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import type { Address, LinkEvent, Transport } from '../../membership/environment/index.ts'
@@ -27,7 +31,7 @@ export interface CrashDetectorHost {
 export class CrashDetector {
   readonly #host: CrashDetectorHost
   readonly #closed = new Set<StoreId>()
-  /** The stores in `#closed` that have refused a new connection. */
+  /** The stores in `#closed` that have refused a new connection, and those that have vanished. */
   readonly #crashed = new Set<StoreId>()
   /** The incarnation of each store in the configuration. */
   #live: ReadonlyMap<StoreId, number> = new Map()
@@ -57,8 +61,19 @@ export class CrashDetector {
    * have connected from it before the configuration listed it.
    */
   changeView(live: ReadonlyMap<StoreId, number>): void {
-    for (const store of this.#closed) if (live.get(store) !== this.#live.get(store)) this.#forget(store)
+    for (const store of [...this.#closed, ...this.#crashed])
+      if (live.get(store) !== this.#live.get(store)) this.#forget(store)
     this.#live = live
+  }
+
+  /** Records that a store is silent towards both a caller and this node. */
+  readonly vanished = (store: StoreId): void => {
+    if (!this.#crashed.has(store)) this.#host.crashed(this.#crashed.add(store))
+  }
+
+  /** Records that a message has arrived from a store. */
+  heard(store: StoreId): void {
+    if (this.#crashed.size > 0 && !this.#closed.has(store)) this.#crashed.delete(store)
   }
 
   #forget(store: StoreId): void {

@@ -46,7 +46,8 @@ export class DiskTasks {
   readonly #host: DiskTasksHost
   readonly #clock: Clock
   readonly #cost = new ReadCost()
-  readonly #inFlight = new Set<Promise<void>>()
+  /** When each task began, oldest first. */
+  readonly #inFlight = new Map<Promise<void>, number>()
   #keyReads: KeyRead[] = []
   #stopped = false
 
@@ -59,6 +60,11 @@ export class DiskTasks {
     this.#deleter = deleter
     this.#clock = clock
     this.#host = host
+  }
+
+  /** When the oldest task in flight began, or Infinity. */
+  get busySince(): number {
+    return this.#inFlight.values().next().value ?? Infinity
   }
 
   perform(partition: number, effect: DiskEffect): void {
@@ -199,7 +205,7 @@ export class DiskTasks {
     const settled = retryTransient(this.#clock, work, () => this.#stopped).catch((error: unknown) => {
       this.#host.failed(error)
     })
-    this.#inFlight.add(settled)
+    this.#inFlight.set(settled, this.#clock.now())
     void settled.finally(() => {
       this.#inFlight.delete(settled)
     })
@@ -208,6 +214,6 @@ export class DiskTasks {
   /** Stops retrying. Resolves when the tasks in flight have finished. Stopping the engine cuts them short. */
   async stop(): Promise<void> {
     this.#stopped = true
-    await Promise.all(this.#inFlight)
+    await Promise.all(this.#inFlight.keys())
   }
 }

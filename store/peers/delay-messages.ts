@@ -1,5 +1,5 @@
 /**
- * The messages with which nodes compare their event loop delays (../partitions/slow-node-detector.ts).
+ * The messages with which nodes compare their delays (../partitions/slow-node-detector.ts).
  *
  * Pure.
  */
@@ -8,15 +8,23 @@ import { NUMBER_MAX } from '../log/entries.ts'
 
 export const DelayMessage = wire.union({
   /** Requests one `delay`. */
-  ask: wire.object({}),
+  ask: wire.object({
+    /** A hint that replaces the request: the receiver was removed too often, and should not lead for this long. */
+    probationMs: wire.optional(wire.natural(NUMBER_MAX))
+  }),
   delay: wire.object({
-    /** The sender's mean event loop delay over the last few seconds. */
+    /** The sender's mean delay over the last few seconds. */
     delayMs: wire.natural(NUMBER_MAX),
     /** The number of client requests that the sender served per second. */
-    perSecond: wire.natural(NUMBER_MAX)
+    perSecond: wire.natural(NUMBER_MAX),
+    /** A hint: for how long the sender was stalled in the last minute. */
+    stalledMs: wire.optional(wire.natural(NUMBER_MAX))
   }),
   /** The sender is too slow to lead. */
-  slow: wire.object({}),
+  slow: wire.object({
+    /** A hint: the rest of the sender's probation. */
+    forMs: wire.optional(wire.natural(NUMBER_MAX))
+  }),
   /** The sender can lead again. */
   recovered: wire.object({})
 })

@@ -6,7 +6,10 @@
  * receiver becomes a candidate if the sender knows the highest ballot. A store that does not respond within
  * `takeoverMs` is passed over.
  *
- * A leader whose process has exited is replaced before membership removes it (see ../partitions/crash-detector.ts).
+ * A leader that has exited or vanished is replaced before membership removes it (see ../partitions/crash-detector.ts).
+ *
+ * A slow leader transfers its leadership (transfer/handover.ts). Its fault may prevent that, so the fit members take
+ * over after a while, in the group's order, if they are a majority. That needs nothing from the slow store (rule S27).
  *
  * The store that started a generation's highest ballot has that ballot on disk, so it runs again by itself after a
  * restart. If it has left the configuration, all stores that know the ballot expect the same successor.
@@ -31,14 +34,23 @@ const RETRY_FACTOR_MAX = 4
  * during its transfers, which can take hours.
  */
 const POLL_RETRIES = Object.freeze({ stopping: 2, ending: 10, transferring: 30 })
+/**
+ * The first fit member gives a slow leader this many times `retryMs` to transfer its leadership, the second twice as
+ * long, and so on. Each takeover that does not last doubles the wait, up to `RELIEF_DOUBLINGS_MAX` times.
+ */
+const RELIEF_RETRIES = 3
+const RELIEF_DOUBLINGS_MAX = 6
 
 export class Election {
   readonly #state: ReplicaState
   readonly #out: EffectQueue
   readonly #host: ReplicaHost
   readonly #surplus: SurplusReplica
-  /** When to send the next request, if one is needed. */
-  #requestAt = -Infinity
+  /** The next request, if one is needed, follows this wait. Its length is multiplied by the slowdown at each tick. */
+  #waitingSince = -Infinity
+  #waitMs = 0
+  /** Since when a slow store has held the highest ballot, and how often this store has taken over from it. */
+  #relief: { readonly ballot: Ballot; readonly since: number; readonly takeovers: number } | undefined
   /** The latest leader that was seen at work, when, and since when its stop sign has been noticed. */
   #seen: { readonly generation: number; readonly ballot: Ballot; readonly at: number; stopAt?: number } | undefined
   readonly #retryTimer: RetryTimer
@@ -52,19 +64,49 @@ export class Election {
     this.#out = out
     this.#host = host
     this.#surplus = surplus
-    this.#retryTimer = new RetryTimer(state.options.retryMs, RETRY_FACTOR_MAX, state.slowdown)
+    this.#retryTimer = new RetryTimer(state.options.retryMs, RETRY_FACTOR_MAX)
   }
 
   /**
    * Returns the presumed leader: the owner of the highest ballot if it is live, otherwise the first live store in the
-   * group's order.
+   * group's order, skipping slow stores.
    */
   expected(): StoreId | undefined {
     const { group, view, highestBallot, fenced } = this.#state
     if (group === undefined || view === undefined) return undefined
     if (fenced) return view.live.has(view.forced!.store) ? view.forced!.store : undefined
-    if (this.#hasLeader) return highestBallot.store
-    return this.#state.firstInOrder ?? group.members.find(member => view.live.has(member))
+    if (this.#hasLeader && !this.#declines) return highestBallot.store
+    return this.#state.preferredLeader ?? group.members.find(member => view.live.has(member))
+  }
+
+  /** True if the highest ballot belongs to a slow store that the group can do without. */
+  get #hasSlowLeader(): boolean {
+    const { slow, highestBallot } = this.#state
+    return slow.stores.size > 0 && slow.stores.has(highestBallot.store) && this.#state.fitMajority.length > 0
+  }
+
+  /** True if this store would be expected to start leading, but is slow. It asks a fit member instead. */
+  get #declines(): boolean {
+    return this.#hasSlowLeader && this.#state.highestBallot.store === this.#state.self && !this.#host.isLeading
+  }
+
+  /** This store's position among the members that may take over from a slow leader, or -1. */
+  get #reliefRank(): number {
+    const state = this.#state
+    return this.#hasSlowLeader && state.hasBase && !state.isDamaged ? state.fitMajority.indexOf(state.self) : -1
+  }
+
+  #relieveSlowLeader(now: number): void {
+    const { highestBallot: ballot, options, slowdown, slow } = this.#state
+    if (this.#relief !== undefined && !slow.stores.has(this.#relief.ballot.store)) this.#relief = undefined
+    const rank = this.#reliefRank
+    if (rank < 0) return
+    const takeovers = this.#relief?.takeovers ?? 0
+    if (this.#relief?.ballot !== ballot) this.#relief = { ballot, since: now, takeovers }
+    const retries = (rank + 1) * RELIEF_RETRIES * 2 ** Math.min(takeovers, RELIEF_DOUBLINGS_MAX)
+    if (now - this.#relief.since < retries * options.retryMs * slowdown.factor) return
+    this.#relief = { ballot, since: now, takeovers: takeovers + 1 }
+    this.lead(now, true)
   }
 
   /** Becomes a candidate with a new ballot if this store is the expected leader, or if `force` is set. */
@@ -92,12 +134,15 @@ export class Election {
   /**
    * Starts leading with the generation's inherited ballot, if that belongs to this store. Called only in the step that
    * enters the generation, so the ballot is started at most once. A store that cannot start it then needs a higher
-   * ballot later.
+   * ballot later. If the ballot belongs to a slow store, the first fit member becomes a candidate instead.
    */
   inherit(now: number): void {
     const { view, promised: ballot, highestBallot, self, hasBase } = this.#state
+    this.#relief = undefined
+    if (this.#reliefRank === 0) this.lead(now, true)
     if (
       ballot.store !== self ||
+      this.#declines ||
       compareBallots(highestBallot, ballot) !== 0 ||
       !hasBase ||
       view?.live.has(self) !== true
@@ -121,12 +166,13 @@ export class Election {
    * a view change. A candidate that lacks entries then defers to the store with the most advanced log.
    */
   onCrashes(now: number): void {
-    const { group, view, self, closing, crashed } = this.#state
+    const { group, view, self, closing, crashed, slow } = this.#state
     const leader = this.expected()
     if (leader === undefined || !crashed.has(leader)) return
-    const next = group!.members.find(
+    const running = group!.members.filter(
       member => view!.live.has(member) && !crashed.has(member) && !closing.stores.has(member)
     )
+    const next = running.find(member => !slow.stores.has(member)) ?? running[0]
     if (next === self) this.lead(now, true)
   }
 
@@ -134,19 +180,24 @@ export class Election {
   leaderChanged(): void {
     if (this.#unansweredSince === undefined) return
     this.#forgetRequests()
-    this.#requestAt = this.#state.now + this.#retryTimer.delayMs
+    this.#wait(this.#state.now, this.#retryTimer.delayMs)
   }
 
   /** Any message from the current leader counts as a response to all requests. */
   heardFromLeader(): void {
     if (this.#unansweredSince === undefined) return
     this.#forgetRequests()
-    this.#requestAt = this.#state.now + POLL_RETRIES.ending * this.#retryTimer.delayMs
+    this.#wait(this.#state.now, POLL_RETRIES.ending * this.#retryTimer.delayMs)
   }
 
   /** Notes a message that only a working leader sends. */
   sawLeader(now: number, { generation, ballot }: { readonly generation: number; readonly ballot: Ballot }): void {
     this.#seen = { generation, ballot, at: now }
+  }
+
+  #wait(now: number, ms: number): void {
+    this.#waitingSince = now
+    this.#waitMs = ms
   }
 
   #forgetRequests(): void {
@@ -160,7 +211,7 @@ export class Election {
   }
 
   viewChanged(now: number): void {
-    const { data, group, highestBallot, options, slowdown } = this.#state
+    const { data, group, highestBallot, options } = this.#state
     this.#retryTimer.reset()
     // A leader that has been at work and stays in office has no reason to send anything until its transfers end.
     if (this.#hasLeader && (data?.log.last ?? 0) > group!.base)
@@ -168,7 +219,7 @@ export class Election {
     // A new leader sees the same view change, so give it time to start before asking. A leader that stays in office
     // needs no request.
     const retries = this.#hasLeader ? POLL_RETRIES.ending : PATIENCE_RETRIES
-    this.#requestAt = now + retries * options.retryMs * slowdown.factor
+    this.#wait(now, retries * options.retryMs)
   }
 
   /**
@@ -177,7 +228,7 @@ export class Election {
    */
   #awaitsTransfers(now: number): boolean {
     const { data, group, highestBallot, isMember, fenced, options, slowdown } = this.#state
-    if (fenced || !this.#hasLeader || this.#unansweredSince !== undefined) return false
+    if (fenced || !this.#hasLeader || this.#declines || this.#unansweredSince !== undefined) return false
     const seen = this.#seen
     const retryMs = options.retryMs * slowdown.factor
     if (seen?.generation !== group!.generation || compareBallots(seen.ballot, highestBallot) !== 0) return false
@@ -197,11 +248,12 @@ export class Election {
   }
 
   tick(now: number): void {
-    const { options, hasBase } = this.#state
+    const { options, hasBase, slowdown } = this.#state
     if (this.#host.isLeading) return
     this.lead(now)
+    this.#relieveSlowLeader(now)
     if (this.#host.isLeading) return
-    if (now >= this.#requestAt) this.sendRequest(now)
+    if (now >= this.#waitingSince + this.#waitMs * slowdown.factor) this.sendRequest(now)
     if (this.#unansweredSince !== undefined && now - this.#unansweredSince >= options.takeoverMs && hasBase)
       this.lead(now, true)
   }
@@ -228,21 +280,21 @@ export class Election {
     // A store has no group if it lost its slot during a transfer, before it learned of any group.
     const isSurplus = this.#surplus.present
     if (isSurplus || group === undefined) return isSurplus
-    if (this.#unansweredSince !== undefined || !view.live.has(highestBallot.store)) return true
+    if (this.#unansweredSince !== undefined || !view.live.has(highestBallot.store) || this.#declines) return true
     return view.slots.length > 0 && view.epoch >= group.epoch && !sameMembers(group.members, view.slots)
   }
 
   /** True if ticks have nothing to do until the next input. */
   get idle(): boolean {
     const { view, self, isMember } = this.#state
-    return view !== undefined && !this.#needsRequest && !(isMember && this.expected() === self)
+    return view !== undefined && !this.#needsRequest && !(isMember && this.expected() === self) && this.#reliefRank < 0
   }
 
   /** True if a tick would at most poll a live leader for lost news, which can wait. */
   get canDeferTick(): boolean {
     const { view, fenced, highestBallot, self } = this.#state
     const isFollowing = view !== undefined && this.#hasLeader && highestBallot.store !== self && !fenced
-    return (isFollowing && this.#unansweredSince === undefined) || this.idle
+    return (isFollowing && this.#unansweredSince === undefined && this.#reliefRank < 0) || this.idle
   }
 
   /** Checks on the leader, so that another store takes over if it does not respond. */
@@ -266,7 +318,7 @@ export class Election {
   }
 
   #scheduleNext(now: number): void {
-    this.#requestAt = now + this.#retryTimer.delayMs
+    this.#wait(now, this.#retryTimer.delayMs)
     this.#retryTimer.missed()
   }
 

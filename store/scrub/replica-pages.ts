@@ -152,7 +152,8 @@ export class ReplicaPages {
     ) {
       wait = new AbortController()
       host.sendScrub(to, { ...(isProbing ? probeFor(message) : message), request })
-      await delay(clock, PROBE_MS * host.slowdown.factor, wait.signal)
+      for (let waits = 0; waits < Math.round(host.slowdown.factor) && !wait.signal.aborted; waits++)
+        await delay(clock, PROBE_MS, wait.signal)
       if (wait.signal.aborted && !isSettled()) {
         if (!isProbing) await delay(clock, NOT_READY_MS, signal)
         // The responses to earlier probes say nothing about the next attempt.

@@ -213,14 +213,17 @@ export class TestWorld {
     const unused = TRANSPORT_OPTIONS.filter(option => options[option] !== undefined && options[option] !== false)
     this.#warnUnused([...unused, ...(tls === undefined ? [] : ['tls'])], log)
     const { directory = DIRECTORY } = options
-    const probe = new ReadinessProbe(async () => {
-      const client = new OwnClient({
-        clock: environment.clock,
-        status: () => node.status(),
-        connect: () => this.connect()
-      })
-      return (await client.report().finally(() => client.close())).partitionStates
-    })
+    const probe = new ReadinessProbe(
+      async () => {
+        const client = new OwnClient({
+          clock: environment.clock,
+          status: () => node.status(),
+          connect: () => this.connect()
+        })
+        return (await client.report().finally(() => client.close())).partitionStates
+      },
+      () => node.checkDisk()
+    )
     const node: CoterieNode = Object.assign(
       new StoreNode({ environment, bootId: host.bootId, fold: agreedState, ...components } as NodeComponents, {
         ...(others.length === 0 ? { found: true, partitions: 16 } : { seeds: others }),

@@ -4,7 +4,7 @@
  *
  * The agreed placement lists the replicas of each partition, and responses reveal which of them leads. Former replicas
  * still serve a partition during a handover, so they are the last candidates. Addresses that have failed recently are
- * tried after all others.
+ * tried after all others, and slow nodes after the other replicas, unless they are known to lead.
  *
  * Pure.
  */
@@ -50,6 +50,8 @@ export class Router {
   /** The addresses in the view, ordered by store ID. */
   #members: readonly Address[] = []
   #memberSet: ReadonlySet<Address> = new Set()
+  /** The members that avoid leadership, according to the latest response with the current view. */
+  #slowStores: readonly StoreId[] = []
   /** By partition, the last known leader. */
   readonly #leaders = new Map<number, Address>()
   /** The addresses of former members, oldest first. Invariant: size <= FORMER_MAX, and none belongs to a member. */
@@ -124,6 +126,7 @@ export class Router {
       // An old view may come from a node that was evicted during a network split. It has the addresses of the nodes on
       // that side.
       this.#recordDeparted(view, before)
+      if (view.epoch === before.epoch) this.#setSlowStores(view)
       return false
     }
     const state = readState(view)
@@ -155,7 +158,30 @@ export class Router {
       if (view.addresses[storeId] !== undefined || this.#abandoned.has(storeId))
         this.#lastAddressByStore.delete(storeId)
     for (const [partition, leader] of this.#leaders) if (!this.#memberSet.has(leader)) this.#leaders.delete(partition)
+    this.#setSlowStores(view)
     return true
+  }
+
+  /** Forgets where these stores led, because asking them for their successors could take long. */
+  #setSlowStores({ slow = [] }: ClusterView): void {
+    if (slow.length + this.#slowStores.length === 0) return
+    this.#slowStores = slow
+    this.#groups = undefined
+    for (const [partition, leader] of this.#leaders) if (this.isSlow(leader)) this.#leaders.delete(partition)
+  }
+
+  get slowStores(): readonly StoreId[] {
+    return this.#slowStores
+  }
+
+  isSlow(address: Address): boolean {
+    return this.#slowStores.some(store => this.#view!.addresses[store] === address)
+  }
+
+  /** Leaves out the slow nodes, unless there are no others. */
+  #preferFit(addresses: Address[]): Address[] {
+    const fit = this.#slowStores.length === 0 ? addresses : addresses.filter(address => !this.isSlow(address))
+    return fit.length > 0 ? fit : addresses
   }
 
   /** Records the stores that are in the earlier view but not in the current view. */
@@ -213,7 +239,7 @@ export class Router {
   groupByLeader(partitions: readonly number[]): number[][] {
     const groups = new Map<Address | undefined, number[]>()
     for (const partition of partitions) {
-      const leader = this.#leaders.get(partition) ?? this.#memberReplicas(partition)[0]
+      const leader = this.#leaders.get(partition) ?? this.#preferFit(this.#memberReplicas(partition))[0]
       const group = groups.get(leader)
       if (group === undefined) groups.set(leader, [partition])
       else group.push(partition)
@@ -258,6 +284,7 @@ export class Router {
     const found = new Set<Address>()
     const leader = this.#leaders.get(partition)
     if (leader !== undefined) found.add(leader)
+    if (this.#slowStores.length > 0) for (const fit of this.#preferFit(this.#memberReplicas(partition))) found.add(fit)
     for (const storeId of this.#holders(partition)) {
       const address = this.#view?.addresses[storeId]
       if (address !== undefined) found.add(address)
@@ -270,9 +297,9 @@ export class Router {
     ]
   }
 
-  /** The addresses of the partition's replicas that are members and are not suspect. */
+  /** The addresses of the partition's replicas that are members and are not suspect, nor slow if possible. */
   replicas(partition: number): Address[] {
-    return this.#memberReplicas(partition).filter(address => !this.#health.isSuspect(address))
+    return this.#preferFit(this.#memberReplicas(partition).filter(address => !this.#health.isSuspect(address)))
   }
 
   /** The addresses of the partition's suspect replicas. */

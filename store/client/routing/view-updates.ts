@@ -21,7 +21,8 @@ import {
   CLIENT_PROTOCOL_VERSION,
   type ClientRequest,
   type ClusterView,
-  type NodeResponse
+  type NodeResponse,
+  WIRE_LIMITS
 } from '../../protocol/client-messages.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { NodeHealth } from './node-health.ts'
@@ -105,8 +106,8 @@ export class ViewUpdates {
   /** True while a caller is waiting for a view. */
   #isAwaited = false
 
-  /** The long poll in flight, with the epoch that this client knew when it was sent. */
-  #poll: (ViewRequest & { readonly after: number }) | undefined
+  /** The long poll in flight, with the epoch and the slow stores that this client knew when it was sent. */
+  #poll: (ViewRequest & { readonly after: number; readonly slow: string }) | undefined
   #pollAt = Infinity
   /** The earliest time for the next long poll while calls are backing off. */
   #earliestPollAt = -Infinity
@@ -277,18 +278,19 @@ export class ViewUpdates {
     if (to === undefined) this.#pollAt = now + IDLE_NEXT_VIEW_TIMEOUT_MS
     else {
       const after = this.#router.view!.epoch
-      const request = this.#send(to, { after })
+      const request = this.#send(to, { after, slow: this.#router.slowStores.slice(0, WIRE_LIMITS.slowStoresMax) })
       this.#poll = {
         request,
         to,
         after,
+        slow: this.#router.slowStores.join(),
         endsAt: now + (isUrgent ? NEXT_VIEW_TIMEOUT_MS : IDLE_NEXT_VIEW_TIMEOUT_MS)
       }
     }
   }
 
   /** Sends a view request, and returns its number. */
-  #send(to: Address, condition: { readonly after?: number } = {}): number {
+  #send(to: Address, condition: Pick<ClientRequest & { kind: 'view' }, 'after' | 'slow'> = {}): number {
     const request = this.#components.nextRequest()
     this.#host.send(to, {
       kind: 'view',
@@ -310,7 +312,7 @@ export class ViewUpdates {
     const first = [...new Set([...this.#router.members, ...this.#router.seeds])]
     const start = Math.floor(random.next() * first.length)
     const present = [...first.slice(start), ...first.slice(0, start)]
-    const isSuspect = (address: Address): boolean => health.isSuspect(address)
+    const isSuspect = (address: Address): boolean => health.isSuspect(address) || this.#router.isSlow(address)
     const addresses = [
       ...new Set([
         ...present.filter(address => !isSuspect(address)),
@@ -398,12 +400,12 @@ export class ViewUpdates {
   }
 
   #onPollResponse(now: number, response: NodeResponse): void {
-    const { after } = this.#poll!
+    const { after, slow } = this.#poll!
     const isNewer = this.#install(response)
     // A node without a view of this cluster cannot provide the next view either.
     if (isNewer === undefined) return this.#pollLost(now)
     // A refresh may have delivered the same view first.
-    this.#pollResponded(now, this.#router.view!.epoch > after)
+    this.#pollResponded(now, this.#router.view!.epoch > after || this.#router.slowStores.join() !== slow)
     if (isNewer) this.#host.changed(now)
   }
 

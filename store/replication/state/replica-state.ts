@@ -29,7 +29,10 @@ import type { DiskQuotas } from './disk-quotas.ts'
 export interface ReplicaOptions extends LogOptions {
   /** Milliseconds without a response before a node asks again. The delay grows if responses have been slow. */
   readonly retryMs: number
-  /** If a replica that was asked to lead does not respond for this many milliseconds, another replica takes over. */
+  /**
+   * If a replica that was asked to lead does not respond for this many milliseconds, another replica takes over. Unless
+   * you set this option, a node that responds to neither clients nor peers is replaced sooner, after about 1.5 s.
+   */
   readonly takeoverMs: number
   /**
    * The longest that a handover may pause writes, in milliseconds. After that, writes resume and the handover is
@@ -213,6 +216,8 @@ export interface StoredReplica {
 export interface SlowStores {
   /** The set is replaced on every change. */
   readonly stores: ReadonlySet<StoreId>
+  /** True if this store is in the set because of its disk. @default false */
+  readonly hasSlowDisk?: boolean
 }
 
 /** The node-wide objects that a replica uses. The references never change. */
@@ -422,6 +427,14 @@ export class ReplicaState implements ReplicaContext {
   /** The target of a leadership transfer: like `firstInOrder`, but skipping slow stores if possible. */
   get preferredLeader(): StoreId | undefined {
     return this.#firstExcept(this.slow.stores) ?? this.firstInOrder
+  }
+
+  /** The members that are fit to lead, in the group's order, if they are a majority. Otherwise none. */
+  get fitMajority(): readonly StoreId[] {
+    const { members = [] } = this.#group ?? {}
+    const unfit = [this.slow.stores, this.closing.stores, this.#crashed]
+    const fit = members.filter(member => this.#view?.live.has(member) && !unfit.some(stores => stores.has(member)))
+    return fit.length >= majorityOf(members.length) ? fit : []
   }
 
   #firstExcept(avoided: ReadonlySet<StoreId>): StoreId | undefined {

@@ -13,6 +13,7 @@ import { NO_DEDUP_RECORDS } from '../../log/entry-summary.ts'
 import type { DatabaseRecord, KeyBounds } from '../database/batches.ts'
 import { KeyReader, type KeyReadRequest } from './key-reader.ts'
 import {
+  batchKey,
   BINARY,
   replicaRange,
   dataKey,
@@ -94,6 +95,11 @@ export class StoreReader {
    */
   fetch(wanted: readonly KeyReadRequest[]): Promise<StoredValues[]> {
     return this.#keys.read(wanted)
+  }
+
+  /** Looks up a key that does not exist, ahead of any queued reads, to show how fast the database responds. */
+  async test(): Promise<void> {
+    await this.#database.getMany<Uint8Array, Uint8Array>([batchKey(0)], BINARY)
   }
 
   /** Reads the leading keys of a long list (`isLongRead`), until their values reach `bytesMax`. */

@@ -247,7 +247,11 @@ export class Journal {
   /** Makes the next commit end the active segment. */
   endSegment(): void {
     this.#endsSegment = true
-    // An empty frame is not written, so add a change without effect: batch numbers start at 1.
+    this.touch()
+  }
+
+  /** Makes the next commit write a frame, by adding a change without effect: batch numbers start at 1. */
+  touch(): void {
     this.remove(batchKey(0))
   }
 

@@ -47,6 +47,7 @@ export class StoreWriter {
   #writing: Promise<void> | undefined
   /** True from `flush` until its frame is written. */
   #busy = false
+  #writingSince = Infinity
   #stopped = false
   readonly #times = { synced: new Histogram(), unsynced: new Histogram() }
 
@@ -74,6 +75,16 @@ export class StoreWriter {
   /** Bytes not yet written, including the frame in flight. */
   get unwrittenBytes(): number {
     return this.#components.journal.unwrittenBytes
+  }
+
+  /** When the commit in flight began, or Infinity. */
+  get writingSince(): number {
+    return this.#writingSince
+  }
+
+  /** Number of callbacks that wait for the next commit. */
+  get waiting(): number {
+    return this.#callbacks.length
   }
 
   get times(): DiskTimes {
@@ -108,7 +119,9 @@ export class StoreWriter {
       const begunAtMs = now()
       const written = journal.commit(sync)
       if (written !== undefined) {
+        this.#writingSince = begunAtMs
         await written
+        this.#writingSince = Infinity
         const tookMs = now() - begunAtMs
         this.#times[sync ? 'synced' : 'unsynced'].add(tookMs)
         this.#components.committed?.(tookMs)

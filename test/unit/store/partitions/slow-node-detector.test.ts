@@ -54,6 +54,14 @@ class Stores {
           peers: () => [...ids.slice(store + 1), ...ids.slice(0, store)],
           answered: () => (perSecond(store) * this.nowMs) / 1000,
           isCopying: () => isCopying,
+          probesMissed: () => 0,
+          contacts: { probe: () => {} },
+          disk: {
+            writingSince: () => Infinity,
+            readingSince: () => Infinity,
+            testRead: done => done(),
+            testWrite() {}
+          },
           send: (to, message) => {
             this.messages++
             if (!this.isMute) this.watches[Number(to)]!.receive(self, message)
@@ -62,7 +70,7 @@ class Stores {
         })
     )
     for (const watch of this.watches) {
-      watch.changeView(new Map(ids.map(id => [id, 1])))
+      watch.changeView(new Map(ids.map(id => [id, 1])), () => 'crashed')
       watch.start()
     }
   }
@@ -122,7 +130,7 @@ test('a store that is slow only while it leads gets ever longer probations', () 
 
 test('peers forget a slow store that has restarted or gone silent', () => {
   const stores = new Stores(3, first).run(20_000)
-  stores.watches[1]!.changeView(new Map([['0' as StoreId, 2]]))
+  stores.watches[1]!.changeView(new Map([['0' as StoreId, 2]]), () => 'crashed')
   expect(stores.watches.map(({ stores }) => stores.size)).toEqual([1, 0, 1])
   stores.isMute = true
   expect(stores.run(20_000).watches[2]!.stores.size).toBe(0)

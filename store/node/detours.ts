@@ -1,0 +1,46 @@
+/**
+ * Tracks the stores that this node reaches only through a relay.
+ *
+ * A detour starts when a store fails to respond. While it is in use, the direct path is probed once per second. It ends
+ * after several prompt responses in a row, so no call has to try a link that is still broken or lossy.
+ *
+ * Pure: time is an argument.
+ */
+import type { StoreId } from '../../membership/model/index.ts'
+import type { Contacts } from '../peers/contacts.ts'
+
+const PROBE_MS = 1000
+const RESPONSES_MIN = 10
+
+export class Detours {
+  readonly #contacts: Pick<Contacts, 'probe'>
+  readonly #detours = new Map<StoreId, { probedAt: number; responses: number }>()
+
+  constructor(contacts: Pick<Contacts, 'probe'>) {
+    this.#contacts = contacts
+  }
+
+  start(now: number, store: StoreId): void {
+    this.#detours.set(store, { probedAt: now, responses: 0 })
+  }
+
+  end(store: StoreId): void {
+    this.#detours.delete(store)
+  }
+
+  changeView(members: ReadonlyMap<StoreId, unknown>): void {
+    for (const store of this.#detours.keys()) if (!members.has(store)) this.end(store)
+  }
+
+  /** True if calls should avoid the direct path to a store. Probes that path if a probe is due. */
+  avoids(now: number, store: StoreId): boolean {
+    const detour = this.#detours.get(store)
+    if (detour === undefined || detour.responses >= RESPONSES_MIN) return false
+    if (now - detour.probedAt < PROBE_MS) return true
+    detour.probedAt = now
+    this.#contacts.probe(store, delayMs => {
+      detour.responses = delayMs < PROBE_MS ? detour.responses + 1 : 0
+    })
+    return true
+  }
+}

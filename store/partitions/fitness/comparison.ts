@@ -1,0 +1,120 @@
+/**
+ * Compares this node's delay with that of a few peers, so that nothing changes in a cluster whose nodes are all equally
+ * slow. There a node asks fewer peers and less often, because the messages only add to the load.
+ *
+ * Only a node with a steady delay or repeated stalls asks. It uses only the responses to its latest request, because an
+ * earlier one may predate a slowdown of the whole cluster.
+ *
+ * Pure: time is an argument.
+ */
+import type { StoreId } from '../../../membership/model/index.ts'
+import type { DelayMessage } from '../../peers/delay-messages.ts'
+import { type DelayCause, type DelayMeter, median, type Stalls, type SteadyDelay } from './delay-meter.ts'
+
+/** The least repeated stalls and the least ratio to the peers at which a node becomes slow, and at which it stays so. */
+const LIMITS = Object.freeze({ fit: { repeatedMs: 1500, ratio: 4 }, unfit: { repeatedMs: 500, ratio: 2 } })
+/**
+ * A node reports at most this much of its worst stall. All of it would hide a sick peer after one long pause, and none
+ * of it would make a peer look sick that has stalled just once more.
+ */
+const WORST_REPORTED_MS = 2000
+/** Stalls count as over after this long. */
+const RECENT_MS = 5000
+/**
+ * A node that serves more requests per second than this, and twice as many as its peers, is busy rather than slow. The
+ * next leader would be just as busy.
+ */
+export const BUSY_PER_SECOND = 1000
+/** The pause between two comparisons and the most peers asked: normally, and after the peers were about as slow. */
+const PACES = Object.freeze({ usual: { pauseMs: 2000, peers: Infinity }, equal: { pauseMs: 10_000, peers: 2 } })
+const RESEND_MS = 1000
+/** Releases before 0.6 measure for 3 s before they respond. */
+const RESPONSE_MS_MAX = 4000
+
+export type DelayReport = DelayMessage & { readonly kind: 'delay' }
+
+/** Why a node is slow. */
+export interface Verdict {
+  readonly cause: DelayCause
+  readonly delayMs: number
+  readonly peersDelayMs: number
+  readonly stalledMs: number
+}
+
+export interface ComparisonComponents {
+  readonly meter: DelayMeter
+  readonly peers: () => readonly StoreId[]
+  /** True while a view change or a transfer explains a steady delay. */
+  readonly isRebalancing: () => boolean
+  readonly ask: (peer: StoreId) => void
+}
+
+interface Round {
+  readonly startedAt: number
+  sentAt: number
+  readonly awaited: Set<StoreId>
+  readonly reports: DelayReport[]
+}
+
+export class Comparison {
+  readonly #components: ComparisonComponents
+  #round: Round | undefined
+  #endedAt = -Infinity
+  #pace: keyof typeof PACES = 'usual'
+
+  constructor(components: ComparisonComponents) {
+    this.#components = components
+  }
+
+  /** The response to a peer's request. */
+  report(now: number): DelayReport {
+    const { meter } = this.#components
+    const { repeatedMs, loadMs, worstMs } = meter.stalls(now)
+    const stalledMs = repeatedMs + loadMs + Math.min(worstMs, WORST_REPORTED_MS)
+    return { kind: 'delay', delayMs: meter.delayMs, perSecond: meter.perSecond, stalledMs }
+  }
+
+  receive(from: StoreId, report: DelayReport): void {
+    if (this.#round?.awaited.delete(from) === true) this.#round.reports.push(report)
+  }
+
+  /** Returns a verdict if a comparison has just found this node slow. */
+  advance(now: number, stalls: Stalls, standing: keyof typeof LIMITS): Verdict | undefined {
+    const { meter, peers, isRebalancing } = this.#components
+    const pace = PACES[this.#pace]
+    if (now - this.#endedAt < pace.pauseMs) return undefined
+    const { repeatedMs, ratio } = LIMITS[standing]
+    const steady = standing === 'unfit' ? meter.late : meter.steady && !isRebalancing() ? meter.steady : undefined
+    const keepsStalling = stalls.repeatedMs >= repeatedMs && (this.#round?.startedAt ?? now) - stalls.lastAt < RECENT_MS
+    if (steady === undefined && !keepsStalling) return (this.#round = undefined)
+    this.#round ??= { startedAt: now, sentAt: -Infinity, awaited: new Set(peers().slice(0, pace.peers)), reports: [] }
+    const reports = this.#collect(now, this.#round)
+    if (reports.length === 0) return undefined
+    const peersDelayMs = median(reports.map(({ delayMs }) => delayMs))
+    const peersStalledMs = median(reports.map(({ stalledMs = Infinity }) => stalledMs))
+    const isDelayed = steady !== undefined && steady.delayMs >= ratio * peersDelayMs && !this.#isBusy(reports)
+    const isStalled = keepsStalling && stalls.repeatedMs >= ratio * peersStalledMs
+    const found: Pick<SteadyDelay, 'cause'> | undefined = isDelayed ? steady : isStalled ? stalls : undefined
+    this.#endedAt = now
+    this.#pace = found !== undefined || (keepsStalling && stalls.repeatedMs > 2 * peersStalledMs) ? 'usual' : 'equal'
+    const stalledMs = stalls.worstMs + stalls.repeatedMs
+    return found && { cause: found.cause, delayMs: meter.delayMs, peersDelayMs, stalledMs }
+  }
+
+  /** Asks the peers that have not responded. Returns no reports until the round is over. */
+  #collect(now: number, round: Round): readonly DelayReport[] {
+    if (round.awaited.size === 0 || now - round.startedAt >= RESPONSE_MS_MAX) {
+      this.#round = undefined
+      return round.reports
+    }
+    if (now - round.sentAt < RESEND_MS) return []
+    round.sentAt = now
+    for (const peer of round.awaited) this.#components.ask(peer)
+    return []
+  }
+
+  #isBusy(reports: readonly DelayReport[]): boolean {
+    const peersPerSecond = median(reports.map(({ perSecond }) => perSecond))
+    return this.#components.meter.perSecond > Math.max(BUSY_PER_SECOND, 2 * peersPerSecond)
+  }
+}

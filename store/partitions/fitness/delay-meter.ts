@@ -1,0 +1,172 @@
+/**
+ * Keeps the recent history of one measure: how long a leader's work would have waited on this node, for the event loop,
+ * the disk or a majority of its peers.
+ *
+ * Like any latency, it has a middle and a tail. The middle shows a small but *steady* delay within seconds. The tail
+ * consists of *stalls*, which are long delays. They may be rare, so they are added up over a minute. Any node stalls
+ * now and then, so the worst stall is counted separately.
+ *
+ * Pure: time is an argument.
+ */
+import type { StoreId } from '../../../membership/model/index.ts'
+
+/** A window of samples ends once it has both this duration and this many samples. */
+export const WINDOW_MS = 3000
+const WINDOW_SAMPLES_MIN = 4
+/** A sample with at least this delay is late. A window is late if half of its samples are. */
+export const LATE_MS = 10
+/** The delay is steady after this many late windows in a row. */
+const LATE_WINDOWS = 3
+/** Samples are capped at this value. */
+const DELAY_MS_MAX = 250
+/** The number of samples in the current delay. */
+const RECENT_SAMPLES = 15
+export const HISTORY_MS = 60_000
+/** The resolution of the history. */
+const SLOT_MS = 100
+/** Everything within this time counts as one stall. */
+const ONE_STALL_MS = 5000
+
+/** What a leader's work waits for. */
+export type DelayCause = 'cpu' | 'pauses' | 'disk' | 'network'
+
+export interface Sample {
+  readonly at: number
+  readonly loopMs: number
+  readonly diskMs: number
+  /** Number of responses that this node has sent to clients so far. */
+  readonly answered: number
+}
+
+export interface Stall {
+  readonly from: number
+  readonly to: number
+  /** A stall that the node's `load` explains is not held against it. */
+  readonly cause: Exclude<DelayCause, 'cpu'> | 'load'
+  /** Set if the stall concerns only the link to this peer. */
+  readonly peer?: StoreId
+}
+
+/** The stalls of the last `HISTORY_MS`. The three times do not overlap. */
+export interface Stalls {
+  readonly worstMs: number
+  readonly repeatedMs: number
+  readonly loadMs: number
+  /** The cause of the most stalled time. */
+  readonly cause: DelayCause
+  /** When the latest stall ended, or -Infinity. */
+  readonly lastAt: number
+}
+
+export interface SteadyDelay {
+  readonly delayMs: number
+  readonly cause: DelayCause
+}
+
+/** The stalled slots. */
+type Timeline = Map<number, Stall['cause']>
+
+/** The upper median. */
+export const median = (values: readonly number[]): number => values.toSorted((a, b) => a - b)[values.length >> 1]!
+
+const slotOf = (ms: number): number => Math.floor(ms / SLOT_MS)
+const delayOf = ({ loopMs, diskMs }: Sample): number => Math.min(Math.max(0, loopMs, diskMs), DELAY_MS_MAX)
+const meanDelayOf = (samples: readonly Sample[]): number =>
+  Math.round(samples.reduce((sum, sample) => sum + delayOf(sample), 0) / Math.max(1, samples.length))
+
+export class DelayMeter {
+  /** Invariant: length <= RECENT_SAMPLES. */
+  readonly #recent: Sample[] = []
+  /** Starts at a late sample, or at the end of a late window. */
+  #window: { readonly startedAt: number; readonly samples: Sample[] } | undefined
+  /** The latest consecutive late windows. Invariant: length <= LATE_WINDOWS. */
+  #late: SteadyDelay[] = []
+  readonly #own: Timeline = new Map()
+  #links: ReadonlyMap<StoreId, Timeline> = new Map()
+
+  /** True while the meter needs frequent samples. */
+  get isInWindow(): boolean {
+    return this.#window !== undefined
+  }
+
+  /** The latest window, if it was late. */
+  get late(): SteadyDelay | undefined {
+    return this.#late.at(-1)
+  }
+
+  /** The least late of the latest windows, if the delay is steady. */
+  get steady(): SteadyDelay | undefined {
+    return this.#late.length < LATE_WINDOWS ? undefined : this.#late.toSorted((a, b) => a.delayMs - b.delayMs)[0]
+  }
+
+  /** The mean of the latest samples. */
+  get delayMs(): number {
+    return meanDelayOf(this.#recent)
+  }
+
+  /** Responses per second during the latest samples. */
+  get perSecond(): number {
+    const [first, last] = [this.#recent[0], this.#recent.at(-1)]
+    return first === last
+      ? 0
+      : Math.round(((last!.answered - first!.answered) * 1000) / Math.max(1, last!.at - first!.at))
+  }
+
+  add(sample: Sample): void {
+    if (this.#recent.push(sample) > RECENT_SAMPLES) this.#recent.shift()
+    if (this.#window === undefined) {
+      if (delayOf(sample) >= LATE_MS) this.#window = { startedAt: sample.at, samples: [] }
+      return
+    }
+    const { startedAt, samples } = this.#window
+    if (samples.push(sample) < WINDOW_SAMPLES_MIN || sample.at - startedAt < WINDOW_MS) return
+    const isLate = median(samples.map(delayOf)) >= LATE_MS
+    // A late event loop also delays the results of the disk.
+    const cause = median(samples.map(({ loopMs }) => loopMs)) >= LATE_MS ? 'cpu' : 'disk'
+    const window: SteadyDelay = { delayMs: meanDelayOf(samples), cause }
+    this.#late = isLate ? [...this.#late, window].slice(-LATE_WINDOWS) : []
+    this.#window = isLate ? { startedAt: sample.at, samples: [] } : undefined
+  }
+
+  /** Sets the peers whose links count. */
+  setPeers(peers: readonly StoreId[]): void {
+    this.#links = new Map(peers.map(peer => [peer, this.#links.get(peer) ?? new Map<number, Stall['cause']>()]))
+  }
+
+  /** Stalls may overlap. A pause explains whatever else was late during it. */
+  stalled({ from, to, cause, peer }: Stall): void {
+    const timeline = peer === undefined ? this.#own : this.#links.get(peer)
+    if (timeline === undefined) return
+    for (let slot = slotOf(Math.max(from, to - HISTORY_MS)) + 1; slot <= slotOf(to); slot++)
+      if (cause === 'pauses' || (timeline.get(slot) ?? 'load') === 'load') timeline.set(slot, cause)
+  }
+
+  /** Counts this node's own stalls, and those of the worst link that it needs for a majority. Forgets old stalls. */
+  stalls(now: number): Stalls {
+    const links = [...this.#links.values()]
+    for (const timeline of [this.#own, ...links])
+      for (const slot of timeline.keys()) if (slot <= slotOf(now - HISTORY_MS)) timeline.delete(slot)
+    const link = links.sort((a, b) => a.size - b.size)[(links.length - 1) >> 1] ?? []
+    return summarize(new Map([...link, ...this.#own]))
+  }
+}
+
+function summarize(timeline: Timeline): Stalls {
+  const counts = { pauses: 0, disk: 0, network: 0, load: 0 }
+  for (const cause of timeline.values()) counts[cause]++
+  const slots = [...timeline.keys()].filter(slot => timeline.get(slot) !== 'load').sort((a, b) => a - b)
+  // A pause or an outage is one stall however long it was, because it is over once it is known. A disk may hang forever.
+  const continues = (slot: number): boolean => timeline.has(slot - 1) && timeline.get(slot) !== 'disk'
+  let worst = 0
+  for (let first = 0, end = 0; first < slots.length; first++) {
+    while (end < slots.length && (slots[end]! - slots[first]! < ONE_STALL_MS / SLOT_MS || continues(slots[end]!))) end++
+    worst = Math.max(worst, end - first)
+  }
+  return {
+    worstMs: worst * SLOT_MS,
+    repeatedMs: (slots.length - worst) * SLOT_MS,
+    loadMs: counts.load * SLOT_MS,
+    cause: (['pauses', 'disk', 'network'] as const).reduce((most, next) => (counts[next] > counts[most] ? next : most)),
+    lastAt: (slots.at(-1) ?? -Infinity) * SLOT_MS
+  }
+}

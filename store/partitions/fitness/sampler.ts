@@ -1,0 +1,198 @@
+/**
+ * Samples how long a leader's work would wait on this node, and feeds the delay meter.
+ *
+ * A healthy node only watches its timers and the work that it does anyway, once every two seconds. After a sign of
+ * trouble it samples ten times as often, and tests the suspect part: it reads a key, writes an empty record, or probes
+ * a few peers. A node that no longer leads keeps testing, so it does not look healthy merely because it has less to do.
+ *
+ * Owns its timer, and at most one test read and one test write.
+ */
+import type { CancelTimer, Clock } from '../../../membership/environment/index.ts'
+import type { StoreId } from '../../../membership/model/index.ts'
+import type { Contacts } from '../../peers/contacts.ts'
+import type { HungDisk } from '../../protocol/slow-status.ts'
+import { type DelayCause, type DelayMeter, type Stall, WINDOW_MS } from './delay-meter.ts'
+
+/** Mean milliseconds between samples: normally, and after a sign of trouble. */
+const IDLE_SAMPLE_MS = 2000
+const SAMPLE_MS = 200
+/** How long a part is tested after a sign of trouble. */
+const TEST_MS = Object.freeze({ read: 10_000, write: 10_000, network: 30_000 })
+/** Healthy disks differ by this much, so a shorter wait counts as none. */
+const DISK_TOLERANCE_MS = 100
+/** The shortest wait that is a stall. For the network, it is just below TCP's shortest retransmission timeout. */
+const STALL_MS = Object.freeze({ pauses: 500, disk: 500, network: 150 })
+/** No load explains a stall of this length. */
+const LONG_STALL_MS = 1000
+/** The disk is reported as hung once an operation has taken this long. */
+const HUNG_MS = 5000
+/**
+ * Multiples of the golden ratio spread the samples evenly. Fixed intervals could always miss the pauses of a periodic
+ * CPU quota.
+ */
+const GOLDEN_RATIO = 0.618_033_988_75
+
+export interface SampledDisk {
+  /** When the write in flight began, and the oldest read. Infinity if there is none. */
+  writingSince(): number
+  readingSince(): number
+  /** Reads one key, ahead of any queued reads. */
+  testRead(done: () => void): void
+  /** Writes a record without effect. */
+  testWrite(): void
+}
+
+export interface SamplerComponents {
+  readonly clock: Clock
+  readonly meter: DelayMeter
+  readonly disk: SampledDisk
+  readonly contacts: Pick<Contacts, 'probe'>
+  /** The peers whose links are tested. */
+  readonly peers: () => readonly StoreId[]
+  /** Number of responses that this node has sent to clients so far. */
+  readonly answered: () => number
+  /** True while this node has a reason to be busy. */
+  readonly isBusy: () => boolean
+  /** Called after each sample. Returns the cause that must stay under test, if any. */
+  readonly sampled: (now: number) => DelayCause | undefined
+}
+
+export class Sampler {
+  readonly #components: SamplerComponents
+  /** Until when samples are frequent, and until when each test runs. */
+  readonly #until = { frequent: -Infinity, read: -Infinity, write: -Infinity, network: -Infinity }
+  #samples = 0
+  #sampledAt = 0
+  #dueAt = -Infinity
+  /** When the latest pause ended. The disk's results could not arrive before then. */
+  #awakeSince = -Infinity
+  #writtenAt = -Infinity
+  #testReadSince = Infinity
+  /** The longest disk operation that has ended since the last sample. */
+  #diskMs = 0
+  #cancel: CancelTimer = () => {}
+
+  constructor(components: SamplerComponents) {
+    this.#components = components
+  }
+
+  get hungDisk(): HungDisk | undefined {
+    const waitMs = (since: number): number => Math.round(this.#sampledAt - Math.max(since, this.#awakeSince))
+    const waits: HungDisk[] = [
+      { operation: 'write', forMs: waitMs(this.#components.disk.writingSince()) },
+      { operation: 'read', forMs: waitMs(this.#testReadSince) }
+    ]
+    return waits.find(({ forMs }) => forMs >= HUNG_MS)
+  }
+
+  start(): void {
+    this.#schedule((this.#sampledAt = this.#components.clock.now()))
+  }
+
+  stop(): void {
+    this.#cancel()
+    this.#dueAt = -Infinity
+  }
+
+  /** Called when any regular timer of this node has fired. */
+  ticked(now: number, lateMs: number): void {
+    const { disk } = this.#components
+    if (lateMs >= STALL_MS.pauses) this.#awakeSince = now
+    this.#waited({ cause: 'pauses', from: now - lateMs, to: now })
+    if (now - disk.writingSince() >= DISK_TOLERANCE_MS) this.#watch(now, WINDOW_MS)
+    // A read may only be large, or queued behind many others.
+    if (now - disk.readingSince() >= DISK_TOLERANCE_MS && this.#testReadSince === Infinity) this.test(now, 'read')
+  }
+
+  /** Called when a write to the log has finished. */
+  written(now: number, tookMs: number): void {
+    this.#writtenAt = now
+    this.#diskWaited(now, now - tookMs)
+  }
+
+  test(now: number, part: keyof typeof TEST_MS, forMs: number = TEST_MS[part]): void {
+    this.#until[part] = Math.max(this.#until[part], now + forMs)
+    this.#watch(now, forMs)
+  }
+
+  /** Writes unless the disk has just done so. An idle node would not notice that its disk hangs. */
+  checkDisk(now: number): void {
+    if (now - this.#writtenAt >= HUNG_MS) this.#testWrite()
+  }
+
+  /** Called when a member has been removed, which explains the probes that it has missed. */
+  endNetworkTest(): void {
+    this.#until.network = -Infinity
+  }
+
+  #watch(now: number, forMs: number): void {
+    this.#until.frequent = Math.max(this.#until.frequent, now + forMs)
+    if (this.#dueAt > now + 2 * SAMPLE_MS) this.#schedule(now)
+  }
+
+  #schedule(now: number): void {
+    const { clock, meter } = this.#components
+    const meanMs = meter.isInWindow || now < this.#until.frequent ? SAMPLE_MS : IDLE_SAMPLE_MS
+    const waitMs = meanMs * (0.5 + ((++this.#samples * GOLDEN_RATIO) % 1))
+    this.#dueAt = now + waitMs
+    this.#cancel()
+    this.#cancel = clock.setTimer(waitMs, () => this.#sample(clock.now(), waitMs))
+  }
+
+  #sample(now: number, waitMs: number): void {
+    const { meter, disk, answered, sampled } = this.#components
+    const loopMs = now - this.#dueAt
+    this.ticked(now, loopMs)
+    this.#diskWaited(now, Math.min(disk.writingSince(), this.#testReadSince))
+    meter.add({ at: now, loopMs, diskMs: this.#diskMs, answered: answered() })
+    this.#diskMs = 0
+    this.#sampledAt = now
+    if (now < this.#until.read) this.#testRead(now)
+    if (now < this.#until.write) this.#testWrite()
+    // Probes would add to the load of a saturated process, and measure only that.
+    if (now < this.#until.network && meter.late?.cause !== 'cpu') this.#testNetwork(now - loopMs - waitMs, now)
+    this.#schedule(now)
+    // This comes last, because it may stop the node.
+    const cause = sampled(now)
+    if (cause === 'disk') for (const part of ['read', 'write'] as const) this.test(now, part, WINDOW_MS)
+    else if (cause === 'network') this.test(now, cause, WINDOW_MS)
+    else if (cause !== undefined) this.#watch(now, WINDOW_MS)
+  }
+
+  #testRead(now: number): void {
+    if (this.#testReadSince < Infinity) return
+    this.#testReadSince = now
+    this.#components.disk.testRead(() => {
+      this.#testReadSince = Infinity
+      this.#diskWaited(this.#components.clock.now(), now)
+    })
+  }
+
+  #testWrite(): void {
+    const { disk } = this.#components
+    if (disk.writingSince() === Infinity) disk.testWrite()
+  }
+
+  /** Each probe stands for the time since the previous sample. */
+  #testNetwork(from: number, to: number): void {
+    const { meter, contacts } = this.#components
+    const peers = this.#components.peers()
+    // Either end of a single link could be at fault.
+    if (peers.length < 2) return
+    meter.setPeers(peers)
+    for (const peer of peers) contacts.probe(peer, ms => this.#waited({ cause: 'network', from, to, peer }, ms))
+  }
+
+  #diskWaited(now: number, since: number): void {
+    const from = Math.max(since, this.#awakeSince)
+    if (now - from < DISK_TOLERANCE_MS) return
+    this.#diskMs = Math.max(this.#diskMs, now - from)
+    this.#watch(now, WINDOW_MS)
+    this.#waited({ cause: 'disk', from, to: now })
+  }
+
+  #waited(stall: Stall & { readonly cause: keyof typeof STALL_MS }, ms = stall.to - stall.from): void {
+    const { meter, isBusy } = this.#components
+    if (ms >= STALL_MS[stall.cause]) meter.stalled(ms < LONG_STALL_MS && isBusy() ? { ...stall, cause: 'load' } : stall)
+  }
+}

@@ -1,0 +1,146 @@
+/**
+ * Tracks when each store was last heard from, and probes the direct path to a store.
+ *
+ * A probe is that of the lease protocol, to which every release responds at once and without its disk. Probes and their
+ * responses stay in order, so a response shows that all earlier probes without one were lost.
+ *
+ * Owns the timers of the checks in progress.
+ */
+import { type Clock, TimerSet } from '../../membership/environment/index.ts'
+import type { StoreId } from '../../membership/model/index.ts'
+import { setIoTimeout } from '../../membership/transport/index.ts'
+import type { Slowdown } from '../replication/state/retry-timer.ts'
+
+/** A store is checked only after this much silence. Members that observe each other are never silent for longer. */
+const QUIET_MS = 900
+/** A check sends this many probes, so that the loss of one proves nothing. */
+const CHECK_PROBES = 3
+/** The wait after each of them, in addition to a round trip. */
+const CHECK_STEP_MS = 170
+/** The number of other stores that a check probes, to show that the fault is not this node's own. */
+const WITNESSES = 2
+/** Maximum number of probes per store that await a response. The oldest is forgotten first. */
+const PROBES_MAX = 512
+
+export interface ContactsComponents {
+  readonly clock: Clock
+  readonly slowdown: Slowdown
+  /** Returns the probe's request number. Numbers increase. */
+  readonly sendProbe: (to: StoreId) => number
+  /** When a part of a large message or of a backlog last moved between this node and a store. */
+  readonly movedAt: (store: StoreId) => number
+}
+
+interface Probe {
+  readonly request: number
+  readonly sentAt: number
+  readonly then: (delayMs: number) => void
+}
+
+interface Contact {
+  readonly incarnation: number
+  heardAt: number
+  /** The shortest round trip of a probe. */
+  roundTripMs: number | undefined
+  /** Oldest first. Invariant: length <= PROBES_MAX. */
+  readonly probes: Probe[]
+  /** The callbacks of the check in progress. Empty if there is none. */
+  readonly onSilent: Set<(store: StoreId) => void>
+}
+
+export class Contacts {
+  readonly #components: ContactsComponents
+  readonly #timers: TimerSet
+  /** Invariant: the keys are the other stores of the configuration. */
+  readonly #contacts = new Map<StoreId, Contact>()
+
+  constructor(components: ContactsComponents) {
+    this.#components = components
+    this.#timers = new TimerSet({ setTimer: (ms, callback) => setIoTimeout(components.clock, ms, callback) })
+  }
+
+  changeView(self: StoreId, live: ReadonlyMap<StoreId, number>): void {
+    const heardAt = this.#components.clock.now()
+    for (const [store, { incarnation }] of this.#contacts)
+      if (live.get(store) !== incarnation) this.#contacts.delete(store)
+    for (const [store, incarnation] of live) {
+      if (store === self || this.#contacts.has(store)) continue
+      this.#contacts.set(store, { incarnation, heardAt, roundTripMs: undefined, probes: [], onSilent: new Set() })
+    }
+  }
+
+  stop(): void {
+    this.#contacts.clear()
+    this.#timers.cancelAll()
+  }
+
+  /** Records that any message has arrived from a store. */
+  heard(store: StoreId): void {
+    const contact = this.#contacts.get(store)
+    if (contact !== undefined) contact.heardAt = this.#components.clock.now()
+  }
+
+  /**
+   * @param then receives the part of the round trip that neither distance nor queued data explains, or Infinity if the
+   * probe was lost. It is not called while the store stays silent.
+   */
+  probe(store: StoreId, then: Probe['then'] = () => {}): void {
+    const { clock, sendProbe } = this.#components
+    const probes = this.#contacts.get(store)?.probes
+    if (probes === undefined) return
+    if (probes.push({ request: sendProbe(store), sentAt: clock.now(), then }) > PROBES_MAX) probes.shift()
+  }
+
+  /** Handles the response to a probe, which may be another module's. */
+  responded(store: StoreId, request: number): void {
+    const { clock, movedAt } = this.#components
+    const contact = this.#contacts.get(store)
+    const index = contact?.probes.findIndex(probe => probe.request === request) ?? -1
+    if (contact === undefined || index < 0) return
+    for (const lost of contact.probes.splice(0, index)) lost.then(Infinity)
+    const { sentAt, then } = contact.probes.shift()!
+    const tookMs = clock.now() - sentAt
+    contact.roundTripMs = Math.min(contact.roundTripMs ?? Infinity, tookMs)
+    // Long paths have more jitter.
+    then(movedAt(store) >= sentAt ? 0 : Math.max(0, tookMs - 2 * contact.roundTripMs))
+  }
+
+  /**
+   * Calls `onSilent` if nothing arrives from a store for about 1.5 s, although it is probed and another store responds.
+   * Distance and an overload of this process extend that time. Calls during a check share it.
+   */
+  check(store: StoreId, onSilent: (store: StoreId) => void): void {
+    const contact = this.#contacts.get(store)
+    if (contact === undefined) return
+    const isChecking = contact.onSilent.size > 0
+    const since = this.#components.clock.now() - QUIET_MS
+    if (!isChecking && this.#isHeardSince(store, since)) return
+    contact.onSilent.add(onSilent)
+    if (!isChecking) this.#runCheck(store, contact, since)
+  }
+
+  #runCheck(store: StoreId, contact: Contact, since: number): void {
+    const { slowdown } = this.#components
+    const others = [...this.#contacts].filter(([other]) => other !== store)
+    let hasWitness = false
+    for (const [witness] of others.sort(([, a], [, b]) => b.heardAt - a.heardAt).slice(0, WITNESSES))
+      this.probe(witness, () => (hasWitness = true))
+    const step = (probes: number): void => {
+      const isSilent = this.#contacts.get(store) === contact && !this.#isHeardSince(store, since)
+      if (isSilent && probes < Math.floor(CHECK_PROBES * slowdown.factor)) {
+        this.probe(store)
+        this.#timers.set(CHECK_STEP_MS + (contact.roundTripMs ?? 0), () => step(probes + 1))
+        return
+      }
+      const callbacks = [...contact.onSilent]
+      contact.onSilent.clear()
+      // The store may share a saturated machine with this node.
+      if (isSilent && hasWitness && slowdown.isSaturated !== true) for (const callback of callbacks) callback(store)
+    }
+    step(0)
+  }
+
+  #isHeardSince(store: StoreId, since: number): boolean {
+    return this.#contacts.get(store)!.heardAt > since || this.#components.movedAt(store) > since
+  }
+}

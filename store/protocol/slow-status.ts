@@ -1,0 +1,44 @@
+/**
+ * How a node reports that it is unfit to lead, in its status and its log.
+ *
+ * Pure.
+ */
+
+/** For each cause, what the node has observed and what an operator should do. */
+export const SLOW_CAUSES = Object.freeze({
+  cpu: { symptom: 'its event loop is late', advice: 'check its CPU limit, and what else runs on its machine' },
+  pauses: {
+    symptom: 'its process pauses repeatedly',
+    advice: 'check for code that blocks its event loop, for swapping, and for pauses of its virtual machine'
+  },
+  disk: { symptom: 'its disk stalls', advice: 'check its disk, and what else uses the disk or the thread pool' },
+  network: { symptom: 'its network loses or delays messages', advice: 'check its network interface and link' },
+  removals: {
+    symptom: 'it has been removed from the cluster repeatedly',
+    advice: 'check its log for crashes, and its network link'
+  }
+})
+
+export interface SlowStatus {
+  /** `slow`: the node is much slower than its peers. `probation`: the node has recovered, but does not lead yet. */
+  readonly state: 'slow' | 'probation'
+  /** Absent before release 0.6, which knew only `cpu`. Later releases may add causes. */
+  readonly cause?: 'cpu' | 'pauses' | 'disk' | 'network' | 'removals'
+  /**
+   * The mean wait for the event loop or the disk on this node and on its peers when it was last found slow, in
+   * milliseconds. Each wait counts with at most 250 ms.
+   */
+  readonly delayMs: number
+  readonly peersDelayMs: number
+  /** For how many milliseconds of the minute before then the node was stalled. */
+  readonly stalledMs?: number
+  /** Milliseconds until the node leads again, unless it is found slow before then. */
+  readonly probationLeftMs: number
+}
+
+/** A disk operation that has not returned for at least 5 seconds. */
+export interface HungDisk {
+  readonly operation: 'read' | 'write'
+  /** How long it has taken so far, in milliseconds. */
+  readonly forMs: number
+}
