@@ -4,7 +4,7 @@
  * Applications rely on that when they do not await a call, as in `request.session.destroy(); response.redirect('/')`.
  * The client orders only writes: a read may overtake a write, and so may the read that begins an update.
  */
-import { StoreError } from '../base/errors.ts'
+import { hasTrait } from '../base/error-traits.ts'
 
 /** For each key, a promise that settles when all of its tracked calls have. */
 type Pending = Map<string, Promise<unknown>>
@@ -22,8 +22,7 @@ function track(pending: Pending, key: string, promise: Promise<unknown>): void {
 }
 
 function throwIfOutage(error: unknown): void {
-  if (error instanceof StoreError && ['STORE_DEADLINE_EXCEEDED', 'PARTITION_UNAVAILABLE'].includes(error.code))
-    throw error
+  if (hasTrait(error, 'timeout')) throw error
 }
 
 export class CallOrder {

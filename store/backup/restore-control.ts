@@ -2,7 +2,8 @@
 import { delay } from '../../membership/environment/index.ts'
 import type { ClientInternals } from '../client/internals.ts'
 import { readState } from '../client/routing/router.ts'
-import { StoreError, type StoreErrorCode } from '../base/errors.ts'
+import { hasTrait } from '../base/error-traits.ts'
+import { StoreError } from '../base/errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import type { RestoreChange, RestoreState } from '../protocol/restore-state.ts'
 import { inParallel, repeatIfExpired, type BackupWorkOptions } from './work.ts'
@@ -12,8 +13,6 @@ const MEMBER_TIMEOUT_MS = 3000
 const POLL_MS = 10
 /** The number of partitions that are flushed at once. */
 const FLUSH_WORKERS = 256
-/** The errors of one member, which another member may not have. */
-const MEMBER_ERRORS: readonly StoreErrorCode[] = ['STORE_DEADLINE_EXCEEDED', 'STORE_WRONG_CLUSTER']
 
 export class RestoreControl {
   readonly #client: ClientInternals
@@ -82,7 +81,7 @@ export class RestoreControl {
         const status = await runner.ask(address, { kind: 'configure', change }, options)
         return (status as { readonly epoch: number }).epoch
       } catch (error) {
-        if (!(error instanceof StoreError && MEMBER_ERRORS.includes(error.code)) || clock.now() > deadline) throw error
+        if (!hasTrait(error, 'oneNode') || clock.now() > deadline) throw error
       }
       await runner.refresh(deadlineMs)
     }

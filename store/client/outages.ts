@@ -4,25 +4,21 @@
  */
 import { ForwardClock, type Lease, timeLeft } from '../../membership/base/index.ts'
 import type { Clock } from '../../membership/environment/index.ts'
-import { StoreError, type StoreErrorCode } from '../base/errors.ts'
+import { hasTrait } from '../base/error-traits.ts'
+import { StoreError } from '../base/errors.ts'
 
 /** The delay before a retry after a transient error. */
 export const RETRY_MS = 100
 
-const TRANSIENT_CODES: readonly StoreErrorCode[] = Object.freeze([
-  'STORE_DEADLINE_EXCEEDED',
-  'PARTITION_UNAVAILABLE',
-  'OPERATION_EXPIRED',
-  'STORE_OVERLOADED',
-  'STORE_RESTORING',
-  'STORE_DISK_FULL'
-])
+/** True if a node has ended a command for taking too long. */
+export const isCommandTimeout = (error: unknown): boolean =>
+  error instanceof StoreError &&
+  error.code === 'COMMAND_FAILED' &&
+  (error.cause as Error | undefined)?.name === 'TimeoutError'
 
 /** True for an error caused by an outage or by overload. The same request may succeed later. */
 export const isTransient = (error: unknown): error is StoreError =>
-  error instanceof StoreError &&
-  (TRANSIENT_CODES.includes(error.code) ||
-    (error.code === 'COMMAND_FAILED' && (error.cause as Error | undefined)?.name === 'TimeoutError'))
+  hasTrait(error, 'transient') || isCommandTimeout(error)
 
 /** True if a feed failed because the log no longer has its position, or has lost its end. */
 export const isPositionLost = (error: unknown): boolean =>

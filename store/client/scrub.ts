@@ -8,6 +8,7 @@
 import { unawaited } from '../../membership/base/index.ts'
 import { type Clock, delay, type Random } from '../../membership/environment/index.ts'
 import { fromApplication } from '../base/caller-stack.ts'
+import { hasTrait } from '../base/error-traits.ts'
 import { StoreError } from '../base/errors.ts'
 import { decodeAgreedState } from '../protocol/agreed-state.ts'
 import type { Damage, ScrubJob, ScrubJobStatus, ScrubResult } from '../protocol/scrub-messages.ts'
@@ -202,7 +203,7 @@ export class ClusterCheck {
         const job = { id, task, partitions, received }
         status = (await runner.ask(address, { kind: 'scrub', job }, { deadlineMs, signal })) as ScrubJobStatus
       } catch (error) {
-        if (!(error instanceof StoreError) || !NODE_ERRORS.has(error.code)) throw error
+        if (!(error instanceof StoreError) || !isNodeError(error)) throw error
         this.#hasSilentNodes ||= error.code === 'STORE_DEADLINE_EXCEEDED'
         return error.message
       }
@@ -221,12 +222,5 @@ export class ClusterCheck {
   }
 }
 
-/** The errors that concern a single node. Any other error ends the check. */
-const NODE_ERRORS: ReadonlySet<string> = new Set([
-  'STORE_DEADLINE_EXCEEDED',
-  'STORE_FAILED',
-  'STORE_OVERLOADED',
-  'STORE_WRONG_CLUSTER',
-  'STORE_NOT_SUPPORTED',
-  'NOT_READY'
-])
+/** True if the error concerns a single node, which may also be too old to scrub. Any other error ends the check. */
+const isNodeError = (error: StoreError): boolean => hasTrait(error, 'oneNode') || error.code === 'STORE_NOT_SUPPORTED'

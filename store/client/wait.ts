@@ -13,6 +13,7 @@ import { movementOf } from '../admin/movement.ts'
 import { countUnsettled, type NodeStatus } from '../admin/status.ts'
 import { type Inspection, isWaitGoal, WAIT_MS, waitForGoal, type WaitGoal, waitTimeout } from '../admin/wait.ts'
 import { fromApplication } from '../base/caller-stack.ts'
+import { hasTrait } from '../base/error-traits.ts'
 import { StoreError } from '../base/errors.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import type { Runner } from './calls/runner.ts'
@@ -62,14 +63,6 @@ interface WaitComponents {
   readonly inspect: (scope: WaitScope) => Promise<Inspection>
 }
 
-/** Waiting does not cure these errors. */
-const REFUSALS: readonly string[] = Object.freeze([
-  'STORE_UNAUTHENTICATED',
-  'STORE_FORBIDDEN',
-  'STORE_NOT_SUPPORTED',
-  'STORE_WRONG_CLUSTER'
-])
-
 /** @throws as `Client.waitFor` */
 export async function waitForCluster(
   { clock, stopped, stopError, inspect }: WaitComponents,
@@ -114,7 +107,7 @@ export async function waitForCluster(
 
 /**
  * Queries the members in the client's view, and refreshes that view for the next inspection if it is outdated.
- * @throws {StoreError} one of `REFUSALS`, unless some member has returned its status
+ * @throws {StoreError} a refusal, such as STORE_FORBIDDEN, unless some member has returned its status
  */
 export async function inspectMembers(runner: Runner, { clock, signal }: WaitScope): Promise<Inspection> {
   const ask = async (node: string): Promise<NodeReport> => {
@@ -130,7 +123,7 @@ export async function inspectMembers(runner: Runner, { clock, signal }: WaitScop
   const { nodes, health } = await reportCluster(view, [], asked => Promise.all(asked.map(ask)), clock)
   const statuses = statusesIn(nodes)
   if (statuses.length === 0) {
-    for (const report of nodes) if ('error' in report && REFUSALS.includes(report.error.code)) throw report.error
+    for (const report of nodes) if ('error' in report && hasTrait(report.error, 'refusal')) throw report.error
   }
   if (statuses.length === 0 || statuses.some(({ epoch }) => epoch > runner.router.view!.epoch)) {
     await runner.refresh(STATUS_TIMEOUT_MS).catch((error: unknown) => {

@@ -14,6 +14,7 @@ import type { StoreId } from '../../membership/model/index.ts'
 import { optionChecks } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { INTERNAL } from '../client/requests.ts'
+import { hasTrait } from '../base/error-traits.ts'
 import { StoreError } from '../base/errors.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
 import type { ReleasedState, LoadResult } from './ownership-protocol.ts'
@@ -41,8 +42,6 @@ const TEXT = Object.freeze({ keyEncoding: 'utf8', valueEncoding: 'utf8', deadlin
 const CONCURRENCY = 16
 const RETRY_FIRST_MS = 20
 const RETRY_MAX_MS = 1000
-/** Errors that a retry cannot fix. */
-const FINAL_CODES: ReadonlySet<unknown> = new Set(['STORE_CLOSED', 'STORE_INVALID_VALUE', 'STORE_INVALID_KEY'])
 
 export class StateStore {
   readonly #client: AnyClient
@@ -190,7 +189,7 @@ export class StateStore {
       try {
         return await attempt()
       } catch (error) {
-        if (!(error instanceof StoreError) || FINAL_CODES.has(error.code)) throw error
+        if (!(error instanceof StoreError) || hasTrait(error, 'invalid') || error.code === 'STORE_CLOSED') throw error
       }
       await delay(this.#clock, backoff(failures, RETRY_FIRST_MS, RETRY_MAX_MS), this.#closed.signal)
     }

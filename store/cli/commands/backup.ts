@@ -8,6 +8,7 @@ import { type BackupDamage, BackupDamagedError, describeFile, STILL_RESTORABLE }
 import { readManifest } from '../../backup/manifest.ts'
 import type { BackupProgress, ProgressListener } from '../../backup/progress.ts'
 import { abortRestore, restore, type RestoreResult } from '../../backup/restore.ts'
+import { isOutageCode } from '../../base/error-traits.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { SNAPSHOT_NEEDS_LEADERS } from '../../protocol/snapshot-messages.ts'
@@ -35,18 +36,6 @@ const SHARED_OPTIONS: OptionSpecs = {
     help: 'timeout for connecting (default 10s) and for each request (default 60s)'
   }
 }
-
-/** After these errors, the same command continues where it stopped. */
-const RESUMABLE_CODES = new Set([
-  'STORE_ABORTED',
-  'STORE_DEADLINE_EXCEEDED',
-  'STORE_NO_SEED',
-  'STORE_DISK_FULL',
-  'PARTITION_UNAVAILABLE',
-  'OPERATION_EXPIRED',
-  'SNAPSHOT_FAILED',
-  'SNAPSHOT_LOST'
-])
 
 const SKIP_ADVICE =
   'copy the damaged files again from an intact copy of this backup, or use another backup; ' +
@@ -333,5 +322,6 @@ function parseRate(text: string | undefined, terminal: Terminal): number | undef
   )
 }
 
+/** After an outage, the same command continues where it stopped. An unfinished restore has its own advice. */
 const resumable = (error: unknown, next: string): unknown =>
-  RESUMABLE_CODES.has(codeOf(error)) ? withAdvice(error as Error, next) : error
+  isOutageCode(codeOf(error)) && codeOf(error) !== 'STORE_RESTORING' ? withAdvice(error as Error, next) : error

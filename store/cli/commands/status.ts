@@ -2,6 +2,7 @@
  * `coterie status`: prints the cluster's health, any problems with advice on fixing them, and the state of each node.
  */
 import { createSystemClock } from '../../../membership/environment/index.ts'
+import { traitsOf } from '../../base/error-traits.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { disagreement, type Finding, type Health, type NodeReport } from '../../admin/cluster-health.ts'
 import { STATUS_TIMEOUT_MS, plainReport, reportCluster } from '../../admin/cluster-report.ts'
@@ -35,8 +36,7 @@ async function viewOf(answers: readonly NodeReport[], target: ClusterTarget): Pr
   return newest === undefined ? undefined : await viewAt(newest.node, target)
 }
 
-const isAccessError = ({ code }: { readonly code: string }): boolean =>
-  code === 'STORE_UNAUTHENTICATED' || code === 'STORE_FORBIDDEN'
+const isAccessError = ({ code }: { readonly code: string }): boolean => traitsOf(code).token === true
 
 /**
  * Queries the named nodes and then the rest of their cluster, because health depends on every member. If a named node

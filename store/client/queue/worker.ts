@@ -158,7 +158,7 @@ export class Worker {
         if (!signal.aborted) this.#news.start()
         return
       } catch (error) {
-        if (!isTransient(error) && (error as StoreError).code !== 'STORE_NO_SEED') throw error
+        if (!isTransient(error)) throw error
         await delay(clock, RETRY_MS, signal)
       }
     }

@@ -13,7 +13,8 @@
  */
 import { backoff, jitter, JointSignal, list } from '../../../membership/base/index.ts'
 import { type Address, delay } from '../../../membership/environment/index.ts'
-import { StoreError, type StoreErrorCode } from '../../base/errors.ts'
+import { hasTrait } from '../../base/error-traits.ts'
+import { StoreError } from '../../base/errors.ts'
 import {
   type DecidedPart,
   SNAPSHOT_LIMITS,
@@ -33,14 +34,6 @@ const HOLD_AGAIN_MS: readonly number[] = Object.freeze([0, 2, 5, 10, 20])
 /** After a void attempt, `locate` waits this long for the nodes that it does not seem to need. */
 const STRAGGLERS_MS = 100
 const BACKOFF_MS = Object.freeze({ start: 10, max: 500 })
-
-/** The errors that show only that one node did not take part. */
-const ABSENCES: ReadonlySet<StoreErrorCode> = new Set([
-  'SNAPSHOT_LOST',
-  'STORE_DEADLINE_EXCEEDED',
-  'STORE_OVERLOADED',
-  'STORE_WRONG_CLUSTER'
-])
 
 interface TakeOptions {
   /** Limits the snapshot to the keys with this routing key. */
@@ -343,7 +336,7 @@ class SnapshotAttempt {
           .then(
             result => (ending.signal.aborted ? closeResult(runner, address, result) : receive(address, result)),
             (error: Error) => {
-              if (!(error instanceof StoreError && ABSENCES.has(error.code))) failure ??= error
+              if (!hasTrait(error, 'oneNode')) failure ??= error
             }
           )
           .then(() => settled(address))

@@ -16,6 +16,7 @@ import { count, whenAborted } from '../../../membership/base/index.ts'
 import type { Clock } from '../../../membership/environment/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../../base/validation.ts'
 import { fromApplication } from '../../base/caller-stack.ts'
+import { hasTrait } from '../../base/error-traits.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { Operation, TransactionStep } from '../../protocol/client-messages.ts'
 import { AGE_RANKS, ageOf, splitTransaction } from '../../protocol/transaction-parts.ts'
@@ -251,7 +252,11 @@ export class RetryLoop<T> {
   }
 }
 
-/** True for the error of a read that could not be served. It does not depend on the values that the run has read. */
-const isInterruption = (error: unknown): boolean =>
-  error instanceof StoreError &&
-  ['STORE_DEADLINE_EXCEEDED', 'PARTITION_UNAVAILABLE', 'STORE_ABORTED', 'STORE_CLOSED'].includes(error.code)
+/**
+ * True for the error of a read that could not be served. It does not depend on the values that the run has read, whereas
+ * a refusal may.
+ */
+function isInterruption(error: unknown): boolean {
+  if (hasTrait(error, 'timeout')) return !hasTrait(error, 'refusal')
+  return error instanceof StoreError && (error.code === 'STORE_ABORTED' || error.code === 'STORE_CLOSED')
+}

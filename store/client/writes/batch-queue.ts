@@ -14,6 +14,7 @@
 import { whenAborted } from '../../../membership/base/index.ts'
 import type { Clock } from '../../../membership/environment/index.ts'
 import { callSignal } from '../../base/validation.ts'
+import { hasTrait } from '../../base/error-traits.ts'
 import { StoreError } from '../../base/errors.ts'
 import { callDeadlineMs, type CallOptions, CLIENT_LIMITS, type FilledSessionOptions } from '../options.ts'
 
@@ -81,7 +82,7 @@ export class BatchQueue {
       this.#commitMs = this.#committedAt - sentAt
       return result
     } catch (error) {
-      if (options?.deadlineMs === undefined && isTimeout(error)) this.#timedOutAt = this.#clock.now()
+      if (options?.deadlineMs === undefined && hasTrait(error, 'timeout')) this.#timedOutAt = this.#clock.now()
       throw error
     } finally {
       this.#weightInFlight -= weight
@@ -128,9 +129,6 @@ export class BatchQueue {
     }
   }
 }
-
-const isTimeout = (error: unknown): boolean =>
-  error instanceof StoreError && (error.code === 'STORE_DEADLINE_EXCEEDED' || error.code === 'PARTITION_UNAVAILABLE')
 
 const STILL_WAITING =
   'the batch was still waiting for earlier batches of this client near its deadline. ' +

@@ -11,7 +11,8 @@
  */
 import { backoff } from '../../../membership/base/index.ts'
 import { delay } from '../../../membership/environment/index.ts'
-import { StoreError, type StoreErrorCode } from '../../base/errors.ts'
+import { hasTrait } from '../../base/error-traits.ts'
+import { StoreError } from '../../base/errors.ts'
 import type { TransactionStep } from '../../protocol/client-messages.ts'
 import { ENDED, leaseKey, OPEN, SESSION_MAX, stateKey, tieKey } from '../../protocol/ephemeral-records.ts'
 import { keyText } from '../../protocol/key-range.ts'
@@ -31,13 +32,6 @@ const HEARTBEAT_MS = 2000
 /** Ties are first pruned at this number, and then whenever their number has doubled. */
 const PRUNE_FROM = 1000
 const PRUNE_BATCH = 1000
-
-const TOKEN_REFUSALS: readonly StoreErrorCode[] = Object.freeze(['STORE_UNAUTHENTICATED', 'STORE_FORBIDDEN'])
-const REFUSALS: readonly StoreErrorCode[] = Object.freeze([
-  ...TOKEN_REFUSALS,
-  'STORE_WRONG_CLUSTER',
-  'STORE_NOT_SUPPORTED'
-])
 
 const NO_VALUE = new Uint8Array(0)
 
@@ -100,7 +94,7 @@ export class EphemeralKeys {
       lost: cause => {
         this.#session = undefined
         this.#report(cause)
-        if (cause !== undefined && REFUSALS.includes(cause.code)) this.#reportOnceAdmitted(number, cause)
+        if (cause !== undefined && hasTrait(cause, 'refusal')) this.#reportOnceAdmitted(number, cause)
       }
     })
     if (!this.#isClosed) session.start()
@@ -188,7 +182,7 @@ class EphemeralSession implements Fence {
     } catch (error) {
       if (!(error instanceof StoreError)) throw error
       if (error.code === 'CONDITION_FAILED') return this.#lose()
-      if (runner.hasRenewableToken && TOKEN_REFUSALS.includes(error.code)) return this.#awaitToken(error)
+      if (runner.hasRenewableToken && hasTrait(error, 'token')) return this.#awaitToken(error)
       return error.code === 'TRANSACTION_CONFLICT' || isTransient(error) ? this.start(RETRY_MS) : this.#lose(error)
     }
     this.#awaitsToken = false

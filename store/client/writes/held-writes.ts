@@ -9,7 +9,8 @@
  */
 import { whenAborted } from '../../../membership/base/index.ts'
 import type { Clock } from '../../../membership/environment/index.ts'
-import { StoreError, type StoreErrorCode } from '../../base/errors.ts'
+import { hasTrait } from '../../base/error-traits.ts'
+import { StoreError } from '../../base/errors.ts'
 import type { Call } from '../calls/call.ts'
 import type { CallOptions, FilledSessionOptions } from '../options.ts'
 import type { Hold, WriteTurn } from './turn.ts'
@@ -23,16 +24,6 @@ export interface HoldHost {
   /** Returns the error that a call would fail with if its deadline passed now. */
   readonly deadlineError: (call: Call) => StoreError
 }
-
-/** The errors of a write that has used up its deadline. */
-const TIMEOUT_CODES: readonly StoreErrorCode[] = Object.freeze([
-  'STORE_DEADLINE_EXCEEDED',
-  'PARTITION_UNAVAILABLE',
-  'STORE_RESTORING',
-  'STORE_WRONG_CLUSTER',
-  'STORE_UNAUTHENTICATED',
-  'STORE_NOT_SUPPORTED'
-])
 
 const STILL_WAITING =
   'the write was still waiting for an earlier write of this client to the same key at its deadline. ' +
@@ -110,7 +101,7 @@ export class HeldWrites {
   settled(turn: WriteTurn<Call>, error: unknown): void {
     this.#unhold(turn)
     if (turn.blockers > 0) return
-    if (error instanceof StoreError && TIMEOUT_CODES.includes(error.code)) turn.timeout ??= { error, call: turn.call }
+    if (error instanceof StoreError && hasTrait(error, 'timeout')) turn.timeout ??= { error, call: turn.call }
     else turn.timeout = undefined
   }
 

@@ -31,7 +31,7 @@ function report(event: WorkerEvent): void {
 function tolerate(error: unknown): void {
   if (!(error instanceof StoreError)) throw error
   if (error.code === 'LOCK_LOST' || error.code === 'JOB_LOST') report({ event: 'refused' })
-  else if (error.code !== 'STORE_NO_SEED' && error.code !== 'TRANSACTION_CONFLICT' && !isTransient(error)) throw error
+  else if (error.code !== 'TRANSACTION_CONFLICT' && !isTransient(error)) throw error
 }
 
 async function untilDone<T>(step: () => Promise<T>): Promise<T> {

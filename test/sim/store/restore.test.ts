@@ -144,6 +144,15 @@ describe('a restore', () => {
     expect(await codesOf(late)).toEqual(new Set(['STORE_DEADLINE_EXCEEDED']))
   })
 
+  test('is the reported cause for a transaction that cannot read', async () => {
+    const target = await Target.form(1, 3)
+    await target.settle(target.start())
+    const client = await target.cluster.connect(2000)
+    await expect(target.settle(client.transaction(tx => tx.get('key')))).rejects.toMatchObject({
+      code: 'STORE_RESTORING'
+    })
+  })
+
   test('keeps the cluster closed through a restart of all nodes, and an abort discards its keys', async () => {
     const target = await Target.form(1, 3)
     const { cluster, client } = target

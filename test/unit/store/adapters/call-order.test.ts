@@ -13,6 +13,12 @@ test('writes start at once, and other keys do not wait for them', () => {
 
 test.each([
   ['STORE_DEADLINE_EXCEEDED', 'rejected'],
+  ['PARTITION_UNAVAILABLE', 'rejected'],
+  ['STORE_RESTORING', 'rejected'],
+  ['STORE_WRONG_CLUSTER', 'rejected'],
+  ['STORE_UNAUTHENTICATED', 'rejected'],
+  ['STORE_NOT_SUPPORTED', 'rejected'],
+  ['STORE_FORBIDDEN', 'fulfilled'],
   ['STORE_DISK_FULL', 'fulfilled']
 ] as const)('after an update fails with %s, the update behind it is %s, and other calls run', async (code, status) => {
   const order = new CallOrder()
