@@ -5,7 +5,9 @@ import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { type CommandError, decodeOutcome, encodeInput } from '../protocol/command-outcome.ts'
 import type { WarnOnce } from '../base/warnings.ts'
+import { blamed } from './calls/blame.ts'
 import type { CallOptions } from './options.ts'
+import { isCommandTimeout } from './outages.ts'
 import { checkKey } from './requests.ts'
 import type { Runner } from './calls/runner.ts'
 
@@ -90,5 +92,10 @@ export async function runCommand(
   const outcome = decodeOutcome(response.outcome)
   if ('value' in outcome) return { value: outcome.value, version: response.seq }
   const cause = causeOf(outcome.error)
-  throw new StoreError('COMMAND_FAILED', `the command '${name}' failed: ${cause.message}`, { definite: true, cause })
+  const error = new StoreError('COMMAND_FAILED', `the command '${name}' failed: ${cause.message}`, {
+    definite: true,
+    cause
+  })
+  // A built-in command times out only on a node that is slow, or that the caller has overloaded.
+  throw name.startsWith(BUILT_IN) && isCommandTimeout(error) ? blamed(error, 'either', runner.router.cluster) : error
 }

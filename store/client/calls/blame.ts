@@ -5,6 +5,7 @@
  * Owns a weak table for all clients of the process, so that the errors look the same to users.
  */
 import { originalOf } from '../../base/caller-stack.ts'
+import { ERROR_TRAITS } from '../../base/error-traits.ts'
 import type { StoreError, StoreErrorCode } from '../../base/errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import type { NodeHealth } from '../routing/node-health.ts'
@@ -31,16 +32,14 @@ const ROUND_TRIP_MS_MAX = 500
 export const travelMs = (kind: Call['payload']['kind'], roundTripMs: number): number =>
   ROUND_TRIPS[kind === 'transaction' ? kind : 'plain'] * Math.min(ROUND_TRIP_MS_MAX, Math.floor(roundTripMs))
 
-/** The blame for a call that ends with this code. A caller can leak snapshots, or keep using one that is lost. */
-export const BLAME_BY_CODE: Readonly<Partial<Record<StoreErrorCode, Blame>>> = Object.freeze({
-  STORE_DISK_FULL: 'cluster',
-  STORE_RESTORING: 'cluster',
-  STORE_FAILED: 'cluster',
-  PARTITION_UNAVAILABLE: 'cluster',
-  OPERATION_EXPIRED: 'cluster',
-  SNAPSHOT_FAILED: 'either',
-  SNAPSHOT_LOST: 'either'
-})
+/** The blame for a call that ends with this code. */
+export const BLAME_BY_CODE: Readonly<Partial<Record<StoreErrorCode, Blame>>> = Object.freeze(
+  Object.fromEntries(
+    Object.entries(ERROR_TRAITS).flatMap(([code, { fault }]) =>
+      fault === 'cluster' || fault === 'either' ? [[code, fault]] : []
+    )
+  )
+)
 
 interface DelayContext {
   readonly now: number
@@ -59,6 +58,8 @@ export function blameForDelay(call: Call, context: DelayContext): Blame | undefi
   if (payload.kind === 'admin') return undefined
   const code = call.lastError?.code
   if (code !== undefined && code in BLAME_BY_CODE) return BLAME_BY_CODE[code]
+  // A reservation waits for older transactions, and gets NOT_READY meanwhile. That is contention, not an outage.
+  if (payload.kind === 'reserve' && call.abandoned === undefined) return undefined
   const isUserCode = payload.kind === 'run' && !payload.command.startsWith(BUILT_IN)
   const isPlain = !isUserCode && call.isSmall && call.state !== 'waiting' && inFlight < FLOOD_CALLS
   if (code === 'STORE_OVERLOADED' || code === 'NOT_READY') return isPlain ? 'cluster' : 'either'
@@ -79,6 +80,16 @@ export function blamed(error: StoreError, blame: Blame | undefined, cluster: num
   if (blame !== undefined) records.set(error, { blame, cluster, serial: ++serial })
   return error
 }
+
+const deliberateErrors = new WeakSet<StoreError>()
+
+/** Marks an error that the application has brought about, so that an outage at the same time does not excuse it. */
+export function deliberate(error: StoreError): StoreError {
+  deliberateErrors.add(error)
+  return error
+}
+
+export const isDeliberate = (error: StoreError): boolean => deliberateErrors.has(originalOf(error))
 
 export type BlameOf = (error: StoreError) => Blame | undefined
 

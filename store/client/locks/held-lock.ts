@@ -15,6 +15,7 @@ import { StoreError } from '../../base/errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import type { LockInput } from '../../protocol/lock-records.ts'
 import { wasAborted, watchfulSignal } from '../../base/watchful-signal.ts'
+import { deliberate } from '../calls/blame.ts'
 import { RENEWAL } from '../calls/call.ts'
 import { isTransient, LEASE_FRACTION, RETRY_MS, startLease } from '../outages.ts'
 import type { CoordinationComponents } from './coordination.ts'
@@ -22,6 +23,8 @@ import { createLockFence, FENCE, type LockFence } from './lock-fence.ts'
 import type { Lock } from './lock-types.ts'
 
 const NOT_RENEWED = 'the lock was not renewed in time'
+
+const aborted = (reason: string, cause?: unknown): StoreError => new StoreError('STORE_ABORTED', reason, { cause })
 
 interface LockHolder {
   readonly key: string
@@ -59,6 +62,8 @@ export class HeldLock implements Lock {
   readonly #unlisten: readonly (() => void)[]
   #leftMs: () => number
   #timers: readonly (() => void)[] = []
+  /** True if the lease has run out for no known reason. */
+  #awaitsCause = false
 
   /** @param signals release the lock when aborted. None may be aborted yet. */
   constructor(components: CoordinationComponents, grant: Grant, signals: readonly AbortSignal[]) {
@@ -67,17 +72,17 @@ export class HeldLock implements Lock {
     this.#leftMs = grant.leftMs
     this.token = grant.token
     this.signal = watchfulSignal(this.#ending.signal, () => {
-      if (this.#leftMs() <= 0) this.#abandon(NOT_RENEWED, components.rejection())
+      if (this.#leftMs() <= 0) this.#lapse()
     })
     this[FENCE] = createLockFence({ ...grant, clusterId: components.clusterId }, this.signal, () =>
-      this.#end('the lock has expired')
+      this.#end(aborted('the lock has expired'))
     )
     this.fence = this[FENCE].id
     Object.defineProperty(this.signal, FENCE, { value: this[FENCE] })
     // Bound for proxies and derived objects. If it were enumerable, `structuredClone` would refuse the lock.
     Object.defineProperty(this, 'release', { value: this.release.bind(this), writable: true, configurable: true })
     this.#unlisten = [
-      ...signals.map(signal => whenAborted(signal, () => this.#abandon('the lock was released'))),
+      ...signals.map(signal => whenAborted(signal, () => this.#abandon('the lock was released', signal.reason))),
       components.onLockout(error => this.#fail(error))
     ]
     this.#hold(grant.leftMs)
@@ -88,9 +93,7 @@ export class HeldLock implements Lock {
     this.#leftMs = leftMs
     for (const cancel of this.#timers) cancel()
     this.#timers = [
-      clock.setTimer(leftMs(), () => {
-        this.#abandon(NOT_RENEWED, this.#components.rejection())
-      }),
+      clock.setTimer(leftMs(), () => this.#lapse()),
       clock.setTimer(Math.max(0, leftMs() - this.#grant.ttlMs * (LEASE_FRACTION - 1 / 3)), () => {
         void this.#renew()
       })
@@ -110,15 +113,25 @@ export class HeldLock implements Lock {
         { tag: key, deadlineMs, [RENEWAL]: true }
       )
       if (wasAborted(this.signal)) return
-      if (!value) return this.#end('the lock has expired')
+      if (!value) return this.#end(aborted('the lock has expired'))
       this[FENCE].renewed(version)
       this.#hold(leftMs)
     } catch (error) {
       if (!(error instanceof StoreError)) throw error
+      // A renewal's deadline is the end of the lease, so its error can come just after the signal was aborted.
+      if (this.#awaitsCause)
+        Object.defineProperty(this.signal.reason, 'cause', { value: error, writable: true, configurable: true })
       if (!isTransient(error) || this.#leftMs() <= RETRY_MS) return this.#fail(error)
       await delay(clock, RETRY_MS, this.signal)
       await this.#renew()
     }
+  }
+
+  #lapse(): void {
+    if (wasAborted(this.signal)) return
+    const rejection = this.#components.rejection()
+    this.#awaitsCause = rejection === undefined
+    this.#abandon(NOT_RENEWED, rejection)
   }
 
   #fail(error: StoreError): void {
@@ -129,20 +142,20 @@ export class HeldLock implements Lock {
    * Releases even a lock that seems lost. A renewal may have arrived, and waiters would otherwise have to wait for the
    * TTL.
    */
-  #abandon(reason: string, cause?: StoreError): void {
+  #abandon(reason: string, cause?: unknown): void {
     if (wasAborted(this.signal)) return
-    this.#end(reason, cause)
+    this.#end(aborted(reason, cause))
     abandon(this.#components, this.#grant)
   }
 
-  #end(reason: string, cause?: StoreError): void {
+  #end(reason: StoreError): void {
     for (const cancel of [...this.#timers, ...this.#unlisten]) cancel()
-    this.#ending.abort(new StoreError('STORE_ABORTED', reason, { cause }))
+    this.#ending.abort(reason)
   }
 
   async release(): Promise<void> {
     if (this.signal.aborted) return
-    this.#end('the lock was released')
+    this.#end(deliberate(aborted('the lock was released')))
     await release(this.#components, this.#grant)
   }
 

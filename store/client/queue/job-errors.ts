@@ -6,10 +6,11 @@
  */
 import { inspect } from 'node:util'
 import { originalOf } from '../../base/caller-stack.ts'
+import { isOutageCode, traitsOf } from '../../base/error-traits.ts'
 import { StoreError, type StoreErrorCode } from '../../base/errors.ts'
 import { describeThrown } from '../../protocol/command-outcome.ts'
 import type { JobError } from '../../protocol/queue-records.ts'
-import type { BlameOf } from '../calls/blame.ts'
+import { type BlameOf, isDeliberate } from '../calls/blame.ts'
 import { checkDelayMs } from './job-options.ts'
 
 /**
@@ -44,22 +45,6 @@ export class RetryLaterError extends Error {
   }
 }
 
-/** The codes that an outage can cause. It aborts a call through the signal of a timeout or of a lock. */
-const OUTAGE_CODES: readonly StoreErrorCode[] = Object.freeze([
-  'STORE_DEADLINE_EXCEEDED',
-  'STORE_ABORTED',
-  'STORE_OVERLOADED',
-  'STORE_DISK_FULL',
-  'STORE_RESTORING',
-  'STORE_FAILED',
-  'STORE_NO_SEED',
-  'PARTITION_UNAVAILABLE',
-  'OPERATION_EXPIRED',
-  'SNAPSHOT_FAILED',
-  'SNAPSHOT_LOST',
-  'NOT_READY'
-])
-
 /** What libraries throw when a signal is aborted, if they drop its reason. */
 const ABORT_NAMES: readonly unknown[] = Object.freeze(['AbortError', 'CanceledError'])
 
@@ -89,9 +74,12 @@ export function faultOf(thrown: unknown, blameOf: BlameOf, interruption?: StoreE
     return faults.includes('caller') ? 'caller' : (FAULTS.find(fault => faults.includes(fault)) ?? 'caller')
   }
   if (code === undefined) return inner()
-  if (!OUTAGE_CODES.includes(code)) return 'caller'
-  const fault = blameOf(thrown as StoreError) ?? inner()
-  return fault === 'caller' ? 'unproven' : fault
+  const error = thrown as StoreError
+  if (traitsOf(code).fault === 'caller' || isDeliberate(error)) return 'caller'
+  const fault = blameOf(error) ?? inner()
+  // Of an error that was thrown in another process, only the code arrives.
+  const mayBeOutage = isOutageCode(code) || isOutageCode(partsOf(cause).foreignCode)
+  return fault === 'caller' && mayBeOutage ? 'unproven' : fault
 }
 
 /** Describes an error and its causes, nearest first, within the limits. Never throws. */
@@ -140,13 +128,15 @@ function partsOf(thrown: unknown): {
   readonly name?: unknown
   /** Only for a `StoreError`. */
   readonly code?: StoreErrorCode | undefined
+  /** The code of any other error. */
+  readonly foreignCode?: unknown
   readonly cause: unknown
   readonly errors: readonly unknown[]
 } {
   try {
-    const { name, cause, errors } = Object(thrown) as Readonly<Record<string, unknown>>
-    const code = thrown instanceof StoreError ? thrown.code : undefined
-    return { name, code, cause, errors: Array.isArray(errors) ? Array.from(errors.slice(0, CAUSES.countMax)) : [] }
+    const { name, code, cause, errors } = Object(thrown) as Readonly<Record<string, unknown>>
+    const codes = thrown instanceof StoreError ? { code: thrown.code } : { foreignCode: code }
+    return { name, ...codes, cause, errors: Array.isArray(errors) ? Array.from(errors.slice(0, CAUSES.countMax)) : [] }
   } catch (cause) {
     return { cause, errors: [] }
   }

@@ -14,6 +14,9 @@ const RUNNING = 'store/client/queue/running-job.ts'
 const HANDLER = 'store/client/queue/job-handler.ts'
 const FINDER = 'store/client/queue/fault-finder.ts'
 const BLAME = 'store/client/calls/blame.ts'
+const TRAITS = 'store/base/error-traits.ts'
+const JOB_ERRORS = 'store/client/queue/job-errors.ts'
+const HELD_LOCK = 'store/client/locks/held-lock.ts'
 const SHARD = 'store/commands/queue/shard.ts'
 const COMMAND = 'store/commands/queue/queue.ts'
 const WORKER = 'store/client/queue/worker.ts'
@@ -168,6 +171,32 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'Math.min(job.aloneMs, PATIENCE_MS)',
     'job.aloneMs',
     SIMULATED
+  ),
+  jobs(
+    'Q11',
+    'the cause of a lost lock is ignored',
+    TRAITS,
+    "LOCK_LOST: { fault: 'cause'",
+    "LOCK_LOST: { fault: 'caller'",
+    FAULTS
+  ),
+  jobs(
+    'Q11',
+    'the cause of a conflict is ignored',
+    TRAITS,
+    "CONFLICT: { fault: 'cause'",
+    "CONFLICT: { fault: 'caller'",
+    FAULTS
+  ),
+  jobs('Q11', 'the cause of a lapsed lock is dropped', HELD_LOCK, '= rejection === undefined', '= false', FAULTS),
+  jobs('Q13', 'the cause of a released lock is an outage', JOB_ERRORS, '|| isDeliberate(error)', '', FAULTS),
+  jobs(
+    'Q13',
+    'the cause of a wait for a reservation is an outage',
+    BLAME,
+    "payload.kind === 'reserve'",
+    'now < 0',
+    FAULTS
   ),
   jobs('Q13', 'another cluster excuses a job', BLAME, 'record?.cluster === cluster', 'record !== undefined', FAULTS),
   jobs('Q13', 'an old error excuses a job', BLAME, '&& record.serial > after', '', FAULTS),

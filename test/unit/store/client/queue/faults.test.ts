@@ -1,6 +1,6 @@
 /** Rules Q11 and Q13: the same calls cost an attempt on a healthy cluster, and none in an outage. */
 import { describe, expect, test } from 'vitest'
-import { Client, type Job, StoreError } from '../../../../../store/index.ts'
+import { Client, type Job, type Lock, StoreError } from '../../../../../store/index.ts'
 import { inWorld, never, range, type Scene } from './world.ts'
 
 type Handler = (job: Job) => unknown
@@ -30,6 +30,35 @@ async function runsUntilDead({ world, db, work }: Scene, handler: Handler): Prom
   return runs
 }
 
+/** Fails the first run with `handler`, and returns its error's code and whether that cost the job's only attempt. */
+async function firstRun(
+  { world, db, work, until }: Scene,
+  handler: Handler,
+  heal: () => unknown = () => {}
+): Promise<{ code: string | undefined; isBuried: boolean }> {
+  let code: string | undefined
+  await db.queue('jobs').add('v', { attempts: 1 })
+  work(job => code ?? handler(job), { leaseMs: 60_000, onError: error => void (code ??= (error as StoreError).code) })
+  await until(() => code)
+  await heal()
+  await world.sleep(20_000)
+  return { code, isBuried: (await db.queue('jobs').counts()).dead === 1 }
+}
+
+/** A transaction that conflicts in every run. */
+const conflict = (db: Client, deadlineMs: number, during: (run: number) => unknown = () => {}): Promise<void> => {
+  let runs = 0
+  return db.transaction(
+    async tx => {
+      await tx.get('k')
+      await during(++runs)
+      await db.put('k', 'outside')
+      await tx.put('k', 'inside')
+    },
+    { deadlineMs }
+  )
+}
+
 describe('on a healthy cluster', () => {
   const failures: Record<string, (scene: Scene) => Handler | Promise<Handler>> = {
     'a wrong seed': scene => () => connectTo(scene, 'nowhere:7000'),
@@ -54,6 +83,24 @@ describe('on a healthy cluster', () => {
       return () => client.refresh()
     },
     'an aborted signal': scene => () => scene.db.get('k', { signal: AbortSignal.abort() }),
+    'a lock that its signal has released':
+      ({ db }) =>
+      async () => {
+        const ending = new AbortController()
+        const lock = await db.lock('lock', { signal: ending.signal })
+        ending.abort()
+        await db.put('k', 'v', { lock })
+      },
+    'a lock that was lost in an earlier outage': async ({ world, db, until }) => {
+      const lock = await db.lock('lock')
+      world.pause('a')
+      await until(() => lock.signal.aborted)
+      world.resume('a')
+      return () => db.put('k', 'v', { lock })
+    },
+    'a transaction that conflicts with itself': scene => () => conflict(scene.db, 500),
+    'a command that times out': scene => job =>
+      scene.db.run('hang', null, { tag: `${job.attempt}`, deadlineMs: 60_000 }),
     'a slow transaction': () => job => readForever(job, 100),
     'a slow command': scene => job => scene.db.run('hang', null, { tag: `${job.attempt}`, deadlineMs: 900 }),
     'a short deadline of a new client': scene => async () => (await scene.connect()).put('k', 'v', { deadlineMs: 1 }),
@@ -173,4 +220,112 @@ describe('an outage costs no attempt', () => {
       })
       expect(runs).toBe(3)
     }))
+})
+
+describe('a wrapped error is judged by its cause', () => {
+  const fenced: Record<string, (db: Client, lock: Lock) => Promise<unknown>> = {
+    put: (db, lock) => db.put('k', 'v', { lock }),
+    batch: (db, lock) =>
+      db.batch(
+        range(4).map(key => ({ type: 'del', key: `${key}` })),
+        { lock }
+      ),
+    'chained batch': (db, lock) => db.batch().put('k', 'v').write({ lock }),
+    sublevel: (db, lock) => db.sublevel('sub').put('k', 'v', { lock }),
+    transaction: (db, lock) => db.transaction(tx => tx.put('k', 'v'), { lock })
+  }
+  const losses = Object.keys(fenced).flatMap(write => [false, true].map(isOver => ({ write, isOver })))
+
+  test.each(losses)('a lock that an outage took costs no attempt: %o', ({ write, isOver }) =>
+    inWorld(async scene => {
+      const { world, connect, until } = scene
+      const db = await connect()
+      const handler = async (): Promise<void> => {
+        const lock = await db.lock('lock', { ttlMs: 3000 })
+        world.pause('a')
+        await until(() => lock.signal.aborted)
+        if (isOver) world.resume('a')
+        await fenced[write]!(db, lock)
+      }
+      expect(await firstRun(scene, handler, () => isOver || world.resume('a'))).toEqual({
+        code: 'LOCK_LOST',
+        isBuried: false
+      })
+    })
+  )
+
+  test("a lock that ends with the job's lease costs no attempt", () =>
+    inWorld(async scene => {
+      const { world, connect, until } = scene
+      const db = await connect()
+      const handler = async ({ signal }: Job): Promise<void> => {
+        const lock = await db.lock('lock', { signal, ttlMs: 600_000 })
+        world.pause('a')
+        await until(() => signal.aborted)
+        world.resume('a')
+        expect((lock.signal.reason as Error).cause).toBe(signal.reason)
+        await db.put('k', 'v', { lock })
+      }
+      expect(await firstRun(scene, handler)).toEqual({ code: 'LOCK_LOST', isBuried: false })
+    }))
+
+  test.each([false, true])('a lock that the handler has released costs an attempt (outage: %s)', isDown =>
+    inWorld(async scene => {
+      const { world, db } = scene
+      const handler = async (): Promise<void> => {
+        const lock = await db.lock('lock')
+        await lock.release()
+        if (isDown) world.pause('a')
+        await db.put('k', 'v', { lock })
+      }
+      expect(await firstRun(scene, handler, () => isDown && world.resume('a'))).toEqual({
+        code: 'LOCK_LOST',
+        isBuried: true
+      })
+    })
+  )
+
+  test('an outage after one conflict costs no attempt', () =>
+    inWorld(async scene => {
+      const { world, db } = scene
+      const handler = (): Promise<void> => conflict(db, 800, run => run === 2 && world.pause('a'))
+      expect(await firstRun(scene, handler, () => world.resume('a'))).toEqual({
+        code: 'TRANSACTION_CONFLICT',
+        isBuried: false
+      })
+    }))
+
+  test.each([100, 600, 1500, 4000, 8000])('waiting %i ms for an older transaction costs an attempt', deadlineMs =>
+    inWorld(
+      async scene => {
+        const { world, db, connect } = scene
+        // From its second run on, the rival has reserved the key.
+        conflict(await connect(), 600_000, () => world.sleep(15_000)).catch(() => {})
+        await world.sleep(16_000)
+        const handler = (): Promise<void> =>
+          db.transaction(async tx => tx.put('k', `${await tx.get('k')}!`), { deadlineMs })
+        expect(await firstRun(scene, handler)).toEqual({ code: 'TRANSACTION_CONFLICT', isBuried: true })
+      },
+      { nodes: ['a', 'b', 'c'] }
+    )
+  )
+
+  test('each conflict over hot keys costs an attempt', () =>
+    inWorld(
+      async ({ world, db, work }) => {
+        await Promise.all(range(30).map(number => db.queue('jobs').add(number, { attempts: 1 })))
+        let conflicts = 0
+        const update = (job: Job): Promise<void> =>
+          job.transaction(async tx => {
+            await tx.getMany(['x', 'y', 'z'])
+            await world.sleep(500)
+            for (const key of ['x', 'y', 'z']) await tx.put(key, job.id)
+          })
+        work(update, { concurrency: 30, onError: () => void conflicts++ })
+        await world.sleep(40_000)
+        expect(conflicts).toBeGreaterThan(0)
+        expect((await db.queue('jobs').counts()).dead).toBe(conflicts)
+      },
+      { nodes: ['a', 'b', 'c'] }
+    ))
 })

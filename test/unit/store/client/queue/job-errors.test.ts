@@ -1,11 +1,17 @@
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/index.ts'
+import { StoreError } from '../../../../../store/base/errors.ts'
+import { blamesFromNow } from '../../../../../store/client/calls/blame.ts'
+import type { Runner } from '../../../../../store/client/calls/runner.ts'
+import { runCommand } from '../../../../../store/client/commands.ts'
 import {
   describeFailure,
   faultOf,
   messageChain,
   RetryLaterError
 } from '../../../../../store/client/queue/job-errors.ts'
+import { BUILT_IN } from '../../../../../store/protocol/built-in-inputs.ts'
+import { encodeFailure } from '../../../../../store/protocol/command-outcome.ts'
 import { seedsToRun } from '../../../../effort.ts'
 
 test('a failure keeps its causes, the members of an aggregate, and numeric codes', () => {
@@ -51,4 +57,41 @@ test.each(['-1', NaN, Infinity, '5', undefined])('a retry after %s is refused', 
   expect(() => new RetryLaterError(delayMs as number)).toThrow(
     expect.objectContaining({ code: 'STORE_INVALID_OPTIONS' })
   )
+})
+
+const outage = new StoreError('PARTITION_UNAVAILABLE', 'an outage')
+const foreign = (code: string, cause?: Error): Error => Object.assign(new Error(code, { cause }), { code })
+
+test.each([
+  ['LOCK_LOST', new StoreError('STORE_ABORTED', 'not renewed', { cause: outage }), 'cluster'],
+  ['LOCK_LOST', undefined, 'caller'],
+  ['TRANSACTION_CONFLICT', outage, 'cluster'],
+  ['EPHEMERAL_KEYS_LOST', undefined, 'unproven'],
+  ['STORE_DEADLINE_EXCEEDED', new AggregateError([outage, outage]), 'cluster'],
+  ['SERVICE_CALL_FAILED', foreign('PARTITION_UNAVAILABLE'), 'unproven'],
+  ['SERVICE_CALL_FAILED', foreign('constructor'), 'caller'],
+  ['COMMAND_FAILED', foreign('OUT_OF_STOCK'), 'caller'],
+  ['STORE_CLOSED', outage, 'caller']
+] as const)('%s with the cause %s has the fault %s, also inside an error of level', (code, cause, fault) => {
+  const error = new StoreError(code, 'failed', { cause })
+  for (const thrown of [error, foreign('LEVEL_DATABASE_NOT_OPEN', error)])
+    expect(faultOf(thrown, found => (found === outage ? 'cluster' : undefined))).toBe(fault)
+})
+
+test.each([
+  [`${BUILT_IN}increment`, 'TimeoutError', 'either'],
+  [`${BUILT_IN}increment`, 'TypeError', 'caller'],
+  ['own', 'TimeoutError', 'caller']
+])('the command %s that fails with a %s has the fault %s', async (command, name, fault) => {
+  const outcome = encodeFailure(Object.assign(new Error('failed'), { name }))
+  const runner = {
+    router: { cluster: 1, partitionOf: () => 0 },
+    perform: () => Promise.resolve({ kind: 'ran', outcome })
+  }
+  const blameOf = blamesFromNow(1)
+  const error = await runCommand(runner as unknown as Runner, command, null, { tag: 't' }).catch(
+    (error: unknown) => error
+  )
+  expect(error).toMatchObject({ code: 'COMMAND_FAILED' })
+  expect(faultOf(error, blameOf)).toBe(fault)
 })
