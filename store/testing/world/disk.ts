@@ -99,6 +99,10 @@ export class Disk {
   readonly name: string
   /** Multiplies the duration of every operation. */
   slowness = 1
+  /** Multiplies the duration of reads, on top of `slowness`. */
+  readSlowness = 1
+  /** Multiplies the duration of synced writes, on top of `slowness`. Later writes queue behind them. */
+  syncSlowness = 1
   /** While true, writes fail as on a full disk. */
   full = false
   /** While true, reads fail. */
@@ -120,6 +124,7 @@ export class Disk {
   #failures = 0
   #readFailures = 0
   #failsNextSync = false
+  #stalledUntilMs = 0
   /** The batches of a failed sync, until the directory is opened again. */
   #cached: (readonly DiskOperation[])[] | undefined
   #lockedBy: EventOwner | undefined
@@ -157,6 +162,11 @@ export class Disk {
     this.#readFailures++
   }
 
+  /** Holds back the operations that start within `forMs` from now, until that time has passed. */
+  stall(forMs: number): void {
+    this.#stalledUntilMs = this.#scheduler.nowMs + forMs
+  }
+
   /** Silently and durably replaces a value, like a bad sector. An undefined `value` removes the key. */
   corrupt(key: Uint8Array, value: Uint8Array | undefined): void {
     const operation: DiskOperation = value === undefined ? { type: 'del', key } : { type: 'put', key, value }
@@ -182,7 +192,8 @@ export class Disk {
   }
 
   #latency(ms: number): number {
-    return ms === 0 ? 0 : ms * this.slowness * (1 + this.#random.next() * this.#options.jitterFactor)
+    const stallMs = Math.max(0, this.#stalledUntilMs - this.#scheduler.nowMs)
+    return stallMs + (ms === 0 ? 0 : ms * this.slowness * (1 + this.#random.next() * this.#options.jitterFactor))
   }
 
   get readsAtOnce(): boolean {
@@ -207,7 +218,7 @@ export class Disk {
     })
     // Not an unhandled rejection: the caller receives it through the promise returned below.
     result.catch(() => {})
-    const latencyMs = this.#latency(this.#options.readMs)
+    const latencyMs = this.#latency(this.#options.readMs * this.readSlowness)
     if (latencyMs === 0) return result
     return new Promise(resolve => {
       this.#scheduler.schedule(latencyMs, owner, () => {
@@ -243,7 +254,7 @@ export class Disk {
       return
     }
     const sync = group.some(write => write.sync)
-    const latencyMs = this.#latency(sync ? this.#options.syncMs : this.#options.writeMs)
+    const latencyMs = this.#latency(sync ? this.#options.syncMs * this.syncSlowness : this.#options.writeMs)
     if (latencyMs === 0) this.#finishGroup(owner, group, sync)
     else this.#scheduler.schedule(latencyMs, owner, () => this.#finishGroup(owner, group, sync))
   }

@@ -148,6 +148,29 @@ describe('a database in virtual time', () => {
     expect(simulation.nowMs - beganMs).toBeGreaterThanOrEqual(500)
   })
 
+  test.each<[string, (disk: Disk) => unknown, string[]]>([
+    ['readSlowness', disk => (disk.readSlowness = 100_000), ['read']],
+    ['syncSlowness', disk => (disk.syncSlowness = 100_000), ['sync']],
+    ['a stall', disk => disk.stall(1000), ['read', 'write', 'sync']]
+  ])('%s delays only the operations that it covers', async (_, inject, expected) => {
+    const { simulation, open, disk } = host()
+    const db = open()
+    await simulation.settle(db.open())
+    const operations: Record<string, () => Promise<unknown>> = {
+      read: () => db.get(key('a')),
+      write: () => db.put(key('a'), key('x')),
+      sync: () => db.put(key('a'), key('x'), synced)
+    }
+    const delayed: string[] = []
+    for (const [name, run] of Object.entries(operations)) {
+      const beganMs = simulation.nowMs
+      inject(disk)
+      await simulation.settle(run())
+      if (simulation.nowMs - beganMs >= 1000) delayed.push(name)
+    }
+    expect(delayed).toEqual(expected)
+  })
+
   test('recovers after a failed write, and rejects writes on a full disk', async () => {
     const { simulation, open, keys, disk } = host()
     const db = open()
