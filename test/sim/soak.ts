@@ -1,5 +1,5 @@
 /**
- * Runs many seeds of the store's four scenarios, on all cores, and prints what happened:
+ * Runs many seeds of the store's five scenarios, on all cores, and prints what happened:
  * `npm run soak -- --seeds 1000`.
  *
  *     --seeds N       how many seeds (100)
@@ -8,8 +8,16 @@
  *     --duration MS   virtual time under faults, per seed (20000)
  *     --workers W     processes (one per core)
  *     --durability D  sync, or os: acknowledges before it syncs, and loses power (sync)
- *     --scenario S    store, transactions, both of those, queues, links, or all (all)
+ *     --scenario S    store, transactions, both of those, queues, links, liveness, or all (all)
  *     --json          the result as one JSON line
+ *
+ * For `--scenario liveness`:
+ *
+ *     --fault F,G     skips the random faults, and gives one node each of these lasting faults in turn, or `all`
+ *     --nodes N       the size of the cluster, at least 3 (3 with --fault, otherwise 3, 5 or 12)
+ *     --settle MS     virtual time until operations must be fast again (45000)
+ *     --control       gives the sick nodes weight 0, so that they do not lead
+ *     --brief         fewer operations, as in liveness.test.ts
  */
 import { fork } from 'node:child_process'
 import { availableParallelism } from 'node:os'
@@ -18,7 +26,9 @@ import { parseArgs } from 'node:util'
 import { createSystemClock } from '../../membership/environment/system.ts'
 import type { Durability } from '../../store/replication/protocol/effects.ts'
 import { positiveInteger, runProgram, UsageError } from '../program.ts'
+import { LASTING_FAULTS, type LastingFault } from './store/lasting-faults.ts'
 import { type LinkScenarioResult, runLinkScenario } from './store/link-scenario.ts'
+import { type LivenessOptions, runLivenessScenario } from './store/liveness-scenario.ts'
 import { type QueueScenarioResult, runQueueScenario } from './store/queue-scenario.ts'
 import { runStoreScenario, type ScenarioResult } from './store/scenario.ts'
 import { runTransactionScenario, type TransactionScenarioResult } from './store/transaction-scenario.ts'
@@ -27,6 +37,7 @@ const SUMMED = [
   'operations',
   'failedDefinite',
   'failedIndefinite',
+  'slow',
   'generations',
   'leasedReads',
   'localReads',
@@ -52,10 +63,12 @@ const SUMMED = [
 const WORKER_FLAGS = ['--max-semi-space-size=64', ...process.execArgv]
 
 const SCENARIOS = {
-  store: runStoreScenario,
+  store: (seed: number, durationMs: number, durability?: Durability) => runStoreScenario(seed, durationMs, durability),
   transactions: runTransactionScenario,
   queues: runQueueScenario,
-  links: (seed: number, _durationMs: number, durability?: Durability) => runLinkScenario(seed, durability)
+  links: (seed: number, _durationMs: number, durability?: Durability) => runLinkScenario(seed, durability),
+  liveness: (seed: number, durationMs: number, durability: Durability = 'sync', options?: LivenessOptions) =>
+    runLivenessScenario(seed, { durationMs, durability, ...options })
 }
 type Scenario = keyof typeof SCENARIOS
 
@@ -65,14 +78,17 @@ interface Order {
   readonly seed: number
   readonly durationMs: number
   readonly durability?: Durability | undefined
+  readonly liveness?: LivenessOptions
 }
 
-type Result = Partial<ScenarioResult & TransactionScenarioResult & QueueScenarioResult & LinkScenarioResult>
+type Result = Partial<
+  ScenarioResult & TransactionScenarioResult & QueueScenarioResult & LinkScenarioResult & { slow: number }
+>
 type Report = { seed: number; result: Result } | { seed: number; error: string }
 
-async function runOne({ scenario = 'store', seed, durationMs, durability }: Order): Promise<Report> {
+async function runOne({ scenario = 'store', seed, durationMs, durability, liveness }: Order): Promise<Report> {
   try {
-    return { seed, result: await SCENARIOS[scenario](seed, durationMs, durability) }
+    return { seed, result: await SCENARIOS[scenario](seed, durationMs, durability, liveness) }
   } catch (error) {
     const text = (error as Error).stack ?? String(error)
     return { seed, error: scenario === 'store' ? text : `--scenario ${scenario}: ${text}` }
@@ -120,6 +136,35 @@ async function runAll(
   )
 }
 
+function parseFault(name: string): LastingFault {
+  const fault = LASTING_FAULTS.find(known => known === name)
+  if (fault === undefined) throw new UsageError(`--fault must be ${LASTING_FAULTS.join(', ')} or all, not '${name}'`)
+  return fault
+}
+
+/** Returns the options of each run that a seed gets. */
+function livenessRuns(flags: {
+  scenario: string
+  fault?: string
+  nodes?: string
+  settle?: string
+  control?: boolean
+  brief?: boolean
+}): LivenessOptions[] {
+  const { scenario, fault, nodes, settle, control, brief } = flags
+  if (scenario !== 'liveness' && (fault ?? nodes ?? settle ?? control ?? brief) !== undefined)
+    throw new UsageError('--fault, --nodes, --settle, --control and --brief need --scenario liveness')
+  const options = {
+    ...(nodes !== undefined && { nodes: positiveInteger('nodes', nodes) }),
+    ...(settle !== undefined && { settleMs: positiveInteger('settle', settle) }),
+    control: control ?? false,
+    brief: brief ?? false
+  }
+  if (Number(nodes) < 3) throw new UsageError(`--nodes must be at least 3, not '${nodes}'`)
+  if (fault === undefined) return [options]
+  return (fault === 'all' ? LASTING_FAULTS : fault.split(',').map(parseFault)).map(one => ({ ...options, fault: one }))
+}
+
 async function main(): Promise<number> {
   const { values } = parseArgs({
     options: {
@@ -130,6 +175,11 @@ async function main(): Promise<number> {
       workers: { type: 'string', default: String(availableParallelism()) },
       durability: { type: 'string', default: 'sync' },
       scenario: { type: 'string', default: 'all' },
+      fault: { type: 'string' },
+      nodes: { type: 'string' },
+      settle: { type: 'string' },
+      control: { type: 'boolean' },
+      brief: { type: 'boolean' },
       json: { type: 'boolean', default: false }
     }
   })
@@ -137,10 +187,13 @@ async function main(): Promise<number> {
   if (durability !== 'sync' && durability !== 'os')
     throw new UsageError(`--durability must be sync or os, not '${durability}'`)
   const scenarios = (Object.keys(SCENARIOS) as Scenario[]).filter(name =>
-    [name, 'all', ...(name === 'queues' || name === 'links' ? [] : ['both'])].includes(values.scenario)
+    [name, 'all', ...(name === 'store' || name === 'transactions' ? ['both'] : [])].includes(values.scenario)
   )
   if (scenarios.length === 0)
-    throw new UsageError(`--scenario must be store, transactions, queues, links or all, not '${values.scenario}'`)
+    throw new UsageError(
+      `--scenario must be store, transactions, queues, links, liveness or all, not '${values.scenario}'`
+    )
+  const runs = scenarios.flatMap(scenario => livenessRuns(values).map(liveness => ({ scenario, liveness })))
   const one = values.seed === undefined ? undefined : positiveInteger('seed', values.seed)
   const first = positiveInteger('first', values.first)
   const seeds =
@@ -169,9 +222,9 @@ async function main(): Promise<number> {
     for (const [name, count] of Object.entries(result.faults ?? {})) faults[name] = (faults[name] ?? 0) + count
     for (const [name, count] of Object.entries(result.moves ?? {})) moves[name] = (moves[name] ?? 0) + count
     if (!values.json && totals.seeds % 10 === 0)
-      process.stdout.write(`${totals.seeds} of ${seeds.length * scenarios.length} runs, ${totals.failed} failed\n`)
+      process.stdout.write(`${totals.seeds} of ${seeds.length * runs.length} runs, ${totals.failed} failed\n`)
   }
-  for (const scenario of scenarios) await runAll(seeds, { scenario, durationMs, durability }, workers, onReport)
+  for (const run of runs) await runAll(seeds, { ...run, durationMs, durability }, workers, onReport)
   const summary = { ...totals, faults, moves, wallMs: Math.round(clock.now() - started) }
   if (values.json) process.stdout.write(`${JSON.stringify(summary)}\n`)
   else

@@ -134,9 +134,9 @@ export class StoreFaults {
     }
   }
 
-  /** Ends all faults. */
-  heal(): void {
+  /** Ends all faults, but does not restart the nodes in `stayDown`. */
+  heal(stayDown: readonly number[] = []): void {
     this.#cluster.simulation.network.faults.heal()
-    this.victims.heal()
+    this.victims.heal(stayDown)
   }
 }

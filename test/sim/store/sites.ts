@@ -2,10 +2,10 @@
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import { addressOf, type StoreCluster } from './cluster.ts'
 
-type Range = readonly [min: number, max: number]
+export type Range = readonly [min: number, max: number]
 
 /** More than any scenario starts. */
-const HOSTS = 200
+export const HOSTS = 200
 
 /** Draws a number whose logarithm is uniform. */
 export const drawScale = (random: SeededRandom, [min, max]: Range): number => min * (max / min) ** random.next()

@@ -34,6 +34,8 @@ export class Victims {
   readonly #draining = new Map<number, StoreNode>()
   /** Nodes that are joining, leaving or otherwise occupied. */
   readonly busy = new Set<number>()
+  /** The busy nodes that are leaving. */
+  readonly leaving = new Set<number>()
   #next: number
   #healed = false
   /** An unexpected error from a drain. */
@@ -141,11 +143,13 @@ export class Victims {
     this.#whileStarting(index)
   }
 
-  join(): void {
+  /** Starts a new node, and returns its index. */
+  join(): number {
     this.count('join')
     const index = this.#next++
     this.#cluster.start(index)
     this.#whileStarting(index)
+    return index
   }
 
   #whileStarting(index: number): void {
@@ -165,8 +169,10 @@ export class Victims {
     this.count('leave')
     const cluster = this.#cluster
     this.busy.add(index)
+    this.leaving.add(index)
     const node = cluster.nodes.get(index)!
     const done = (): void => {
+      this.leaving.delete(index)
       this.busy.delete(index)
       this.#left.add(node.storeId)
       cluster.nodes.delete(index)
@@ -179,6 +185,7 @@ export class Victims {
         done()
         return
       }
+      this.leaving.delete(index)
       this.busy.delete(index)
       this.crash(index)
       if (this.#healed) this.restart(index)
@@ -289,8 +296,8 @@ export class Victims {
     } else this.crash(index)
   }
 
-  /** Ends all faults, and restarts the nodes that are down. */
-  heal(): void {
+  /** Ends all faults, and restarts the nodes that are down, except those in `stayDown`. */
+  heal(stayDown: readonly number[] = []): void {
     this.#healed = true
     for (const index of [...this.#paused]) this.#resume(index)
     for (const index of [...this.#slow]) this.#mendDisk(index)
@@ -299,6 +306,6 @@ export class Victims {
       this.#cluster.mayFail.delete(index)
       this.#endFailure(index)
     }
-    for (const index of [...this.#down]) this.restart(index)
+    for (const index of [...this.#down]) if (!stayDown.includes(index)) this.restart(index)
   }
 }
