@@ -144,8 +144,9 @@ export class Alerting {
     return this.#report(now, `remove ${subject}`, { subject })
   }
 
-  reportJoin(now: number, joiner: Member): void {
-    this.#report(now, `join ${joiner.id}`, { joiner })
+  /** @param stuck members that cannot report in this configuration. The report counts for them too (rule M6). */
+  reportJoin(now: number, joiner: Member, stuck: readonly MemberId[] = []): void {
+    this.#report(now, `join ${joiner.id}`, { joiner, stuck })
   }
 
   /** Announces this member's new metadata. Call at most once per configuration. */

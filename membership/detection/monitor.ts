@@ -64,6 +64,8 @@ interface Edge {
   wasOpen: boolean
   /** The detector is not polled before this time, unless there is a connection event. */
   heldUntilMs: number
+  /** Set while the subject responds from an earlier configuration: its epoch, and its first and latest such response. */
+  behind?: { readonly epoch: number; readonly firstMs: number; readonly lastMs: number } | undefined
 }
 
 /** The number of subjects: in total, with failing probes or connections, and declared faulty. */
@@ -303,6 +305,9 @@ export class Monitor {
     }
     if (reply.member.id === reply.to) {
       if (sameCluster) edge.detector.replied(now, reply.sequence)
+      const { epoch } = reply.position
+      const firstMs = edge.behind?.epoch === epoch ? edge.behind.firstMs : now
+      edge.behind = epoch > 0 && epoch < this.#view.epoch ? { epoch, firstMs, lastMs: now } : undefined
       return
     }
     if (!sameCluster) return
@@ -325,6 +330,14 @@ export class Monitor {
     edge.heldUntilMs = -Infinity
     if (event.kind === 'opened') edge.wasOpen = true
     edge.detector.link(now, event.kind)
+  }
+
+  /** The subjects that respond but stay in an earlier configuration, usually because their disks hang (rule M6). */
+  stuck(): MemberId[] {
+    const stuck: MemberId[] = []
+    for (const [id, { behind }] of this.#edges)
+      if (behind !== undefined && behind.lastMs - behind.firstMs >= this.#tuning.unstableTimeoutMs) stuck.push(id)
+    return stuck
   }
 
   /** The subjects declared faulty, in overlay order. */

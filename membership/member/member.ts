@@ -110,7 +110,7 @@ export class ActiveMember<State> {
     this.#joinHandler = new JoinHandler(options, out, {
       reportJoin: joiner => {
         this.#monitor.reached(joiner.id)
-        this.#alerting.reportJoin(this.#now, joiner)
+        this.#alerting.reportJoin(this.#now, joiner, this.#monitor.stuck())
       },
       proposeNow: () => this.#alerting.proposeNow(this.#now),
       objection: joiner => this.#history.objection(joiner),

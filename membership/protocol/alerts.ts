@@ -184,7 +184,10 @@ export class ReportTable {
 }
 
 /** The subject of a report: a member to remove, a joiner, or the reporting member's own update. */
-export type ReportSubject = { readonly subject: MemberId } | { readonly joiner: Member } | { readonly update: Update }
+export type ReportSubject =
+  | { readonly subject: MemberId }
+  | { readonly joiner: Member; readonly stuck?: readonly MemberId[] }
+  | { readonly update: Update }
 
 /** The report of one observer. Undefined if it does not observe the subject. */
 export function createReport(
@@ -197,7 +200,8 @@ export function createReport(
   const all = 'joiner' in about ? overlay.observersOfJoiner(about.joiner.id) : overlay.observersOf(about.subject)
   const index = all.indexOf(observer)
   if (index < 0) return undefined
-  const observers = 2 ** index
+  const stuck = 'joiner' in about ? (about.stuck ?? []) : []
+  const observers = all.reduce((mask, id, bit) => (bit === index || stuck.includes(id) ? mask + 2 ** bit : mask), 0)
   if ('joiner' in about)
     return { status: 'join', attempt, record: recordDigest(about.joiner), joiner: about.joiner, observers }
   return { status: 'remove', attempt, subject: about.subject, observers }

@@ -1,8 +1,9 @@
 /**
  * Tracks the stores that this node reaches only through a relay.
  *
- * A detour starts when a store fails to respond. While it is in use, the direct path is probed once per second. It ends
- * after several prompt responses in a row, so no call has to try a link that is still broken or lossy.
+ * A detour starts when a store fails to respond to a call or to probes. While it is in use, the direct path is probed
+ * once per second. It ends after several prompt responses in a row, so no call has to try a link that is still broken
+ * or lossy.
  *
  * Pure: time is an argument.
  */
@@ -13,10 +14,10 @@ const PROBE_MS = 1000
 const RESPONSES_MIN = 10
 
 export class Detours {
-  readonly #contacts: Pick<Contacts, 'probe'>
+  readonly #contacts: Pick<Contacts, 'probe' | 'isUnresponsive'>
   readonly #detours = new Map<StoreId, { probedAt: number; responses: number }>()
 
-  constructor(contacts: Pick<Contacts, 'probe'>) {
+  constructor(contacts: Pick<Contacts, 'probe' | 'isUnresponsive'>) {
     this.#contacts = contacts
   }
 
@@ -34,12 +35,14 @@ export class Detours {
 
   /** True if calls should avoid the direct path to a store. Probes that path if a probe is due. */
   avoids(now: number, store: StoreId): boolean {
+    if (!this.#detours.has(store) && this.#contacts.isUnresponsive(store)) this.start(now - PROBE_MS, store)
     const detour = this.#detours.get(store)
-    if (detour === undefined || detour.responses >= RESPONSES_MIN) return false
+    if (detour === undefined) return false
     if (now - detour.probedAt < PROBE_MS) return true
     detour.probedAt = now
     this.#contacts.probe(store, delayMs => {
       detour.responses = delayMs < PROBE_MS ? detour.responses + 1 : 0
+      if (detour.responses >= RESPONSES_MIN && this.#detours.get(store) === detour) this.end(store)
     })
     return true
   }

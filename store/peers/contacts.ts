@@ -9,7 +9,6 @@
 import { type Clock, TimerSet } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { setIoTimeout } from '../../membership/transport/index.ts'
-import type { Slowdown } from '../replication/state/retry-timer.ts'
 
 /** A store is checked only after this much silence. Members that observe each other are never silent for longer. */
 const QUIET_MS = 900
@@ -17,6 +16,7 @@ const QUIET_MS = 900
 const CHECK_PROBES = 3
 /** The wait after each of them, in addition to a round trip. */
 const CHECK_STEP_MS = 170
+const UNRESPONSIVE_MS = 2500
 /** The number of other stores that a check probes, to show that the fault is not this node's own. */
 const WITNESSES = 2
 /** Maximum number of probes per store that await a response. The oldest is forgotten first. */
@@ -24,7 +24,8 @@ const PROBES_MAX = 512
 
 export interface ContactsComponents {
   readonly clock: Clock
-  readonly slowdown: Slowdown
+  /** How overloaded this process is. */
+  readonly slowdown: { readonly factor: number; readonly isSaturated: boolean }
   /** Returns the probe's request number. Numbers increase. */
   readonly sendProbe: (to: StoreId) => number
   /** When a part of a large message or of a backlog last moved between this node and a store. */
@@ -91,6 +92,13 @@ export class Contacts {
     if (probes.push({ request: sendProbe(store), sentAt: clock.now(), then }) > PROBES_MAX) probes.shift()
   }
 
+  /** True if several probes of a store in a row have had no response for seconds, and no data explains that. */
+  isUnresponsive(store: StoreId): boolean {
+    const { clock, movedAt } = this.#components
+    const sentAt = this.#contacts.get(store)?.probes[CHECK_PROBES]?.sentAt
+    return sentAt !== undefined && clock.now() - Math.max(sentAt, movedAt(store)) >= UNRESPONSIVE_MS
+  }
+
   /** Handles the response to a probe, which may be another module's. */
   responded(store: StoreId, request: number): void {
     const { clock, movedAt } = this.#components
@@ -135,7 +143,7 @@ export class Contacts {
       const callbacks = [...contact.onSilent]
       contact.onSilent.clear()
       // The store may share a saturated machine with this node.
-      if (isSilent && hasWitness && slowdown.isSaturated !== true) for (const callback of callbacks) callback(store)
+      if (isSilent && hasWitness && !slowdown.isSaturated) for (const callback of callbacks) callback(store)
     }
     step(0)
   }

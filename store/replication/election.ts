@@ -139,7 +139,7 @@ export class Election {
   inherit(now: number): void {
     const { view, promised: ballot, highestBallot, self, hasBase } = this.#state
     this.#relief = undefined
-    if (this.#reliefRank === 0) this.lead(now, true)
+    if (this.#hasSlowLeader) this.#nominate(now, this.#state.fitMajority[0]!)
     if (
       ballot.store !== self ||
       this.#declines ||
@@ -149,6 +149,13 @@ export class Election {
     )
       return
     if (this.#state.missingMajority() === undefined) this.#host.startLeading(now, ballot, true)
+  }
+
+  /** A store that has just joined may not know yet that the owner of the highest ballot is slow. */
+  #nominate(now: number, store: StoreId): void {
+    const { self, group, highestBallot: seen } = this.#state
+    if (store === self) this.lead(now, true)
+    else this.#out.send(store, { kind: 'transferLeader', generation: group!.generation, seen, releaseId: 0 })
   }
 
   /**

@@ -159,9 +159,9 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
   'operations/monitor': () => [
     `for ${hours(store('admin/former-members', 'DEAD_MS'))} hours`,
     `After ${seconds(store('admin/findings', 'LOCK_STUCK_MS'))} seconds it counts as stuck`,
-    `at least ${store('partitions/slow-node-detector', 'LATE_MS')} ms`,
-    `over ${count(store('partitions/slow-node-detector', 'BUSY_PER_SECOND'))} requests`,
-    `after ${seconds(store('partitions/slow-node-detector', 'PROBATION_MS'))} seconds of normal speed`,
+    `at least ${store('partitions/fitness/delay-meter', 'LATE_MS')} ms`,
+    `over ${count(store('partitions/fitness/comparison', 'BUSY_PER_SECOND'))} requests`,
+    `after ${seconds(store('partitions/fitness/probation', 'PROBATION_MS'))} seconds of normal speed`,
     `${100 * store('protocol/disk-reserve', 'RESERVE_SHARE')}% of its file system`,
     `at least ${size(store('protocol/disk-reserve', 'RESERVE_BYTES_MIN'))}`,
     `at most ${size(store('protocol/disk-reserve', 'RESERVE_BYTES_MAX'))}`,

@@ -27,7 +27,17 @@ import { SCHEMAS } from './formats/schemas.ts'
 const RELEASED_LEVEL = 3
 
 /** The hints that were added since that release (rule U2). The fixtures of the next level will record them. */
-const NEW_HINTS: string[] = ['response kind progress sending?: list 0..4096 of integer 0..']
+const NEW_HINTS: string[] = [
+  'response kind progress sending?: list 0..4096 of integer 0..',
+  'envelope d? kind ask probationMs?: integer 0..70368744177663',
+  'envelope d? kind delay stalledMs?: integer 0..70368744177663',
+  'envelope d? kind slow forMs?: integer 0..70368744177663',
+  'request kind view slow?: list 0..1024 of text 0..4096',
+  'response kind view view slow?: list 0..1048576 of text 0..4096'
+]
+
+/** The recorded kinds without fields that have gained hints since. */
+const ONCE_EMPTY = ['envelope d? kind ask', 'envelope d? kind slow']
 
 const ADVICE = `A message or disk record has changed.
 If you only renamed a field or kind, keep its wire name with wire.named('oldName', ...).
@@ -43,11 +53,12 @@ const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 const linesOf = (path: string, format: wire.Format): string[] =>
   typeof format === 'string'
     ? [`${path}: ${format}`]
-    : Object.keys(format).length === 0
-      ? [path]
-      : Object.keys(format)
+    : [
+        ...(Object.keys(format).length === 0 || ONCE_EMPTY.includes(path) ? [path] : []),
+        ...Object.keys(format)
           .sort()
           .flatMap(name => linesOf(`${path} ${name}`, format[name]!))
+      ]
 
 const FIELDS = [
   ...Object.entries(FORMAT_VERSIONS).map(([name, version]) => `version ${name}: ${version}`),

@@ -14,14 +14,12 @@ import type { StoreId } from '../../../membership/model/index.ts'
 export const WINDOW_MS = 3000
 const WINDOW_SAMPLES_MIN = 4
 /** A sample with at least this delay is late. A window is late if half of its samples are. */
-export const LATE_MS = 10
+const LATE_MS = 10
 /** The delay is steady after this many late windows in a row. */
 const LATE_WINDOWS = 3
 /** Samples are capped at this value. */
 const DELAY_MS_MAX = 250
-/** The number of samples in the current delay. */
-const RECENT_SAMPLES = 15
-export const HISTORY_MS = 60_000
+const HISTORY_MS = 60_000
 /** The resolution of the history. */
 const SLOT_MS = 100
 /** Everything within this time counts as one stall. */
@@ -75,7 +73,7 @@ const meanDelayOf = (samples: readonly Sample[]): number =>
   Math.round(samples.reduce((sum, sample) => sum + delayOf(sample), 0) / Math.max(1, samples.length))
 
 export class DelayMeter {
-  /** Invariant: length <= RECENT_SAMPLES. */
+  /** The latest samples, as many as make a window. */
   readonly #recent: Sample[] = []
   /** Starts at a late sample, or at the end of a late window. */
   #window: { readonly startedAt: number; readonly samples: Sample[] } | undefined
@@ -113,7 +111,9 @@ export class DelayMeter {
   }
 
   add(sample: Sample): void {
-    if (this.#recent.push(sample) > RECENT_SAMPLES) this.#recent.shift()
+    const recent = this.#recent
+    recent.push(sample)
+    while (recent.length > WINDOW_SAMPLES_MIN && sample.at - recent[0]!.at > WINDOW_MS) recent.shift()
     if (this.#window === undefined) {
       if (delayOf(sample) >= LATE_MS) this.#window = { startedAt: sample.at, samples: [] }
       return

@@ -514,8 +514,8 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a block is accepted from a store that was rolled back',
     rule: 'S17',
     file: 'store/peers/channel.ts',
-    find: 'if (this.#isTrusted(from, received)) onBlock',
-    replace: 'onBlock',
+    find: 'if (!this.#isTrusted(from, received)) return',
+    replace: '',
     test: CHANNEL
   },
   {

@@ -398,8 +398,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'a stalled follower asks for entries that it would drop',
     rule: 'S8',
-    file: 'store/partitions/host.ts',
-    find: 'this.#followsGap(partition, message)',
+    file: 'store/partitions/backlog.ts',
+    find: 'message.prev.seq > (replica?.data?.log.last ?? Infinity)',
     replace: 'false',
     test: 'test/sim/store/small-records.test.ts'
   },
@@ -675,17 +675,17 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'health: a store is slow although its peers are as late',
     rule: 'health',
-    file: 'store/partitions/slow-node-detector.ts',
-    find: ' || Math.min(...this.#lateMs) < SLOW_RATIO * peers.delayMs',
+    file: 'store/partitions/fitness/comparison.ts',
+    find: ' && steady.delayMs >= ratio * peersDelayMs',
     replace: '',
     test: 'test/unit/store/partitions/slow-node-detector.test.ts'
   },
   {
     name: 'health: a relapse does not lengthen the probation',
     rule: 'health',
-    file: 'store/partitions/slow-node-detector.ts',
-    find: '4 * this.#probationMs',
-    replace: 'this.#probationMs',
+    file: 'store/partitions/fitness/probation.ts',
+    find: '4 * this.#lengthMs',
+    replace: 'this.#lengthMs',
     test: 'test/unit/store/partitions/slow-node-detector.test.ts'
   },
   {

@@ -65,7 +65,11 @@ test('clear, drain, update, force and leave are logged with their caller, and th
   )
 
   const remote = expect.stringMatching(/^127\.0\.0\.1:\d+$/) as string
-  expect(lines.filter(line => 'action' in line).map(({ level, action, caller }) => [level, action, caller])).toEqual([
+  const actions = lines.filter(line => 'action' in line).map(({ level, action, caller }) => [level, action, caller])
+  // An admin request that takes over a second is resent on its connection, and logged again.
+  const isResent = (index: number): boolean =>
+    actions[index]![1] !== 'clear' && actions[index]!.join() === actions[index - 1]?.join()
+  expect(actions.filter((_, index) => !isResent(index))).toEqual([
     ['info', 'clear', remote],
     ['info', 'clear', remote],
     ['warn', 'clear', remote],

@@ -190,7 +190,7 @@ test.each(['call', 'response'])('the first probe reveals a lost %s', async lost 
   await (lost === 'call' ? a.sent() : b.answer(a, 'a:1'))
   await a.clock.advance(500)
   a.exchange.receive(await b.answer(a, 'a:1'), 'b:1')
-  expect(a.ended).toEqual(['NOT_READY'])
+  expect(a.ended).toEqual(['NOT_READY!'])
 })
 
 test('a peer of an older release gets one more timeout after it has responded to a probe', async () => {

@@ -23,6 +23,9 @@ function node(level: number, replica?: object, response?: ReplicaResponse) {
       self: 'self',
       level,
       reads: {},
+      slow: { stores: new Set() },
+      contacts: { check: () => {}, isUnresponsive: () => false },
+      reportSilence: () => {},
       replica: () => replica,
       apply: (_partition: number, { ticket }: { ticket: never }) => calls.respond(ticket, response!)
     },

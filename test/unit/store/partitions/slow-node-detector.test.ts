@@ -94,11 +94,31 @@ test('a throttled store becomes slow within 20 s, stays slow, and all its peers 
   expect(stores.watches[0]!.status).toMatchObject({ state: 'slow', peersDelayMs: 1 })
 })
 
-test('stores that are on time send nothing, even with occasional long pauses', () => {
-  const stores = new Stores(3, (store, dueMs) => (store === 0 && dueMs % 5000 < 1000 ? 1000 - (dueMs % 5000) : 1)).run(
-    600_000
-  )
-  expect(stores.messages).toBe(0)
+/** The process is frozen for the first `pauseMs` of every `periodMs`. */
+const pausing = (dueMs: number, pauseMs: number, periodMs: number): number => Math.max(1, pauseMs - (dueMs % periodMs))
+
+test.each([
+  [400, 5000],
+  [3000, 70_000],
+  [40_000, 110_000]
+])('stores that are on time send nothing, even with a pause of %i ms in every %i', (pauseMs, periodMs) => {
+  const stores = new Stores(3, (store, dueMs) => (store === 0 ? pausing(dueMs, pauseMs, periodMs) : 1))
+  expect(stores.run(600_000).messages).toBe(0)
+})
+
+test('repeated pauses of any length and period make one store slow, but none if all stores have them', () => {
+  const random = new SeededRandom(1)
+  for (let round = 0; round < 40; round++) {
+    const pauseMs = 2500 + random.below(3000)
+    const periodMs = pauseMs + 2000 + random.below(15_000)
+    const phases = [0, 1, 2].map(() => random.below(periodMs))
+    const all: Lateness = (store, dueMs) => pausing(dueMs + phases[store]!, pauseMs, periodMs)
+    const alone = new Stores(3, (store, dueMs, watch) => (store === 0 ? all(store, dueMs, watch) : 1)).run(200_000)
+    const label = `${pauseMs} of ${periodMs} ms`
+    expect(alone.demotions, label).toMatchObject([{ store: 0 }])
+    expect(alone.watches[0]!.status?.cause, label).toBe('pauses')
+    expect(new Stores(3, all).run(200_000).demotions, label).toEqual([])
+  }
 })
 
 test.each([0.3, 0.5, 0.9])('no store is slow if all are late at random, %f of the time', share => {
@@ -128,12 +148,19 @@ test('a store that is slow only while it leads gets ever longer probations', () 
   expect(minutes).toEqual([0, 2, 8, 32])
 })
 
-test('peers forget a slow store that has restarted or gone silent', () => {
+test('peers forget a slow store that has restarted, or has been silent for its whole probation', () => {
   const stores = new Stores(3, first).run(20_000)
   stores.watches[1]!.changeView(new Map([['0' as StoreId, 2]]), () => 'crashed')
   expect(stores.watches.map(({ stores }) => stores.size)).toEqual([1, 0, 1])
   stores.isMute = true
-  expect(stores.run(20_000).watches[2]!.stores.size).toBe(0)
+  expect(stores.run(20_000).watches[2]!.stores.size).toBe(1)
+  expect(stores.run(15_000).watches[2]!.stores.size).toBe(0)
+})
+
+test('the announcement of an earlier release expires', () => {
+  const stores = new Stores(3, () => 1)
+  stores.watches[1]!.receive('0' as StoreId, { kind: 'slow' })
+  expect([10_000, 10_000].map(ms => stores.run(ms).watches[1]!.stores.size)).toEqual([1, 0])
 })
 
 test('stores that are equally slow ask each other rarely', () => {
