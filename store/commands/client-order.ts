@@ -148,7 +148,7 @@ export class ClientOrder {
   /** Ends a request's place, or keeps it for a while if the client will send the request to this node again. */
   responded(request: OrderedRequest, response: ReplicaResponse): void {
     const code = response.kind === 'error' ? response.code : undefined
-    // A client that has not written to the partition for a while has an old base, and repeats the write with a new one.
+    // A client whose base is older than the partition remembers repeats the write with a new one.
     if (code === 'OPERATION_EXPIRED') this.delayed(request)
     const place = this.#placeOf(request)
     if (place?.waiters.length !== 0) return

@@ -1,21 +1,33 @@
 /**
- * Indexes the log entries that were evicted from memory and exist only on disk, using eight bytes per entry.
+ * Indexes the log entries that were evicted from memory and exist only on disk, using 12 bytes per entry.
  *
  * These entries are rarely needed: only for a follower that was away, a watch that resumes, or a late retry. They are
  * then read from disk (`EffectQueue.readLog`). This index keeps what must be known immediately: each entry's size, its
- * ballot, and a fingerprint of its operation id. If a write's fingerprint is not here, the write is certainly not among
- * these entries, so new writes do not wait for the disk to be deduplicated (rule S9).
+ * ballot, a hash of its client, and a fingerprint of its operation id. If a write's fingerprint is not here, the write
+ * is certainly not among these entries, so new writes do not wait for the disk to be deduplicated (rule S9).
  *
  * Pure.
  */
 import type { OperationId } from '../protocol/client-messages.ts'
-import { type Ballot, compareBallots, type Entry, entryBytes, fingerprintOf, isKeysOnly, timeOf } from './entries.ts'
+import {
+  type Ballot,
+  compareBallots,
+  type Entry,
+  entryBytes,
+  fingerprintOf,
+  isKeysOnly,
+  timeOf,
+  writerOf
+} from './entries.ts'
 import { operationFingerprint } from './fingerprint.ts'
 
-/** 32-bit numbers per entry: its size and its fingerprint. */
-const NUMBERS = 2
-/** Memory used per archived entry, in bytes. */
-export const ARCHIVED_BYTES = 4 * NUMBERS
+/** 32-bit numbers per entry: its size, its fingerprint and its client hash. */
+const NUMBERS = 3
+/**
+ * The bytes per archived entry that count towards the memory budget. The client hash does not, because a million of them
+ * would displace half of the recent entries.
+ */
+export const ARCHIVED_BYTES = 4 * (NUMBERS - 1)
 /** Initial capacity, in entries. */
 const ENTRIES_MIN = 32
 
@@ -71,17 +83,18 @@ export class ArchivedLog {
    */
   add(entry: Entry, bytes = entryBytes(entry), lostValues = isKeysOnly(entry)): void {
     const { seq, ballot, body } = entry
-    this.addWrite(seq, ballot, fingerprintOf(entry), bytes, lostValues)
+    this.addWrite(seq, ballot, fingerprintOf(entry), writerOf(body), bytes, lostValues)
     this.#time = timeOf(entry) ?? this.#time
     if (body.kind === 'write' && body.swept !== undefined) this.#swept = Math.max(this.#swept, body.swept)
   }
 
   /** Like `add`, for an ordinary write that has not been decoded. */
-  addWrite(seq: number, ballot: Ballot, fingerprint: number, bytes: number, lostValues: boolean): void {
+  addWrite(seq: number, ballot: Ballot, fingerprint: number, writer: number, bytes: number, lostValues: boolean): void {
     if (seq !== this.#last + 1) throw new Error(`invariant: entry ${seq} archived after ${this.#last}`)
     const at = this.#reserve()
     this.#numbers[at] = bytes
     this.#numbers[at + 1] = fingerprint
+    this.#numbers[at + 2] = writer
     this.#last = seq
     if (lostValues) this.#keysOnlyUpTo = seq
     const run = this.#runs.at(-1)
@@ -128,6 +141,11 @@ export class ArchivedLog {
   ballotAt(seq: number): Ballot | undefined {
     if (seq <= this.#compactedIndex || seq > this.#last) return undefined
     return this.#runs.find(({ last }) => seq <= last)!.ballot
+  }
+
+  /** The client hash of an entry, which must be archived. */
+  writerAt(seq: number): number {
+    return this.#numbers[this.#at(seq) + 2]!
   }
 
   #at(seq: number): number {

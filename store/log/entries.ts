@@ -12,7 +12,7 @@ import type { StoreId } from '../../membership/model/index.ts'
 import type { OperationId } from '../protocol/client-messages.ts'
 import type { FailedCondition } from '../base/errors.ts'
 import { changeCount, EncodedWrite, payloadBytes, writeFingerprint } from './encoded-write.ts'
-import { operationFingerprint } from './fingerprint.ts'
+import { clientHash, operationFingerprint } from './fingerprint.ts'
 import { ERA_NUMBERS } from '../protocol/force-order.ts'
 
 /**
@@ -155,6 +155,9 @@ export function fingerprintOf({ body }: Entry): number {
   if (body instanceof EncodedWrite) return writeFingerprint(body.block.bytes, body.start)
   return body.kind === 'write' ? operationFingerprint(body.id) : 0
 }
+
+/** The hash of the client that wrote an entry. A leader's own entries have the empty client id. */
+export const writerOf = (body: EntryBody): number => clientHash(body.kind === 'write' ? body.id.client : '')
 
 /** `entryBytes` of the ordinary write that starts at `bytes[start]`. */
 export const writeBytes = (bytes: Uint8Array, start: number): number =>

@@ -11,7 +11,7 @@
 import type { OperationId } from '../protocol/client-messages.ts'
 import type { ArchivedLog } from './archived-log.ts'
 import { Block } from './byte-pool.ts'
-import { EncodedWrite, forEachChange, writeFingerprint } from './encoded-write.ts'
+import { EncodedWrite, forEachChange, writeClientHash, writeFingerprint } from './encoded-write.ts'
 import {
   type Ballot,
   changedKeysOf,
@@ -23,7 +23,8 @@ import {
   heapBytes,
   operationName,
   timeOf,
-  writeBytes
+  writeBytes,
+  writerOf
 } from './entries.ts'
 import { operationFingerprint } from './fingerprint.ts'
 
@@ -170,6 +171,12 @@ export class EntryList {
     return this.#has(seq) ? (this.#slots[this.#row(seq) + BALLOT] as Ballot) : undefined
   }
 
+  /** The client hash of an entry, which must be in the list. */
+  writerAt(seq: number): number {
+    const source = this.#slots[this.#row(seq) + SOURCE] as Block | EntryBody
+    return source instanceof Block ? writeClientHash(source.bytes, this.#number(seq, START)) : writerOf(source)
+  }
+
   /** The latest partition time in the entries up to `seq`, if any of them has one. */
   timeAt(seq: number): number | undefined {
     for (let earlier = Math.min(seq, this.#lastTimed); earlier > this.#before; earlier--) {
@@ -230,6 +237,7 @@ export class EntryList {
           seq,
           this.ballotAt(seq)!,
           this.#number(seq, FINGERPRINT),
+          this.writerAt(seq),
           this.bytesBetween(seq - 1, seq),
           false
         )

@@ -2,6 +2,7 @@
  * Short FNV-1a hashes of operation ids and keys. Different inputs rarely collide.
  *
  * A fingerprint has 30 bits, so that V8 stores it as a small integer. Fingerprints are never persisted or sent.
+ * Client hashes are (past-writers.ts), so they must never change.
  *
  * Pure.
  */
@@ -17,21 +18,32 @@ const finish = (hash: number): number => (hash ^ (hash >>> 15)) & 0x3fff_ffff
 const withNumber = (hash: number, number: number): number =>
   finish(mix(mix(hash, number >>> 0), Math.floor(number / 2 ** 32)))
 
-export function operationFingerprint({ client, number }: OperationId): number {
+function mixClient(client: string): number {
   let hash = EMPTY
   for (let index = 0; index < client.length; index++) {
     const code = client.charCodeAt(index)
     if (code < ASCII_END) hash = mix(hash, code)
   }
-  return withNumber(hash, number)
+  return hash
 }
 
-/** Like `operationFingerprint`, with the client id given as UTF-8 in `bytes[start..end)`. */
-export function encodedOperationFingerprint(bytes: Uint8Array, start: number, end: number, number: number): number {
+function mixEncodedClient(bytes: Uint8Array, start: number, end: number): number {
   let hash = EMPTY
   for (let index = start; index < end; index++) if (bytes[index]! < ASCII_END) hash = mix(hash, bytes[index]!)
-  return withNumber(hash, number)
+  return hash
 }
+
+export const operationFingerprint = ({ client, number }: OperationId): number => withNumber(mixClient(client), number)
+
+/** Like `operationFingerprint`, with the client id given as UTF-8 in `bytes[start..end)`. */
+export const encodedOperationFingerprint = (bytes: Uint8Array, start: number, end: number, number: number): number =>
+  withNumber(mixEncodedClient(bytes, start, end), number)
+
+export const clientHash = (client: string): number => finish(mixClient(client))
+
+/** Like `clientHash`, with the client id given as UTF-8 in `bytes[start..end)`. */
+export const encodedClientHash = (bytes: Uint8Array, start: number, end: number): number =>
+  finish(mixEncodedClient(bytes, start, end))
 
 /** The fingerprint of the key in `bytes[start..end)`. */
 export function keyFingerprint(bytes: Uint8Array, start = 0, end = bytes.length): number {

@@ -6,8 +6,8 @@
 import type { Ballot, Entry, EntryBody, Group } from './entries.ts'
 
 /**
- * A replica's state record. It is synced whenever a field other than `compactedIndex`, `time` or `applied` changes.
- * Some fields have other names on disk (see `stateRecord`).
+ * A replica's state record. It is synced whenever a field other than `compactedIndex`, `time`, `writers` or `applied`
+ * changes. Some fields have other names on disk (see `stateRecord`).
  */
 export interface DurableState {
   /**
@@ -25,6 +25,8 @@ export interface DurableState {
   readonly compactedIndex: number
   /** The latest partition time in the entries up to `compactedIndex`, or 0 (see ../replication/leader/expiry.ts). */
   readonly time: number
+  /** Who wrote the entries up to `compactedIndex` (past-writers.ts). A hint, which releases up to 0.5.0 drop. */
+  readonly writers?: Uint8Array | undefined
   /** The entries up to this index are applied. */
   readonly applied: number
   /**

@@ -58,7 +58,8 @@ export class PeerOutbox {
       return
     }
     let bytes = MESSAGE_BYTES
-    if (message.kind === 'chunk') bytes += message.items.length + message.retries.length
+    if (message.kind === 'chunk')
+      bytes += message.items.length + message.retries.length + (message.writers?.length ?? 0)
     if (message.kind === 'append') for (const entry of message.entries) bytes += entryBytes(entry)
     if (bytes >= PACKET_BYTES) {
       this.#sendLarge(to, partition, message)

@@ -1,8 +1,8 @@
 /**
  * Handles writes at the leader. Each write is logged once, in order of arrival, and gets its response when it commits.
  *
- * A retry of a write that is in the log waits for the existing entry. A write older than the dedup window is rejected,
- * because its outcome is unknown. Otherwise it could be applied twice, possibly over a later write (rule S9).
+ * A retry of a write that is in the log waits for the existing entry. A write that may be among the compacted entries is
+ * rejected, because its outcome is unknown. Otherwise it could be applied twice, possibly over a later write (rule S9).
  * Conditions are evaluated when the write is logged, and the entry records the result (conditions.ts).
  *
  * A command runs outside the replica. It comes here for each of its reads, and once to write. Its changes and its
@@ -120,7 +120,7 @@ export class Writes implements LeaderModule {
     if (id.base < 0) {
       const message = 'the write must be retried with a base index'
       this.#out.respond(ticket, { ...definiteError(this.#term, 'BASE_REQUIRED', message), seq: data.commit })
-    } else if (id.base < data.log.compactedIndex) {
+    } else if (data.log.mayHaveCompacted(id)) {
       this.#rejectExpired(
         ticket,
         `the write's outcome is unknown: it was first sent at index ${id.base}, and the log only has entries after ${data.log.compactedIndex}`

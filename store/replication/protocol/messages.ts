@@ -235,7 +235,9 @@ export const GroupMessage = union({
      * Summaries of the entries after `compactedIndex` up to `start` (log/entry-summary.ts), from which the receiver
      * recognizes retried writes. It validates them when it reads them.
      */
-    retries: bytes()
+    retries: bytes(),
+    /** A hint in the first chunk: who wrote the entries up to `compactedIndex` (log/past-writers.ts). */
+    writers: optional(bytes())
   }),
   /** Everything that a replica lacks whose log ends at `from`. */
   delta: refine(

@@ -315,6 +315,7 @@ export class ReplicaState implements ReplicaContext {
         state.time,
         archive
       )
+    this.#data?.log.adoptPastWriters(state.writers, state.applied)
   }
 
   /** The monotonic time of the current input, in milliseconds. */
@@ -487,6 +488,7 @@ export class ReplicaState implements ReplicaContext {
       nextDataId: this.#nextDataId,
       compactedIndex: data?.log.compactedIndex ?? 0,
       time: data?.log.compactedTime ?? 0,
+      writers: data?.log.pastWriters(),
       applied,
       slot: this.#slot
     }

@@ -339,6 +339,7 @@ export class TransferReceiver {
       time,
       archive
     )
+    data.log.adoptPastWriters(message.writers, start)
     if (!this.#slot.completed) this.#out.count(this.#slotEpoch, 'snapshots')
     if (start > compactedIndex)
       writes.push({ kind: 'summaries', dataId: data.id, first: compactedIndex + 1, block: retries })

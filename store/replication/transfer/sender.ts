@@ -703,6 +703,7 @@ export class TransferSender implements ScheduledTransfer {
     if (this.#copied.hasSent(lastKey)) this.#state.peers.resent(bytes)
     else if (read.entryBytes > 0) this.#state.transfers.advanced(now, read.entryBytes)
     this.#copied.sent(now, { after: read.after, lastKey, bytes, done, coversUpTo: covers.seq })
+    const writers = first ? data.log.pastWriters(read.start - retries.count) : undefined
     const message: GroupMessage = {
       kind: 'chunk',
       generation: this.#term.group.generation,
@@ -716,7 +717,8 @@ export class TransferSender implements ScheduledTransfer {
       start: first ? read.start : 0,
       compactedIndex: first ? read.start - retries.count : 0,
       time: first ? data.log.timeAt(read.start) : 0,
-      retries: retries.block
+      retries: retries.block,
+      ...(writers === undefined ? {} : { writers })
     }
     this.#hasBulkInFlight = isBulkData(message)
     this.#out.send(this.target, message)

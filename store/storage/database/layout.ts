@@ -494,6 +494,7 @@ export function stateRecord(state: DurableState): Record<string, unknown> {
   }
   if (state.mayLackEntries === true) record.doubted = true
   if (state.isDamaged === true) record.damaged = true
+  if (state.writers !== undefined) record.writers = state.writers
   return record
 }
 
@@ -515,7 +516,8 @@ export function decodeState(key: Uint8Array, record: Uint8Array): DurableState {
           ? undefined
           : { epoch: natural(slot.epoch, 'the epoch of a replica slot'), completed: slot.completed === true },
       ...(value.doubted === true ? { mayLackEntries: true as const } : {}),
-      ...(value.damaged === true ? { isDamaged: true as const } : {})
+      ...(value.damaged === true ? { isDamaged: true as const } : {}),
+      ...(value.writers instanceof Uint8Array ? { writers: new Uint8Array(value.writers) } : {})
     }
   })
 }

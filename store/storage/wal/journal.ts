@@ -292,5 +292,6 @@ const differsOnlyInPositions = (a: DurableState, b: DurableState): boolean =>
   a.dataId === b.dataId &&
   a.nextDataId === b.nextDataId &&
   a.slot === b.slot &&
+  a.writers === b.writers &&
   a.mayLackEntries === b.mayLackEntries &&
   a.isDamaged === b.isDamaged

@@ -423,7 +423,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a write older than the dedup window is logged',
     rule: 'S9',
     file: 'store/replication/leader/writes.ts',
-    find: 'id.base < data.log.compactedIndex',
+    find: 'data.log.mayHaveCompacted(id)',
     replace: 'id.base < 0'
   },
   {

@@ -121,7 +121,8 @@ const DATABASE: Readonly<Record<Exclude<keyof typeof layout.TAG, 'oldLog'>, Samp
     bytes: 9,
     delta: 10
   } satisfies RebalanceCounts),
-  state: record<Required<DurableState>>(
+  // The hint `writers` is newer than the released fixtures. past-writers.test.ts has its bytes.
+  state: record<Required<Omit<DurableState, 'writers'>>>(
     layout.stateKey(1),
     {
       group,
