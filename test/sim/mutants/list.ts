@@ -13,6 +13,7 @@ import { NODE_MUTANTS } from './node.ts'
 import { ORDER_MUTANTS } from './order.ts'
 import { OVERLOAD_MUTANTS } from './overload.ts'
 import { PARTITION_COUNT_MUTANTS } from './partition-count.ts'
+import { PAST_WRITER_MUTANTS } from './past-writers.ts'
 import { QUEUE_MUTANTS } from './queues.ts'
 import { RECORD_MUTANTS } from './records.ts'
 import { RECOVERY_MUTANTS } from './recovery.ts'
@@ -42,6 +43,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...ORDER_MUTANTS,
   ...OVERLOAD_MUTANTS,
   ...PARTITION_COUNT_MUTANTS,
+  ...PAST_WRITER_MUTANTS,
   ...QUEUE_MUTANTS,
   ...RECORD_MUTANTS,
   ...RECOVERY_MUTANTS,

@@ -19,7 +19,7 @@ interface Setting {
   readonly name: string
   readonly syncMs: number
   readonly readMs: number
-  /** The writes with which the other client pushes old entries out of the logs before each round. */
+  /** The number of clients whose writes push old entries out of the logs before each round. */
   readonly floods?: number
   /** True if a node joins before every other round. */
   readonly grows?: true
@@ -98,6 +98,8 @@ async function runSeed(seed: number, setting: Setting): Promise<void> {
     )
     const db = await world.connect({ deadlineMs: DEADLINE_MS, ...(seed % 4 === 3 && { operationsInFlightMax: 3 }) })
     const other = await world.connect({ deadlineMs: DEADLINE_MS })
+    // A base expires only once more clients have written than the partition remembers.
+    const crowd = await Promise.all(Array.from({ length: floods }, () => world.connect({ deadlineMs: DEADLINE_MS })))
     await sublevelOf(db).open()
     // A hook turns every put and del into a batch.
     if (seed % 3 === 2) db.hooks.prewrite.add(() => {})
@@ -108,7 +110,7 @@ async function runSeed(seed: number, setting: Setting): Promise<void> {
       setting.syncMs < 100
     )
     for (let round = 0; round < ROUNDS; round++) {
-      for (const tag of TAGS) await Promise.all(Array.from({ length: floods }, () => other.put(contestedKey(tag), '')))
+      for (const tag of TAGS) await Promise.all(crowd.map(client => client.put(contestedKey(tag), '')))
       if (setting.grows && round % 2 === 0) await world.startNode(`joiner-${round}`, {}, { commands: COMMANDS })
       let isDone = false
       const contention = contend(other, new SeededRandom(seed + round), () => isDone)
